@@ -9,8 +9,12 @@ use std::time::Duration;
 /// First receive buffer of a connection, bytes; what an idle connection keeps.
 pub const RECEIVE_BYTES_MIN: usize = 4 << 10;
 
-/// Largest receive buffer of a connection that is between requests, bytes.
-pub const RECEIVE_BYTES_BETWEEN_MAX: usize = 16 << 10;
+/// Largest receive buffer of a connection that is between requests, bytes: it holds a request with a batch of 16 KiB, as producers
+/// are shipped.
+pub const RECEIVE_BYTES_BETWEEN_MAX: usize = 20 << 10;
+
+/// A buffer for the rest of a request has room for so many like it, as clients have them in flight.
+pub const RECEIVE_TOGETHER_REQUESTS: usize = 5;
 
 /// A receive buffer grows to at most this multiple of the bytes that have arrived for its request.
 pub const RECEIVE_GROWTH: usize = 4;

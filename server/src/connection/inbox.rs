@@ -12,7 +12,8 @@ use bytes::{Bytes, BytesMut};
 use thalweg_protocol::frame::{FrameError, FrameSplitter, HEADER_BYTES_MIN, SIZE_BYTES, Split};
 
 use crate::bounds::{
-    RECEIVE_BYTES_BETWEEN_MAX, RECEIVE_BYTES_MIN, RECEIVE_GROWTH, RECEIVE_MOVE_BYTES, WAITING_BYTES_MAX,
+    LARGE_REQUEST_BYTES, RECEIVE_BYTES_BETWEEN_MAX, RECEIVE_BYTES_MIN, RECEIVE_GROWTH, RECEIVE_MOVE_BYTES,
+    RECEIVE_TOGETHER_REQUESTS, WAITING_BYTES_MAX,
 };
 
 /// Complete requests that wait at most; a full receive buffer of the smallest ones may add to that.
@@ -28,6 +29,9 @@ pub struct Inbox {
     frames_bytes: usize,
     /// The largest request seen: what this client has shown to fill.
     proven_bytes: usize,
+    /// Bytes of the requests that have come without a break so far, and of those that did the last time.
+    burst_bytes: usize,
+    last_burst_bytes: usize,
     splitter: FrameSplitter,
 }
 
@@ -81,6 +85,8 @@ impl Inbox {
             frames: VecDeque::new(),
             frames_bytes: 0,
             proven_bytes: RECEIVE_BYTES_MIN,
+            burst_bytes: 0,
+            last_burst_bytes: 0,
             splitter: FrameSplitter::new(frame_bytes_max),
         }
     }
@@ -89,7 +95,9 @@ impl Inbox {
     /// It grows by at most `growth_bytes_max`, or by as much as a small buffer has.
     pub fn lend(&mut self, growth_bytes_max: usize) -> Loan {
         let received = std::mem::take(&mut self.buffer);
-        let room = self.room_for(&received).min(growth_bytes_max.max(RECEIVE_BYTES_MIN));
+        let room = self
+            .room_for(&received, growth_bytes_max > LARGE_REQUEST_BYTES)
+            .min(growth_bytes_max.max(RECEIVE_BYTES_MIN));
         let grows = received.capacity() - received.len() < room.div_ceil(4);
         // Not `reserve`, which may double what is there: a budget was asked for this much.
         let larger = grows.then(|| BytesMut::with_capacity(received.len() + room));
@@ -102,14 +110,31 @@ impl Inbox {
     }
 
     /// Bytes worth having room for behind what is in `buffer`.
-    fn room_for(&self, buffer: &BytesMut) -> usize {
+    fn room_for(&self, buffer: &BytesMut, has_memory_to_spare: bool) -> usize {
         let have = buffer.len();
         let Ok(Some(length)) = self.splitter.frame_bytes(buffer) else {
-            return self.proven_bytes.min(RECEIVE_BYTES_BETWEEN_MAX);
+            return self.room_between();
         };
         let missing = (length + SIZE_BYTES).saturating_sub(have).max(1);
         let earned = self.proven_bytes.max(have.saturating_mul(RECEIVE_GROWTH));
-        missing.min(earned)
+        missing.min(earned) + if has_memory_to_spare { self.room_behind(length + SIZE_BYTES) } else { 0 }
+    }
+
+    /// Room for what comes next, with a little to spare, by which it shows that more follows.
+    fn room_between(&self) -> usize {
+        if self.last_burst_bytes > RECEIVE_BYTES_BETWEEN_MAX {
+            // It will take a second receive anyway: that one should have all of it, and little should have to move.
+            return RECEIVE_BYTES_MIN;
+        }
+        let spare = (self.last_burst_bytes + 1).next_multiple_of(RECEIVE_BYTES_MIN);
+        spare.max(self.proven_bytes).min(RECEIVE_BYTES_BETWEEN_MAX)
+    }
+
+    /// Room for the requests that may follow one of so many bytes: what is received together is answered together. Never so much
+    /// that a small request counts as large, and has to wait with those.
+    fn room_behind(&self, request_bytes: usize) -> usize {
+        let requests = ((LARGE_REQUEST_BYTES - 1) / request_bytes).clamp(1, RECEIVE_TOGETHER_REQUESTS);
+        if request_bytes <= self.proven_bytes { (requests - 1) * request_bytes } else { 0 }
     }
 
     /// Takes the buffer back, and cuts the frames that are complete now.
@@ -122,11 +147,13 @@ impl Inbox {
         while let Split::Frame(frame) = self.splitter.split(&mut self.buffer)? {
             self.proven_bytes = self.proven_bytes.max(frame.len() + SIZE_BYTES);
             self.frames_bytes += frame.len();
+            self.burst_bytes += frame.len() + SIZE_BYTES;
             self.frames.push_back(frame);
         }
         if self.buffer.is_empty() {
             // Whoever still holds a frame keeps the memory; the next receive starts with a small buffer.
             self.buffer = BytesMut::new();
+            self.last_burst_bytes = std::mem::take(&mut self.burst_bytes);
         }
         Ok(())
     }
@@ -181,6 +208,7 @@ impl Inbox {
     /// Forgets what the client has proven, so that a quiet connection falls back to a small buffer.
     pub fn forget_proven(&mut self) {
         self.proven_bytes = RECEIVE_BYTES_MIN;
+        self.last_burst_bytes = 0;
     }
 }
 
@@ -222,6 +250,38 @@ mod tests {
             }
             assert!(inbox.pop().is_none() && !inbox.is_inside_frame());
         }
+    }
+
+    /// Requests that each receive completed, of some that arrived together.
+    fn receives(inbox: &mut Inbox, count: usize, length: usize) -> Vec<usize> {
+        let (mut stream, mut completed) = (Bytes::from(frame(length).repeat(count)), Vec::new());
+        while !stream.is_empty() {
+            let mut buffer = inbox.lend(usize::MAX).into_buffer();
+            assert!(buffer.capacity() < LARGE_REQUEST_BYTES);
+            buffer.extend_from_slice(&stream.split_to(stream.len().min(buffer.capacity() - buffer.len())));
+            inbox.received(buffer).unwrap();
+            completed.push(std::iter::from_fn(|| inbox.pop()).count());
+        }
+        completed
+    }
+
+    #[test]
+    fn requests_that_arrive_together_are_received_together() {
+        let mut inbox = Inbox::new(1 << 20);
+        for (count, length, due) in
+            [(5, 1_100, vec![5]), (1, 16_500, vec![1]), (4, 16_000, vec![0, 4]), (1, 16_000, vec![1])]
+        {
+            receives(&mut inbox, count, length);
+            assert_eq!(receives(&mut inbox, count, length), due, "{count} of {length} bytes");
+        }
+    }
+
+    #[test]
+    fn where_memory_is_short_a_request_gets_its_own_size_alone() {
+        let mut inbox = Inbox::new(1 << 20);
+        receives(&mut inbox, 4, 16_000);
+        feed(&mut inbox, &frame(16_000)[..RECEIVE_BYTES_MIN], usize::MAX);
+        assert_eq!(inbox.lend(LARGE_REQUEST_BYTES).into_buffer().capacity(), 16_000 + SIZE_BYTES);
     }
 
     #[test]
