@@ -37,7 +37,7 @@ pub const TRANSFER_BYTES_MAX: usize = 1 << 30;
 /// Calls in flight from one shard to another; more callers wait for a credit, in order.
 pub const MESH_CALLS_PER_PAIR_MAX: usize = 1024;
 
-/// Incoming mesh messages taken from one other shard per loop turn.
+/// Incoming mesh messages for each shard, after which a loop turn takes no further delivery.
 pub const MESH_MESSAGES_PER_TURN_MAX: usize = 256;
 
 const _: () = assert!(TURN_TIME_MAX.as_nanos() < STALL_WARN.as_nanos());

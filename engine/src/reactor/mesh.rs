@@ -1,27 +1,23 @@
 //! Calls between shards: run this future over there and bring me its result.
 //!
-//! Each ordered pair of shards has a bounded queue of requests, and each shard a bounded queue of the replies
-//! to its own. A request takes a credit of its sender for that target, returned when the reply has arrived,
-//! so both queues always have room for what may be sent: no send waits, and two busy shards cannot block each
-//! other. Callers without a credit wait in order, as tasks. The doorbell of a shard that may be parked rings
-//! once per turn of whoever calls or answers it.
+//! Requests and replies go by `mailbox`, and carry all that belongs to them: the two shards share nothing of a call. A request
+//! takes a credit of its sender for that target, returned when the reply has arrived. That bounds what is on its way, so no send
+//! waits, and two busy shards cannot block each other. Callers without a credit wait in order, as tasks.
 //!
 //! A caller that goes away leaves its slot and its credit until the reply comes; the future over there runs
 //! to its end. A shard that ends answers what it was asked, and will be asked, with [`ShardGone`]. A call
 //! holds its credit while it waits over there: long waits belong into registrations, not into calls.
 
+use std::any::Any;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use slab::Slab;
 
-use super::queue::Gate;
+use super::mailbox::{Delivery, Mailbox};
 use super::sync::{OwnedPermit, Semaphore};
 use super::turn::{Inbox, Io};
 use crate::bounds::{MESH_CALLS_PER_PAIR_MAX, MESH_MESSAGES_PER_TURN_MAX};
@@ -32,40 +28,23 @@ use crate::id::ShardId;
 #[error("the shard that was called has ended")]
 pub struct ShardGone;
 
-type Request<C> = Box<dyn FnOnce(&Mesh<C>) + Send>;
+type Request<C> = Box<dyn FnOnce(Rc<Attached<C>>) + Send>;
 
-/// A caller's slab index of the call that was answered.
+/// What the future over there returned; its caller knows the type.
+type Output = Box<dyn Any + Send>;
+
+/// A caller's slab index of a call.
 type CallKey = usize;
 
-/// What others need to reach a shard, besides its queues.
-#[derive(Default)]
-struct Mailbox {
-    has_mail: AtomicBool,
-    /// Set when the shard has started; mail sent before is found then.
-    gate: OnceLock<Arc<Gate>>,
-}
-
-impl Mailbox {
-    /// Says that something was queued for the shard; [`Mailbox::knock`] must follow before the caller parks.
-    fn mark(&self) {
-        self.has_mail.store(true, Ordering::Release);
-    }
-
-    fn knock(&self) {
-        if let Some(gate) = self.gate.get() {
-            gate.knock();
-        }
-    }
+enum Message<C> {
+    Request(Request<C>),
+    Reply(CallKey, Output),
 }
 
 /// One shard's end of a mesh that has not started: goes to the shard's thread, which attaches it.
 pub struct MeshEnd<C> {
-    me: ShardId,
-    mailboxes: Arc<[Mailbox]>,
+    mailbox: Mailbox<Message<C>>,
     calls_per_pair: usize,
-    requests_out: Vec<SyncSender<Request<C>>>,
-    requests_in: Vec<Receiver<Request<C>>>,
-    replies: (SyncSender<CallKey>, Receiver<CallKey>),
 }
 
 impl<C: 'static> MeshEnd<C> {
@@ -76,57 +55,28 @@ impl<C: 'static> MeshEnd<C> {
 
     /// As [`MeshEnd::wire`], with `calls_per_pair` calls in flight from one shard to another.
     pub fn wire_bounded(shards: u16, calls_per_pair: usize) -> Vec<MeshEnd<C>> {
-        let count = usize::from(shards);
-        let mailboxes: Arc<[Mailbox]> = (0..count).map(|_| Mailbox::default()).collect();
-        let mut ends: Vec<MeshEnd<C>> = (0..shards)
-            .map(|me| MeshEnd {
-                me: ShardId(me),
-                mailboxes: Arc::clone(&mailboxes),
-                calls_per_pair,
-                requests_out: Vec::with_capacity(count),
-                requests_in: Vec::with_capacity(count),
-                replies: sync_channel(calls_per_pair * count),
-            })
-            .collect();
-        for from in 0..count {
-            for to in 0..count {
-                let (requests_out, requests_in) = sync_channel(if from == to { 0 } else { calls_per_pair });
-                ends[from].requests_out.push(requests_out);
-                ends[to].requests_in.push(requests_in);
-            }
-        }
-        ends
+        Mailbox::wire(shards).into_iter().map(|mailbox| MeshEnd { mailbox, calls_per_pair }).collect()
     }
 
     /// Which shard it belongs to.
     pub fn me(&self) -> ShardId {
-        self.me
+        self.mailbox.me()
     }
 
     /// Starts taking calls on this reactor; they see `context`.
     pub fn attach(self, io: &Io, context: Rc<C>) -> Mesh<C> {
-        let targets = self.requests_out.into_iter().map(|requests| Target {
-            requests,
-            credits: Semaphore::new(self.calls_per_pair),
-            long_calls: Semaphore::new((self.calls_per_pair - self.calls_per_pair / 4).max(1)),
-            unannounced: Cell::new(false),
-        });
-        let mesh = Mesh(Rc::new(Attached {
-            me: self.me,
-            io: io.clone(),
-            context,
-            targets: targets.collect(),
-            requests_in: self.requests_in,
-            replies_out: self.replies.0,
-            replies_in: self.replies.1,
-            calls: RefCell::default(),
-            mailboxes: self.mailboxes,
-        }));
-        let attached = mesh.0.mailboxes[usize::from(mesh.0.me.0)].gate.set(Arc::clone(io.gate()));
-        assert!(attached.is_ok(), "a mesh end is attached once");
-        mesh.0.mailbox().mark();
-        io.add_inbox(Rc::clone(&mesh.0) as Rc<dyn Inbox>);
-        mesh
+        let MeshEnd { mailbox, calls_per_pair } = self;
+        let target = |_| Target {
+            credits: Semaphore::new(calls_per_pair),
+            long_calls: Semaphore::new((calls_per_pair - calls_per_pair / 4).max(1)),
+            is_gone: Cell::new(false),
+        };
+        let targets = (0..mailbox.shards()).map(target).collect();
+        mailbox.open(io.gate());
+        let attached =
+            Rc::new(Attached { io: io.clone(), context, mailbox, targets, calls: RefCell::default() });
+        io.add_inbox(Rc::clone(&attached) as Rc<dyn Inbox>);
+        Mesh(attached)
     }
 }
 
@@ -139,29 +89,24 @@ impl<C> Clone for Mesh<C> {
     }
 }
 
-struct Target<C> {
-    requests: SyncSender<Request<C>>,
+struct Target {
     credits: Semaphore,
     /// Held by calls that may take long, so that they leave credits to the others.
     long_calls: Semaphore,
-    /// Something was sent since the last knock.
-    unannounced: Cell<bool>,
+    is_gone: Cell<bool>,
 }
 
 struct Attached<C> {
-    me: ShardId,
     io: Io,
     context: Rc<C>,
-    targets: Vec<Target<C>>,
-    requests_in: Vec<Receiver<Request<C>>>,
-    replies_out: SyncSender<CallKey>,
-    replies_in: Receiver<CallKey>,
+    mailbox: Mailbox<Message<C>>,
+    targets: Vec<Target>,
     calls: RefCell<Slab<Call>>,
-    mailboxes: Arc<[Mailbox]>,
 }
 
 /// A call in flight, at its caller.
 struct Call {
+    target: ShardId,
     state: CallState,
     /// Comes back with the slot.
     _credit: OwnedPermit,
@@ -169,68 +114,25 @@ struct Call {
 
 enum CallState {
     Waiting(Option<Waker>),
-    Answered,
+    Answered(Result<Output, ShardGone>),
     Abandoned,
-}
-
-/// Where the future over there leaves its result. Filled before the reply is
-/// queued, emptied after it arrived.
-type Answer<R> = Arc<Mutex<Option<R>>>;
-
-fn lock<R>(answer: &Answer<R>) -> std::sync::MutexGuard<'_, Option<R>> {
-    answer.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Sends the reply when it is dropped, so that every request that left is answered
-/// once, whatever becomes of it.
-struct Reply {
-    call: CallKey,
-    caller: ShardId,
-    replies: SyncSender<CallKey>,
-    mailboxes: Arc<[Mailbox]>,
-    /// Whether the caller has to be woken for it.
-    knocks: bool,
-}
-
-impl Reply {
-    fn mailbox(&self) -> &Mailbox {
-        &self.mailboxes[usize::from(self.caller.0)]
-    }
-
-    /// Sends it with all others of this turn: one waking for the caller, and one turn to take them.
-    fn send<C>(mut self, there: &Attached<C>) {
-        self.knocks = false;
-        there.target(self.caller).unannounced.set(true);
-    }
-}
-
-impl Drop for Reply {
-    fn drop(&mut self) {
-        // Room is reserved by the call's credit; the queue is gone only when the caller is.
-        if self.replies.try_send(self.call).is_ok() {
-            self.mailbox().mark();
-            if self.knocks {
-                self.mailbox().knock();
-            }
-        }
-    }
 }
 
 impl<C: 'static> Mesh<C> {
     /// Which shard this is.
     pub fn me(&self) -> ShardId {
-        self.0.me
+        self.0.mailbox.me()
     }
 
     /// How many shards the mesh has.
     pub fn shards(&self) -> u16 {
-        self.0.targets.len() as u16
+        self.0.mailbox.shards()
     }
 
     /// To be held during a [`call`](Self::call) that may wait for a disk: a part of the credits stays free for
     /// those that do not. Given out in order; calls on this very shard need none.
     pub async fn long_call(&self, target: ShardId) -> Option<OwnedPermit> {
-        if target == self.0.me { None } else { Some(self.0.target(target).long_calls.acquire(1).await) }
+        if target == self.me() { None } else { Some(self.0.target(target).long_calls.acquire(1).await) }
     }
 
     /// Runs the future that `f` makes from the target's context, on the target, and returns its output. Calls
@@ -248,169 +150,133 @@ impl<C: 'static> Mesh<C> {
         R: Send + 'static,
         Fut: Future<Output = R> + 'static,
     {
-        if target == self.0.me {
+        let caller = self.me();
+        if target == caller {
             return Ok(f(Rc::clone(&self.0.context)).await);
         }
         let credit = self.0.target(target).credits.acquire(1).await;
-        let answer = Answer::<R>::default();
-        let arrival = self.send(target, credit, Arc::clone(&answer), f);
-        arrival.await;
-        let result = lock(&answer).take();
-        result.ok_or(ShardGone)
-    }
-
-    fn send<R, Fut>(
-        &self,
-        target: ShardId,
-        credit: OwnedPermit,
-        answer: Answer<R>,
-        f: impl FnOnce(Rc<C>) -> Fut + Send + 'static,
-    ) -> Arrival<C>
-    where
-        R: Send + 'static,
-        Fut: Future<Output = R> + 'static,
-    {
-        let reply = self.0.begin_call(credit);
-        let call = reply.call;
-        let request: Request<C> = Box::new(move |there: &Mesh<C>| {
-            let here = Rc::clone(&there.0);
+        let call = self.0.begin_call(target, credit)?;
+        let request: Request<C> = Box::new(move |there| {
+            let io = there.io.clone();
             let serve = async move {
-                let reply = reply;
-                let output = f(Rc::clone(&here.context)).await;
-                *lock(&answer) = Some(output);
-                reply.send(&here);
+                let output = f(Rc::clone(&there.context)).await;
+                there.mailbox.send(caller, Message::Reply(call, Box::new(output)));
             };
-            there.0.io.spawn("mesh call", serve).detach();
+            io.spawn("mesh call", serve).detach();
         });
-        self.0.send_request(target, request);
-        Arrival { mesh: self.clone(), call, arrived: false }
+        self.0.mailbox.send(target, Message::Request(request));
+        let output = Arrival { calls: &self.0.calls, call, arrived: false }.await?;
+        let Ok(output) = output.downcast() else { unreachable!("a reply has the type of its call") };
+        Ok(*output)
     }
 }
 
 impl<C> Attached<C> {
-    fn target(&self, shard: ShardId) -> &Target<C> {
+    fn target(&self, shard: ShardId) -> &Target {
         &self.targets[usize::from(shard.0)]
     }
 
-    fn mailbox(&self) -> &Mailbox {
-        &self.mailboxes[usize::from(self.me.0)]
+    fn begin_call(&self, target: ShardId, credit: OwnedPermit) -> Result<CallKey, ShardGone> {
+        if self.target(target).is_gone.get() {
+            return Err(ShardGone);
+        }
+        Ok(self.calls.borrow_mut().insert(Call { target, state: CallState::Waiting(None), _credit: credit }))
     }
 
-    fn begin_call(&self, credit: OwnedPermit) -> Reply {
-        let call = Call { state: CallState::Waiting(None), _credit: credit };
-        Reply {
-            call: self.calls.borrow_mut().insert(call),
-            caller: self.me,
-            replies: self.replies_out.clone(),
-            mailboxes: Arc::clone(&self.mailboxes),
-            knocks: true,
+    fn take(self: &Rc<Self>, delivery: Delivery<Message<C>>) {
+        for message in delivery.messages {
+            match message {
+                Message::Request(request) => request(Rc::clone(self)),
+                Message::Reply(call, output) => self.answer(call, Ok(output)),
+            }
+        }
+        if delivery.is_last {
+            self.give_up(delivery.from);
         }
     }
 
-    fn send_request(&self, target: ShardId, request: Request<C>) {
-        // If the target has ended, dropping the request sends the empty reply.
-        let sent = self.target(target).requests.try_send(request);
-        if sent.is_ok() {
-            self.mailboxes[usize::from(target.0)].mark();
-            self.target(target).unannounced.set(true);
-        }
+    /// A shard has ended: what it has not answered, it never will.
+    fn give_up(&self, shard: ShardId) {
+        self.target(shard).is_gone.set(true);
+        let is_open = |call: &Call| call.target == shard && !matches!(call.state, CallState::Answered(_));
+        let open: Vec<_> =
+            self.calls.borrow().iter().filter(|(_, call)| is_open(call)).map(|(key, _)| key).collect();
+        open.into_iter().for_each(|key| self.answer(key, Err(ShardGone)));
     }
 
-    fn arrived(&self, key: CallKey) {
-        let mut calls = self.calls.borrow_mut();
-        let call = &mut calls[key];
-        let ended = match std::mem::replace(&mut call.state, CallState::Answered) {
-            CallState::Waiting(waker) => Err(waker),
-            CallState::Abandoned => Ok(calls.remove(key)),
-            CallState::Answered => panic!("a call was answered twice"),
-        };
-        drop(calls);
-        match ended {
-            Ok(call) => drop(call),
-            Err(waker) => waker.into_iter().for_each(Waker::wake),
+    fn answer(&self, key: CallKey, output: Result<Output, ShardGone>) {
+        let before = std::mem::replace(&mut self.calls.borrow_mut()[key].state, CallState::Answered(output));
+        match before {
+            CallState::Waiting(waker) => waker.into_iter().for_each(Waker::wake),
+            CallState::Abandoned => drop(end_call(&self.calls, key)),
+            CallState::Answered(_) => panic!("a call was answered twice"),
         }
     }
+}
+
+/// Gives back its slot and its credit.
+fn end_call(calls: &RefCell<Slab<Call>>, key: CallKey) -> CallState {
+    let call = calls.borrow_mut().remove(key);
+    call.state
 }
 
 impl<C: 'static> Inbox for Attached<C> {
     fn drain(self: Rc<Self>) -> bool {
-        if !self.mailbox().has_mail.load(Ordering::Relaxed) {
-            return false;
-        }
-        // Cleared before looking: what is queued while we look sets it again.
-        self.mailbox().has_mail.swap(false, Ordering::AcqRel);
-        let mesh = Mesh(self);
-        let mut any = false;
-        let mut all = true;
-        let replies = MESH_MESSAGES_PER_TURN_MAX * mesh.0.targets.len();
-        let taken = mesh.0.replies_in.try_iter().take(replies).map(|call| mesh.0.arrived(call)).count();
-        any |= taken > 0;
-        all &= taken < replies;
-        for requests in &mesh.0.requests_in {
-            let limit = MESH_MESSAGES_PER_TURN_MAX;
-            let taken = requests.try_iter().take(limit).map(|request| request(&mesh)).count();
-            any |= taken > 0;
-            all &= taken < limit;
-        }
-        if !all {
-            mesh.0.mailbox().mark();
-        }
-        any
+        self.mailbox.receive(MESH_MESSAGES_PER_TURN_MAX * self.targets.len(), |delivery| self.take(delivery))
     }
 
     fn is_empty(&self) -> bool {
-        !self.mailbox().has_mail.load(Ordering::Acquire)
+        !self.mailbox.has_mail()
     }
 
-    fn announce(&self) {
-        for (target, mailbox) in self.targets.iter().zip(self.mailboxes.iter()) {
-            if target.unannounced.replace(false) {
-                mailbox.knock();
-            }
-        }
+    fn flush(&self) {
+        self.mailbox.flush();
+    }
+
+    fn close(&self) {
+        self.mailbox.close();
     }
 }
 
 /// Ready when the reply to a call has arrived.
-struct Arrival<C> {
-    mesh: Mesh<C>,
+struct Arrival<'a> {
+    calls: &'a RefCell<Slab<Call>>,
     call: CallKey,
     arrived: bool,
 }
 
-impl<C> Future for Arrival<C> {
-    type Output = ();
+impl Future for Arrival<'_> {
+    type Output = Result<Output, ShardGone>;
 
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let mut calls = self.mesh.0.calls.borrow_mut();
-        let state = &mut calls[self.call].state;
-        if let CallState::Waiting(waker) = state {
-            *waker = Some(cx.waker().clone());
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        if let CallState::Waiting(waker) = &mut self.calls.borrow_mut()[self.call].state {
+            waker.get_or_insert_with(|| cx.waker().clone()).clone_from(cx.waker());
             return Poll::Pending;
         }
-        let call = calls.remove(self.call);
-        drop(calls);
-        drop(call);
         self.arrived = true;
-        Poll::Ready(())
+        let CallState::Answered(output) = end_call(self.calls, self.call) else {
+            unreachable!("its caller is here")
+        };
+        Poll::Ready(output)
     }
 }
 
-impl<C> Drop for Arrival<C> {
+impl Drop for Arrival<'_> {
     fn drop(&mut self) {
         if self.arrived {
             return;
         }
-        let mut calls = self.mesh.0.calls.borrow_mut();
-        let state = std::mem::replace(&mut calls[self.call].state, CallState::Abandoned);
-        let call = matches!(state, CallState::Answered).then(|| calls.remove(self.call));
-        drop(calls);
-        drop(call);
+        let before = std::mem::replace(&mut self.calls.borrow_mut()[self.call].state, CallState::Abandoned);
+        if matches!(before, CallState::Answered(_)) {
+            end_call(self.calls, self.call);
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
     use std::thread;
     use std::time::Duration;
 
@@ -536,6 +402,28 @@ mod tests {
         }
         assert_eq!(*results.borrow(), [Err(ShardGone); 3]);
         io_a.shutdown();
+    }
+
+    /// A server's context holds its mesh, which therefore outlives the shard.
+    #[test]
+    fn the_last_reply_of_a_shard_arrives_and_later_calls_fail() {
+        let (io_a, a, io_b, _b) = pair();
+        let call =
+            |mesh: Mesh<Counter>| async move { mesh.call(ShardId(1), |there| async move { there.me }).await };
+        let first = io_a.spawn("caller", call(a.clone()));
+        [&io_a, &io_b].iter().for_each(|io| assert!(io.step(crate::io::Park::Poll).unwrap()));
+        io_b.shutdown();
+        assert_eq!(io_a.block_on(first).unwrap(), Ok(ShardId(1)));
+        assert_eq!(io_a.block_on(call(a)).unwrap(), Err(ShardGone));
+        io_a.shutdown();
+    }
+
+    #[test]
+    fn a_shard_that_never_starts_is_gone() {
+        let io = reactor();
+        let mesh = MeshEnd::wire(2).remove(0).attach(&io, Rc::new(()));
+        assert_eq!(io.block_on(mesh.call(ShardId(1), |_| async {})).unwrap(), Err(ShardGone));
+        io.shutdown();
     }
 
     #[test]

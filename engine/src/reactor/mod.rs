@@ -10,6 +10,7 @@
 //! It deliberately does not steal work, prioritise tasks or know what they are for.
 
 mod file;
+mod mailbox;
 mod mesh;
 mod op;
 mod queue;

@@ -30,8 +30,10 @@ pub(super) trait Inbox {
     fn drain(self: Rc<Self>) -> bool;
     /// Whether no message is known to wait.
     fn is_empty(&self) -> bool;
-    /// Wakes those to whom something was sent since the last call. Called before each driver turn.
-    fn announce(&self);
+    /// Delivers what was sent since the last call. Called before each driver turn.
+    fn flush(&self);
+    /// The same for the last time: the shard has ended.
+    fn close(&self);
 }
 
 struct Reactor {
@@ -144,7 +146,7 @@ impl Io {
 
     /// The driver's part of a turn, and what it brings.
     fn drive(&self, park: Park) -> io::Result<bool> {
-        self.0.inboxes.borrow().iter().for_each(|inbox| inbox.announce());
+        self.0.inboxes.borrow().iter().for_each(|inbox| inbox.flush());
         let park = self.park_for(park);
         let mut completions = self.0.completions.take();
         let turned = self.0.driver.turn(park, &mut completions);
@@ -227,8 +229,7 @@ impl Io {
     pub fn shutdown(&self) {
         let _stepping = Stepping::enter(&self.0.stepping);
         self.0.tasks.end_all(&self.0.queue, &self.0.batch);
-        let inboxes = self.0.inboxes.take();
-        drop(inboxes);
+        self.0.inboxes.take().into_iter().for_each(|inbox| inbox.close());
         self.0.tasks.end_all(&self.0.queue, &self.0.batch);
     }
 
