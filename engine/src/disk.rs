@@ -51,6 +51,7 @@ pub struct DiskRoom {
     looked: Cell<Option<Monotonic>>,
     /// Bytes acknowledged and not yet in segments.
     unwritten_bytes: Cell<u64>,
+    appended_bytes: Cell<u64>,
     /// A segment write met ENOSPC and has not succeeded since.
     full: Cell<bool>,
     /// Less than the reserve was free at the last look.
@@ -68,6 +69,7 @@ impl DiskRoom {
             total_bytes: Cell::new(0),
             looked: Cell::new(None),
             unwritten_bytes: Cell::new(0),
+            appended_bytes: Cell::new(0),
             full: Cell::new(false),
             short: Cell::new(false),
             awaited_writes: Histogram::default(),
@@ -176,6 +178,12 @@ impl DiskRoom {
     /// `bytes` were appended.
     pub fn appended(&self, bytes: u64) {
         self.unwritten_bytes.set(self.unwritten_bytes.get() + bytes);
+        self.appended_bytes.set(self.appended_bytes.get() + bytes);
+    }
+
+    /// Since the start, through the journal or past it.
+    pub fn appended_bytes(&self) -> u64 {
+        self.appended_bytes.get()
     }
 
     /// `bytes` were written to segments, or dropped with their log.

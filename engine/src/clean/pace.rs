@@ -17,7 +17,7 @@ pub(crate) struct Pace {
     volumes: Vec<Rc<Volume>>,
     bytes_per_second: Option<f64>,
     slice_began: Monotonic,
-    /// Journal position at the end of the last slice: it moves when something was appended.
+    /// Bytes that had been appended at the end of the last slice.
     appended: u64,
     /// Bytes moved ahead of what the bound allows, as time.
     debt: Duration,
@@ -61,5 +61,5 @@ impl Pace {
 }
 
 fn appended(volumes: &[Rc<Volume>]) -> u64 {
-    volumes.iter().flat_map(|volume| volume.journals()).map(|journal| journal.next_sequence()).sum()
+    volumes.iter().map(|volume| volume.room.appended_bytes()).sum()
 }
