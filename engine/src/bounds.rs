@@ -214,8 +214,8 @@ pub const CHUNK_GROWS_WITHIN_MS: u64 = 500;
 /// A tail chunk that is on disk and untouched for this long is dropped, milliseconds.
 pub const CHUNK_IDLE_MS: u64 = 10_000;
 
-/// Bytes of segment writes in flight per shard and directory. One of a log that does not wait for the disk counts as the largest:
-/// more at a time look like a disk that lags.
+/// Bytes of segment writes in flight per shard and directory. Bytes and not writes: a turn that takes a megabyte of appends
+/// has to write as much, in however many pieces.
 pub const SEGMENT_WRITES_BYTES_MAX: usize = 8 * CHUNK_BYTES_MAX;
 
 /// Logs whose turn to write full chunks has come. Where many are new, most of them wait for the kernel to make their files.

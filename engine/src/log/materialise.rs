@@ -14,8 +14,7 @@ use super::segment::FileKind;
 use super::tail::Chunk;
 use super::{Log, LogPosition};
 use crate::bounds::{
-    ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_SHARE_OF_ROOM, CHUNK_BYTES_MAX, CHUNK_IDLE_MS,
-    SEGMENT_WRITES_BYTES_MAX,
+    ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_SHARE_OF_ROOM, CHUNK_IDLE_MS, SEGMENT_WRITES_BYTES_MAX,
 };
 use crate::error::{AppendError, IoFailure};
 use crate::io::{AlignedBuf, PAGE_BYTES};
@@ -194,9 +193,7 @@ impl Log {
             // Beforehand: making a file takes as long as a write, and no disk.
             self.file_for(write.segment, end).await?;
         }
-        let is_durable = self.state.borrow().lane == Lane::Durable;
-        let counted = if is_durable { bytes.min(SEGMENT_WRITES_BYTES_MAX) } else { CHUNK_BYTES_MAX };
-        let _slot = self.volume().writes.acquire(counted).await;
+        let _slot = self.volume().writes.acquire(bytes.min(SEGMENT_WRITES_BYTES_MAX)).await;
         // Not before: the log may have been moved while it waited.
         let (file, path) = self.file_for(write.segment, end).await?;
         let position = write.file_start + write.from as u64;
