@@ -82,6 +82,21 @@ pub const CACHED_RELEASE_EVERY: Duration = Duration::from_millis(10);
 /// Ranges of segments that the kernel is told to write at a time, per shard and directory.
 pub const WRITE_BACKS_MAX: usize = 4;
 
+/// Bytes of each, joined from writes that follow one another; and after one that took so long. Then the kernel has filled the disk's
+/// queue by itself, each takes as long whatever its size, and appends wait for room although the disk makes some.
+pub const WRITE_BACK_BYTES: u64 = 1 << 20;
+pub const WRITE_BACK_QUEUED_BYTES: u64 = 4 << 20;
+pub const WRITE_BACK_QUEUED: Duration = Duration::from_millis(200);
+
+/// While the disk lags, so long passes before each [`CHECKPOINT_SYNCS_MAX`] syncs of logs that do not wait for it: thousands in a
+/// row would take all writes that it has.
+pub const LAGGING_SYNC_PAUSE: Duration = Duration::from_millis(500);
+
+/// Kernel workers of a shard's ring, for each log directory. Writes through the kernel's memory need one, and must find it beside
+/// all that may wait for the disk. They exist only while they are used.
+pub const WORKERS_PER_DIRECTORY: usize =
+    2 * CHECKPOINT_SYNCS_MAX + SEGMENT_CLOSINGS_MAX + 2 * WRITE_BACKS_MAX;
+
 /// A shard whose thread wanted its core for more than this share of the last milliseconds waits for that and not for the disk.
 pub const CORE_BUSY_SHARE: f64 = 0.75;
 pub const CORE_MEMORY: Duration = Duration::from_millis(20);
@@ -89,12 +104,15 @@ pub const CORE_MEMORY: Duration = Duration::from_millis(20);
 /// It asks the kernel no more often.
 pub const CORE_LOOK_EVERY: Duration = Duration::from_millis(5);
 
-/// What `os` and `memory` may leave to the kernel to write: one of so many bytes of the memory that there is. The kernel
-/// itself holds up whoever writes from about a sixth on (`vm.dirty_ratio`, `vm.dirty_background_ratio`).
-pub const WRITE_BEHIND_SHARE: u64 = 10;
+/// What `os` and `memory` may leave to the kernel to write: one of so many bytes of the memory that there is. With the cached
+/// journal that stays below a tenth (`vm.dirty_background_ratio`), from where on the kernel writes by itself: in an order of its
+/// own, and the journal over and over.
+pub const WRITE_BEHIND_SHARE: u64 = 16;
 
 /// Of that, the cached journal has at most one in so many.
 pub const CACHED_JOURNAL_SHARE: u64 = 4;
+
+const _: () = assert!(10 * (CACHED_JOURNAL_SHARE + 1) < WRITE_BEHIND_SHARE * CACHED_JOURNAL_SHARE);
 
 /// The disk lags while the kernel has more than one in so many of it to write, and while what it has written last had been there for
 /// longer: who writes past it waits as long.

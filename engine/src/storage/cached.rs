@@ -9,7 +9,9 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use super::Storage;
-use crate::bounds::{CACHED_RELEASE_EVERY, CHECKPOINT_EVERY_MS, JOURNAL_RETRY_MS, WRITE_BACKS_MAX};
+use crate::bounds::{
+    CACHED_RELEASE_EVERY, CHECKPOINT_EVERY_MS, JOURNAL_RETRY_MS, LAGGING_SYNC_PAUSE, WRITE_BACKS_MAX,
+};
 use crate::error::IoFailure;
 use crate::journal::Lane;
 use crate::log::{Goal, Log};
@@ -98,13 +100,7 @@ impl Storage {
             if due.is_empty() || volume.failure().is_some() {
                 continue;
             }
-            let synced = |log: Rc<Log>| async move {
-                let _ = log.write_out(Goal::Committed).await?;
-                let reached = log.sync_behind().await?;
-                log.note_synced(reached);
-                Ok(())
-            };
-            for (log, failure) in failed_of(self.each(due, synced).await) {
+            for (log, failure) in failed_of(self.each(due, sync_cached).await) {
                 if !failure.is_no_space() {
                     tracing::error!("{}: {failure}; it is tried again", log.name());
                 }
@@ -112,6 +108,17 @@ impl Storage {
             volume.checkpoint_stale.set(true);
         }
     }
+}
+
+async fn sync_cached(log: Rc<Log>) -> Result<(), IoFailure> {
+    let volume = log.volume();
+    if volume.behind.lags() {
+        volume.io().sleep(LAGGING_SYNC_PAUSE).await;
+    }
+    let _ = log.write_out(Goal::Committed).await?;
+    let reached = log.sync_behind().await?;
+    log.note_synced(reached);
+    Ok(())
 }
 
 /// Those of which the work failed.

@@ -10,7 +10,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-use crate::bounds::{WRITE_BEHIND_LAG, WRITE_BEHIND_LAG_SHARE, WRITE_BEHIND_SYNC_SHARE};
+use crate::bounds::{
+    WRITE_BACK_BYTES, WRITE_BACK_QUEUED, WRITE_BACK_QUEUED_BYTES, WRITE_BEHIND_LAG, WRITE_BEHIND_LAG_SHARE,
+    WRITE_BEHIND_SYNC_SHARE,
+};
 use crate::error::IoFailure;
 use crate::io::{Monotonic, OpenMode};
 use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
@@ -27,6 +30,8 @@ pub(crate) struct WriteBehind {
     forgets: Cell<u64>,
     /// For how long the kernel had the range that was written last.
     kept: Cell<Duration>,
+    /// Until then the disk's queue counts as full of what others write.
+    queued_until: Cell<Monotonic>,
     added: Notify,
 }
 
@@ -63,7 +68,23 @@ struct Range {
     len: u64,
     /// When the kernel got it.
     given: Monotonic,
-    _room: OwnedPermit,
+    room: Vec<OwnedPermit>,
+}
+
+impl Range {
+    fn bytes(&self) -> u64 {
+        self.room.iter().map(|room| room.permits() as u64).sum()
+    }
+
+    /// A write begins where the last one ended, or with its last page.
+    fn goes_on_in(&self, next: &Range) -> bool {
+        self.file.id() == next.file.id() && (self.offset..=self.offset + self.len).contains(&next.offset)
+    }
+
+    fn join(&mut self, next: Range) {
+        self.len = self.len.max(next.offset + next.len - self.offset);
+        self.room.extend(next.room);
+    }
 }
 
 impl Queue {
@@ -80,17 +101,24 @@ impl Queue {
         }
     }
 
-    fn next(&mut self) -> Option<(PathBuf, Range)> {
+    /// The oldest range of the file whose turn it is, with those that follow on within `bytes_max`.
+    fn next(&mut self, bytes_max: u64) -> Option<(PathBuf, Range)> {
         let path = self.ready.pop_front()?;
         let file = self.files.get_mut(&path)?;
         file.is_awaited = true;
-        Some((path, file.ranges.pop_front()?))
+        let mut range = file.ranges.pop_front()?;
+        while let Some(next) =
+            file.ranges.pop_front_if(|next| range.len + next.len <= bytes_max && range.goes_on_in(next))
+        {
+            range.join(next);
+        }
+        Some((path, range))
     }
 
     /// A range of the file is written, or lost.
     fn finish(&mut self, path: PathBuf, range: &Range) {
         let Some(file) = self.files.get_mut(&path) else { return };
-        file.bytes -= range.len;
+        file.bytes -= range.bytes();
         file.is_awaited = false;
         if file.ranges.is_empty() {
             self.files.remove(&path);
@@ -112,6 +140,7 @@ impl WriteBehind {
             open_files: Rc::default(),
             forgets: Cell::new(0),
             kept: Cell::new(Duration::ZERO),
+            queued_until: Cell::default(),
             added: Notify::new(),
         }
     }
@@ -161,7 +190,7 @@ impl WriteBehind {
     /// The kernel has taken these bytes of a file.
     pub fn add(&self, open: OpenBehind, path: &Path, offset: u64, room: OwnedPermit, given: Monotonic) {
         let is_current = open.forgets == self.forgets.get();
-        let range = Range { file: open.file, offset, len: room.permits() as u64, given, _room: room };
+        let range = Range { file: open.file, offset, len: room.permits() as u64, given, room: vec![room] };
         let mut queue = self.queue.borrow_mut();
         queue.add(path, range, is_current);
         self.open_files.set(queue.files.len());
@@ -188,15 +217,25 @@ impl WriteBehind {
     pub async fn write_next(&self, io: &Io) -> Result<(), IoFailure> {
         let (path, range) = loop {
             let added = self.added.notified();
-            let next = self.queue.borrow_mut().next();
+            let is_queued = io.recent() < self.queued_until.get();
+            let next = self.queue.borrow_mut().next(if is_queued {
+                WRITE_BACK_QUEUED_BYTES
+            } else {
+                WRITE_BACK_BYTES
+            });
             match next {
                 Some(next) => break next,
                 None => added.await,
             }
         };
+        let began = io.now();
         let written = range.file.write_back(range.offset, range.len).await;
         let outcome = written.map_err(|error| IoFailure::new("write", &path, error));
-        self.kept.set(io.now().since(range.given));
+        let now = io.now();
+        self.kept.set(now.since(range.given));
+        if now.since(began) >= WRITE_BACK_QUEUED {
+            self.queued_until.set(now.after(WRITE_BACK_QUEUED));
+        }
         let mut queue = self.queue.borrow_mut();
         queue.finish(path, &range);
         self.open_files.set(queue.files.len());

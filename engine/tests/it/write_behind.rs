@@ -111,6 +111,23 @@ fn a_burst_opens_no_file_for_each_write() {
     assert_eq!(ids(&server, id), (1..=6_000).collect::<Vec<_>>());
 }
 
+/// Behind a long queue of the disk each wait for a range takes as long, whatever its size. Producers must not get room for one small
+/// write at a time.
+#[test]
+fn ranges_that_follow_on_are_waited_for_together() {
+    let (world, server, id) = with_room_behind(10, 8 << 20);
+    in_one_file(&server, &[id]);
+    let wait = Duration::from_secs(10);
+    world.inject(Fault::stall(wait).on(OpKind::WriteBack));
+    let begun = world.now();
+    fill(&server, id, 1..=8_000);
+    let waits = world.now().since(begun).as_secs() / wait.as_secs();
+    assert!((4..=12).contains(&waits), "40 MB took {waits} waits");
+    drop(server);
+    let server = Server::start(&world.process_kill(), &engine_options(1));
+    assert_eq!(ids(&server, id).last(), Some(&8_000));
+}
+
 /// The kernel may have something of a topic's files when another of its name is made.
 #[test]
 fn a_topic_does_not_get_the_files_of_one_that_was_deleted() {

@@ -161,7 +161,7 @@ pub static BROKER_KEYS: &[Key] = &[
     Key::new("transaction.state.log.segment.bytes", Kind::Int, Some("104857600"), "Size of that topic's segments, when it is created.").check(Check::Min(14)),
     Key::new("transactional.id.expiration.ms", Kind::Int, Some("604800000"), "How long a transactional id is remembered after its last transaction.").check(Check::Min(1)),
     Key::new("unclean.leader.election.enable", Kind::Boolean, Some("false"), "Default of the topic's unclean.leader.election.enable; the controller's counts."),
-    Key::new("write.behind.bytes", Kind::Long, Some("-1"), "What is acknowledged with os or memory and may wait in the kernel's memory for the disk, over all shards; -1 is a tenth of the memory that the machine or container has left at the start.").check(Check::MinusOneOrMin(1_048_576)),
+    Key::new("write.behind.bytes", Kind::Long, Some("-1"), "What is acknowledged with os or memory and may wait in the kernel's memory for the disk, over all shards; -1 is a sixteenth of the memory that the machine or container has left at the start.").check(Check::MinusOneOrMin(1_048_576)),
     Key::new("zookeeper.clientCnxnSocket", Kind::String, None, "With TLS to ZooKeeper: org.apache.zookeeper.ClientCnxnSocketNetty, which Kafka needs here and Thalweg does not."),
     Key::new("zookeeper.connect", Kind::String, None, "The cluster's ZooKeeper: HOST:PORT of each server, separated by commas, and /PATH if the cluster lies below one."),
     Key::new("zookeeper.connection.timeout.ms", Kind::Int, None, "How long a start waits for ZooKeeper before it gives up; without it, for ever."),
