@@ -336,6 +336,17 @@ const _: () = assert!(ALLOCATE_BYTES_MIN.is_multiple_of(crate::io::PAGE_BYTES as
 /// while more than half of them are free.
 pub const COLD_READS_MAX: usize = 2;
 
+/// For so long after an append consumers' cold reads are paced: a few appends a second cost a replay little.
+pub const COLD_PACED_FOR: Duration = Duration::from_millis(10);
+
+/// They get so many times what is appended in any case, as it was over so long, and wait no longer for a chunk.
+pub const CATCH_UP_FACTOR: f64 = 3.0;
+pub const PRODUCED_RATE_WINDOW: Duration = Duration::from_millis(100);
+pub const COLD_WAIT_MAX: Duration = Duration::from_millis(50);
+
+/// A log's newest chunks that tell how fast it grows.
+pub const GROWTH_CHUNKS: usize = 8;
+
 /// Cold reads in flight per directory in recovery, when nobody appends.
 pub const RECOVERY_READS_MAX: usize = 8;
 

@@ -319,6 +319,10 @@ impl Log {
             let now_ms = self.io.wall_clock_ms();
             produced.note(&mut state.producers, &mut state.transactions, place, now_ms);
         }
+        if !state.options.uses_reserve {
+            // Not offsets: a consumer would give way to its own commits.
+            self.cold.pace.note_appended(batch.len(), now);
+        }
         let entry = Entry { partition: self.id, bytes: stored, gap: gap_between(follows, base_offset) };
         let ticket = self.submit(state, &journal, entry, admitted);
         drop(guard);

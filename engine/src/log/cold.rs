@@ -6,9 +6,11 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::Path;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::cold_pace::ColdPace;
 use super::large::LargeBatches;
 use crate::bounds::{CACHED_INDEXES_MAX, COLD_CHUNK_BYTES, READ_AHEAD_CHUNKS};
 use crate::error::IoFailure;
@@ -49,6 +51,7 @@ pub struct ColdCache {
     next_key: Cell<u64>,
     reads_max: usize,
     reads: Semaphore,
+    pub(super) pace: ColdPace,
     /// Chunks that a reader wanted: those that were here, and the others.
     wanted: Cell<(u64, u64)>,
     large: LargeBatches,
@@ -65,10 +68,13 @@ pub(super) struct ColdSource<'a> {
     pub valid: u64,
     /// The kernel may have some in its memory alone.
     pub is_behind: bool,
+    /// How long a read may give way to appends.
+    pub patience: Duration,
 }
 
 impl ColdCache {
-    pub fn new(io: &Io, bytes_max: usize, reads_max: usize) -> Rc<ColdCache> {
+    /// `paced_rate`: bytes that consumers read in a second beside producers; None for as many as they can.
+    pub fn new(io: &Io, bytes_max: usize, reads_max: usize, paced_rate: Option<u64>) -> Rc<ColdCache> {
         Rc::new(ColdCache {
             io: io.clone(),
             bytes_max,
@@ -78,6 +84,7 @@ impl ColdCache {
             next_key: Cell::new(0),
             reads_max,
             reads: Semaphore::new(reads_max),
+            pace: ColdPace::new(paced_rate),
             wanted: Cell::default(),
             large: LargeBatches::default(),
         })
@@ -165,6 +172,10 @@ impl ColdCache {
         wanted: usize,
     ) -> Result<Bytes, IoFailure> {
         let loading = Loading { cache: self, key };
+        let wait = self.pace.take_turn(wanted, source.patience, self.io.now());
+        if !wait.is_zero() {
+            self.io.sleep(wait).await;
+        }
         let _turn = self.read_turn().await;
         let file = if source.is_behind {
             // A direct read would wait for the disk.
@@ -205,6 +216,9 @@ impl ColdCache {
 
     /// Reads the chunks after `index` in the background, for a reader that moves forward.
     pub(super) fn read_ahead(self: &Rc<Self>, source: ColdSource<'_>, index: u64) {
+        if !source.patience.is_zero() && self.pace.is_crowded(self.io.recent()) {
+            return;
+        }
         let last = source.valid.saturating_sub(1) / COLD_CHUNK_BYTES as u64;
         for ahead in index + 1..=last.min(index + READ_AHEAD_CHUNKS) {
             let key = (source.log, source.segment, ahead);
@@ -218,9 +232,12 @@ impl ColdCache {
             let (cache, volume, path) =
                 (Rc::clone(self), Rc::clone(source.volume), source.path.to_path_buf());
             let ColdSource { log, segment, valid, is_behind, .. } = source;
+            // It is not needed before those in front of it.
+            let patience = source.patience.mul_f64((ahead - index) as f64);
             self.io
                 .spawn("read ahead", async move {
-                    let source = ColdSource { volume: &volume, path: &path, log, segment, valid, is_behind };
+                    let source =
+                        ColdSource { volume: &volume, path: &path, log, segment, valid, is_behind, patience };
                     // The reader that comes for it will see the error itself.
                     drop(cache.load(source, key, wanted).await);
                 })

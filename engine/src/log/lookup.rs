@@ -3,6 +3,7 @@
 //! Segments and the time index narrow it down to one batch; only that batch is unpacked, to a bound.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, Codec, Records, TimestampType};
@@ -212,6 +213,7 @@ impl Log {
 
     fn unreadable(&self, offset: i64, what: &str) -> ReadError {
         let segment = ColdSegment {
+            patience: Duration::ZERO,
             base_offset: 0,
             volume: self.volume(),
             path: self.directory(),

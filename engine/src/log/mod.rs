@@ -9,6 +9,7 @@
 mod append;
 mod closing;
 mod cold;
+mod cold_pace;
 mod compact;
 mod companions;
 mod copy;

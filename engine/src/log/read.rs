@@ -6,11 +6,13 @@
 
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::cold::ColdSource;
+use super::cold_pace;
 use super::segment::{FileKind, Phase};
 use super::{Log, LogPosition, LogState};
 use crate::batch::BatchHeader;
@@ -67,6 +69,8 @@ pub(super) struct ColdSegment {
     pub valid: u64,
     /// What the files held when this was looked up: see `Log::content`.
     pub content: u64,
+    /// How long its reader may give way to appends, for each chunk.
+    pub patience: Duration,
 }
 
 pub(super) const OFFSETS_GO_BACK: &str = "its offsets lie below those of the batch before it";
@@ -186,6 +190,7 @@ impl Log {
         let mut offset = request.offset;
         loop {
             let Some(segment) = self.cold_segment(offset) else { return Err(ReadError::Removed) };
+            let segment = ColdSegment { patience: self.patience(request, isolation), ..segment };
             let start = self.seek(&segment, offset).await?;
             if let Some(first) = start {
                 return self.collect(&segment, first, request, isolation).await;
@@ -214,6 +219,14 @@ impl Log {
                 return Ok(slice);
             }
         }
+    }
+
+    /// Consumers give way to appends. Followers have a pace of their own, and clients wait for what the server reads for itself.
+    fn patience(&self, request: &ReadRequest, isolation: Isolation) -> Duration {
+        if request.once || isolation == Isolation::Replica {
+            return Duration::ZERO;
+        }
+        cold_pace::patience(self.state.borrow().tail.growth_rate(self.io.recent()))
     }
 
     /// The segment that would hold `offset`, as far as it is on disk.
@@ -455,6 +468,7 @@ impl Log {
             segment: segment.base_offset,
             valid: segment.valid,
             is_behind: segment.volume.behind.has(&segment.path),
+            patience: segment.patience,
         }
     }
 
@@ -519,6 +533,13 @@ impl LogState {
     pub(super) fn cold_view(&self, log: &Log, base_offset: i64, bytes: u64) -> ColdSegment {
         let path = FileKind::Log.path(&log.directory(), base_offset);
         let valid = self.written_bytes(base_offset, bytes);
-        ColdSegment { base_offset, volume: log.volume(), path, valid, content: log.content.get() }
+        ColdSegment {
+            base_offset,
+            volume: log.volume(),
+            path,
+            valid,
+            content: log.content.get(),
+            patience: Duration::ZERO,
+        }
     }
 }

@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_GROWS_WITHIN_MS};
+use crate::bounds::{CHUNK_BYTES_MIN, CHUNK_GROWS_WITHIN_MS, GROWTH_CHUNKS};
 use crate::io::{AlignedBuf, Monotonic, PAGE_BYTES, SharedRegion};
 
 /// Where a batch lies in a chunk.
@@ -334,6 +334,14 @@ impl Tail {
             .iter()
             .find(|chunk| chunk.end_offset > offset)
             .and_then(|chunk| chunk.sequence_from(offset))
+    }
+
+    /// Bytes that were appended in a second, lately.
+    pub fn growth_rate(&self, now: Monotonic) -> f64 {
+        let newest = self.chunks.iter().rev().take(GROWTH_CHUNKS);
+        let (bytes, since) =
+            newest.fold((0, now), |(bytes, _), chunk| (bytes + chunk.filled() - chunk.carry, chunk.created));
+        bytes as f64 / now.since(since).as_secs_f64().max(1e-6)
     }
 
     /// Whether a sealed chunk waits to be written. Chunks are written in order.

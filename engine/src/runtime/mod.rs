@@ -39,6 +39,8 @@ pub struct EngineOptions {
     pub shared_syncs: SharedSyncs,
     /// Memory for tail chunks and cold chunks of all shards together, bytes.
     pub cache_bytes: u64,
+    /// Bytes that a shard reads from segments for consumers in a second while it takes appends. None: as many as it can.
+    pub cold_read_rate: Option<u64>,
     /// Other brokers may have copies of the logs: what consumers see of each is told (`Log::tell_high_watermark`).
     pub in_cluster: bool,
     /// How long a shard that has been busy looks for work before its thread sleeps, at most; zero never.
@@ -191,6 +193,7 @@ pub fn seeds(options: &EngineOptions, recovered: &Recovered) -> Vec<StorageSeed>
         direct_bytes_min: options.direct_bytes_min,
         shared_syncs: options.shared_syncs,
         in_cluster: options.in_cluster,
+        cold_read_rate: options.cold_read_rate,
         cache_bytes: usize::try_from(options.cache_bytes / u64::from(shards)).unwrap_or(usize::MAX),
         options: Arc::clone(&default_options),
         retention_check_interval: options.retention_check_interval,

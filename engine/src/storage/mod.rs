@@ -59,6 +59,8 @@ pub struct StorageSeed {
     /// Other brokers may have copies of the logs.
     pub in_cluster: bool,
     pub cache_bytes: usize,
+    /// Bytes that a shard reads from segments for consumers in a second while it takes appends. None: as many as it can.
+    pub cold_read_rate: Option<u64>,
     pub options: Arc<LogOptions>,
     pub retention_check_interval: Duration,
     pub cleaner: CleanerOptions,
@@ -102,7 +104,8 @@ impl Storage {
     /// takes only its partitions.
     pub async fn open(io: &Io, seed: StorageSeed) -> Result<Rc<Storage>, IoFailure> {
         let volumes = open_volumes(io, &seed).await?;
-        let cold = ColdCache::new(io, seed.cache_bytes / 2, crate::bounds::COLD_READS_MAX);
+        let cold =
+            ColdCache::new(io, seed.cache_bytes / 2, crate::bounds::COLD_READS_MAX, seed.cold_read_rate);
         let storage = Rc::new(Storage {
             io: io.clone(),
             shard: seed.shard,

@@ -41,6 +41,7 @@ pub fn engine_options(shards: u16) -> EngineOptions {
         direct_bytes_min: u64::MAX,
         shared_syncs: SharedSyncs::Never,
         cache_bytes: 2 << 20,
+        cold_read_rate: Some(256 << 20),
         in_cluster: false,
         idle_poll: Duration::ZERO,
         default_log_options: small_options(),

@@ -5,6 +5,7 @@
 
 mod batch;
 mod closing;
+mod cold_readers;
 mod compaction;
 mod copies;
 mod corruption;

@@ -157,6 +157,7 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
         direct_bytes_min: DIRECT_BYTES_MIN,
         shared_syncs: SharedSyncs::default(),
         cache_bytes: config.cache_bytes,
+        cold_read_rate: config.cold_read_rate,
         in_cluster: false,
         idle_poll: config.idle_poll,
         default_log_options: (*config.topic_defaults.log).clone(),

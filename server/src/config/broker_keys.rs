@@ -17,6 +17,7 @@ pub static BROKER_KEYS: &[Key] = &[
     Key::new("cache.bytes", Kind::Long, Some("268435456"), "Memory for the tails of partitions and for read-ahead, over all shards.").check(Check::Min(16_777_216)),
     Key::new("cluster.controller.enable", Kind::Boolean, Some("true"), "Whether this broker may become the controller of its cluster."),
     Key::new("cluster.mode", Kind::String, Some("auto"), "alone: one broker with embedded metadata. zookeeper: a member of the cluster of zookeeper.connect. auto: what log.dirs hold, and where they are empty a member if zookeeper.connect names a ZooKeeper; one of this machine that is not running does not count.").check(Check::OneOf(&["auto", "alone", "zookeeper"])),
+    Key::new("cold.read.bytes.per.second", Kind::Long, Some("268435456"), "What a shard reads from the disk for consumers while producers write to it, so that these do not wait behind a replay. Consumers get more where they would not catch up otherwise. -1: as much as it can.").check(Check::MinusOneOrMin(8 << 20)),
     Key::new("compression.type", Kind::String, Some("producer"), "Default of the topic's compression.type.").check(Check::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])),
     Key::new("connection.failed.authentication.delay.ms", Kind::Int, Some("100"), "How long a client whose authentication has failed waits for the answer.").check(Check::Min(0)),
     Key::new("connections.max.idle.ms", Kind::Long, Some("600000"), "Close a connection that has been silent for this long; negative keeps it."),

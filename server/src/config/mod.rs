@@ -110,6 +110,8 @@ pub struct BrokerConfig {
     pub write_behind_bytes: Option<u64>,
     /// `cache.bytes`: bound of the engine's memory for tails and read-ahead, over all shards.
     pub cache_bytes: u64,
+    /// `cold.read.bytes.per.second`; None for no bound (-1).
+    pub cold_read_rate: Option<u64>,
     /// `idle.poll.us`: how long a shard that has been busy looks for work before its
     /// thread sleeps; zero never.
     pub idle_poll: Duration,

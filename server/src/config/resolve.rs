@@ -79,6 +79,7 @@ pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Ve
         journal_bytes: reader.unsigned("journal.bytes")?,
         write_behind_bytes: u64::try_from(reader.number("write.behind.bytes")?).ok(),
         cache_bytes: reader.unsigned("cache.bytes")?,
+        cold_read_rate: u64::try_from(reader.number("cold.read.bytes.per.second")?).ok(),
         idle_poll: Duration::from_micros(reader.unsigned("idle.poll.us")?),
         kernel_tls: reader.flag("tls.kernel.enable")?,
         partitions_default: reader.int("num.partitions")?,

@@ -1,0 +1,73 @@
+//! How fast consumers get old records from the disk while the shard takes new ones.
+//!
+//! Left alone, a replay reads, checks and sends megabytes in one go, and appends wait behind them for core and disk. So beside
+//! producers its reads are spread out evenly, at a rate that is set. Without producers nothing waits.
+//!
+//! Invariant: this never keeps a consumer from catching up. All together get a multiple of what the shard takes, and each, however
+//! many they are, a multiple of what its own log takes.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use crate::bounds::{CATCH_UP_FACTOR, COLD_CHUNK_BYTES, COLD_PACED_FOR, COLD_WAIT_MAX, PRODUCED_RATE_WINDOW};
+use crate::io::Monotonic;
+
+/// See the module. One per shard.
+#[derive(Default)]
+pub(super) struct ColdPace {
+    /// None: nothing waits.
+    bytes_per_second: Option<f64>,
+    /// Until then the last append counts.
+    paced_until: Cell<Monotonic>,
+    /// Since when so many bytes were appended.
+    window: Cell<(Monotonic, u64)>,
+    /// Bytes in a second, in the window before that.
+    produced_rate: Cell<f64>,
+    /// When the reads that have their turn will have had their time.
+    next_turn: Cell<Monotonic>,
+}
+
+impl ColdPace {
+    pub fn new(bytes_per_second: Option<u64>) -> ColdPace {
+        ColdPace { bytes_per_second: bytes_per_second.map(|rate| rate.max(1) as f64), ..ColdPace::default() }
+    }
+
+    pub fn note_appended(&self, bytes: usize, now: Monotonic) {
+        self.paced_until.set(now.after(COLD_PACED_FOR));
+        let (began, before) = self.window.get();
+        let (passed, bytes) = (now.since(began), before + bytes as u64);
+        if passed < PRODUCED_RATE_WINDOW {
+            return self.window.set((began, bytes));
+        }
+        self.produced_rate.set(bytes as f64 / passed.as_secs_f64());
+        self.window.set((now, 0));
+    }
+
+    /// Bytes in a second; None while nothing waits.
+    fn rate(&self, now: Monotonic) -> Option<f64> {
+        let set = self.bytes_per_second.filter(|_| now < self.paced_until.get())?;
+        Some(set.max(self.produced_rate.get() * CATCH_UP_FACTOR))
+    }
+
+    /// So many reads wait for their turn that none should be begun ahead of need.
+    pub fn is_crowded(&self, now: Monotonic) -> bool {
+        self.next_turn.get().since(now) > COLD_WAIT_MAX / 2
+    }
+
+    /// How long a read of `bytes` has to wait. One whose `patience` ends before its turn goes without one.
+    pub fn take_turn(&self, bytes: usize, patience: Duration, now: Monotonic) -> Duration {
+        let Some(rate) = self.rate(now) else { return Duration::ZERO };
+        let wait = self.next_turn.get().since(now);
+        if wait >= patience {
+            return patience;
+        }
+        self.next_turn.set(now.after(wait + Duration::from_secs_f64(bytes as f64 / rate)));
+        wait
+    }
+}
+
+/// How long a consumer may wait for each chunk of a log that grows by so many bytes in a second.
+pub(super) fn patience(growth_rate: f64) -> Duration {
+    let seconds = COLD_CHUNK_BYTES as f64 / (growth_rate.max(1.0) * CATCH_UP_FACTOR);
+    Duration::from_secs_f64(seconds).min(COLD_WAIT_MAX)
+}

@@ -1,0 +1,111 @@
+//! Readers of old records beside producers: they give way, and catch up all the same. All times are simulated ones.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine::log::{Isolation, LogOptions, ReadRequest};
+use thalweg_engine::runtime::EngineOptions;
+
+use crate::faults::{append, create, numbered};
+use crate::harness::{Server, engine_options};
+
+const RATE: u64 = 8 << 20;
+const BATCHES: u64 = 400;
+const BATCH_BYTES: usize = 100_000;
+const READ_FOR: Duration = Duration::from_millis(500);
+
+/// A server that was started on a long log.
+fn with_old_records(cold_read_rate: Option<u64>) -> (Server, PartitionId) {
+    let world = SimWorld::new(SimOptions::new(1));
+    let default_log_options = LogOptions { retention_ms: None, ..LogOptions::default() };
+    let options =
+        EngineOptions { cold_read_rate, cache_bytes: 16 << 20, default_log_options, ..engine_options(1) };
+    let server = Server::start(&world, &options);
+    let id = create(&server, 1);
+    server.set_options(id, options.default_log_options.clone());
+    for number in 0..BATCHES {
+        append(&server, id, numbered(number, BATCH_BYTES)).unwrap();
+    }
+    server.shutdown().unwrap();
+    drop(server);
+    (Server::start(&world.process_kill(), &options), id)
+}
+
+fn another_log(server: &Server, uses_reserve: bool) -> PartitionId {
+    let id = create(server, 2);
+    server.set_options(id, LogOptions { uses_reserve, retention_ms: None, ..LogOptions::default() });
+    id
+}
+
+/// From now on, and for a while before anything else happens.
+fn produce(server: &Server, id: PartitionId, bytes_per_second: u64) {
+    let (io, log) = (server.runner.io(0).clone(), server.log(id).unwrap());
+    let appends = async move {
+        let began = io.now();
+        for number in 1..1_000 {
+            log.append(numbered(number, bytes_per_second as usize / 200)).await.unwrap();
+            io.sleep_until(began.after(Duration::from_millis(5 * number))).await;
+        }
+    };
+    server.runner.io(0).spawn("producer", appends).detach();
+    server.runner.run_for(Duration::from_millis(300)).unwrap();
+}
+
+/// What the slowest of some readers gets, each at a place of its own, as a multiple of [`RATE`].
+fn replay(server: &Server, id: PartitionId, readers: u64, isolation: Isolation) -> f64 {
+    let start = |reader| {
+        let (log, bytes) = (server.log(id).unwrap(), Rc::new(Cell::new(0)));
+        let (counted, mut offset) = (Rc::clone(&bytes), (BATCHES / readers * reader) as i64);
+        let reads = async move {
+            while offset < BATCHES as i64 {
+                let request = ReadRequest { offset, max_bytes: 256 << 10, at_least_one: true, once: false };
+                let slice = log.read_isolated(request, isolation).await.unwrap();
+                counted.set(counted.get() + slice.total_bytes);
+                offset = slice.next_offset;
+            }
+        };
+        (server.runner.io(0).spawn("reader", reads), bytes)
+    };
+    let running: Vec<_> = (0..readers).map(start).collect();
+    server.runner.run_for(READ_FOR).unwrap();
+    let least = running.iter().map(|(_, bytes)| bytes.get()).min().unwrap();
+    least as f64 / READ_FOR.as_secs_f64() / RATE as f64
+}
+
+#[test]
+fn beside_producers_a_replay_gets_the_rate_that_is_set() {
+    let (server, id) = with_old_records(Some(RATE));
+    assert!(replay(&server, id, 1, Isolation::Uncommitted) > 5.0, "nobody produces");
+    produce(&server, another_log(&server, false), RATE / 100);
+    let paced = replay(&server, id, 1, Isolation::Uncommitted);
+    assert!((0.8..1.3).contains(&paced), "{paced}");
+    assert!(replay(&server, id, 1, Isolation::Replica) > 5.0, "followers have a pace of their own");
+}
+
+#[test]
+fn nothing_waits_without_a_rate_or_for_committed_offsets() {
+    for (rate, uses_reserve) in [(None, false), (Some(RATE), true)] {
+        let (server, id) = with_old_records(rate);
+        produce(&server, another_log(&server, uses_reserve), RATE / 100);
+        assert!(replay(&server, id, 1, Isolation::Uncommitted) > 5.0, "{rate:?}");
+    }
+}
+
+#[test]
+fn a_replay_gets_more_than_the_shard_takes() {
+    let (server, id) = with_old_records(Some(RATE));
+    produce(&server, another_log(&server, false), RATE * 2);
+    let got = replay(&server, id, 1, Isolation::Uncommitted);
+    assert!(got > 4.0, "{got}");
+}
+
+#[test]
+fn each_of_many_readers_gains_on_its_log() {
+    let (server, id) = with_old_records(Some(RATE));
+    produce(&server, id, RATE);
+    let got = replay(&server, id, 4, Isolation::Uncommitted);
+    assert!(got > 2.0, "{got}");
+}
