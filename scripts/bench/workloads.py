@@ -118,9 +118,17 @@ def cold_readers(bench, column):
     with bench.filled_topic(column) as topic:
         alone = produced(bench.measure(column, "without-readers", *load))
         bench.drop_page_cache()
-        with bench.beside(column, *COLD_READERS, topic=topic):
+        with bench.beside(column, *COLD_READERS, topic=topic) as replay:
             read = produced(bench.measure(column, "with-readers", *load))
-    return {"p99 us without": alone["p99 us"], "p99 us with": read["p99 us"], "p99 with/without": read["p99 us"] / alone["p99 us"]}
+    return {"p99 us without": alone["p99 us"], "p99 us with": read["p99 us"], "p99 with/without": read["p99 us"] / alone["p99 us"],
+            "readers MB/s": slowest_stretch(replay, bench.options.seconds) / 1e6}
+
+
+def slowest_stretch(intervals: list[dict[str, float]], seconds: float) -> float:
+    """Bytes consumed in a second, in the slowest stretch of that length: readers are there before the producers, and after them."""
+    count = min(max(round(seconds / intervals[0]["seconds"]), 1), len(intervals))
+    stretches = (intervals[first:first + count] for first in range(len(intervals) - count + 1))
+    return min(sum(one["consumed_bytes"] for one in some) / sum(one["seconds"] for one in some) for some in stretches)
 
 
 def bare_write_us(directory, seconds):
