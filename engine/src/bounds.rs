@@ -146,6 +146,10 @@ pub const COMMITS_IN_FLIGHT_MAX: usize = 2;
 /// Payload bytes for which a further commit is started beside those in flight; less waits and gathers.
 pub const COMMIT_BYTES_WORTH_A_WRITE: usize = 64 << 10;
 
+/// On a crowded core others go first so often at most, before a commit that has fewer bytes.
+pub const COMMIT_YIELDS_MAX: usize = 4;
+pub const COMMIT_YIELDS_BELOW_BYTES: usize = 256 << 10;
+
 /// Batches of one commit.
 pub const COMMIT_ENTRIES_MAX: usize = 8192;
 

@@ -281,6 +281,12 @@ pub trait Driver {
         Duration::ZERO
     }
 
+    /// Whether others wait for this thread's CPU who will soon be done with it.
+    fn is_crowded(&self) -> bool;
+
+    /// Lets them run first.
+    fn yield_cpu(&self);
+
     /// Milliseconds since the Unix epoch, as record timestamps want them. May jump.
     fn wall_clock_ms(&self) -> i64;
 

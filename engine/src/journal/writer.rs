@@ -16,7 +16,7 @@ use super::file::Lane;
 use super::group::Group;
 use super::space::Slot;
 use super::window::{Ended, Window};
-use crate::bounds::{ATTEST_AFTER_MS, COMMIT_PATIENCE_MS};
+use crate::bounds::{ATTEST_AFTER_MS, COMMIT_PATIENCE_MS, COMMIT_YIELDS_BELOW_BYTES, COMMIT_YIELDS_MAX};
 use crate::error::IoFailure;
 use crate::io::{AlignedBuf, PAGE_BYTES};
 
@@ -44,6 +44,7 @@ impl CommitWriter {
     /// Until the journal closes and everything queued has ended.
     pub async fn run(&mut self) {
         loop {
+            self.let_more_arrive().await;
             self.start_commits().await;
             if !self.window.is_empty() {
                 self.progress().await;
@@ -55,6 +56,29 @@ impl CommitWriter {
             }
         }
         self.attest().await;
+    }
+
+    /// On a crowded core, those who would add to a small commit are waiting for that core: other shards, and clients. They go first,
+    /// for as long as that brings more.
+    async fn let_more_arrive(&self) {
+        let io = &self.journal.io;
+        if self.journal.lane() == Lane::Cached || !self.window.is_empty() || !io.driver().is_crowded() {
+            return;
+        }
+        let mut before = 0;
+        for _ in 0..COMMIT_YIELDS_MAX {
+            let next =
+                self.journal.queue.borrow().front().map(|next| (next.entries.len(), padded_bytes(next)));
+            let Some((entries, bytes)) = next else { return };
+            if entries == before || bytes >= COMMIT_YIELDS_BELOW_BYTES {
+                return;
+            }
+            before = entries;
+            io.driver().yield_cpu();
+            // One turn brings what they have sent, and the next has appended it.
+            io.yield_now().await;
+            io.yield_now().await;
+        }
     }
 
     /// Starts what is worth it. Waits only for a place in the journal, and only with nothing in flight: a

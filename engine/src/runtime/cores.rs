@@ -2,7 +2,8 @@
 //!
 //! A shard has a CPU of its own where there are enough that no other broker of this machine has. What a broker has is
 //! claimed by the names of Unix sockets: they are seen by every process of a network namespace, whoever runs it, and are
-//! gone with their process however it ends. Brokers in containers of their own do not see each other.
+//! gone with their process however it ends. Brokers in containers of their own do not see each other. While others want a shard's
+//! CPU it may run on those of the broker's other shards (`io/uring/crowding.rs`).
 //!
 //! Under a quota of CPU time (control groups) nothing is pinned: the CPUs are shared with others, and a thread that may
 //! not leave a busy one loses what it is entitled to on the others. Nor does a shard look for work before it sleeps, as
@@ -41,6 +42,12 @@ impl Cores {
             tracing::info!("other brokers have CPUs of this machine: the shards run on any");
         }
         Cores { claimed, may_linger: true }
+    }
+
+    /// Where a pinned shard may go while others want its CPU: to those of the broker's other shards. None without such.
+    pub fn shared(&self) -> Option<Vec<usize>> {
+        let claimed = self.claimed.as_ref().filter(|claimed| claimed.len() > 1)?;
+        Some(claimed.iter().map(|claim| claim.cpu).collect())
     }
 
     /// The CPU that a shard is to be pinned to.

@@ -87,9 +87,13 @@ pub fn run<C: 'static>(
     let mut threads = Vec::new();
     for (seed, end) in seeds.into_iter().zip(MeshEnd::wire(options.shards)) {
         let (shared, capabilities) = (Arc::clone(&shared), capabilities.clone());
+        let cpus = cores.shared();
         let driver = move || {
             let driver = UringDriver::new(&capabilities)?;
             driver.allow_workers(workers);
+            if let Some(cpus) = &cpus {
+                driver.allow_cpus(cpus);
+            }
             Ok(driver.lingering(linger))
         };
         let shard = seed.shard.0;

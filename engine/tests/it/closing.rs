@@ -103,7 +103,8 @@ fn logs_whose_indexes_cannot_be_written_do_not_keep_others_from_theirs() {
 /// Otherwise the journal fills up meanwhile, and producers wait for it.
 #[test]
 fn a_checkpoint_ends_although_segments_are_rolled_faster_than_closed() {
-    let world = SimWorld::new(SimOptions::varied(0));
+    // With faster appends than these, the segments that it finds are already enough for that.
+    let world = SimWorld::new(SimOptions { is_crowded: false, ..SimOptions::varied(0) });
     let server = Server::start(&world, &engine_options(1));
     let logs = [1, 2, 3].map(|topic| create(&server, topic));
     logs.iter().for_each(|id| drop(keep_appending(&server, *id, 20_000)));

@@ -11,6 +11,7 @@ mod copies;
 mod corruption;
 mod crash;
 mod crash_points;
+mod crowded;
 mod damaged_checkpoint;
 mod damaged_journal;
 mod direct;

@@ -89,6 +89,13 @@ impl Driver for SimDriver {
         self.world.borrow().clock.now()
     }
 
+    fn is_crowded(&self) -> bool {
+        self.world.borrow().options.is_crowded
+    }
+
+    /// A simulated shard keeps nobody from running.
+    fn yield_cpu(&self) {}
+
     fn wall_clock_ms(&self) -> i64 {
         self.world.borrow().clock.wall_ms()
     }

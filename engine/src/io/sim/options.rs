@@ -76,6 +76,8 @@ pub struct SimOptions {
     pub early_landing: f64,
     /// Files can be mapped: see `Driver::map`.
     pub maps_files: bool,
+    /// Shards share their cores: see `Driver::is_crowded`.
+    pub is_crowded: bool,
     /// A power loss may leave a mixture of old and new bytes inside one 512-byte sector.
     pub tear_within_sectors: bool,
     /// Canary: syncs and durable writes are acknowledged but not done. A crash test must fail with it.
@@ -107,6 +109,7 @@ impl SimOptions {
             connection_drop: 0.0,
             early_landing: 0.3,
             maps_files: true,
+            is_crowded: false,
             tear_within_sectors: false,
             lie_about_sync: false,
             keep_trace: false,
@@ -130,6 +133,7 @@ impl SimOptions {
             short_socket_io: prng.pick(&[0.0, 0.2, 0.7]),
             early_landing: prng.pick(&[0.0, 0.3, 1.0]),
             maps_files: prng.chance(0.8),
+            is_crowded: prng.chance(0.3),
             ..SimOptions::new(seed)
         }
     }

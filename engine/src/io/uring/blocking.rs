@@ -5,9 +5,9 @@ use std::io::{self, IoSliceMut};
 use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
-use std::os::unix::fs::{FileExt, MetadataExt};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use nix::cmsg_space;
 use nix::libc;
@@ -27,16 +27,6 @@ pub(super) fn monotonic() -> Monotonic {
         Ok(time) => Monotonic(time.tv_sec() as u64 * 1_000_000_000 + time.tv_nsec() as u64),
         Err(error) => panic!("CLOCK_MONOTONIC: {error}"),
     }
-}
-
-/// How long a thread has run, and how long it has waited on a run queue: the first two numbers of /proc/PID/task/TID/schedstat
-/// (proc(5), Linux 2.6.9).
-pub(super) fn cpu_times(schedstat: &File) -> Option<[Duration; 2]> {
-    let mut text = [0; 64];
-    let length = schedstat.read_at(&mut text, 0).ok()?;
-    let mut numbers = std::str::from_utf8(&text[..length]).ok()?.split_ascii_whitespace();
-    let mut next = || numbers.next()?.parse().ok().map(Duration::from_nanos);
-    Some([next()?, next()?])
 }
 
 pub(super) fn wall_clock_ms() -> i64 {

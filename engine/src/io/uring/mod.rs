@@ -7,14 +7,15 @@
 //! Blocking calls happen only where the seam says so: listening, listing, and the size of an open file.
 
 mod blocking;
+mod crowding;
 mod doorbell;
 mod linger;
 mod mapped;
 mod ring;
+mod scheduling;
 mod slot;
 
 use std::cell::RefCell;
-use std::fs::File;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -25,11 +26,13 @@ use io_uring::types::Fd;
 use io_uring::{opcode, squeue};
 use nix::libc;
 
+use self::crowding::Manner;
 use self::doorbell::RingDoorbell;
 use self::linger::Linger;
 use self::mapped::MappedFiles;
 pub(super) use self::ring::RingMode;
 use self::ring::{Finished, Ring};
+use self::scheduling::Scheduling;
 use self::slot::{InFlight, Message, Step};
 use super::probe::{self, Capabilities};
 use super::{
@@ -72,8 +75,7 @@ struct Inner {
     /// See [`Capabilities::buffered_dirs`].
     buffered_dirs: Vec<PathBuf>,
     linger: Linger,
-    /// What the scheduler tells of this thread, if it does.
-    scheduled: Option<File>,
+    scheduling: Scheduling,
 }
 
 impl UringDriver {
@@ -95,7 +97,7 @@ impl UringDriver {
             ring_truncates: capabilities.ring_truncates,
             buffered_dirs: capabilities.buffered_dirs.clone(),
             linger: Linger::new(Duration::ZERO),
-            scheduled: File::open("/proc/thread-self/schedstat").ok(),
+            scheduling: Scheduling::new(),
         };
         buf::keep_ahead();
         let entropy = RefCell::new(blocking::Entropy::new());
@@ -116,6 +118,13 @@ impl UringDriver {
 }
 
 impl UringDriver {
+    /// Lets the thread, which is bound to one of these CPUs, leave it while others want it too.
+    pub fn allow_cpus(&self, cpus: &[usize]) {
+        if let Err(error) = self.inner.borrow_mut().scheduling.allow(cpus) {
+            tracing::debug!("the shard stays on its CPU: {error}");
+        }
+    }
+
     /// Lets this many calls that block (creations, allocations, syncs) run at a time. A kernel that cannot be
     /// told (before 5.15) keeps its own limit.
     pub fn allow_workers(&self, workers: u32) {
@@ -215,6 +224,7 @@ impl Inner {
 
     fn turn(&mut self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()> {
         self.arm_doorbell();
+        self.scheduling.adapt(blocking::monotonic);
         let park = if self.ended.is_empty() { park } else { Park::Poll };
         let entered =
             if park == Park::Poll { self.ring.enter(park, blocking::monotonic) } else { self.wait(park) };
@@ -228,8 +238,9 @@ impl Inner {
     /// A turn with nothing to do until there is a completion, the doorbell, or the end of `park`.
     fn wait(&mut self, park: Park) -> io::Result<()> {
         let begun = blocking::monotonic();
-        let found =
-            self.linger.is_worth_it(begun, || cpu_wait(self.scheduled.as_ref())) && self.look(park)?;
+        let found = self.scheduling.manner() == Manner::Bound
+            && self.linger.is_worth_it(begun, || self.scheduling.times().waited)
+            && self.look(park)?;
         let park = if found || !self.doorbell.park() { Park::Poll } else { park };
         let entered = self.ring.enter(park, blocking::monotonic);
         if park != Park::Poll {
@@ -317,10 +328,6 @@ impl Inner {
     }
 }
 
-fn cpu_wait(scheduled: Option<&File>) -> Duration {
-    scheduled.and_then(blocking::cpu_times).map_or(Duration::ZERO, |[_, waited]| waited)
-}
-
 /// Closes what an operation opened when nobody can take it any more.
 fn close_opened(completion: Completion) {
     match completion.result {
@@ -368,12 +375,20 @@ impl Driver for UringDriver {
     }
 
     fn cpu_wait(&self) -> Duration {
-        cpu_wait(self.inner.borrow().scheduled.as_ref())
+        self.inner.borrow().scheduling.times().waited
     }
 
     fn cpu_wanted(&self) -> Duration {
-        let times = self.inner.borrow().scheduled.as_ref().and_then(blocking::cpu_times);
-        times.map_or(Duration::ZERO, |[ran, waited]| ran + waited)
+        let times = self.inner.borrow().scheduling.times();
+        times.ran + times.waited
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.inner.borrow().scheduling.manner() == Manner::Yielding
+    }
+
+    fn yield_cpu(&self) {
+        std::thread::yield_now();
     }
 
     fn wall_clock_ms(&self) -> i64 {

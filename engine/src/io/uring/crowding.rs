@@ -1,0 +1,171 @@
+//! What a busy shard does when others want its core: clients on the same machine, or the kernel's workers.
+//!
+//! Shards wait for each other's answers. One that is bound to a core which somebody else has keeps the others idle, and one that takes
+//! its core back for each message spends its time on switching. So a crowded shard runs on any CPU, and lets its neighbours finish
+//! first: more has gathered by then. That is wrong beside a neighbour that never finishes, which shows in long waits.
+//!
+//! Pure: `scheduling` asks and tells the kernel.
+
+use std::time::Duration;
+
+use crate::io::Monotonic;
+
+/// How often it is decided.
+const WINDOW: Duration = Duration::from_millis(20);
+
+/// A shard is crowded that has run for one in so many parts of a window, and waited for a core for one in so many.
+const RAN_PARTS: u32 = 4;
+const WAITED_PARTS: u32 = 8;
+
+/// One that yields goes on with less waiting than that.
+const STILL_WAITED_PARTS: u32 = 32;
+
+/// After so long without that, it goes back to its own core.
+const CALM: Duration = Duration::from_millis(500);
+
+/// Neighbours that keep a core so long on average do not let go of it by themselves.
+const WAIT_MAX: Duration = Duration::from_millis(1);
+
+/// They are not waited for again for so long: four times as long each time that it was in vain, and at most.
+const WARY_MIN: Duration = Duration::from_millis(100);
+const WARY_MAX: Duration = Duration::from_secs(60);
+
+/// How a shard's thread is scheduled.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Manner {
+    /// On its own core.
+    #[default]
+    Bound,
+    /// On any.
+    Unbound,
+    /// On any, and after whoever runs there.
+    Yielding,
+}
+
+/// What the scheduler has counted of a thread since it began.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct CpuTimes {
+    pub ran: Duration,
+    /// Ready to run, without a core.
+    pub waited: Duration,
+    /// How often it was given one.
+    pub timeslices: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Crowding {
+    manner: Manner,
+    /// The beginning of the window.
+    began: (Monotonic, CpuTimes),
+    unbound_until: Monotonic,
+    wary_until: Monotonic,
+    wary_for: Duration,
+}
+
+impl Crowding {
+    pub fn manner(&self) -> Manner {
+        self.manner
+    }
+
+    pub fn is_due(&self, now: Monotonic) -> bool {
+        now.since(self.began.0) >= WINDOW
+    }
+
+    /// Ends a window, and decides for the next.
+    pub fn decide(&mut self, now: Monotonic, times: CpuTimes) -> Manner {
+        let (began, before) = std::mem::replace(&mut self.began, (now, times));
+        let passed = now.since(began);
+        let (ran, waited) =
+            (times.ran.saturating_sub(before.ran), times.waited.saturating_sub(before.waited));
+        let timeslices =
+            u32::try_from(times.timeslices.saturating_sub(before.timeslices)).unwrap_or(u32::MAX);
+        if self.manner == Manner::Yielding {
+            self.judge_neighbours(now, waited / timeslices.max(1));
+        }
+        let parts = if self.manner == Manner::Yielding { STILL_WAITED_PARTS } else { WAITED_PARTS };
+        let is_crowded = ran * RAN_PARTS > passed && waited * parts > passed;
+        if is_crowded {
+            self.unbound_until = now.after(CALM);
+        }
+        self.manner = if is_crowded && now >= self.wary_until {
+            Manner::Yielding
+        } else if now < self.unbound_until {
+            Manner::Unbound
+        } else {
+            Manner::Bound
+        };
+        self.manner
+    }
+
+    fn judge_neighbours(&mut self, now: Monotonic, mean_wait: Duration) {
+        if mean_wait < WAIT_MAX {
+            self.wary_for = self.wary_for * 7 / 8;
+            return;
+        }
+        self.wary_for = (self.wary_for * 4).clamp(WARY_MIN, WARY_MAX);
+        self.wary_until = now.after(self.wary_for);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[derive(Default)]
+    struct Shard {
+        crowding: Crowding,
+        now: Monotonic,
+        times: CpuTimes,
+    }
+
+    impl Shard {
+        /// A window in which it ran and waited for so many percent of the time.
+        fn window(&mut self, ran: u32, waited: u32, timeslices: u64) -> Manner {
+            self.now = self.now.after(WINDOW);
+            self.times.ran += WINDOW * ran / 100;
+            self.times.waited += WINDOW * waited / 100;
+            self.times.timeslices += timeslices;
+            assert!(self.crowding.is_due(self.now));
+            self.crowding.decide(self.now, self.times)
+        }
+
+        /// In how many of so many windows it yields, while it waits for half of the time.
+        fn yielding(&mut self, windows: usize, timeslices: u64) -> usize {
+            (0..windows).filter(|_| self.window(40, 50, timeslices) == Manner::Yielding).count()
+        }
+    }
+
+    #[test]
+    fn a_shard_keeps_its_core_unless_it_is_both_busy_and_hindered() {
+        let mut shard = Shard::default();
+        assert_eq!(shard.window(95, 5, 50), Manner::Bound);
+        assert_eq!(shard.window(10, 50, 50), Manner::Bound);
+        assert_eq!(shard.window(40, 30, 50), Manner::Yielding);
+        assert_eq!(shard.window(95, 5, 50), Manner::Yielding);
+    }
+
+    #[test]
+    fn left_alone_it_stops_yielding_at_once_and_goes_back_later() {
+        let mut shard = Shard::default();
+        assert_eq!(shard.yielding(100, 50), 100);
+        let manners: Vec<_> = (0..30).map(|_| shard.window(90, 0, 50)).collect();
+        assert_eq!((manners[0], manners[20], manners[29]), (Manner::Unbound, Manner::Unbound, Manner::Bound));
+    }
+
+    #[test]
+    fn a_neighbour_that_never_finishes_is_hardly_ever_waited_for() {
+        let mut shard = Shard::default();
+        assert!(shard.yielding(10_000, 3) < 10);
+        assert_eq!(shard.crowding.manner(), Manner::Unbound);
+        assert!(shard.yielding(4_000, 50) >= 1_000, "it has gone");
+        shard.window(40, 50, 3);
+        assert!(shard.yielding(100, 50) > 90, "one long wait is soon forgotten");
+    }
+
+    #[test]
+    fn a_scheduler_that_stops_telling_crowds_nobody() {
+        let mut shard = Shard::default();
+        shard.window(95, 5, 50);
+        assert_eq!(shard.crowding.decide(shard.now.after(WINDOW), CpuTimes::default()), Manner::Bound);
+    }
+}

@@ -1,0 +1,173 @@
+//! A shard's thread and the kernel's scheduler: what that has counted, and carrying out what `crowding` decides.
+//!
+//! What an operator sets for the thread (`taskset`, `chrt`) stands: from then on nothing is decided here.
+
+use std::fs::File;
+use std::os::unix::fs::FileExt;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::libc;
+use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
+use nix::unistd::Pid;
+
+use super::crowding::{CpuTimes, Crowding, Manner};
+use crate::io::Monotonic;
+
+const THIS_THREAD: Pid = Pid::from_raw(0);
+
+/// Of the thread that made it.
+pub(super) struct Scheduling {
+    schedstat: Option<File>,
+    /// None: the thread stays as it is.
+    cpus: Option<Cpus>,
+    crowding: Crowding,
+}
+
+struct Cpus {
+    own: CpuSet,
+    all: CpuSet,
+}
+
+impl Scheduling {
+    pub fn new() -> Scheduling {
+        let schedstat = File::open("/proc/thread-self/schedstat").ok();
+        Scheduling { schedstat, cpus: None, crowding: Crowding::default() }
+    }
+
+    /// The thread may go from the CPU that it is bound to now to these, while it is crowded.
+    pub fn allow(&mut self, cpus: &[usize]) -> nix::Result<()> {
+        let mut all = CpuSet::new();
+        cpus.iter().try_for_each(|cpu| all.set(*cpu))?;
+        self.cpus = Some(Cpus { own: sched_getaffinity(THIS_THREAD)?, all });
+        Ok(())
+    }
+
+    pub fn manner(&self) -> Manner {
+        self.crowding.manner()
+    }
+
+    /// The three numbers of /proc/PID/task/TID/schedstat (proc(5), Linux 2.6.9). Zeros where the kernel does not tell.
+    pub fn times(&self) -> CpuTimes {
+        self.schedstat.as_ref().and_then(read_times).unwrap_or_default()
+    }
+
+    /// To be called each turn.
+    pub fn adapt(&mut self, now: impl FnOnce() -> Monotonic) {
+        let Some(cpus) = &self.cpus else { return };
+        let now = now();
+        if !self.crowding.is_due(now) {
+            return;
+        }
+        let before = self.manner();
+        let manner = self.crowding.decide(now, self.times());
+        if manner != before && !cpus.change(before, manner) {
+            tracing::debug!("the shard's thread stays scheduled as others have set it");
+            (self.cpus, self.crowding) = (None, Crowding::default());
+        }
+    }
+}
+
+impl Cpus {
+    fn of(&self, manner: Manner) -> &CpuSet {
+        if manner == Manner::Bound { &self.own } else { &self.all }
+    }
+
+    /// Returns whether it was done. If not, what is still as it was set here goes back to how it was at the start.
+    fn change(&self, from: Manner, to: Manner) -> bool {
+        let has_cpus = sched_getaffinity(THIS_THREAD).as_ref() == Ok(self.of(from));
+        let has_policy = policy() == policy_of(from);
+        let set = |manner| {
+            let is_placed = has_cpus && sched_setaffinity(THIS_THREAD, self.of(manner)).is_ok();
+            has_policy && set_policy(policy_of(manner)).is_ok() && is_placed
+        };
+        let is_done = has_cpus && has_policy && set(to);
+        if !is_done {
+            set(Manner::Bound);
+        }
+        is_done
+    }
+}
+
+fn read_times(schedstat: &File) -> Option<CpuTimes> {
+    let mut text = [0; 64];
+    let length = schedstat.read_at(&mut text, 0).ok()?;
+    let mut numbers = std::str::from_utf8(&text[..length]).ok()?.split_ascii_whitespace();
+    let mut next = || numbers.next()?.parse().ok();
+    let (ran, waited) = (Duration::from_nanos(next()?), Duration::from_nanos(next()?));
+    Some(CpuTimes { ran, waited, timeslices: next()? })
+}
+
+/// A thread with SCHED_BATCH has its share of the time like any other, and takes no core away when it wakes (sched(7)).
+fn policy_of(manner: Manner) -> libc::c_long {
+    if manner == Manner::Yielding { libc::SCHED_BATCH } else { libc::SCHED_OTHER }.into()
+}
+
+/// The kernel is called directly, since musl's functions for this and the next always refuse.
+fn policy() -> libc::c_long {
+    // SAFETY: it takes a number; 0 is the calling thread.
+    unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) }
+}
+
+fn set_policy(policy: libc::c_long) -> nix::Result<()> {
+    let priority: libc::c_int = 0;
+    // SAFETY: one int is the kernel's `struct sched_param`; 0 is the calling thread.
+    Errno::result(unsafe { libc::syscall(libc::SYS_sched_setscheduler, 0, policy, &raw const priority) })
+        .map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reactor::{allowed_cpus, spawn_shard};
+
+    /// On a thread that is bound to the first of the CPUs.
+    fn on_a_shard(test: fn(Cpus, Vec<usize>)) {
+        let all = allowed_cpus().unwrap();
+        let thread = spawn_shard("shard-test", Some(all[0]), move || {
+            set_policy(libc::SCHED_OTHER.into()).unwrap();
+            let mut scheduling = Scheduling::new();
+            scheduling.allow(&all).unwrap();
+            test(scheduling.cpus.unwrap(), all);
+        });
+        thread.unwrap().join().unwrap();
+    }
+
+    fn seen() -> (Vec<usize>, i32) {
+        (allowed_cpus().unwrap(), policy() as i32)
+    }
+
+    #[test]
+    fn the_kernel_is_told_of_each_manner() {
+        on_a_shard(|cpus, all| {
+            assert!(cpus.change(Manner::Bound, Manner::Yielding));
+            assert_eq!(seen(), (all.clone(), libc::SCHED_BATCH));
+            assert!(cpus.change(Manner::Yielding, Manner::Unbound));
+            assert_eq!(seen(), (all.clone(), libc::SCHED_OTHER));
+            assert!(cpus.change(Manner::Unbound, Manner::Bound));
+            assert_eq!(seen(), (vec![all[0]], libc::SCHED_OTHER));
+        });
+    }
+
+    #[test]
+    fn an_operators_policy_stands() {
+        on_a_shard(|cpus, all| {
+            assert!(cpus.change(Manner::Bound, Manner::Unbound));
+            set_policy(libc::SCHED_BATCH.into()).unwrap();
+            assert!(!cpus.change(Manner::Unbound, Manner::Bound));
+            assert_eq!(seen(), (vec![all[0]], libc::SCHED_BATCH));
+        });
+    }
+
+    #[test]
+    fn an_operators_cpu_stands() {
+        on_a_shard(|cpus, all| {
+            assert!(cpus.change(Manner::Bound, Manner::Yielding));
+            let (mut chosen, last) = (CpuSet::new(), all[all.len() - 1]);
+            chosen.set(last).unwrap();
+            sched_setaffinity(THIS_THREAD, &chosen).unwrap();
+            assert_eq!(cpus.change(Manner::Yielding, Manner::Unbound), all.len() == 1);
+            assert_eq!(seen(), (vec![last], libc::SCHED_OTHER));
+        });
+    }
+}

@@ -1,0 +1,46 @@
+//! Commits on a core that others want too: more gathers in each, and the promise is the same.
+
+use std::rc::Rc;
+
+use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine::journal::Lane;
+
+use crate::faults::{append, create, ids, numbered};
+use crate::harness::{Server, engine_options};
+
+/// How many commits so many appends take that come one in each turn. The power goes as soon as they are acknowledged.
+fn commits(appends: u64, is_crowded: bool) -> u64 {
+    let world = SimWorld::new(SimOptions { is_crowded, slow: 0.0, ..SimOptions::new(1) });
+    let server = Server::start(&world, &engine_options(1));
+    let id = create(&server, 1);
+    append(&server, id, numbered(0, 100)).unwrap();
+    let (io, log) = (server.runner.io(0).clone(), server.log(id).unwrap());
+    let journal = log.volume().journal(Lane::Durable);
+    let counted = server.run(id, async move {
+        let (before, mut running) = (journal.committed_sequence(), Vec::new());
+        for number in 1..=appends {
+            let log = Rc::clone(&log);
+            running.push(io.spawn("append", async move { log.append(numbered(number, 100)).await }));
+            io.yield_now().await;
+        }
+        for append in running {
+            append.await.unwrap();
+        }
+        journal.committed_sequence() - before
+    });
+    let after = world.power_loss();
+    drop(server);
+    let server = Server::start(&after, &engine_options(1));
+    assert_eq!(ids(&server, id), (0..=appends).collect::<Vec<_>>());
+    counted.unwrap()
+}
+
+#[test]
+fn what_follows_at_once_joins_the_commit() {
+    assert_eq!((commits(4, true), commits(4, false)), (1, 2));
+}
+
+#[test]
+fn a_commit_waits_neither_for_company_nor_for_its_end() {
+    assert_eq!((commits(1, true), commits(30, true)), (1, 2));
+}
