@@ -7,6 +7,9 @@ A metric's unit is in its name. A request carries one batch, and a producer has 
 import mmap
 import os
 import time
+from statistics import median
+
+from broker import HarnessError
 
 BATCHES = {
     "64k": ("--producers", 4, "--batch-bytes", "64KiB", "--record-size", 1000, "--partitions", 4),
@@ -20,7 +23,10 @@ ONE = ("--producers", 1, "--in-flight", 1, "--batch-bytes", "1KiB", "--record-si
 PARTITIONS_FIRST_APPENDS_S = 8
 # More of them, per partition: Kafka's first entry in an index has the kernel zero the 10 MiB that it maps of it.
 FIRST_APPENDS_S = {"kafka": 0.05}
-COLD_READERS = ("--producers", 0, "--consumers", 2, "--from", "earliest", "--replay")
+COLD_READERS = ("--producers", 0, "--consumers", 2, "--from", "earliest")
+READING = {"tail", "cold", "cold-readers"}
+# Has Kafka compile what these need.
+WARM_READERS = (*BATCHES["16k"], "--consumers", 16)
 
 
 def produced(result):
@@ -53,16 +59,6 @@ def others_cpu(result):
     return sum(result["core_busy"]) * result["window_seconds"] - result["own_cpu_seconds"]
 
 
-def fetched(result):
-    gigabytes = max(result["consumed_bytes_per_second"] * result["window_seconds"] / 1e9, 1e-9)
-    return {
-        "MB/s": result["consumed_bytes_per_second"] / 1e6,
-        "CPU s/GB": result["server_cpu_seconds"] / gigabytes,
-        "cores less load s/GB": others_cpu(result) / gigabytes,
-        "peak MiB": peak_mib(result),
-    }
-
-
 def batches(name):
     return lambda bench, column: produced(bench.measure(column, name, *BATCHES[name]))
 
@@ -93,35 +89,57 @@ def many_partitions(bench, column):
 
 
 def tail_fetch(bench, column):
-    """Consumers that keep up with a fixed rate: what they cost is the difference to the same rate without them."""
+    """Consumers that keep up with a fixed rate: what they cost is the difference to the same rate without them, in turns."""
     load = (*BATCHES["64k"], "--rate", f"{bench.half_of_kafka()}/s", "--linger", "1ms")
-    alone = bench.measure(column, "tail-without", *load)
-    read = bench.measure(column, "tail", *load, "--consumers", 4)
-    gigabytes = max(read["consumed_bytes_per_second"] * read["window_seconds"] / 1e9, 1e-9)
+    with bench.topic(column, "tail") as topic:
+        pairs = [(bench.turn(column, "tail-without", *load, topic=topic), bench.turn(column, "tail", *load, "--consumers", 4, topic=topic))
+                 for _ in range(bench.options.seconds)]
     return {
-        "consumed MB/s": read["consumed_bytes_per_second"] / 1e6,
-        "extra CPU s/GB": (read["server_cpu_seconds"] - alone["server_cpu_seconds"]) / gigabytes,
-        "end to end p99 us": read["latencies"]["end_to_end"]["p99"],
+        "consumed MB/s": median(read["consumed_bytes_per_second"] for _, read in pairs) / 1e6,
+        "CPU s/GB": median(produced(read)["CPU s/GB"] for _, read in pairs),
+        "extra CPU s/GB": median((read["server_cpu_seconds"] - alone["server_cpu_seconds"]) / consumed_gb(read) for alone, read in pairs),
+        "end to end p99 us": median(read["latencies"]["end_to_end"]["p99"] for _, read in pairs),
     }
 
 
+def consumed_gb(result: dict) -> float:
+    return max(result["consumed_bytes_per_second"] * result["window_seconds"] / 1e9, 1e-9)
+
+
 def cold_fetch(bench, column):
-    """A log larger than any cache of ours, read from its start; the page cache is dropped first if that is allowed."""
+    """A log larger than any cache of ours, read once from its start; the page cache is dropped first if that is allowed. Then once
+    more, which Kafka has from the page cache."""
     with bench.filled_topic(column) as topic:
         bench.drop_page_cache()
-        return fetched(bench.measure(column, "cold", *COLD_READERS, topic=topic))
+        cold = fetched(bench.from_the_start(column, "cold", *COLD_READERS, topic=topic))
+        again = fetched(bench.from_the_start(column, "again", *COLD_READERS, topic=topic))
+    return {**cold, **{f"{name}, again": value for name, value in again.items()}}
+
+
+def fetched(intervals: list[dict]) -> dict[str, float]:
+    """Throughput and CPU of the intervals that were all reading."""
+    reading = [one for one in intervals if one["consumed_bytes"]][1:-1]
+    if not reading:
+        raise HarnessError("the log was read too quickly to be measured: raise --cold-gb")
+    consumed, seconds, cpu = (sum(one[key] for one in reading) for key in ("consumed_bytes", "seconds", "server_cpu_seconds"))
+    return {"MB/s": consumed / seconds / 1e6, "CPU s/GB": cpu * 1e9 / consumed,
+            "peak MiB": max(one["server_resident_bytes"] for one in reading) / 1048576}
 
 
 def cold_readers(bench, column):
-    """Produce latency at a fixed rate, without and with readers that replay at full speed."""
+    """Produce latency at a fixed rate, in turns without and with readers that replay at full speed. Kafka has what they read in
+    the page cache: dropping that for each turn would be felt more than they are."""
     load = (*BATCHES["16k"], "--rate", f"{max(bench.half_of_kafka() // 2, 1)}/s", "--linger", "1ms")
-    with bench.filled_topic(column) as topic:
-        alone = produced(bench.measure(column, "without-readers", *load))
-        bench.drop_page_cache()
-        with bench.beside(column, *COLD_READERS, topic=topic) as replay:
-            read = produced(bench.measure(column, "with-readers", *load))
-    return {"p99 us without": alone["p99 us"], "p99 us with": read["p99 us"], "p99 with/without": read["p99 us"] / alone["p99 us"],
-            "readers MB/s": slowest_stretch(replay, bench.options.seconds) / 1e6}
+    alone, beside, rates = [], [], []
+    with bench.filled_topic(column) as old, bench.topic(column, "new") as topic:
+        for _ in range(bench.options.seconds):
+            alone.append(produced(bench.turn(column, "without-readers", *load, topic=topic))["p99 us"])
+            with bench.beside(column, *COLD_READERS, "--replay", topic=old) as replay:
+                result = bench.turn(column, "with-readers", *load, topic=topic)
+            beside.append(produced(result)["p99 us"])
+            rates.append(slowest_stretch(replay, result["window_seconds"]))
+    return {"p99 us without": median(alone), "p99 us with": median(beside),
+            "p99 with/without": median(read / without for without, read in zip(alone, beside)), "readers MB/s": median(rates) / 1e6}
 
 
 def slowest_stretch(intervals: list[dict[str, float]], seconds: float) -> float:
