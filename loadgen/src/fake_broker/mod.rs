@@ -11,6 +11,7 @@ mod log;
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
+use std::ops::Range;
 use std::os::fd::AsRawFd;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -37,6 +38,8 @@ pub struct Script {
     pub stall: Option<(Duration, Duration)>,
     /// Delay of each Produce, taken in turn over all connections; empty for none.
     pub delays: Vec<Duration>,
+    /// Remember when each Produce came and was answered: see [`FakeBroker::held`].
+    pub timed: bool,
     /// What to do to the stored batches.
     pub fault: Option<Fault>,
     /// Break the connection instead of answering every n-th Produce, which is
@@ -67,6 +70,8 @@ struct Shared {
     started: Instant,
     first_produce: OnceLock<Instant>,
     produced: AtomicU64,
+    /// By client.
+    held: Mutex<HashMap<SocketAddr, Vec<Range<Instant>>>>,
     producer_ids: AtomicI64,
     created: OnceLock<Instant>,
     deleted: AtomicU64,
@@ -88,6 +93,7 @@ impl FakeBroker {
             started: Instant::now(),
             first_produce: OnceLock::new(),
             produced: AtomicU64::new(0),
+            held: Mutex::default(),
             producer_ids: AtomicI64::new(1),
             created: OnceLock::new(),
             deleted: AtomicU64::new(0),
@@ -101,6 +107,11 @@ impl FakeBroker {
     /// Produce requests received so far.
     pub fn produced(&self) -> u64 {
         self.shared.produced.load(Ordering::Relaxed)
+    }
+
+    /// For each connection in order: from after a Produce had begun to arrive until before its answer left.
+    pub fn held(&self) -> Vec<Vec<Range<Instant>>> {
+        locked(&self.shared.held).values().cloned().collect()
     }
 
     /// Topics that it was asked to delete.
@@ -201,6 +212,10 @@ impl Session<'_> {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
         self.shared.wait(number, received);
+        if self.shared.script.timed {
+            let client = self.stream.peer_addr()?;
+            locked(&self.shared.held).entry(client).or_default().push(received..Instant::now());
+        }
         Ok((parsed.acks != 0).then(|| answer::produced(&parsed, base_offset)))
     }
 

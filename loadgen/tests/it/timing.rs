@@ -1,6 +1,7 @@
 //! Latencies mean what they say.
 
 use std::sync::Arc;
+use std::time::Instant;
 
 use clap::Parser;
 use thalweg_loadgen::cli::{Cli, Command};
@@ -50,28 +51,42 @@ fn a_run_with_refused_records_or_fetches_has_failed() {
     assert!(unread.has_failed());
 }
 
+/// A busy machine adds to what a script asks for, so the script is no measure. With one request in flight the broker knows enough: each
+/// took longer than it was held, and less than from the answer before it to the request after it.
 #[test]
-fn a_scripted_latency_distribution_comes_back_within_one_percent() {
-    apart_from_pauses(|| {
-        // Of 20 answers 13 take 150 ms, 5 take 300 ms and 2 take 600 ms.
-        let delays: Vec<_> = (0..20u64)
-            .map(|i| match i * 7 % 20 {
-                0..13 => ms(150),
-                13..18 => ms(300),
-                _ => ms(600),
-            })
-            .collect();
-        let m = measure(
-            &broker(Script { partitions: 1, delays, ..Script::default() }),
-            "--producers 24 --threads 2 --record-size 100 --batch-bytes 100 --in-flight 1 --warmup 700ms --duration 6s",
-        );
-        assert!(m.stats.service.histogram().len() > 300);
-        for (p, scripted) in [(10.0, 150_000.0), (40.0, 150_000.0), (80.0, 300_000.0), (96.0, 600_000.0)] {
-            let found = m.stats.service.percentile(p) as f64;
-            let error = (found - scripted).abs() / scripted;
-            assert!(error <= 0.01, "p{p}: {found} us for {scripted} scripted");
-        }
+fn a_scripted_latency_distribution_comes_back_as_the_broker_saw_it() {
+    // Of 20 answers 13 take 15 ms, 5 take 30 ms and 2 take 60 ms.
+    let delays = (0..20u64).map(|i| match i * 7 % 20 {
+        0..13 => ms(15),
+        13..18 => ms(30),
+        _ => ms(60),
     });
+    let broker = broker(Script { partitions: 1, delays: delays.collect(), timed: true, ..Script::default() });
+    let began = Instant::now();
+    let m = measure(
+        &broker,
+        "--producers 8 --threads 2 --record-size 100 --batch-bytes 100 --in-flight 1 --warmup 0s --duration 2s",
+    );
+    let ended = Instant::now();
+    let (mut least, mut most) = (Vec::new(), Vec::new());
+    for held in broker.held() {
+        for (at, this) in held.iter().enumerate() {
+            let before = at.checked_sub(1).map_or(began, |before| held[before].end);
+            let after = held.get(at + 1).map_or(ended, |after| after.start);
+            least.push((this.end - this.start).as_micros() as u64);
+            most.push((after - before).as_micros() as u64);
+        }
+    }
+    least.sort_unstable();
+    most.sort_unstable();
+    assert_eq!(m.stats.service.histogram().len(), least.len() as u64);
+    assert!(least[0] >= 15_000, "the script was not followed");
+    for (rank, (least, most)) in least.iter().zip(&most).enumerate() {
+        let p = (rank as f64 + 0.5) * 100.0 / m.stats.service.histogram().len() as f64;
+        let found = m.stats.service.percentile(p);
+        // A histogram has three digits, and gives the upper end of a bucket.
+        assert!((*least..=most + most / 1000).contains(&found), "p{p:.1}: {found} us, not {least} to {most}");
+    }
 }
 
 #[test]
