@@ -26,7 +26,7 @@ fn crc(criterion: &mut Criterion) {
         let data = vec![0x5a; bytes];
         group.throughput(Throughput::Bytes(bytes as u64));
         group.bench_with_input(BenchmarkId::from_parameter(name), &data, |bench, data| {
-            bench.iter(|| crc32c::crc32c(black_box(data)));
+            bench.iter(|| thalweg_protocol::checksum::crc32c(black_box(data)));
         });
     }
     group.finish();

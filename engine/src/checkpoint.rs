@@ -7,6 +7,7 @@
 
 use std::collections::VecDeque;
 
+use thalweg_protocol::checksum::{crc32c, crc32c_append, crc32c_combine};
 use thiserror::Error;
 use uuid::Uuid;
 
@@ -151,7 +152,7 @@ impl Encoder {
     pub fn push(&mut self, partition: &PartitionCheckpoint) {
         encode_partition(&mut self.out, partition);
         self.count += 1;
-        self.crc = crc32c::crc32c_append(self.crc, &self.out[self.crc_to..]);
+        self.crc = crc32c_append(self.crc, &self.out[self.crc_to..]);
         self.crc_to = self.out.len();
     }
 
@@ -159,8 +160,8 @@ impl Encoder {
         self.out[NEEDED_AT..NEEDED_AT + 8].copy_from_slice(&needed[0].to_le_bytes());
         self.out[NEEDED_AT + 8..NEEDED_AT + 16].copy_from_slice(&needed[1].to_le_bytes());
         self.out[PARTITIONS_AT - 4..PARTITIONS_AT].copy_from_slice(&self.count.to_le_bytes());
-        let head = crc32c::crc32c(&self.out[PREFIX_BYTES..PARTITIONS_AT]);
-        let crc = crc32c::crc32c_combine(head, self.crc, self.out.len() - PARTITIONS_AT);
+        let head = crc32c(&self.out[PREFIX_BYTES..PARTITIONS_AT]);
+        let crc = crc32c_combine(head, self.crc, self.out.len() - PARTITIONS_AT);
         self.out[8..PREFIX_BYTES].copy_from_slice(&crc.to_le_bytes());
         self.out
     }
@@ -246,7 +247,7 @@ pub fn decode(bytes: &[u8]) -> Result<Checkpoint, CheckpointFault> {
         return Err(reader.fault("no checkpoint magic"));
     }
     let stored = reader.u32()?;
-    let crc = crc32c::crc32c(&bytes[PREFIX_BYTES..]);
+    let crc = crc32c(&bytes[PREFIX_BYTES..]);
     if crc != stored {
         return Err(reader.fault(format!("checksum {crc:#010x}, expected {stored:#010x}")));
     }

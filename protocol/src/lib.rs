@@ -1,6 +1,7 @@
 //! Sans-I/O Kafka wire codec: bytes in, views and bytes out.
 //!
 //! - [`batch`]: RecordBatch v2, the unit that is produced, stored and fetched as it came.
+//! - [`checksum`]: the CRC that covers it.
 //! - [`message_set`]: the record formats 0 and 1, which only old clients use.
 //! - [`frame`]: from a byte stream to request headers, and responses to frames.
 //! - [`wire`]: primitive types, classic and flexible.
@@ -16,6 +17,7 @@
 #![forbid(unsafe_code)]
 
 pub mod batch;
+pub mod checksum;
 pub mod control;
 pub mod fetch;
 pub mod frame;

@@ -10,6 +10,7 @@ use thalweg_protocol::batch::{
     LAST_OFFSET_DELTA_AT, LEADER_EPOCH_AT, LOG_OVERHEAD_BYTES, MAGIC, MAGIC_AT, MAX_TIMESTAMP_AT,
     NO_LEADER_EPOCH, NO_TIMESTAMP,
 };
+use thalweg_protocol::checksum::crc32c_append;
 use thalweg_protocol::message_set;
 
 /// Fields of a stored batch's header.
@@ -121,7 +122,7 @@ impl Checksum {
         let from = self.skip.min(part.len());
         self.skip -= from;
         match &mut self.sum {
-            Sum::Crc32c(crc) => *crc = crc32c::crc32c_append(*crc, &part[from..]),
+            Sum::Crc32c(crc) => *crc = crc32c_append(*crc, &part[from..]),
             Sum::Crc32(crc) => crc.update(&part[from..]),
         }
     }

@@ -20,6 +20,8 @@
 //! here, so after a restart it knows older duplicates no more. It writes a snapshot when a segment rolls
 //! (named by the new segment's base offset) and on a clean close (named by the log end offset).
 
+use thalweg_protocol::checksum::crc32c;
+
 use super::{Malformed, be_i32, be_i64};
 
 const FORMAT: &str = "producer snapshot";
@@ -59,7 +61,7 @@ pub fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
     out.extend_from_slice(&[0; 4]);
     out.extend_from_slice(&count.to_be_bytes());
     entries.iter().for_each(|entry| encode_entry(entry, &mut out));
-    let crc = crc32c::crc32c(&out[COUNT_AT..]);
+    let crc = crc32c(&out[COUNT_AT..]);
     out[CRC_AT..COUNT_AT].copy_from_slice(&crc.to_be_bytes());
     out
 }
@@ -75,7 +77,7 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, Malformed> {
     if version != VERSION {
         return Err(Malformed::byte(FORMAT, 0, format!("version {VERSION}"), version.to_string()));
     }
-    let (stored, computed) = (u32::from_be_bytes(crc), crc32c::crc32c(&bytes[COUNT_AT..]));
+    let (stored, computed) = (u32::from_be_bytes(crc), crc32c(&bytes[COUNT_AT..]));
     if stored != computed {
         return Err(Malformed::byte(
             FORMAT,

@@ -11,6 +11,7 @@ use std::fmt;
 
 use bytes::Bytes;
 use thalweg_protocol::batch;
+use thalweg_protocol::checksum::{crc32c, crc32c_append};
 use uuid::Uuid;
 
 use crate::batch::{BatchHeader, StoredBatch};
@@ -165,7 +166,7 @@ pub fn encode_front(table: &mut [u8], journal: Uuid, follows: Follows, entries: 
     let count = u32::try_from(entries.len()).unwrap_or(u32::MAX);
     let version = version_for(entries);
     table[..HEADER_BYTES].copy_from_slice(&encode_header(version, journal, follows, count, used as u64));
-    let crc = crc32c::crc32c(&table[COVERED_FROM..]);
+    let crc = crc32c(&table[COVERED_FROM..]);
     table[8..12].copy_from_slice(&crc.to_le_bytes());
     CommitHeader { journal, id, previous_crc, crc, entries: count, attests, used_bytes: used as u64 }
 }
@@ -229,7 +230,7 @@ pub fn rebuild_header(
                 let follows = Follows { id, previous_crc, attests: id.sequence.saturating_sub(in_flight) };
                 let count = u32::try_from(entries).unwrap_or(u32::MAX);
                 let mut header = encode_header(version, journal, follows, count, used_bytes);
-                if crc32c::crc32c_append(crc32c::crc32c(&header[COVERED_FROM..]), table) == crc {
+                if crc32c_append(crc32c(&header[COVERED_FROM..]), table) == crc {
                     header[8..12].copy_from_slice(&crc.to_le_bytes());
                     return Some(header);
                 }
@@ -305,7 +306,7 @@ pub fn decode_table(header: &CommitHeader, bytes: &[u8]) -> Result<Vec<EntryHead
     let Some(table) = bytes.get(..header.table_end()) else {
         return Err(CommitFault::Damaged(format!("commit {} ends within its table", header.id)));
     };
-    let crc = crc32c::crc32c(&table[COVERED_FROM..]);
+    let crc = crc32c(&table[COVERED_FROM..]);
     if crc != header.crc {
         return Err(CommitFault::Damaged(format!(
             "commit {}: checksum {crc:#010x}, expected {:#010x}",

@@ -1,5 +1,6 @@
 //! A journal file: one header page, then commits to its end. Names, and the header's bytes. Pure; no I/O.
 
+use thalweg_protocol::checksum::crc32c;
 use uuid::Uuid;
 
 use crate::id::ShardId;
@@ -73,7 +74,7 @@ pub fn encode_header(journal: Uuid) -> AlignedBuf {
     let mut page = AlignedBuf::zeroed(PAGE_BYTES);
     page[0..8].copy_from_slice(&MAGIC.to_le_bytes());
     page[16..32].copy_from_slice(journal.as_bytes());
-    let crc = crc32c::crc32c(&page[COVERED_FROM..COVERED_TO]);
+    let crc = crc32c(&page[COVERED_FROM..COVERED_TO]);
     page[8..12].copy_from_slice(&crc.to_le_bytes());
     page
 }
@@ -83,7 +84,7 @@ pub fn decode_header(page: &[u8]) -> Option<Uuid> {
     let covered = page.get(COVERED_FROM..COVERED_TO)?;
     let magic = u64::from_le_bytes(page.get(0..8)?.try_into().ok()?);
     let crc = u32::from_le_bytes(page.get(8..12)?.try_into().ok()?);
-    if magic != MAGIC || crc != crc32c::crc32c(covered) {
+    if magic != MAGIC || crc != crc32c(covered) {
         return None;
     }
     Some(Uuid::from_bytes(page.get(16..32)?.try_into().ok()?))

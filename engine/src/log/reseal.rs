@@ -5,6 +5,7 @@ use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTES_AT, BATCH_LENGTH_AT, BatchView, CRC_AT, Codec, HEADER_BYTES,
     LOG_OVERHEAD_BYTES, MAX_TIMESTAMP_AT,
 };
+use thalweg_protocol::checksum::crc32c;
 
 /// The header of a batch to be.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,7 +31,7 @@ impl BatchHeaderBytes {
         let mut batch = Vec::with_capacity(HEADER_BYTES + body.len());
         batch.extend_from_slice(&self.0);
         batch.extend_from_slice(body);
-        let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+        let crc = crc32c(&batch[ATTRIBUTES_AT..]);
         batch[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
         batch
     }

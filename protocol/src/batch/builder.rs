@@ -7,6 +7,7 @@
 
 use super::layout::*;
 use super::record::Header;
+use crate::checksum::crc32c;
 use crate::varint;
 use bytes::BufMut;
 
@@ -166,7 +167,7 @@ impl BatchBuilder {
         header.put_i16(producer_epoch);
         header.put_i32(base_sequence);
         header.put_i32(self.count);
-        let crc = crc32c::crc32c(&self.bytes[ATTRIBUTES_AT..]);
+        let crc = crc32c(&self.bytes[ATTRIBUTES_AT..]);
         self.bytes[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
         self.bytes
     }

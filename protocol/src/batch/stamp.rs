@@ -4,6 +4,7 @@
 //! append time lies inside: it costs one CRC pass over the batch.
 
 use super::layout::*;
+use crate::checksum::crc32c;
 
 /// Writes the offset that the log assigned and the epoch of the leader that took the
 /// batch; the CRC stays valid.
@@ -33,7 +34,7 @@ pub fn stamp_log_append_time(batch: &mut [u8], now_ms: i64) {
     let attributes = attributes | ATTRIBUTE_LOG_APPEND_TIME;
     batch[ATTRIBUTES_AT..ATTRIBUTES_AT + 2].copy_from_slice(&attributes.to_be_bytes());
     batch[MAX_TIMESTAMP_AT..MAX_TIMESTAMP_AT + 8].copy_from_slice(&now_ms.to_be_bytes());
-    let crc = crc32c::crc32c(&batch[ATTRIBUTES_AT..]);
+    let crc = crc32c(&batch[ATTRIBUTES_AT..]);
     batch[CRC_AT..CRC_AT + 4].copy_from_slice(&crc.to_be_bytes());
 }
 

@@ -5,6 +5,7 @@
 
 use super::layout::*;
 use super::record::{RecordError, Records};
+use crate::checksum::crc32c;
 
 /// Why bytes are not a RecordBatch v2.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
@@ -155,7 +156,7 @@ impl<'a> BatchView<'a> {
 
     /// CRC-32C of attributes to end, as it should be.
     pub fn computed_crc(&self) -> u32 {
-        crc32c::crc32c(&self.bytes[ATTRIBUTES_AT..])
+        crc32c(&self.bytes[ATTRIBUTES_AT..])
     }
 
     /// Whether the stored CRC-32C matches the bytes. Touches every byte of the batch.
