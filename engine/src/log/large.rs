@@ -11,7 +11,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 
-use super::read::{ColdSegment, Found};
+use super::read::ColdSegment;
+use super::stretch::{Found, Stretch};
 use super::{Log, LogSlice};
 use crate::bounds::{
     LARGE_BATCH_PATIENCE, LARGE_BATCH_PAUSE, LARGE_BATCH_SPARES_SHARE, LARGE_BATCHES_BYTES_MAX,
@@ -88,8 +89,9 @@ impl Log {
         slice: LogSlice,
     ) -> Result<LogSlice, ReadError> {
         let room = Arc::new(self.cold.large().room_for(&self.io, found.total).await?);
-        let following = self.header_at(segment, found.position + found.total as u64).await;
-        let parts = self.checked_in_place(segment, found, &following).await?;
+        let mut stretch = Stretch::new(self, segment, found.position);
+        stretch.check(found).await?;
+        let parts = stretch.slices(found.position..found.end());
         let piece = |bytes| Bytes::from_owner(Piece { bytes, _room: Arc::clone(&room) });
         Ok(LogSlice {
             bytes: parts.into_iter().map(piece).collect(),

@@ -40,6 +40,7 @@ mod retention;
 mod scan;
 mod segment;
 mod set_aside;
+mod stretch;
 mod sync;
 mod tail;
 mod tail_cache;

@@ -1,7 +1,7 @@
 //! Serving reads: from the tail's chunks without a copy, from segments through the cold cache.
 //!
 //! Only whole batches leave, the first one being the batch that contains the offset asked for. What comes
-//! from a segment is checked on the way, header against neighbours and every byte against its CRC: a damaged
+//! from a segment is checked on the way (`stretch`), header against neighbours and every byte against its CRC: a damaged
 //! medium is reported with file, position and offset, and never served.
 
 use std::path::PathBuf;
@@ -9,13 +9,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::cold::ColdSource;
 use super::cold_pace;
 use super::segment::{FileKind, Phase};
+use super::stretch::{Found, Stretch};
 use super::{Log, LogPosition, LogState};
-use crate::batch::BatchHeader;
 use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES};
 use crate::error::{Corruption, IoFailure, ReadError};
 use crate::io::PAGE_BYTES;
@@ -73,18 +72,22 @@ pub(super) struct ColdSegment {
     pub patience: Duration,
 }
 
-pub(super) const OFFSETS_GO_BACK: &str = "its offsets lie below those of the batch before it";
-
-/// The header of a batch in a segment, with where it is.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Found {
-    pub position: u64,
-    pub total: usize,
-    pub base_offset: i64,
-    pub last_offset: i64,
-    pub max_timestamp: i64,
-    header: BatchHeader,
+impl ColdSegment {
+    /// What the cold cache needs to know of it.
+    pub fn source(&self) -> ColdSource<'_> {
+        ColdSource {
+            volume: &self.volume,
+            path: &self.path,
+            log: self.content,
+            segment: self.base_offset,
+            valid: self.valid,
+            is_behind: self.volume.behind.has(&self.path),
+            patience: self.patience,
+        }
+    }
 }
+
+pub(super) const OFFSETS_GO_BACK: &str = "its offsets lie below those of the batch before it";
 
 impl Log {
     /// Reads from `offset` on what consumers may see.
@@ -153,7 +156,7 @@ impl Log {
 
     /// Why a place in a segment may lack what was written there: it lies behind what was last synced, in a directory that failed
     /// since.
-    fn failed_sync(&self, base_offset: i64, at: u64) -> Option<IoFailure> {
+    pub(super) fn failed_sync(&self, base_offset: i64, at: u64) -> Option<IoFailure> {
         let failure = self.volume().failure()?;
         let LogPosition { segment, position, .. } = self.state.borrow().reach.synced();
         // The last page was written again with what followed.
@@ -291,45 +294,13 @@ impl Log {
         Ok(None)
     }
 
-    /// The batch header at `position`; None at the end of the segment. Checks everything that can be told of
-    /// a header without its body.
+    /// See [`Stretch::header`].
     pub(super) async fn header_at(
         self: &Rc<Self>,
         segment: &ColdSegment,
         position: u64,
     ) -> Result<Option<Found>, ReadError> {
-        if position >= segment.valid {
-            return Ok(None);
-        }
-        let left = usize::try_from(segment.valid - position).unwrap_or(usize::MAX);
-        let header = self.bytes_at(segment, position, left.min(HEADER_BYTES)).await?;
-        if header.iter().all(|byte| *byte == 0) && self.is_closed(segment.base_offset) {
-            // As a rule what was allocated ahead.
-            return self
-                .failed_sync(segment.base_offset, position)
-                .map_or(Ok(None), |failure| Err(failure.into()));
-        }
-        let fault = |what: String| self.damage(segment, position, -1, &what);
-        let view = BatchHeader::decode(&header).map_err(fault)?;
-        let base_offset = view.base_offset;
-        if view.total_bytes > left {
-            return Err(fault(format!("a batch of {} bytes where {left} are left", view.total_bytes)));
-        }
-        let offsets = segment.base_offset..self.cold_end(segment.base_offset);
-        if !offsets.contains(&base_offset) || !offsets.contains(&view.last_offset) {
-            return Err(fault(format!("offsets {base_offset} to {} among {offsets:?}", view.last_offset)));
-        }
-        if let Some(epoch) = self.epoch_expected(&view) {
-            return Err(fault(format!("leader epoch {} where {epoch} wrote", view.leader_epoch)));
-        }
-        Ok(Some(Found {
-            position,
-            total: view.total_bytes,
-            base_offset,
-            last_offset: view.last_offset,
-            max_timestamp: view.max_timestamp,
-            header: view,
-        }))
+        Stretch::new(self, segment, position).header(position).await
     }
 
     /// Whole batches from `first` on, within the request's bounds, to the end of what the segment's file has.
@@ -344,6 +315,7 @@ impl Log {
             let state = self.state.borrow();
             (state.empty_slice(request.offset, isolation), state.visible_end(isolation))
         };
+        let mut stretch = Stretch::new(self, segment, first.position);
         let mut next = Some(first);
         let mut end = first.position;
         while let Some(found) = next.filter(|found| found.last_offset < visible_end) {
@@ -358,24 +330,22 @@ impl Log {
                 }
                 return self.collect_large(segment, &found, slice).await;
             }
-            let following = self.header_at(segment, found.position + found.total as u64).await;
-            match self.checked_in_place(segment, &found, &following).await {
-                Ok(_) => (),
+            next = match stretch.check(&found).await {
+                Ok(following) => following,
                 // The damage lies behind good batches: those are served, and the next read reports it.
                 Err(_) if slice.total_bytes > 0 => break,
                 Err(error) => return Err(error),
-            }
+            };
             slice.total_bytes += found.total;
             slice.next_offset = found.last_offset + 1;
-            end = found.position + found.total as u64;
-            next = following.unwrap_or(None);
+            end = found.end();
         }
-        slice.bytes = self.parts(segment, first.position, slice.total_bytes).await?;
+        slice.bytes = stretch.slices(first.position..end);
         let chunks = first.position / COLD_CHUNK_BYTES as u64..end / COLD_CHUNK_BYTES as u64;
         if request.once {
             self.pass_on(segment, chunks);
         } else {
-            self.cold.read_ahead(self.source(segment), chunks.end);
+            self.cold.read_ahead(segment.source(), chunks.end);
         }
         Ok(slice)
     }
@@ -384,97 +354,13 @@ impl Log {
     /// into the memory that they had.
     pub(super) fn pass_on(self: &Rc<Self>, segment: &ColdSegment, chunks: std::ops::Range<u64>) {
         let next = chunks.end;
-        self.cold.let_go(self.source(segment), chunks);
-        self.cold.read_ahead(self.source(segment), next);
-    }
-
-    /// Checks a batch's bytes against its CRC, and its offsets, which no CRC covers, against what follows it.
-    pub(super) async fn checked_in_place(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        found: &Found,
-        following: &Result<Option<Found>, ReadError>,
-    ) -> Result<Vec<Bytes>, ReadError> {
-        let parts = self.checked_batch(segment, found).await?;
-        match following {
-            Ok(Some(next)) if next.base_offset <= found.last_offset => {
-                Err(self.damage(segment, next.position, next.base_offset, OFFSETS_GO_BACK))
-            }
-            _ => Ok(parts),
-        }
-    }
-
-    /// A batch's bytes as slices of cold chunks, after checking them against its CRC.
-    pub(super) async fn checked_batch(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        found: &Found,
-    ) -> Result<Vec<Bytes>, ReadError> {
-        let parts = self.parts(segment, found.position, found.total).await?;
-        let mut checksum = found.header.checksum();
-        parts.iter().for_each(|part| checksum.add(part));
-        let (crc, expected) = (checksum.value(), found.header.crc);
-        if crc != expected {
-            let what = format!("batch CRC {crc:#010x}, expected {expected:#010x}");
-            return Err(self.damage(segment, found.position, found.base_offset, &what));
-        }
-        Ok(parts)
-    }
-
-    /// `[position, position + len)` of the segment as slices of cold chunks.
-    async fn parts(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        position: u64,
-        len: usize,
-    ) -> Result<Vec<Bytes>, ReadError> {
-        let mut parts = Vec::with_capacity(1 + len / COLD_CHUNK_BYTES);
-        let (mut at, mut left) = (position, len);
-        while left > 0 {
-            let index = at / COLD_CHUNK_BYTES as u64;
-            let start = usize::try_from(at % COLD_CHUNK_BYTES as u64).unwrap_or(0);
-            let chunk = self.cold.chunk(self.source(segment), index).await?;
-            let end = (start + left).min(chunk.len());
-            if end <= start {
-                return Err(self.damage(segment, at, -1, "the segment ends within a batch"));
-            }
-            parts.push(chunk.slice(start..end));
-            at += (end - start) as u64;
-            left -= end - start;
-        }
-        Ok(parts)
-    }
-
-    async fn bytes_at(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        position: u64,
-        len: usize,
-    ) -> Result<Bytes, ReadError> {
-        let mut parts = self.parts(segment, position, len).await?;
-        if parts.len() == 1 {
-            return Ok(parts.remove(0));
-        }
-        let mut joined = BytesMut::with_capacity(len);
-        parts.iter().for_each(|part| joined.extend_from_slice(part));
-        Ok(joined.freeze())
-    }
-
-    fn source<'a>(&'a self, segment: &'a ColdSegment) -> ColdSource<'a> {
-        ColdSource {
-            volume: &segment.volume,
-            path: &segment.path,
-            log: segment.content,
-            segment: segment.base_offset,
-            valid: segment.valid,
-            is_behind: segment.volume.behind.has(&segment.path),
-            patience: segment.patience,
-        }
+        self.cold.let_go(segment.source(), chunks);
+        self.cold.read_ahead(segment.source(), next);
     }
 
     /// Offset after the last batch that a segment's file can have. Base offsets are under no CRC: one that
     /// reaches past this was changed.
-    fn cold_end(&self, base_offset: i64) -> i64 {
+    pub(super) fn cold_end(&self, base_offset: i64) -> i64 {
         let state = self.state.borrow();
         let after = state.segments.partition_point(|segment| segment.base_offset <= base_offset);
         let next = state.segments.get(after).map_or(state.reach.end(), |segment| segment.base_offset);
@@ -482,7 +368,7 @@ impl Log {
         if written.segment == base_offset { next.min(written.offset) } else { next }
     }
 
-    fn is_closed(&self, base_offset: i64) -> bool {
+    pub(super) fn is_closed(&self, base_offset: i64) -> bool {
         self.state.borrow_mut().segment_mut(base_offset).is_some_and(|segment| segment.phase != Phase::Active)
     }
 

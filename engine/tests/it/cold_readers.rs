@@ -8,21 +8,27 @@ use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::log::{Isolation, LogOptions, ReadRequest};
 use thalweg_engine::runtime::EngineOptions;
+use thalweg_protocol::batch::BatchView;
 
 use crate::faults::{append, create, numbered};
-use crate::harness::{Server, engine_options};
+use crate::harness::{Server, engine_options, split};
 
 const RATE: u64 = 8 << 20;
 const BATCHES: u64 = 400;
 const BATCH_BYTES: usize = 100_000;
+const CACHE_BYTES: usize = 16 << 20;
 const READ_FOR: Duration = Duration::from_millis(500);
 
 /// A server that was started on a long log.
 fn with_old_records(cold_read_rate: Option<u64>) -> (Server, PartitionId) {
     let world = SimWorld::new(SimOptions::new(1));
     let default_log_options = LogOptions { retention_ms: None, ..LogOptions::default() };
-    let options =
-        EngineOptions { cold_read_rate, cache_bytes: 16 << 20, default_log_options, ..engine_options(1) };
+    let options = EngineOptions {
+        cold_read_rate,
+        cache_bytes: CACHE_BYTES as u64,
+        default_log_options,
+        ..engine_options(1)
+    };
     let server = Server::start(&world, &options);
     let id = create(&server, 1);
     server.set_options(id, options.default_log_options.clone());
@@ -108,4 +114,20 @@ fn each_of_many_readers_gains_on_its_log() {
     produce(&server, id, RATE);
     let got = replay(&server, id, 4, Isolation::Uncommitted);
     assert!(got > 2.0, "{got}");
+}
+
+/// A response's batches were checked, and then taken from the cache once more. What that had dropped meanwhile was read again from
+/// the disk, and left unchecked.
+#[test]
+fn what_leaves_is_what_was_checked_however_little_the_cache_holds() {
+    let (server, id) = with_old_records(None);
+    let log = server.log(id).unwrap();
+    let request = ReadRequest { offset: 0, max_bytes: 2 * CACHE_BYTES, at_least_one: true, once: false };
+    let reading = server.runner.io(0).spawn("reader", async move { log.read(request).await });
+    let has_begun = || server.storage_of(id).cache_hits_and_misses().1 > 4;
+    server.runner.run_until(READ_FOR, has_begun).unwrap();
+    server.runner.world().corrupt("/data/topic1-0/00000000000000000000.log", 1_000, 1).unwrap();
+    let batches = split(&server.run(id, reading).unwrap().unwrap().bytes.concat());
+    assert!(batches.len() * BATCH_BYTES > CACHE_BYTES);
+    assert!(batches.iter().all(|batch| BatchView::parse(batch).unwrap().crc_ok()));
 }

@@ -1,0 +1,137 @@
+//! A stretch of a segment in memory, from a batch on and as far as a walk has come: its headers, and the checks of its batches.
+//!
+//! Invariant: it keeps each chunk that it has looked at, so what leaves is the very memory that was checked, whatever the cache
+//! has dropped meanwhile. The cache is asked once for each chunk, however many batches that has.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use thalweg_protocol::batch::HEADER_BYTES;
+
+use super::Log;
+use super::read::{ColdSegment, OFFSETS_GO_BACK};
+use crate::batch::BatchHeader;
+use crate::bounds::COLD_CHUNK_BYTES;
+use crate::error::ReadError;
+
+const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
+
+/// The header of a batch in a segment, with where it is.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Found {
+    pub position: u64,
+    pub total: usize,
+    pub base_offset: i64,
+    pub last_offset: i64,
+    pub max_timestamp: i64,
+    header: BatchHeader,
+}
+
+impl Found {
+    /// Where the next batch begins.
+    pub fn end(&self) -> u64 {
+        self.position + self.total as u64
+    }
+}
+
+/// See the module.
+pub(super) struct Stretch<'a> {
+    log: &'a Log,
+    segment: &'a ColdSegment,
+    /// Index of the first chunk.
+    first: u64,
+    /// All are whole but the segment's last.
+    chunks: Vec<Bytes>,
+}
+
+impl<'a> Stretch<'a> {
+    /// Nothing before `position` may be asked of it.
+    pub fn new(log: &'a Log, segment: &'a ColdSegment, position: u64) -> Stretch<'a> {
+        Stretch { log, segment, first: position / CHUNK_BYTES, chunks: Vec::new() }
+    }
+
+    /// The header at `position`; None at the end of the segment. Checks everything that can be told of a header without its body.
+    pub async fn header(&mut self, position: u64) -> Result<Option<Found>, ReadError> {
+        if position >= self.segment.valid {
+            return Ok(None);
+        }
+        let end = self.segment.valid.min(position + HEADER_BYTES as u64);
+        self.reach(end).await?;
+        let (mut header, mut len) = ([0; HEADER_BYTES], 0);
+        for (chunk, within) in self.pieces(position..end) {
+            header[len..len + within.len()].copy_from_slice(&chunk[within.clone()]);
+            len += within.len();
+        }
+        self.decode(position, &header[..len])
+    }
+
+    fn decode(&self, position: u64, header: &[u8]) -> Result<Option<Found>, ReadError> {
+        let Stretch { log, segment, .. } = *self;
+        let fault = |what: String| log.damage(segment, position, -1, &what);
+        let header = match BatchHeader::decode(header) {
+            Ok(header) => header,
+            // As a rule what was allocated ahead.
+            Err(_) if header.iter().all(|byte| *byte == 0) && log.is_closed(segment.base_offset) => {
+                let failure = log.failed_sync(segment.base_offset, position);
+                return failure.map_or(Ok(None), |failure| Err(failure.into()));
+            }
+            Err(what) => return Err(fault(what)),
+        };
+        let BatchHeader { base_offset, last_offset, total_bytes: total, max_timestamp, .. } = header;
+        let left = segment.valid - position;
+        if total as u64 > left {
+            return Err(fault(format!("a batch of {total} bytes where {left} are left")));
+        }
+        let offsets = segment.base_offset..log.cold_end(segment.base_offset);
+        if !offsets.contains(&base_offset) || !offsets.contains(&last_offset) {
+            return Err(fault(format!("offsets {base_offset} to {last_offset} among {offsets:?}")));
+        }
+        if let Some(epoch) = log.epoch_expected(&header) {
+            return Err(fault(format!("leader epoch {} where {epoch} wrote", header.leader_epoch)));
+        }
+        Ok(Some(Found { position, total, base_offset, last_offset, max_timestamp, header }))
+    }
+
+    /// Checks a batch's bytes against its CRC, and its offsets, which no CRC covers, against what follows it. Returns that, unless
+    /// the segment ends there or it is damaged: that is for its own reader to hear.
+    pub async fn check(&mut self, found: &Found) -> Result<Option<Found>, ReadError> {
+        self.reach(found.end()).await?;
+        let mut checksum = found.header.checksum();
+        self.pieces(found.position..found.end()).for_each(|(chunk, within)| checksum.add(&chunk[within]));
+        let (crc, expected) = (checksum.value(), found.header.crc);
+        if crc != expected {
+            let what = format!("batch CRC {crc:#010x}, expected {expected:#010x}");
+            return Err(self.log.damage(self.segment, found.position, found.base_offset, &what));
+        }
+        match self.header(found.end()).await {
+            Ok(Some(next)) if next.base_offset <= found.last_offset => {
+                Err(self.log.damage(self.segment, next.position, next.base_offset, OFFSETS_GO_BACK))
+            }
+            following => Ok(following.unwrap_or(None)),
+        }
+    }
+
+    /// Batches that were checked, without a copy.
+    pub fn slices(&self, range: Range<u64>) -> Vec<Bytes> {
+        self.pieces(range).map(|(chunk, within)| chunk.slice(within)).collect()
+    }
+
+    /// Gets the chunks up to `end`, which the segment's file has.
+    async fn reach(&mut self, end: u64) -> Result<(), ReadError> {
+        debug_assert!(end <= self.segment.valid, "a walk past the end of a segment");
+        for index in self.first + self.chunks.len() as u64..end.div_ceil(CHUNK_BYTES) {
+            self.chunks.push(self.log.cold.chunk(self.segment.source(), index).await?);
+        }
+        Ok(())
+    }
+
+    /// The chunks that have a part of `range`, each with that part.
+    fn pieces(&self, range: Range<u64>) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
+        let end = if range.is_empty() { 0 } else { range.end.div_ceil(CHUNK_BYTES) };
+        (range.start / CHUNK_BYTES..end).map(move |index| {
+            let within =
+                |position: u64| position.saturating_sub(index * CHUNK_BYTES).min(CHUNK_BYTES) as usize;
+            (&self.chunks[(index - self.first) as usize], within(range.start)..within(range.end))
+        })
+    }
+}
