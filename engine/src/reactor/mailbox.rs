@@ -110,7 +110,7 @@ impl<M> Mailbox<M> {
     }
 
     /// Hands over deliveries until they had `messages_max`. Returns whether there were any.
-    pub fn receive(&self, messages_max: usize, mut take: impl FnMut(Delivery<M>)) -> bool {
+    pub fn receive(&self, messages_max: usize, mut take: impl FnMut(&mut Delivery<M>)) -> bool {
         if !self.has_mail() {
             return false;
         }
@@ -118,12 +118,22 @@ impl<M> Mailbox<M> {
         self.own().has_mail.swap(false, Ordering::AcqRel);
         let mut taken = 0;
         while taken < messages_max {
-            let Ok(delivery) = self.incoming.try_recv() else { return taken > 0 };
+            let Ok(mut delivery) = self.incoming.try_recv() else { return taken > 0 };
             taken += delivery.messages.len().max(1);
-            take(delivery);
+            take(&mut delivery);
+            self.reuse(delivery);
         }
         self.own().has_mail.swap(true, Ordering::AcqRel);
         true
+    }
+
+    /// A list goes back with the answers to it: a new one would have to grow, and the old one be freed on another core.
+    fn reuse(&self, mut delivery: Delivery<M>) {
+        delivery.messages.clear();
+        let mut outgoing = self.outgoing[usize::from(delivery.from.0)].borrow_mut();
+        if outgoing.capacity() == 0 {
+            *outgoing = delivery.messages;
+        }
     }
 }
 
@@ -139,7 +149,8 @@ mod tests {
 
     fn received(mailbox: &Mailbox<u8>, messages_max: usize) -> Vec<(Vec<u8>, bool)> {
         let mut deliveries = Vec::new();
-        mailbox.receive(messages_max, |delivery| deliveries.push((delivery.messages, delivery.is_last)));
+        mailbox
+            .receive(messages_max, |delivery| deliveries.push((delivery.messages.clone(), delivery.is_last)));
         deliveries
     }
 

@@ -28,16 +28,44 @@ use crate::id::ShardId;
 #[error("the shard that was called has ended")]
 pub struct ShardGone;
 
-type Request<C> = Box<dyn FnOnce(Rc<Attached<C>>) + Send>;
+/// A call on its way there.
+trait Request<C>: Send {
+    fn start(self: Box<Self>, there: &Rc<Attached<C>>);
+}
 
-/// What the future over there returned; its caller knows the type.
+/// It goes there with the work and comes back with the output: memory that another core frees costs more than the call.
+struct Envelope<F, R> {
+    caller: ShardId,
+    call: CallKey,
+    work: Option<F>,
+    output: Option<R>,
+}
+
+impl<C: 'static, F, Fut, R> Request<C> for Envelope<F, R>
+where
+    F: FnOnce(Rc<C>) -> Fut + Send + 'static,
+    R: Send + 'static,
+    Fut: Future<Output = R> + 'static,
+{
+    fn start(mut self: Box<Self>, there: &Rc<Attached<C>>) {
+        let attached = Rc::clone(there);
+        let serve = async move {
+            let Some(work) = self.work.take() else { unreachable!("a call starts once") };
+            self.output = Some(work(Rc::clone(&attached.context)).await);
+            attached.mailbox.send(self.caller, Message::Reply(self.call, self));
+        };
+        there.io.spawn("mesh call", serve).detach();
+    }
+}
+
+/// An [`Envelope`] that has come back; its caller knows the type.
 type Output = Box<dyn Any + Send>;
 
 /// A caller's slab index of a call.
 type CallKey = usize;
 
 enum Message<C> {
-    Request(Request<C>),
+    Request(Box<dyn Request<C>>),
     Reply(CallKey, Output),
 }
 
@@ -141,12 +169,9 @@ impl<C: 'static> Mesh<C> {
     ///
     /// # Errors
     /// [`ShardGone`].
-    pub async fn call<R, Fut>(
-        &self,
-        target: ShardId,
-        f: impl FnOnce(Rc<C>) -> Fut + Send + 'static,
-    ) -> Result<R, ShardGone>
+    pub async fn call<F, R, Fut>(&self, target: ShardId, f: F) -> Result<R, ShardGone>
     where
+        F: FnOnce(Rc<C>) -> Fut + Send + 'static,
         R: Send + 'static,
         Fut: Future<Output = R> + 'static,
     {
@@ -156,18 +181,12 @@ impl<C: 'static> Mesh<C> {
         }
         let credit = self.0.target(target).credits.acquire(1).await;
         let call = self.0.begin_call(target, credit)?;
-        let request: Request<C> = Box::new(move |there| {
-            let io = there.io.clone();
-            let serve = async move {
-                let output = f(Rc::clone(&there.context)).await;
-                there.mailbox.send(caller, Message::Reply(call, Box::new(output)));
-            };
-            io.spawn("mesh call", serve).detach();
-        });
-        self.0.mailbox.send(target, Message::Request(request));
-        let output = Arrival { calls: &self.0.calls, call, arrived: false }.await?;
-        let Ok(output) = output.downcast() else { unreachable!("a reply has the type of its call") };
-        Ok(*output)
+        let envelope = Box::new(Envelope { caller, call, work: Some(f), output: None });
+        self.0.mailbox.send(target, Message::Request(envelope));
+        let returned = Arrival { calls: &self.0.calls, call, arrived: false }.await?;
+        let output = returned.downcast::<Envelope<F, R>>().ok().and_then(|envelope| envelope.output);
+        let Some(output) = output else { unreachable!("a reply has the output of its call") };
+        Ok(output)
     }
 }
 
@@ -183,10 +202,10 @@ impl<C> Attached<C> {
         Ok(self.calls.borrow_mut().insert(Call { target, state: CallState::Waiting(None), _credit: credit }))
     }
 
-    fn take(self: &Rc<Self>, delivery: Delivery<Message<C>>) {
-        for message in delivery.messages {
+    fn take(self: &Rc<Self>, delivery: &mut Delivery<Message<C>>) {
+        for message in delivery.messages.drain(..) {
             match message {
-                Message::Request(request) => request(Rc::clone(self)),
+                Message::Request(request) => request.start(self),
                 Message::Reply(call, output) => self.answer(call, Ok(output)),
             }
         }
