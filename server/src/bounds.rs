@@ -16,6 +16,9 @@ pub const RECEIVE_BYTES_BETWEEN_MAX: usize = 20 << 10;
 /// A buffer for the rest of a request has room for so many like it, as clients have them in flight.
 pub const RECEIVE_TOGETHER_REQUESTS: usize = 5;
 
+/// A reply waits at most so long for those to the requests that came together with its own.
+pub const COMPANY_WAIT_MAX: Duration = Duration::from_millis(1);
+
 /// A receive buffer grows to at most this multiple of the bytes that have arrived for its request.
 pub const RECEIVE_GROWTH: usize = 4;
 

@@ -9,6 +9,7 @@
 mod acceptor;
 mod admission;
 mod budget;
+mod company;
 mod complaint;
 mod inbox;
 mod pipeline;

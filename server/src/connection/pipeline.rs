@@ -22,6 +22,10 @@ pub struct Pipeline {
     running: usize,
     running_bytes: usize,
     barrier: bool,
+    /// Counts polls: requests that came together start between the same two.
+    round: u64,
+    /// That of the latest reply that was drained.
+    drained_round: Option<u64>,
     /// The last reply has been drained.
     is_over: bool,
     /// None where nobody wants to know how long requests take.
@@ -32,6 +36,7 @@ struct Slot {
     api: &'static Api,
     request_bytes: usize,
     began: Monotonic,
+    round: u64,
     state: State,
 }
 
@@ -73,7 +78,13 @@ impl Pipeline {
         self.running += 1;
         self.running_bytes += request_bytes;
         let began = self.stopwatch.as_ref().map_or(Monotonic(0), Stopwatch::begin);
-        self.slots.push_back(Slot { api, request_bytes, began, state: State::Running(handler) });
+        self.slots.push_back(Slot {
+            api,
+            request_bytes,
+            began,
+            round: self.round,
+            state: State::Running(handler),
+        });
     }
 
     /// Polls what runs. Returns whether anything ended.
@@ -83,6 +94,7 @@ impl Pipeline {
     /// do those behind it, which are dropped: a client must not take a later reply for this
     /// one's. Those before it go on.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Result<bool, Failed> {
+        self.round += 1;
         let mut progressed = false;
         // One look at the clock does for all that end at the same time.
         let mut now = None;
@@ -122,7 +134,8 @@ impl Pipeline {
     /// Moves the replies that may leave now behind `out`; returns their bytes.
     pub fn drain(&mut self, out: &mut Vec<Bytes>) -> usize {
         let mut bytes = 0;
-        while let Some(Slot { state: State::Done(_), .. }) = self.slots.front() {
+        while let Some(Slot { state: State::Done(_), round, .. }) = self.slots.front() {
+            self.drained_round = Some(*round);
             let frame = match self.slots.pop_front().map(|slot| slot.state) {
                 Some(State::Done(Reply::Frame(frame))) => frame,
                 Some(State::Done(Reply::Last(frame))) => {
@@ -136,6 +149,11 @@ impl Pipeline {
             out.extend(frame.pieces);
         }
         bytes
+    }
+
+    /// Whether a request still runs that came together with the latest one that was drained.
+    pub fn has_companions(&self) -> bool {
+        self.slots.front().is_some_and(|next| Some(next.round) == self.drained_round)
     }
 
     /// Whether nothing is to be answered any more.
@@ -201,6 +219,22 @@ mod tests {
         gates[3].set(true);
         assert_eq!(run(&mut pipeline), [3]);
         assert!(pipeline.is_empty() && pipeline.running_bytes() == 0);
+    }
+
+    #[test]
+    fn companions_are_those_that_started_before_the_same_poll() {
+        let mut pipeline = Pipeline::default();
+        let start = |pipeline: &mut Pipeline, byte| {
+            let (gate, handler) = gated(byte);
+            pipeline.start(&k00_produce::API, 10, handler);
+            gate
+        };
+        let (first, second) = (start(&mut pipeline, 0), start(&mut pipeline, 1));
+        first.set(true);
+        assert_eq!((run(&mut pipeline), pipeline.has_companions()), (vec![0], true));
+        let _later = start(&mut pipeline, 2);
+        second.set(true);
+        assert_eq!((run(&mut pipeline), pipeline.has_companions()), (vec![1], false));
     }
 
     #[test]

@@ -20,6 +20,7 @@ use thalweg_engine::reactor::Sleep;
 use thalweg_protocol::frame::FrameError;
 
 use super::budget::{Charge, Hold};
+use super::company::Company;
 use super::inbox::{Inbox, Loan};
 use super::pipeline::{Failed, Pipeline};
 use super::relocation::Mail;
@@ -148,6 +149,7 @@ pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client
     let mut sending = pin!(None);
     let mut freed = pin!(None);
     let mut resting = pin!(None);
+    let mut company = Company::default();
     let mut timer = pin!(connection.timer());
     std::future::poll_fn(|cx| {
         let mut has_polled = false;
@@ -193,7 +195,10 @@ pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client
                 has_polled = true;
             }
             progressed |= started;
-            if sending.is_none() && !connection.ready.is_empty() {
+            if sending.is_none()
+                && !connection.ready.is_empty()
+                && company.lets_go(&connection.pipeline, &connection.shard.io, cx)
+            {
                 let taken = Rc::clone(&connection.taken);
                 sending.set(Some(send(socket, std::mem::take(&mut connection.ready), taken)));
             }

@@ -1,0 +1,116 @@
+//! Requests that came together are answered together.
+//!
+//! They end at different times where their partitions are on different shards. A send costs both ends more than a small request
+//! does, and a client that gets its answers singly sends singly from then on. So a reply waits for its companions, but not for one
+//! that is slow.
+
+use std::future::Future;
+use std::pin::Pin;
+use std::task::Context;
+
+use thalweg_engine::reactor::{Io, Sleep};
+
+use super::pipeline::Pipeline;
+use crate::bounds::COMPANY_WAIT_MAX;
+
+/// Of one connection.
+#[derive(Default)]
+pub struct Company {
+    /// While replies wait.
+    patience: Option<Sleep>,
+}
+
+impl Company {
+    /// Whether the replies that `pipeline` has drained leave now. If not, the task is woken when that may have changed.
+    pub fn lets_go(&mut self, pipeline: &Pipeline, io: &Io, cx: &mut Context<'_>) -> bool {
+        if pipeline.has_companions() {
+            let patience = self.patience.get_or_insert_with(|| io.sleep(COMPANY_WAIT_MAX));
+            if Pin::new(patience).poll(cx).is_pending() {
+                return false;
+            }
+        }
+        self.patience = None;
+        true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use bytes::BufMut;
+    use thalweg_engine::io::sim::{Delay, SimClient, SimOptions, SimWorld};
+    use thalweg_protocol::batch::BatchBuilder;
+
+    use super::*;
+    use crate::group::rig::Rig;
+    use crate::metadata::{TopicSpec, create_topics};
+
+    const STEP: Duration = Duration::from_micros(10);
+
+    /// Produce, version 3, for the topic of that name.
+    fn produce(topic: &str) -> Vec<u8> {
+        let batch = BatchBuilder::new().record(0, None, Some(b"value")).build();
+        let mut body = Vec::new();
+        // Key, version, correlation id, client id, transactional id, acks.
+        [0, 3, 0, 0, -1, -1, 1].into_iter().for_each(|field| body.put_i16(field));
+        [30_000, 1].into_iter().for_each(|field| body.put_i32(field));
+        body.put_i16(topic.len() as i16);
+        body.put_slice(topic.as_bytes());
+        [1, 0, batch.len() as i32].into_iter().for_each(|field| body.put_i32(field));
+        body.put_slice(&batch);
+        [&(body.len() as i32).to_be_bytes(), &body[..]].concat()
+    }
+
+    /// A server with a topic of each of two durabilities, named by it, whose disk takes so long; and a client.
+    fn connected(write_us: u64) -> (Rig, SimClient) {
+        let world = SimWorld::new(SimOptions {
+            write_delay: Delay::micros(write_us, write_us),
+            sync_delay: Delay::micros(1, 1),
+            network_delay: Delay::micros(1, 1),
+            slow: 0.0,
+            short_file_io: 0.0,
+            short_socket_io: 0.0,
+            ..SimOptions::new(1)
+        });
+        let rig = Rig::start(&world);
+        let address = rig.run(async |shard| {
+            for durability in ["memory", "disk"] {
+                let configs = vec![("durability".to_owned(), Some(durability.to_owned()))];
+                let spec = TopicSpec { configs, ..TopicSpec::with_defaults(durability.to_owned()) };
+                create_topics(&shard, vec![spec], false).await.remove(0).unwrap();
+            }
+            super::super::listen(&shard).unwrap()[0]
+        });
+        let client = world.connect(address).unwrap();
+        // First appends make journals.
+        client.send([produce("memory"), produce("disk")].concat());
+        rig.runner.run_for(Duration::from_secs(60)).unwrap();
+        assert!(!client.take_received().is_empty());
+        (rig, client)
+    }
+
+    /// When replies came to two requests that were sent together, the first of which ends at once.
+    fn arrivals(write_us: u64) -> Vec<Duration> {
+        let (rig, client) = connected(write_us);
+        client.send([produce("memory"), produce("disk")].concat());
+        let has_arrived = |_: &Duration| {
+            rig.runner.run_for(STEP).unwrap();
+            !client.take_received().is_empty()
+        };
+        (0..2_000).map(|steps| STEP * steps).filter(has_arrived).collect()
+    }
+
+    #[test]
+    fn a_reply_waits_for_a_request_that_came_with_its_own() {
+        let arrived = arrivals(300);
+        assert!(matches!(arrived[..], [both] if both < COMPANY_WAIT_MAX), "{arrived:?}");
+    }
+
+    #[test]
+    fn it_does_not_wait_long() {
+        let arrived = arrivals(10_000);
+        let in_time = COMPANY_WAIT_MAX..2 * COMPANY_WAIT_MAX;
+        assert!(matches!(arrived[..], [first, _] if in_time.contains(&first)), "{arrived:?}");
+    }
+}
