@@ -313,6 +313,9 @@ pub const PRODUCER_BATCHES_MAX: usize = 5;
 /// Bytes of one cold chunk, the unit of reading and caching segments.
 pub const COLD_CHUNK_BYTES: usize = 256 << 10;
 
+/// What a shard's cold cache holds until readers have come back to what it dropped, bytes.
+pub const COLD_CACHE_FIRST_BYTES: usize = 16 << 20;
+
 /// Cold chunks read ahead of a reader that moves forward.
 pub const READ_AHEAD_CHUNKS: u64 = 4;
 

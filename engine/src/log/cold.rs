@@ -1,5 +1,5 @@
 //! Segments' bytes in memory for readers that are behind: fixed chunks, read directly, shared by all readers
-//! of a shard, bounded. Reading ahead and the number of reads in flight are bounded too, so that a replay at
+//! of a shard, bounded (`cold_size`). Reading ahead and the number of reads in flight are bounded too, so that a replay at
 //! full speed leaves the disk to the journal.
 
 use std::cell::{Cell, RefCell};
@@ -11,6 +11,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::cold_pace::ColdPace;
+use super::cold_size::ColdSize;
 use super::large::LargeBatches;
 use crate::bounds::{CACHED_INDEXES_MAX, COLD_CHUNK_BYTES, READ_AHEAD_CHUNKS};
 use crate::error::IoFailure;
@@ -43,7 +44,7 @@ struct Contents {
 /// See the module. One per shard.
 pub struct ColdCache {
     io: Io,
-    bytes_max: usize,
+    size: RefCell<ColdSize<Key>>,
     contents: RefCell<Contents>,
     /// Least recently used first.
     indexes: RefCell<VecDeque<HeldIndex>>,
@@ -77,7 +78,7 @@ impl ColdCache {
     pub fn new(io: &Io, bytes_max: usize, reads_max: usize, paced_rate: Option<u64>) -> Rc<ColdCache> {
         Rc::new(ColdCache {
             io: io.clone(),
-            bytes_max,
+            size: RefCell::new(ColdSize::new(bytes_max)),
             contents: RefCell::default(),
             indexes: RefCell::default(),
             clock: Cell::new(0),
@@ -207,8 +208,11 @@ impl ColdCache {
             contents.bytes -= COLD_CHUNK_BYTES;
         }
         contents.by_use.insert(used, key);
-        while contents.bytes > self.bytes_max {
+        let mut size = self.size.borrow_mut();
+        size.note_read(key);
+        while contents.bytes > size.bytes() {
             let Some((_, oldest)) = contents.by_use.pop_first() else { break };
+            size.note_dropped(oldest);
             contents.chunks.remove(&oldest);
             contents.bytes -= COLD_CHUNK_BYTES;
         }

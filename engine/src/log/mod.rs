@@ -10,6 +10,7 @@ mod append;
 mod closing;
 mod cold;
 mod cold_pace;
+mod cold_size;
 mod compact;
 mod companions;
 mod copy;

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine::bounds::COLD_CACHE_FIRST_BYTES;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::log::{Isolation, LogOptions, ReadRequest};
@@ -21,11 +22,16 @@ const READ_FOR: Duration = Duration::from_millis(500);
 
 /// A server that was started on a long log.
 fn with_old_records(cold_read_rate: Option<u64>) -> (Server, PartitionId) {
+    with_cache(cold_read_rate, CACHE_BYTES)
+}
+
+/// Half of the cache is for old records.
+fn with_cache(cold_read_rate: Option<u64>, cache_bytes: usize) -> (Server, PartitionId) {
     let world = SimWorld::new(SimOptions::new(1));
     let default_log_options = LogOptions { retention_ms: None, ..LogOptions::default() };
     let options = EngineOptions {
         cold_read_rate,
-        cache_bytes: CACHE_BYTES as u64,
+        cache_bytes: cache_bytes as u64,
         default_log_options,
         ..engine_options(1)
     };
@@ -130,4 +136,25 @@ fn what_leaves_is_what_was_checked_however_little_the_cache_holds() {
     let batches = split(&server.run(id, reading).unwrap().unwrap().bytes.concat());
     assert!(batches.len() * BATCH_BYTES > CACHE_BYTES);
     assert!(batches.iter().all(|batch| BatchView::parse(batch).unwrap().crc_ok()));
+}
+
+#[test]
+fn the_cache_grows_only_for_readers_that_come_back_to_what_it_can_hold() {
+    let log_bytes = BATCHES as usize * BATCH_BYTES;
+    for (cache_bytes, is_of_use) in [(4 * log_bytes, true), (log_bytes, false)] {
+        let (server, id) = with_cache(None, cache_bytes);
+        let storage = server.storage_of(id);
+        let read_all = || {
+            let before = storage.cache_hits_and_misses().1;
+            assert_eq!(server.read_all(id).unwrap().unwrap().len() as u64, BATCHES);
+            (storage.cache_bytes(), storage.cache_hits_and_misses().1 - before)
+        };
+        assert_eq!(read_all().0, COLD_CACHE_FIRST_BYTES);
+        let [.., (bytes, misses)] = [(); 4].map(|()| read_all());
+        assert_eq!(
+            (bytes > COLD_CACHE_FIRST_BYTES, misses == 0),
+            (is_of_use, is_of_use),
+            "{bytes}, {misses}"
+        );
+    }
 }
