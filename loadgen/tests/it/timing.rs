@@ -55,17 +55,17 @@ fn a_run_with_refused_records_or_fetches_has_failed() {
 /// took longer than it was held, and less than from the answer before it to the request after it.
 #[test]
 fn a_scripted_latency_distribution_comes_back_as_the_broker_saw_it() {
-    // Of 20 answers 13 take 15 ms, 5 take 30 ms and 2 take 60 ms.
+    // Of 20 answers 13 take 150 ms, 5 take 300 ms and 2 take 600 ms.
     let delays = (0..20u64).map(|i| match i * 7 % 20 {
-        0..13 => ms(15),
-        13..18 => ms(30),
-        _ => ms(60),
+        0..13 => ms(150),
+        13..18 => ms(300),
+        _ => ms(600),
     });
     let broker = broker(Script { partitions: 1, delays: delays.collect(), timed: true, ..Script::default() });
     let began = Instant::now();
     let m = measure(
         &broker,
-        "--producers 8 --threads 2 --record-size 100 --batch-bytes 100 --in-flight 1 --warmup 0s --duration 2s",
+        "--producers 24 --threads 2 --record-size 100 --batch-bytes 100 --in-flight 1 --warmup 0s --duration 6s",
     );
     let ended = Instant::now();
     let (mut least, mut most) = (Vec::new(), Vec::new());
@@ -80,7 +80,7 @@ fn a_scripted_latency_distribution_comes_back_as_the_broker_saw_it() {
     least.sort_unstable();
     most.sort_unstable();
     assert_eq!(m.stats.service.histogram().len(), least.len() as u64);
-    assert!(least[0] >= 15_000, "the script was not followed");
+    assert!(least[0] >= 150_000, "the script was not followed");
     for (rank, (least, most)) in least.iter().zip(&most).enumerate() {
         let p = (rank as f64 + 0.5) * 100.0 / m.stats.service.histogram().len() as f64;
         let found = m.stats.service.percentile(p);
