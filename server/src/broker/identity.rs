@@ -81,6 +81,19 @@ pub enum IdentityError {
 /// # Errors
 /// [`IdentityError`]; nothing has been changed.
 pub fn read(config: &BrokerConfig, dirs: &[PathBuf]) -> Result<Identity, IdentityError> {
+    read_with(config, dirs, read_file)
+}
+
+/// As [`read`], from another disk than this machine's: `read_file` returns the file at a path if there is one, and when
+/// Kafka wrote it if it did.
+///
+/// # Errors
+/// [`IdentityError`].
+pub fn read_with(
+    config: &BrokerConfig,
+    dirs: &[PathBuf],
+    read_file: impl Fn(&Path) -> Result<Option<(MetaProperties, Option<i64>)>, IdentityError>,
+) -> Result<Identity, IdentityError> {
     let mut known: Option<(PathBuf, MetaProperties)> = None;
     let mut missing = Vec::new();
     let mut others_ms = None;

@@ -20,8 +20,8 @@ use std::process::ExitCode;
 pub use arguments::{Command, USAGE};
 use dir_lock::DirLock;
 pub use dir_lock::LockError;
-pub use identity::{Identity, IdentityError};
-pub use serve::{ServeError, serve};
+pub use identity::{Identity, IdentityError, read_with as read_identity_with};
+pub use serve::{Broker, ServeError, serve};
 pub use signal::StopRequest;
 
 use crate::config::{BrokerConfig, ConfigError, Properties, PropertiesError, resolve};

@@ -25,7 +25,6 @@ use thalweg_security::client::zookeeper_login;
 use super::host_name;
 use super::identity::Identity;
 use super::signal::StopRequest;
-use crate::bounds::DISK_CHECK_INTERVAL;
 use crate::cluster::{
     BrokerEndpoint, BrokerNode, Cluster, ClusterError, Member, SessionStore, Standing, StandingError,
 };
@@ -40,7 +39,9 @@ use crate::metrics::{self, ShardMetrics, Source};
 use crate::quota::Meters;
 use crate::replica::{self, Membership};
 use crate::scatter::on_all_shards;
-use crate::security::{self, Acceptor, Connector, ConnectorError, KeyRing, KeyRingError, TlsError};
+use crate::security::{
+    self, Acceptor, Acceptors, Connector, ConnectorError, KeyRing, KeyRingError, KeyRings, TlsError,
+};
 use crate::shard::ServerShard;
 use crate::transaction;
 use crate::zookeeper::ConnectString;
@@ -83,59 +84,122 @@ pub enum ServeError {
 pub fn serve(mut config: BrokerConfig, identity: Identity, stop: StopRequest) -> Result<(), ServeError> {
     name_listeners(&mut config.listeners);
     let standing = Standing::find(&config, &identity.dirs)?;
-    let membership = match &standing {
-        Standing::Alone(_) => None,
-        Standing::Member(..) => Some(Arc::new(Membership::new(config.replica_lag_max))),
-    };
-    let between = &config.listeners[config.inter_broker_listener];
-    let connector = match &membership {
-        Some(_) => Connector::new(&config)?,
-        None => Connector::plain(&between.name),
-    };
-    let connector = Arc::new(connector);
-    let options =
-        EngineOptions { in_cluster: membership.is_some(), ..engine_options(&config, &identity.dirs) };
-    let broker = BrokerInfo {
-        id: identity.broker_id,
-        cluster_id: identity.cluster_id.clone(),
-        rack: config.rack.clone(),
-    };
-    let acceptors = Acceptor::all(&config)?;
-    let key_rings = KeyRing::all(&config)?;
-    let config = Arc::new(config);
-    let metadata = Arc::new(Metadata::new(MetadataImage::new(broker, Arc::clone(&config))));
-    let shards = ShardMetrics::of_shards(config.shards);
-    let source = Source {
-        metadata: Arc::clone(&metadata),
-        in_cluster: membership.is_some(),
-        shards: shards.clone(),
-        started: SystemTime::now(),
-    };
-    metrics::listen(config.metrics.listener.as_ref(), source);
-    let failure: Arc<Mutex<Option<ServeError>>> = Arc::default();
-    let seen = Arc::clone(&failure);
-    let meters: Arc<Meters> = Arc::default();
-    let shard = move |context: ShardContext| {
-        let (config, metadata, membership) = (Arc::clone(&config), Arc::clone(&metadata), membership.clone());
-        let metrics = Arc::clone(&shards[usize::from(context.id.0)]);
-        let ways = (Arc::clone(&acceptors), Arc::clone(&connector));
-        let meters = Arc::clone(&meters);
+    let session_store = SessionStore::in_directory(&identity.dirs[0]);
+    let broker = Arc::new(Broker::new(config, identity, standing, session_store, stop)?);
+    metrics::listen(broker.config.metrics.listener.as_ref(), broker.metrics_source());
+    let (for_shards, for_main) = (Arc::clone(&broker), Arc::clone(&broker));
+    runtime::run(
+        broker.engine_options(),
+        move |context| for_shards.shard(context),
+        |shard, mesh| shard.attach(mesh),
+        async move |shard| for_main.run(shard).await,
+    )?;
+    broker.outcome()
+}
+
+/// One run of a broker: what its shards share, and what each of them does. It starts no thread and reaches disk, network
+/// and clock only through its shards, so the cluster simulation runs it as [`serve`] does.
+pub struct Broker {
+    config: Arc<BrokerConfig>,
+    identity: Identity,
+    standing: Standing,
+    session_store: SessionStore,
+    stop: StopRequest,
+    membership: Option<Arc<Membership>>,
+    metadata: Arc<Metadata>,
+    acceptors: Acceptors,
+    connector: Arc<Connector>,
+    key_rings: KeyRings,
+    metrics: Vec<Arc<ShardMetrics>>,
+    meters: Arc<Meters>,
+    failure: Mutex<Option<ServeError>>,
+}
+
+impl Broker {
+    /// # Errors
+    /// When certificates, keys or credentials cannot be loaded.
+    pub fn new(
+        config: BrokerConfig,
+        identity: Identity,
+        standing: Standing,
+        session_store: SessionStore,
+        stop: StopRequest,
+    ) -> Result<Broker, ServeError> {
+        let (membership, connector) = match &standing {
+            Standing::Alone(_) => {
+                (None, Connector::plain(&config.listeners[config.inter_broker_listener].name))
+            }
+            Standing::Member(..) => {
+                (Some(Arc::new(Membership::new(config.replica_lag_max))), Connector::new(&config)?)
+            }
+        };
+        let info = BrokerInfo {
+            id: identity.broker_id,
+            cluster_id: identity.cluster_id.clone(),
+            rack: config.rack.clone(),
+        };
+        let config = Arc::new(config);
+        Ok(Broker {
+            acceptors: Acceptor::all(&config)?,
+            key_rings: KeyRing::all(&config)?,
+            metadata: Arc::new(Metadata::new(MetadataImage::new(info, Arc::clone(&config)))),
+            metrics: ShardMetrics::of_shards(config.shards),
+            connector: Arc::new(connector),
+            meters: Arc::default(),
+            failure: Mutex::default(),
+            config,
+            identity,
+            standing,
+            session_store,
+            stop,
+            membership,
+        })
+    }
+
+    /// How the engine is to run for this broker.
+    pub fn engine_options(&self) -> EngineOptions {
+        let in_cluster = self.membership.is_some();
+        EngineOptions { in_cluster, ..engine_options(&self.config, &self.identity.dirs) }
+    }
+
+    fn metrics_source(&self) -> Source {
+        Source {
+            metadata: Arc::clone(&self.metadata),
+            in_cluster: self.membership.is_some(),
+            shards: self.metrics.clone(),
+            started: SystemTime::now(),
+        }
+    }
+
+    /// The server's half of one shard.
+    pub fn shard(&self, context: ShardContext) -> ServerShard {
+        let (config, metadata) = (Arc::clone(&self.config), Arc::clone(&self.metadata));
+        let metrics = Arc::clone(&self.metrics[usize::from(context.id.0)]);
+        let ways = (Arc::clone(&self.acceptors), Arc::clone(&self.connector));
+        let (membership, meters) = (self.membership.clone(), Arc::clone(&self.meters));
         let mut shard = ServerShard::new(context, config, metadata, membership, ways, metrics, meters);
-        shard.key_rings = Arc::clone(&key_rings);
+        shard.key_rings = Arc::clone(&self.key_rings);
         shard
-    };
-    let main = async move |shard: Rc<ServerShard>| {
+    }
+
+    /// The main task of each shard. It returns when the broker has shut down.
+    pub async fn run(&self, shard: Rc<ServerShard>) {
         shard.io.spawn("metrics", metrics::answer(Rc::clone(&shard))).detach();
         if shard.id != CONTROLLER_SHARD {
             return shard.ended.wait().await;
         }
-        if let Err(error) = lead(&shard, &identity, &standing, &stop).await {
-            *seen.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
+        if let Err(error) = lead(&shard, self).await {
+            *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
         }
-    };
-    runtime::run(options, shard, |shard, mesh| shard.attach(mesh), main)?;
-    let failure = failure.lock().unwrap_or_else(PoisonError::into_inner).take();
-    failure.map_or(Ok(()), Err)
+    }
+
+    /// How it ended, once [`run`](Self::run) has returned on every shard.
+    ///
+    /// # Errors
+    /// [`ServeError`].
+    pub fn outcome(&self) -> Result<(), ServeError> {
+        self.failure.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
+    }
 }
 
 /// Listeners without a host are advertised by this machine's name. Asking for it may take seconds.
@@ -167,12 +231,8 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
 }
 
 /// The first shard's part. Whatever happens, the storage of every shard is shut down, and every shard ends.
-async fn lead(
-    shard: &Rc<ServerShard>,
-    identity: &Identity,
-    standing: &Standing,
-    stop: &StopRequest,
-) -> Result<(), ServeError> {
+async fn lead(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError> {
+    let Broker { identity, standing, session_store, stop, .. } = broker;
     let served = match standing {
         Standing::Alone(why) => {
             tracing::info!("This broker is alone: {why}");
@@ -181,7 +241,7 @@ async fn lead(
         Standing::Member(zookeeper, why) => {
             let shown = &shard.config.properties.get("zookeeper.connect").unwrap_or_default();
             tracing::info!("This broker is a member of the cluster at ZooKeeper {shown}: {why}");
-            serve_in_cluster(shard, identity, zookeeper, stop).await
+            serve_in_cluster(shard, identity, zookeeper, session_store, stop).await
         }
     };
     let ended = end(shard).await;
@@ -222,6 +282,7 @@ async fn serve_in_cluster(
     shard: &Rc<ServerShard>,
     identity: &Identity,
     zookeeper: &ConnectString,
+    session_store: &SessionStore,
     stop: &StopRequest,
 ) -> Result<(), ServeError> {
     let member = Member {
@@ -232,7 +293,7 @@ async fn serve_in_cluster(
         proposed_cluster_id: identity.cluster_id.clone(),
         login: zookeeper_login().map_err(ClusterError::Login)?,
         connector: Arc::clone(&shard.connector),
-        store: SessionStore::in_directory(&identity.dirs[0]),
+        store: session_store.clone(),
     };
     let joining = Cluster::join(&shard.io, &shard.config.cluster, member);
     let Some(cluster) = unless(stop, joining).await.transpose()? else { return Ok(()) };
@@ -272,7 +333,7 @@ async fn serve_in_cluster(
     let mut failure = None;
     if unless(stop, cluster.register(node)).await.is_some() {
         announce(shard, &bound, MetadataStart { topics: 0, partitions: 0, created: 0, removed: 0 });
-        failure = unless(stop, watch_disks(shard, &cluster)).await;
+        failure = unless(stop, replica::watch_disks(shard, &cluster)).await;
         let reason = match &failure {
             Some(failure) => failure.to_string(),
             None => stop.requested().await.to_string(),
@@ -283,34 +344,6 @@ async fn serve_in_cluster(
     }
     cluster.leave().await;
     failure.map_or(Ok(()), |failure| Err(ServeError::Disks(failure)))
-}
-
-/// Tells the controller when a directory fails, so that others lead what is there. Resolves when a shard has none left that takes
-/// anything.
-async fn watch_disks(shard: &Rc<ServerShard>, cluster: &Cluster) -> IoFailure {
-    let mut told = 0;
-    loop {
-        shard.io.sleep(DISK_CHECK_INTERVAL).await;
-        let failures = on_all_shards(shard, |there| async move {
-            let volumes = there.storage.volumes();
-            let failures: Vec<IoFailure> = volumes.iter().filter_map(|volume| volume.failure()).collect();
-            (failures.len() == volumes.len(), failures)
-        });
-        let failures: Vec<(bool, Vec<IoFailure>)> = failures.await;
-        let count = failures.iter().map(|(_, failures)| failures.len()).sum();
-        let of_last = failures.into_iter().filter(|(is_last, _)| *is_last);
-        if let Some(failure) = of_last.flat_map(|(_, failures)| failures).next() {
-            return failure;
-        }
-        if count > told {
-            match cluster.tell_failure().await {
-                Ok(()) => told = count,
-                Err(error) => {
-                    tracing::warn!("The controller does not know of a failed directory yet: {error}")
-                }
-            }
-        }
-    }
 }
 
 /// What `work` returns, or None if the server is to stop before it has ended.

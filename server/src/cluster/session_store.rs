@@ -1,11 +1,11 @@
 //! The last session's id and password, in the first log directory: whoever starts after a crash can close it, and need not
 //! wait until it has run out. The file also tells that the directories belong to a member of a cluster.
 
-use std::cell::RefCell;
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
@@ -26,10 +26,11 @@ struct Stored {
 }
 
 /// Where they are kept.
+#[derive(Clone)]
 pub enum SessionStore {
     File(PathBuf),
     /// For simulations, which have no threads.
-    Memory(RefCell<Option<Credentials>>),
+    Memory(Arc<Mutex<Option<Credentials>>>),
 }
 
 impl SessionStore {
@@ -41,7 +42,9 @@ impl SessionStore {
     pub(super) async fn load(&self) -> Option<Credentials> {
         let path = match self {
             SessionStore::File(path) => path.clone(),
-            SessionStore::Memory(memory) => return memory.borrow().clone(),
+            SessionStore::Memory(memory) => {
+                return memory.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            }
         };
         let bytes = aside("session file", move || std::fs::read(path)).await.ok()?.ok()?;
         let stored: Stored = serde_json::from_slice(&bytes).ok()?;
@@ -51,7 +54,9 @@ impl SessionStore {
     pub(super) async fn store(&self, credentials: Credentials) {
         let path = match self {
             SessionStore::File(path) => path.clone(),
-            SessionStore::Memory(memory) => return drop(memory.replace(Some(credentials))),
+            SessionStore::Memory(memory) => {
+                return drop(memory.lock().unwrap_or_else(PoisonError::into_inner).replace(credentials));
+            }
         };
         let stored = Stored { version: 1, session: credentials.id, password: credentials.password };
         let shown = path.display().to_string();

@@ -1,6 +1,5 @@
 //! Membership on a simulated network, with a ZooKeeper that loses connections and sessions.
 
-use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +55,7 @@ fn member(broker_id: Option<i32>, cluster_id: Option<&str>, left: Option<Credent
         proposed_cluster_id: "proposed".to_owned(),
         login: None,
         connector: Arc::new(Connector::plain("PLAINTEXT")),
-        store: SessionStore::Memory(RefCell::new(left)),
+        store: SessionStore::Memory(Arc::new(left.into())),
     }
 }
 

@@ -12,6 +12,7 @@
 mod acknowledgement;
 mod acls;
 mod alteration;
+mod disk_watch;
 mod divergence;
 mod leadership;
 mod link;
@@ -55,6 +56,7 @@ pub use acls::{
     refresh as refresh_acls,
 };
 pub use alteration::{Alterations, run as ask_controller};
+pub use disk_watch::watch_disks;
 pub use leadership::{Alteration, Assignment};
 pub use membership::Membership;
 pub use quotas::set as set_quotas;

@@ -1,0 +1,38 @@
+//! Reports failed log directories to the controller.
+
+use std::rc::Rc;
+
+use thalweg_engine::error::IoFailure;
+
+use crate::bounds::DISK_CHECK_INTERVAL;
+use crate::cluster::Cluster;
+use crate::scatter::on_all_shards;
+use crate::shard::ServerShard;
+
+/// Tells the controller when a directory fails, so that others lead what is there. Resolves when a shard has none left that takes
+/// anything.
+pub async fn watch_disks(shard: &Rc<ServerShard>, cluster: &Cluster) -> IoFailure {
+    let mut told = 0;
+    loop {
+        shard.io.sleep(DISK_CHECK_INTERVAL).await;
+        let failures = on_all_shards(shard, |there| async move {
+            let volumes = there.storage.volumes();
+            let failures: Vec<IoFailure> = volumes.iter().filter_map(|volume| volume.failure()).collect();
+            (failures.len() == volumes.len(), failures)
+        });
+        let failures: Vec<(bool, Vec<IoFailure>)> = failures.await;
+        let count = failures.iter().map(|(_, failures)| failures.len()).sum();
+        let of_last = failures.into_iter().filter(|(is_last, _)| *is_last);
+        if let Some(failure) = of_last.flat_map(|(_, failures)| failures).next() {
+            return failure;
+        }
+        if count > told {
+            match cluster.tell_failure().await {
+                Ok(()) => told = count,
+                Err(error) => {
+                    tracing::warn!("The controller does not know of a failed directory yet: {error}")
+                }
+            }
+        }
+    }
+}
