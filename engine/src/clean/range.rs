@@ -25,7 +25,11 @@ impl Range {
     /// None: nothing in this log may be cleaned now.
     pub async fn of(log: &Rc<Log>) -> Result<Option<Range>, ReadError> {
         let options = log.options();
-        if !options.compact || log.corruption().is_some() || log.left_out().is_some() {
+        if !options.compact
+            || !log.has_topic_options()
+            || log.corruption().is_some()
+            || log.left_out().is_some()
+        {
             return Ok(None);
         }
         let now_ms = log.io().wall_clock_ms();

@@ -44,6 +44,18 @@ impl Log {
         let stronger = options.lane() == Lane::Durable && state.lane == Lane::Cached;
         self.lane_stale.set(stronger && !state.is_drained());
         state.options = options;
+        self.options_unknown.set(false);
+    }
+
+    /// Keeps retention and compaction away until [`set_options`](Self::set_options).
+    pub(crate) fn await_options(&self) {
+        self.options_unknown.set(true);
+    }
+
+    /// Whether [`options`](Self::options) are the topic's. In a cluster, a log that a start found has the broker's defaults
+    /// until it is given others.
+    pub fn has_topic_options(&self) -> bool {
+        !self.options_unknown.get()
     }
 
     /// Brings into force what the options ask for and running appends hold up. When it returns, every

@@ -238,6 +238,8 @@ pub struct Log {
     failing: Cell<bool>,
     /// One append at a time is between its turn and its offsets, so that a later one cannot overtake it.
     placing: Semaphore,
+    /// The options are the broker's defaults, and the topic may have others: nothing is deleted or rewritten by them.
+    options_unknown: Cell<bool>,
     /// The options ask for a more durable lane than the one in use; the next append changes over first.
     lane_stale: Cell<bool>,
     /// One writer of index files at a time: who closes segments, or a reader that found them wrong.
@@ -325,6 +327,7 @@ impl Log {
             queued: Cell::new(false),
             failing: Cell::new(false),
             placing: Semaphore::new(1),
+            options_unknown: Cell::new(false),
             lane_stale: Cell::new(false),
             indexing: Semaphore::new(1),
             closes_beside: Cell::new(false),

@@ -21,7 +21,7 @@ impl Log {
     /// Applies `retention.ms` and `retention.bytes`, and forgets producers that were not heard of for
     /// `producer.id.expiration.ms`; returns how many segments went.
     pub(crate) async fn apply_retention(self: &Rc<Self>) -> usize {
-        if self.left_out().is_some() {
+        if self.left_out().is_some() || !self.has_topic_options() {
             return 0;
         }
         let written = WriteTimes::of(self);

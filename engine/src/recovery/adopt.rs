@@ -9,8 +9,12 @@ use std::path::Path;
 use super::directory::Directory;
 use crate::checkpoint::PartitionCheckpoint;
 use crate::error::{Corruption, IoFailure};
-use crate::format::offset_checkpoint::{CLEANER_FILE_NAME, LOG_START_FILE_NAME, RECOVERY_POINT_FILE_NAME};
+use crate::format::offset_checkpoint::{
+    CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
+    RECOVERY_POINT_FILE_NAME,
+};
 use crate::format::{epoch_checkpoint, offset_checkpoint, snapshot};
+use crate::id::TopicPartition;
 use crate::io::{OpenMode, PAGE_BYTES};
 use crate::log::{
     EpochHistory, EpochStart, FileKind, LogPosition, LogSeed, OpenTransaction, ProducedBatch, ProducerEntry,
@@ -49,6 +53,7 @@ impl Directory {
         seed.log_start = stored_start.unwrap_or(0).max(on_disk[0].base_offset);
         let cleaned = self.stored_offset(seed, CLEANER_FILE_NAME, "compaction starts over").await?;
         seed.cleaned = cleaned.unwrap_or(0).min(last.base_offset);
+        self.take_kafkas_high_watermark(seed).await?;
         let open;
         (seed.producers, open) = self.stored_producers(&seed.directory, last.base_offset).await?;
         open.into_iter().for_each(|open| seed.transactions.begin(open.producer_id, open.first_offset));
@@ -72,6 +77,14 @@ impl Directory {
         }
         // Nobody held Kafka's batches against the list.
         seed.epochs = std::mem::take(&mut seed.epochs).with_exact_from(seed.end_offset);
+        Ok(())
+    }
+
+    /// In a cluster, consumers see a log that Kafka wrote up to the high watermark that Kafka stored. Opening the log keeps
+    /// that between its start and its end.
+    pub(super) async fn take_kafkas_high_watermark(&self, seed: &mut LogSeed) -> Result<(), IoFailure> {
+        let without = "high watermarks begin at the log start offset";
+        seed.told = self.stored_offset(seed, HIGH_WATERMARK_FILE_NAME, without).await?.or(seed.told);
         Ok(())
     }
 
@@ -250,26 +263,27 @@ impl Directory {
         }
     }
 
-    /// What one of Kafka's checkpoints of the directory says of the log.
+    /// What one of Kafka's checkpoints of the directory says of the log. Each file is read once.
     async fn stored_offset(
         &self,
         seed: &LogSeed,
-        file_name: &str,
+        file_name: &'static str,
         without: &str,
     ) -> Result<Option<i64>, IoFailure> {
-        let path = self.path.join(file_name);
-        let Some(bytes) = read_file(&self.io, &path).await? else { return Ok(None) };
-        let Some(name) = &seed.name else { return Ok(None) };
-        let offsets = match offset_checkpoint::decode(&bytes) {
-            Ok(offsets) => offsets,
-            Err(fault) => {
+        if !self.kafkas_offsets.borrow().contains_key(file_name) {
+            let path = self.path.join(file_name);
+            let decoded = read_file(&self.io, &path).await?.map(|bytes| offset_checkpoint::decode(&bytes));
+            let decoded = decoded.transpose().inspect_err(|fault| {
                 tracing::warn!("{}: {fault}; {without}", path.display());
-                return Ok(None);
-            }
-        };
-        let mine =
-            offsets.iter().find(|entry| entry.topic == name.topic && entry.partition == name.partition);
-        Ok(mine.map(|entry| entry.offset))
+            });
+            let entries = decoded.ok().flatten().into_iter().flatten();
+            let by_name = entries.map(|PartitionOffset { topic, partition, offset }| {
+                (TopicPartition { topic, partition }, offset)
+            });
+            self.kafkas_offsets.borrow_mut().insert(file_name, by_name.collect());
+        }
+        let files = self.kafkas_offsets.borrow();
+        Ok(seed.name.as_ref().and_then(|name| files.get(file_name)?.get(name).copied()))
     }
 
     /// The producers of `NNN.snapshot` and their open transactions; none when there is no such file or it is damaged.

@@ -1,5 +1,6 @@
 //! What is in a directory: checkpoints, journals, partitions.
 
+use std::cell::RefCell;
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -89,6 +90,8 @@ pub(super) struct Directory {
     pub removed: Vec<PathBuf>,
     pub writeback: Writeback,
     pub topic_ids: Rc<TopicIds>,
+    /// Kafka's offset checkpoints that were read so far, by file name.
+    pub kafkas_offsets: RefCell<HashMap<&'static str, HashMap<TopicPartition, i64>>>,
     cold: Rc<ColdCache>,
     tails: Rc<TailCache>,
 }
@@ -163,6 +166,7 @@ impl Directory {
             cut_below: HashMap::new(),
             removed: Vec::new(),
             topic_ids,
+            kafkas_offsets: RefCell::default(),
             cold,
             writeback: Writeback::new(io, Rc::clone(&tails)),
             tails,
@@ -247,6 +251,7 @@ impl Directory {
                     let remains = if marked { Remains::Nothing } else { Remains::Kafkas };
                     self.scan_on(&mut seed, &on_disk, stored.synced, remains).await?;
                     self.sync_found(&seed).await?;
+                    self.take_kafkas_high_watermark(&mut seed).await?;
                 }
                 if !self.clean && stored.leads && seed.corruption.is_none() {
                     self.take_leading(&mut seed, stored, &on_disk).await?;

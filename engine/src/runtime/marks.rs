@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 use bytes::Bytes;
 
@@ -11,6 +12,7 @@ use crate::format::offset_checkpoint::{
     RECOVERY_POINT_FILE_NAME, encode,
 };
 use crate::id::TopicPartition;
+use crate::log::Log;
 use crate::reactor::Io;
 use crate::recovery::CLEAN_MARK;
 use crate::small_file::replace_file;
@@ -26,32 +28,71 @@ pub struct CleanPartition {
     pub cleaned: Option<i64>,
 }
 
-/// Writes the checkpoints and, last, the mark, in every directory.
-pub(super) async fn write(io: &Io, partitions: &[CleanPartition]) -> Result<(), StartError> {
-    let mut by_dir: BTreeMap<&PathBuf, Vec<&CleanPartition>> = BTreeMap::new();
-    for partition in partitions {
-        by_dir.entry(&partition.dir).or_default().push(partition);
+impl CleanPartition {
+    pub(crate) fn of(log: &Log) -> CleanPartition {
+        let cleaned = log.with_state(|state| state.cleaned());
+        let is_compacted = if log.has_topic_options() { log.options().compact } else { cleaned > 0 };
+        CleanPartition {
+            dir: log.volume().dir().to_path_buf(),
+            name: log.name().clone(),
+            log_start: log.log_start(),
+            end: log.end(),
+            cleaned: is_compacted.then_some(cleaned),
+        }
     }
-    for (dir, partitions) in by_dir {
-        let ends = offsets(&partitions, |partition| partition.end);
-        let starts = offsets(&partitions, |partition| partition.log_start);
-        replace_file(io, &dir.join(RECOVERY_POINT_FILE_NAME), Bytes::from(encode(&ends))).await?;
-        replace_file(io, &dir.join(HIGH_WATERMARK_FILE_NAME), Bytes::from(encode(&ends))).await?;
-        replace_file(io, &dir.join(LOG_START_FILE_NAME), Bytes::from(encode(&starts))).await?;
-        let compacted: Vec<_> = partitions.iter().copied().filter(|part| part.cleaned.is_some()).collect();
-        let cleaned =
-            offsets(&compacted, |partition| partition.cleaned.unwrap_or(0).max(partition.log_start));
-        replace_file(io, &dir.join(CLEANER_FILE_NAME), Bytes::from(encode(&cleaned))).await?;
-        replace_file(io, &dir.join(CLEAN_MARK), Bytes::new()).await?;
+}
+
+/// One shard's partitions after a clean shutdown: see [`Storage::clean_stop`](crate::storage::Storage::clean_stop).
+#[derive(Clone, Debug)]
+pub struct CleanStop(Vec<Stopped>);
+
+#[derive(Clone, Debug)]
+struct Stopped {
+    partition: CleanPartition,
+    high_watermark: i64,
+}
+
+impl CleanStop {
+    pub(crate) fn of(logs: &[Rc<Log>]) -> CleanStop {
+        let stopped = |log: &Rc<Log>| Stopped {
+            partition: CleanPartition::of(log),
+            high_watermark: log.high_watermark(),
+        };
+        CleanStop(logs.iter().map(stopped).collect())
+    }
+}
+
+/// Writes Kafka's offset checkpoints and, last, its mark of a clean shutdown, in every directory that has partitions. `shards`
+/// are all shards of the broker: the files are about whole directories.
+///
+/// # Errors
+/// The first file that cannot be written. The next start does not need any of them.
+pub async fn write_clean_stop(io: &Io, shards: &[CleanStop]) -> Result<(), StartError> {
+    let mut by_dir: BTreeMap<&PathBuf, Vec<&Stopped>> = BTreeMap::new();
+    for stopped in shards.iter().flat_map(|shard| &shard.0) {
+        by_dir.entry(&stopped.partition.dir).or_default().push(stopped);
+    }
+    for (dir, all) in by_dir {
+        let cleaned = |partition: &CleanPartition| Some(partition.cleaned?.max(partition.log_start));
+        let files = [
+            (RECOVERY_POINT_FILE_NAME, offsets(&all, |stopped| Some(stopped.partition.end))),
+            (HIGH_WATERMARK_FILE_NAME, offsets(&all, |stopped| Some(stopped.high_watermark))),
+            (LOG_START_FILE_NAME, offsets(&all, |stopped| Some(stopped.partition.log_start))),
+            (CLEANER_FILE_NAME, offsets(&all, |stopped| cleaned(&stopped.partition))),
+            (CLEAN_MARK, Bytes::new()),
+        ];
+        for (name, content) in files {
+            replace_file(io, &dir.join(name), content).await?;
+        }
     }
     Ok(())
 }
 
-fn offsets(partitions: &[&CleanPartition], offset: impl Fn(&CleanPartition) -> i64) -> Vec<PartitionOffset> {
-    let entry = |partition: &&CleanPartition| PartitionOffset {
-        topic: partition.name.topic.clone(),
-        partition: partition.name.partition,
-        offset: offset(partition),
+/// An offset checkpoint of the partitions that have such an offset.
+fn offsets(all: &[&Stopped], offset: impl Fn(&Stopped) -> Option<i64>) -> Bytes {
+    let entry = |stopped: &&Stopped| {
+        let TopicPartition { topic, partition } = stopped.partition.name.clone();
+        Some(PartitionOffset { topic, partition, offset: offset(stopped)? })
     };
-    partitions.iter().map(entry).collect()
+    encode(&all.iter().filter_map(entry).collect::<Vec<_>>()).into()
 }

@@ -21,7 +21,7 @@ use crate::storage::{Storage, StorageSeed};
 use crate::volume::SharedSyncs;
 
 use cores::Cores;
-pub use marks::CleanPartition;
+pub use marks::{CleanPartition, CleanStop, write_clean_stop};
 
 /// How to run.
 #[derive(Clone, Debug)]
@@ -114,8 +114,8 @@ pub fn run<C: 'static>(
         }
     }
     let clean: Option<Vec<_>> = stopped.into_iter().collect();
-    if let Some(partitions) = clean {
-        with_reactor(&capabilities, 1, |io| async move { marks::write(&io, &partitions.concat()).await })??;
+    if let Some(shards) = clean {
+        with_reactor(&capabilities, 1, |io| async move { write_clean_stop(&io, &shards).await })??;
     }
     Ok(())
 }
@@ -232,7 +232,7 @@ fn run_shard<C: 'static>(
     make: &impl Fn(ShardContext) -> C,
     attach: &impl Fn(&C, Mesh<C>),
     main: &impl AsyncFn(Rc<C>),
-) -> Result<Option<Vec<CleanPartition>>, StartError> {
+) -> Result<Option<CleanStop>, StartError> {
     let failed = |error| StartError::Io(IoFailure::new("run", "io_uring", error));
     let io = Io::new(Rc::new(driver().map_err(failed)?));
     let (id, shards) = (seed.shard, seed.shards);
@@ -240,7 +240,7 @@ fn run_shard<C: 'static>(
     let context = Rc::new(make(ShardContext { id, shards, io: io.clone(), storage: Rc::clone(&storage) }));
     attach(&context, end.attach(&io, Rc::clone(&context)));
     let outcome = io.block_on(main(context)).map_err(failed);
-    let partitions = storage.clean_partitions();
+    let partitions = storage.clean_stop();
     io.shutdown();
     outcome.map(|()| partitions)
 }

@@ -5,33 +5,31 @@
 
 mod cached;
 mod compaction;
+mod creation;
 mod relocate;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use nix::errno::Errno;
 
 use crate::bounds::{
     CHECKPOINT_EVERY_MS, CHECKPOINT_SYNCS_MAX, DEPARTURES_MAX, OTHER_FILES_SHARE, SNAPSHOT_LOGS_PER_TURN,
 };
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
 use crate::clean::CleanerOptions;
-use crate::disk::Claim;
 use crate::error::{AppendError, IoFailure, StorageError};
-use crate::id::{ByPartition, PartitionId, ShardId, TopicPartition};
-use crate::io::{OpenMode, trim_recycled};
+use crate::id::{ByPartition, PartitionId, ShardId};
+use crate::io::trim_recycled;
 use crate::journal::Lane;
 use crate::log::{ColdCache, Log, LogOptions, LogPosition, LogSeed, TailCache, Written, purge, purge_slowly};
-use crate::partition_mark::{is_unmarked, mark, topic_of};
 use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
-use crate::runtime::CleanPartition;
+use crate::runtime::{CleanPartition, CleanStop};
 use crate::small_file::replace_file;
 use crate::volume::{SharedSyncs, Volume, VolumeLimits, VolumeSeed, open_segments_max};
 
@@ -129,6 +127,9 @@ impl Storage {
         for log in seed.logs {
             storage.adopt(log, &seed.options);
         }
+        if storage.in_cluster {
+            storage.logs.borrow().values().for_each(|log| log.await_options());
+        }
         storage.start_writers();
         Ok(storage)
     }
@@ -186,95 +187,6 @@ impl Storage {
         &self.volumes
     }
 
-    /// Creates a partition, durable when it returns; one that exists is returned as it is.
-    ///
-    /// # Errors
-    /// When no directory works, its directory cannot be made, or there is one that is not this partition's.
-    pub async fn create(
-        self: &Rc<Self>,
-        name: &TopicPartition,
-        id: PartitionId,
-        options: Arc<LogOptions>,
-    ) -> Result<Rc<Log>, StorageError> {
-        if let Some(log) = self.log(id) {
-            // A directory that somebody renamed.
-            let is_renamed = log.name() != name;
-            return if is_renamed { Err(StorageError::NameTaken(log.directory())) } else { Ok(log) };
-        }
-        let begun = self.begun.borrow().get(&id).cloned();
-        let volume = match begun {
-            Some((volume, _)) if volume.takes_new_logs() => volume,
-            Some(_) => return Err(StorageError::NoDirectory),
-            None => self.place(id)?,
-        };
-        let directory = volume.dir().join(name.to_string());
-        if !self.begun.borrow().contains_key(&id) {
-            self.check_free(&directory, id).await?;
-        }
-        // Another call for it may have begun meanwhile, elsewhere.
-        let chosen = (volume, directory);
-        let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
-        self.make_directory(&directory).await?;
-        mark(&self.io, &directory, &name.topic, id.topic).await?;
-        self.sync_names(volume.dir()).await?;
-        self.begun.borrow_mut().remove(&id);
-        let seed = LogSeed { id: Some(id), name: Some(name.clone()), directory, ..LogSeed::default() };
-        if self.log(id).is_none() {
-            self.adopt(seed, &options);
-        }
-        volume.open_lane(options.lane()).await;
-        self.log(id).ok_or(StorageError::NoDirectory)
-    }
-
-    /// The working directory with the fewest partitions of this shard, among those with room; the metadata
-    /// log is always in the first. A full disk has some for what consumers need to work it off.
-    fn place(&self, id: PartitionId) -> Result<Rc<Volume>, StorageError> {
-        if id.topic == crate::id::METADATA_TOPIC_ID {
-            return self.volumes.first().cloned().ok_or(StorageError::NoDirectory);
-        }
-        let (logs, begun) = (self.logs.borrow(), self.begun.borrow());
-        let working = || self.volumes.iter().filter(|volume| volume.takes_new_logs());
-        let has_room = |volume: &&Rc<Volume>| volume.room.check_claim(Claim::Reserve, 0).is_ok();
-        let count = |volume: &&Rc<Volume>| {
-            let there = logs.values().filter(|log| Rc::ptr_eq(&log.volume(), volume)).count();
-            there + begun.values().filter(|(of, _)| Rc::ptr_eq(of, volume)).count()
-        };
-        working().filter(has_room).min_by_key(count).cloned().ok_or_else(|| match working().next() {
-            Some(full) => IoFailure::new("find room for a log in", full.dir(), Errno::ENOSPC.into()).into(),
-            None => StorageError::NoDirectory,
-        })
-    }
-
-    /// A directory of the partition's name may be another topic's, which is not served: its data is not ours to
-    /// add to.
-    async fn check_free(&self, directory: &Path, id: PartitionId) -> Result<(), StorageError> {
-        // As a rule there is none. A worker finds out: who looks waits for those that make others beside it.
-        let found = self.io.open(directory, OpenMode::Buffered).await;
-        if found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
-            return Ok(());
-        }
-        let Ok(entries) = self.io.driver().list_dir(directory) else { return Ok(()) };
-        if is_unmarked(&entries)
-            || topic_of(&self.io, directory).await.is_ok_and(|topic| topic == Some(id.topic))
-        {
-            return Ok(());
-        }
-        Err(StorageError::NameTaken(directory.to_path_buf()))
-    }
-
-    async fn make_directory(&self, directory: &Path) -> Result<(), IoFailure> {
-        match self.io.make_dir(directory).await {
-            Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
-                Err(IoFailure::new("create directory", directory, error))
-            }
-            _ => Ok(()),
-        }
-    }
-
-    async fn sync_names(&self, parent: &Path) -> Result<(), IoFailure> {
-        self.io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
-    }
-
     /// Removes a partition; when it returns no start finds it again. Its files go in the background.
     ///
     /// # Errors
@@ -314,9 +226,9 @@ impl Storage {
         log.settle_options().await
     }
 
-    /// Starts retention and compaction, and takes up moves and removals that were interrupted. Not before every partition
-    /// has its own options (see [`set_options`](Self::set_options)): under those that it was opened with,
-    /// they may remove what it is to keep.
+    /// Starts retention and compaction, and takes up moves and removals that were interrupted. A standalone broker calls it only
+    /// once every partition has its own options (see [`set_options`](Self::set_options)): under those that it was opened with,
+    /// they may remove what it is to keep. In a cluster each log is left alone until it has been given options.
     pub fn maintain(self: &Rc<Self>) {
         self.io
             .spawn("retention", Rc::clone(self).retain_periodically(self.retention_check_interval))
@@ -610,14 +522,13 @@ impl Storage {
 
     /// The partitions as they were left; None unless `shutdown` went through.
     pub fn clean_partitions(&self) -> Option<Vec<CleanPartition>> {
-        let partition = |log: Rc<Log>| CleanPartition {
-            dir: log.volume().dir().to_path_buf(),
-            name: log.name().clone(),
-            log_start: log.log_start(),
-            end: log.end(),
-            cleaned: log.options().compact.then(|| log.with_state(|state| state.cleaned())),
-        };
-        self.clean.get().then(|| self.logs().into_iter().map(partition).collect())
+        self.clean.get().then(|| self.logs().iter().map(|log| CleanPartition::of(log)).collect())
+    }
+
+    /// The shard's part of the files of a clean shutdown, for [`write_clean_stop`](crate::runtime::write_clean_stop); None unless
+    /// `shutdown` went through.
+    pub fn clean_stop(&self) -> Option<CleanStop> {
+        self.clean.get().then(|| CleanStop::of(&self.logs()))
     }
 }
 

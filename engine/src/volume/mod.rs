@@ -114,6 +114,8 @@ pub struct Volume {
     pub room: Rc<DiskRoom>,
     ballast: Ballast,
     failure: RefCell<Option<IoFailure>>,
+    /// New partitions that were placed here and have no directory yet.
+    pub(crate) reserved_logs: Cell<usize>,
     /// Logs with full chunks to write.
     backlog: RefCell<VecDeque<Rc<Log>>>,
     pub(crate) backlog_changed: Notify,
@@ -196,6 +198,7 @@ impl Volume {
             room: Rc::new(DiskRoom::new(io, &seed.dir)),
             ballast: Ballast::new(io, &seed.dir, shard),
             failure: RefCell::new(None),
+            reserved_logs: Cell::new(0),
             backlog: RefCell::new(VecDeque::new()),
             backlog_changed: Notify::new(),
             checkpoint_wanted: Notify::new(),

@@ -5,6 +5,7 @@
 
 mod batch;
 mod closing;
+mod cluster_start;
 mod cold_readers;
 mod compaction;
 mod copies;
@@ -26,6 +27,7 @@ mod large_batches;
 mod model;
 mod options;
 mod oracle;
+mod placement;
 mod relocation;
 mod seeds;
 mod set_aside;

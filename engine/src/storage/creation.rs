@@ -1,0 +1,144 @@
+//! Creating a partition: which log directory it goes to, and its durable directory there.
+
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use nix::errno::Errno;
+
+use super::Storage;
+use crate::disk::Claim;
+use crate::error::{IoFailure, StorageError};
+use crate::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
+use crate::io::OpenMode;
+use crate::log::{Log, LogOptions, LogSeed};
+use crate::partition_mark::{is_unmarked, mark, topic_of};
+use crate::volume::Volume;
+
+/// Counts a new partition for its volume while its name is checked: all partitions of a topic are created at once.
+struct Reservation(Rc<Volume>);
+
+impl Reservation {
+    fn new(volume: &Rc<Volume>) -> Reservation {
+        volume.reserved_logs.set(volume.reserved_logs.get() + 1);
+        Reservation(Rc::clone(volume))
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.reserved_logs.set(self.0.reserved_logs.get() - 1);
+    }
+}
+
+impl Storage {
+    /// Creates a partition, durable when it returns. One that exists is given `options`, as by
+    /// [`set_options`](Self::set_options), and returned.
+    ///
+    /// # Errors
+    /// When no directory works, its directory cannot be made, or there is one that is not this partition's.
+    pub async fn create(
+        self: &Rc<Self>,
+        name: &TopicPartition,
+        id: PartitionId,
+        options: Arc<LogOptions>,
+    ) -> Result<Rc<Log>, StorageError> {
+        if let Some(log) = self.log(id) {
+            if log.name() != name {
+                // A directory that somebody renamed.
+                return Err(StorageError::NameTaken(log.directory()));
+            }
+            if let Err(error) = self.set_options(id, options).await {
+                tracing::warn!(
+                    "Appends to {name} are refused until its earlier records are durable: {error}"
+                );
+            }
+            return Ok(log);
+        }
+        let begun = self.begun.borrow().get(&id).cloned();
+        let volume = match begun {
+            Some((volume, _)) if volume.takes_new_logs() => volume,
+            Some(_) => return Err(StorageError::NoDirectory),
+            None => self.place(id)?,
+        };
+        let directory = volume.dir().join(name.to_string());
+        if !self.begun.borrow().contains_key(&id) {
+            let _counted = Reservation::new(&volume);
+            self.check_free(&directory, id).await?;
+        }
+        // Another call for it may have begun meanwhile, elsewhere, and even ended.
+        if let Some(log) = self.log(id) {
+            return Ok(log);
+        }
+        let chosen = (volume, directory);
+        let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
+        self.make_directory(&directory).await?;
+        mark(&self.io, &directory, &name.topic, id.topic).await?;
+        self.sync_names(volume.dir()).await?;
+        self.begun.borrow_mut().remove(&id);
+        let seed = LogSeed { id: Some(id), name: Some(name.clone()), directory, ..LogSeed::default() };
+        if self.log(id).is_none() {
+            self.adopt(seed, &options);
+        }
+        volume.open_lane(options.lane()).await;
+        self.log(id).ok_or(StorageError::NoDirectory)
+    }
+
+    /// The working directory with the fewest partitions of this shard, among those with room; the metadata
+    /// log is always in the first. A full disk has some for what consumers need to work it off.
+    fn place(&self, id: PartitionId) -> Result<Rc<Volume>, StorageError> {
+        if id.topic == METADATA_TOPIC_ID {
+            return self.volumes.first().cloned().ok_or(StorageError::NoDirectory);
+        }
+        let (logs, begun) = (self.logs.borrow(), self.begun.borrow());
+        let (before, from) = self.volumes.split_at(self.first_choice());
+        let working = || from.iter().chain(before).filter(|volume| volume.takes_new_logs());
+        let has_room = |volume: &&Rc<Volume>| volume.room.check_claim(Claim::Reserve, 0).is_ok();
+        let count = |volume: &&Rc<Volume>| {
+            let there = logs.values().filter(|log| Rc::ptr_eq(&log.volume(), volume)).count();
+            let begun = begun.values().filter(|(of, _)| Rc::ptr_eq(of, volume)).count();
+            there + begun + volume.reserved_logs.get()
+        };
+        working().filter(has_room).min_by_key(count).cloned().ok_or_else(|| match working().next() {
+            Some(full) => IoFailure::new("find room for a log in", full.dir(), Errno::ENOSPC.into()).into(),
+            None => StorageError::NoDirectory,
+        })
+    }
+
+    /// Index of the volume that wins a tie. Shards begin at evenly spaced directories, so that their odd partitions do not all
+    /// go to the first.
+    fn first_choice(&self) -> usize {
+        let (shard, shards, dirs) = (usize::from(self.shard.0), usize::from(self.shards), self.volumes.len());
+        if shards >= dirs { shard % dirs.max(1) } else { shard * dirs / shards.max(1) }
+    }
+
+    /// A directory of the partition's name may be another topic's, which is not served: its data is not ours to
+    /// add to.
+    async fn check_free(&self, directory: &Path, id: PartitionId) -> Result<(), StorageError> {
+        // As a rule there is none. A worker finds out: who looks waits for those that make others beside it.
+        let found = self.io.open(directory, OpenMode::Buffered).await;
+        if found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
+            return Ok(());
+        }
+        let Ok(entries) = self.io.driver().list_dir(directory) else { return Ok(()) };
+        if is_unmarked(&entries)
+            || topic_of(&self.io, directory).await.is_ok_and(|topic| topic == Some(id.topic))
+        {
+            return Ok(());
+        }
+        Err(StorageError::NameTaken(directory.to_path_buf()))
+    }
+
+    pub(super) async fn make_directory(&self, directory: &Path) -> Result<(), IoFailure> {
+        match self.io.make_dir(directory).await {
+            Err(error) if error.kind() != std::io::ErrorKind::AlreadyExists => {
+                Err(IoFailure::new("create directory", directory, error))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    pub(super) async fn sync_names(&self, parent: &Path) -> Result<(), IoFailure> {
+        self.io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+    }
+}
