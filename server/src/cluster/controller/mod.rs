@@ -9,9 +9,10 @@
 //! partitions, not as a list of messages: it hears the latest state, as often as it takes, and a broker that is slow costs no
 //! memory.
 //!
-//! Different from Kafka 3.2.0: a leader that has restarted since it was chosen is chosen anew or replaced, so that no epoch has
-//! two histories; a replica that is stopping or gone does not get back into the ISR on a late request (KIP-841); when the last
-//! members of an ISR go together, all of them stay in it.
+//! Different from Kafka 3.2.0: the leader epoch rises whenever a replica's broker registers again, so that no epoch has two
+//! histories and no request speaks for an earlier incarnation (KAFKA-14139); a replica that is stopping or gone does not get back
+//! into the ISR on a late request (KIP-841); when the last members of an ISR go together, all of them stay in it; and nobody
+//! leaves an ISR in favor of a leader that has not confirmed that it still has the log (KIP-966).
 //!
 //! Records are lost only where somebody asks for it, or a topic's `unclean.leader.election.enable` allows it: then one that was
 //! not in sync leads where nobody else can.

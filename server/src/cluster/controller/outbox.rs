@@ -1,7 +1,8 @@
 //! What one broker has yet to be told. Pure.
 //!
 //! It is told in Kafka's order: who is live, since it follows nobody else; its roles; what clients should know; what to stop. What
-//! was sent and not answered is to be told again.
+//! was sent and not answered is to be told again. The first UpdateMetadata has all partitions, however many: a broker takes it
+//! as the complete picture.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -42,6 +43,8 @@ pub struct Outbox {
     /// The live brokers have changed: a message of its own, without any partition.
     brokers: bool,
     stops: BTreeMap<Name, bool>,
+    /// The broker has answered the first UpdateMetadata.
+    is_informed: bool,
 }
 
 impl Outbox {
@@ -65,6 +68,10 @@ impl Outbox {
 
     /// What is to be said next.
     pub fn take(&mut self) -> Option<Topic> {
+        if !self.is_informed {
+            self.brokers = false;
+            return Some(self.take_metadata(BTreeSet::new()));
+        }
         if std::mem::take(&mut self.brokers) {
             return Some(Topic::Metadata(Vec::new()));
         }
@@ -76,16 +83,21 @@ impl Outbox {
         if !self.metadata.is_empty() {
             let rest = self.metadata.iter().nth(NAMED_MAX).cloned();
             let rest = rest.map(|first| self.metadata.split_off(&first)).unwrap_or_default();
-            let now = std::mem::replace(&mut self.metadata, rest);
-            self.being_told = now.iter().map(|(topic, _)| Rc::clone(topic)).collect();
-            return Some(Topic::Metadata(now.into_iter().collect()));
+            return Some(self.take_metadata(rest));
         }
         let stops = std::mem::take(&mut self.stops);
         (!stops.is_empty()).then(|| Topic::Stops(stops.into_iter().collect()))
     }
 
+    fn take_metadata(&mut self, rest: BTreeSet<Name>) -> Topic {
+        let now = std::mem::replace(&mut self.metadata, rest);
+        self.being_told = now.iter().map(|(topic, _)| Rc::clone(topic)).collect();
+        Topic::Metadata(now.into_iter().collect())
+    }
+
     /// The last message was answered.
     pub fn answered(&mut self) {
+        self.is_informed = true;
         self.being_told.clear();
     }
 
@@ -131,9 +143,28 @@ mod tests {
         (Rc::from("t"), index)
     }
 
+    fn informed() -> Outbox {
+        Outbox { is_informed: true, ..Outbox::default() }
+    }
+
+    #[test]
+    fn the_first_metadata_has_all_partitions_until_it_is_answered() {
+        let mut outbox = Outbox::default();
+        outbox.brokers();
+        outbox.role(&name(0), false);
+        let all: Vec<Name> = (0..=NAMED_MAX as i32).map(name).collect();
+        all.iter().for_each(|name| outbox.metadata(name));
+        let first = outbox.take().unwrap();
+        assert!(first == Topic::Metadata(all));
+        outbox.put_back(first.clone());
+        assert!(outbox.take() == Some(first));
+        outbox.answered();
+        assert_eq!(outbox.take(), Some(Topic::Roles(vec![(name(0), false)])));
+    }
+
     #[test]
     fn roles_come_first_and_what_failed_is_said_again() {
-        let mut outbox = Outbox::default();
+        let mut outbox = informed();
         outbox.stop(&name(3), true);
         outbox.metadata(&name(1));
         outbox.role(&name(1), true);
@@ -158,7 +189,7 @@ mod tests {
     /// Kafka 3.2.0 does not follow a leader that it has not been told to be live, and does not look again.
     #[test]
     fn who_is_live_comes_before_any_role() {
-        let mut outbox = Outbox::default();
+        let mut outbox = informed();
         outbox.role(&name(1), false);
         outbox.brokers();
         let live = outbox.take().unwrap();
@@ -170,7 +201,7 @@ mod tests {
 
     #[test]
     fn a_message_has_a_bound() {
-        let mut outbox = Outbox::default();
+        let mut outbox = informed();
         (0..NAMED_MAX as i32 + 1).for_each(|index| outbox.role(&name(index), false));
         let Some(Topic::Roles(first)) = outbox.take() else { panic!("roles") };
         let Some(Topic::Roles(rest)) = outbox.take() else { panic!("more roles") };

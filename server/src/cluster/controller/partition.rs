@@ -30,7 +30,7 @@ pub struct Leadership {
     pub controller_epoch: i32,
     /// The node's: the partition epoch of requests.
     pub version: i32,
-    /// Whoever registered after this transaction was not meant by it.
+    /// The leader epoch accounts for the broker registrations up to this ZooKeeper transaction.
     pub as_of: i64,
 }
 
@@ -45,6 +45,12 @@ impl Leadership {
             version,
             as_of,
         }
+    }
+
+    /// The same in the next leader epoch, which accounts for these brokers.
+    fn next(&self, brokers: &Brokers, controller_epoch: i32) -> Leadership {
+        let as_of = self.as_of.max(latest_registration(brokers));
+        Leadership { leader_epoch: self.leader_epoch + 1, controller_epoch, as_of, ..self.clone() }
     }
 
     pub fn node(&self) -> StateNode {
@@ -67,6 +73,8 @@ pub struct Partition {
     pub leadership: Option<Leadership>,
     /// Brokers that run, and whose disk with this replica does not.
     pub failed: BTreeSet<i32>,
+    /// Brokers that have told this controller, since they registered, that they have the log.
+    pub confirmed: BTreeSet<i32>,
 }
 
 impl Partition {
@@ -80,84 +88,94 @@ impl Partition {
         brokers.contains_key(&id) && !self.failed.contains(&id)
     }
 
+    /// Whether a broker has registered since the leader epoch began. It may have lost records, or its whole disk.
+    pub fn has_restarted(&self, id: i32, brokers: &Brokers) -> bool {
+        let epochs = self.leadership.as_ref().zip(brokers.get(&id));
+        epochs.is_some_and(|(now, broker)| broker.epoch > now.as_of)
+    }
+
+    /// Whether the leader epoch has to rise, to fence the requests that speak for an earlier incarnation of a replica
+    /// (KAFKA-14139).
+    pub fn needs_fencing(&self, brokers: &Brokers) -> bool {
+        self.assigned.replicas.iter().any(|id| self.has_restarted(*id, brokers))
+    }
+
     /// What its leadership has to become with these brokers, if something else. `version` is that of the node to change.
     pub fn settled(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
-        let as_of = brokers.values().map(|broker| broker.epoch).max().unwrap_or(0);
-        let steady = |id: &i32| self.is_steady(*id, brokers);
-        let Some(now) = &self.leadership else {
-            let isr: Vec<i32> = self.assigned.replicas.iter().copied().filter(|id| steady(id)).collect();
-            let leader = *isr.first()?;
-            return Some(Leadership {
-                leader,
-                leader_epoch: 0,
-                isr,
-                recovery: 0,
-                controller_epoch,
-                version: 0,
-                as_of,
-            });
+        let Some(now) = &self.leadership else { return self.first(brokers, controller_epoch) };
+        let (leader, isr) = self.elected(now, brokers)?;
+        let is_same = leader == now.leader && isr == now.isr && !self.needs_fencing(brokers);
+        (!is_same).then(|| Leadership { leader, isr, ..now.next(brokers, controller_epoch) })
+    }
+
+    fn first(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
+        let replicas = self.assigned.replicas.iter().copied();
+        let isr: Vec<i32> = replicas.filter(|id| self.is_steady(*id, brokers)).collect();
+        let (leader, as_of) = (*isr.first()?, latest_registration(brokers));
+        Some(Leadership { leader, leader_epoch: 0, isr, recovery: 0, controller_epoch, version: 0, as_of })
+    }
+
+    /// Leader and ISR after a clean election. None: the decision waits for the candidate's LeaderAndIsr response.
+    fn elected(&self, now: &Leadership, brokers: &Brokers) -> Option<(i32, Vec<i32>)> {
+        let restarted = |id: &i32| self.has_restarted(*id, brokers);
+        let eligible = self.eligible(now, brokers);
+        let mut candidates = std::iter::once(&now.leader).chain(&self.assigned.replicas);
+        let Some(&leader) = candidates.find(|id| eligible.contains(id)) else {
+            // Any of them has all that was acknowledged, so the first to return leads.
+            return Some((-1, now.isr.clone()));
         };
-        let next = |leader: i32, isr: Vec<i32>| {
-            let leader_epoch = now.leader_epoch + 1;
-            let as_of = as_of.max(now.as_of);
-            Some(Leadership { leader, leader_epoch, isr, controller_epoch, as_of, ..now.clone() })
+        if eligible == now.isr || self.confirmed.contains(&leader) {
+            return Some((leader, eligible));
+        }
+        // The candidate's disk may be empty, so nobody leaves the ISR in its favor yet (KIP-966). A write that keeps a
+        // restarted member would hide that it is less trustworthy than the candidate.
+        let waits = !restarted(&leader) && (leader == now.leader || now.isr.iter().any(restarted));
+        (!waits).then(|| (leader, now.isr.clone()))
+    }
+
+    /// The most trustworthy members of the ISR that can serve.
+    fn eligible(&self, now: &Leadership, brokers: &Brokers) -> Vec<i32> {
+        let members = |is_wanted: &dyn Fn(i32) -> bool| -> Vec<i32> {
+            now.isr
+                .iter()
+                .copied()
+                .filter(|id| self.assigned.replicas.contains(id) && is_wanted(*id))
+                .collect()
         };
-        let restarted = |id: &i32| brokers.get(id).is_some_and(|broker| broker.epoch > now.as_of);
-        let in_sync = || now.isr.iter().copied().filter(|id| steady(id));
-        // One that has restarted may lack what it had not synced: it comes back by following. Where all have, all are alike.
-        let mut pool: Vec<i32> = in_sync().filter(|id| !restarted(id)).collect();
-        if pool.is_empty() {
-            pool = in_sync().collect();
-        }
-        if pool.contains(&now.leader) {
-            // Also the same leader, if it has restarted: what it wrote since is of another history.
-            let is_same = pool == now.isr && !restarted(&now.leader);
-            return if is_same { None } else { next(now.leader, pool) };
-        }
-        if let Some(leader) = self.assigned.replicas.iter().find(|id| pool.contains(id)) {
-            return next(*leader, pool);
-        }
-        match self.is_live(now.leader, brokers) {
-            // Nobody can take over from one that is stopping.
-            true if !restarted(&now.leader) => {
-                let isr: Vec<i32> = now.isr.iter().copied().filter(|id| self.is_live(*id, brokers)).collect();
-                if isr == now.isr { None } else { next(now.leader, isr) }
-            }
-            _ if now.leader == -1 => None,
-            // Whoever of them is back first has all that was acknowledged.
-            _ => next(-1, now.isr.clone()),
+        let is_intact = |id: i32| self.is_live(id, brokers) && !self.has_restarted(id, brokers);
+        let best = members(&|id| is_intact(id) && self.is_steady(id, brokers));
+        if !best.is_empty() {
+            best
+        } else if is_intact(now.leader) {
+            // Nobody can take over from a leader in controlled shutdown.
+            members(&is_intact)
+        } else {
+            // A restarted broker may lack what it had not synced. If all have restarted, all are alike.
+            members(&|id| self.is_steady(id, brokers))
         }
     }
 
     /// The preferred leader, if it is to lead and does not.
     pub fn preferred(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let (now, first) = (self.leadership.as_ref()?, *self.assigned.replicas.first()?);
-        let may_lead = now.isr.contains(&first) && self.is_steady(first, brokers);
-        (may_lead && now.leader != first && now.leader != -1).then(|| Leadership {
-            leader: first,
-            leader_epoch: now.leader_epoch + 1,
-            controller_epoch,
-            ..now.clone()
-        })
+        let may_lead =
+            now.isr.contains(&first) && self.is_steady(first, brokers) && !self.needs_fencing(brokers);
+        (may_lead && now.leader != first && now.leader != -1)
+            .then(|| Leadership { leader: first, ..now.next(brokers, controller_epoch) })
     }
 
-    /// Where nobody that is in sync can lead: the first replica that can do so at all. What only the others have is lost.
+    /// An unclean election, where no member of the ISR can lead. What only the other replicas have is lost.
     pub fn rescued(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let now = self.leadership.as_ref()?;
         let steady = |id: &&i32| self.is_steady(**id, brokers);
         if self.is_live(now.leader, brokers) || now.isr.iter().any(|id| steady(&id)) {
             return None;
         }
-        let leader = *self.assigned.replicas.iter().find(steady)?;
-        Some(Leadership {
-            leader,
-            leader_epoch: now.leader_epoch + 1,
-            isr: vec![leader],
-            recovery: 1,
-            controller_epoch,
-            as_of: brokers.values().map(|broker| broker.epoch).fold(now.as_of, i64::max),
-            ..now.clone()
-        })
+        // A broker that has lost its log reports a storage error only while the ISR has other members.
+        let is_running = |id: &&i32| brokers.get(id).is_some_and(|broker| !broker.stopping);
+        let without_log = || now.isr.iter().find(is_running).filter(|_| now.isr.len() > 1);
+        let leader = *self.assigned.replicas.iter().find(steady).or_else(without_log)?;
+        Some(Leadership { leader, isr: vec![leader], recovery: 1, ..now.next(brokers, controller_epoch) })
     }
 
     /// Its leadership once `members` alone are its replicas, with a new epoch. None as long as nobody of them could lead.
@@ -165,10 +183,19 @@ impl Partition {
         let now = self.leadership.as_ref()?;
         let isr: Vec<i32> = now.isr.iter().copied().filter(|id| members.contains(id)).collect();
         let stays = members.contains(&now.leader) || now.leader == -1 && !isr.is_empty();
-        let can_lead = |id: &&i32| isr.contains(id) && self.is_steady(**id, brokers);
+        let can_lead = |id: &&i32| {
+            isr.contains(id) && self.is_steady(**id, brokers) && !self.has_restarted(**id, brokers)
+        };
         let leader = if stays { now.leader } else { *members.iter().find(can_lead)? };
-        Some(Leadership { leader, leader_epoch: now.leader_epoch + 1, isr, controller_epoch, ..now.clone() })
+        let next = now.next(brokers, controller_epoch);
+        // A restart that no election has handled yet must stay visible.
+        let as_of = if self.needs_fencing(brokers) { now.as_of } else { next.as_of };
+        Some(Leadership { leader, isr, as_of, ..next })
     }
+}
+
+fn latest_registration(brokers: &Brokers) -> i64 {
+    brokers.values().map(|broker| broker.epoch).max().unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -196,7 +223,8 @@ mod tests {
             as_of: 10,
         };
         let assigned = Assignment::of(replicas.to_vec());
-        Partition { assigned, leadership: Some(leadership), ..Partition::default() }
+        let confirmed = replicas.iter().copied().collect();
+        Partition { assigned, leadership: Some(leadership), confirmed, ..Partition::default() }
     }
 
     /// Leader, leader epoch and ISR of what it becomes.

@@ -203,6 +203,7 @@ impl Reign {
         if self.unread.failures.replace(false) {
             self.read_failures().await?;
         }
+        self.state.borrow_mut().set_loaded();
         // Before anybody asks: what is judged below relies on it.
         self.settle().await?;
         let asks = std::mem::take(&mut *self.asks.borrow_mut());

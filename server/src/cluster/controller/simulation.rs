@@ -164,6 +164,7 @@ impl World {
             let partitions = self.partitions();
             self.rulers[at].state.set_topic(TOPIC, Uuid::from_u128(200), partitions);
         }
+        self.rulers[at].state.set_loaded();
         let mut due = self.rulers[at].state.due();
         if self.is_unclean {
             for change in &mut due {
@@ -298,6 +299,14 @@ impl World {
         }
         if !is_taken || !is_calm && self.prng.chance(0.1) {
             self.rulers[at].state.failed(id, epoch, about);
+            return true;
+        }
+        let state = &mut self.rulers[at].state;
+        state.answered(id);
+        if let Message::LeaderAndIsr(request) = &message {
+            for told in request.topics.iter().flat_map(|topic| &topic.partitions) {
+                state.set_served(id, &(TOPIC.into(), told.index), true);
+            }
         }
         true
     }

@@ -5,6 +5,8 @@ mod deletion;
 mod message;
 mod moving;
 mod request;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -61,6 +63,8 @@ pub struct State {
     unsettled: BTreeSet<Name>,
     /// Partitions on their way to other brokers.
     moving: BTreeSet<Name>,
+    /// All topics have been read. Until then no broker hears anything.
+    is_loaded: bool,
 }
 
 impl State {
@@ -75,7 +79,17 @@ impl State {
             outboxes: BTreeMap::new(),
             unsettled: BTreeSet::new(),
             moving: BTreeSet::new(),
+            is_loaded: false,
         }
+    }
+
+    /// Brokers, topics and deletion marks have all been read once.
+    pub fn set_loaded(&mut self) {
+        self.is_loaded = true;
+    }
+
+    pub fn is_loaded(&self) -> bool {
+        self.is_loaded
     }
 
     pub fn brokers(&self) -> &Brokers {
@@ -144,8 +158,15 @@ impl State {
             .map(|(name, there)| (name, there.assigned.replicas.clone(), there.leadership.is_some()))
             .collect();
         for (name, replicas, has_had_leader) in names {
+            let registered = replicas.iter().filter(|id| begun.contains(id));
+            let registered = registered.filter_map(|id| Some(self.brokers.get(id)?.epoch)).min();
             if let Some(partition) = self.partition_mut(&name) {
                 partition.failed.retain(|id| !changed.contains(id));
+                partition.confirmed.retain(|id| !changed.contains(id));
+                // The last write may be later than the registration, and still did not know of it.
+                if let Some((now, epoch)) = partition.leadership.as_mut().zip(registered) {
+                    now.as_of = now.as_of.min(epoch - 1);
+                }
             }
             for id in &begun {
                 let Some(outbox) = self.outboxes.get_mut(id).filter(|_| has_had_leader) else { continue };
@@ -245,6 +266,10 @@ impl State {
     pub fn written(&mut self, change: Change, version: i32) {
         let Change { name, new, is_first, by_leader } = change;
         let Some(partition) = self.partition_mut(&name) else { return };
+        if !by_leader {
+            // An unclean election may choose a failed replica, which then reports its state again.
+            partition.failed.remove(&new.leader);
+        }
         let before = partition.leadership.replace(Leadership { version, ..new });
         if by_leader {
             self.tell_metadata(&name);
@@ -256,8 +281,12 @@ impl State {
     }
 
     /// The node says something else than was known, or may do so.
-    pub fn reread(&mut self, name: &Name, found: Option<Leadership>) {
+    pub fn reread(&mut self, name: &Name, mut found: Option<Leadership>) {
         let Some(partition) = self.partition_mut(name) else { return };
+        if let Some((found, known)) = found.as_mut().zip(partition.leadership.as_ref()) {
+            // The time of the node's last write does not tell which registrations its writer knew.
+            found.as_of = known.as_of;
+        }
         let is_known = partition.leadership == found;
         partition.leadership = found;
         if !is_known {
@@ -308,53 +337,5 @@ impl State {
         let is_uneven =
             |(all, elsewhere, _): &(usize, usize, Vec<Change>)| elsewhere * 100 > all * IMBALANCE_PERCENT_MAX;
         wanted.into_values().filter(is_uneven).flat_map(|(_, _, changes)| changes).collect()
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use thalweg_protocol::control::{AlterPartitionRequest, PartitionAlteration};
-
-    use super::*;
-
-    fn brokers(epochs: [i64; 2]) -> BTreeMap<i32, (i64, BrokerNode)> {
-        (1..).zip(epochs.map(|epoch| (epoch, BrokerNode::new(&[], None, 0)))).collect()
-    }
-
-    fn settle(state: &mut State) -> usize {
-        let due = state.due();
-        let count = due.len();
-        due.into_iter().for_each(|change| {
-            let version = change.new.version + 1;
-            state.written(change, version);
-        });
-        count
-    }
-
-    /// It was taken out again, with another epoch for everybody, and had to join twice.
-    #[test]
-    fn a_broker_that_has_come_back_joins_once() {
-        let mut state = State::new(9, 1, "PLAINTEXT".to_owned());
-        state.set_brokers(brokers([10, 11]));
-        let partition = Partition { assigned: Assignment::of(vec![1, 2]), ..Partition::default() };
-        state.set_topic("t", Uuid::nil(), BTreeMap::from([(0, partition)]));
-        while settle(&mut state) > 0 {}
-        state.set_brokers(brokers([10, 20]));
-        while settle(&mut state) > 0 {}
-        let name: Name = (Rc::from("t"), 0);
-        let now = state.altered(&name);
-        assert_eq!((now.leader, now.leader_epoch, &now.isr[..]), (1, 1, &[1][..]));
-        let request = AlterPartitionRequest { broker_id: 1, broker_epoch: 10, topics: Vec::new() };
-        let asked = PartitionAlteration {
-            index: 0,
-            leader_epoch: now.leader_epoch,
-            new_isr: vec![1, 2],
-            leader_recovery_state: 0,
-            partition_epoch: now.partition_epoch,
-        };
-        let change = state.judge(&request, "t", &asked).unwrap();
-        state.written(change, 9);
-        assert_eq!(settle(&mut state), 0);
-        assert_eq!(state.altered(&name).isr, [1, 2]);
     }
 }

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use thalweg_engine::format::topic_id;
 use thalweg_engine::io::Monotonic;
 use uuid::Uuid;
 
@@ -97,7 +98,7 @@ impl Reign {
             Err(ZkError::NodeExists) => drop(self.zk.patiently(|zk| zk.set(&settings, &data, -1)).await?),
             created => drop(created?),
         }
-        let id = Uuid::new_v4();
+        let id = self.new_topic_id();
         let created = Op::create(path::topic(&topic.name), node::write(&TopicNode::new(id, &replicas)));
         match self.fence.write(&self.zk, vec![created]).await {
             Ok(_) => {}
@@ -106,6 +107,15 @@ impl Reign {
         }
         self.look();
         Ok((id, replicas))
+    }
+
+    pub(super) fn new_topic_id(&self) -> Uuid {
+        loop {
+            let random = u128::from(self.random()) << 64 | u128::from(self.random());
+            if let Some(id) = topic_id::from_random(random.to_be_bytes()) {
+                return id;
+            }
+        }
     }
 
     /// After a write of a topic's node that was not answered: whether it was done.

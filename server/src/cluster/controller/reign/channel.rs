@@ -23,22 +23,23 @@ impl Reign {
         for (id, epoch) in live {
             channels.entry(id).or_insert_with(|| {
                 let reign = Rc::clone(self);
-                (epoch, self.io.spawn("controller channel", async move { reign.deliver(id).await }))
+                (epoch, self.io.spawn("controller channel", async move { reign.deliver(id, epoch).await }))
             });
         }
     }
 
-    /// Tells one broker everything that it has to know, as it comes up. Ends with the task.
-    async fn deliver(&self, id: i32) {
+    /// Tells one incarnation of a broker everything that it has to know, as it comes up.
+    async fn deliver(&self, id: i32, epoch: i64) {
         let mut channel: Option<Peer> = None;
-        loop {
+        while self.is_current(id, epoch) {
             let mail = self.mail.notified();
             let next = self.state.borrow_mut().next_message(id);
-            let Some((epoch, about, message)) = next else {
+            let Some((_, about, message)) = next else {
                 mail.await;
                 continue;
             };
-            match self.exchange(id, &mut channel, &message).await {
+            match self.exchange(id, epoch, &mut channel, &message).await {
+                _ if !self.is_current(id, epoch) => return,
                 Ok(true) => {
                     self.state.borrow_mut().answered(id);
                     if matches!(message, Message::UpdateMetadata(_)) {
@@ -65,6 +66,7 @@ impl Reign {
     async fn exchange(
         &self,
         id: i32,
+        epoch: i64,
         channel: &mut Option<Peer>,
         message: &Message,
     ) -> std::io::Result<bool> {
@@ -83,17 +85,9 @@ impl Reign {
         let (code, is_done) = match message {
             Message::LeaderAndIsr(request) => {
                 let answer = open.ask(request).await?;
-                for (name, has_failed) in told(request, &answer) {
-                    if self.state.borrow_mut().is_served(id, &name, !has_failed) {
-                        self.work.notify_all();
-                        let what = if has_failed { "cannot serve it" } else { "serves it again" };
-                        tracing::warn!(
-                            "[Controller id={}] {}-{}: broker {id} {what}",
-                            self.id,
-                            name.0,
-                            name.1
-                        );
-                    }
+                // What an earlier incarnation had says nothing about the disk of this one.
+                if answer.error_code == 0 && self.is_current(id, epoch) {
+                    self.note_served(id, served(request, &answer));
                 }
                 (answer.error_code, true)
             }
@@ -125,22 +119,43 @@ impl Reign {
         }
         Ok(code == 0 && is_done)
     }
+
+    fn note_served(&self, id: i32, replicas: Vec<(Name, Option<ResponseError>)>) {
+        for (name, error) in replicas {
+            if !self.state.borrow_mut().set_served(id, &name, error.is_none()) {
+                continue;
+            }
+            let (controller, (topic, index)) = (self.id, name);
+            match error {
+                Some(error) => tracing::warn!(
+                    "[Controller id={controller}] {topic}-{index}: the replica on broker {id} is offline ({error:?}). That \
+                     broker's log says why"
+                ),
+                None => tracing::info!(
+                    "[Controller id={controller}] {topic}-{index}: the replica on broker {id} is online again"
+                ),
+            }
+        }
+        self.work.notify_all();
+    }
 }
 
-/// Replicas that the broker has taken on, and those that it cannot serve since their disk has failed.
-fn told(request: &LeaderAndIsrRequest, answer: &LeaderAndIsrResponse) -> Vec<(Name, bool)> {
+/// The replicas in a response, each with the reason why the broker cannot serve it, if there is one.
+fn served(
+    request: &LeaderAndIsrRequest,
+    answer: &LeaderAndIsrResponse,
+) -> Vec<(Name, Option<ResponseError>)> {
     let names: HashMap<Uuid, Rc<str>> =
         request.topics.iter().map(|topic| (topic.id, Rc::from(&*topic.name))).collect();
-    let mut told = Vec::new();
+    let mut served = Vec::new();
     for topic in &answer.topics {
         let Some(name) = names.get(&topic.id) else { continue };
         for there in &topic.partitions {
-            match ResponseError::try_from_code(there.error_code) {
-                None => told.push(((Rc::clone(name), there.index), false)),
-                Some(ResponseError::KafkaStorageError) => told.push(((Rc::clone(name), there.index), true)),
-                Some(_) => {}
-            }
+            // For a partition, STALE_CONTROLLER_EPOCH means that the broker has this role already.
+            let error = ResponseError::try_from_code(there.error_code)
+                .filter(|error| *error != ResponseError::StaleControllerEpoch);
+            served.push(((Rc::clone(name), there.index), error));
         }
     }
-    told
+    served
 }

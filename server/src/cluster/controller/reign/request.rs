@@ -78,9 +78,9 @@ impl Reign {
         self.work.notify_all();
     }
 
-    /// Waits until a new controller knows who is there.
+    /// Waits until a new controller has read brokers and topics.
     pub async fn knows_brokers(&self, limit: Duration) {
-        self.wait_until(|| self.state.borrow().knows_brokers(), limit).await;
+        self.wait_until(|| self.state.borrow().is_loaded(), limit).await;
     }
 
     fn ask(&self, ask: Ask) {

@@ -20,7 +20,7 @@ const BEING_DELETED: i32 = -2;
 impl State {
     /// The next message to a broker, what it is about, and the epoch of the broker that it is for.
     pub fn next_message(&mut self, id: i32) -> Option<(i64, About, Message)> {
-        let broker_epoch = self.brokers.get(&id)?.epoch;
+        let broker_epoch = self.brokers.get(&id).filter(|_| self.is_loaded)?.epoch;
         loop {
             let about = self.outboxes.get_mut(&id)?.take()?;
             let (message, is_empty) = match &about {
@@ -82,10 +82,18 @@ impl State {
         }
     }
 
-    /// The broker says whether it can serve a replica: it cannot if the disk has failed. Whether that is news.
-    pub fn is_served(&mut self, id: i32, name: &Name, is_served: bool) -> bool {
-        let Some(partition) = self.partition_mut(name) else { return false };
+    /// A broker's LeaderAndIsr response says whether it has a usable log. Returns whether the replica failed or recovered.
+    pub fn set_served(&mut self, id: i32, name: &Name, is_served: bool) -> bool {
+        let partition = self.topics.get_mut(&name.0).and_then(|topic| topic.partitions.get_mut(&name.1));
+        let Some(partition) = partition.filter(|there| there.assigned.replicas.contains(&id)) else {
+            return false;
+        };
         let is_news = if is_served { partition.failed.remove(&id) } else { partition.failed.insert(id) };
+        if !is_served {
+            partition.confirmed.remove(&id);
+        } else if partition.confirmed.insert(id) && partition.settled(&self.brokers, self.epoch).is_some() {
+            self.unsettled.insert(name.clone());
+        }
         if is_news {
             self.tell_metadata(name);
             self.unsettled.insert(name.clone());
@@ -135,6 +143,10 @@ impl State {
             |(name, _)| name,
             |(_, is_new), topic, index, partition| {
                 let now = partition.leadership.as_ref().filter(|_| topic.deletion.is_none())?;
+                // A restarted broker takes no role from before its restart. It is told after the next write.
+                if broker_epoch > now.as_of {
+                    return None;
+                }
                 leaders.insert(now.leader);
                 Some(LeaderAndIsrPartition {
                     index,

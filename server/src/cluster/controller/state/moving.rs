@@ -73,7 +73,11 @@ impl State {
     fn step(&self, name: &Name, wanted: Assignment) -> Option<Move> {
         let partition = self.partition(name)?;
         let (target, isr) = (wanted.target(), &partition.leadership.as_ref()?.isr);
-        let has_arrived = !wanted.is_moving() || target.iter().all(|id| isr.contains(id));
+        // The old replicas delete their logs, so the remaining leader must be known to have its own.
+        let is_safe = |new: Leadership| partition.confirmed.contains(&new.leader);
+        let has_arrived = !wanted.is_moving()
+            || target.iter().all(|id| isr.contains(id))
+                && partition.among(&target, &self.brokers, self.epoch).is_some_and(is_safe);
         let assigned = if has_arrived { Assignment::of(target) } else { wanted };
         let new = partition.among(&assigned.replicas, &self.brokers, self.epoch)?;
         Some(Move { name: name.clone(), before: partition.assigned.clone(), assigned, new })
@@ -85,6 +89,8 @@ impl State {
         let is_moving = assigned.is_moving();
         let Some(partition) = self.partition_mut(&name) else { return };
         let before = std::mem::replace(&mut partition.assigned, assigned);
+        partition.failed.retain(|id| partition.assigned.replicas.contains(id));
+        partition.confirmed.retain(|id| partition.assigned.replicas.contains(id));
         let led = partition.leadership.replace(Leadership { version, ..new });
         if is_moving {
             self.moving.insert(name.clone());

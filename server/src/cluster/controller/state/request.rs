@@ -30,11 +30,6 @@ impl Election {
 }
 
 impl State {
-    /// Whether it has been read who is there: the controller is.
-    pub fn knows_brokers(&self) -> bool {
-        !self.brokers.is_empty()
-    }
-
     /// What gives partitions other leaders, or why that is not to be; all that need one, if none are named.
     pub fn elect(
         &self,
@@ -144,7 +139,8 @@ impl State {
                 || partition.assigned.replicas.contains(id) && partition.is_steady(*id, &self.brokers);
             now.isr.contains(id) || is_new()
         };
-        if !asked.new_isr.iter().all(may_join) {
+        // After a replica's restart the request may rest on fetches of its earlier incarnation.
+        if !asked.new_isr.iter().all(may_join) || partition.needs_fencing(&self.brokers) {
             // KIP-841. A leader of 3.2 would repeat at once what it gets an unknown error for; told what is, it goes on from there.
             return Err(altered(asked.index, now));
         }
@@ -152,8 +148,6 @@ impl State {
             isr: asked.new_isr.clone(),
             recovery: asked.leader_recovery_state,
             controller_epoch: self.epoch,
-            // Who joins has been followed up by its leader since it started.
-            as_of: self.brokers.values().map(|broker| broker.epoch).max().unwrap_or(now.as_of),
             ..now.clone()
         };
         Ok(Change { name, new, is_first: false, by_leader: true })
