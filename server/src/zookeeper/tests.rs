@@ -135,14 +135,17 @@ fn every_word_is_understood() {
     }
 }
 
-/// `scripts/interop/zookeeper` starts one and names it.
+/// `scripts/check zookeeper` runs it.
 #[test]
+#[ignore = "needs a real ZooKeeper: run it under scripts/with-zookeeper"]
 fn a_real_zookeeper_says_the_same() {
-    let Ok(connect) = std::env::var("THALWEG_ZOOKEEPER") else { return };
+    let connect =
+        std::env::var("THALWEG_ZOOKEEPER").expect("THALWEG_ZOOKEEPER must name a ZooKeeper as HOST:PORT");
     let nowhere: [&str; 0] = [];
     let driver = thalweg_engine::io::UringDriver::new(&Probe::run(&nowhere).unwrap()).unwrap();
     let io = Io::new(Rc::new(driver));
-    io.block_on(speak(io.clone(), connect)).unwrap();
+    io.block_on(speak(io.clone(), connect.clone())).unwrap();
+    io.block_on(speak(io.clone(), format!("{connect}/kafka/one"))).unwrap();
     io.shutdown();
 }
 
