@@ -34,6 +34,8 @@ pub mod quota;
 pub mod replica;
 pub mod scatter;
 pub mod security;
+#[cfg(test)]
+mod seeds;
 pub mod shard;
 pub mod transaction;
 pub mod zookeeper;

@@ -279,7 +279,14 @@ impl World {
         let Some(client) = self.answered(ticket) else { return };
         let who = &self.clients[client];
         if synced.error.is_none() && !synced.assignment.is_empty() {
-            assert_eq!(synced.assignment, who.member_id.as_bytes(), "an assignment of somebody else");
+            // A static member that returns under a new member id keeps the assignment of its instance (KIP-345).
+            let is_inherited = who
+                .instance_id
+                .as_ref()
+                .is_some_and(|instance| synced.assignment.starts_with(instance.as_bytes()));
+            if !is_inherited {
+                assert_eq!(synced.assignment, who.member_id.as_bytes(), "an assignment of somebody else");
+            }
         }
     }
 
@@ -337,17 +344,12 @@ impl World {
 
 #[test]
 fn a_group_holds_its_invariants_and_is_never_stuck() {
-    let only = std::env::var("GROUP_SEED").ok().and_then(|seed| seed.parse().ok());
-    let seeds = only.map_or(0..SEEDS, |seed: u64| seed..seed + 1);
-    for seed in seeds {
-        let run = std::panic::catch_unwind(|| {
-            let mut world = World::new(seed);
-            (0..STEPS).for_each(|_| world.step());
-            world.run_out();
-            world.generation
-        });
-        assert!(run.is_ok(), "replay with GROUP_SEED={seed} cargo test -p thalweg-server group::simulation");
-    }
+    let seeds = crate::seeds::Seeds { test: "group::simulation", variable: "GROUP_SEED", count: SEEDS };
+    seeds.run(|seed| {
+        let mut world = World::new(seed);
+        (0..STEPS).for_each(|_| world.step());
+        world.run_out();
+    });
 }
 
 /// The simulation must be able to fail: a client whose answer is thrown away is found.

@@ -333,6 +333,11 @@ impl World {
         let broker = self.brokers.get_mut(&id).unwrap();
         broker.runs = !broker.runs;
         if broker.runs {
+            // It registers with a new broker epoch, so the controller refuses the requests of the process before; and the
+            // responses to those went with their connection.
+            self.messages.retain(|message| {
+                !matches!(message, Message::Alter { from: it, .. } | Message::Altered { to: it, .. } if *it == id)
+            });
             // The controller tells a broker that registers all that it has to know.
             self.messages.push(Message::Order(id, self.state.clone()));
             return;
@@ -424,17 +429,11 @@ fn live(seed: u64, is_hasty: bool) -> (usize, i32) {
 
 #[test]
 fn what_was_seen_stays_whoever_leads() {
-    let one = std::env::var("REPLICA_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
-    let (mut seen, mut led) = (0, 0);
-    for seed in one.map_or(0..1_000, |seed| seed..seed + 1) {
-        let (records, epochs) = std::panic::catch_unwind(|| live(seed, false)).unwrap_or_else(|_| {
-            panic!("replay: REPLICA_SEED={seed} cargo test -p thalweg-server replica::simulation")
-        });
-        seen += records;
-        led += epochs;
-    }
-    let proves = one.is_some() || seen > 10_000 && led > 1_000;
-    assert!(proves, "{seen} records were seen in {led} epochs: that proves little");
+    use crate::seeds::{Seeds, assert_coverage};
+    let seeds = Seeds { test: "replica::simulation", variable: "REPLICA_SEED", count: 1_000 };
+    let runs = seeds.run(|seed| live(seed, false));
+    assert_coverage("records seen", 4.0, runs.iter().map(|(records, _)| *records));
+    assert_coverage("leader epochs", 0.7, runs.iter().map(|(_, epochs)| *epochs as usize));
 }
 
 #[test]

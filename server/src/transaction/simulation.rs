@@ -264,19 +264,16 @@ impl World {
 
 #[test]
 fn a_transaction_is_seen_whole_or_not_at_all() {
-    let begin = std::env::var("TRANSACTION_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
-    let seeds = begin.map_or(0..400, |seed| seed..seed + 1);
-    for seed in seeds {
-        let outcome = std::panic::catch_unwind(|| {
-            let mut world = World::new(seed);
-            (0..400).for_each(|_| world.step());
-            while !world.marking.is_empty() {
-                world.mark_one();
-            }
-            world.check();
-            world.committed.values().filter(|wrote| !wrote.is_empty()).count()
-        });
-        let committed = outcome.unwrap_or_else(|_| panic!("replay: TRANSACTION_SEED={seed}"));
-        assert!(committed > 0 || seed % 10 > 0, "seed {seed} commits nothing");
-    }
+    use crate::seeds::{Seeds, assert_coverage};
+    let seeds = Seeds { test: "transaction::simulation", variable: "TRANSACTION_SEED", count: 400 };
+    let committed = seeds.run(|seed| {
+        let mut world = World::new(seed);
+        (0..400).for_each(|_| world.step());
+        while !world.marking.is_empty() {
+            world.mark_one();
+        }
+        world.check();
+        world.committed.values().filter(|wrote| !wrote.is_empty()).count()
+    });
+    assert_coverage("committed transactions", 1.0, committed.into_iter());
 }

@@ -496,19 +496,18 @@ impl World {
 
 #[test]
 fn no_leader_lacks_what_was_acknowledged_and_all_agree_in_the_end() {
-    let only: Option<u64> = std::env::var("CONTROLLER_SEED").ok().and_then(|seed| seed.parse().ok());
-    let (mut acknowledged, mut elections, mut moves) = (0, 0, 0);
-    for seed in only.map_or(0..150, |seed| seed..seed + 1) {
+    use crate::seeds::{Seeds, assert_coverage};
+    let seeds = Seeds { test: "controller::simulation", variable: "CONTROLLER_SEED", count: 150 };
+    let runs = seeds.run(|seed| {
         let mut world = World::new(seed);
         (1..=BROKERS).for_each(|id| world.register(id));
         (0..600).for_each(|_| world.step());
         world.calm();
-        acknowledged += world.acknowledged.iter().map(BTreeSet::len).sum::<usize>();
-        elections += world.elections;
-        moves += world.moves;
-    }
-    let is_enough = acknowledged > 2_000 && elections > 300 && moves > 300;
-    assert!(only.is_some() || is_enough, "{acknowledged} {elections} {moves}");
+        (world.acknowledged.iter().map(BTreeSet::len).sum::<usize>(), world.elections, world.moves)
+    });
+    assert_coverage("acknowledged records", 7.0, runs.iter().map(|(records, ..)| *records));
+    assert_coverage("elections", 2.0, runs.iter().map(|(_, elections, _)| *elections));
+    assert_coverage("reassignments", 2.0, runs.iter().map(|(.., moves)| *moves));
 }
 
 #[test]
