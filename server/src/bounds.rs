@@ -349,6 +349,20 @@ pub const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
 /// How often a broker looks whether its id has become free.
 pub const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
 
+/// How long a client's request is held at a broker that has no metadata yet. Then its connection is closed, so that the client
+/// turns to another broker before its own request timeout.
+pub const HELD_REQUEST_MAX: Duration = Duration::from_secs(15);
+
+/// How long a starting broker waits for more of the metadata. A controller leaves out a topic whose nodes it cannot parse, and
+/// that must not keep every other topic from being served.
+pub const METADATA_SILENCE_MAX: Duration = Duration::from_secs(60);
+
+/// How long a cluster member is not ready for one reason before it logs that.
+pub const NOT_READY_WARNING_AFTER: Duration = Duration::from_secs(10);
+
+/// How long a transaction coordinator waits for ZooKeeper to say whether a topic is deleted, before it retries its other markers.
+pub const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
+
 /// Notices of changed configurations are kept for as long, as Kafka does: every broker has seen them by then.
 pub const CONFIG_NOTICES_KEPT: Duration = Duration::from_secs(15 * 60);
 

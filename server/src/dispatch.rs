@@ -58,6 +58,23 @@ pub fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
     Err(DispatchError::Version { name, version, first, last, client_id: client_id_of(frame) })
 }
 
+/// Whether a request must wait until a cluster member has its metadata. Logins and what is exchanged with the controller cannot:
+/// the metadata comes that way.
+pub fn needs_metadata(api: &Api) -> bool {
+    const INDEPENDENT: [&Api; 9] = [
+        &api::k04_leader_and_isr::API,
+        &api::k05_stop_replica::API,
+        &api::k06_update_metadata::API,
+        &api::k07_controlled_shutdown::API,
+        &api::k17_sasl_handshake::API,
+        &k18_api_versions::API,
+        &api::k36_sasl_authenticate::API,
+        &api::k56_alter_partition::API,
+        &api::k67_allocate_producer_ids::API,
+    ];
+    INDEPENDENT.iter().all(|independent| independent.key != api.key)
+}
+
 /// Makes the future that answers `frame`; it does nothing before it is polled.
 ///
 /// # Errors

@@ -38,11 +38,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             &LeaderAndIsrResponse { error_code: error.code(), topics: Vec::new() },
         );
     }
-    let names = asked.topics.iter().map(|topic| topic.name.clone());
-    let options = names.map(|name| {
-        let shard = Rc::clone(&shard);
-        async move { replica::log_options(&shard, &name).await }
-    });
+    let options = asked.topics.iter().map(|topic| replica::log_options(&shard, &topic.name, topic.id));
     let options = join_some(options, LOG_CHANGES_MAX).await;
     let orders = orders(&shard, &asked, &options);
     let mut outcomes = scatter(&shard, orders, take_on_all).await.into_iter();
@@ -54,6 +50,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         LeaderAndIsrTopicErrors { id: topic.id, partitions: partitions.collect() }
     });
     let topics = topics.collect();
+    replica::note_roles(&shard, asked.controller_epoch, asked.broker_epoch).await;
     control::reply(&request, &LeaderAndIsrResponse { error_code: 0, topics })
 }
 

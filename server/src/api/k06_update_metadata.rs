@@ -4,6 +4,7 @@
 
 use std::collections::HashSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::metadata_record::{
@@ -17,7 +18,8 @@ use thalweg_protocol::control::{
 use uuid::Uuid;
 
 use super::{Api, Reply, Request, RequestError, control};
-use crate::metadata::{self, CONTROLLER_SHARD, Change, MetadataImage};
+use crate::cluster::Epochs;
+use crate::metadata::{self, CONTROLLER_SHARD, Change, MetadataImage, Topic};
 use crate::shard::ServerShard;
 use crate::{errand, group, replica};
 
@@ -53,13 +55,21 @@ async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result
         }
         // From its first request on a topic is as it was created.
         let new = new_topics(&there.metadata.image(), &asked);
-        let settings = replica::settings_of_topics(&there, new).await;
+        let settings =
+            replica::settings_of_topics(&there, new).await.ok_or(ResponseError::BrokerNotAvailable)?;
+        // ZooKeeper may have taken long.
+        if let Some(membership) = there.replicas.membership() {
+            membership.check_controller(asked.controller_epoch)?;
+        }
         there.metadata.set_controller(Some(asked.controller_id));
         let records = [records(&there.metadata.image(), &asked), settings].concat();
         let change = there.metadata.apply(&records).map_err(|error| {
             tracing::error!("What controller {} says contradicts itself: {error}", asked.controller_id);
             ResponseError::InvalidRequest
         })?;
+        if let Some(cluster) = there.cluster.get() {
+            cluster.note_metadata(Epochs { controller: asked.controller_epoch, broker: asked.broker_epoch });
+        }
         let here = Rc::clone(&there);
         there.io.spawn("configurations", async move { follow_up(&here, change).await }).detach();
         Ok(())
@@ -69,27 +79,33 @@ async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result
 
 /// What clients need not wait for.
 async fn follow_up(shard: &Rc<ServerShard>, change: Change) {
-    let removed: HashSet<String> = change.removed.values().map(|topic| topic.name.clone()).collect();
+    // A topic that had no id and has been given one is the same topic.
+    let is_deleted =
+        |topic: &&Arc<Topic>| !topic.id.is_nil() || shard.metadata.image().topic(&topic.name).is_none();
+    let removed: HashSet<String> =
+        change.removed.values().filter(is_deleted).map(|topic| topic.name.clone()).collect();
     if !removed.is_empty() {
         group::topics_deleted(shard, removed).await;
     }
     let image = shard.metadata.snapshot();
     let created = change.created.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.clone()));
     let created: Vec<String> = created.collect();
-    // Their logs may be older than the settings.
-    metadata::bring_into_force(shard, &Change { configured: change.created, ..Change::default() }).await;
+    // A log that was created before the image had its partition, or while the settings changed, may have older ones.
+    let placed = change.partitions.iter().filter(|(_, what)| what.is_added || what.has_replicas);
+    let configured = placed.map(|(id, _)| id.topic).chain(change.created).collect();
+    metadata::bring_into_force(shard, &Change { configured, ..Change::default() }).await;
     // Somebody may have altered them meanwhile.
     for topic in created {
         replica::learn_settings(shard, &format!("topics/{topic}")).await;
     }
 }
 
-fn new_topics(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<String> {
+fn new_topics(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<(String, Uuid)> {
     let is_new = |topic: &&UpdateMetadataTopic| {
         image.topic(&topic.name).is_none_or(|known| known.id != topic.id)
             && topic.partitions.iter().all(|partition| partition.leader != DELETED)
     };
-    asked.topics.iter().filter(is_new).map(|topic| topic.name.clone()).collect()
+    asked.topics.iter().filter(is_new).map(|topic| (topic.name.clone(), topic.id)).collect()
 }
 
 /// What turns `image` into what the controller says.

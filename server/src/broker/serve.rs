@@ -24,6 +24,7 @@ use thalweg_security::client::zookeeper_login;
 
 use super::host_name;
 use super::identity::Identity;
+use super::readiness;
 use super::signal::StopRequest;
 use crate::cluster::{
     BrokerEndpoint, BrokerNode, Cluster, ClusterError, Member, SessionStore, Standing, StandingError,
@@ -303,6 +304,13 @@ async fn serve_in_cluster(
     for (path, properties) in &identity.missing {
         replace_file(&shard.io, path, Bytes::from(meta_properties::encode(properties))).await?;
     }
+    readiness::start(shard, &cluster).await;
+    // Before retention and compaction start, and before any topic inherits from the broker's settings.
+    let loaded = unless(stop, replica::load_settings(shard)).await;
+    if !matches!(loaded, Some(Ok(()))) {
+        cluster.leave().await;
+        return Ok(loaded.unwrap_or(Ok(()))?);
+    }
     on_all_shards(shard, |there| async move {
         there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
         there.storage.maintain();
@@ -312,10 +320,6 @@ async fn serve_in_cluster(
     })
     .await;
     shard.io.spawn("in-sync replicas", replica::ask_controller(Rc::clone(shard))).detach();
-    let Some(()) = unless(stop, replica::load_settings(shard)).await else {
-        cluster.leave().await;
-        return Ok(());
-    };
     shard.io.spawn("configurations", replica::follow_settings(Rc::clone(shard))).detach();
     shard.io.spawn("certificates", security::watch(Rc::clone(shard))).detach();
     shard.io.spawn("delegation tokens", replica::follow_tokens(Rc::clone(shard))).detach();

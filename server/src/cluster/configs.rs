@@ -1,6 +1,6 @@
 //! Configurations of topics, brokers and clients in ZooKeeper, and the notices of their changes.
 //!
-//! Whoever changes one writes a notice behind it; every broker reads the notices, and removes those that are old.
+//! Whoever changes one writes a notice in the same transaction; every broker reads the notices, and removes those that are old.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +9,7 @@ use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
 
 use super::error::ClusterError;
+use super::membership::Cluster;
 use super::node::{self, ConfigChangeNode, ConfigNode, path};
 use super::notice::Board;
 use super::stale::Stale;
@@ -19,12 +20,31 @@ const NOTICES: Board = Board { folder: path::CONFIG_CHANGES, prefix: "config_cha
 /// What is set for `topics/T`, `brokers/1`, `brokers/<default>` and the like.
 pub type Settings = BTreeMap<String, String>;
 
+/// Why settings were not altered.
+#[derive(Debug)]
+pub enum SettingsError<E> {
+    /// The edit does not apply to what is stored.
+    Refused(E),
+    /// The topic has been deleted.
+    NoTopic,
+    Cluster(ClusterError),
+}
+
+impl<E> From<ZkError> for SettingsError<E> {
+    fn from(error: ZkError) -> Self {
+        SettingsError::Cluster(error.into())
+    }
+}
+
 /// Notices that are seen, and what they name until somebody has asked.
 pub(super) struct Notices {
     pub(super) stale: Stale,
     /// One reads at a time, so that whoever has read knows all that there was.
     turn: Semaphore,
     next: Cell<u64>,
+    /// Notices may have been removed unread, so any entity may have changed.
+    pub(super) has_missed: Cell<bool>,
+    has_read: Cell<bool>,
     changed: RefCell<BTreeSet<String>>,
     news: Notify,
 }
@@ -35,6 +55,8 @@ impl Default for Notices {
             stale: Stale::default(),
             turn: Semaphore::new(1),
             next: Cell::default(),
+            has_missed: Cell::default(),
+            has_read: Cell::default(),
             changed: RefCell::default(),
             news: Notify::new(),
         }
@@ -67,40 +89,129 @@ impl Notices {
             }
             self.news.notify_all();
         };
-        Ok(NOTICES.read(zk, io, &self.next, take).await?)
+        let has_gap = NOTICES.read(zk, io, &self.next, take).await?;
+        // A start reads all settings anyway.
+        let had_read = self.has_read.replace(true);
+        if self.has_missed.take() || (has_gap && had_read) {
+            let all = all_entities(zk).await.inspect_err(|_| self.has_missed.set(true))?;
+            self.changed.borrow_mut().extend(all);
+            self.news.notify_all();
+        }
+        Ok(())
     }
 }
 
-/// What is set for an entity; nothing if it has no node.
-pub(super) async fn settings(zk: &ZooKeeper, entity: &str) -> Result<Settings, ClusterError> {
-    let path = path::config(entity);
-    match zk.patiently(|zk| zk.get(&path, false)).await? {
-        Some((data, _)) if !data.is_empty() => Ok(node::read::<ConfigNode>(&path, &data)?.config),
-        _ => Ok(Settings::new()),
+impl Cluster {
+    /// What is set for `topics/T`, `brokers/1`, `brokers/<default>` and the like, read now.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; a broken connection is waited for.
+    pub async fn settings(&self, entity: &str) -> Result<Settings, ClusterError> {
+        let path = path::config(entity);
+        let found = self.zk.patiently(|zk| zk.get(&path, false)).await?;
+        parse(&path, &found.unwrap_or_default().0)
     }
-}
 
-/// Replaces what is set for an entity, and tells every broker.
-pub(super) async fn set(zk: &ZooKeeper, entity: &str, config: Settings) -> Result<(), ClusterError> {
-    let path = path::config(entity);
-    let data = node::write(&ConfigNode { version: 1, config });
-    loop {
-        match zk.patiently(|zk| zk.set(&path, &data, -1)).await {
-            Ok(_) => break,
-            Err(ZkError::NoNode) => match zk.patiently(|zk| zk.create(Op::create(&path, data.clone()))).await
-            {
-                Ok(_) => break,
-                Err(ZkError::NodeExists) => {}
-                // A client of a user, for whom nothing is set.
-                Err(ZkError::NoNode) => {
-                    let parent = path.rsplit_once('/').map_or("", |(parent, _)| parent);
-                    zk.ensure(&[parent]).await?;
+    /// Names of all entities of a kind, or of a user's clients, for which something is set.
+    ///
+    /// # Errors
+    /// As [`settings`](Self::settings).
+    pub async fn entities(&self, kind: &str) -> Result<Vec<String>, ClusterError> {
+        Ok(entities(&self.zk, kind).await?)
+    }
+
+    /// Replaces what is set for an entity by what `edit` makes of it, and tells every broker. `edit` is called again if somebody
+    /// else wrote in between, so no concurrent change is lost. It is given the error if the node cannot be parsed, and returns
+    /// None to write nothing.
+    ///
+    /// # Errors
+    /// [`SettingsError`]; a broken connection is waited for.
+    pub async fn alter_settings<E>(
+        &self,
+        entity: &str,
+        mut edit: impl FnMut(Result<Settings, ClusterError>) -> Result<Option<Settings>, E>,
+    ) -> Result<(), SettingsError<E>> {
+        let (zk, path) = (&self.zk, path::config(entity));
+        let topic = entity.strip_prefix("topics/").map(path::topic);
+        let notice =
+            NOTICES.notice(node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() }));
+        loop {
+            zk.patiently(|zk| zk.sync()).await?;
+            let found = zk.patiently(|zk| zk.get(&path, false)).await?;
+            let stored = parse(&path, found.as_ref().map_or(&[], |(data, _)| data));
+            let Some(config) = edit(stored).map_err(SettingsError::Refused)? else { return Ok(()) };
+            let data = node::write(&ConfigNode { version: 1, config });
+            let write = match &found {
+                Some((_, stat)) => Op::set(&path, data, stat.version),
+                None => Op::create(&path, data),
+            };
+            let mut ops = vec![write, notice.clone()];
+            ops.extend(topic.iter().map(|topic| Op::check(topic, -1)));
+            let Err(failure) = zk.multi(&ops).await else { return Ok(()) };
+            match (failure.at, failure.error) {
+                (Some(2), ZkError::NoNode) => return Err(SettingsError::NoTopic),
+                // A client of a user for whom nothing is set.
+                (Some(0), ZkError::NoNode) => {
+                    zk.ensure(&[path.rsplit_once('/').map_or("", |(parent, _)| parent)]).await?;
                 }
-                Err(error) => return Err(error.into()),
-            },
-            Err(error) => return Err(error.into()),
+                (Some(0), ZkError::BadVersion | ZkError::NodeExists) => {}
+                // It may have been written. An edit that is applied twice gives the same settings.
+                (_, ZkError::ConnectionLoss | ZkError::SessionExpired) => {}
+                (_, error) => return Err(error.into()),
+            }
         }
     }
-    let notice = node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() });
-    Ok(NOTICES.tell(zk, notice).await?)
+
+    /// Sets and removes single keys of an entity, as [`alter_settings`](Self::alter_settings) does.
+    ///
+    /// # Errors
+    /// As [`settings`](Self::settings).
+    pub async fn edit_settings(
+        &self,
+        entity: &str,
+        edits: &[(String, Option<String>)],
+    ) -> Result<(), ClusterError> {
+        let altered = self.alter_settings(entity, |stored| {
+            let mut settings = stored?;
+            for (key, value) in edits {
+                match value {
+                    Some(value) => drop(settings.insert(key.clone(), value.clone())),
+                    None => drop(settings.remove(key)),
+                }
+            }
+            Ok(Some(settings))
+        });
+        altered.await.map_err(|error| match error {
+            SettingsError::Refused(error) | SettingsError::Cluster(error) => error,
+            SettingsError::NoTopic => ZkError::NoNode.into(),
+        })
+    }
+}
+
+/// The settings in a node; none in an empty one.
+pub(super) fn parse(path: &str, data: &[u8]) -> Result<Settings, ClusterError> {
+    if data.is_empty() { Ok(Settings::new()) } else { Ok(node::read::<ConfigNode>(path, data)?.config) }
+}
+
+async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, ZkError> {
+    let path = path::config(kind);
+    match zk.patiently(|zk| zk.children(&path, false)).await {
+        Err(ZkError::NoNode) => Ok(Vec::new()),
+        names => names,
+    }
+}
+
+/// Every entity for which something is set.
+async fn all_entities(zk: &ZooKeeper) -> Result<Vec<String>, ZkError> {
+    let mut kinds = ["brokers", "topics", "users", "clients", "ips"].map(str::to_owned).to_vec();
+    let mut all = Vec::new();
+    while let Some(kind) = kinds.pop() {
+        for name in entities(zk, &kind).await? {
+            if kind == "users" {
+                kinds.push(format!("users/{name}/clients"));
+            }
+            all.push(format!("{kind}/{name}"));
+        }
+    }
+    Ok(all)
 }

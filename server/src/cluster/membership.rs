@@ -8,13 +8,14 @@ use std::sync::Arc;
 
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::Io;
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine::reactor::sync::{Notified, Notify};
 use thalweg_security::client::TlsOptions;
 use thalweg_security::digest_md5::Login;
 
 use super::access;
 use super::acls::AclNotices;
-use super::configs::{self, Notices, Settings};
+use super::configs::Notices;
+use super::contact::{Contact, Epochs};
 use super::controller::{Candidate, Reign};
 use super::error::ClusterError;
 use super::node::{self, BrokerNode, ClusterIdNode, ControllerNode, LogDirEventNode, path};
@@ -62,6 +63,9 @@ pub struct Cluster {
     registration: Stale,
     registrations: Notify,
     controller: Cell<Option<i32>>,
+    /// But for the broker epoch, which `registered` has.
+    contact: Cell<Contact>,
+    contact_changes: Notify,
     election: Stale,
     candidate: Candidate,
     notices: Notices,
@@ -121,6 +125,8 @@ impl Cluster {
             registration: Stale::default(),
             registrations: Notify::new(),
             controller: Cell::default(),
+            contact: Cell::default(),
+            contact_changes: Notify::new(),
             election: Stale::default(),
             candidate: Candidate::default(),
             notices: Notices::default(),
@@ -156,6 +162,41 @@ impl Cluster {
         self.controller.get()
     }
 
+    /// What this broker last heard from ZooKeeper and from controllers.
+    pub fn contact(&self) -> Contact {
+        Contact { broker_epoch: self.broker_epoch(), ..self.contact.get() }
+    }
+
+    /// Ready when [`contact`](Self::contact) or the metadata may have changed since this call.
+    pub fn contact_changed(&self) -> Notified {
+        self.contact_changes.notified()
+    }
+
+    /// Notes that an UpdateMetadata has been applied.
+    pub fn note_metadata(&self, epochs: Epochs) {
+        self.change_contact(|contact| contact.metadata = Some(self.completed(epochs)));
+    }
+
+    /// Notes that a LeaderAndIsr has been applied.
+    pub fn note_roles(&self, epochs: Epochs) {
+        self.change_contact(|contact| contact.roles = Some(self.completed(epochs)));
+    }
+
+    /// A request without a broker epoch is for the current registration.
+    fn completed(&self, epochs: Epochs) -> Epochs {
+        Epochs {
+            broker: self.broker_epoch().filter(|_| epochs.broker < 0).unwrap_or(epochs.broker),
+            ..epochs
+        }
+    }
+
+    fn change_contact(&self, change: impl FnOnce(&mut Contact)) {
+        let mut contact = self.contact.get();
+        change(&mut contact);
+        self.contact.set(contact);
+        self.contact_changes.notify_all();
+    }
+
     /// What this broker decides for the cluster, while it is the controller.
     pub fn reign(&self) -> Option<Rc<Reign>> {
         self.candidate.reign()
@@ -183,34 +224,6 @@ impl Cluster {
                 "ZooKeeper does not answer: this broker counts as live until its session has run out"
             );
         }
-    }
-
-    /// What is set for `topics/T`, `brokers/1`, `brokers/<default>` and the like, read now.
-    ///
-    /// # Errors
-    /// [`ClusterError`]; a broken connection is waited for.
-    pub async fn settings(&self, entity: &str) -> Result<Settings, ClusterError> {
-        configs::settings(&self.zk, entity).await
-    }
-
-    /// Names of all entities of a kind, or of a user's clients, for which something is set.
-    ///
-    /// # Errors
-    /// As [`settings`](Self::settings).
-    pub async fn entities(&self, kind: &str) -> Result<Vec<String>, ClusterError> {
-        let path = path::config(kind);
-        match self.zk.patiently(|zk| zk.children(&path, false)).await {
-            Err(ZkError::NoNode) => Ok(Vec::new()),
-            names => Ok(names?),
-        }
-    }
-
-    /// Replaces what is set for an entity, for every broker.
-    ///
-    /// # Errors
-    /// As [`settings`](Self::settings).
-    pub async fn set_settings(&self, entity: &str, settings: Settings) -> Result<(), ClusterError> {
-        configs::set(&self.zk, entity, settings).await
     }
 
     /// The settings of a topic may be others, or those that all topics inherit: `may_lose` is whether one that is not in sync may
@@ -267,13 +280,22 @@ impl Cluster {
                     let session = credentials.id;
                     self.store.store(credentials).await;
                     self.session.set(session);
+                    self.change_contact(|contact| contact.expires = None);
+                    self.notices.has_missed.set(true);
                     self.look_again();
                 }
-                Event::Connected { .. } | Event::Disconnected | Event::Refused(_) => {}
+                Event::Connected { .. } => self.change_contact(|contact| contact.expires = None),
+                // A client learns of the expiry only from a server, and may reach none.
+                Event::Disconnected => {
+                    let expires = self.io.now().after(self.zk.session_timeout());
+                    self.change_contact(|contact| contact.expires = contact.expires.or(Some(expires)));
+                }
+                Event::Refused(_) => {}
                 Event::Expired => {
                     self.session.set(0);
                     self.registered.set(None);
                     self.controller.set(None);
+                    self.change_contact(|contact| contact.controller_epoch = None);
                     self.candidate.reign().inspect(|reign| reign.end());
                 }
                 Event::Changed { path, .. } if self.acls.changed(&path) || self.tokens.changed(&path) => {}
@@ -308,6 +330,7 @@ impl Cluster {
                     complained = None;
                     self.registered.set(Some((session, epoch)));
                     self.registrations.notify_all();
+                    self.contact_changes.notify_all();
                     self.election.mark();
                     continue;
                 }
@@ -333,30 +356,52 @@ impl Cluster {
     async fn follow_controller(self: Rc<Self>) {
         loop {
             self.election.marked().await;
-            let found = match self.zk.patiently(|zk| zk.get(path::CONTROLLER, true)).await {
-                Err(error) => Err(error.into()),
-                Ok(Some((data, _))) => node::read::<ControllerNode>(path::CONTROLLER, &data).map(Some),
-                Ok(None) => match self.zk.patiently(|zk| zk.exists(path::CONTROLLER, true)).await {
-                    // It came between the two.
-                    Ok(Some(_)) => {
-                        self.election.mark();
-                        continue;
-                    }
-                    Ok(None) => Ok(None),
-                    Err(error) => Err(error.into()),
-                },
-            };
-            match found {
-                Ok(found) => {
-                    self.controller.set(found.as_ref().map(|node| node.brokerid));
-                    if found.is_none() {
-                        self.candidate.vacant.mark();
-                    }
-                }
+            match self.read_controller().await {
+                Ok(()) => {}
                 Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
                 Err(error) => tracing::warn!("The controller is not known: {error}"),
             }
         }
+    }
+
+    /// Finds out who the controller is, and resigns if that is no longer this broker.
+    async fn read_controller(&self) -> Result<(), ClusterError> {
+        let active = self.reign();
+        let found = self.zk.patiently(|zk| zk.get(path::CONTROLLER, true)).await?;
+        if found.is_none() && self.zk.patiently(|zk| zk.exists(path::CONTROLLER, true)).await?.is_some() {
+            // It came between the two.
+            self.election.mark();
+            return Ok(());
+        }
+        let named = found.as_ref().map(|(data, _)| node::read::<ControllerNode>(path::CONTROLLER, data));
+        let own = found.map(|(_, stat)| stat).filter(|stat| stat.owner == self.zk.credentials().id);
+        if own.is_none() || !matches!(&named, Some(Ok(node)) if node.brokerid == self.id) {
+            match active {
+                Some(active) => active.end(),
+                // It was elected during the read, which may be older than that.
+                None if self.reign().is_some() => self.election.mark(),
+                None => {}
+            }
+            // Somebody has overwritten this session's node. No broker can be elected while it is there.
+            if let Some(stat) = own {
+                match self.zk.patiently(|zk| zk.delete(path::CONTROLLER, stat.version)).await {
+                    Ok(()) | Err(ZkError::NoNode | ZkError::BadVersion) => return Ok(()),
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        let controller = named.transpose()?.map(|node| node.brokerid);
+        self.controller.set(controller);
+        let epoch = match controller {
+            Some(_) => self.zk.patiently(|zk| zk.get(path::CONTROLLER_EPOCH, false)).await?,
+            None => {
+                self.candidate.vacant.mark();
+                None
+            }
+        };
+        let epoch = epoch.and_then(|(data, _)| std::str::from_utf8(&data).ok()?.trim().parse().ok());
+        self.change_contact(|contact| contact.controller_epoch = epoch);
+        Ok(())
     }
 
     async fn follow_configs(self: Rc<Self>) {

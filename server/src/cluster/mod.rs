@@ -12,7 +12,9 @@
 
 mod access;
 mod acls;
+mod catalog;
 mod configs;
+mod contact;
 pub mod controller;
 mod error;
 mod membership;
@@ -27,7 +29,8 @@ mod tests;
 mod tokens;
 
 pub use acls::ChangedAcls;
-pub use configs::Settings;
+pub use configs::{Settings, SettingsError};
+pub use contact::{Contact, Epochs};
 pub use controller::{Assignment, Election, MoveRefusal};
 pub use error::ClusterError;
 pub use membership::{Cluster, Member};

@@ -17,37 +17,61 @@ pub(super) struct Board {
 }
 
 impl Board {
+    /// The write that tells every broker.
+    pub fn notice(self, data: Vec<u8>) -> Op {
+        let path = format!("{}/{}", self.folder, self.prefix);
+        Op::Create { path, data, mode: CreateMode::PersistentSequential }
+    }
+
     /// Tells every broker.
     pub async fn tell(self, zk: &ZooKeeper, data: Vec<u8>) -> Result<(), ZkError> {
-        let path = format!("{}/{}", self.folder, self.prefix);
-        let notice = Op::Create { path, data, mode: CreateMode::PersistentSequential };
+        let notice = self.notice(data);
         zk.patiently(|zk| zk.create(notice.clone())).await.map(drop)
     }
 
-    /// Gives `take` path and text of each notice from the number `next` on, which follows, and watches for more.
+    /// Gives `take` path and text of each notice from the number `next` on, which follows, and watches for more. Returns whether
+    /// a notice was removed before this broker had read it.
     pub async fn read(
         self,
         zk: &ZooKeeper,
         io: &Io,
         next: &Cell<u64>,
         mut take: impl FnMut(&str, &[u8]),
-    ) -> Result<(), ZkError> {
+    ) -> Result<bool, ZkError> {
         let names = zk.patiently(|zk| zk.children(self.folder, true)).await?;
-        let number = |name: &String| name.strip_prefix(self.prefix)?.parse::<u64>().ok();
-        let names: BTreeMap<u64, String> =
-            names.into_iter().filter_map(|name| Some((number(&name)?, name))).collect();
-        for (number, name) in names.range(next.get()..) {
-            let path = format!("{}/{name}", self.folder);
-            if let Some((data, stat)) = zk.patiently(|zk| zk.get(&path, false)).await? {
-                take(&path, &data);
-                let age_ms = io.wall_clock_ms().saturating_sub(stat.created_ms);
-                if u128::try_from(age_ms).is_ok_and(|age| age > CONFIG_NOTICES_KEPT.as_millis()) {
-                    // Another broker may have been faster.
-                    let _deleted = zk.delete(&path, -1).await;
-                }
+        let path = |name: &String| {
+            let number = name.strip_prefix(self.prefix)?.parse::<u64>().ok()?;
+            Some((number, format!("{}/{name}", self.folder)))
+        };
+        let paths: BTreeMap<u64, String> = names.iter().filter_map(path).collect();
+        let (first, mut has_missed) = (next.get(), false);
+        for (number, path) in paths.range(first..) {
+            has_missed |= *number != next.get();
+            match zk.patiently(|zk| zk.get(path, false)).await? {
+                Some((data, _)) => take(path, &data),
+                None => has_missed = true,
             }
             next.set(number + 1);
         }
-        Ok(())
+        if next.get() > first {
+            remove_old(zk, io, paths).await;
+        }
+        Ok(has_missed)
+    }
+}
+
+/// Removes notices from the oldest on. The newest stays: by its number a broker finds out that it has missed others.
+async fn remove_old(zk: &ZooKeeper, io: &Io, mut paths: BTreeMap<u64, String>) {
+    paths.pop_last();
+    for path in paths.values() {
+        // After a failure the next notice brings the next attempt.
+        let Ok(found) = zk.exists(path, false).await else { return };
+        // Another broker may have been faster.
+        let Some(stat) = found else { continue };
+        let age_ms = io.wall_clock_ms().saturating_sub(stat.created_ms);
+        let is_old = u128::try_from(age_ms).is_ok_and(|age| age > CONFIG_NOTICES_KEPT.as_millis());
+        if !is_old || !matches!(zk.delete(path, -1).await, Ok(()) | Err(ZkError::NoNode)) {
+            return;
+        }
     }
 }

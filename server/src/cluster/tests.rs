@@ -151,10 +151,12 @@ fn changed_settings_are_told_to_every_broker() {
     rig.run(async move {
         let one = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
         let two = Cluster::join(&io, &config(), member(Some(2), None, None)).await.unwrap();
+        server.change(&[Op::create("/k/brokers/topics/t", "")]);
         assert!(one.settings("topics/t").await.unwrap().is_empty());
         for value in ["5", "6"] {
-            let settings = [("retention.ms".to_owned(), value.to_owned())].into_iter().collect();
-            one.set_settings("topics/t", settings).await.unwrap();
+            one.edit_settings("topics/t", &[("retention.ms".to_owned(), Some(value.to_owned()))])
+                .await
+                .unwrap();
             two.some_changed_settings().await;
             assert_eq!(two.next_changed_settings().as_deref(), Some("topics/t"));
             assert_eq!(two.settings("topics/t").await.unwrap()["retention.ms"], value);
@@ -162,6 +164,78 @@ fn changed_settings_are_told_to_every_broker() {
         let stored = server.tree.borrow().get("/k/config/topics/t").unwrap().0.to_vec();
         assert_eq!(node::read::<ConfigNode>("", &stored).unwrap().version, 1);
     });
+}
+
+#[test]
+fn concurrent_edits_of_one_entity_are_all_kept() {
+    for seed in 0..5 {
+        let rig = Rig::new(seed);
+        let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+        rig.run(async move {
+            let one = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
+            let two = Cluster::join(&io, &config(), member(Some(2), None, None)).await.unwrap();
+            server.loss.set(0.02);
+            let edits = (0..20).map(|key| {
+                let (cluster, edit) =
+                    (if key % 2 == 0 { &one } else { &two }, (key.to_string(), Some(String::new())));
+                async move { cluster.edit_settings("users/u/clients/c", &[edit]).await.unwrap() }
+            });
+            crate::scatter::join_all(edits.collect()).await;
+            assert_eq!(one.settings("users/u/clients/c").await.unwrap().len(), 20);
+        });
+    }
+}
+
+#[test]
+fn notices_that_were_new_when_they_were_read_are_removed_once_they_are_old() {
+    let rig = Rig::new(5);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    let world = rig.runner.world().clone();
+    rig.run(async move {
+        let cluster = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
+        let notices_after_an_edit = async || {
+            cluster.edit_settings("clients/c", &[]).await.unwrap();
+            cluster.read_changed_settings().await.unwrap();
+            server.tree.borrow().children("/k/config/changes").len()
+        };
+        assert_eq!((notices_after_an_edit().await, notices_after_an_edit().await), (1, 2));
+        world.step_wall_clock(16 * 60_000);
+        assert_eq!(notices_after_an_edit().await, 1);
+    });
+}
+
+#[test]
+fn a_change_whose_notice_was_removed_during_a_lost_session_is_found() {
+    let rig = Rig::new(5);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let cluster = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
+        server.sessions().into_iter().for_each(|session| server.end_session(session));
+        server.change(&[Op::create("/k/config/topics/t", "")]);
+        cluster.some_changed_settings().await;
+        assert_eq!(cluster.next_changed_settings().as_deref(), Some("topics/t"));
+    });
+}
+
+#[test]
+fn the_controller_resigns_when_its_node_is_replaced_or_names_another_broker() {
+    let other = &br#"{"version":1,"brokerid":7,"timestamp":"1"}"#[..];
+    let replaced = vec![Op::delete("/k/controller"), Op::create("/k/controller", other)];
+    for change in [replaced, vec![Op::delete("/k/controller")], vec![Op::set("/k/controller", other, -1)]] {
+        let rig = Rig::new(6);
+        let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+        rig.run(async move {
+            let cluster = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
+            cluster.register(broker()).await;
+            io.sleep(Duration::from_secs(5)).await;
+            assert!(cluster.reign().is_some());
+            server.change(&change);
+            io.sleep(Duration::from_secs(5)).await;
+            // Where the place is vacant, it is elected again in a new epoch.
+            let expected = if change.len() == 2 { (false, Some(1)) } else { (true, Some(2)) };
+            assert_eq!((cluster.reign().is_some(), cluster.contact().controller_epoch), expected);
+        });
+    }
 }
 
 #[test]

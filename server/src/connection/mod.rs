@@ -18,7 +18,7 @@ mod serve;
 mod stranger;
 mod unsent;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -54,6 +54,9 @@ pub struct Connections {
     /// Who moves a large receive buffer to a larger one.
     moving: Semaphore,
     admission: Admission,
+    /// Client requests wait: this broker has no metadata to answer them with.
+    holds_clients: Cell<bool>,
+    admitted: Latch,
     closing: Latch,
     open: WaitGroup,
     encrypted: [(Encryption, WaitGroup); 2],
@@ -82,6 +85,8 @@ impl Connections {
             reply_memory: Rc::default(),
             moving: Semaphore::new(1),
             admission: Admission::new(shards, config.listeners.len(), sockets_max),
+            holds_clients: Cell::new(false),
+            admitted: Latch::new(),
             closing: Latch::new(),
             open: WaitGroup::new(),
             encrypted: Encryption::ALL.map(|by| (by, WaitGroup::new())),
@@ -94,6 +99,26 @@ impl Connections {
     /// Memory of the responses that the shard's connections build and have not sent yet.
     pub fn reply_memory(&self) -> &Rc<ReplyMemory> {
         &self.reply_memory
+    }
+
+    /// Starts no request that [needs metadata](crate::dispatch::needs_metadata) until [`admit_clients`](Self::admit_clients).
+    /// Once, before the listeners open.
+    pub fn hold_clients(&self) {
+        self.holds_clients.set(true);
+    }
+
+    pub fn admit_clients(&self) {
+        self.holds_clients.set(false);
+        self.admitted.set();
+    }
+
+    pub fn holds_clients(&self) -> bool {
+        self.holds_clients.get()
+    }
+
+    /// Ready once [`admit_clients`](Self::admit_clients) has been called.
+    pub async fn clients_admitted(&self) {
+        self.admitted.wait().await;
     }
 
     /// Open connections of this shard.

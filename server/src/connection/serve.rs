@@ -27,7 +27,9 @@ use super::relocation::Mail;
 use super::stranger::Stranger;
 use super::unsent::Unsent;
 use crate::api::{Client, k36_sasl_authenticate};
-use crate::bounds::{LARGE_REQUEST_BYTES, STALLED_REQUEST_MAX, TAKEN_BYTES_MIN, UNSENT_BYTES_MAX};
+use crate::bounds::{
+    HELD_REQUEST_MAX, LARGE_REQUEST_BYTES, STALLED_REQUEST_MAX, TAKEN_BYTES_MIN, UNSENT_BYTES_MAX,
+};
 use crate::dispatch::{self, DispatchError};
 use crate::metrics::Stopwatch;
 use crate::security::Transport;
@@ -53,6 +55,11 @@ pub enum End {
     Deaf,
     #[error("its client is not authenticated")]
     Unauthenticated,
+    #[error(
+        "its request has waited for {} s, and this broker has not received the cluster's metadata from the controller yet",
+        HELD_REQUEST_MAX.as_secs()
+    )]
+    NoMetadata,
     #[error("{0}")]
     Handshake(String),
     #[error("receive: {0}")]
@@ -92,7 +99,7 @@ impl End {
             End::Frame(_) => Some("size".to_owned()),
             End::Dispatch(DispatchError::Header(_)) => Some("header".to_owned()),
             End::Request { failed, .. } => Some(failed.api.to_owned()),
-            End::Stranger(_) | End::Stalled | End::Deaf => Some(self.to_string()),
+            End::Stranger(_) | End::Stalled | End::Deaf | End::NoMetadata => Some(self.to_string()),
         }
     }
 }
@@ -133,6 +140,8 @@ struct Connection {
     end: Option<End>,
     /// Nobody takes replies any more.
     deaf: bool,
+    /// The next request waits for the broker's metadata.
+    is_held: bool,
     /// Where it goes on once what was started is answered. Nothing is received or started until then.
     moves_to: Option<ShardId>,
 }
@@ -149,6 +158,7 @@ pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client
     let mut sending = pin!(None);
     let mut freed = pin!(None);
     let mut resting = pin!(None);
+    let mut held = pin!(None);
     let mut company = Company::default();
     let mut timer = pin!(connection.timer());
     std::future::poll_fn(|cx| {
@@ -189,6 +199,17 @@ pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client
                 progressed = true;
             }
             let started = connection.start_requests();
+            if connection.is_held && held.is_none() {
+                held.set(Some(Box::pin(is_admitted(Rc::clone(&connection.shard)))));
+            }
+            if let Some(is_admitted) = ready(held.as_mut(), cx) {
+                held.set(None);
+                connection.is_held = false;
+                if !is_admitted {
+                    connection.end_with(End::NoMetadata);
+                }
+                progressed = true;
+            }
             // What a request waits for wakes this task: it need not be asked again before.
             if started || !has_polled {
                 progressed |= connection.run_requests(cx);
@@ -240,6 +261,11 @@ fn ready<F: Future>(future: Pin<&mut Option<F>>, cx: &mut Context<'_>) -> Option
     }
 }
 
+/// Whether the broker gets its metadata within the time that a request is held.
+async fn is_admitted(shard: Rc<ServerShard>) -> bool {
+    shard.io.timeout(HELD_REQUEST_MAX, shard.connections.clients_admitted()).await.is_ok()
+}
+
 async fn receive(
     shard: Rc<ServerShard>,
     socket: &Transport,
@@ -277,6 +303,7 @@ impl Connection {
             active: shard.io.now(),
             end: None,
             deaf: false,
+            is_held: false,
             moves_to: None,
             shard,
             client,
@@ -385,6 +412,13 @@ impl Connection {
             return Ok(self.start_bare_token());
         }
         let api = dispatch::api_of(frame)?;
+        if self.shard.connections.holds_clients() && dispatch::needs_metadata(api) {
+            match self.end {
+                Some(_) => self.inbox.discard(),
+                None => self.is_held = true,
+            }
+            return Ok(false);
+        }
         if !self.pipeline.admits(api, frame.len()) {
             return Ok(false);
         }

@@ -102,27 +102,28 @@ pub(super) fn plan(
     }
 }
 
-/// What is set for the resource of `alteration` after it, under the name that the resource has in a cluster.
+/// What is set for the resource of `alteration` after it. `newer`: what has been set since `image`.
 ///
 /// # Errors
 /// As [`plan`].
 pub fn settings_after(
     alteration: &Alteration,
     image: &MetadataImage,
-) -> Result<(String, BTreeMap<String, String>), AlterationError> {
-    let records = plan(alteration, image)?;
+    newer: &[MetadataRecord],
+) -> Result<BTreeMap<String, String>, AlterationError> {
     let mut fold = Fold::new(image.clone());
+    fold.apply_all(newer).map_err(ChangeError::from)?;
+    let records = plan(alteration, fold.image())?;
     fold.apply_all(&records).map_err(ChangeError::from)?;
     let after = fold.image();
-    let id = after.broker.id.to_string();
     Ok(match &alteration.resource {
         ConfigResource::Topic(name) => {
             let stored = after.topic(name).map(|topic| topic.config.stored());
             let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
-            (format!("topics/{name}"), stored.into_iter().flatten().map(owned).collect())
+            stored.into_iter().flatten().map(owned).collect()
         }
-        ConfigResource::Broker => (format!("brokers/{id}"), after.stored_settings(&id)),
-        ConfigResource::Cluster => ("brokers/<default>".to_owned(), after.stored_settings("")),
+        ConfigResource::Broker => after.stored_settings(&after.broker.id.to_string()),
+        ConfigResource::Cluster => after.stored_settings(""),
     })
 }
 

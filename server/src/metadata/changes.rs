@@ -332,9 +332,11 @@ impl Shards for MeshShards {
 async fn reconfigure_here(shard: Rc<ServerShard>, topics: Vec<Arc<Topic>>) {
     for some in topics.chunks(TOPICS_PER_TURN) {
         for topic in some {
-            let options = group::log_options(&topic.name, &topic.config.log);
-            for id in topic.partition_ids() {
-                if let Err(error) = shard.storage.set_options(id, Arc::clone(&options)).await {
+            for id in topic.partition_ids().filter(|id| shard.storage.log(*id).is_some()) {
+                // In a cluster a later change may have overtaken this one.
+                let latest = shard.metadata.image().topic_by_id(topic.id).unwrap_or(topic).config.log.clone();
+                let options = group::log_options(&topic.name, &latest);
+                if let Err(error) = shard.storage.set_options(id, options).await {
                     tracing::error!(partition = %id, %error, "What was appended before is not as durable as asked for");
                 }
             }

@@ -37,7 +37,8 @@ fn process_and_broker(out: &mut Exposition, view: &View<'_>) {
         .sample(&labels, 1);
     let started = view.source.started.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     out.gauge("thalweg_start_time_seconds", "When the process started, since 1970.", started.as_secs_f64());
-    out.gauge("thalweg_ready", "1 while clients are served.", u8::from(view.is_serving));
+    let is_ready = view.is_serving && view.source.not_ready().is_none();
+    out.gauge("thalweg_ready", "1 while clients are served.", u8::from(is_ready));
     let mut memory = out.family(Kind::Gauge, "thalweg_resident_memory_bytes", "Memory of the process.");
     if let Some(bytes) = process::resident_bytes() {
         memory.sample(&[], bytes);

@@ -63,7 +63,10 @@ pub(super) fn respond(source: &Source, path: &str) -> Response {
             complaints if complaints.is_empty() => Response::text("200 OK", "ok\n"),
             complaints => Response::text("503 Service Unavailable", complaints.join("\n") + "\n"),
         },
-        "/readyz" if source.is_serving() => Response::text("200 OK", "ok\n"),
+        "/readyz" if source.is_serving() => match source.not_ready() {
+            None => Response::text("200 OK", "ok\n"),
+            Some(why) => Response::text("503 Service Unavailable", why + "\n"),
+        },
         "/readyz" => Response::text("503 Service Unavailable", "the broker starts or stops\n"),
         _ => Response::text("404 Not Found", "there are /, /metrics, /healthz and /readyz\n"),
     }

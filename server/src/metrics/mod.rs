@@ -27,10 +27,11 @@ mod tests;
 mod topics;
 mod view;
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 pub use counters::{Counters, Stopwatch};
+pub use health::NotReady;
 pub use listener::listen;
 pub use sample::answer;
 pub use view::Source;
@@ -43,6 +44,7 @@ pub struct ShardMetrics {
     pub counters: Counters,
     question: Question,
     is_serving: AtomicBool,
+    not_ready: Mutex<Option<NotReady>>,
 }
 
 impl ShardMetrics {
@@ -54,6 +56,16 @@ impl ShardMetrics {
     /// Said on the first shard: whether the broker serves clients.
     pub fn set_serving(&self, is_serving: bool) {
         self.is_serving.store(is_serving, Ordering::Relaxed);
+    }
+
+    /// Said on the first shard: why a cluster member that runs is not ready, if it is not.
+    pub fn set_not_ready(&self, why: Option<NotReady>) {
+        *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner) = why;
+    }
+
+    /// What [`set_not_ready`](Self::set_not_ready) said last.
+    pub fn not_ready(&self) -> Option<NotReady> {
+        *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn is_serving(&self) -> bool {

@@ -56,7 +56,7 @@ fn broker(view: &View<'_>) -> Value {
     })
 }
 
-/// What `/healthz` says, and what is wrong with replicas, which no restart mends.
+/// What `/readyz` and `/healthz` say, and what is wrong with replicas, which no restart mends.
 fn complaints(view: &View<'_>) -> Vec<String> {
     let Replicas { under_replicated, under_minimum, offline, .. } = Replicas::of(&view.image);
     let partitions = [
@@ -66,7 +66,7 @@ fn complaints(view: &View<'_>) -> Vec<String> {
     ];
     let partitions = partitions.into_iter().filter(|(count, _)| *count > 0);
     let partitions = partitions.map(|(count, what)| format!("{count} {what}"));
-    health::complaints(view).into_iter().chain(partitions).collect()
+    view.source.not_ready().into_iter().chain(health::complaints(view)).chain(partitions).collect()
 }
 
 fn requests(view: &View<'_>) -> Vec<Value> {

@@ -172,6 +172,16 @@ fn probes_say_whether_the_broker_serves_and_is_well() {
 }
 
 #[test]
+fn a_broker_that_no_controller_reaches_is_alive_and_not_ready() {
+    let (_rig, source) = source();
+    source.shards[0].set_not_ready(Some(NotReady::Unreached));
+    let (health, readiness) = (respond(&source, "/healthz"), respond(&source, "/readyz"));
+    assert_eq!((health.status, readiness.status), ("200 OK", "503 Service Unavailable"));
+    assert!(respond(&source, "/status.json").body.contains(readiness.body.trim()));
+    assert_eq!(value(&parse(&respond(&source, "/metrics").body), "thalweg_ready", &[]), Some(0.0));
+}
+
+#[test]
 fn a_directory_that_failed_or_did_not_open_is_named() {
     let image = MetadataImage::sample(1, &[("log.dirs", "/good,/bad,/missing")]);
     let directory = |path: &str, failure: Option<&str>| sample::Directory {

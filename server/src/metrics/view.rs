@@ -59,6 +59,12 @@ impl Source {
         self.shards.first().is_some_and(|shard| shard.is_serving())
     }
 
+    /// Why a broker that has started is not ready, as a line for operators.
+    pub(super) fn not_ready(&self) -> Option<String> {
+        let why = self.shards.first()?.not_ready().filter(|_| self.is_serving())?;
+        Some(format!("this broker is not ready: {why}"))
+    }
+
     /// Asks every shard, and waits for a bounded time.
     pub(super) fn look(&self) -> View<'_> {
         let is_serving = self.is_serving();

@@ -6,6 +6,9 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 
 use super::throttle::Throttle;
+use crate::cluster::Epochs;
+use crate::metadata::CONTROLLER_SHARD;
+use crate::shard::ServerShard;
 
 /// See the module.
 #[derive(Debug)]
@@ -36,4 +39,16 @@ impl Membership {
         let highest = self.controller_epoch.fetch_max(epoch, Ordering::Relaxed);
         if epoch < highest { Err(ResponseError::StaleControllerEpoch) } else { Ok(()) }
     }
+}
+
+/// Notes that a LeaderAndIsr with these epochs has been applied: a broker with replicas is not ready before.
+pub async fn note_roles(shard: &ServerShard, controller_epoch: i32, broker_epoch: i64) {
+    let epochs = Epochs { controller: controller_epoch, broker: broker_epoch };
+    let noted = shard.mesh().call(CONTROLLER_SHARD, move |there| async move {
+        if let Some(cluster) = there.cluster.get() {
+            cluster.note_roles(epochs);
+        }
+    });
+    // Without an answer the broker is stopping.
+    let _stopped = noted.await;
 }

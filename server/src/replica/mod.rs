@@ -41,7 +41,6 @@ use thalweg_engine::reactor::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
 use crate::bounds::IN_SYNC_CHECKS_PER_LAG;
-use crate::errand;
 use crate::errors;
 use crate::group::{self, OFFSETS_TOPIC};
 use crate::metadata::CONTROLLER_SHARD;
@@ -58,11 +57,11 @@ pub use acls::{
 pub use alteration::{Alterations, run as ask_controller};
 pub use disk_watch::watch_disks;
 pub use leadership::{Alteration, Assignment};
-pub use membership::Membership;
+pub use membership::{Membership, note_roles};
 pub use quotas::set as set_quotas;
 pub use settings::{
     alter as alter_settings, follow as follow_settings, learn as learn_settings, load as load_settings,
-    of_topics as settings_of_topics, refresh as refresh_settings, set_users,
+    log_options, of_topics as settings_of_topics, refresh as refresh_settings, set_users,
 };
 pub use to_controller::{ProducerIds, create_topics, hand_over_leadership, next_producer_id};
 pub use tokens::{change as change_tokens, follow as follow_tokens};
@@ -419,23 +418,6 @@ async fn create(shard: &Rc<ServerShard>, order: &Order) -> Result<Rc<Replica>, R
     });
     shard.replicas.all.borrow_mut().insert(order.id, Rc::clone(&replica));
     Ok(replica)
-}
-
-/// The options of a topic's logs.
-pub async fn log_options(shard: &Rc<ServerShard>, topic: &str) -> Arc<LogOptions> {
-    if let Some(known) = shard.metadata.image().topic(topic) {
-        return Arc::clone(&known.config.log);
-    }
-    // Clients are told of a new topic after its replicas are.
-    let topic = topic.to_owned();
-    let asked =
-        errand::send(
-            shard,
-            CONTROLLER_SHARD,
-            |there| async move { settings::log_options(&there, &topic).await },
-        );
-    let found = asked.await.ok().flatten().map(Arc::new);
-    found.unwrap_or_else(|| Arc::clone(&shard.metadata.image().config.topic_defaults.log))
 }
 
 /// Gives up a partition that lives on this shard, and its log with it if `deletes`.

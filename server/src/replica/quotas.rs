@@ -69,14 +69,12 @@ pub async fn set(shard: &Rc<ServerShard>, changes: Vec<QuotaChange>) -> Result<(
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
     for change in changes {
         let path = path_of(&change.entity);
-        let mut settings = cluster.settings(&path).await.map_err(failed)?;
-        for (key, value) in change.quotas {
-            match value {
-                Some(value) => drop(settings.insert(key.clone(), text_of(&key, value))),
-                None => drop(settings.remove(&key)),
-            }
-        }
-        cluster.set_settings(&path, settings).await.map_err(failed)?;
+        let edit = |(key, value): (String, Option<f64>)| {
+            let text = value.map(|value| text_of(&key, value));
+            (key, text)
+        };
+        let edits: Vec<_> = change.quotas.into_iter().map(edit).collect();
+        cluster.edit_settings(&path, &edits).await.map_err(failed)?;
         learn(shard, &path).await;
     }
     Ok(())

@@ -1,24 +1,36 @@
 //! Configurations that lie in the cluster: of topics, of this broker and of all. On the shard that knows the cluster.
 //!
 //! They become metadata records like all else, so that what a key means is decided in one place.
+//!
+//! Invariant: a topic never gets the broker's defaults in place of settings that could not be read. A slow ZooKeeper is waited
+//! for, and a topic whose settings are unreadable or gone keeps every record.
 
 use std::borrow::Cow;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 use thalweg_engine::log::LogOptions;
+use uuid::Uuid;
 
 use super::quotas;
 use crate::bounds::REFRESH_MAX;
-use crate::cluster::{Cluster, ClusterError, Settings};
+use crate::cluster::{Cluster, ClusterError, Settings, SettingsError};
 use crate::errand;
-use crate::metadata::{self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, MetadataImage};
+use crate::metadata::{
+    self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigResource, MetadataImage,
+};
 use crate::quota::is_quota;
-use crate::scatter::join_all;
+use crate::scatter::join_some;
 use crate::shard::ServerShard;
+use crate::zookeeper::ZkError;
 
 /// Topics whose settings are asked for at the same time.
 const READ_AT_ONCE: usize = 100;
+
+/// In place of a topic's settings that are not known: nothing is deleted, and an acknowledgement promises the most.
+const KEEP_EVERYTHING: [(&str, &str); 4] =
+    [("cleanup.policy", "delete"), ("durability", "disk"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
 /// What an entity of the cluster is called there.
 enum Entity<'a> {
@@ -103,26 +115,39 @@ impl Entity<'_> {
 
 /// Reads what is set for an entity, and brings it into force on all shards. The controller hears of it too.
 pub async fn learn(shard: &Rc<ServerShard>, entity: &str) {
-    bring_into_force(shard, entity).await;
+    if let Err(error) = try_learn(shard, entity).await {
+        tracing::warn!("Cannot read the configuration of {entity}, so it stays as it was: {error}");
+    }
+}
+
+async fn try_learn(shard: &Rc<ServerShard>, entity: &str) -> Result<(), ClusterError> {
+    let applied = bring_into_force(shard, entity).await;
     let topic = match Entity::parse(entity) {
         Some(Entity::Topic(name)) => Some(name),
         Some(Entity::Broker(_)) => None,
-        Some(Entity::User(_)) | None => return,
+        Some(Entity::User(_)) | None => return applied,
     };
     if let Some(cluster) = shard.cluster.get() {
         cluster.settings_changed(topic, shard.metadata.image().config.topic_defaults.may_lose);
     }
+    applied
 }
 
-async fn bring_into_force(shard: &Rc<ServerShard>, entity: &str) {
-    let Some(cluster) = shard.cluster.get() else { return };
+async fn bring_into_force(shard: &Rc<ServerShard>, entity: &str) -> Result<(), ClusterError> {
+    let Some(cluster) = shard.cluster.get() else { return Ok(()) };
     let (settings_of, quotas_of) = (Entity::parse(entity), quotas::entity_of(entity));
-    if settings_of.is_none() && quotas_of.is_none() {
-        return;
-    }
-    let wanted = match cluster.settings(entity).await {
-        Ok(wanted) => wanted,
-        Err(error) => return tracing::warn!("What is set for {entity} is not known: {error}"),
+    let wanted = match &settings_of {
+        None if quotas_of.is_none() => return Ok(()),
+        Some(Entity::Topic(name)) => {
+            let known = || shard.metadata.image().topic(name).map(|topic| topic.id);
+            // One that is not known yet gets its settings when the controller announces it.
+            let Some(id) = known() else { return Ok(()) };
+            match cluster.topic_settings(name, id).await? {
+                Some(wanted) if known() == Some(id) => wanted,
+                _ => return Ok(()),
+            }
+        }
+        _ => cluster.settings(entity).await?,
     };
     let records = {
         let image = shard.metadata.image();
@@ -131,12 +156,13 @@ async fn bring_into_force(shard: &Rc<ServerShard>, entity: &str) {
         [settings.unwrap_or_default(), quotas.unwrap_or_default()].concat()
     };
     if records.is_empty() {
-        return;
+        return Ok(());
     }
     match shard.metadata.apply(&records) {
         Ok(change) => metadata::bring_into_force(shard, &change).await,
         Err(error) => tracing::error!("What is set for {entity} cannot be used: {error}"),
     }
+    Ok(())
 }
 
 /// Alters configurations for the whole cluster, or only says whether it would. One answer for each, in their order; what is
@@ -158,13 +184,36 @@ async fn alter_one(
     alteration: &Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
-    let (entity, settings) = metadata::settings_after(alteration, &shard.metadata.snapshot())?;
+    let cluster = shard.cluster.get().ok_or(ChangeError::Closing)?;
+    let failed = |error: ClusterError| AlterationError::from(ChangeError::Storage(error.to_string()));
+    let id = cluster.id().to_string();
+    let (entity, of) = match &alteration.resource {
+        ConfigResource::Topic(name) => (format!("topics/{name}"), Entity::Topic(name)),
+        ConfigResource::Broker => (format!("brokers/{id}"), Entity::Broker(&id)),
+        ConfigResource::Cluster => ("brokers/<default>".to_owned(), Entity::Broker("")),
+    };
+    if matches!(of, Entity::Topic(name) if shard.metadata.image().topic(name).is_none()) {
+        // Its name may not even be a valid path.
+        return metadata::settings_after(alteration, &shard.metadata.snapshot(), &[]).map(drop);
+    }
+    // The edits apply to what ZooKeeper has: the image lacks what was just altered at another broker.
+    let altered = cluster.alter_settings(&entity, |stored| {
+        let stored = match stored {
+            Err(_) if alteration.replaces => Settings::new(),
+            stored => stored.map_err(failed)?,
+        };
+        let image = shard.metadata.snapshot();
+        let after = metadata::settings_after(alteration, &image, &of.records(&of.known(&image), &stored))?;
+        Ok((!validate_only).then_some(after))
+    });
+    altered.await.map_err(|error| match error {
+        SettingsError::Refused(error) => error,
+        SettingsError::NoTopic => AlterationError::NoTopic(entity.trim_start_matches("topics/").to_owned()),
+        SettingsError::Cluster(error) => failed(error),
+    })?;
     if validate_only {
         return Ok(());
     }
-    let cluster = shard.cluster.get().ok_or(ChangeError::Closing)?;
-    let written = cluster.set_settings(&entity, settings).await;
-    written.map_err(|error| ChangeError::Storage(error.to_string()))?;
     tracing::info!("Altered configuration of {entity}");
     learn(shard, &entity).await;
     Ok(())
@@ -182,12 +231,7 @@ pub async fn set_users(
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
     for (user, name, value) in settings {
         let entity = format!("users/{}", sanitized(&user));
-        let mut now = cluster.settings(&entity).await.map_err(failed)?;
-        match value {
-            Some(value) => drop(now.insert(name.to_owned(), value)),
-            None => drop(now.remove(name)),
-        }
-        cluster.set_settings(&entity, now).await.map_err(failed)?;
+        cluster.edit_settings(&entity, &[(name.to_owned(), value)]).await.map_err(failed)?;
         learn(shard, &entity).await;
     }
     Ok(())
@@ -195,11 +239,16 @@ pub async fn set_users(
 
 /// Brings into force what is set for this broker and for users: before anybody is served, who could not log in, other brokers
 /// among them.
-pub async fn load(shard: &Rc<ServerShard>) {
-    let Some(cluster) = shard.cluster.get().map(Rc::clone) else { return };
+///
+/// # Errors
+/// When the brokers' settings cannot be read. Topics inherit from them, so the file's values must not take their place.
+pub async fn load(shard: &Rc<ServerShard>) -> Result<(), ClusterError> {
+    let Some(cluster) = shard.cluster.get().map(Rc::clone) else { return Ok(()) };
+    // First, so that a notice that is removed unread from now on leaves a gap.
+    cluster.read_changed_settings().await?;
     let own = format!("brokers/{}", cluster.id());
     for entity in ["brokers/<default>", &own] {
-        learn(shard, entity).await;
+        try_learn(shard, entity).await?;
     }
     match quotas::paths(&cluster).await {
         Ok(paths) => {
@@ -209,6 +258,7 @@ pub async fn load(shard: &Rc<ServerShard>) {
         }
         Err(error) => tracing::error!("Who the users are is not known, nor what clients may use: {error}"),
     }
+    Ok(())
 }
 
 /// Follows all changes. For as long as the shard runs.
@@ -244,36 +294,51 @@ pub async fn refresh(shard: &Rc<ServerShard>) {
     let _ended = errand::send(shard, CONTROLLER_SHARD, refresh).await;
 }
 
-/// What is set for topics that the metadata does not have yet. Where ZooKeeper does not answer soon they begin with the defaults,
-/// until [`learn`] knows more.
-pub async fn of_topics(shard: &Rc<ServerShard>, topics: Vec<String>) -> Vec<MetadataRecord> {
-    let Some(cluster) = shard.cluster.get() else { return Vec::new() };
-    let mut records = Vec::new();
-    for some in topics.chunks(READ_AT_ONCE) {
-        let read = some.iter().map(|topic| async move {
-            let wanted = cluster.settings(&format!("topics/{topic}")).await.unwrap_or_default();
-            Entity::Topic(topic).records(&Settings::new(), &wanted)
-        });
-        match shard.io.timeout(REFRESH_MAX, join_all(read.collect())).await {
-            Ok(read) => records.extend(read.into_iter().flatten()),
-            Err(_) => {
-                tracing::warn!(
-                    "What is set for {} and other new topics is not known: ZooKeeper does not answer. They have the defaults until it does",
-                    some[0]
-                );
-                break;
-            }
-        }
-    }
-    records
+/// What is set for topics that the metadata does not have yet, by name and id. Waits for ZooKeeper; None if the broker stops.
+pub async fn of_topics(shard: &Rc<ServerShard>, topics: Vec<(String, Uuid)>) -> Option<Vec<MetadataRecord>> {
+    let read = topics.iter().map(|(name, id)| async move {
+        Some(Entity::Topic(name).records(&Settings::new(), &of_topic(shard, name, *id).await?))
+    });
+    let read: Option<Vec<_>> = join_some(read, READ_AT_ONCE).await.into_iter().collect();
+    Some(read?.concat())
 }
 
-/// The options of the logs of a topic that the metadata does not have yet.
-pub async fn log_options(shard: &Rc<ServerShard>, topic: &str) -> Option<LogOptions> {
-    let settings = shard.cluster.get()?.settings(&format!("topics/{topic}")).await.ok()?;
-    let image = shard.metadata.image();
-    let settings = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-    Some((*image.config.stored_topic_config(settings, |_, _| {}).log).clone())
+/// None if the broker stops.
+async fn of_topic(shard: &ServerShard, name: &str, id: Uuid) -> Option<Settings> {
+    match shard.cluster.get()?.topic_settings(name, id).await {
+        Ok(Some(settings)) => return Some(settings),
+        // Deleted since the controller sent its request. It will say so.
+        Ok(None) => {}
+        Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
+        Err(error) => tracing::error!(
+            "Cannot read the configuration of topic {name}: {error}. Retention and compaction are off for it until the node is \
+             repaired and the configuration is altered, or the broker restarts"
+        ),
+    }
+    Some(KEEP_EVERYTHING.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
+}
+
+/// The options of the logs of the topic with this name and id. Waits for ZooKeeper if the metadata does not have the topic yet:
+/// a controller may tell replicas of a topic before it tells clients.
+pub async fn log_options(shard: &Rc<ServerShard>, name: &str, id: Uuid) -> Arc<LogOptions> {
+    let known = || {
+        let image = shard.metadata.image();
+        image.topic(name).filter(|topic| topic.id == id).map(|topic| Arc::clone(&topic.config.log))
+    };
+    if let Some(options) = known() {
+        return options;
+    }
+    let topic = name.to_owned();
+    let read =
+        errand::send(shard, CONTROLLER_SHARD, move |there| async move { of_topic(&there, &topic, id).await });
+    let settings = read.await.ok().flatten();
+    let settings = match &settings {
+        Some(settings) => settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect(),
+        None => KEEP_EVERYTHING.to_vec(),
+    };
+    known().unwrap_or_else(|| {
+        Arc::clone(&shard.metadata.image().config.stored_topic_config(settings, |_, _| {}).log)
+    })
 }
 
 #[cfg(test)]

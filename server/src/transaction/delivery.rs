@@ -1,6 +1,9 @@
 //! Brings markers to the brokers that lead their partitions.
+//!
+//! Invariant: in a cluster a marker is dropped only if ZooKeeper confirms that its partition is deleted. The metadata may lack a
+//! partition that exists: a controller sends it in parts, and to one broker before another.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -13,8 +16,9 @@ use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::log::TransactionMarker;
 
 use super::finish::{MarkerError, write_markers};
-use super::topic::TRANSACTIONS_TOPIC;
-use crate::metadata::MetadataImage;
+use crate::bounds::DELETION_CHECK_MAX;
+use crate::errand;
+use crate::metadata::{CONTROLLER_SHARD, MetadataImage};
 use crate::scatter::join_all;
 use crate::shard::ServerShard;
 
@@ -22,14 +26,14 @@ use crate::shard::ServerShard;
 pub(super) type Place = (StrBytes, i32);
 
 /// Writes the marker to each of `places`, wherever its leader is. Returns those where it has to be tried again.
-pub(super) async fn deliver(
+pub(crate) async fn deliver(
     shard: &Rc<ServerShard>,
     marker: TransactionMarker,
     places: Vec<Place>,
 ) -> Vec<Place> {
     let me = shard.metadata.image().broker.id;
-    let Route { by_leader, mut left } = match shard.replicas.membership() {
-        None => Route { by_leader: BTreeMap::from([(me, places)]), left: Vec::new() },
+    let Route { by_leader, mut left, unknown } = match shard.replicas.membership() {
+        None => Route { by_leader: BTreeMap::from([(me, places)]), ..Route::default() },
         Some(_) => Route::new(&shard.metadata.image(), places),
     };
     let deliveries = by_leader.into_iter().map(|(leader, places)| async move {
@@ -40,7 +44,26 @@ pub(super) async fn deliver(
         }
     });
     left.extend(join_all(deliveries.collect()).await.into_iter().flatten());
+    left.extend(without_deleted(shard, unknown).await);
     left
+}
+
+/// Those of `places` that exist, or of which ZooKeeper does not say.
+async fn without_deleted(shard: &Rc<ServerShard>, mut places: Vec<Place>) -> Vec<Place> {
+    let topics: BTreeSet<StrBytes> = places.iter().map(|(topic, _)| topic.clone()).collect();
+    for topic in topics {
+        let name = topic.to_string();
+        let asked = errand::send(shard, CONTROLLER_SHARD, |there| async move {
+            let read = there.cluster.get()?.existing_partitions(&name);
+            there.io.timeout(DELETION_CHECK_MAX, read).await.ok()
+        });
+        match asked.await {
+            Ok(Some(Ok(existing))) => places.retain(|(of, index)| *of != topic || existing.contains(index)),
+            Ok(Some(Err(error))) => tracing::debug!("Cannot tell whether topic {topic} is deleted: {error}"),
+            Ok(None) | Err(_) => break,
+        }
+    }
+    places
 }
 
 /// Who is to write what.
@@ -49,22 +72,21 @@ struct Route {
     by_leader: BTreeMap<i32, Vec<Place>>,
     /// Nobody leads them now.
     left: Vec<Place>,
+    /// The metadata does not have them.
+    unknown: Vec<Place>,
 }
 
 impl Route {
     fn new(image: &MetadataImage, places: Vec<Place>) -> Route {
         let mut route = Route::default();
-        // A broker that has just started is told whom to lead before it is told what topics there are.
-        let knows_topics = image.topic(TRANSACTIONS_TOPIC).is_some();
         for place in places {
             let state = image.topic(&place.0).and_then(|topic| topic.state(place.1));
             match state {
                 Some(state) if state.has_leader() => {
                     route.by_leader.entry(state.leader).or_default().push(place);
                 }
-                // Its topic is deleted.
-                None if knows_topics => (),
-                _ => route.left.push(place),
+                Some(_) => route.left.push(place),
+                None => route.unknown.push(place),
             }
         }
         route
@@ -138,9 +160,6 @@ fn is_written(answer: &WriteTxnMarkersResponse, (name, index): &Place) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use thalweg_engine::format::metadata_record::TopicRecord;
-    use uuid::Uuid;
-
     use super::*;
 
     fn places(indexes: &[i32]) -> Vec<Place> {
@@ -149,18 +168,9 @@ mod tests {
 
     #[test]
     fn each_leader_is_told_of_its_partitions_and_who_has_none_waits() {
-        let state = TopicRecord { name: TRANSACTIONS_TOPIC.into(), topic_id: Uuid::from_u128(7) };
-        let image = MetadataImage::sample_cluster().after(&[state.into()]);
-        let route = Route::new(&image, places(&[0, 1, 3, 9]));
+        let route = Route::new(&MetadataImage::sample_cluster(), places(&[0, 1, 3, 9]));
         let by_leader = BTreeMap::from([(1, places(&[0])), (2, places(&[1]))]);
-        assert_eq!(route, Route { by_leader, left: places(&[3]) });
-    }
-
-    /// A coordinator that had just started took what it did not know yet for deleted, and the transaction stayed open there.
-    #[test]
-    fn what_is_not_known_yet_is_not_gone() {
-        let route = Route::new(&MetadataImage::sample_cluster(), places(&[9]));
-        assert_eq!(route, Route { left: places(&[9]), ..Route::default() });
+        assert_eq!(route, Route { by_leader, left: places(&[3]), unknown: places(&[9]) });
     }
 
     #[test]

@@ -14,7 +14,7 @@
 
 mod call;
 mod coordinator;
-mod delivery;
+pub(crate) mod delivery;
 mod finish;
 mod home;
 mod join;

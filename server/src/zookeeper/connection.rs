@@ -172,6 +172,7 @@ async fn attend(shared: &Rc<Shared>, address: SocketAddr, host: &str, connected:
     }
     connected.set(true);
     let agreed = Duration::from_millis(welcome.timeout_ms.unsigned_abs().into());
+    shared.agreed_timeout.set(agreed);
     let is_new = welcome.credentials.id != credentials.id;
     *shared.credentials.borrow_mut() = welcome.credentials.clone();
     tracing::info!(

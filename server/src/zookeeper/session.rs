@@ -105,6 +105,8 @@ pub(super) struct Shared {
     pub(super) credentials: RefCell<Credentials>,
     /// The newest state that this client has seen: no server behind it will do.
     pub(super) last_zxid: Cell<i64>,
+    /// The session timeout as the last server has bounded it.
+    pub(super) agreed_timeout: Cell<Duration>,
     pub(super) closed: Cell<bool>,
     events: RefCell<VecDeque<Event>>,
     news: Notify,
@@ -139,6 +141,7 @@ impl ZooKeeper {
         let shared = Rc::new(Shared {
             io: io.clone(),
             credentials: RefCell::new(options.resume.clone().unwrap_or_default()),
+            agreed_timeout: Cell::new(options.session_timeout),
             options,
             waiting: RefCell::default(),
             in_flight: RefCell::default(),
@@ -344,6 +347,11 @@ impl ZooKeeper {
             }
         }
         Ok(())
+    }
+
+    /// How long the servers keep the session without a word from here.
+    pub fn session_timeout(&self) -> Duration {
+        self.shared.agreed_timeout.get()
     }
 
     /// The session as it is now; an id of 0 if there is none.
