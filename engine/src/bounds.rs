@@ -92,10 +92,31 @@ pub const WRITE_BACK_QUEUED: Duration = Duration::from_millis(200);
 /// row would take all writes that it has.
 pub const LAGGING_SYNC_PAUSE: Duration = Duration::from_millis(500);
 
-/// Kernel workers of a shard's ring, for each log directory. Writes through the kernel's memory need one, and must find it beside
-/// all that may wait for the disk. They exist only while they are used.
+/// Changes of names and sizes and syncs that a shard has in flight in one log directory, and as many closes; more wait for their
+/// turn. Each takes a thread, which exists only while it is used.
 pub const WORKERS_PER_DIRECTORY: usize =
     2 * CHECKPOINT_SYNCS_MAX + SEGMENT_CLOSINGS_MAX + 2 * WRITE_BACKS_MAX;
+
+/// The same of opens and reads, and of writes. The engine's own bounds are lower, unless hundreds of logs have left the journal.
+pub const DIRECTORY_READS_MAX: usize = 64;
+pub const DIRECTORY_WRITES_MAX: usize = 4 * SEGMENT_WRITERS;
+
+/// Threads that list directories and look up free space, per shard and log directory.
+pub const QUERY_THREADS_MAX: usize = 4;
+
+/// A thread for blocking calls ends after so long without work.
+pub const POOL_IDLE: Duration = Duration::from_secs(5);
+pub const POOL_STACK_BYTES: usize = 256 << 10;
+
+/// Parts of one gathering write (IOV_MAX).
+pub const GATHERED_PARTS_MAX: usize = 1024;
+
+/// A directory whose checkpoints have failed for so long, and not for lack of space or descriptors, is fenced.
+pub const CHECKPOINT_FAILING_MAX: Duration = Duration::from_secs(10);
+
+/// A disk counts as full for so long after a write said so. Failed writes are retried more often, so this ends it only where
+/// nothing is left to retry.
+pub const DISK_FULL_FOR: Duration = Duration::from_millis(3 * CHECKPOINT_EVERY_MS);
 
 /// A shard whose thread wanted its core for more than this share of the last milliseconds waits for that and not for the disk.
 pub const CORE_BUSY_SHARE: f64 = 0.75;

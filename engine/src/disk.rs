@@ -2,18 +2,19 @@
 //!
 //! What is acknowledged must fit when it is written to its segment: appends are refused while less than a
 //! reserve is free, or after a segment write found the disk full. Some go on then, by their [`Claim`]: without them
-//! nobody could make room.
+//! nobody could make room. Free space is looked up off the shard's thread, so a decision rests on the latest result.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker};
 
 use crate::bounds::{
-    DISK_RESERVE_BYTES, DISK_SHORT_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_SHORT,
+    DISK_FULL_FOR, DISK_RESERVE_BYTES, DISK_SHORT_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_SHORT,
 };
 use crate::error::AppendError;
-use crate::io::Monotonic;
+use crate::io::{Monotonic, Query};
 use crate::meter::Histogram;
 use crate::reactor::Io;
 
@@ -48,16 +49,33 @@ pub struct DiskRoom {
     dir: PathBuf,
     free_bytes: Cell<u64>,
     total_bytes: Cell<u64>,
+    /// When an append last asked for a look, and when one was last made for any reason.
     looked: Cell<Option<Monotonic>>,
+    refreshed: Cell<Option<Monotonic>>,
+    query: RefCell<Option<Query<(u64, u64)>>>,
+    /// The last look failed; said once.
+    is_unknown: Cell<bool>,
     /// Bytes acknowledged and not yet in segments.
     unwritten_bytes: Cell<u64>,
     appended_bytes: Cell<u64>,
-    /// A segment write met ENOSPC and has not succeeded since.
-    full: Cell<bool>,
+    /// When a segment write last met ENOSPC, unless one has succeeded since.
+    full: Cell<Option<Monotonic>>,
+    /// Commits that met ENOSPC and are being retried.
+    blocked_commits: Cell<usize>,
     /// Less than the reserve was free at the last look.
     short: Cell<bool>,
     /// Writes that an acknowledgement waits for.
     pub awaited_writes: Histogram,
+}
+
+/// Appends are refused while this lives.
+pub(crate) struct BlockedCommit<'a>(&'a DiskRoom);
+
+impl Drop for BlockedCommit<'_> {
+    fn drop(&mut self) {
+        let room = self.0;
+        room.change(|| room.blocked_commits.set(room.blocked_commits.get() - 1));
+    }
 }
 
 impl DiskRoom {
@@ -68,9 +86,13 @@ impl DiskRoom {
             free_bytes: Cell::new(0),
             total_bytes: Cell::new(0),
             looked: Cell::new(None),
+            refreshed: Cell::new(None),
+            query: RefCell::new(None),
+            is_unknown: Cell::new(false),
             unwritten_bytes: Cell::new(0),
             appended_bytes: Cell::new(0),
-            full: Cell::new(false),
+            full: Cell::new(None),
+            blocked_commits: Cell::new(0),
             short: Cell::new(false),
             awaited_writes: Histogram::default(),
         }
@@ -84,7 +106,7 @@ impl DiskRoom {
         // Some more than the reserve must be free before it ends: not to refuse and take by turns.
         let enough = if self.short.get() { reserve_bytes + reserve_bytes / 4 } else { reserve_bytes };
         self.note_short(free_bytes < enough, free_bytes);
-        if self.full.get() || self.short.get() {
+        if self.is_full() || self.short.get() {
             return Err(AppendError::NoSpace { dir: self.dir.clone(), free_bytes, reserve_bytes });
         }
         Ok(())
@@ -100,7 +122,7 @@ impl DiskRoom {
             Claim::Reserve => {
                 self.look();
                 let (kept, free_bytes) = (self.reserve_bytes() / 2, self.free_bytes());
-                if self.full.get() || free_bytes < kept.saturating_add(bytes) {
+                if self.is_full() || free_bytes < kept.saturating_add(bytes) {
                     return Err(AppendError::NoSpace {
                         dir: self.dir.clone(),
                         free_bytes,
@@ -149,20 +171,64 @@ impl DiskRoom {
         DISK_RESERVE_BYTES.min(self.total_bytes.get() / 50)
     }
 
+    /// Free and total bytes of the file system at the last look; None if that failed.
+    pub fn space(&self) -> Option<(u64, u64)> {
+        self.look();
+        (!self.is_unknown.get()).then(|| (self.free_bytes.get(), self.total_bytes.get()))
+    }
+
     fn look(&self) {
-        let now = self.io.recent();
+        if self.is_due(self.looked.get()) {
+            self.looked.set(Some(self.io.recent()));
+            self.ask();
+        }
+        self.take_result();
+    }
+
+    /// To be called several times a second: keeps what is known up to date while nothing is appended.
+    pub(crate) fn refresh(&self) {
+        if self.is_due(self.refreshed.get()) {
+            self.ask();
+        }
+        self.take_result();
+        if self.full.get().is_some_and(|at| self.io.recent().since(at) > DISK_FULL_FOR) {
+            self.set_full(false);
+        }
+    }
+
+    fn is_due(&self, last: Option<Monotonic>) -> bool {
         let is_short = self.free_bytes.get() < DISK_SHORT_BYTES;
         let every_ms = if is_short { DISK_SPACE_EVERY_MS_WHEN_SHORT } else { DISK_SPACE_EVERY_MS };
-        let fresh = |at: Monotonic| now.since(at).as_millis() < u128::from(every_ms);
-        if self.looked.get().is_some_and(fresh) {
-            return;
+        last.is_none_or(|at| self.io.recent().since(at).as_millis() >= u128::from(every_ms))
+    }
+
+    /// One query at a time: a file system that hangs holds one thread.
+    fn ask(&self) {
+        if self.refreshed.replace(Some(self.io.recent())).is_none() {
+            // The first look is made when the volume is opened, and nothing can be decided without it.
+            return self.note_space(self.io.driver().disk_space(&self.dir));
         }
-        self.looked.set(Some(now));
-        match self.io.driver().disk_space(&self.dir) {
+        self.take_result();
+        self.query.borrow_mut().get_or_insert_with(|| self.io.driver().query_space(&self.dir));
+    }
+
+    fn take_result(&self) {
+        let mut query = self.query.borrow_mut();
+        let polled = query.as_mut().map(|query| query.as_mut().poll(&mut Context::from_waker(Waker::noop())));
+        if let Some(Poll::Ready(space)) = polled {
+            *query = None;
+            self.note_space(space);
+        }
+    }
+
+    fn note_space(&self, space: std::io::Result<(u64, u64)>) {
+        let was_unknown = self.is_unknown.replace(space.is_err());
+        match space {
             Ok((free, total)) => {
                 self.free_bytes.set(free);
                 self.total_bytes.set(total);
             }
+            Err(_) if was_unknown => (),
             Err(error) => tracing::warn!("free space of {} is not known: {error}", self.dir.display()),
         }
     }
@@ -193,16 +259,34 @@ impl DiskRoom {
 
     /// A segment write or allocation met a full disk, or went through again.
     pub fn set_full(&self, full: bool) {
-        if self.full.replace(full) != full {
-            self.looked.set(None);
-            if full {
-                tracing::error!(
-                    "{} is full: appends are refused until there is room; nothing acknowledged is lost",
-                    self.dir.display()
-                );
-            } else {
-                tracing::info!("{} has room again", self.dir.display());
-            }
+        self.change(|| self.full.set(full.then(|| self.io.recent())));
+    }
+
+    /// A commit met a full disk, and is retried.
+    pub(crate) fn block_commit(&self) -> BlockedCommit<'_> {
+        self.change(|| self.blocked_commits.set(self.blocked_commits.get() + 1));
+        BlockedCommit(self)
+    }
+
+    fn is_full(&self) -> bool {
+        self.full.get().is_some() || self.blocked_commits.get() > 0
+    }
+
+    /// Logs it if `change` makes the disk count as full, or no longer.
+    fn change(&self, change: impl FnOnce()) {
+        let was_full = self.is_full();
+        change();
+        if self.is_full() == was_full {
+            return;
+        }
+        self.looked.set(None);
+        let dir = self.dir.display();
+        if was_full {
+            tracing::info!("{dir} has room again");
+        } else {
+            tracing::error!(
+                "{dir} is full: appends are refused until there is room; nothing acknowledged is lost"
+            );
         }
     }
 

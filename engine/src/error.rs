@@ -26,7 +26,12 @@ impl IoFailure {
 
     /// Whether the file system is full (ENOSPC, EDQUOT): making room mends it.
     pub fn is_no_space(&self) -> bool {
-        matches!(self.source.raw_os_error(), Some(code) if code == nix::libc::ENOSPC || code == nix::libc::EDQUOT)
+        is_no_space(&self.source)
+    }
+
+    /// Whether the file system takes no more writes (EROFS), as ext4 and btrfs after an error of their own.
+    pub fn is_read_only(&self) -> bool {
+        self.source.raw_os_error() == Some(nix::libc::EROFS)
     }
 
     /// Whether the file system, or what lies under it, has no such operation.
@@ -39,6 +44,10 @@ impl IoFailure {
     pub fn is_shortage(&self) -> bool {
         self.is_no_space() || is_out_of_descriptors(&self.source)
     }
+}
+
+pub(crate) fn is_no_space(error: &io::Error) -> bool {
+    matches!(error.raw_os_error(), Some(code) if code == nix::libc::ENOSPC || code == nix::libc::EDQUOT)
 }
 
 /// Whether the process, or the machine, has as many files and sockets open as it may (EMFILE, ENFILE).

@@ -11,6 +11,7 @@
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -253,10 +254,18 @@ pub struct ListenOptions {
     pub backlog: i32,
 }
 
+/// The result of a call that was started already. It may be polled with any waker, or dropped.
+pub type Query<T> = Pin<Box<dyn Future<Output = io::Result<T>>>>;
+
 /// One thread's way to the outside world. See the module for the rules.
 pub trait Driver {
     /// Starts an operation. Never blocks and never fails: an error is the operation's completion.
     fn submit(&self, id: OpId, op: Op);
+
+    /// Starts a [`Write`](Op::Write) of the concatenation of `parts` to a file that was not opened for direct I/O. It is not durable.
+    fn submit_gathered(&self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
+        self.submit(id, Op::Write { file, offset, data: parts.concat().into(), durable: false });
+    }
 
     /// Asks for an early end of an operation in flight; it still completes (as
     /// cancelled, or as it would have).
@@ -337,6 +346,11 @@ pub trait Driver {
     /// As readdir(3).
     fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>>;
 
+    /// As [`list_dir`](Self::list_dir), without blocking this thread.
+    fn query_dir(&self, path: &Path) -> Query<Vec<DirEntry>> {
+        Box::pin(std::future::ready(self.list_dir(path)))
+    }
+
     /// Size of a file in bytes. Blocking, but answered from the inode.
     ///
     /// # Errors
@@ -353,6 +367,9 @@ pub trait Driver {
     /// the file, and outlive the process. The kernel writes them when it likes, in any order: for stable storage, as
     /// for any write that was not synced, it takes a `Sync`.
     ///
+    /// Not for a shard's thread: on a frozen file system the thread waits in a page fault, and on one that has failed the process
+    /// ends with SIGBUS.
+    ///
     /// # Errors
     /// When the machine is down: a simulated one stops between two stores, or within one.
     ///
@@ -360,11 +377,16 @@ pub trait Driver {
     /// If they do not lie within what was mapped.
     fn store(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()>;
 
-    /// Free and total bytes of the file system that holds `path`. Blocking but quick.
+    /// Free and total bytes of the file system that holds `path`. Blocking: for start and recovery only.
     ///
     /// # Errors
     /// As statvfs(3).
     fn disk_space(&self, path: &Path) -> io::Result<(u64, u64)>;
+
+    /// As [`disk_space`](Self::disk_space), without blocking this thread.
+    fn query_space(&self, path: &Path) -> Query<(u64, u64)> {
+        Box::pin(std::future::ready(self.disk_space(path)))
+    }
 
     /// How many files and sockets the process may have open.
     fn open_files_max(&self) -> usize;

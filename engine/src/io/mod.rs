@@ -17,7 +17,7 @@ mod uring;
 pub use buf::{AlignedBuf, PAGE_BYTES, SharedRegion, trim_recycled};
 pub use driver::{
     Buffer, Completion, DirEntry, Doorbell, Driver, FileId, ListenOptions, ListenerId, Monotonic, Op, OpId,
-    OpenMode, Outcome, Park, SocketId,
+    OpenMode, Outcome, Park, Query, SocketId,
 };
 pub(crate) use memory::available_bytes;
 pub use probe::{Capabilities, Probe, StartError};

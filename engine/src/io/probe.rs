@@ -22,7 +22,7 @@ pub struct Probe;
 /// What there is.
 #[derive(Clone, Debug)]
 pub struct Capabilities {
-    /// The ring truncates files itself (Linux 6.9); else a truncation is a short blocking call.
+    /// The ring truncates files itself (Linux 6.9); else a thread does.
     pub ring_truncates: bool,
     /// The limit on open files, after raising it as far as allowed.
     pub open_files_max: u64,
@@ -123,7 +123,7 @@ fn probe_ring(notes: &mut Vec<String>) -> Result<bool, StartError> {
     let ring_truncates = probe.is_supported(opcode::Ftruncate::CODE);
     if !ring_truncates {
         notes.push(format!(
-            "Linux {} cannot truncate through io_uring (6.9 can): a short blocking call is used",
+            "Linux {} cannot truncate through io_uring (6.9 can): a thread does it",
             release()
         ));
     }

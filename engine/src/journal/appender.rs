@@ -55,7 +55,7 @@ pub struct Journal {
     /// Commits that are being written.
     pub(super) in_flight: Cell<usize>,
     pub(super) failure: RefCell<Option<IoFailure>>,
-    /// The next commit has had no place for long: nothing more is taken on until it has one.
+    /// The next commit has had no place, or no room on the disk, for long: nothing more is taken on until it has.
     pub(super) stuck: RefCell<Option<IoFailure>>,
     pub(super) closing: Cell<bool>,
     pub(super) work: Notify,
@@ -136,13 +136,15 @@ impl Journal {
     }
 
     /// Whether the next commit is worth its write: at once when none is being written, beside others only
-    /// with enough in it, since each write costs the device and this core about the same.
+    /// with enough in it, since each write costs the device and this core about the same. The page cache takes one write to a
+    /// file at a time.
     pub(super) fn may_start(&self) -> bool {
         let in_flight = self.in_flight.get();
         let queue = self.queue.borrow();
         let Some(next) = queue.front() else { return false };
         in_flight == 0
             || in_flight < COMMITS_IN_FLIGHT_MAX
+                && self.lane() == Lane::Durable
                 && (next.payload_bytes >= COMMIT_BYTES_WORTH_A_WRITE || queue.len() > 1)
     }
 

@@ -18,7 +18,7 @@ pub const FIRST_COMMIT: u64 = PAGE_BYTES as u64;
 pub enum Lane {
     /// O_DIRECT and O_DSYNC: a finished write survives power loss.
     Durable,
-    /// Copied into a mapped file, or written without a sync: a finished commit survives the process, and nobody knows what a
+    /// Written into the page cache: a finished commit survives the process, and nobody knows what a
     /// power loss leaves of it.
     Cached,
 }

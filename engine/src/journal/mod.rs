@@ -20,6 +20,7 @@ pub mod rest;
 pub mod scan;
 mod space;
 mod window;
+mod write;
 mod writer;
 
 pub use appender::{Journal, JournalSettings, Submitted};

@@ -4,7 +4,7 @@
 //! under a durable checkpoint (`release`); only then it is written again. Files are pre-written with zeros
 //! before their first use, so that a durable write never has to journal file-system metadata.
 //!
-//! The cached lane's files are mapped where that is possible: its commits are copied there, and nothing of them is
+//! The cached lane's files are only allocated: its commits go to the page cache, and nothing of them is
 //! needed any more once the kernel has them as a part of their segment.
 
 use std::cell::{Cell, RefCell};
@@ -37,8 +37,6 @@ pub(super) struct Slot {
     pub file: File,
     pub path: Rc<Path>,
     pub position: u64,
-    /// Bytes can be stored there; otherwise they have to be written.
-    pub is_mapped: bool,
 }
 
 struct JournalFile {
@@ -57,8 +55,6 @@ pub(super) struct Space {
     lane: Lane,
     demand: Demand,
     gathering: Gathering,
-    /// Files are mapped. The first one decides.
-    is_mapped: Cell<bool>,
     checkpoint_wanted: Notify,
     room: Rc<DiskRoom>,
     files: RefCell<Vec<JournalFile>>,
@@ -83,7 +79,6 @@ impl Space {
             journal: settings.journal,
             shard: settings.shard,
             lane: settings.lane,
-            is_mapped: Cell::new(false),
             demand: Demand::new(settings.bytes_max),
             gathering: Gathering::new(settings.bytes_max),
             checkpoint_wanted: settings.checkpoint_wanted.clone(),
@@ -116,7 +111,7 @@ impl Space {
         Ok(true)
     }
 
-    /// Removes a file that recovery has done with, instead: a mapped one is made at once, and this may be large.
+    /// Removes a file that recovery has done with, instead: one of the cached lane is made at once, and this may be large.
     pub async fn discard(&self, id: JournalFileId) {
         // If it stays, or comes back: it is of a past generation.
         let _ = self.io.unlink(self.dir.join(id.file_name())).await;
@@ -127,14 +122,7 @@ impl Space {
         if !self.files.borrow().is_empty() {
             return Ok(());
         }
-        self.is_mapped.set(self.lane == Lane::Cached);
-        match self.grow(self.next_file_bytes()).await {
-            Err(failure) if self.is_mapped.get() && failure.is_unsupported() => {
-                self.is_mapped.set(false);
-                self.grow(self.next_file_bytes()).await
-            }
-            grown => grown,
-        }
+        self.grow(self.next_file_bytes()).await
     }
 
     /// Waits for a place of `bytes` for the commit with this sequence.
@@ -200,8 +188,7 @@ impl Space {
         self.demand.commit(bytes);
         let file = &mut files[index];
         file.last_sequence = sequence;
-        let is_mapped = self.is_mapped.get();
-        Some(Slot { file: file.file.clone(), path: Rc::clone(&file.path), position, is_mapped })
+        Some(Slot { file: file.file.clone(), path: Rc::clone(&file.path), position })
     }
 
     /// Starts a new file in the background when the last free one is in use and the journal is smaller than
@@ -317,7 +304,7 @@ impl Space {
         self.growing.set(false);
         self.changed.notify_all();
         if let Err(failure) = &grown {
-            if !failure.is_unsupported() && !self.growth_failed.replace(true) {
+            if !self.growth_failed.replace(true) {
                 tracing::warn!("the journal of {} cannot grow: {failure}", self.dir.display());
             }
             // What there is of it only takes room.
@@ -332,11 +319,12 @@ impl Space {
     async fn create(&self, id: JournalFileId, bytes: u64) -> Result<JournalFile, IoFailure> {
         let path: Rc<Path> = self.dir.join(id.file_name()).into();
         let failed = |action, error| IoFailure::new(action, &*path, error);
-        if self.is_mapped.get() {
+        let header = file::encode_header(self.journal).freeze();
+        if self.lane == Lane::Cached {
             let file =
                 self.io.open(&*path, OpenMode::BufferedCreate).await.map_err(|e| failed("create", e))?;
-            file.map(bytes).await.map_err(|e| failed("map", e))?;
-            file.store(0, &file::encode_header(self.journal)).map_err(|e| failed("write", e))?;
+            file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
+            file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
             return Ok(JournalFile { file, path, bytes, last_sequence: 0 });
         }
         let file = self.io.open(&*path, OpenMode::DirectCreate).await.map_err(|e| failed("create", e))?;
@@ -356,7 +344,6 @@ impl Space {
                 self.io.sleep((worked * PREWRITE_PAUSE_SHARE).min(PREWRITE_PAUSE_MAX)).await;
             }
         }
-        let header = file::encode_header(self.journal).freeze();
         file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
         file.sync().await.map_err(|e| failed("sync", e))?;
         self.io.sync_dir(&self.dir).await.map_err(|e| IoFailure::new("sync", &self.dir, e))?;
@@ -433,8 +420,8 @@ impl Space {
 
     /// So much is in use that appends would soon have to wait.
     pub fn is_short(&self) -> bool {
-        // Mapped files are there in no time.
-        let capacity_bytes = if self.is_mapped.get() { self.bytes_max() } else { self.capacity_bytes() };
+        // The cached lane's files are there in no time.
+        let capacity_bytes = if self.lane == Lane::Cached { self.bytes_max() } else { self.capacity_bytes() };
         self.uses_more_than(JOURNAL_SHORT_PERCENT, capacity_bytes)
     }
 

@@ -52,6 +52,10 @@ impl Window {
         self.commits.is_empty()
     }
 
+    pub fn groups(&self) -> impl Iterator<Item = &Group> {
+        self.commits.iter().map(|commit| &commit.group)
+    }
+
     /// Adds the next commit; its write starts when the window is polled.
     pub fn push(
         &mut self,

@@ -1,5 +1,4 @@
-//! The task that turns queued groups into commits: two writes in flight, acknowledged in order. Where the journal's files are
-//! mapped a commit is a copy, and ends at once.
+//! The task that turns queued groups into commits: two writes in flight (one in the cached lane), acknowledged in order.
 
 use std::future::{Future, poll_fn};
 use std::io;
@@ -16,11 +15,10 @@ use super::file::Lane;
 use super::group::Group;
 use super::space::Slot;
 use super::window::{Ended, Window};
+use super::write::Encoded;
 use crate::bounds::{ATTEST_AFTER_MS, COMMIT_PATIENCE_MS, COMMIT_YIELDS_BELOW_BYTES, COMMIT_YIELDS_MAX};
 use crate::error::IoFailure;
-use crate::io::{AlignedBuf, PAGE_BYTES};
-
-const ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
+use crate::io::PAGE_BYTES;
 
 /// The state of the writing task.
 pub(super) struct CommitWriter {
@@ -31,14 +29,11 @@ pub(super) struct CommitWriter {
     attested: u64,
     /// Sequence of the last durable commit with batches in it.
     carried: u64,
-    /// Header and table of a commit that is stored, kept for the next one.
-    front: Vec<u8>,
 }
 
 impl CommitWriter {
     pub fn new(journal: Rc<Journal>) -> CommitWriter {
-        let (window, front) = (Window::default(), Vec::new());
-        CommitWriter { journal, window, previous_crc: 0, attested: 0, carried: 0, front }
+        CommitWriter { journal, window: Window::default(), previous_crc: 0, attested: 0, carried: 0 }
     }
 
     /// Until the journal closes and everything queued has ended.
@@ -160,39 +155,11 @@ impl CommitWriter {
         let id = CommitId { generation: journal.settings.generation, sequence: group.sequence };
         let attests = journal.committed_sequence.get();
         let follows = Follows { id, previous_crc: self.previous_crc, attests };
-        if slot.is_mapped {
-            // The machine is down otherwise, and nobody can be told anything.
-            if self.store(&group, &slot, follows).is_ok() {
-                self.finish(Ended { group, attests, outcome: Ok(()) });
-            }
-            return;
-        }
-        let padded = padded_bytes(&group);
-        let mut target = AlignedBuf::recycled(padded);
-        self.previous_crc =
-            commit::encode(&mut target, journal.settings.journal, follows, &group.entries).crc;
-        let (bytes, path) = (target.freeze().slice(..padded), Rc::clone(&slot.path));
-        let (durable, room) = (journal.lane() == Lane::Durable, Rc::clone(&journal.settings.room));
-        self.window.push(group, attests, path, async move {
-            room.awaited(slot.file.write_at(bytes, slot.position, durable)).await
-        });
+        let (encoded, crc) = Encoded::new(journal, follows, &group.entries, padded_bytes(&group));
+        self.previous_crc = crc;
+        let path = Rc::clone(&slot.path);
+        self.window.push(group, attests, path, encoded.write(Rc::clone(journal), slot));
         journal.in_flight.set(self.window.len());
-    }
-
-    /// Copies a commit to where the kernel has it. Nothing is in flight in such a journal.
-    fn store(&mut self, group: &Group, slot: &Slot, follows: Follows) -> io::Result<()> {
-        self.front.clear();
-        self.front.resize(commit::front_bytes(group.entries.len()), 0);
-        let journal = self.journal.settings.journal;
-        self.previous_crc = commit::encode_front(&mut self.front, journal, follows, &group.entries).crc;
-        slot.file.store(slot.position, &self.front)?;
-        let mut at = slot.position + self.front.len() as u64;
-        for entry in &group.entries {
-            slot.file.store(at, &entry.bytes)?;
-            at += entry.bytes.len() as u64;
-        }
-        let padding = at.next_multiple_of(PAGE_BYTES as u64) - at;
-        slot.file.store(at, &ZEROS[..usize::try_from(padding).unwrap_or(0)])
     }
 
     /// Until a commit has ended, or another may be started.
@@ -206,6 +173,11 @@ impl CommitWriter {
         if let Some(ended) = ended.await {
             self.journal.in_flight.set(self.window.len());
             self.finish(ended);
+        } else if let Some(failure) = self.journal.stuck() {
+            self.window
+                .groups()
+                .chain(self.journal.queue.borrow().iter())
+                .for_each(|group| group.give_up(&failure));
         }
     }
 

@@ -51,7 +51,6 @@ pub struct ColdCache {
     clock: Cell<u64>,
     next_key: Cell<u64>,
     reads_max: usize,
-    reads: Semaphore,
     pub(super) pace: ColdPace,
     /// Chunks that a reader wanted: those that were here, and the others.
     wanted: Cell<(u64, u64)>,
@@ -84,7 +83,6 @@ impl ColdCache {
             clock: Cell::new(0),
             next_key: Cell::new(0),
             reads_max,
-            reads: Semaphore::new(reads_max),
             pace: ColdPace::new(paced_rate),
             wanted: Cell::default(),
             large: LargeBatches::default(),
@@ -103,8 +101,13 @@ impl ColdCache {
     }
 
     /// Waits for a turn to read from segments' files.
-    pub(super) async fn read_turn(&self) -> OwnedPermit {
-        self.reads.acquire(1).await
+    pub(super) async fn read_turn(&self, volume: &Volume) -> OwnedPermit {
+        self.reads(volume).acquire(1).await
+    }
+
+    /// Each directory has turns of its own: a disk that hangs keeps all that it gets.
+    fn reads<'a>(&self, volume: &'a Volume) -> &'a Semaphore {
+        volume.cold_reads.get_or_init(|| Semaphore::new(self.reads_max))
     }
 
     /// The chunk with this index, all of it that is valid.
@@ -177,7 +180,7 @@ impl ColdCache {
         if !wait.is_zero() {
             self.io.sleep(wait).await;
         }
-        let _turn = self.read_turn().await;
+        let _turn = self.read_turn(source.volume).await;
         let file = if source.is_behind {
             // A direct read would wait for the disk.
             let opened = self.io.open(source.path, OpenMode::Buffered).await;
@@ -228,7 +231,7 @@ impl ColdCache {
             let key = (source.log, source.segment, ahead);
             let wanted = valid_in_chunk(source.valid, ahead);
             if self.has(key, wanted)
-                || self.reads.available() <= self.reads_max / 2
+                || self.reads(source.volume).available() <= self.reads_max / 2
                 || self.begin(key).is_some()
             {
                 continue;

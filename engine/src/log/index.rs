@@ -61,7 +61,7 @@ impl Log {
     async fn read_index(self: &Rc<Self>, segment: &ColdSegment) -> Result<Option<IndexBytes>, IoFailure> {
         let (io, base_offset) = (&self.io, segment.base_offset);
         // A lookup by time over all partitions would open all their indexes at once.
-        let turn = self.cold.read_turn().await;
+        let turn = self.cold.read_turn(&self.volume()).await;
         let offsets = read_file(io, &FileKind::Index.path(&self.directory(), base_offset)).await?;
         let times = read_file(io, &FileKind::TimeIndex.path(&self.directory(), base_offset)).await?;
         let (Some(offset_index), Some(time_index)) = (offsets, times) else { return Ok(None) };

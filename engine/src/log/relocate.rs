@@ -134,7 +134,7 @@ impl Log {
     ) -> Result<(), RelocationError> {
         copy.hurry();
         copy.follow(self).await?;
-        let live = self.free_name_in(&relocation.target)?;
+        let live = self.free_name_in(&relocation.target).await?;
         copy.complete(self.on_arrival(), head).await?;
         let away = self.leave(source).await?;
         let directory = self.arrive(relocation, live, source, &away).await?;
@@ -151,9 +151,9 @@ impl Log {
     }
 
     /// The partition's directory there. What is left of a topic that was deleted may lie in the way.
-    fn free_name_in(&self, target: &Volume) -> Result<PathBuf, IoFailure> {
+    async fn free_name_in(&self, target: &Volume) -> Result<PathBuf, IoFailure> {
         let live = target.dir().join(self.name.to_string());
-        let entries = self.io.driver().list_dir(target.dir());
+        let entries = self.io.list_dir(target.dir()).await;
         let entries = entries.map_err(|error| IoFailure::new("list", target.dir(), error))?;
         match entries.iter().any(|entry| live.ends_with(&entry.name)) {
             true => Err(IoFailure::new("rename the copy to", live, std::io::ErrorKind::AlreadyExists.into())),
@@ -196,7 +196,7 @@ impl Log {
         if let Err(error) = self.io.rename(&relocation.directory, &live).await {
             let failure = IoFailure::new("rename", &relocation.directory, error);
             target.fence(failure.clone());
-            if self.free_name_in(target).is_err_and(|error| is_taken(&error)) {
+            if self.free_name_in(target).await.is_err_and(|error| is_taken(&error)) {
                 // It took effect all the same.
                 return Ok(live);
             }

@@ -55,7 +55,7 @@ impl Log {
 
 /// As [`purge`], beside clients whose commits share the device.
 pub(crate) async fn purge_slowly(io: &Io, directory: &Path) {
-    for entry in io.driver().list_dir(directory).unwrap_or_default() {
+    for entry in io.list_dir(directory).await.unwrap_or_default() {
         shorten_file(io, &directory.join(&entry.name)).await;
     }
     purge(io, directory).await;
@@ -63,7 +63,7 @@ pub(crate) async fn purge_slowly(io: &Io, directory: &Path) {
 
 /// Deletes a removed partition's files and its directory.
 pub(crate) async fn purge(io: &Io, directory: &Path) {
-    let entries = match io.driver().list_dir(directory) {
+    let entries = match io.list_dir(directory).await {
         Ok(entries) => entries,
         Err(error) => {
             tracing::warn!("cannot list {}: {error}", directory.display());

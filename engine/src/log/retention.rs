@@ -25,7 +25,7 @@ impl Log {
             return 0;
         }
         let written = WriteTimes::of(self);
-        self.roll_if_expired(&written);
+        self.roll_if_expired(&written).await;
         let now_ms = self.io.wall_clock_ms();
         let by_age = {
             let mut state = self.state.borrow_mut();
@@ -51,7 +51,7 @@ impl Log {
     /// None: its time index cannot be read, so that it stays.
     async fn segment_newest_ms(self: &Rc<Self>, base: i64, written: &WriteTimes<'_>) -> Option<i64> {
         let max = self.consistent(async || self.segment_max_timestamp(base).await).await.ok()?;
-        written.newest_ms(base, max)
+        written.newest_ms(base, max).await
     }
 
     fn closed_segments(&self) -> Vec<i64> {
@@ -65,17 +65,21 @@ impl Log {
 
     /// Closes an active segment whose records are all past their retention, or of a log that may have no
     /// bytes at all, so that it can go too (as Kafka does).
-    fn roll_if_expired(self: &Rc<Self>, written: &WriteTimes<'_>) {
+    async fn roll_if_expired(self: &Rc<Self>, written: &WriteTimes<'_>) {
+        let active_of = |state: &LogState| {
+            (state.active().base_offset, state.active().bytes, state.active().max_timestamp)
+        };
+        let active @ (base_offset, bytes, max_timestamp) = self.with_state(active_of);
+        let has_age = bytes > 0 && self.options().retention_ms.is_some();
+        let newest_ms = if has_age { written.newest_ms(base_offset, max_timestamp).await } else { None };
         let now_ms = self.io.wall_clock_ms();
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         let (retention_ms, retention_bytes) = (state.options.retention_ms, state.options.retention_bytes);
-        if state.active().bytes == 0 || state.reach.end() != state.reach.committed() {
+        if bytes == 0 || active_of(state) != active || state.reach.end() != state.reach.committed() {
             return;
         }
         let is_old = retention_ms.is_some_and(|most| {
-            let active = state.active();
-            let newest_ms = written.newest_ms(active.base_offset, active.max_timestamp);
             let age_ms = newest_ms.map_or(0, |newest_ms| now_ms.saturating_sub(newest_ms));
             age_ms > i64::try_from(most).unwrap_or(i64::MAX)
         });
@@ -198,22 +202,24 @@ impl WriteTimes<'_> {
 
     /// The greatest timestamp of a segment. Where it is not known, when the file was last written, as Kafka has it
     /// (`LogSegment.largestTimestamp`).
-    fn newest_ms(&self, base_offset: i64, max: Option<TimestampOffset>) -> Option<i64> {
-        let newest = max.map(|max| max.timestamp).filter(|timestamp| *timestamp >= 0);
-        newest.or_else(|| self.of_segment(base_offset))
+    async fn newest_ms(&self, base_offset: i64, max: Option<TimestampOffset>) -> Option<i64> {
+        match max.map(|max| max.timestamp).filter(|timestamp| *timestamp >= 0) {
+            None => self.of_segment(base_offset).await,
+            newest => newest,
+        }
     }
 
-    fn of_segment(&self, base_offset: i64) -> Option<i64> {
-        let list = || {
-            let entries = self.log.io.driver().list_dir(&self.log.directory()).unwrap_or_default();
+    async fn of_segment(&self, base_offset: i64) -> Option<i64> {
+        if self.by_base.get().is_none() {
+            let entries = self.log.io.list_dir(&self.log.directory()).await.unwrap_or_default();
             let written = entries.iter().filter(|entry| entry.modified_ms > 0).filter_map(|entry| {
                 let file = SegmentFile::parse(&entry.name)?;
                 let is_log = (file.kind, file.stage) == (SegmentFileKind::Log, FileStage::Live);
                 is_log.then_some((file.base_offset, entry.modified_ms))
             });
-            written.collect()
-        };
-        self.by_base.get_or_init(list).get(&base_offset).copied()
+            self.by_base.get_or_init(|| written.collect());
+        }
+        self.by_base.get()?.get(&base_offset).copied()
     }
 }
 

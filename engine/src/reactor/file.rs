@@ -1,7 +1,7 @@
 //! Files: open, read, write, sync, and the names in directories.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 use super::op::unexpected;
 use super::turn::Io;
 use crate::error::is_out_of_descriptors;
-use crate::io::{AlignedBuf, Buffer, FileId, Op, OpenMode, Outcome, PAGE_BYTES};
+use crate::io::{AlignedBuf, Buffer, DirEntry, FileId, Op, OpenMode, Outcome, PAGE_BYTES};
 
 /// How long [`Io::sync_dir`] waits for a file descriptor before it looks again.
 const DESCRIPTOR_RETRY: Duration = Duration::from_millis(100);
@@ -48,6 +48,22 @@ impl Io {
             Outcome::File(id) => Ok(File { open: Rc::new(OpenFile { io: self.clone(), id, unit }) }),
             other => Err(unexpected(other)),
         }
+    }
+
+    /// Lists a directory, sorted by name. A name that changes meanwhile may be missing.
+    ///
+    /// # Errors
+    /// As readdir(3).
+    pub async fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        self.driver().query_dir(path).await
+    }
+
+    /// Free and total bytes of the file system that holds `path`.
+    ///
+    /// # Errors
+    /// As statvfs(3).
+    pub async fn disk_space(&self, path: &Path) -> io::Result<(u64, u64)> {
+        self.driver().query_space(path).await
     }
 
     /// Renames; durable after [`Io::sync_dir`] of both directories.
@@ -196,6 +212,19 @@ impl File {
         let kept = (written - written % self.open.unit).min(first.len());
         self.write_at(first.slice(kept..), offset + kept as u64, durable).await?;
         self.write_at(second, offset + first.len() as u64, durable).await
+    }
+
+    /// Writes all parts, one behind the other, into the page cache: they outlive the process. Not for directly opened files.
+    ///
+    /// # Errors
+    /// As [`write_at`](Self::write_at).
+    pub async fn write_gathered(&self, parts: &[Bytes], offset: u64) -> io::Result<()> {
+        debug_assert_eq!(self.open.unit, 1, "a gathering write to a file that was opened for direct I/O");
+        let written = count(self.open.io.submit_gathered(self.open.id, offset, parts.to_vec()).await.result)?;
+        if written == parts.iter().map(Bytes::len).sum() {
+            return Ok(());
+        }
+        self.write_at(Bytes::from(parts.concat()).slice(written..), offset + written as u64, false).await
     }
 
     /// fdatasync: all completed writes are on stable storage when this returns.

@@ -9,8 +9,10 @@ use std::io;
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+use bytes::Bytes;
+
 use super::turn::Io;
-use crate::io::{Completion, Op, OpId, Outcome};
+use crate::io::{Completion, FileId, Op, OpId, Outcome};
 
 const NO_SLOT: u32 = u32::MAX;
 
@@ -154,6 +156,13 @@ impl Io {
         let id = self.operations().start(State::Waiting(None));
         self.driver().submit(id, op);
         Pending { io: self.clone(), id, endless, finished: false }
+    }
+
+    /// The same for a write of several parts.
+    pub(super) fn submit_gathered(&self, file: FileId, offset: u64, parts: Vec<Bytes>) -> Pending {
+        let id = self.operations().start(State::Waiting(None));
+        self.driver().submit_gathered(id, file, offset, parts);
+        Pending { io: self.clone(), id, endless: false, finished: false }
     }
 
     /// Submits an operation whose end nobody waits for.

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bounds::{RECOVERY_WORKERS, WORKERS_PER_DIRECTORY, WRITE_BEHIND_SHARE};
+use crate::bounds::{RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
 use crate::clean::CleanerOptions;
 use crate::error::{IoFailure, StartError};
 use crate::id::{PartitionId, ShardId};
@@ -83,14 +83,13 @@ pub fn run<C: 'static>(
     let shared = Arc::new((make, attach, main));
     let cores = Cores::claim(usize::from(options.shards));
     let linger = if cores.may_linger { options.idle_poll } else { Duration::ZERO };
-    let workers = u32::try_from(WORKERS_PER_DIRECTORY * options.dirs.len()).unwrap_or(u32::MAX);
     let mut threads = Vec::new();
     for (seed, end) in seeds.into_iter().zip(MeshEnd::wire(options.shards)) {
         let (shared, capabilities) = (Arc::clone(&shared), capabilities.clone());
-        let cpus = cores.shared();
+        let (cpus, dirs) = (cores.shared(), options.dirs.clone());
         let driver = move || {
             let driver = UringDriver::new(&capabilities)?;
-            driver.allow_workers(workers);
+            driver.isolate(&dirs);
             if let Some(cpus) = &cpus {
                 driver.allow_cpus(cpus);
             }

@@ -120,7 +120,7 @@ impl Storage {
         if found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
             return Ok(());
         }
-        let Ok(entries) = self.io.driver().list_dir(directory) else { return Ok(()) };
+        let Ok(entries) = self.io.list_dir(directory).await else { return Ok(()) };
         if is_unmarked(&entries)
             || topic_of(&self.io, directory).await.is_ok_and(|topic| topic == Some(id.topic))
         {

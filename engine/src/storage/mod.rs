@@ -18,7 +18,8 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::bounds::{
-    CHECKPOINT_EVERY_MS, CHECKPOINT_SYNCS_MAX, DEPARTURES_MAX, OTHER_FILES_SHARE, SNAPSHOT_LOGS_PER_TURN,
+    CHECKPOINT_EVERY_MS, CHECKPOINT_FAILING_MAX, CHECKPOINT_SYNCS_MAX, DEPARTURES_MAX, OTHER_FILES_SHARE,
+    SNAPSHOT_LOGS_PER_TURN,
 };
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
 use crate::clean::CleanerOptions;
@@ -206,7 +207,7 @@ impl Storage {
         let log = self.logs.borrow_mut().remove(&id);
         match (log, begun) {
             (Some(log), _) => Ok(log.remove().await?),
-            (None, Some((_, directory))) if self.io.driver().list_dir(&directory).is_ok() => {
+            (None, Some((_, directory))) if self.io.list_dir(&directory).await.is_ok() => {
                 purge(&self.io, &directory).await;
                 Ok(())
             }
@@ -230,9 +231,9 @@ impl Storage {
     /// once every partition has its own options (see [`set_options`](Self::set_options)): under those that it was opened with,
     /// they may remove what it is to keep. In a cluster each log is left alone until it has been given options.
     pub fn maintain(self: &Rc<Self>) {
-        self.io
-            .spawn("retention", Rc::clone(self).retain_periodically(self.retention_check_interval))
-            .detach();
+        for volume in &self.volumes {
+            self.io.spawn("retention", Rc::clone(self).retain_periodically(Rc::clone(volume))).detach();
+        }
         if self.cleaner.borrow().options.enabled {
             self.io.spawn("cleaner", Rc::clone(self).clean_periodically()).detach();
         }
@@ -258,6 +259,7 @@ impl Storage {
     }
 
     async fn checkpoint_periodically(self: Rc<Self>, volume: Rc<Volume>) {
+        let mut failing_since = None;
         // Until the end of a stop: it may have to wait for journal space, too.
         while !volume.closed.get() {
             if !self.closing.get() {
@@ -274,17 +276,26 @@ impl Storage {
                 continue;
             }
             let durable = volume.durable_checkpoint();
-            if let Err(failure) = self.checkpoint(&volume, false).await {
+            let Err(failure) = self.checkpoint(&volume, false).await else {
+                failing_since = None;
+                continue;
+            };
+            if volume.failure().is_none() {
                 tracing::error!("checkpoint of {}: {failure}; trying again", volume.dir().display());
-                if volume.is_gone() {
-                    volume.fence(failure.clone());
-                }
-                // One that is durable without the log that failed is good for all others.
-                if volume.durable_checkpoint() == durable {
-                    volume.fail_checkpoint(failure);
-                }
-                self.io.sleep(Duration::from_millis(500)).await;
             }
+            // One that is durable without the log that failed is good for all others.
+            let is_written = volume.durable_checkpoint() != durable;
+            let is_failing = !is_written && !failure.is_shortage();
+            let now = self.io.now();
+            failing_since = is_failing.then(|| failing_since.unwrap_or(now));
+            let is_lasting = failing_since.is_some_and(|since| now.since(since) >= CHECKPOINT_FAILING_MAX);
+            if is_lasting || is_failing && failure.is_read_only() || volume.is_gone().await {
+                volume.fence(failure.clone());
+            }
+            if !is_written {
+                volume.fail_checkpoint(failure);
+            }
+            self.io.sleep(Duration::from_millis(500)).await;
         }
     }
 
@@ -448,7 +459,7 @@ impl Storage {
         }
     }
 
-    /// Drops idle chunks, and asks for a checkpoint where a journal fills up.
+    /// Drops idle chunks, looks at free space, and asks for a checkpoint where a journal fills up.
     fn trim(&self) {
         for log in self.logs.borrow().values() {
             if log.has_tail() {
@@ -457,6 +468,7 @@ impl Storage {
         }
         trim_recycled(self.tails.memory_bytes() == 0);
         for volume in &self.volumes {
+            volume.room.refresh();
             if volume.is_pressed() {
                 volume.checkpoint_wanted.notify_one();
             }
@@ -466,10 +478,11 @@ impl Storage {
         }
     }
 
-    async fn retain_periodically(self: Rc<Self>, every: Duration) {
+    /// A task for each directory: retention reads files, and a disk that hangs must not let the others fill up.
+    async fn retain_periodically(self: Rc<Self>, volume: Rc<Volume>) {
         while !self.closing.get() {
-            self.io.sleep(every).await;
-            for log in self.logs() {
+            self.io.sleep(self.retention_check_interval).await;
+            for log in self.logs_of(&volume) {
                 log.apply_retention().await;
                 self.io.yield_now().await;
             }

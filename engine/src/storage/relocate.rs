@@ -170,7 +170,7 @@ impl Storage {
             purge(&self.io, &relocation.directory).await;
             return;
         }
-        let entries = self.io.driver().list_dir(&relocation.directory).unwrap_or_default();
+        let entries = self.io.list_dir(&relocation.directory).await.unwrap_or_default();
         for entry in entries.iter().filter(|entry| entry.name != partition_metadata::FILE_NAME) {
             // What stays is removed at the start.
             let _ = self.io.unlink(relocation.directory.join(&entry.name)).await;

@@ -100,6 +100,8 @@ pub struct Volume {
     pub writes: Semaphore,
     /// Those of full chunks, while they are paced; recovery paces nothing.
     paced_writes: Option<Semaphore>,
+    /// Reads from segments in flight; the cold cache decides how many.
+    pub(crate) cold_reads: OnceCell<Semaphore>,
     /// Segments that are closed beside appends.
     pub(crate) closings: Semaphore,
     core_use: CoreUse,
@@ -149,6 +151,7 @@ impl Volume {
     ) -> Result<Rc<Volume>, IoFailure> {
         let paced = Some(Semaphore::new(SEGMENT_WRITES_PACED));
         let volume = Volume::new(io, seed, shard, limits, (SEGMENT_WRITES_BYTES_MAX, paced));
+        volume.room.refresh();
         let journal = volume.open_journal(Lane::Durable).await?;
         let _ = volume.durable.set(journal);
         Ok(volume)
@@ -188,6 +191,7 @@ impl Volume {
             unpacking: Semaphore::new(UNPACKING_MAX),
             writes: Semaphore::new(writes_bytes_max),
             paced_writes,
+            cold_reads: OnceCell::new(),
             closings: Semaphore::new(SEGMENT_CLOSINGS_MAX),
             core_use: CoreUse::new(),
             files: SegmentFiles::new(io, limits.open_segments, behind.open_files()),
@@ -368,8 +372,8 @@ impl Volume {
     }
 
     /// Whether the directory itself was removed: what is written goes to files that nobody will find.
-    pub(crate) fn is_gone(&self) -> bool {
-        let looked = self.io.driver().disk_space(self.dir());
+    pub(crate) async fn is_gone(&self) -> bool {
+        let looked = self.io.disk_space(self.dir()).await;
         looked.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
     }
 

@@ -18,6 +18,7 @@ mod damaged_journal;
 mod direct;
 mod durability;
 mod failing_disks;
+mod failing_file_systems;
 mod faults;
 mod harness;
 mod journal_growth;

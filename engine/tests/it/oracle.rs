@@ -189,7 +189,9 @@ impl Known {
             let (base_offset, id) = self.identify(batch);
             let follows = end.is_none_or(|end| end == base_offset || forgotten.contains(&(base_offset - 1)));
             assert!(follows, "{name}: {base_offset} follows {end:?}");
-            assert!(base_offset <= log_start || end.is_some(), "{name}: starts at {base_offset}");
+            // A later deletion may move the log's start into such a gap.
+            let is_at_start = base_offset <= log_start || forgotten.contains(&(base_offset - 1));
+            assert!(is_at_start || end.is_some(), "{name}: starts at {base_offset}");
             assert!(ids.insert(id), "{name}: batch {id} is there twice");
             self.check_known(base_offset, id);
             at.insert(base_offset, id);

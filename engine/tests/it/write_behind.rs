@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use nix::errno::Errno;
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Delay, Fault, OpKind, Prng, SimOptions, SimWorld};
+use thalweg_engine::io::sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine::log::{Durability, LogOptions};
 use thalweg_engine::runtime::EngineOptions;
 
@@ -43,14 +43,15 @@ fn the_end_of_the_process_takes_nothing_although_the_journal_went_round() {
     );
 }
 
-/// A log on a disk that takes 200 ms and more for a write.
+/// A log on a disk that takes 300 ms for a write.
 fn on_a_slow_disk(seed: u64) -> (SimWorld, Server, PartitionId) {
     with_room_behind(seed, 1 << 20)
 }
 
 fn with_room_behind(seed: u64, bytes: u64) -> (SimWorld, Server, PartitionId) {
-    let slow = SimOptions { write_delay: Delay::micros(200_000, 400_000), ..SimOptions::new(seed) };
-    let world = SimWorld::new(slow);
+    let world = SimWorld::new(SimOptions::new(seed));
+    // Not the journal's writes: the simulation cannot tell that those end in the page cache.
+    world.inject(Fault::stall(Duration::from_millis(300)).on(OpKind::Write).path("/topic"));
     let options = EngineOptions { write_behind_bytes: Some(bytes), ..engine_options(1) };
     let server = Server::start(&world, &options);
     let id = create_os(&server, 1);

@@ -1,7 +1,7 @@
-//! The calls that do not go through the ring: clocks, random bits, listening, listing.
+//! The calls that do not go through the ring: clocks, random bits, listening, and what the threads of a pool do.
 
 use std::fs::File;
-use std::io::{self, IoSliceMut};
+use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::ManuallyDrop;
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
@@ -9,7 +9,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use nix::cmsg_space;
+use nix::errno::Errno;
 use nix::libc;
 use nix::sys::socket::{
     AddressFamily, ControlMessageOwned, MsgFlags, SockFlag, SockType, SockaddrStorage, TlsGetRecordType,
@@ -18,7 +20,7 @@ use nix::sys::socket::{
 use nix::sys::statvfs::statvfs;
 use nix::time::{ClockId, clock_gettime};
 
-use crate::bounds::TLS_RECORD_BYTES_MAX;
+use crate::bounds::{GATHERED_PARTS_MAX, TLS_RECORD_BYTES_MAX};
 use crate::io::{DirEntry, FileId, ListenOptions, ListenerId, Monotonic, RecordType, SocketId};
 
 /// CLOCK_MONOTONIC, the same on every thread.
@@ -156,6 +158,38 @@ fn borrowed(file: FileId) -> ManuallyDrop<File> {
     ManuallyDrop::new(unsafe { File::from_raw_fd(file.0) })
 }
 
+/// Repeats a system call that a signal interrupted.
+fn uninterrupted(mut call: impl FnMut() -> isize) -> io::Result<usize> {
+    loop {
+        match Errno::result(call()) {
+            Err(Errno::EINTR) => (),
+            result => return Ok(result?.unsigned_abs()),
+        }
+    }
+}
+
+/// Writes a prefix of the concatenation of `parts`, and returns its length.
+pub(super) fn write(file: FileId, offset: u64, parts: &[Bytes], durable: bool) -> io::Result<usize> {
+    let parts: Vec<IoSlice<'_>> =
+        parts.iter().take(GATHERED_PARTS_MAX).map(|part| IoSlice::new(part)).collect();
+    let (first, count) = (parts.as_ptr().cast(), parts.len() as libc::c_int);
+    // SAFETY: an IoSlice is an iovec, and the bytes outlive the call.
+    let written = uninterrupted(|| unsafe { libc::pwritev(file.0, first, count, offset as libc::off_t) })?;
+    if durable {
+        borrowed(file).sync_data()?;
+    }
+    Ok(written)
+}
+
+pub(super) fn allocate(file: FileId, offset: u64, len: u64, extend: bool) -> io::Result<()> {
+    let mode = if extend { 0 } else { libc::FALLOC_FL_KEEP_SIZE };
+    // SAFETY: it takes numbers.
+    uninterrupted(
+        || unsafe { libc::fallocate(file.0, mode, offset as libc::off_t, len as libc::off_t) } as isize
+    )
+    .map(drop)
+}
+
 pub(super) fn truncate(file: FileId, len: u64) -> io::Result<()> {
     borrowed(file).set_len(len)
 }
@@ -170,7 +204,11 @@ pub(super) fn list_dir(path: &Path) -> io::Result<Vec<DirEntry>> {
     let mut entries = Vec::new();
     for entry in std::fs::read_dir(path)? {
         let entry = entry?;
-        let metadata = entry.metadata()?;
+        let metadata = match entry.metadata() {
+            // The shard goes on renaming and removing files meanwhile.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            metadata => metadata?,
+        };
         let is_dir = metadata.is_dir();
         let len = if is_dir { 0 } else { metadata.len() };
         let modified_ms =

@@ -4,13 +4,17 @@
 //! until the kernel has finished. Dropping the driver cancels what is in flight and waits for it, so that the
 //! kernel never touches freed memory. It registers no buffers.
 //!
-//! Blocking calls happen only where the seam says so: listening, listing, and the size of an open file.
+//! Blocking calls happen only where the seam says so. Operations on files take their turn by log directory (`isolation`), and some
+//! of them run on threads of that directory (`offload`).
 
 mod blocking;
 mod crowding;
 mod doorbell;
+mod isolation;
 mod linger;
 mod mapped;
+mod offload;
+mod pool;
 mod ring;
 mod scheduling;
 mod slot;
@@ -22,14 +26,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use io_uring::types::Fd;
 use io_uring::{opcode, squeue};
 use nix::libc;
 
 use self::crowding::Manner;
 use self::doorbell::RingDoorbell;
+use self::isolation::{Isolation, Ready, Request};
 use self::linger::Linger;
 use self::mapped::MappedFiles;
+use self::offload::Offload;
 pub(super) use self::ring::RingMode;
 use self::ring::{Finished, Ring};
 use self::scheduling::Scheduling;
@@ -37,7 +44,7 @@ use self::slot::{InFlight, Message, Step};
 use super::probe::{self, Capabilities};
 use super::{
     Buffer, Completion, DirEntry, Doorbell, Driver, FileId, ListenOptions, ListenerId, Monotonic, Op, OpId,
-    Outcome, Park, RecordType, SocketId, TlsKey,
+    Outcome, Park, Query, RecordType, SocketId, TlsKey,
 };
 use super::{buf, tls};
 use crate::bounds::SEND_HEADERS_KEPT_MAX;
@@ -71,9 +78,8 @@ struct Inner {
     doorbell_armed: bool,
     /// Where the ring reads the doorbell's counter to.
     rings: Box<u64>,
-    ring_truncates: bool,
-    /// See [`Capabilities::buffered_dirs`].
-    buffered_dirs: Vec<PathBuf>,
+    isolation: Isolation,
+    offload: Offload,
     linger: Linger,
     scheduling: Scheduling,
 }
@@ -94,8 +100,8 @@ impl UringDriver {
             doorbell: Arc::clone(&doorbell),
             doorbell_armed: false,
             rings: Box::new(0),
-            ring_truncates: capabilities.ring_truncates,
-            buffered_dirs: capabilities.buffered_dirs.clone(),
+            isolation: Isolation::new(capabilities.buffered_dirs.clone(), capabilities.ring_truncates),
+            offload: Offload::new(Arc::clone(&doorbell)),
             linger: Linger::new(Duration::ZERO),
             scheduling: Scheduling::new(),
         };
@@ -132,10 +138,39 @@ impl UringDriver {
             tracing::debug!("the ring keeps its number of workers: {error}");
         }
     }
+
+    /// Gives each of these directories workers of its own: one whose file system is frozen or hangs holds up no other. Before any
+    /// file is opened.
+    pub fn isolate(&self, dirs: &[PathBuf]) {
+        for dir in dirs {
+            let workers = self.inner.borrow_mut().isolation.add(dir);
+            self.allow_workers(u32::try_from(workers).unwrap_or(u32::MAX));
+        }
+    }
 }
 
 impl Inner {
     fn submit(&mut self, id: OpId, op: Op) {
+        match self.isolation.submit(id, op) {
+            Some(on_socket) => self.submit_to_ring(id, on_socket),
+            None => self.start_ready(),
+        }
+    }
+
+    fn start_ready(&mut self) {
+        while let Some(Ready { id, request, directory }) = self.isolation.next_ready() {
+            match request {
+                Request::Ring(op) => self.submit_to_ring(id, op),
+                Request::Gathered { file, offset, parts } => {
+                    let (in_flight, entry) = slot::write_gathered(file, offset, parts);
+                    self.start(id, in_flight, entry);
+                }
+                Request::Thread(call) => self.offload.start(self.isolation.calls(directory), id, call),
+            }
+        }
+    }
+
+    fn submit_to_ring(&mut self, id: OpId, op: Op) {
         match self.describe(op) {
             Ok((in_flight, entry)) => self.start(id, in_flight, entry),
             Err((result, buffer)) => self.ended.push(Completion { id, result, buffer }),
@@ -161,10 +196,10 @@ impl Inner {
         let nothing = (Ok(Outcome::Count(0)), Buffer::None);
         Ok(match op {
             Op::Open { path, mode } => {
-                let direct = !self.buffered_dirs.iter().any(|dir| path.starts_with(dir));
+                let direct = self.isolation.is_direct(&path);
                 slot::open(slot::c_path(&path).map_err(refused)?, mode, direct)
             }
-            Op::CloseFile { file } => slot::close(file.0),
+            Op::CloseFile { file } => slot::close_file(file),
             Op::Read { file, offset, len, buf } => {
                 self.linger.give_up(blocking::monotonic());
                 slot::read(file, offset, len, buf)
@@ -175,10 +210,7 @@ impl Inner {
             Op::Sync { file } => slot::sync(file),
             Op::WriteBack { file, offset, len } => slot::write_back(file, offset, len),
             Op::Allocate { file, offset, len, extend } => slot::allocate(file, offset, len, extend),
-            Op::Truncate { file, len } if self.ring_truncates => slot::truncate(file, len),
-            Op::Truncate { file, len } => {
-                return Err((blocking::truncate(file, len).map(|()| Outcome::Done), Buffer::None));
-            }
+            Op::Truncate { file, len } => slot::truncate(file, len),
             Op::Rename { from, to } => {
                 let (from, to) = (slot::c_path(&from).map_err(refused)?, slot::c_path(&to).map_err(refused)?);
                 slot::rename(from, to)
@@ -228,11 +260,20 @@ impl Inner {
         let park = if self.ended.is_empty() { park } else { Park::Poll };
         let entered =
             if park == Park::Poll { self.ring.enter(park, blocking::monotonic) } else { self.wait(park) };
+        self.reap(completions);
+        entered
+    }
+
+    /// Takes what has ended, and starts what has waited for that.
+    fn reap(&mut self, completions: &mut Vec<Completion>) {
+        let before = completions.len();
         completions.append(&mut self.ended);
         while let Some(finished) = self.ring.next_finished() {
             self.finish(&finished, completions);
         }
-        entered
+        self.offload.reap(completions);
+        completions[before..].iter().for_each(|completion| self.isolation.finish(completion));
+        self.start_ready();
     }
 
     /// A turn with nothing to do until there is a completion, the doorbell, or the end of `park`.
@@ -295,20 +336,24 @@ impl Inner {
         let mut completions = Vec::new();
         self.ring.enter(Park::Poll, blocking::monotonic)?;
         self.cancel_all();
-        while (self.in_flight > 0 || self.doorbell_armed) && Instant::now() < deadline {
-            let soon = blocking::monotonic().after(Duration::from_millis(100));
+        while self.is_busy() && Instant::now() < deadline {
+            // The doorbell is cancelled, so threads cannot end the wait.
+            let soon = blocking::monotonic().after(Duration::from_millis(1));
             self.ring.enter(Park::Until(soon), blocking::monotonic)?;
-            while let Some(finished) = self.ring.next_finished() {
-                self.finish(&finished, &mut completions);
-            }
+            self.reap(&mut completions);
             completions.drain(..).for_each(close_opened);
         }
         self.ring.enter(Park::Poll, blocking::monotonic)?;
-        Ok(self.in_flight == 0 && !self.doorbell_armed)
+        Ok(!self.is_busy())
+    }
+
+    fn is_busy(&self) -> bool {
+        self.in_flight > 0 || self.offload.in_flight() > 0 || !self.ended.is_empty() || self.doorbell_armed
     }
 
     fn cancel_all(&mut self) {
-        let ids: Vec<OpId> = self.slots.iter().flatten().map(|(id, _)| *id).collect();
+        let may_end = |(_, in_flight): &&(OpId, InFlight)| !matches!(in_flight, InFlight::CloseFile);
+        let ids: Vec<OpId> = self.slots.iter().flatten().filter(may_end).map(|(id, _)| *id).collect();
         ids.into_iter().for_each(|id| self.cancel(id));
         if self.doorbell_armed {
             self.cancel(OpId(DOORBELL));
@@ -345,7 +390,7 @@ impl Drop for Inner {
         let drained = self.drain();
         if !matches!(drained, Ok(true)) {
             tracing::error!(
-                operations = self.in_flight,
+                operations = self.in_flight + self.offload.in_flight(),
                 ?drained,
                 "operations did not end; their memory is leaked"
             );
@@ -360,6 +405,12 @@ impl Driver for UringDriver {
             self.mapped.borrow_mut().unmap(*file);
         }
         self.inner.borrow_mut().submit(id, op);
+    }
+
+    fn submit_gathered(&self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
+        let mut inner = self.inner.borrow_mut();
+        inner.isolation.submit_gathered(id, file, offset, parts);
+        inner.start_ready();
     }
 
     fn cancel(&self, id: OpId) {
@@ -429,6 +480,11 @@ impl Driver for UringDriver {
         blocking::list_dir(path)
     }
 
+    fn query_dir(&self, path: &Path) -> Query<Vec<DirEntry>> {
+        let owned = path.to_path_buf();
+        self.inner.borrow().isolation.queries(path).query(move || blocking::list_dir(&owned))
+    }
+
     fn file_len(&self, file: FileId) -> io::Result<u64> {
         blocking::file_len(file)
     }
@@ -444,6 +500,11 @@ impl Driver for UringDriver {
 
     fn disk_space(&self, path: &Path) -> io::Result<(u64, u64)> {
         blocking::disk_space(path)
+    }
+
+    fn query_space(&self, path: &Path) -> Query<(u64, u64)> {
+        let owned = path.to_path_buf();
+        self.inner.borrow().isolation.queries(path).query(move || blocking::disk_space(&owned))
     }
 
     fn open_files_max(&self) -> usize {

@@ -17,7 +17,7 @@ use io_uring::{opcode, squeue};
 use nix::libc;
 use nix::sys::socket::{SockaddrLike, SockaddrStorage};
 
-use crate::bounds::{SEND_BUFFERS_MAX, TRANSFER_BYTES_MAX};
+use crate::bounds::{GATHERED_PARTS_MAX, SEND_BUFFERS_MAX, TRANSFER_BYTES_MAX};
 use crate::io::{AlignedBuf, Buffer, FileId, OpenMode, Outcome, RecordType, SocketId};
 
 const HERE: Fd = Fd(libc::AT_FDCWD);
@@ -53,6 +53,10 @@ pub(super) enum InFlight {
         _data: [Bytes; 2],
         _parts: Box<[libc::iovec; 2]>,
     },
+    WriteGathered {
+        _data: Vec<Bytes>,
+        _parts: Vec<libc::iovec>,
+    },
     Accept {
         listener: i32,
         peer: Box<Peer>,
@@ -68,6 +72,8 @@ pub(super) enum InFlight {
         _data: Vec<Bytes>,
         message: Option<Box<Message>>,
     },
+    /// Never cancelled: the descriptor would stay open.
+    CloseFile,
     /// Nothing but numbers.
     Plain,
 }
@@ -170,6 +176,14 @@ pub(super) fn write_both(
     (InFlight::WriteBoth { _data: data, _parts: parts }, entry.build())
 }
 
+pub(super) fn write_gathered(file: FileId, offset: u64, data: Vec<Bytes>) -> (InFlight, squeue::Entry) {
+    let part =
+        |bytes: &Bytes| libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: bytes.len() };
+    let parts: Vec<_> = data.iter().take(GATHERED_PARTS_MAX).map(part).collect();
+    let entry = opcode::Writev::new(Fd(file.0), parts.as_ptr(), transfer(parts.len())).offset(offset).build();
+    (InFlight::WriteGathered { _data: data, _parts: parts }, entry)
+}
+
 fn sync_flags(durable: bool) -> i32 {
     if durable { libc::RWF_DSYNC } else { 0 }
 }
@@ -196,6 +210,12 @@ pub(super) fn truncate(file: FileId, len: u64) -> (InFlight, squeue::Entry) {
 
 pub(super) fn close(descriptor: i32) -> (InFlight, squeue::Entry) {
     (InFlight::Plain, opcode::Close::new(Fd(descriptor)).build())
+}
+
+/// In a kernel worker: the last close frees an unlinked file's blocks, and on XFS those behind its end, which waits for a frozen
+/// file system.
+pub(super) fn close_file(file: FileId) -> (InFlight, squeue::Entry) {
+    (InFlight::CloseFile, opcode::Close::new(Fd(file.0)).build().flags(squeue::Flags::ASYNC))
 }
 
 pub(super) fn accept(listener: i32) -> (InFlight, squeue::Entry) {
@@ -329,11 +349,14 @@ impl InFlight {
                 }
                 Err(error) => Step::Done(Err(error), Buffer::None),
             },
-            InFlight::Path { .. } | InFlight::SyncDirectory { .. } | InFlight::Plain => {
-                Step::Done(value.map(|_| Outcome::Done), Buffer::None)
-            }
+            InFlight::Path { .. }
+            | InFlight::SyncDirectory { .. }
+            | InFlight::CloseFile
+            | InFlight::Plain => Step::Done(value.map(|_| Outcome::Done), Buffer::None),
             InFlight::Read { buf } => Step::Done(value.map(count), Buffer::Aligned(buf)),
-            InFlight::Write { .. } | InFlight::WriteBoth { .. } => Step::Done(value.map(count), Buffer::None),
+            InFlight::Write { .. } | InFlight::WriteBoth { .. } | InFlight::WriteGathered { .. } => {
+                Step::Done(value.map(count), Buffer::None)
+            }
             InFlight::Accept { peer, .. } => {
                 let accepted = value.map(|socket| Outcome::Accepted(SocketId(socket), peer.address()));
                 Step::Done(accepted, Buffer::None)

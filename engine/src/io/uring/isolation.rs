@@ -1,0 +1,342 @@
+//! Keeps a frozen or hung file system from taking all of a ring's kernel workers.
+//!
+//! Each log directory has a quota of operations in flight for each [`Class`], and the ring has a worker for all quotas together.
+//! What exceeds a quota waits here, in order. So a directory that blocks holds up only its own operations of the same class:
+//! a frozen one is still read.
+//!
+//! Invariant: a file is closed only after all operations on it have ended. They name it by a descriptor that the next open reuses.
+
+use std::collections::VecDeque;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::offload::Call;
+use super::pool::Pool;
+use crate::bounds::{DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, QUERY_THREADS_MAX, WORKERS_PER_DIRECTORY};
+use crate::io::{Completion, FileId, Op, OpId, OpenMode, Outcome};
+
+/// What the driver was asked for.
+pub(super) enum Request {
+    Ring(Op),
+    /// A write of several parts, through the ring.
+    Gathered {
+        file: FileId,
+        offset: u64,
+        parts: Vec<Bytes>,
+    },
+    Thread(Call),
+}
+
+#[derive(Clone, Copy)]
+enum Class {
+    Read,
+    /// Commits are among them, and do not queue behind the creation of thousands of partitions.
+    Write,
+    /// Changes of names and sizes, and syncs.
+    Change,
+    /// Readers of a frozen directory go on closing files.
+    Close,
+}
+
+/// By class.
+const QUOTAS: [usize; 4] =
+    [DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, WORKERS_PER_DIRECTORY, WORKERS_PER_DIRECTORY];
+
+struct Directory {
+    path: PathBuf,
+    /// By class.
+    queues: [Queue; 4],
+    calls: Pool,
+    /// Of its own, so that free space and listings are known while all calls wait.
+    queries: Pool,
+}
+
+struct Queue {
+    free: usize,
+    waiting: VecDeque<(OpId, Request)>,
+}
+
+impl Directory {
+    fn new(path: PathBuf, quotas: [usize; 4]) -> Directory {
+        let queues = quotas.map(|free| Queue { free, waiting: VecDeque::new() });
+        let calls = Pool::new(DIRECTORY_WRITES_MAX + WORKERS_PER_DIRECTORY);
+        Directory { path, queues, calls, queries: Pool::new(QUERY_THREADS_MAX) }
+    }
+}
+
+#[derive(Clone, Copy, Default)]
+struct OpenFile {
+    directory: usize,
+    is_buffered: bool,
+    /// Operations that were submitted and have not ended.
+    users: u32,
+    /// The close that waits for them.
+    close: Option<OpId>,
+}
+
+/// An operation that was submitted and has not ended.
+#[derive(Clone, Copy)]
+struct Ticket {
+    directory: usize,
+    class: Class,
+    file: Option<FileId>,
+    /// Of an open: the file goes through the page cache.
+    is_buffered: bool,
+}
+
+/// An operation whose turn has come.
+pub(super) struct Ready {
+    pub id: OpId,
+    pub request: Request,
+    pub directory: usize,
+}
+
+/// See the module.
+pub(super) struct Isolation {
+    /// The first stands for everything outside of the log directories, and has no quotas.
+    directories: Vec<Directory>,
+    /// See [`Capabilities::buffered_dirs`](crate::io::Capabilities::buffered_dirs).
+    buffered_dirs: Vec<PathBuf>,
+    ring_truncates: bool,
+    /// By descriptor.
+    files: Vec<OpenFile>,
+    /// By the index of the operation's id.
+    tickets: Vec<Option<Ticket>>,
+    ready: VecDeque<Ready>,
+}
+
+const ELSEWHERE: usize = 0;
+
+fn at<T: Default>(all: &mut Vec<T>, index: usize) -> &mut T {
+    if all.len() <= index {
+        all.resize_with(index + 1, T::default);
+    }
+    &mut all[index]
+}
+
+impl Isolation {
+    pub fn new(buffered_dirs: Vec<PathBuf>, ring_truncates: bool) -> Isolation {
+        Isolation {
+            directories: vec![Directory::new(PathBuf::new(), [usize::MAX; 4])],
+            buffered_dirs,
+            ring_truncates,
+            files: Vec::new(),
+            tickets: Vec::new(),
+            ready: VecDeque::new(),
+        }
+    }
+
+    /// Gives a directory quotas and threads of its own. Returns how many kernel workers the ring needs from now on.
+    pub fn add(&mut self, path: &Path) -> usize {
+        self.directories.push(Directory::new(path.to_path_buf(), QUOTAS));
+        (self.directories.len() - 1) * QUOTAS.iter().sum::<usize>() + WORKERS_PER_DIRECTORY
+    }
+
+    /// Whether files there are opened with O_DIRECT where that is asked for.
+    pub fn is_direct(&self, path: &Path) -> bool {
+        !self.buffered_dirs.iter().any(|dir| path.starts_with(dir))
+    }
+
+    pub fn calls(&self, directory: usize) -> &Pool {
+        &self.directories[directory].calls
+    }
+
+    pub fn queries(&self, path: &Path) -> &Pool {
+        &self.directories[self.directory_of(path)].queries
+    }
+
+    /// One log directory may be mounted below another.
+    fn directory_of(&self, path: &Path) -> usize {
+        let holding = self.directories.iter().enumerate().filter(|(_, dir)| path.starts_with(&dir.path));
+        holding.max_by_key(|(_, dir)| dir.path.as_os_str().len()).map_or(ELSEWHERE, |(index, _)| index)
+    }
+
+    fn file(&mut self, file: FileId) -> &mut OpenFile {
+        at(&mut self.files, usize::try_from(file.0).unwrap_or_default())
+    }
+
+    /// Takes an operation on a file or a path; [`next_ready`](Self::next_ready) has it when its turn has come. One on a socket
+    /// is given back.
+    pub fn submit(&mut self, id: OpId, op: Op) -> Option<Op> {
+        let ticket = match &op {
+            Op::Accept { .. }
+            | Op::Connect { .. }
+            | Op::Recv { .. }
+            | Op::Send { .. }
+            | Op::CloseSocket { .. } => {
+                return Some(op);
+            }
+            Op::CloseFile { file } => {
+                self.file(*file).close = Some(id);
+                self.close_if_unused(*file);
+                return None;
+            }
+            Op::Open { path, mode } => {
+                let creates = matches!(mode, OpenMode::DirectCreate | OpenMode::BufferedCreate);
+                let is_direct =
+                    matches!(mode, OpenMode::Direct | OpenMode::DirectCreate) && self.is_direct(path);
+                let class = if creates { Class::Change } else { Class::Read };
+                Ticket { is_buffered: !is_direct, ..self.on_path(path, class) }
+            }
+            Op::Read { file, .. } => self.on_file(*file, Class::Read),
+            Op::Write { file, .. } | Op::WriteBoth { file, .. } => self.on_file(*file, Class::Write),
+            Op::Sync { file }
+            | Op::WriteBack { file, .. }
+            | Op::Allocate { file, .. }
+            | Op::Truncate { file, .. } => self.on_file(*file, Class::Change),
+            Op::Rename { from: path, .. }
+            | Op::Unlink { path }
+            | Op::MakeDir { path }
+            | Op::RemoveDir { path }
+            | Op::SyncDir { path } => self.on_path(path, Class::Change),
+        };
+        let request = self.route(op, ticket);
+        self.enqueue(id, request, ticket);
+        None
+    }
+
+    /// Takes a write of several parts to a buffered file.
+    pub fn submit_gathered(&mut self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
+        let ticket = self.on_file(file, Class::Write);
+        let request = match self.needs_threads(ticket) {
+            true => Request::Thread(Call::Write { file, offset, parts, durable: false }),
+            false => Request::Gathered { file, offset, parts },
+        };
+        self.enqueue(id, request, ticket);
+    }
+
+    /// A single log directory has no other to hold up, and the ring costs less: XFS takes buffered writes without any worker.
+    fn needs_threads(&self, ticket: Ticket) -> bool {
+        ticket.directory != ELSEWHERE && self.directories.len() > 2
+    }
+
+    fn on_path(&self, path: &Path, class: Class) -> Ticket {
+        Ticket { directory: self.directory_of(path), class, file: None, is_buffered: false }
+    }
+
+    fn on_file(&mut self, file: FileId, class: Class) -> Ticket {
+        let open = self.file(file);
+        open.users += 1;
+        Ticket { directory: open.directory, class, file: Some(file), is_buffered: open.is_buffered }
+    }
+
+    /// Which operations must not go to kernel workers: see `offload`.
+    fn route(&self, op: Op, ticket: Ticket) -> Request {
+        let is_isolated = self.needs_threads(ticket);
+        Request::Thread(match op {
+            Op::Write { file, offset, data, durable } if is_isolated && ticket.is_buffered => {
+                Call::Write { file, offset, parts: vec![data], durable }
+            }
+            Op::WriteBoth { file, offset, data, durable } if is_isolated && ticket.is_buffered => {
+                Call::Write { file, offset, parts: data.into(), durable }
+            }
+            Op::Allocate { file, offset, len, extend } if is_isolated => {
+                Call::Allocate { file, offset, len, extend }
+            }
+            Op::Truncate { file, len } if is_isolated || !self.ring_truncates => Call::Truncate { file, len },
+            op => return Request::Ring(op),
+        })
+    }
+
+    fn enqueue(&mut self, id: OpId, request: Request, ticket: Ticket) {
+        *at(&mut self.tickets, id.index()) = Some(ticket);
+        let queue = &mut self.directories[ticket.directory].queues[ticket.class as usize];
+        if queue.free == 0 {
+            queue.waiting.push_back((id, request));
+        } else {
+            queue.free -= 1;
+            self.ready.push_back(Ready { id, request, directory: ticket.directory });
+        }
+    }
+
+    fn close_if_unused(&mut self, file: FileId) {
+        let open = self.file(file);
+        let OpenFile { directory, users: 0, close: Some(id), .. } = *open else { return };
+        *open = OpenFile::default();
+        let ticket = Ticket { directory, class: Class::Close, file: None, is_buffered: false };
+        self.enqueue(id, Request::Ring(Op::CloseFile { file }), ticket);
+    }
+
+    /// An operation has ended: others may have their turn.
+    pub fn finish(&mut self, completion: &Completion) {
+        let Some(ticket) = self.tickets.get_mut(completion.id.index()).and_then(Option::take) else { return };
+        let Ticket { directory, class, file, is_buffered } = ticket;
+        let queue = &mut self.directories[directory].queues[class as usize];
+        match queue.waiting.pop_front() {
+            Some((id, request)) => self.ready.push_back(Ready { id, request, directory }),
+            None => queue.free += 1,
+        }
+        if let Ok(Outcome::File(opened)) = completion.result {
+            *self.file(opened) = OpenFile { directory, is_buffered, users: 0, close: None };
+        }
+        if let Some(file) = file {
+            self.file(file).users -= 1;
+            self.close_if_unused(file);
+        }
+    }
+
+    pub fn next_ready(&mut self) -> Option<Ready> {
+        self.ready.pop_front()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::Buffer;
+
+    fn two_directories() -> Isolation {
+        let mut isolation = Isolation::new(Vec::new(), true);
+        isolation.add(Path::new("/data"));
+        isolation.add(Path::new("/data/other"));
+        isolation
+    }
+
+    /// Submits an operation. Returns whether it starts at once.
+    fn starts(isolation: &mut Isolation, index: usize, op: Op) -> bool {
+        assert!(isolation.submit(OpId(index as u64), op).is_none());
+        isolation.next_ready().is_some()
+    }
+
+    /// Ends an operation. Returns the one whose turn has come.
+    fn end(isolation: &mut Isolation, index: usize, outcome: Outcome) -> Option<usize> {
+        isolation.finish(&Completion { id: OpId(index as u64), result: Ok(outcome), buffer: Buffer::None });
+        isolation.next_ready().map(|ready| ready.id.index())
+    }
+
+    #[test]
+    fn a_directory_at_its_quota_holds_up_only_its_own_changes() {
+        let mut isolation = two_directories();
+        let make = |path: &str| Op::MakeDir { path: path.into() };
+        let quota = WORKERS_PER_DIRECTORY;
+        assert!((0..quota).all(|index| starts(&mut isolation, index, make("/data/t-0"))));
+        assert!(!starts(&mut isolation, quota, make("/data/t-1")));
+        assert!(starts(&mut isolation, quota + 1, make("/data/other/t-2")));
+        let open = Op::Open { path: "/data/t-0/0.log".into(), mode: OpenMode::Direct };
+        assert!(starts(&mut isolation, quota + 2, open));
+        assert_eq!(end(&mut isolation, quota + 1, Outcome::Done), None);
+        assert_eq!(end(&mut isolation, 0, Outcome::Done), Some(quota));
+    }
+
+    #[test]
+    fn with_several_directories_buffered_writes_stay_away_from_kernel_workers() {
+        let (mut isolation, file) = (two_directories(), FileId(7));
+        assert!(starts(&mut isolation, 0, Op::Open { path: "/data/a".into(), mode: OpenMode::WriteBehind }));
+        end(&mut isolation, 0, Outcome::File(file));
+        isolation.submit_gathered(OpId(1), file, 0, vec![Bytes::from_static(b"commit")]);
+        assert!(matches!(isolation.next_ready(), Some(Ready { request: Request::Thread(_), .. })));
+    }
+
+    #[test]
+    fn a_file_is_closed_after_the_operations_on_it() {
+        let (mut isolation, file) = (two_directories(), FileId(7));
+        assert!(starts(&mut isolation, 0, Op::Open { path: "/data/a".into(), mode: OpenMode::WriteBehind }));
+        end(&mut isolation, 0, Outcome::File(file));
+        assert!(starts(&mut isolation, 1, Op::Sync { file }));
+        assert!(starts(&mut isolation, 2, Op::Truncate { file, len: 0 }));
+        assert!(!starts(&mut isolation, 3, Op::CloseFile { file }));
+        assert_eq!(end(&mut isolation, 2, Outcome::Done), None);
+        assert_eq!(end(&mut isolation, 1, Outcome::Done), Some(3));
+    }
+}

@@ -1,0 +1,97 @@
+//! One commit's bytes on their way to a journal file.
+
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::appender::Journal;
+use super::commit::{self, Entry, Follows};
+use super::file::Lane;
+use super::space::Slot;
+use crate::bounds::{COMMIT_PATIENCE_MS, GATHERED_PARTS_MAX, JOURNAL_RETRY_MS};
+use crate::error::{IoFailure, is_no_space};
+use crate::io::{AlignedBuf, PAGE_BYTES};
+
+static ZEROS: [u8; PAGE_BYTES] = [0; PAGE_BYTES];
+
+/// A commit, padded to whole pages.
+pub(super) enum Encoded {
+    Copied(Bytes),
+    /// Header and table, the batches where they lie in their tail chunks, and padding: the kernel makes the only copy.
+    Gathered(Vec<Bytes>),
+}
+
+impl Encoded {
+    /// Returns the commit of `padded` bytes, and its checksum.
+    pub fn new(journal: &Journal, follows: Follows, entries: &[Entry], padded: usize) -> (Encoded, u32) {
+        let id = journal.settings.journal;
+        if journal.lane() == Lane::Durable || entries.len() + 2 > GATHERED_PARTS_MAX {
+            let mut target = AlignedBuf::recycled(padded);
+            let crc = commit::encode(&mut target, id, follows, entries).crc;
+            return (Encoded::Copied(target.freeze().slice(..padded)), crc);
+        }
+        let mut front = vec![0; commit::front_bytes(entries.len())];
+        let crc = commit::encode_front(&mut front, id, follows, entries).crc;
+        let mut parts = Vec::with_capacity(entries.len() + 2);
+        parts.push(Bytes::from(front));
+        parts.extend(entries.iter().map(|entry| entry.bytes.clone()));
+        let used: usize = parts.iter().map(Bytes::len).sum();
+        parts.push(Bytes::from_static(&ZEROS[..padded - used]));
+        (Encoded::Gathered(parts), crc)
+    }
+
+    /// Writes it, and waits for room if need be: a copy-on-write file system (btrfs, ZFS) needs some even to overwrite. All of
+    /// it is written again then, so nothing depends on what the failed write left.
+    ///
+    /// # Errors
+    /// As write(2). ENOSPC only when the journal closes or is fenced meanwhile.
+    pub async fn write(self, journal: Rc<Journal>, slot: Slot) -> io::Result<()> {
+        match self.write_once(&journal, &slot).await {
+            Err(error) if is_no_space(&error) => {
+                Box::pin(self.write_when_there_is_room(&journal, &slot, error)).await
+            }
+            outcome => outcome,
+        }
+    }
+
+    async fn write_once(&self, journal: &Journal, slot: &Slot) -> io::Result<()> {
+        let Slot { file, position, .. } = slot;
+        match self {
+            Encoded::Copied(bytes) if journal.lane() == Lane::Durable => {
+                journal.settings.room.awaited(file.write_at(bytes.clone(), *position, true)).await
+            }
+            Encoded::Copied(bytes) => file.write_at(bytes.clone(), *position, false).await,
+            Encoded::Gathered(parts) => file.write_gathered(parts, *position).await,
+        }
+    }
+
+    async fn write_when_there_is_room(
+        &self,
+        journal: &Journal,
+        slot: &Slot,
+        mut error: io::Error,
+    ) -> io::Result<()> {
+        let _blocked = journal.settings.room.block_commit();
+        let began = journal.io.now();
+        let outcome = loop {
+            if !is_no_space(&error) || journal.closing.get() || journal.failure().is_some() {
+                // No room was made.
+                journal.settings.room.set_full(true);
+                break Err(error);
+            }
+            if journal.io.now().since(began) >= Duration::from_millis(COMMIT_PATIENCE_MS) {
+                journal.stuck.replace(Some(IoFailure::new("commit to", &*slot.path, error)));
+                journal.work.notify_all();
+            }
+            journal.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+            match self.write_once(journal, slot).await {
+                Ok(()) => break Ok(()),
+                Err(again) => error = again,
+            }
+        };
+        journal.stuck.take();
+        outcome
+    }
+}
