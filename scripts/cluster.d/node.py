@@ -109,6 +109,16 @@ class Node:
         except subprocess.TimeoutExpired:
             raise HarnessError(f"{self.name} did not stop within {STOP_DEADLINE_S} s, see {self.log}") from None
 
+    def stop(self) -> None:
+        """A clean shutdown, after which it is not expected to run."""
+        self.ask_to_stop()
+        self.await_stop()
+        assert self.process is not None
+        # A JVM ends with the code of the signal.
+        if self.process.returncode not in (0, 128 + signal.SIGTERM):
+            raise HarnessError(f"{self.name} stopped with code {self.process.returncode}, see {self.log}")
+        self.process = None
+
     def discard(self) -> None:
         """Ends it in whatever way, if it still runs."""
         if self.process is not None and self.process.poll() is None:
@@ -152,10 +162,14 @@ class ZooKeeper(Node):
 
 
 class Broker(Node):
-    """A broker with the same settings whichever kind it is, and with so many log directories."""
+    """A broker with the same settings whichever kind it is, and with so many log directories.
+
+    The kinds are thalweg (the program under test), kafka, and older: the Thalweg server that `older_server` names.
+    """
 
     def __init__(self, home: Path, number: int, kind: str, port: int, settings: dict[str, object],
-                 jvm: list[str] | None = None, disks: int = 1, place: Place = LOOPBACK, java_options: Sequence[str] = ()) -> None:
+                 jvm: list[str] | None = None, disks: int = 1, place: Place = LOOPBACK, java_options: Sequence[str] = (),
+                 older_server: str | None = None) -> None:
         self.id, self.kind = number, kind
         self.disks = [home / f"data-{number}-{disk}" for disk in range(disks)]
         # Each in a rack of its own: consumers that name one read from the replica there.
@@ -168,6 +182,8 @@ class Broker(Node):
             "thalweg": ["env", f"KAFKA_OPTS={' '.join(java_options)}", program("thalweg-server"), config],
             "kafka": [*(jvm or java("384m")), *java_options, "kafka.Kafka", config],
         }
+        if older_server:
+            self.commands["older"] = ["env", f"KAFKA_OPTS={' '.join(java_options)}", older_server, config]
         super().__init__(f"broker {number} ({kind})", port, self.commands[kind], home / f"broker-{number}.log", place)
 
     def become(self, kind: str) -> None:

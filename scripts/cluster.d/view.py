@@ -24,6 +24,8 @@ class Partition:
     leader: int
     replicas: frozenset[int]
     in_sync: frozenset[int]
+    # The replicas in the order in which they are preferred as leaders.
+    order: tuple[int, ...]
 
     def __str__(self) -> str:
         return f"{self.number}: leader {self.leader}, in sync {sorted(self.in_sync)} of {sorted(self.replicas)}"
@@ -41,21 +43,26 @@ class View:
         return f"brokers {sorted(self.brokers)}, controller {self.controller}, partitions {partitions or 'none'}"
 
 
-def look(broker: Broker, topic: str) -> View | None:
-    """Metadata v4 of one broker; None if it does not answer."""
+def read_partition(reader: wire.Reader) -> Partition:
+    _error, number, leader = reader.i16(), reader.i32(), reader.i32()
+    replicas, in_sync = reader.array(wire.Reader.i32), reader.array(wire.Reader.i32)
+    return Partition(number, leader, frozenset(replicas), frozenset(in_sync), tuple(replicas))
+
+
+def look(broker: Broker, topic: str | None) -> View | None:
+    """Metadata v4 of one broker, for one topic or for all; None if it does not answer."""
+    asked = struct.pack(">i", -1) if topic is None else wire.array([wire.string(topic)])
     try:
         with wire.Connection(broker.address, timeout_s=5) as connection:
-            reader = connection.ask(wire.METADATA, 4, wire.array([wire.string(topic)]) + b"\0")
+            reader = connection.ask(wire.METADATA, 4, asked + b"\0")
     except SILENT:
         return None
     reader.i32()
     brokers = reader.array(lambda r: (r.i32(), r.string(), r.i32(), r.string()))
     reader.string()
     controller = reader.i32()
-    numbers = lambda r: frozenset(r.array(wire.Reader.i32))  # noqa: E731
-    partition = lambda r: (r.i16(), Partition(r.i32(), r.i32(), numbers(r), numbers(r)))  # noqa: E731
-    topics = reader.array(lambda r: (r.i16(), r.string(), r.i8(), r.array(partition)))
-    partitions = (found for _, _, _, partitions in topics for _, found in partitions)
+    topics = reader.array(lambda r: (r.i16(), r.string(), r.i8(), r.array(read_partition)))
+    partitions = (found for _, _, _, partitions in topics for found in partitions)
     return View(frozenset(id for id, *_ in brokers), controller, tuple(sorted(partitions, key=lambda found: found.number)))
 
 
