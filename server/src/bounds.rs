@@ -366,6 +366,9 @@ pub const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
 /// Notices of changed configurations are kept for as long, as Kafka does: every broker has seen them by then.
 pub const CONFIG_NOTICES_KEPT: Duration = Duration::from_secs(15 * 60);
 
+/// A topic's assignment and settings in ZooKeeper, bytes. The rest of a request is for paths and ACLs.
+pub const TOPIC_NODES_BYTES_MAX: usize = ZOOKEEPER_REQUEST_BYTES_MAX - (8 << 10);
+
 /// Pause of a controller before it tries again what has failed.
 pub const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
 

@@ -145,6 +145,7 @@ fn told(elected: Vec<cluster::Elected>) -> ElectLeadersResponse {
 fn message(error: ResponseError) -> &'static str {
     match error {
         ResponseError::UnknownTopicOrPartition => "The partition does not exist.",
+        ResponseError::InvalidTopicException => "The topic is being deleted",
         ResponseError::ElectionNotNeeded => "Leader election not needed for topic partition.",
         ResponseError::PreferredLeaderNotAvailable => "The preferred leader was not available.",
         _ => "Eligible topic partition leaders are not available.",

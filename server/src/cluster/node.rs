@@ -20,6 +20,8 @@ pub mod path {
     pub const BROKER_SEQUENCE: &str = "/brokers/seqid";
     pub const TOPICS: &str = "/brokers/topics";
     pub const DELETE_TOPICS: &str = "/admin/delete_topics";
+    pub const REASSIGN_PARTITIONS: &str = "/admin/reassign_partitions";
+    pub const PREFERRED_ELECTION: &str = "/admin/preferred_replica_election";
     pub const CONFIG_CHANGES: &str = "/config/changes";
     pub const CLUSTER_ID: &str = "/cluster/id";
     pub const PRODUCER_IDS: &str = "/latest_producer_id_block";
@@ -69,6 +71,10 @@ pub mod path {
     /// `entity`: `topics/T`, `brokers/1`, `brokers/<default>` and the like.
     pub fn config(entity: &str) -> String {
         format!("/config/{entity}")
+    }
+
+    pub fn topic_config(name: &str) -> String {
+        config(&format!("topics/{name}"))
     }
 
     pub fn delete_topic(name: &str) -> String {
@@ -269,6 +275,24 @@ pub struct LogDirEventNode {
     pub broker: i32,
     /// 1: a log directory has failed.
     pub event: i32,
+}
+
+/// `/admin/reassign_partitions` and `/admin/preferred_replica_election`, which tools write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlanNode {
+    #[serde(default)]
+    pub version: i32,
+    pub partitions: Vec<PlannedPartition>,
+}
+
+/// An entry of a [`PlanNode`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedPartition {
+    pub topic: String,
+    pub partition: i32,
+    /// The target of a reassignment; an election has none.
+    #[serde(default)]
+    pub replicas: Vec<i32>,
 }
 
 /// `/latest_producer_id_block`

@@ -26,13 +26,15 @@ use thalweg_engine::reactor::sync::Semaphore;
 use uuid::Uuid;
 
 use super::Metadata;
-use super::creation::{self, Creation, CreationError, CreationFault, MetricNames, TopicSpec};
+use super::creation::{
+    self, Creation, CreationError, CreationFault, MetricNames, PartitionBudget, TopicSpec,
+};
 use super::election::{self, elect};
 use super::fold::{Contradiction, Fold};
 use super::image::{MetadataImage, Topic};
 use super::producer_id::block_start;
-use super::{remains, snapshot};
-use crate::bounds::{PARTITIONS_PER_CREATION_MAX, PRODUCER_ID_BLOCK, TOPIC_CREATIONS_MAX, TOPICS_PER_TURN};
+use super::{deletion, remains, snapshot};
+use crate::bounds::{PRODUCER_ID_BLOCK, TOPIC_CREATIONS_MAX, TOPICS_PER_TURN};
 use crate::scatter::join_some;
 
 /// Where changes become durable.
@@ -200,14 +202,10 @@ impl<S: Source, H: Shards> Controller<S, H> {
         fold: &mut Fold,
     ) -> (Vec<Result<Arc<Topic>, CreationError>>, Vec<MetadataRecord>) {
         let mut names = MetricNames::of(fold.image());
-        let mut partitions_left = PARTITIONS_PER_CREATION_MAX;
+        let mut budget = PartitionBudget::default();
         let mut all = Vec::new();
         let mut plan = |spec: &TopicSpec| {
-            // Before anything that costs time: the bound is one on the work that a request makes, too. As in
-            // KRaft, what turns out to be wrong counts.
-            partitions_left = partitions_left
-                .checked_sub(creation::partitions_asked(spec, &fold.image().config).max(1))
-                .ok_or_else(creation::too_many_partitions)?;
+            budget.spend(spec, &fold.image().config)?;
             let id = self.new_topic_id(fold.image());
             let records = creation::plan(spec, id, fold.image(), &names)?;
             let topic = fold.topic_after(id, &records).map_err(ChangeError::from)?;
@@ -303,19 +301,15 @@ impl<S: Source, H: Shards> Controller<S, H> {
         let _turn = self.turn.acquire(1).await;
         let mut fold = self.fold();
         let mut records = Vec::new();
-        let mut delete = |topic: &TopicRef| {
-            let image = fold.image();
-            let (found, unknown) = match topic {
-                TopicRef::Name(name) => (image.topic(name), DeletionError::UnknownName),
-                TopicRef::Id(id) => (image.topic_by_id(*id), DeletionError::UnknownId),
-            };
-            let topic = Arc::clone(found.ok_or(unknown)?);
+        let found = deletion::validate(&topics, fold.image());
+        let mut delete = |found: Result<(String, Uuid), DeletionError>| {
+            let topic = Arc::clone(fold.image().topic_by_id(found?.1).ok_or(DeletionError::UnknownId)?);
             let removal = RemoveTopicRecord { topic_id: topic.id }.into();
             fold.apply(&removal).map_err(ChangeError::from)?;
             records.push(removal);
             Ok(topic)
         };
-        let answers: Vec<Result<Arc<Topic>, DeletionError>> = topics.iter().map(&mut delete).collect();
+        let answers: Vec<Result<Arc<Topic>, DeletionError>> = found.into_iter().map(&mut delete).collect();
         let deleted: Vec<Arc<Topic>> = answers.iter().flatten().map(Arc::clone).collect();
         if deleted.is_empty() {
             return answers;

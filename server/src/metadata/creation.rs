@@ -1,4 +1,4 @@
-//! A topic about to be created: checked against the image as Kafka checks, and put into records.
+//! A topic about to be created: validated as Kafka does it, in both modes, and put into a standalone broker's records.
 //!
 //! Order and wording of the checks follow `ZkAdminManager.createTopics` and
 //! `AdminZkClient.validateTopicCreate` of Kafka 3.2.0, where several things are wrong at once; unknown
@@ -12,6 +12,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
 use uuid::Uuid;
 
+use super::catalog::{Catalog, ReplicaLayout, check_replication_factor};
 use super::image::MetadataImage;
 use super::name::{METADATA_TOPIC, check_topic_name};
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, PARTITIONS_PER_CREATION_MAX};
@@ -33,6 +34,15 @@ impl TopicSpec {
     pub fn with_defaults(name: String) -> TopicSpec {
         TopicSpec { name, partitions: -1, replication_factor: -1, ..TopicSpec::default() }
     }
+}
+
+/// A topic that has passed validation.
+#[derive(Debug, Clone)]
+pub struct NewTopic {
+    pub layout: ReplicaLayout,
+    /// The settings that the client gave.
+    pub overrides: BTreeMap<String, String>,
+    pub config: Arc<TopicConfig>,
 }
 
 /// A topic that was created, or would be.
@@ -73,6 +83,10 @@ impl CreationError {
         CreationError { fault, message: message.into() }
     }
 
+    pub fn exists(topic: &str) -> CreationError {
+        CreationError::new(CreationFault::Exists, format!("Topic '{topic}' already exists."))
+    }
+
     /// Kafka's code.
     pub fn code(&self) -> ResponseError {
         match self.fault {
@@ -97,7 +111,7 @@ fn refuse<T>(fault: CreationFault, message: impl Into<String>) -> Result<T, Crea
 
 /// Names of topics by what their metrics are called: `a.b` and `a_b` would have metrics of one name.
 #[derive(Default)]
-pub(super) struct MetricNames(HashMap<String, Vec<String>>);
+pub struct MetricNames(HashMap<String, Vec<String>>);
 
 impl MetricNames {
     pub(super) fn of(image: &MetadataImage) -> MetricNames {
@@ -106,7 +120,7 @@ impl MetricNames {
         names
     }
 
-    pub(super) fn insert(&mut self, topic: &str) {
+    pub fn insert(&mut self, topic: &str) {
         if let Some(metric) = MetricNames::metric(topic) {
             self.0.entry(metric).or_default().push(topic.to_owned());
         }
@@ -123,27 +137,42 @@ impl MetricNames {
     }
 }
 
-/// The records that make the topic that `spec` describes, under `id`, if nothing speaks against it in
-/// `image`, whose topics `names` has.
+/// The partitions that one request has asked for. It bounds the work and the memory that the request takes.
+#[derive(Default)]
+pub struct PartitionBudget {
+    spent: usize,
+}
+
+impl PartitionBudget {
+    /// Call it before [`validate`]. As in KRaft, a topic counts even if it then turns out to be invalid.
+    ///
+    /// # Errors
+    /// If the request would exceed [`PARTITIONS_PER_CREATION_MAX`].
+    pub fn spend(&mut self, spec: &TopicSpec, config: &BrokerConfig) -> Result<(), CreationError> {
+        let spent = self.spent + partitions_asked(spec, config).max(1);
+        if spent > PARTITIONS_PER_CREATION_MAX {
+            return Err(too_many_partitions());
+        }
+        self.spent = spent;
+        Ok(())
+    }
+}
+
+/// Validates one topic of a CreateTopics request. `names` has the topics of `catalog` and those accepted before this one.
 ///
 /// # Errors
 /// What Kafka would say.
-pub(super) fn plan(
+pub fn validate(
     spec: &TopicSpec,
-    id: Uuid,
-    image: &MetadataImage,
+    catalog: &impl Catalog,
     names: &MetricNames,
-) -> Result<Vec<MetadataRecord>, CreationError> {
-    let config = &image.config;
-    if image.topic(&spec.name).is_some() {
-        return refuse(CreationFault::Exists, format!("Topic '{}' already exists.", spec.name));
-    }
-    if image.withheld.contains(&spec.name) {
-        let why = format!(
-            "Directories of a topic '{}' are in log.dirs and not served: the server's log says why.",
-            spec.name
-        );
-        return refuse(CreationFault::Storage, why);
+) -> Result<NewTopic, CreationError> {
+    match catalog.summary(&spec.name) {
+        Some(there) if there.is_deleting => {
+            return refuse(CreationFault::Exists, format!("Topic '{}' is marked for deletion.", spec.name));
+        }
+        Some(_) => return Err(CreationError::exists(&spec.name)),
+        None => {}
     }
     if spec.name == METADATA_TOPIC {
         return refuse(
@@ -151,27 +180,42 @@ pub(super) fn plan(
             format!("Creation of internal topic {METADATA_TOPIC} is prohibited."),
         );
     }
-    let overrides = overrides(spec)?;
-    let count = match spec.assignments.is_empty() {
-        true => counted(spec, config)?,
-        false => spec.assignments.len(),
-    };
-    if count > PARTITIONS_PER_CREATION_MAX {
+    let (overrides, brokers) = (overrides(spec)?, catalog.live_brokers());
+    let spread = spec.assignments.is_empty().then(|| spread(spec, catalog.config(), &brokers)).transpose()?;
+    if partitions_asked(spec, catalog.config()) > PARTITIONS_PER_CREATION_MAX {
         return Err(too_many_partitions());
     }
     check_topic_name(&spec.name).map_err(|message| CreationError::new(CreationFault::Name, message))?;
     check_collision(&spec.name, names)?;
-    if !spec.assignments.is_empty() {
-        check_assignments(&spec.assignments, image.broker.id)?;
+    let layout = spread.map_or_else(|| given(&spec.assignments, &brokers), Ok)?;
+    let config = catalog.config().topic_config(&overrides);
+    let config = config.map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
+    Ok(NewTopic { layout, overrides, config })
+}
+
+/// The records with which a standalone broker makes the topic under `id`.
+///
+/// # Errors
+/// As [`validate`].
+pub(super) fn plan(
+    spec: &TopicSpec,
+    id: Uuid,
+    image: &MetadataImage,
+    names: &MetricNames,
+) -> Result<Vec<MetadataRecord>, CreationError> {
+    if image.withheld.contains(&spec.name) && image.topic(&spec.name).is_none() {
+        let why = format!(
+            "Directories of a topic '{}' are in log.dirs and not served: the server's log says why.",
+            spec.name
+        );
+        return refuse(CreationFault::Storage, why);
     }
-    let resolved = config
-        .topic_config(&overrides)
-        .map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
-    Ok(records(&spec.name, id, &resolved, count, image.broker.id))
+    let topic = validate(spec, image, names)?;
+    Ok(records(&spec.name, id, &topic.config, topic.layout.partitions(), image.broker.id))
 }
 
 /// How many partitions `spec` asks for; 0 where it makes no sense.
-pub(super) fn partitions_asked(spec: &TopicSpec, config: &BrokerConfig) -> usize {
+fn partitions_asked(spec: &TopicSpec, config: &BrokerConfig) -> usize {
     let asked = if spec.partitions == -1 { config.partitions_default } else { spec.partitions };
     match spec.assignments.is_empty() {
         true => usize::try_from(asked).unwrap_or(0),
@@ -179,8 +223,7 @@ pub(super) fn partitions_asked(spec: &TopicSpec, config: &BrokerConfig) -> usize
     }
 }
 
-/// What more than [`PARTITIONS_PER_CREATION_MAX`] in one request are refused with.
-pub(super) fn too_many_partitions() -> CreationError {
+fn too_many_partitions() -> CreationError {
     CreationError::new(CreationFault::Policy, "Excessively large number of partitions per request.")
 }
 
@@ -209,23 +252,18 @@ fn overrides(spec: &TopicSpec) -> Result<BTreeMap<String, String>, CreationError
     Ok(spec.configs.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect())
 }
 
-fn counted(spec: &TopicSpec, config: &BrokerConfig) -> Result<usize, CreationError> {
+fn spread(spec: &TopicSpec, config: &BrokerConfig, brokers: &[i32]) -> Result<ReplicaLayout, CreationError> {
     let replicas = match spec.replication_factor {
         -1 => config.replication_factor_default,
         replicas => replicas,
     };
-    let count = partitions_asked(spec, config);
-    if count == 0 {
+    let (partitions, replicas) = (partitions_asked(spec, config), usize::try_from(replicas).unwrap_or(0));
+    if partitions == 0 {
         return refuse(CreationFault::Partitions, "Number of partitions must be larger than 0.");
     }
-    match replicas {
-        ..=0 => refuse(CreationFault::ReplicationFactor, "Replication factor must be larger than 0."),
-        1 => Ok(count),
-        more => refuse(
-            CreationFault::ReplicationFactor,
-            format!("Replication factor: {more} larger than available brokers: 1."),
-        ),
-    }
+    check_replication_factor(replicas, brokers)
+        .map_err(|message| CreationError::new(CreationFault::ReplicationFactor, message))?;
+    Ok(ReplicaLayout::Spread { partitions, replicas })
 }
 
 fn check_collision(name: &str, names: &MetricNames) -> Result<(), CreationError> {
@@ -237,9 +275,9 @@ fn check_collision(name: &str, names: &MetricNames) -> Result<(), CreationError>
     refuse(CreationFault::Name, message)
 }
 
-fn check_assignments(assignments: &[(i32, Vec<i32>)], broker: i32) -> Result<(), CreationError> {
+fn given(assignments: &[(i32, Vec<i32>)], brokers: &[i32]) -> Result<ReplicaLayout, CreationError> {
     let fault = CreationFault::Assignment;
-    let partitions: BTreeSet<i32> = assignments.iter().map(|(partition, _)| *partition).collect();
+    let partitions: BTreeMap<i32, Vec<i32>> = assignments.iter().cloned().collect();
     if assignments.iter().any(|(_, replicas)| replicas.len() != assignments[0].1.len()) {
         return refuse(fault, "All partitions should have the same number of replicas");
     }
@@ -250,18 +288,18 @@ fn check_assignments(assignments: &[(i32, Vec<i32>)], broker: i32) -> Result<(),
         if replicas.is_empty() {
             return refuse(fault, "The manual partition assignment includes an empty replica list.");
         }
-        if let Some(stranger) = replicas.iter().find(|replica| **replica != broker) {
+        if let Some(unknown) = replicas.iter().find(|replica| !brokers.contains(replica)) {
             let message = format!(
-                "The manual partition assignment includes broker {stranger}, but no such broker is registered."
+                "The manual partition assignment includes broker {unknown}, but no such broker is registered."
             );
             return refuse(fault, message);
         }
     }
-    if partitions.len() != assignments.len() || !partitions.iter().copied().eq((0..).take(assignments.len()))
+    if partitions.len() != assignments.len() || !partitions.keys().copied().eq((0..).take(assignments.len()))
     {
         return refuse(fault, "partitions should be a consecutive 0-based integer sequence");
     }
-    Ok(())
+    Ok(ReplicaLayout::Given(partitions.into_values().collect()))
 }
 
 /// The records that make a topic, in the order in which a controller writes them.
@@ -307,65 +345,11 @@ pub(super) fn partition_record(partition_id: i32, topic_id: Uuid, broker: i32) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::Topic;
-
-    fn image(names: &[&str]) -> MetadataImage {
-        let specs = names.iter().map(|name| spec(name)).collect::<Vec<_>>();
-        MetadataImage::sample(7, &[("num.partitions", "3")]).with_topics(&specs)
-    }
-
-    /// The topic as it is then.
-    fn planned(spec: &TopicSpec, image: &MetadataImage) -> Result<Arc<Topic>, CreationError> {
-        let records = plan(spec, Uuid::from_u128(5), image, &MetricNames::of(image))?;
-        let after = image.clone().after(&records);
-        Ok(Arc::clone(after.topic_by_id(Uuid::from_u128(5)).unwrap()))
-    }
-
-    fn spec(name: &str) -> TopicSpec {
-        TopicSpec::with_defaults(name.to_owned())
-    }
-
-    fn refusal(spec: &TopicSpec) -> (CreationFault, String) {
-        let error = planned(spec, &image(&["t1", "co.l"])).unwrap_err();
-        (error.fault, error.message)
-    }
-
-    #[test]
-    fn defaults_come_from_the_broker() {
-        let topic = planned(&spec("t"), &image(&[])).unwrap();
-        assert_eq!((topic.partitions.len(), topic.name.as_str()), (3, "t"));
-    }
-
-    #[test]
-    fn refusals_are_those_of_kafka() {
-        use CreationFault::*;
-        let said = |fault, message: &str| (fault, message.to_owned());
-        assert_eq!(refusal(&spec("t1")), said(Exists, "Topic 't1' already exists."));
-        assert_eq!(refusal(&spec("co_l")), said(Name, "Topic 'co_l' collides with existing topics: co.l"));
-        assert_eq!(refusal(&spec("..")), said(Name, "Topic name cannot be \".\" or \"..\""));
-        let partitions = |partitions| refusal(&TopicSpec { partitions, ..spec("x") });
-        assert_eq!(partitions(0), said(Partitions, "Number of partitions must be larger than 0."));
-        assert_eq!(partitions(-5), said(Partitions, "Number of partitions must be larger than 0."));
-        assert_eq!(partitions(i32::MAX), said(Policy, "Excessively large number of partitions per request."));
-        let factor = |replication_factor| refusal(&TopicSpec { replication_factor, ..spec("x") });
-        assert_eq!(factor(0), said(ReplicationFactor, "Replication factor must be larger than 0."));
-        assert_eq!(
-            factor(2),
-            said(ReplicationFactor, "Replication factor: 2 larger than available brokers: 1.")
-        );
-        let nulls = TopicSpec { configs: vec![("retention.ms".into(), None)], ..spec("x") };
-        assert_eq!(
-            refusal(&nulls),
-            said(Request, "Null value not supported for topic configs : retention.ms")
-        );
-        let unknown = TopicSpec { configs: vec![("nope".into(), Some("1".into()))], ..spec("x") };
-        assert_eq!(refusal(&unknown), said(Config, "Unknown topic config name: nope"));
-        assert_eq!(refusal(&spec(METADATA_TOPIC)).0, Request);
-    }
 
     #[test]
     fn names_collide_where_their_metrics_would() {
-        let names = MetricNames::of(&image(&["a.b", "plain"]));
+        let specs = ["a.b", "plain"].map(|name| TopicSpec::with_defaults(name.to_owned()));
+        let names = MetricNames::of(&MetadataImage::sample(7, &[]).with_topics(&specs));
         assert_eq!(names.colliding("a_b"), ["a.b"]);
         assert_eq!(names.colliding("a.b"), ["a.b"]);
         assert!(names.colliding("a.c").is_empty() && names.colliding("plain").is_empty());
@@ -373,21 +357,8 @@ mod tests {
     }
 
     #[test]
-    fn assignments_must_name_this_broker_once_per_partition() {
-        let assigned =
-            |assignments: &[(i32, Vec<i32>)]| TopicSpec { assignments: assignments.to_vec(), ..spec("x") };
-        let good = planned(&assigned(&[(1, vec![7]), (0, vec![7])]), &image(&[])).unwrap();
-        assert_eq!(good.partitions.len(), 2);
-        let said = |assignments: &[(i32, Vec<i32>)]| refusal(&assigned(assignments)).1;
-        assert_eq!(said(&[(1, vec![7])]), "partitions should be a consecutive 0-based integer sequence");
-        assert_eq!(
-            said(&[(0, vec![7]), (1, vec![7, 8])]),
-            "All partitions should have the same number of replicas"
-        );
-        assert!(said(&[(0, vec![7, 7])]).starts_with("Duplicate replica assignment found"));
-        assert!(said(&[(0, vec![])]).contains("empty replica list"));
-        assert!(said(&[(0, vec![8])]).contains("broker 8"));
-        let both = TopicSpec { partitions: 1, ..assigned(&[(0, vec![7])]) };
-        assert!(refusal(&both).1.starts_with("Both numPartitions"));
+    fn an_assignment_is_ordered_by_partition() {
+        let layout = given(&[(1, vec![1, 2]), (0, vec![2, 1])], &[1, 2]);
+        assert_eq!(layout, Ok(ReplicaLayout::Given(vec![vec![2, 1], vec![1, 2]])));
     }
 }

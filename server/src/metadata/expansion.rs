@@ -1,4 +1,4 @@
-//! More partitions for a topic: checked against the image as Kafka checks, and put into records.
+//! More partitions for a topic: validated as Kafka does it, in both modes, and put into a standalone broker's records.
 //!
 //! Order and wording follow `ZkAdminManager.createPartitions` of Kafka 3.2.0. Pure: nothing is written here.
 
@@ -9,6 +9,7 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::metadata_record::MetadataRecord;
 
+use super::catalog::{Catalog, ReplicaLayout, check_replication_factor};
 use super::controller::ChangeError;
 use super::creation;
 use super::image::{MetadataImage, Topic};
@@ -42,6 +43,13 @@ pub enum ExpansionError {
     Moving(String),
     #[error("Excessively large number of partitions per request.")]
     TooMany,
+    #[error("The topic is queued for deletion.")]
+    Deleting,
+    #[error("{0}")]
+    ReplicationFactor(String),
+    /// The assignment would not fit into its ZooKeeper node.
+    #[error("{0}")]
+    TooLarge(String),
     #[error(transparent)]
     Change(#[from] ChangeError),
 }
@@ -55,41 +63,69 @@ impl ExpansionError {
             ExpansionError::Fewer { .. } | ExpansionError::Same(_) => ResponseError::InvalidPartitions,
             ExpansionError::Assignment(_) => ResponseError::InvalidReplicaAssignment,
             ExpansionError::Moving(_) => ResponseError::ReassignmentInProgress,
-            ExpansionError::TooMany => ResponseError::PolicyViolation,
+            ExpansionError::TooMany | ExpansionError::TooLarge(_) => ResponseError::PolicyViolation,
+            ExpansionError::Deleting => ResponseError::InvalidTopicException,
+            ExpansionError::ReplicationFactor(_) => ResponseError::InvalidReplicationFactor,
             ExpansionError::Change(error) => error.code(),
         }
     }
 }
 
-/// The topic as it is, and the records of its new partitions. `room` is how many the request may still ask for.
+/// Validates one topic of a CreatePartitions request, and says where the new partitions go. `room` is how many the request
+/// may still ask for.
 ///
 /// # Errors
 /// What Kafka would say.
-pub(super) fn plan(
+pub fn validate(
     expansion: &Expansion,
-    image: &MetadataImage,
+    catalog: &impl Catalog,
     room: usize,
-) -> Result<(Arc<Topic>, Vec<MetadataRecord>), ExpansionError> {
-    let topic =
-        image.topic(&expansion.topic).ok_or_else(|| ExpansionError::NoTopic(expansion.topic.clone()))?;
-    if topic.is_internal() {
-        return Err(ExpansionError::Internal(topic.name.clone()));
+) -> Result<ReplicaLayout, ExpansionError> {
+    let name = || expansion.topic.clone();
+    let topic = catalog.summary(&expansion.topic).ok_or_else(|| ExpansionError::NoTopic(name()))?;
+    if topic.is_deleting {
+        return Err(ExpansionError::Deleting);
     }
-    let there = topic.partitions.len();
+    if Topic::is_internal_name(&expansion.topic) {
+        return Err(ExpansionError::Internal(name()));
+    }
+    if topic.is_reassigning {
+        return Err(ExpansionError::Moving(name()));
+    }
+    let (there, replicas, brokers) = (topic.partitions, topic.replication_factor, catalog.live_brokers());
     let asked = usize::try_from(expansion.count).unwrap_or(0);
     let more = match asked.checked_sub(there) {
         None => return Err(ExpansionError::Fewer { there, asked: expansion.count }),
         Some(0) => return Err(ExpansionError::Same(there)),
         Some(more) => more,
     };
-    if let Some(assignments) = &expansion.assignments {
-        check_assignments(assignments, there..asked, 1, |id| id == image.broker.id)
-            .map_err(ExpansionError::Assignment)?;
-    }
-    if more > room {
-        return Err(ExpansionError::TooMany);
-    }
-    let new = (0..expansion.count).skip(there);
+    let layout = match &expansion.assignments {
+        Some(given) => {
+            check_assignments(given, there..asked, replicas, |id| brokers.contains(&id))
+                .map_err(ExpansionError::Assignment)?;
+            ReplicaLayout::Given(given.clone())
+        }
+        None => {
+            check_replication_factor(replicas, &brokers).map_err(ExpansionError::ReplicationFactor)?;
+            ReplicaLayout::Spread { partitions: more, replicas }
+        }
+    };
+    if more > room { Err(ExpansionError::TooMany) } else { Ok(layout) }
+}
+
+/// A standalone broker's topic as it is, and the records of its new partitions.
+///
+/// # Errors
+/// As [`validate`].
+pub(super) fn plan(
+    expansion: &Expansion,
+    image: &MetadataImage,
+    room: usize,
+) -> Result<(Arc<Topic>, Vec<MetadataRecord>), ExpansionError> {
+    validate(expansion, image, room)?;
+    let topic =
+        image.topic(&expansion.topic).ok_or_else(|| ExpansionError::NoTopic(expansion.topic.clone()))?;
+    let new = (0..expansion.count).skip(topic.partitions.len());
     let record = |index| creation::partition_record(index, topic.id, image.broker.id).into();
     Ok((Arc::clone(topic), new.map(record).collect()))
 }
@@ -98,7 +134,7 @@ pub(super) fn plan(
 ///
 /// # Errors
 /// Kafka's sentence.
-pub fn check_assignments(
+fn check_assignments(
     assignments: &[Vec<i32>],
     new: Range<usize>,
     replicas: usize,
@@ -150,59 +186,6 @@ pub fn check_assignments(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::creation::TopicSpec;
-
-    fn image() -> MetadataImage {
-        let spec = |name: &str| TopicSpec { partitions: 2, ..TopicSpec::with_defaults(name.to_owned()) };
-        MetadataImage::sample(7, &[]).with_topics(&[spec("t"), spec("__consumer_offsets")])
-    }
-
-    fn planned(count: i32, assignments: Option<&[&[i32]]>) -> Result<Vec<MetadataRecord>, ExpansionError> {
-        let assignments = assignments.map(|all| all.iter().map(|replicas| replicas.to_vec()).collect());
-        plan(&Expansion { topic: "t".to_owned(), count, assignments }, &image(), 100).map(|(_, new)| new)
-    }
-
-    #[test]
-    fn partitions_are_added_behind_those_that_are_there() {
-        let records = planned(4, Some(&[&[7], &[7]])).unwrap();
-        assert_eq!(records.len(), 2);
-        assert_eq!(image().after(&records).topic("t").unwrap().partitions.len(), 4);
-    }
-
-    /// With another number of partitions every group had another home, and none of
-    /// its members or offsets there.
-    #[test]
-    fn the_offsets_topic_keeps_its_partitions() {
-        let more = Expansion { topic: "__consumer_offsets".to_owned(), count: 3, assignments: None };
-        let refused = plan(&more, &image(), 100).unwrap_err();
-        assert_eq!(refused, ExpansionError::Internal("__consumer_offsets".to_owned()));
-        assert_eq!(refused.code(), ResponseError::InvalidRequest);
-    }
-
-    #[test]
-    fn refusals_are_those_of_kafka() {
-        let said =
-            |count, assignments: Option<&[&[i32]]>| planned(count, assignments).unwrap_err().to_string();
-        assert_eq!(said(1, None), "Topic currently has 2 partitions, which is higher than the requested 1.");
-        assert_eq!(
-            said(-3, None),
-            "Topic currently has 2 partitions, which is higher than the requested -3."
-        );
-        assert_eq!(said(2, None), "Topic already has 2 partitions.");
-        assert_eq!(
-            said(4, Some(&[&[7]])),
-            "Increasing the number of partitions by 2 but 1 assignments provided."
-        );
-        assert_eq!(said(3, Some(&[&[8]])), "Unknown broker(s) in replica assignment: 8.");
-        assert_eq!(
-            said(3, Some(&[&[7, 7]])),
-            "Duplicate brokers not allowed in replica assignment: 7, 7 for partition id 2."
-        );
-        assert_eq!(said(3, Some(&[&[]])), "Cannot have replication factor of 0 for partition id 2.");
-        assert_eq!(said(103, None), "Excessively large number of partitions per request.");
-        let unknown = Expansion { topic: "u".to_owned(), count: 1, assignments: None };
-        assert_eq!(plan(&unknown, &image(), 1).unwrap_err().to_string(), "The topic 'u' does not exist.");
-    }
 
     #[test]
     fn new_partitions_have_as_many_replicas_as_the_first() {

@@ -15,9 +15,11 @@ mod alteration;
 mod amend;
 mod batch;
 mod broker;
+mod catalog;
 mod changes;
 mod controller;
 mod creation;
+mod deletion;
 mod election;
 mod expansion;
 mod fold;
@@ -47,13 +49,18 @@ pub use alteration::{
     Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, settings_after,
 };
 pub use broker::{Broker, BrokerInfo, Endpoint};
+pub use catalog::{Catalog, ReplicaLayout, TopicSummary};
 pub use changes::{
     CONTROLLER_SHARD, ControllerSlot, alter_configs, bring_into_force, change_tokens, create_acls,
     create_partitions, create_topics, delete_acls, delete_topics, next_producer_id, set_quotas, set_users,
 };
 pub use controller::{ChangeError, DeletionError, TopicRef};
-pub use creation::{Creation, CreationError, CreationFault, TopicSpec};
-pub use expansion::{Expansion, ExpansionError, check_assignments};
+pub use creation::{
+    Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,
+    validate as validate_creation,
+};
+pub use deletion::validate as validate_deletion;
+pub use expansion::{Expansion, ExpansionError, validate as validate_expansion};
 pub use fold::{Change, Contradiction, PartitionChange};
 pub use image::{MetadataImage, Topic};
 pub use name::check_topic_name;

@@ -7,9 +7,11 @@ use std::sync::Arc;
 use thalweg_engine::reactor::Io;
 
 use super::fence::Fence;
-use super::reign::Reign;
+use super::reign::{Reign, Resigned};
 use crate::bounds::CONTROLLER_PAUSE;
+use crate::cluster::node::path;
 use crate::cluster::stale::Stale;
+use crate::scatter::first_of;
 use crate::security::Connector;
 use crate::zookeeper::{ZkError, ZooKeeper};
 
@@ -50,9 +52,15 @@ impl Candidate {
                     let reign =
                         Reign::new(io, zk, id, fence, Arc::clone(connector), Rc::clone(&self.may_lose));
                     self.reign.replace(Some(Rc::clone(&reign)));
-                    let resigned = reign.run().await;
+                    let watch = async {
+                        loop {
+                            self.vacant.marked().await;
+                            reign.changed(path::CONTROLLER);
+                        }
+                    };
+                    first_of(reign.run(), watch).await;
                     self.reign.replace(None);
-                    tracing::info!("[Controller id={id}] epoch {}: {resigned}", fence.epoch);
+                    tracing::info!("[Controller id={id}] epoch {}: {Resigned}", fence.epoch);
                     self.vacant.mark();
                 }
                 Err(ZkError::Closed) => return,

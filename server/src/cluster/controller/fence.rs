@@ -59,6 +59,17 @@ impl Fence {
         }
     }
 
+    /// Whether this election still stands. A later one is an event for `/controller_epoch`.
+    ///
+    /// # Errors
+    /// As [`ZkError`].
+    pub async fn stands(self, zk: &ZooKeeper) -> Result<bool, ZkError> {
+        let epoch = zk.patiently(|zk| zk.exists(path::CONTROLLER_EPOCH, true)).await?;
+        let controller = zk.patiently(|zk| zk.exists(path::CONTROLLER, false)).await?;
+        Ok(epoch.is_some_and(|stat| stat.version == self.version)
+            && controller.is_some_and(|stat| stat.owner == zk.credentials().id))
+    }
+
     /// Writes behind the fence; leaves at once, so that several can be under way.
     pub fn write(
         self,
@@ -74,6 +85,8 @@ impl Fence {
                 Err(failure) => Err(match (failure.at, failure.error) {
                     (Some(0), _) | (None, ZkError::SessionExpired | ZkError::Closed) => Unwritten::Fenced,
                     (Some(at), error) => Unwritten::At(at - 1, error),
+                    // It was never sent.
+                    (None, error @ ZkError::TooLarge(_)) => Unwritten::At(0, error),
                     (None, _) => Unwritten::Unknown,
                 }),
             }

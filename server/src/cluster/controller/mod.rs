@@ -19,18 +19,22 @@
 
 mod assignment;
 mod candidate;
+mod catalog;
 mod fence;
 mod outbox;
 mod partition;
 mod placement;
+mod producer_ids;
 mod reign;
 #[cfg(test)]
 mod simulation;
 mod state;
+#[cfg(test)]
+mod tests;
 mod topics;
 
 pub use assignment::Assignment;
 pub use candidate::Candidate;
 pub use reign::{Reign, Resigned};
 pub use state::{Election, MoveRefusal, refused_alteration};
-pub use topics::{NewTopic, Placement, TopicError};
+pub use topics::TopicError;

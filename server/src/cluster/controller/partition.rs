@@ -71,6 +71,8 @@ pub struct Partition {
     pub assigned: Assignment,
     /// None until it has had a leader.
     pub leadership: Option<Leadership>,
+    /// Its `state` node cannot be parsed, so nobody knows its ISR: it is offline, and nothing is written.
+    pub is_unreadable: bool,
     /// Brokers that run, and whose disk with this replica does not.
     pub failed: BTreeSet<i32>,
     /// Brokers that have told this controller, since they registered, that they have the log.
@@ -78,6 +80,11 @@ pub struct Partition {
 }
 
 impl Partition {
+    /// Whether it has a `state` node. Brokers may have logs of it then, and must know that it exists.
+    pub fn has_state(&self) -> bool {
+        self.leadership.is_some() || self.is_unreadable
+    }
+
     /// Whether a broker can lead and follow it, and is to go on doing so.
     pub fn is_steady(&self, id: i32, brokers: &Brokers) -> bool {
         brokers.get(&id).is_some_and(|broker| !broker.stopping) && !self.failed.contains(&id)
@@ -111,7 +118,7 @@ impl Partition {
     fn first(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let replicas = self.assigned.replicas.iter().copied();
         let isr: Vec<i32> = replicas.filter(|id| self.is_steady(*id, brokers)).collect();
-        let (leader, as_of) = (*isr.first()?, latest_registration(brokers));
+        let (leader, as_of) = (*isr.first().filter(|_| !self.is_unreadable)?, latest_registration(brokers));
         Some(Leadership { leader, leader_epoch: 0, isr, recovery: 0, controller_epoch, version: 0, as_of })
     }
 

@@ -5,9 +5,12 @@
 //! it is for.
 
 mod channel;
+mod deletion;
 mod moving;
+mod plan;
 mod reading;
 mod request;
+mod writing;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,18 +18,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use thalweg_engine::reactor::sync::Notify;
+use thalweg_engine::reactor::sync::{Notify, Semaphore};
 use thalweg_engine::reactor::{Io, Task};
 
 use super::super::error::ClusterError;
-use super::super::node::{self, path};
+use super::super::node::path;
 use super::fence::{Fence, Unwritten};
-use super::state::{Change, State};
-use crate::bounds::{CHANGES_LOGGED_MAX, CHANGES_WRITTEN_AT_ONCE, CONTROLLER_PAUSE, REBALANCE_EVERY};
+use super::state::State;
+use crate::bounds::{CONTROLLER_PAUSE, REBALANCE_EVERY};
 use crate::security::Connector;
-use crate::zookeeper::{Op, OpReply, ZkError, ZooKeeper};
+use crate::zookeeper::{Op, ZkError, ZooKeeper};
 
-use reading::read_leadership;
+use plan::ReassignmentPlan;
 use request::Ask;
 
 /// Another broker is controller, or may be.
@@ -42,8 +45,21 @@ struct Unread {
     deletions: Cell<bool>,
     /// Brokers that have lost a log directory.
     failures: Cell<bool>,
-    /// Topics whose own node has changed.
+    /// Whether this broker still is the controller.
+    election: Cell<bool>,
+    /// The two nodes in which tools ask for reassignments and preferred elections.
+    reassignment_plan: Cell<bool>,
+    election_plan: Cell<bool>,
+    /// Topics whose own node has changed, or a `state` node that could not be parsed.
     changed: RefCell<BTreeSet<String>>,
+}
+
+impl Unread {
+    fn mark_all(&self) {
+        let nodes = [&self.election, &self.reassignment_plan, &self.election_plan];
+        let folders = [&self.brokers, &self.topics, &self.deletions, &self.failures];
+        nodes.into_iter().chain(folders).for_each(|flag| flag.set(true));
+    }
 }
 
 /// See the module.
@@ -59,6 +75,9 @@ pub struct Reign {
     may_lose: Rc<Cell<bool>>,
     unread: Unread,
     asks: RefCell<Vec<Ask>>,
+    /// Held by the request that creates, expands or deletes topics.
+    pub(super) admin_lock: Semaphore,
+    plan: RefCell<ReassignmentPlan>,
     /// There is something to read, to write or to answer.
     work: Notify,
     /// There is something to send.
@@ -76,8 +95,7 @@ impl Reign {
         may_lose: Rc<Cell<bool>>,
     ) -> Rc<Reign> {
         let unread = Unread::default();
-        let all = [&unread.brokers, &unread.topics, &unread.deletions, &unread.failures];
-        all.into_iter().for_each(|flag| flag.set(true));
+        unread.mark_all();
         Rc::new(Reign {
             io: io.clone(),
             zk: Rc::clone(zk),
@@ -88,6 +106,8 @@ impl Reign {
             may_lose,
             unread,
             asks: RefCell::default(),
+            admin_lock: Semaphore::new(1),
+            plan: RefCell::default(),
             work: Notify::new(),
             mail: Notify::new(),
             over: Cell::new(false),
@@ -101,8 +121,11 @@ impl Reign {
             path::TOPICS => self.unread.topics.set(true),
             path::DELETE_TOPICS => self.unread.deletions.set(true),
             path::LOG_DIR_EVENTS => self.unread.failures.set(true),
+            path::CONTROLLER | path::CONTROLLER_EPOCH => self.unread.election.set(true),
+            path::REASSIGN_PARTITIONS => self.unread.reassignment_plan.set(true),
+            path::PREFERRED_ELECTION => self.unread.election_plan.set(true),
             _ if path.starts_with(path::BROKERS) => self.unread.brokers.set(true),
-            _ => match path.strip_prefix(path::TOPICS).and_then(|rest| rest.strip_prefix('/')) {
+            _ => match path.strip_prefix(path::TOPICS).and_then(|rest| rest.split('/').nth(1)) {
                 Some(topic) => drop(self.unread.changed.borrow_mut().insert(topic.to_owned())),
                 None => return,
             },
@@ -120,7 +143,6 @@ impl Reign {
     pub(super) fn look(&self) {
         self.unread.topics.set(true);
         self.unread.deletions.set(true);
-        self.unread.failures.set(true);
         self.work.notify_all();
     }
 
@@ -150,72 +172,53 @@ impl Reign {
         self.state.borrow().is_current(broker, epoch)
     }
 
-    /// Reigns until it is over.
-    pub(super) async fn run(self: &Rc<Self>) -> Resigned {
+    /// Runs until another broker is the controller, or may be.
+    pub(super) async fn run(self: &Rc<Self>) {
         let mut channels: BTreeMap<i32, (i64, Task<()>)> = BTreeMap::new();
-        let mut rebalanced = self.io.now();
-        let resigned = loop {
+        let mut next_rebalance = self.io.now().after(REBALANCE_EVERY);
+        while !self.over.get() {
             let work = self.work.notified();
-            match self.turn().await {
+            let rebalances = self.io.now() >= next_rebalance;
+            if rebalances {
+                next_rebalance = self.io.now().after(REBALANCE_EVERY);
+            }
+            match self.turn(rebalances).await {
                 Ok(()) => {}
-                Err(Failure::Resigned) => break Resigned,
+                Err(Failure::Resigned) => break,
                 Err(Failure::Trouble(error)) => {
                     tracing::warn!("The controller tries again: {error}");
                     self.io.sleep(CONTROLLER_PAUSE).await;
-                    self.unread.brokers.set(true);
-                    self.look();
+                    self.unread.mark_all();
+                    self.work.notify_all();
                 }
             }
             self.connect(&mut channels);
             self.mail.notify_all();
-            if self.over.get() {
-                break Resigned;
-            }
-            let left = rebalanced.after(REBALANCE_EVERY).since(self.io.now());
-            if self.io.timeout(left, work).await.is_err() {
-                rebalanced = self.io.now();
-                self.state.borrow_mut().ask_again();
-                self.mail.notify_all();
-                let changes = self.state.borrow().rebalance();
-                if matches!(self.write(changes).await, Err(Failure::Resigned)) {
-                    break Resigned;
-                }
-            }
-        };
+            let _elapsed = self.io.timeout(next_rebalance.since(self.io.now()), work).await;
+        }
         self.over.set(true);
         self.mail.notify_all();
         self.refuse_asks();
-        resigned
     }
 
-    async fn turn(&self) -> Result<(), Failure> {
-        if self.unread.brokers.replace(false) {
-            self.read_brokers().await?;
-        }
-        let changed = std::mem::take(&mut *self.unread.changed.borrow_mut());
-        if self.unread.topics.replace(false) || !changed.is_empty() {
-            self.read_topics(changed).await?;
-        }
-        if self.unread.deletions.replace(false) {
-            let names = self.zk.patiently(|zk| zk.children(path::DELETE_TOPICS, true)).await?;
-            names.iter().for_each(|name| self.state.borrow_mut().delete_topic(name));
-        }
-        if self.unread.failures.replace(false) {
-            self.read_failures().await?;
-        }
-        self.state.borrow_mut().set_loaded();
+    async fn turn(&self, rebalances: bool) -> Result<(), Failure> {
+        self.read_changes().await?;
         // Before anybody asks: what is judged below relies on it.
         self.settle().await?;
         let asks = std::mem::take(&mut *self.asks.borrow_mut());
         for ask in asks {
             self.answer(ask).await?;
         }
+        if rebalances {
+            self.state.borrow_mut().ask_again();
+            let changes = self.state.borrow().rebalance();
+            self.write(changes).await?;
+        }
         self.settle().await?;
         let arrived = self.state.borrow().arrived();
-        if !arrived.is_empty() {
-            self.write_moves(arrived).await?;
-            self.settle().await?;
-        }
+        self.write_moves(arrived).await?;
+        self.follow_plans().await?;
+        self.settle().await?;
         let deleted = self.state.borrow().deleted();
         for name in deleted {
             self.remove_topic(&name).await?;
@@ -223,138 +226,37 @@ impl Reign {
         Ok(())
     }
 
-    /// Writes until nothing is wanted any more.
-    async fn settle(&self) -> Result<(), Failure> {
-        loop {
-            self.decide().await?;
-            let due = self.state.borrow_mut().due();
-            if due.is_empty() {
-                return Ok(());
-            }
-            self.write(due).await?;
-            self.mail.notify_all();
+    async fn read_changes(&self) -> Result<(), Failure> {
+        if self.unread.election.replace(false) && !self.fence.stands(&self.zk).await? {
+            return Err(Failure::Resigned);
         }
-    }
-
-    /// Writes changes of different partitions side by side. What was not written is read again.
-    async fn write(&self, changes: Vec<Change>) -> Result<(), Failure> {
-        let topics: BTreeSet<&str> =
-            changes.iter().filter(|change| change.is_first).map(|change| &*change.name.0).collect();
-        for topic in topics {
-            let parent = Op::create(path::partitions(topic), "");
-            match self.fence.write(&self.zk, vec![parent]).await {
-                Err(Unwritten::Fenced) => return Err(Failure::Resigned),
-                // What is missing then is missed below.
-                Ok(_) | Err(Unwritten::At(..) | Unwritten::Unknown) => {}
-            }
+        if self.unread.brokers.replace(false) {
+            self.read_brokers().await?;
         }
-        let mut told = 0;
-        // ZooKeeper syncs each write: thousands of them would take seconds.
-        let under_way: Vec<_> = changes
-            .chunks(CHANGES_WRITTEN_AT_ONCE)
-            .map(|some| (some, self.fence.write(&self.zk, some.iter().flat_map(operations).collect())))
-            .collect();
-        let mut singly = Vec::new();
-        for (some, written) in under_way {
-            match written.await {
-                Ok(replies) => self.note_written(some, &replies, &mut told),
-                Err(Unwritten::Fenced) => return Err(Failure::Resigned),
-                // One that cannot be written is in the way of all.
-                Err(_) => singly.extend(some),
-            }
+        if self.unread.topics.replace(false) || !self.unread.changed.borrow().is_empty() {
+            self.read_topics().await?;
+            // A mark may be for a topic that was not known yet.
+            self.unread.deletions.set(true);
         }
-        let under_way: Vec<_> = singly
-            .into_iter()
-            .map(|change| (change, self.fence.write(&self.zk, operations(change))))
-            .collect();
-        for (change, written) in under_way {
-            match written.await {
-                Ok(replies) => self.note_written(std::slice::from_ref(change), &replies, &mut told),
-                Err(Unwritten::Fenced) => return Err(Failure::Resigned),
-                Err(why) => {
-                    let (topic, index) = &change.name;
-                    tracing::debug!("{topic}-{index} was not written, and is read again: {why:?}");
-                    self.reread(change, why).await?;
-                }
-            }
+        if self.unread.deletions.replace(false) {
+            self.read_deletion_marks().await?;
         }
-        if told > CHANGES_LOGGED_MAX {
-            tracing::info!("[Controller id={}] and {} other partitions", self.id, told - CHANGES_LOGGED_MAX);
+        if self.unread.failures.replace(false) {
+            self.read_failures().await?;
         }
+        self.state.borrow_mut().set_loaded();
         Ok(())
     }
 
-    fn note_written(&self, changes: &[Change], replies: &[OpReply], told: &mut usize) {
-        let mut replies = replies.iter();
-        for change in changes {
-            let own = replies.by_ref().take(operations(change).len());
-            let version = if let Some(OpReply::Set(stat)) = own.last() { stat.version } else { 0 };
-            *told += 1;
-            if *told <= CHANGES_LOGGED_MAX {
-                let ((topic, index), new) = (&change.name, &change.new);
-                tracing::info!(
-                    "[Controller id={}] {topic}-{index}: leader {}, epoch {}, in sync {:?}",
-                    self.id,
-                    new.leader,
-                    new.leader_epoch,
-                    new.isr
-                );
-            }
-            self.state.borrow_mut().written(change.clone(), version);
-        }
-    }
-
-    async fn reread(&self, change: &Change, why: Unwritten) -> Result<(), Failure> {
-        let (topic, index) = &change.name;
-        let found = read_leadership(&self.zk, topic, *index).await?;
-        if found.is_none() && matches!(why, Unwritten::At(0, ZkError::NodeExists)) {
-            // The partition's own node was made, and the rest was not.
-            let state = Op::create(path::state(topic, *index), node::write(&change.new.node()));
-            match self.fence.write(&self.zk, vec![state]).await {
-                Ok(_) => {
-                    self.state.borrow_mut().written(change.clone(), 0);
-                    return Ok(());
-                }
-                Err(Unwritten::Fenced) => return Err(Failure::Resigned),
-                Err(_) => {}
-            }
-        }
-        if found.is_none() {
-            // The topic may be gone.
-            self.look();
-            self.io.sleep(CONTROLLER_PAUSE).await;
-        }
-        self.state.borrow_mut().reread(&change.name, found);
-        Ok(())
-    }
-
-    /// Removes the nodes of a topic that no broker has any more, the mark of its deletion last.
-    async fn remove_topic(&self, name: &str) -> Result<(), Failure> {
-        let partitions =
-            self.state.borrow().topic(name).map(|topic| topic.partitions.keys().copied().collect());
-        let partitions: Vec<i32> = partitions.unwrap_or_default();
-        let below =
-            partitions.iter().flat_map(|index| [path::state(name, *index), path::partition(name, *index)]);
-        let rest = [
-            path::partitions(name),
-            path::topic(name),
-            path::config(&format!("topics/{name}")),
-            path::delete_topic(name),
-        ];
-        let under_way: Vec<_> =
-            below.chain(rest).map(|path| self.fence.write(&self.zk, vec![Op::delete(path)])).collect();
-        for removed in under_way {
-            match removed.await {
+    /// Deletes nodes behind the fence, in this order. One that is gone already is no error.
+    async fn delete_nodes(&self, paths: impl IntoIterator<Item = String>) -> Result<(), Failure> {
+        let delete = |path: String| (self.fence.write(&self.zk, vec![Op::delete(&path)]), path);
+        for (deleted, path) in paths.into_iter().map(delete).collect::<Vec<_>>() {
+            match deleted.await {
                 Ok(_) | Err(Unwritten::At(_, ZkError::NoNode)) => {}
-                Err(Unwritten::Fenced) => return Err(Failure::Resigned),
-                Err(why) => {
-                    let what = format!("the nodes of deleted topic {name} are not removed yet: {why:?}");
-                    return Err(Failure::Trouble(what));
-                }
+                Err(why) => return Err(Failure::unwritten(&path, why)),
             }
         }
-        tracing::info!("[Controller id={}] topic {name} is deleted", self.id);
-        self.state.borrow_mut().forget_topic(name);
         Ok(())
     }
 }
@@ -364,6 +266,17 @@ enum Failure {
     Resigned,
     /// What may be better next time.
     Trouble(String),
+}
+
+impl Failure {
+    fn unwritten(path: &str, why: Unwritten) -> Failure {
+        let error = match why {
+            Unwritten::Fenced => return Failure::Resigned,
+            Unwritten::At(_, error) => error,
+            Unwritten::Unknown => ZkError::ConnectionLoss,
+        };
+        Failure::Trouble(format!("failed to change {path}: {error}"))
+    }
 }
 
 impl From<ZkError> for Failure {
@@ -378,15 +291,5 @@ impl From<ZkError> for Failure {
 impl From<ClusterError> for Failure {
     fn from(error: ClusterError) -> Failure {
         Failure::Trouble(error.to_string())
-    }
-}
-
-/// The multi that writes a leadership.
-fn operations(change: &Change) -> Vec<Op> {
-    let (topic, index) = &change.name;
-    let (path, data) = (path::state(topic, *index), node::write(&change.new.node()));
-    match change.is_first {
-        true => vec![Op::create(path::partition(topic, *index), ""), Op::create(path, data)],
-        false => vec![Op::set(path, data, change.new.version)],
     }
 }

@@ -1,6 +1,6 @@
-//! Controllers, brokers and their logs under everything that may happen to them: brokers that crash, pause and come back,
-//! partitions that move to others and back, sessions that run out behind their backs, controllers that do not know that they are none any more, messages and answers
-//! that are lost or late.
+//! Controllers, brokers and their logs under everything that may happen to them: brokers that crash, pause and come back, some without their logs,
+//! partitions that move to others and back, sessions that run out behind their backs, controllers that do not know that they are
+//! none any more, messages and answers that are lost or late.
 //!
 //! ZooKeeper is a tree, a log a set of records. What is held: one leader for each epoch; every leader has all that was
 //! acknowledged; once everybody is back, everybody agrees with ZooKeeper.
@@ -41,6 +41,8 @@ struct Role {
 struct Replica {
     log: BTreeSet<u32>,
     role: Option<Role>,
+    /// The disk was replaced: it reports a storage error until it is told that it is not in the ISR.
+    is_lost: bool,
 }
 
 #[derive(Default)]
@@ -122,6 +124,22 @@ impl World {
         self.rulers.retain(|ruler| ruler.id != id);
     }
 
+    /// A broker comes back with an empty disk, unless it has the last log of an ISR. The controllers notice the restart at once.
+    fn replace_disk(&mut self, id: i32) {
+        let has_other = |index: usize| {
+            let is_other = |member: &i32| *member != id && !self.nodes[member].replicas[index].is_lost;
+            self.leadership(index).is_some_and(|now| now.isr.iter().any(is_other))
+        };
+        if !(0..ASSIGNMENT.len()).all(has_other) {
+            return;
+        }
+        self.crash(id);
+        self.tree.end_session(self.nodes[&id].session);
+        self.nodes.get_mut(&id).unwrap().replicas.fill(Replica { is_lost: true, ..Replica::default() });
+        self.register(id);
+        (0..self.rulers.len()).for_each(|at| self.read_brokers(at));
+    }
+
     fn stand(&mut self, id: i32) {
         let session = self.nodes[&id].session;
         let is_member = self.tree.get(&path::broker(id)).is_some_and(|(_, stat)| stat.owner == session);
@@ -151,8 +169,7 @@ impl World {
         (node::read("", data).unwrap(), stat.version)
     }
 
-    /// A controller reads what there is and does what it wants; another one may be elected in between.
-    fn rule(&mut self, at: usize) {
+    fn read_brokers(&mut self, at: usize) {
         let ids = self.tree.children(path::BROKERS);
         let found = ids.iter().map(|id| {
             let id: i32 = id.parse().unwrap();
@@ -160,6 +177,11 @@ impl World {
         });
         let found = found.collect();
         self.rulers[at].state.set_brokers(found);
+    }
+
+    /// A controller reads what there is and does what it wants; another one may be elected in between.
+    fn rule(&mut self, at: usize) {
+        self.read_brokers(at);
         if self.rulers[at].state.topic(TOPIC).is_none() {
             let partitions = self.partitions();
             self.rulers[at].state.set_topic(TOPIC, Uuid::from_u128(200), partitions);
@@ -305,7 +327,11 @@ impl World {
         state.answered(id);
         if let Message::LeaderAndIsr(request) = &message {
             for told in request.topics.iter().flat_map(|topic| &topic.partitions) {
-                state.set_served(id, &(TOPIC.into(), told.index), true);
+                state.set_served(
+                    id,
+                    &(TOPIC.into(), told.index),
+                    !self.nodes[&id].replicas[told.index as usize].is_lost,
+                );
             }
         }
         true
@@ -320,7 +346,8 @@ impl World {
         for told in request.topics.iter().flat_map(|topic| &topic.partitions) {
             let index = told.index as usize;
             let replica = &mut node.replicas[index];
-            if replica.role.as_ref().is_some_and(|role| role.epoch >= told.leader_epoch) {
+            replica.is_lost &= told.isr.contains(&id) && told.isr.len() > 1;
+            if replica.is_lost || replica.role.as_ref().is_some_and(|role| role.epoch >= told.leader_epoch) {
                 continue;
             }
             replica.role = Some(Role {
@@ -439,6 +466,7 @@ impl World {
         let index = self.prng.below(ASSIGNMENT.len() as u64) as usize;
         let ruler = (!self.rulers.is_empty()).then(|| self.prng.below(self.rulers.len() as u64) as usize);
         match (self.prng.below(40), ruler) {
+            (0, _) if self.prng.chance(0.3) => self.replace_disk(id),
             (0, _) => self.crash(id),
             // The session runs out, of a broker that is dead, or cannot reach ZooKeeper.
             (1 | 2, _) => self.tree.end_session(self.nodes[&id].session),

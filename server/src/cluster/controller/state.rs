@@ -28,7 +28,6 @@ const IMBALANCE_PERCENT_MAX: usize = 10;
 /// One topic.
 #[derive(Clone, Debug, Default)]
 pub struct Topic {
-    /// Zero for one of a Kafka before 2.8.
     pub id: Uuid,
     pub partitions: BTreeMap<i32, Partition>,
     /// Replicas that have not said yet that their log is gone; None for a topic that is to stay.
@@ -155,7 +154,7 @@ impl State {
         }
         let names: Vec<(Name, Vec<i32>, bool)> = self
             .names()
-            .map(|(name, there)| (name, there.assigned.replicas.clone(), there.leadership.is_some()))
+            .map(|(name, there)| (name, there.assigned.replicas.clone(), there.has_state()))
             .collect();
         for (name, replicas, has_had_leader) in names {
             let registered = replicas.iter().filter(|id| begun.contains(id));
@@ -185,6 +184,10 @@ impl State {
 
     /// A topic as ZooKeeper has it, new or with other partitions than before. Leaderships that are known already stay.
     pub fn set_topic(&mut self, name: &str, id: Uuid, partitions: BTreeMap<i32, Partition>) {
+        if self.topics.get(name).is_some_and(|known| known.id != id) {
+            // Somebody has removed the nodes by hand, and created another topic of that name.
+            self.forget_topic(name);
+        }
         let name: Rc<str> = Rc::from(name);
         let topic = self.topics.entry(Rc::clone(&name)).or_default();
         topic.id = id;
@@ -193,7 +196,7 @@ impl State {
             let known = topic.partitions.entry(index).or_default();
             let before = std::mem::replace(&mut known.assigned, found.assigned);
             if known.leadership.is_none() {
-                known.leadership = found.leadership;
+                (known.leadership, known.is_unreadable) = (found.leadership, found.is_unreadable);
                 new.push((Rc::clone(&name), index));
             } else if known.assigned != before {
                 moved.push(((Rc::clone(&name), index), before));
@@ -273,6 +276,7 @@ impl State {
         let before = partition.leadership.replace(Leadership { version, ..new });
         if by_leader {
             self.tell_metadata(&name);
+            self.ask_failed(&name);
         } else {
             self.tell(&name, before.map(|before| before.leader), is_first);
         }
@@ -288,11 +292,18 @@ impl State {
             found.as_of = known.as_of;
         }
         let is_known = partition.leadership == found;
-        partition.leadership = found;
+        (partition.leadership, partition.is_unreadable) = (found, false);
         if !is_known {
             self.tell(name, None, false);
         }
         self.unsettled.insert(name.clone());
+    }
+
+    /// The partition's `state` node cannot be parsed.
+    pub fn set_unreadable(&mut self, name: &Name) {
+        let Some(partition) = self.partition_mut(name) else { return };
+        (partition.leadership, partition.is_unreadable) = (None, true);
+        self.tell_metadata(name);
     }
 
     fn partition_mut(&mut self, name: &Name) -> Option<&mut Partition> {
@@ -302,6 +313,7 @@ impl State {
     /// Every replica hears its role, and every broker what clients should know. One that is going to stop leaves off to follow,
     /// unless it has just led: then it has to know who does now.
     fn tell(&mut self, name: &Name, leader_before: Option<i32>, is_new: bool) {
+        self.tell_metadata(name);
         let Some(partition) = self.partition(name) else { return };
         let Some(leader) = partition.leadership.as_ref().map(|there| there.leader) else { return };
         for id in partition.assigned.replicas.clone() {
@@ -313,17 +325,20 @@ impl State {
                 outbox.role(name, is_new);
             }
         }
-        self.tell_metadata(name);
     }
 
     fn tell_metadata(&mut self, name: &Name) {
-        if self.partition(name).is_some_and(|partition| partition.leadership.is_some()) {
+        if self.partition(name).is_some_and(Partition::has_state) {
             self.outboxes.values_mut().for_each(|outbox| outbox.metadata(name));
         }
     }
 
-    /// Gives partitions back to their preferred leaders, for each broker that leads too few of those that prefer it.
+    /// Gives partitions back to their preferred leaders, for each broker that leads too few of those that prefer it. As in
+    /// Kafka, not while any partition is being reassigned.
     pub fn rebalance(&self) -> Vec<Change> {
+        if self.moving.iter().any(|(topic, _)| !self.is_deleting(topic)) {
+            return Vec::new();
+        }
         let mut wanted: BTreeMap<i32, (usize, usize, Vec<Change>)> = BTreeMap::new();
         for (name, partition) in self.names().filter(|(name, _)| self.topics[&name.0].deletion.is_none()) {
             let Some(first) = partition.assigned.replicas.first() else { continue };

@@ -1,8 +1,8 @@
-//! What clients and brokers want of the controller beyond leaders: topics, their partitions, their end, and producer ids.
+//! CreateTopics, CreatePartitions and DeleteTopics in a cluster: validated by the rules in `metadata`, then written to ZooKeeper.
 //!
-//! Each is a node in ZooKeeper first. The reign finds it there like anybody else's, so it makes no difference who wrote it.
+//! The controller finds the nodes there like anybody else's, so it makes no difference who wrote them. One request runs at a
+//! time and ends when the controller has read its nodes, so the next one is validated against its result.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use thalweg_engine::format::topic_id;
@@ -10,48 +10,23 @@ use thalweg_engine::io::Monotonic;
 use uuid::Uuid;
 
 use super::super::error::ClusterError;
-use super::super::node::{self, ConfigNode, ProducerIdsNode, TopicNode, path};
+use super::super::node::{self, ConfigNode, TopicNode, path};
+use super::catalog::ClusterCatalog;
 use super::fence::Unwritten;
-use super::placement::{Beginning, Place, place};
 use super::reign::Reign;
-use crate::bounds::{PRODUCER_ID_BLOCK, TELLING_MAX};
-use crate::metadata::{TopicRef, check_assignments};
+use super::state::State;
+use crate::bounds::{CONTROLLER_PATIENCE, PARTITIONS_PER_CREATION_MAX, TELLING_MAX, TOPIC_NODES_BYTES_MAX};
+use crate::config::BrokerConfig;
+use crate::metadata::{
+    ChangeError, Creation, CreationError, CreationFault, DeletionError, Expansion, ExpansionError,
+    MetricNames, PartitionBudget, TopicRef, TopicSpec, validate_creation, validate_deletion,
+    validate_expansion,
+};
 use crate::zookeeper::{Op, ZkError};
 
-/// Where the replicas of new partitions go.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Placement {
-    Spread {
-        partitions: usize,
-        replicas: usize,
-    },
-    /// Brokers by partition, the preferred leader first.
-    Given(Vec<Vec<i32>>),
-}
-
-/// A topic to be.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NewTopic {
-    pub name: String,
-    pub placement: Placement,
-    pub configs: BTreeMap<String, String>,
-}
-
-/// Why it is not done.
+/// Why ZooKeeper does not have the change.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicError {
-    #[error("Topic '{0}' already exists.")]
-    Exists(String),
-    #[error("This server does not host this topic-partition.")]
-    Unknown,
-    #[error("Replication factor: {wanted} larger than available brokers: {there}.")]
-    Brokers { wanted: usize, there: usize },
-    #[error("{0}")]
-    Assignment(String),
-    #[error("The topic '{0}' already has {1} partitions.")]
-    Partitions(String, usize),
-    #[error("A partition reassignment is in progress for the topic '{0}'.")]
-    Moving(String),
     #[error("This is not the correct controller for this cluster.")]
     NotController,
     #[error("{0}")]
@@ -73,40 +48,192 @@ impl From<ClusterError> for TopicError {
     }
 }
 
+impl From<TopicError> for ChangeError {
+    fn from(error: TopicError) -> ChangeError {
+        match error {
+            TopicError::NotController => ChangeError::Closing,
+            TopicError::Trouble(what) => ChangeError::Storage(what),
+        }
+    }
+}
+
+impl From<TopicError> for CreationError {
+    fn from(error: TopicError) -> CreationError {
+        ChangeError::from(error).into()
+    }
+}
+
 impl Reign {
-    /// Creates a topic, or says where its replicas would be. Its leaders come a little later:
-    /// [`settles`](Self::settles).
-    ///
-    /// # Errors
-    /// [`TopicError`]; nothing was created then.
-    pub async fn create_topic(
+    /// Creates topics, or only validates them. One answer for each, with its replication factor. Their leaders come a little
+    /// later: [`settles`](Self::settles).
+    pub async fn create_topics(
         &self,
-        topic: &NewTopic,
+        specs: &[TopicSpec],
+        config: &BrokerConfig,
         validate_only: bool,
-    ) -> Result<(Uuid, Vec<Vec<i32>>), TopicError> {
-        if self.zk.patiently(|zk| zk.exists(&path::topic(&topic.name), false)).await?.is_some() {
-            return Err(TopicError::Exists(topic.name.clone()));
+    ) -> Vec<Result<(Creation, i16), CreationError>> {
+        let _lock = self.admin_lock.acquire(1).await;
+        let (mut names, mut budget) = (MetricNames::default(), PartitionBudget::default());
+        self.state.borrow().topics().for_each(|(name, _)| names.insert(name));
+        let mut answers = Vec::with_capacity(specs.len());
+        let mut created = Vec::new();
+        for spec in specs {
+            let answer = match budget.spend(spec, config) {
+                Ok(()) => self.create_topic(spec, config, &names, validate_only).await,
+                Err(error) => Err(error),
+            };
+            if answer.is_ok() {
+                names.insert(&spec.name);
+                created.extend((!validate_only).then_some(&spec.name));
+            }
+            answers.push(answer);
         }
-        let replicas = self.placed(&topic.placement, None)?;
-        if validate_only {
-            return Ok((Uuid::nil(), replicas));
+        self.has_read(|state| created.iter().all(|name| state.topic(name).is_some())).await;
+        answers
+    }
+
+    async fn create_topic(
+        &self,
+        spec: &TopicSpec,
+        config: &BrokerConfig,
+        names: &MetricNames,
+        validate_only: bool,
+    ) -> Result<(Creation, i16), CreationError> {
+        let (replicas, overrides, config) = {
+            let catalog = ClusterCatalog { state: &self.state.borrow(), config };
+            let topic = validate_creation(spec, &catalog, names)?;
+            (catalog.assign(&spec.name, topic.layout, || self.random()), topic.overrides, topic.config)
+        };
+        let id = if validate_only { Uuid::nil() } else { self.new_topic_id() };
+        let assignment = node::write(&TopicNode::new(id, &replicas));
+        let settings = node::write(&ConfigNode { version: 1, config: overrides });
+        check_size(&spec.name, assignment.len() + settings.len())
+            .map_err(|message| CreationError { fault: CreationFault::Policy, message })?;
+        // The controller does not know a topic whose node it cannot parse, or that a tool has just written.
+        let is_free = !self.has_node(&path::topic(&spec.name)).await?;
+        if !is_free || !validate_only && !self.write_topic(&spec.name, id, assignment, settings).await? {
+            return Err(CreationError::exists(&spec.name));
         }
-        // What an earlier topic of the name left behind must not count.
-        let (settings, config) = (path::config(&format!("topics/{}", topic.name)), topic.configs.clone());
-        let data = node::write(&ConfigNode { version: 1, config });
-        match self.zk.patiently(|zk| zk.create(Op::create(&settings, data.clone()))).await {
-            Err(ZkError::NodeExists) => drop(self.zk.patiently(|zk| zk.set(&settings, &data, -1)).await?),
-            created => drop(created?),
-        }
-        let id = self.new_topic_id();
-        let created = Op::create(path::topic(&topic.name), node::write(&TopicNode::new(id, &replicas)));
-        match self.fence.write(&self.zk, vec![created]).await {
+        let factor = replicas.first().map_or(-1, |first| i16::try_from(first.len()).unwrap_or(i16::MAX));
+        Ok((Creation { id, partitions: replicas.len(), config }, factor))
+    }
+
+    /// Writes a topic and its settings in one transaction, which replaces the settings that an earlier topic of the name has
+    /// left. False: the topic exists.
+    async fn write_topic(
+        &self,
+        name: &str,
+        id: Uuid,
+        assignment: Vec<u8>,
+        settings: Vec<u8>,
+    ) -> Result<bool, TopicError> {
+        let config = path::topic_config(name);
+        let settings = match self.has_node(&config).await? {
+            true => Op::set(config, settings, -1),
+            false => Op::create(config, settings),
+        };
+        match self.fence.write(&self.zk, vec![Op::create(path::topic(name), assignment), settings]).await {
             Ok(_) => {}
-            Err(Unwritten::At(_, ZkError::NodeExists)) => return Err(TopicError::Exists(topic.name.clone())),
-            Err(why) => self.confirm(&topic.name, why, |found| found.id() == Some(id)).await?,
+            Err(Unwritten::At(0, ZkError::NodeExists)) => return Ok(false),
+            Err(why) => self.confirm(name, why, |found| found.id() == Some(id)).await?,
         }
         self.look();
-        Ok((id, replicas))
+        Ok(true)
+    }
+
+    /// Gives topics more partitions, or only validates that. One answer for each.
+    pub async fn create_partitions(
+        &self,
+        expansions: &[Expansion],
+        config: &BrokerConfig,
+        validate_only: bool,
+    ) -> Vec<Result<(), ExpansionError>> {
+        let _lock = self.admin_lock.acquire(1).await;
+        let (mut answers, mut room) = (Vec::with_capacity(expansions.len()), PARTITIONS_PER_CREATION_MAX);
+        for expansion in expansions {
+            let added = self.add_partitions(expansion, config, room, validate_only).await;
+            answers.push(added.map(|count| room -= count));
+        }
+        answers
+    }
+
+    /// Returns the number of new partitions.
+    async fn add_partitions(
+        &self,
+        expansion: &Expansion,
+        config: &BrokerConfig,
+        room: usize,
+        validate_only: bool,
+    ) -> Result<usize, ExpansionError> {
+        let name = &expansion.topic;
+        let replicas = {
+            let catalog = ClusterCatalog { state: &self.state.borrow(), config };
+            catalog.assign(name, validate_expansion(expansion, &catalog, room)?, || self.random())
+        };
+        let found = self.topic_node(name).await.map_err(ChangeError::from)?;
+        let (mut topic, version) = found.ok_or_else(|| ExpansionError::NoTopic(name.clone()))?;
+        let (there, added) = (topic.partitions.len(), replicas.len());
+        topic.partitions.extend((there..).map(|index| index.to_string()).zip(replicas));
+        if i32::try_from(topic.partitions.len()) != Ok(expansion.count)
+            || topic.partitions.len() != there + added
+        {
+            let what =
+                format!("the partitions in {} are not those that the controller knows", path::topic(name));
+            return Err(ChangeError::Storage(what).into());
+        }
+        let data = node::write(&topic);
+        check_size(name, data.len()).map_err(ExpansionError::TooLarge)?;
+        if validate_only {
+            return Ok(added);
+        }
+        if let Err(why) = self.fence.write(&self.zk, vec![Op::set(path::topic(name), data, version)]).await {
+            self.confirm(name, why, |found| *found == topic).await.map_err(ChangeError::from)?;
+        }
+        self.changed(&path::topic(name));
+        self.has_read(|state| state.topic(name).is_none_or(|topic| topic.partitions.len() >= there + added))
+            .await;
+        Ok(added)
+    }
+
+    /// Marks topics for deletion; each goes as its replicas do. Returns their names and ids.
+    pub async fn delete_topics(
+        &self,
+        topics: &[TopicRef],
+        config: &BrokerConfig,
+    ) -> Vec<Result<(String, Uuid), DeletionError>> {
+        let _lock = self.admin_lock.acquire(1).await;
+        let mut answers = validate_deletion(topics, &ClusterCatalog { state: &self.state.borrow(), config });
+        for answer in &mut answers {
+            if let Ok((name, _)) = answer
+                && let Err(error) = self.mark_for_deletion(name).await
+            {
+                *answer = Err(ChangeError::from(error).into());
+            }
+        }
+        self.look();
+        let is_marked = |state: &State, name: &str| state.topic(name).is_none() || state.is_deleting(name);
+        self.has_read(|state| answers.iter().flatten().all(|(name, _)| is_marked(state, name))).await;
+        answers
+    }
+
+    async fn mark_for_deletion(&self, name: &str) -> Result<(), TopicError> {
+        loop {
+            match self.fence.write(&self.zk, vec![Op::create(path::delete_topic(name), "")]).await {
+                Ok(_) | Err(Unwritten::At(_, ZkError::NodeExists)) => return Ok(()),
+                Err(Unwritten::At(_, error)) => return Err(error.into()),
+                Err(Unwritten::Fenced) => return Err(TopicError::NotController),
+                Err(Unwritten::Unknown) => {}
+            }
+        }
+    }
+
+    /// Waits until the controller has read what a request has written.
+    async fn has_read(&self, is_read: impl Fn(&State) -> bool) {
+        self.wait_until(|| is_read(&self.state.borrow()), CONTROLLER_PATIENCE).await;
+    }
+
+    async fn has_node(&self, path: &str) -> Result<bool, TopicError> {
+        Ok(self.zk.patiently(|zk| zk.exists(path, false)).await?.is_some())
     }
 
     pub(super) fn new_topic_id(&self) -> Uuid {
@@ -143,40 +270,6 @@ impl Reign {
             .transpose()?)
     }
 
-    /// Replicas of new partitions; `before`: partitions that there are, and the replicas of the first.
-    fn placed(
-        &self,
-        placement: &Placement,
-        before: Option<(usize, &[i32])>,
-    ) -> Result<Vec<Vec<i32>>, TopicError> {
-        let state = self.state.borrow();
-        let brokers: Vec<Place<'_>> =
-            state.brokers().iter().map(|(id, broker)| (*id, broker.node.rack.as_deref())).collect();
-        match placement {
-            Placement::Given(replicas) => {
-                let unknown = replicas.iter().flatten().find(|id| !state.brokers().contains_key(id));
-                match unknown {
-                    Some(id) => Err(TopicError::Assignment(format!("Broker {id} is not live."))),
-                    None => Ok(replicas.clone()),
-                }
-            }
-            Placement::Spread { partitions, replicas } => {
-                let random = || usize::try_from(self.random() % brokers.len().max(1) as u64).unwrap_or(0);
-                let beginning = match before {
-                    None => Beginning { broker: random(), shift: random(), partition: 0 },
-                    // Goes on where the first partition began.
-                    Some((count, first)) => {
-                        let broker =
-                            brokers.iter().position(|(id, _)| first.first() == Some(id)).unwrap_or(0);
-                        Beginning { broker, shift: broker, partition: count }
-                    }
-                };
-                place(&brokers, *partitions, *replicas, beginning)
-                    .ok_or(TopicError::Brokers { wanted: *replicas, there: brokers.len() })
-            }
-        }
-    }
-
     /// Waits until clients can use a topic of so many partitions, whomever they ask: each has a leader, and every live broker knows
     /// of it. At most until `deadline`, and for the brokers [`TELLING_MAX`], since one that is dead may count as live for a while.
     pub async fn settles(&self, name: &str, partitions: usize, deadline: Monotonic) {
@@ -199,113 +292,18 @@ impl Reign {
         self.wait_until(is_led, limit).await
     }
 
-    /// Marks a topic for deletion; it goes as its replicas do.
-    ///
-    /// # Errors
-    /// [`TopicError`].
-    pub async fn remove(&self, name: &str) -> Result<(), TopicError> {
-        if self.topic_node(name).await?.is_none() {
-            return Err(TopicError::Unknown);
-        }
-        match self.zk.patiently(|zk| zk.create(Op::create(path::delete_topic(name), ""))).await {
-            Ok(_) | Err(ZkError::NodeExists) => {}
-            Err(error) => return Err(error.into()),
-        }
-        self.look();
-        Ok(())
-    }
-
-    /// Name and id of a topic that is there and is to stay.
-    pub fn find(&self, topic: &TopicRef) -> Option<(String, Uuid)> {
-        let state = self.state.borrow();
-        let is_it = |name: &str, id: Uuid| match topic {
-            TopicRef::Name(wanted) => wanted == name,
-            TopicRef::Id(wanted) => *wanted == id,
-        };
-        let mut there = state.topics().filter(|(_, topic)| topic.deletion.is_none());
-        there.find(|(name, topic)| is_it(name, topic.id)).map(|(name, topic)| (name.to_string(), topic.id))
-    }
-
     /// Waits until nothing is left of the topic, at most for `limit`.
     pub async fn is_gone(&self, name: &str, limit: Duration) -> bool {
         self.wait_until(|| self.state.borrow().topic(name).is_none(), limit).await
     }
+}
 
-    /// Gives a topic more partitions, `total` in all.
-    ///
-    /// # Errors
-    /// [`TopicError`].
-    pub async fn add_partitions(
-        &self,
-        name: &str,
-        total: usize,
-        given: Option<Vec<Vec<i32>>>,
-        validate_only: bool,
-    ) -> Result<(), TopicError> {
-        let (mut topic, version) = self.topic_node(name).await?.ok_or(TopicError::Unknown)?;
-        if !(topic.adding_replicas.is_empty() && topic.removing_replicas.is_empty()) {
-            return Err(TopicError::Moving(name.to_owned()));
-        }
-        let there = topic.partitions.len();
-        let new = total.checked_sub(there).filter(|new| *new > 0);
-        let new = new.ok_or_else(|| TopicError::Partitions(name.to_owned(), there))?;
-        let first = topic.partitions.get("0").cloned().unwrap_or_default();
-        let placement = match given {
-            Some(given) => {
-                let is_live = |id| self.state.borrow().brokers().contains_key(&id);
-                check_assignments(&given, there..total, first.len(), is_live)
-                    .map_err(TopicError::Assignment)?;
-                Placement::Given(given)
-            }
-            None => Placement::Spread { partitions: new, replicas: first.len() },
-        };
-        let replicas = self.placed(&placement, Some((there, &first)))?;
-        if validate_only {
-            return Ok(());
-        }
-        topic.partitions.extend((there..).map(|index| index.to_string()).zip(replicas));
-        let changed = Op::set(path::topic(name), node::write(&topic), version);
-        match self.fence.write(&self.zk, vec![changed]).await {
-            Ok(_) => {}
-            Err(why) => self.confirm(name, why, |found| *found == topic).await?,
-        }
-        self.changed(&path::topic(name));
-        Ok(())
+fn check_size(topic: &str, bytes: usize) -> Result<(), String> {
+    if bytes <= TOPIC_NODES_BYTES_MAX {
+        return Ok(());
     }
-
-    /// Producer ids that nobody has had: the first, and how many.
-    ///
-    /// # Errors
-    /// [`TopicError`].
-    pub async fn next_producer_ids(&self, broker: i32) -> Result<(i64, i32), TopicError> {
-        loop {
-            let found = self.zk.patiently(|zk| zk.get(path::PRODUCER_IDS, false)).await?;
-            let (data, stat) =
-                found.ok_or_else(|| TopicError::Trouble("there is no node for producer ids".to_owned()))?;
-            let first = if data.is_empty() {
-                0
-            } else {
-                let block: ProducerIdsNode = node::read(path::PRODUCER_IDS, &data)?;
-                let last: Option<i64> = block.block_end.parse().ok();
-                let next = last
-                    .and_then(|last| last.checked_add(1))
-                    .filter(|next| *next <= i64::MAX - PRODUCER_ID_BLOCK);
-                next.ok_or_else(|| TopicError::Trouble("there are no producer ids left".to_owned()))?
-            };
-            let end = first + PRODUCER_ID_BLOCK - 1;
-            let block = ProducerIdsNode {
-                version: 1,
-                broker,
-                block_start: first.to_string(),
-                block_end: end.to_string(),
-            };
-            let taken = Op::set(path::PRODUCER_IDS, node::write(&block), stat.version);
-            match self.fence.write(&self.zk, vec![taken]).await {
-                Ok(_) => return Ok((first, PRODUCER_ID_BLOCK as i32)),
-                Err(Unwritten::Fenced) => return Err(TopicError::NotController),
-                // Somebody else took them, or nobody knows: the next ones are certainly free.
-                Err(_) => {}
-            }
-        }
-    }
+    Err(format!(
+        "The replica assignment and configuration of topic '{topic}' take {bytes} bytes, and ZooKeeper accepts at most \
+         {TOPIC_NODES_BYTES_MAX}. Use fewer partitions or shorter configuration values."
+    ))
 }

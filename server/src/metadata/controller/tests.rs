@@ -9,6 +9,7 @@ use super::*;
 use crate::authorizer::{
     Binding, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Resource, ResourceKind,
 };
+use crate::bounds::PARTITIONS_PER_CREATION_MAX;
 use crate::metadata::alteration::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
 use crate::metadata::expansion::{Expansion, ExpansionError};
 

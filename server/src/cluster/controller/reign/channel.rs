@@ -88,6 +88,7 @@ impl Reign {
                 // What an earlier incarnation had says nothing about the disk of this one.
                 if answer.error_code == 0 && self.is_current(id, epoch) {
                     self.note_served(id, served(request, &answer));
+                    self.state.borrow_mut().ask_if_outdated(request);
                 }
                 (answer.error_code, true)
             }

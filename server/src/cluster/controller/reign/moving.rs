@@ -7,7 +7,6 @@ use super::super::super::node::{self, TopicNode, path};
 use super::super::assignment::Assignment;
 use super::super::fence::Unwritten;
 use super::super::state::Move;
-use super::reading::read_leadership;
 use super::{Failure, Reign};
 use crate::bounds::{CHANGES_LOGGED_MAX, MOVES_WRITTEN_AT_ONCE};
 use crate::zookeeper::{Op, OpReply};
@@ -44,7 +43,8 @@ impl Reign {
         let Some((data, stat)) = self.zk.patiently(|zk| zk.get(&path, false)).await? else {
             return Ok(false);
         };
-        let mut topic_node: TopicNode = node::read(&path, &data)?;
+        // Reading it again logs the error.
+        let Ok(mut topic_node) = node::read::<TopicNode>(&path, &data) else { return Ok(false) };
         if steps.iter().any(|step| Assignment::read(&topic_node, step.name.1) != step.before) {
             return Ok(false);
         }
@@ -58,6 +58,10 @@ impl Reign {
             Ok(replies) => replies,
             Err(Unwritten::Fenced) => return Err(Failure::Resigned),
             Err(why) => {
+                if why == Unwritten::Unknown {
+                    // No event may come that would make the controller try again.
+                    self.work.notify_all();
+                }
                 tracing::debug!("Where partitions of {topic} go was not written, and is read again: {why:?}");
                 return Ok(false);
             }
@@ -85,9 +89,9 @@ impl Reign {
 
     async fn read_again(&self, topic: &str, steps: &[Move]) -> Result<(), Failure> {
         for step in steps {
-            let found = read_leadership(&self.zk, topic, step.name.1).await?;
-            self.state.borrow_mut().reread(&step.name, found);
+            self.read_state(&step.name).await?;
         }
-        self.read_topics([topic.to_owned()].into()).await
+        self.unread.changed.borrow_mut().insert(topic.to_owned());
+        self.read_topics().await
     }
 }

@@ -1,13 +1,19 @@
 //! What has changed in ZooKeeper, read into the state.
+//!
+//! A node that cannot be parsed is left untouched, and affects only its own broker, topic or partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::super::super::error::ClusterError;
+use thalweg_engine::format::topic_id;
+use uuid::Uuid;
+
 use super::super::super::node::{self, BrokerNode, ConfigNode, LogDirEventNode, StateNode, TopicNode, path};
 use super::super::assignment::Assignment;
+use super::super::fence::Unwritten;
+use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
 use super::{Failure, Reign};
-use crate::zookeeper::{Stat, ZkError, ZooKeeper};
+use crate::zookeeper::{Op, Stat, ZkError, ZooKeeper};
 
 /// Whether one that is not in sync may lead a topic's partition where nobody else can.
 const UNCLEAN: &str = "unclean.leader.election.enable";
@@ -35,8 +41,17 @@ impl Reign {
         Ok(())
     }
 
-    /// Reads the topics that are new, and those in `changed`.
-    pub(super) async fn read_topics(&self, changed: BTreeSet<String>) -> Result<(), Failure> {
+    /// Reads the topics that are new, and those that have changed.
+    pub(super) async fn read_topics(&self) -> Result<(), Failure> {
+        let changed = self.unread.changed.take();
+        let read = self.read_new_topics_and(&changed).await;
+        if read.is_err() {
+            self.unread.changed.borrow_mut().extend(changed);
+        }
+        read
+    }
+
+    async fn read_new_topics_and(&self, changed: &BTreeSet<String>) -> Result<(), Failure> {
         let names: BTreeSet<String> =
             self.zk.patiently(|zk| zk.children(path::TOPICS, true)).await?.into_iter().collect();
         let known: BTreeSet<String> =
@@ -46,89 +61,136 @@ impl Reign {
             names.into_iter().filter(|name| !known.contains(name) || changed.contains(name)).collect();
         let paths: Vec<String> = wanted.iter().map(|name| path::topic(name)).collect();
         for ((name, path), there) in wanted.iter().zip(&paths).zip(get_all(&self.zk, &paths, true).await?) {
-            let Some((data, _)) = there else { continue };
+            let Some((data, stat)) = there else { continue };
             match node::read::<TopicNode>(path, &data) {
-                Ok(topic) => self.take_in(name, topic).await?,
-                Err(error) => tracing::error!("Topic {name} is left out: {error}"),
+                Ok(topic) => self.read_topic(name, topic, stat.version).await?,
+                Err(error) => tracing::error!("Ignoring topic {name} until its node is corrected: {error}"),
             }
         }
         Ok(())
     }
 
-    async fn take_in(&self, name: &str, topic: TopicNode) -> Result<(), Failure> {
-        let indexes = topic.partitions.keys().filter_map(|index| index.parse::<i32>().ok());
-        let partition =
-            |index| Partition { assigned: Assignment::read(&topic, index), ..Partition::default() };
-        let mut partitions: BTreeMap<i32, Partition> =
-            indexes.map(|index| (index, partition(index))).collect();
-        let indexes: Vec<i32> = partitions.keys().copied().collect();
+    async fn read_topic(&self, name: &str, topic: TopicNode, version: i32) -> Result<(), Failure> {
+        let indexes: Vec<i32> = topic.partitions.keys().filter_map(|index| index.parse().ok()).collect();
         let paths: Vec<String> = indexes.iter().map(|index| path::state(name, *index)).collect();
-        for (index, there) in indexes.iter().zip(get_all(&self.zk, &paths, false).await?) {
-            if let Some(partition) = partitions.get_mut(index) {
-                partition.leadership = leadership(&path::state(name, *index), there)?;
-            }
+        let states = get_all(&self.zk, &paths, false).await?;
+        let mut partitions = BTreeMap::new();
+        for ((index, path), found) in indexes.into_iter().zip(&paths).zip(states) {
+            let stored = self.parse_state(path, found).await?;
+            partitions.insert(index, Partition { assigned: Assignment::read(&topic, index), ..stored });
         }
-        self.state.borrow_mut().set_topic(name, topic.id().unwrap_or_default(), partitions);
+        let id = match topic.id() {
+            Some(id) if !id.is_nil() => Some(id),
+            None if topic.topic_id.is_some() => {
+                tracing::error!(
+                    "Ignoring topic {name} until the topic_id in {} is corrected",
+                    path::topic(name)
+                );
+                None
+            }
+            _ => self.give_id(name, topic, version, partitions.values().any(Partition::has_state)).await?,
+        };
+        if let Some(id) = id {
+            self.state.borrow_mut().set_topic(name, id, partitions);
+        }
         Ok(())
     }
 
-    /// Brokers that have lost a log directory say which replicas are gone with it when they are told their roles once more.
+    /// Writes an id into the node of a topic from before Kafka 2.8, or from a tool. None: ZooKeeper refuses.
+    async fn give_id(
+        &self,
+        name: &str,
+        topic: TopicNode,
+        version: i32,
+        has_logs: bool,
+    ) -> Result<Option<Uuid>, Failure> {
+        // A tool that rewrites the node may drop the id, and brokers know logs without an id by the hash of the topic's name.
+        let known = self.state.borrow().topic(name).map(|known| known.id);
+        let id = match has_logs {
+            true => known.unwrap_or_else(|| topic_id::of_name(name)),
+            false => self.new_topic_id(),
+        };
+        let topic = TopicNode { version: 3, topic_id: Some(topic_id::format(id)), ..topic };
+        let path = path::topic(name);
+        match self.fence.write(&self.zk, vec![Op::set(&path, node::write(&topic), version)]).await {
+            Ok(_) => Ok(Some(id)),
+            Err(Unwritten::At(_, error)) if error != ZkError::BadVersion => {
+                tracing::error!("Ignoring topic {name}: failed to write its id to {path}: {error}");
+                Ok(None)
+            }
+            Err(why) => Err(Failure::unwritten(&path, why)),
+        }
+    }
+
+    /// Reads a partition's `state` node again. Returns whether there is one.
+    pub(super) async fn read_state(&self, name: &Name) -> Result<bool, Failure> {
+        let path = path::state(&name.0, name.1);
+        let found = self.zk.patiently(|zk| zk.get(&path, false)).await?;
+        let stored = self.parse_state(&path, found).await?;
+        let exists = stored.has_state();
+        match stored.is_unreadable {
+            true => self.state.borrow_mut().set_unreadable(name),
+            false => self.state.borrow_mut().reread(name, stored.leadership),
+        }
+        Ok(exists)
+    }
+
+    /// A partition with what its `state` node says. A node that cannot be parsed is watched for its correction.
+    async fn parse_state(&self, path: &str, found: Option<(Vec<u8>, Stat)>) -> Result<Partition, ZkError> {
+        let Some((data, stat)) = found else { return Ok(Partition::default()) };
+        match node::read::<StateNode>(path, &data) {
+            Ok(node) => {
+                let leadership = Some(Leadership::read(&node, stat.version, stat.mzxid));
+                Ok(Partition { leadership, ..Partition::default() })
+            }
+            Err(error) => {
+                tracing::error!("A partition is offline until its state node is corrected: {error}");
+                if self.zk.patiently(|zk| zk.exists(path, true)).await? != Some(stat) {
+                    self.changed(path);
+                }
+                Ok(Partition { is_unreadable: true, ..Partition::default() })
+            }
+        }
+    }
+
+    /// A broker whose replicas have failed or recovered says which they are when it is told its roles once more.
     pub(super) async fn read_failures(&self) -> Result<(), Failure> {
         let names = self.zk.patiently(|zk| zk.children(path::LOG_DIR_EVENTS, true)).await?;
         let paths: Vec<String> =
             names.iter().map(|name| format!("{}/{name}", path::LOG_DIR_EVENTS)).collect();
+        let mut brokers = BTreeSet::new();
         for (path, there) in paths.iter().zip(get_all(&self.zk, &paths, false).await?) {
-            let Some((data, _)) = there else { continue };
-            match node::read::<LogDirEventNode>(path, &data) {
-                Ok(event) => {
-                    tracing::warn!(
-                        "[Controller id={}] broker {} has lost a log directory",
-                        self.id,
-                        event.broker
-                    );
-                    self.state.borrow_mut().tell_roles(event.broker);
-                }
-                Err(error) => tracing::error!("A failed log directory is passed over: {error}"),
-            }
-            // Another controller may have been faster.
-            match self.zk.patiently(|zk| zk.delete(path, -1)).await {
-                Ok(()) | Err(ZkError::NoNode) => {}
-                Err(error) => return Err(error.into()),
+            match there.map(|(data, _)| node::read::<LogDirEventNode>(path, &data)).transpose() {
+                Ok(event) => brokers.extend(event.map(|event| event.broker)),
+                Err(error) => tracing::error!("Skipping a log directory event: {error}"),
             }
         }
-        Ok(())
+        for broker in brokers {
+            tracing::info!("[Controller id={}] broker {broker} reports a log directory event", self.id);
+            self.state.borrow_mut().tell_roles(broker);
+        }
+        self.delete_nodes(paths).await
     }
 
     /// Finds out whether topics may lose records, where that decides who leads.
     pub(super) async fn decide(&self) -> Result<(), Failure> {
         let topics: Vec<_> = self.state.borrow().undecided().into_iter().collect();
-        let paths: Vec<String> =
-            topics.iter().map(|topic| path::config(&format!("topics/{topic}"))).collect();
+        let paths: Vec<String> = topics.iter().map(|topic| path::topic_config(topic)).collect();
         for ((topic, path), there) in topics.iter().zip(&paths).zip(get_all(&self.zk, &paths, false).await?) {
             let data = there.map(|(data, _)| data).filter(|data| !data.is_empty());
-            let own = data.map(|data| node::read::<ConfigNode>(path, &data)).transpose()?;
-            let own = own.and_then(|node| node.config.get(UNCLEAN).map(|value| value.trim() == "true"));
+            let own = data.and_then(|data| match node::read::<ConfigNode>(path, &data) {
+                Ok(node) => node.config.get(UNCLEAN).map(|value| value.trim().eq_ignore_ascii_case("true")),
+                Err(error) => {
+                    tracing::error!(
+                        "Topic {topic} gets no unclean election until its settings are corrected: {error}"
+                    );
+                    Some(false)
+                }
+            });
             self.state.borrow_mut().decide(topic, own.unwrap_or(self.may_lose.get()));
         }
         Ok(())
     }
-}
-
-pub(super) async fn read_leadership(
-    zk: &ZooKeeper,
-    topic: &str,
-    index: i32,
-) -> Result<Option<Leadership>, Failure> {
-    let path = path::state(topic, index);
-    let found = zk.patiently(|zk| zk.get(&path, false)).await?;
-    Ok(leadership(&path, found)?)
-}
-
-fn leadership(path: &str, found: Option<(Vec<u8>, Stat)>) -> Result<Option<Leadership>, ClusterError> {
-    let read = |(data, stat): (Vec<u8>, Stat)| {
-        node::read::<StateNode>(path, &data).map(|node| Leadership::read(&node, stat.version, stat.mzxid))
-    };
-    found.map(read).transpose()
 }
 
 /// Reads many nodes side by side.

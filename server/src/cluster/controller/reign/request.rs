@@ -1,15 +1,17 @@
 //! What clients and brokers ask of the controller. Each is answered when what it asks for is in ZooKeeper.
 
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::reactor::sync::{OneshotSender, oneshot};
 use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
 
 use super::super::assignment::Assignment;
+use super::super::fence::Unwritten;
 use super::super::outbox::Name;
 use super::super::state::{Change, Election, Move, MoveRefusal, alteration_response, refused_alteration};
 use super::{Failure, Reign};
+use crate::bounds::CONTROLLER_PATIENCE;
 
 /// What came of the election of one partition's leader.
 pub type Elected = (Name, Result<(), ResponseError>);
@@ -78,9 +80,9 @@ impl Reign {
         self.work.notify_all();
     }
 
-    /// Waits until a new controller has read brokers and topics.
-    pub async fn knows_brokers(&self, limit: Duration) {
-        self.wait_until(|| self.state.borrow().is_loaded(), limit).await;
+    /// Waits until a new controller has read brokers and topics. False: it has not, or has resigned.
+    pub async fn wait_until_loaded(&self) -> bool {
+        self.wait_until(|| self.state.borrow().is_loaded(), CONTROLLER_PATIENCE).await
     }
 
     fn ask(&self, ask: Ask) {
@@ -112,25 +114,33 @@ impl Reign {
             }
             Ask::Reassign(asked, answer) => answer.send(self.begin_moves(asked).await?),
             Ask::Elect(election, asked, answer) => {
-                let judged = self.state.borrow().elect(election, asked.as_deref());
-                let changes = judged.iter().filter_map(|(_, judged)| judged.as_ref().ok().cloned());
-                self.write(changes.collect()).await?;
-                let state = self.state.borrow();
-                let elected = |(name, judged): (Name, Result<Change, ResponseError>)| {
-                    let leads = |change: &Change| state.leader(&change.name) == Some(change.new.leader);
-                    let elected =
-                        judged.and_then(|change| leads(&change).then_some(()).ok_or(election.refusal()));
-                    (name, elected)
-                };
-                answer.send(judged.into_iter().map(elected).collect());
+                answer.send(self.run_election(election, asked.as_deref()).await?);
             }
         }
         Ok(())
     }
 
+    pub(super) async fn run_election(
+        &self,
+        election: Election,
+        asked: Option<&[(String, i32)]>,
+    ) -> Result<Vec<Elected>, Failure> {
+        let judged = self.state.borrow().elect(election, asked);
+        let changes = judged.iter().filter_map(|(_, judged)| judged.as_ref().ok().cloned());
+        self.write(changes.collect()).await?;
+        let state = self.state.borrow();
+        let elected = |(name, judged): (Name, Result<Change, ResponseError>)| {
+            let leads = |change: &Change| state.leader(&change.name) == Some(change.new.leader);
+            (name, judged.and_then(|change| leads(&change).then_some(()).ok_or(election.refusal())))
+        };
+        Ok(judged.into_iter().map(elected).collect())
+    }
+
     async fn begin_moves(&self, asked: Vec<Wanted>) -> Result<Vec<Result<(), MoveRefusal>>, Failure> {
         let step = |(name, target): &Wanted| self.state.borrow().reassign(name, target.as_deref());
         let judged: Vec<Result<Move, MoveRefusal>> = asked.iter().map(step).collect();
+        let superseded: BTreeSet<&Name> = judged.iter().flatten().map(|step| &step.name).collect();
+        self.drop_from_plan(|name, _| superseded.contains(name)).await?;
         self.write_moves(judged.iter().flatten().cloned().collect()).await?;
         let state = self.state.borrow();
         let is_done = |step: Move| match state.assigned(&step.name) == Some(&step.assigned) {
@@ -152,6 +162,14 @@ impl Reign {
             let judged: Vec<_> = judged.collect();
             changes.extend(judged.iter().filter_map(|judged| judged.as_ref().ok().cloned()));
             answers.push((topic.name.clone(), judged));
+        }
+        // A refusal makes the leader give up, so it must not come from a controller that has been replaced (KAFKA-14154).
+        if answers.iter().flat_map(|(_, judged)| judged).any(Result::is_err) {
+            match self.fence.write(&self.zk, Vec::new()).await {
+                Ok(_) => {}
+                Err(Unwritten::Fenced) => return Err(Failure::Resigned),
+                Err(_) => return Ok(refused_alteration(ResponseError::NotController)),
+            }
         }
         self.write(changes).await?;
         let state = self.state.borrow();

@@ -6,6 +6,10 @@ use std::rc::Rc;
 use super::{State, Topic};
 
 impl State {
+    pub fn is_deleting(&self, name: &str) -> bool {
+        self.topics.get(name).is_some_and(|topic| topic.deletion.is_some())
+    }
+
     /// Begins to delete a topic.
     pub fn delete_topic(&mut self, name: &str) {
         let Some(topic) = self.topics.get_mut(name).filter(|topic| topic.deletion.is_none()) else { return };

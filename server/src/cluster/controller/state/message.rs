@@ -103,13 +103,29 @@ impl State {
 
     /// Brokers that could not serve a replica hear once more that they have it: what was missing may be there again.
     pub fn ask_again(&mut self) {
-        let failed = self.names().flat_map(|(name, there)| {
-            let failed: Vec<i32> = there.failed.iter().copied().collect();
-            failed.into_iter().map(move |id| (id, name.clone()))
-        });
-        let failed: Vec<(i32, Name)> = failed.collect();
-        for (id, name) in failed {
-            self.outboxes.get_mut(&id).into_iter().for_each(|outbox| outbox.role(&name, false));
+        let failed = self.names().filter(|(_, there)| !there.failed.is_empty());
+        let failed: Vec<Name> = failed.map(|(name, _)| name).collect();
+        failed.iter().for_each(|name| self.ask_failed(name));
+    }
+
+    /// A replica that has lost its log recovers when it hears that it has left the ISR.
+    pub(super) fn ask_failed(&mut self, name: &Name) {
+        for id in self.partition(name).map(|there| there.failed.clone()).unwrap_or_default() {
+            self.outboxes.get_mut(&id).into_iter().for_each(|outbox| outbox.role(name, false));
+        }
+    }
+
+    /// Asks failed replicas again where the ISR has changed while `request` was in flight.
+    pub fn ask_if_outdated(&mut self, request: &LeaderAndIsrRequest) {
+        for topic in &request.topics {
+            let topic_name: Rc<str> = Rc::from(&*topic.name);
+            for role in &topic.partitions {
+                let name = (Rc::clone(&topic_name), role.index);
+                let now = self.partition(&name).and_then(|there| there.leadership.as_ref());
+                if now.is_some_and(|now| now.version != role.partition_epoch) {
+                    self.ask_failed(&name);
+                }
+            }
         }
     }
 
@@ -185,17 +201,17 @@ impl State {
             names,
             |name| name,
             |_, topic, index, partition| {
-                let now = partition.leadership.as_ref()?;
-                let leader = if topic.deletion.is_some() { BEING_DELETED } else { now.leader };
+                let now = partition.leadership.as_ref();
+                let leader = now.map_or(-1, |now| now.leader);
                 let replicas = &partition.assigned.replicas;
                 let offline = replicas.iter().filter(|id| !partition.is_live(**id, &self.brokers));
-                Some(UpdateMetadataPartition {
+                partition.has_state().then(|| UpdateMetadataPartition {
                     index,
-                    controller_epoch: now.controller_epoch,
-                    leader,
-                    leader_epoch: now.leader_epoch,
-                    isr: now.isr.clone(),
-                    partition_epoch: now.version,
+                    controller_epoch: now.map_or(self.epoch, |now| now.controller_epoch),
+                    leader: if topic.deletion.is_some() { BEING_DELETED } else { leader },
+                    leader_epoch: now.map_or(-1, |now| now.leader_epoch),
+                    isr: now.map(|now| now.isr.clone()).unwrap_or_default(),
+                    partition_epoch: now.map_or(-1, |now| now.version),
                     replicas: replicas.clone(),
                     offline_replicas: offline.copied().collect(),
                 })

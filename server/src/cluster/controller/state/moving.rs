@@ -3,6 +3,7 @@
 //!
 //! Replicas and leadership change together, with a new leader epoch, so that whoever has to go has never heard of it.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use super::super::assignment::Assignment;
@@ -59,6 +60,24 @@ impl State {
         self.step(name, wanted).ok_or(MoveRefusal::NoLeader)
     }
 
+    /// The step that an entry of `/admin/reassign_partitions` needs; None if it is under way or done. As in Kafka, the target
+    /// may have brokers that are down.
+    ///
+    /// # Errors
+    /// Why the entry cannot be carried out.
+    pub fn planned(&self, name: &Name, target: &[i32]) -> Result<Option<Move>, &'static str> {
+        let distinct: BTreeSet<&i32> = target.iter().filter(|id| **id >= 0).collect();
+        if target.is_empty() || distinct.len() < target.len() {
+            return Err("the replicas must be distinct broker ids, at least one");
+        }
+        let assigned = self.assigned(name).filter(|_| !self.is_deleting(&name.0));
+        let assigned = assigned.ok_or("the partition does not exist")?;
+        if assigned.target() == target {
+            return Ok(None);
+        }
+        self.step(name, assigned.toward(target)).map(Some).ok_or("none of the replicas could lead")
+    }
+
     /// The ends of moves whose new replicas are all in sync.
     pub fn arrived(&self) -> Vec<Move> {
         let end = |name: &Name| {
@@ -73,13 +92,15 @@ impl State {
     fn step(&self, name: &Name, wanted: Assignment) -> Option<Move> {
         let partition = self.partition(name)?;
         let (target, isr) = (wanted.target(), &partition.leadership.as_ref()?.isr);
-        // The old replicas delete their logs, so the remaining leader must be known to have its own.
-        let is_safe = |new: Leadership| partition.confirmed.contains(&new.leader);
-        let has_arrived = !wanted.is_moving()
-            || target.iter().all(|id| isr.contains(id))
-                && partition.among(&target, &self.brokers, self.epoch).is_some_and(is_safe);
+        // Members that leave the ISR delete their logs, so the remaining leader must be known to have its own.
+        let among = |members: &[i32]| {
+            let new = partition.among(members, &self.brokers, self.epoch)?;
+            (new.isr == *isr || partition.confirmed.contains(&new.leader)).then_some(new)
+        };
+        let has_arrived =
+            !wanted.is_moving() || target.iter().all(|id| isr.contains(id)) && among(&target).is_some();
         let assigned = if has_arrived { Assignment::of(target) } else { wanted };
-        let new = partition.among(&assigned.replicas, &self.brokers, self.epoch)?;
+        let new = among(&assigned.replicas)?;
         Some(Move { name: name.clone(), before: partition.assigned.clone(), assigned, new })
     }
 

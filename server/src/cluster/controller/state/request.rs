@@ -37,7 +37,8 @@ impl State {
         asked: Option<&[(String, i32)]>,
     ) -> Vec<(Name, Result<Change, ResponseError>)> {
         let Some(asked) = asked else {
-            let all = self.names().map(|(name, partition)| self.elect_one(election, name, Some(partition)));
+            let staying = self.names().filter(|((topic, _), _)| !self.is_deleting(topic));
+            let all = staying.map(|(name, partition)| self.elect_one(election, name, Some(partition)));
             return all.filter(|(_, judged)| *judged != Err(ResponseError::ElectionNotNeeded)).collect();
         };
         let names = asked.iter().map(|(topic, index)| (Rc::from(topic.as_str()), *index));
@@ -54,6 +55,9 @@ impl State {
         partition: Option<&Partition>,
     ) -> (Name, Result<Change, ResponseError>) {
         let Some(partition) = partition else { return (name, Err(ResponseError::UnknownTopicOrPartition)) };
+        if self.is_deleting(&name.0) {
+            return (name, Err(ResponseError::InvalidTopicException));
+        }
         let leader = partition.leadership.as_ref().map(|there| there.leader);
         let (elected, is_led) = match election {
             Election::Preferred => (
@@ -97,7 +101,8 @@ impl State {
         let leads =
             |partition: &Partition| partition.leadership.as_ref().is_some_and(|there| there.leader == id);
         let led = self.names().filter(|(_, there)| there.assigned.replicas.len() > 1 && leads(there));
-        led.map(|(name, _)| name).collect()
+        // A topic that is being deleted gets no elections.
+        led.map(|(name, _)| name).filter(|(topic, _)| !self.is_deleting(topic)).collect()
     }
 
     /// Judges what a leader wants with one partition: a change to write, or the answer.

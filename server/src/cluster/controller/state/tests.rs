@@ -1,7 +1,12 @@
 //! The controller's decisions, with a ZooKeeper that takes every write and brokers that answer when a test says so.
 
+mod deletion;
+mod election;
+mod isr;
+mod reassignment;
 mod restart;
 
+use kafka_protocol::error::ResponseError;
 use thalweg_protocol::control::{AlterPartitionRequest, AlteredPartition, PartitionAlteration};
 
 use super::super::outbox::Message;
@@ -135,6 +140,7 @@ impl Rig {
                         self.state.set_served(id, &(Rc::from(&*topic.name), role.index), is_served);
                     }
                 }
+                self.state.ask_if_outdated(request);
             }
             Message::StopReplica(request) => {
                 for topic in &request.topics {
@@ -196,7 +202,7 @@ impl Rig {
         self.send(&self.alteration(isr)).isr
     }
 
-    fn elect(&mut self, election: Election) -> Result<(), kafka_protocol::error::ResponseError> {
+    fn elect(&mut self, election: Election) -> Result<(), ResponseError> {
         let (_, judged) = self.state.elect(election, Some(&[("t".to_owned(), 0)])).remove(0);
         judged.map(|change| self.write(change))
     }

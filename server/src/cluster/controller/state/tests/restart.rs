@@ -1,7 +1,5 @@
 //! Brokers that come back, with or without their logs.
 
-use kafka_protocol::error::ResponseError;
-
 use super::*;
 
 #[test]
@@ -148,4 +146,23 @@ fn a_reassignment_does_not_delete_the_last_logs_in_favor_of_an_empty_disk() {
     rig.alter(&[1, 2]);
     rig.run();
     assert_eq!((rig.led(), rig.state.moving(None).len()), ((2, vec![2]), 0));
+}
+
+#[test]
+fn a_replica_without_a_log_recovers_when_the_leader_takes_it_out_of_the_isr() {
+    for is_in_flight in [false, true] {
+        let mut rig = Rig::new(&[1, 2]);
+        rig.wiped.insert(2);
+        rig.state.tell_roles(2);
+        let (_, _, role) = rig.state.next_message(2).unwrap();
+        if !is_in_flight {
+            rig.answer(2, &role);
+        }
+        rig.alter(&[1]);
+        if is_in_flight {
+            rig.answer(2, &role);
+        }
+        rig.run();
+        assert_eq!(rig.alter(&[1, 2]), [1, 2]);
+    }
 }

@@ -1,0 +1,67 @@
+//! Topics that are being deleted.
+
+use super::*;
+
+fn deleting(replicas: &[i32]) -> Rig {
+    let mut rig = Rig::new(replicas);
+    rig.state.delete_topic("t");
+    rig
+}
+
+#[test]
+fn the_nodes_go_when_all_logs_are_gone_and_all_brokers_know() {
+    let mut rig = deleting(&[1, 2]);
+    assert_eq!(lines(&rig.deliver(1)), ["metadata t-0 leader -2 offline []", "delete t-0 epoch -2"]);
+    for id in 2..=4 {
+        assert_eq!(rig.state.deleted(), []);
+        rig.deliver(id);
+    }
+    assert_eq!(rig.state.deleted(), [Rc::from("t")]);
+}
+
+#[test]
+fn a_deletion_waits_for_a_broker_that_is_down_also_across_a_failover() {
+    let mut rig = deleting(&[1, 2]);
+    assert_eq!(rig.kill(&[1]), 0, "no election");
+    rig.run();
+    rig.fail_over();
+    rig.run();
+    assert_eq!(rig.state.deleted(), []);
+    rig.start(&[1]);
+    assert_eq!(lines(&rig.deliver(1)), ["metadata t-0 leader -2 offline []", "delete t-0 epoch -2"]);
+    rig.run();
+    assert_eq!(rig.state.deleted(), [Rc::from("t")]);
+}
+
+#[test]
+fn a_deletion_includes_the_replicas_of_a_reassignment() {
+    let mut rig = Rig::new(&[1]);
+    rig.write_move(rig.state.reassign(&name(), Some(&[2])).unwrap());
+    rig.state.delete_topic("t");
+    assert_eq!(lines(&rig.deliver(2)).last().unwrap(), "delete t-0 epoch -2");
+}
+
+#[test]
+fn a_topic_that_is_being_deleted_takes_no_other_change() {
+    let mut rig = deleting(&[1, 2]);
+    assert_eq!(rig.elect(Election::Preferred), Err(ResponseError::InvalidTopicException));
+    assert_eq!(rig.state.reassign(&name(), Some(&[2])), Err(MoveRefusal::Unknown));
+    assert_eq!(rig.send(&rig.alteration(&[1])).error_code, ResponseError::UnknownTopicOrPartition.code());
+    rig.create("t", &[&[1, 2], &[3]]);
+    assert_eq!(rig.settle(), 0, "a partition that a tool adds");
+}
+
+#[test]
+fn a_topic_that_is_being_deleted_does_not_hold_up_a_controlled_shutdown() {
+    let mut rig = deleting(&[1, 2]);
+    rig.state.stop_broker(1, -1).unwrap();
+    assert_eq!((rig.settle(), rig.state.remaining(1)), (0, vec![]));
+}
+
+#[test]
+fn a_topic_with_another_id_inherits_nothing() {
+    let mut rig = deleting(&[1]);
+    let partition = Partition { assigned: Assignment::of(vec![2]), ..Partition::default() };
+    rig.state.set_topic("t", Uuid::from_u128(201), [(0, partition)].into());
+    assert_eq!((rig.settle(), rig.led(), rig.leader_epoch()), (1, (2, vec![2]), 0));
+}

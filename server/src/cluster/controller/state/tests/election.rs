@@ -1,0 +1,178 @@
+//! Who leads: new partitions, failover, controlled shutdown, preferred and unclean elections, and what brokers hear of it.
+
+use super::*;
+
+#[test]
+fn a_new_partition_goes_online_with_its_live_replicas() {
+    let mut rig = Rig::new(&[1]);
+    rig.kill(&[2]);
+    rig.run();
+    rig.create("t", &[&[1], &[2, 3]]);
+    assert_eq!(rig.settle(), 1, "the first partition stays as it is");
+    assert_eq!(lines(&rig.deliver(3)), ["role t-1 leader 3 new", "metadata t-1 leader 3 offline [2]"]);
+    assert_eq!(lines(&rig.deliver(4)), ["metadata t-1 leader 3 offline [2]"]);
+}
+
+#[test]
+fn a_new_partition_without_a_live_replica_waits_for_one() {
+    let mut rig = Rig::new(&[1]);
+    rig.kill(&[2]);
+    rig.create("u", &[&[2]]);
+    assert_eq!((rig.run(), rig.start(&[2])), (0, 1));
+    assert_eq!(lines(&rig.deliver(2)).last().unwrap(), "role u-0 leader 2 new");
+}
+
+#[test]
+fn brokers_hear_nothing_until_all_topics_are_read() {
+    let mut rig = Rig::new(&[1]);
+    rig.fail_over();
+    rig.state.is_loaded = false;
+    assert_eq!(rig.deliver(2), []);
+    rig.state.set_loaded();
+    assert_eq!(lines(&rig.deliver(2)[..1]), ["metadata t-0 leader 1 offline []"]);
+}
+
+#[test]
+fn a_new_controller_repeats_all_roles_and_writes_nothing() {
+    let mut rig = Rig::new(&[1, 2]);
+    assert_eq!(rig.fail_over(), 0);
+    assert_eq!(lines(&rig.deliver(2)), ["metadata t-0 leader 1 offline []", "role t-0 leader 1"]);
+    assert_eq!(rig.run(), 0);
+}
+
+#[test]
+fn a_new_controller_replaces_a_leader_that_died_meanwhile() {
+    let mut rig = Rig::new(&[1, 2, 3]);
+    rig.live.remove(&1);
+    rig.fail_over();
+    rig.run();
+    assert_eq!(rig.led(), (2, vec![2, 3]));
+}
+
+#[test]
+fn brokers_hear_of_one_without_replicas_that_comes_goes_or_changes_its_address() {
+    let live = |rig: &mut Rig| match &rig.deliver(1)[..] {
+        [Message::UpdateMetadata(request)] => request.live_brokers.iter().map(|broker| broker.id).collect(),
+        _ => Vec::new(),
+    };
+    let mut rig = Rig::new(&[1]);
+    rig.kill(&[4]);
+    assert_eq!(live(&mut rig), [1, 2, 3]);
+    rig.start(&[4]);
+    assert_eq!(live(&mut rig), [1, 2, 3, 4]);
+    rig.live.get_mut(&4).unwrap().1.endpoints.push("PLAINTEXT://other:1".to_owned());
+    assert_eq!((rig.notice(), live(&mut rig)), (0, vec![1, 2, 3, 4]));
+}
+
+#[test]
+fn clients_hear_of_offline_replicas_outside_the_isr() {
+    let mut rig = Rig::new(&[1, 2, 3]);
+    rig.alter(&[1]);
+    rig.kill(&[2]);
+    rig.state.set_served(3, &name(), false);
+    assert_eq!(rig.settle(), 0);
+    assert_eq!(lines(&rig.deliver(4)), ["metadata t-0 leader 1 offline [2, 3]"]);
+}
+
+#[test]
+fn a_topic_that_allows_it_gets_an_unclean_election_when_its_isr_is_down() {
+    let mut rig = Rig::new(&[1, 2]);
+    rig.alter(&[1]);
+    rig.state.decide("t", false);
+    rig.kill(&[1]);
+    assert_eq!(rig.led(), (-1, vec![1]));
+    rig.state.forget_settings(Some("t"));
+    assert_eq!(rig.state.undecided(), [Rc::from("t")].into());
+    rig.state.decide("t", true);
+    rig.run();
+    assert_eq!((rig.led(), rig.state.altered(&name()).leader_recovery_state), ((2, vec![2]), 1));
+}
+
+#[test]
+fn requested_elections_say_why_they_change_nothing() {
+    let mut rig = Rig::new(&[1, 2]);
+    assert_eq!(rig.elect(Election::Preferred), Err(ResponseError::ElectionNotNeeded));
+    assert_eq!(rig.elect(Election::Unclean), Err(ResponseError::ElectionNotNeeded));
+    rig.kill(&[1, 2]);
+    assert_eq!(
+        rig.elect(Election::Preferred),
+        Err(ResponseError::PreferredLeaderNotAvailable),
+        "in the ISR, down"
+    );
+    assert_eq!(rig.elect(Election::Unclean), Err(ResponseError::EligibleLeadersNotAvailable));
+    rig.state.forget_topic("t");
+    assert_eq!(rig.elect(Election::Preferred), Err(ResponseError::UnknownTopicOrPartition));
+}
+
+#[test]
+fn the_preferred_leader_takes_over_each_time_it_is_back_in_the_isr() {
+    let mut rig = Rig::new(&[1, 2]);
+    for _ in 0..2 {
+        rig.start(&[1]);
+        rig.run();
+        assert_eq!(rig.elect(Election::Preferred), Err(ResponseError::PreferredLeaderNotAvailable));
+        assert_eq!(rig.state.rebalance(), []);
+        rig.alter(&[2, 1]);
+        assert_eq!(rig.state.rebalance().len(), 1);
+        assert_eq!((rig.elect(Election::Preferred), rig.led()), (Ok(()), (1, vec![2, 1])));
+    }
+}
+
+#[test]
+fn leaders_are_rebalanced_only_above_the_imbalance_ratio_and_without_reassignments() {
+    let mut rig = Rig::new(&[1, 2]);
+    rig.start(&[1]);
+    rig.alter(&[2, 1]);
+    rig.create("u", &[&[1][..]; 8]);
+    rig.run();
+    assert_eq!(rig.state.rebalance().len(), 1, "1 of 9");
+    let other = (Rc::from("u"), 0);
+    rig.write_move(rig.state.reassign(&other, Some(&[1, 3])).unwrap());
+    assert_eq!(rig.state.rebalance(), []);
+    rig.write_move(rig.state.reassign(&other, None).unwrap());
+    rig.create("v", &[&[1]]);
+    rig.run();
+    assert_eq!(rig.state.rebalance(), [], "1 of 10");
+}
+
+#[test]
+fn controlled_shutdown_moves_leaders_and_stops_followers() {
+    let mut rig = Rig::new(&[1, 2, 3]);
+    rig.state.stop_broker(3, -1).unwrap();
+    rig.settle();
+    assert_eq!(lines(&rig.deliver(3)).last().unwrap(), "stop t-0 epoch 1");
+    rig.state.stop_broker(1, rig.live[&1].0).unwrap();
+    rig.settle();
+    assert_eq!((rig.led(), rig.state.remaining(1)), ((2, vec![2]), vec![]));
+    assert_eq!(lines(&rig.deliver(1))[0], "role t-0 leader 2");
+    rig.state.stop_broker(2, -1).unwrap();
+    assert_eq!((rig.settle(), rig.state.remaining(2)), (0, vec![name()]), "the last member of the ISR");
+}
+
+#[test]
+fn a_leader_stays_if_its_whole_isr_shuts_down() {
+    let mut rig = Rig::new(&[1, 2]);
+    [1, 2].into_iter().for_each(|id| rig.state.stop_broker(id, -1).unwrap());
+    assert_eq!((rig.settle(), rig.led()), (0, (1, vec![1, 2])));
+}
+
+#[test]
+fn controlled_shutdown_is_only_for_the_registered_incarnation() {
+    let mut rig = Rig::new(&[1, 2]);
+    assert_eq!(rig.state.stop_broker(2, rig.live[&2].0 - 1), Err(ResponseError::StaleBrokerEpoch));
+    assert_eq!(rig.state.stop_broker(7, -1), Err(ResponseError::BrokerNotAvailable));
+    rig.state.stop_broker(2, -1).unwrap();
+    rig.start(&[2]);
+    assert_eq!(rig.alter(&[1, 2]), [1, 2], "the next incarnation is not shutting down");
+}
+
+#[test]
+fn a_write_that_failed_is_decided_again_from_what_zookeeper_has() {
+    let mut rig = Rig::new(&[1, 2, 3]);
+    rig.live.remove(&1);
+    rig.state.set_brokers(rig.live.clone());
+    let lost = rig.state.due().remove(0).new;
+    rig.state.reread(&name(), Some(Leadership { leader: 1, isr: vec![1, 3], version: 5, ..lost }));
+    rig.settle();
+    assert_eq!((rig.led(), rig.state.altered(&name()).partition_epoch), ((3, vec![3]), 6));
+}

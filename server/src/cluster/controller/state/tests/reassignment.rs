@@ -1,0 +1,81 @@
+//! Partitions that move to other brokers.
+
+use super::*;
+
+impl Rig {
+    fn reassign(&mut self, target: Option<&[i32]>) -> Result<(), MoveRefusal> {
+        self.write_move(self.state.reassign(&name(), target)?);
+        self.run();
+        Ok(())
+    }
+
+    fn replicas(&self) -> Vec<i32> {
+        self.state.assigned(&name()).unwrap().replicas.clone()
+    }
+}
+
+#[test]
+fn the_old_replica_deletes_its_log_once_the_new_one_is_in_sync() {
+    let mut rig = Rig::new(&[1]);
+    rig.write_move(rig.state.reassign(&name(), Some(&[2])).unwrap());
+    assert_eq!(lines(&rig.deliver(2))[0], "role t-0 leader 1 new");
+    assert_eq!((rig.run(), rig.replicas()), (0, vec![2, 1]));
+    rig.alter(&[1, 2]);
+    rig.settle();
+    assert_eq!((rig.led(), rig.replicas()), ((2, vec![2]), vec![2]));
+    assert_eq!(lines(&rig.deliver(1)), ["metadata t-0 leader 2 offline []", "delete t-0 epoch 2"]);
+}
+
+#[test]
+fn a_planned_reassignment_waits_for_a_broker_that_is_down_and_survives_a_failover() {
+    let mut rig = Rig::new(&[1]);
+    rig.kill(&[2]);
+    assert!(matches!(rig.reassign(Some(&[2])), Err(MoveRefusal::NotAlive { .. })));
+    rig.write_move(rig.state.planned(&name(), &[2]).unwrap().unwrap());
+    rig.fail_over();
+    assert_eq!((rig.run(), rig.state.planned(&name(), &[2])), (0, Ok(None)));
+    rig.start(&[2]);
+    rig.run();
+    rig.alter(&[1, 2]);
+    rig.run();
+    assert_eq!((rig.led(), rig.replicas()), ((2, vec![2]), vec![2]));
+}
+
+#[test]
+fn a_reassignment_to_a_failed_disk_does_not_complete() {
+    let mut rig = Rig::new(&[1]);
+    rig.reassign(Some(&[2])).unwrap();
+    rig.state.set_served(2, &name(), false);
+    assert_eq!((rig.alter(&[1, 2]), rig.settle(), rig.replicas()), (vec![1], 0, vec![2, 1]));
+}
+
+/// The ISR must not keep replicas that the assignment has lost (KAFKA-9672).
+#[test]
+fn cancelling_or_redirecting_takes_the_added_replicas_out_of_the_isr() {
+    for (target, replicas) in [(None, vec![1]), (Some(&[4][..]), vec![4, 1])] {
+        let mut rig = Rig::new(&[1]);
+        rig.reassign(Some(&[2, 3])).unwrap();
+        rig.alter(&[1, 2]);
+        rig.reassign(target).unwrap();
+        assert_eq!((rig.led(), rig.replicas()), ((1, vec![1]), replicas));
+    }
+}
+
+#[test]
+fn a_cancellation_that_would_drop_the_only_member_of_the_isr_is_refused() {
+    let mut rig = Rig::new(&[1]);
+    assert_eq!(rig.reassign(None), Err(MoveRefusal::Rests));
+    rig.reassign(Some(&[2, 3])).unwrap();
+    rig.alter(&[1, 2]);
+    rig.kill(&[1]);
+    assert_eq!(rig.reassign(None), Err(MoveRefusal::NoLeader));
+}
+
+#[test]
+fn invalid_plans_are_refused() {
+    let rig = Rig::new(&[1]);
+    for target in [&[][..], &[2, 2], &[-1]] {
+        assert!(rig.state.planned(&name(), target).is_err(), "{target:?}");
+    }
+    assert!(rig.state.planned(&(Rc::from("t"), 1), &[2]).is_err());
+}
