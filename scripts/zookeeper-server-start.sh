@@ -2,7 +2,8 @@
 # Starts the ZooKeeper that comes with Kafka 3.2.0: zookeeper-server-start.sh [-daemon] zookeeper.properties
 #
 # In the foreground, or with -daemon in the background, its output added to $LOG_DIR/zookeeper.out (LOG_DIR: ./logs beside this
-# directory). The first start installs it below ${THALWEG_CACHE:-~/.cache/thalweg}, which takes Maven and the network. JAVA_HOME,
+# directory); -daemon returns once ZooKeeper listens on its client port, and fails if it ends or takes two minutes.
+# The first start installs it below ${THALWEG_CACHE:-~/.cache/thalweg}, which takes Maven and the network. JAVA_HOME,
 # KAFKA_HEAP_OPTS, KAFKA_LOG4J_OPTS and KAFKA_OPTS do what they do in Kafka's script.
 set -euo pipefail
 
@@ -29,8 +30,10 @@ java=${JAVA_HOME:+$JAVA_HOME/bin/}java
 command -v "$java" >/dev/null || die "$java is missing; install Java 8 or newer (Debian: apt-get install default-jre-headless)"
 
 address=$(setting clientPortAddress) port=$(setting clientPort)
+if [ -z "$port" ]; then address=$(setting secureClientPortAddress) port=$(setting secureClientPort); fi
 case $address in '' | 0.0.0.0 | ::) address=127.0.0.1 ;; esac
-if [ -n "$port" ] && (exec 3<>"/dev/tcp/$address/$port") 2>/dev/null; then
+listens() { (exec 3<>"/dev/tcp/$address/$port") 2>/dev/null; }
+if [ -n "$port" ] && listens; then
   die "port $port is taken; stop what listens there (another ZooKeeper?), or change clientPort in $config"
 fi
 
@@ -49,3 +52,15 @@ log_dir=${LOG_DIR:-$base/logs}
 mkdir -p "$log_dir"
 # A session of its own, so that the end of this terminal does not end it.
 nohup setsid "${command[@]}" >>"$log_dir/zookeeper.out" 2>&1 </dev/null &
+pid=$!
+
+if [ -z "$port" ]; then
+  echo "zookeeper-server-start: $config has neither clientPort nor secureClientPort, so ZooKeeper is not waited for" >&2
+  exit 0
+fi
+deadline=$((SECONDS + 120))
+until listens; do
+  kill -0 "$pid" 2>/dev/null || die "ZooKeeper ended before it listened on port $port; see $log_dir/zookeeper.out"
+  [ "$SECONDS" -lt "$deadline" ] || die "ZooKeeper (process $pid) does not listen on port $port after 120 s; see $log_dir/zookeeper.out"
+  sleep 0.1
+done

@@ -349,6 +349,13 @@ pub const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
 /// How often a broker looks whether its id has become free.
 pub const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
 
+/// Beyond two of its own session timeouts, how long a starting broker waits for a registration with its id or address to go away.
+/// That broker's timeout is not known; Kafka's default is 18 s.
+pub const STALE_REGISTRATION_MARGIN: Duration = Duration::from_secs(15);
+
+/// How long a first start waits for a ZooKeeper on this machine if `zookeeper.connection.timeout.ms` is not set: as long as Kafka.
+pub const LOCAL_ZOOKEEPER_WAIT: Duration = Duration::from_secs(18);
+
 /// How long a client's request is held at a broker that has no metadata yet. Then its connection is closed, so that the client
 /// turns to another broker before its own request timeout.
 pub const HELD_REQUEST_MAX: Duration = Duration::from_secs(15);

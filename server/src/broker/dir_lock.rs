@@ -5,6 +5,7 @@
 //! go of it when the process dies.
 
 use std::fs::File;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use nix::errno::Errno;
@@ -15,7 +16,27 @@ const FILE_NAME: &str = ".lock";
 
 /// A directory's lock; dropping it lets another server in.
 #[derive(Debug)]
-pub struct DirLock(#[expect(dead_code, reason = "held, not read")] File);
+pub struct DirLock {
+    _file: File,
+    /// The file, if this start has created it and may still be refused: it is removed again then.
+    provisional: Option<PathBuf>,
+}
+
+impl DirLock {
+    /// Leaves the file in the directory when the lock is dropped.
+    pub fn keep_file(&mut self) {
+        self.provisional = None;
+    }
+}
+
+impl Drop for DirLock {
+    fn drop(&mut self) {
+        if let Some(path) = &self.provisional {
+            // An empty file that stays does no harm.
+            let _removed = std::fs::remove_file(path);
+        }
+    }
+}
 
 /// Why the directories are not ours.
 #[derive(Debug, thiserror::Error)]
@@ -35,12 +56,22 @@ pub enum LockError {
 pub fn lock(dir: &Path) -> Result<DirLock, LockError> {
     let path = dir.join(FILE_NAME);
     let failed = |source| LockError::Io { path: path.clone(), source };
-    let file =
-        File::options().read(true).write(true).create(true).truncate(false).open(&path).map_err(failed)?;
-    match fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file())) {
-        Ok(_) => Ok(DirLock(file)),
-        Err(Errno::EAGAIN | Errno::EACCES) => Err(LockError::Taken { dir: dir.to_owned() }),
-        Err(errno) => Err(failed(errno.into())),
+    loop {
+        let is_new = !path.exists();
+        let file = File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .open(&path)
+            .map_err(failed)?;
+        match fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file())) {
+            // A start that was refused has removed the file since it was opened here, so its lock keeps nobody out.
+            Ok(_) if file.metadata().map_err(failed)?.nlink() == 0 => {}
+            Ok(_) => return Ok(DirLock { _file: file, provisional: is_new.then(|| path.clone()) }),
+            Err(Errno::EAGAIN | Errno::EACCES) => return Err(LockError::Taken { dir: dir.to_owned() }),
+            Err(errno) => return Err(failed(errno.into())),
+        }
     }
 }
 
@@ -67,5 +98,16 @@ mod tests {
         );
         drop(held);
         assert!(lock(root.path()).is_ok());
+    }
+
+    #[test]
+    fn a_refused_start_removes_only_a_lock_file_that_it_has_created() {
+        let root = tempfile::tempdir().unwrap();
+        let is_there = || root.path().join(FILE_NAME).exists();
+        drop(lock(root.path()).unwrap());
+        assert!(!is_there());
+        lock(root.path()).unwrap().keep_file();
+        drop(lock(root.path()).unwrap());
+        assert!(is_there());
     }
 }

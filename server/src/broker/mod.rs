@@ -11,6 +11,7 @@ mod log_dirs;
 pub mod loggers;
 mod output;
 mod panics;
+mod preflight;
 mod readiness;
 #[cfg(test)]
 mod rig;
@@ -83,10 +84,11 @@ fn run(file: &Path, overrides: &[String]) -> Result<(), BrokerError> {
     let stop = signal::listen().map_err(BrokerError::Signals)?;
     let config = configure(file, overrides)?;
     // Until the end: the engine must have let go of every file before another server may come.
-    let (dirs, _locks) = log_dirs::take_dirs(&config.log_dirs)?;
+    let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;
     let identity = identity::read(&config, &dirs)?;
-    serve(config, identity, stop)?;
-    Ok(())
+    let Some(broker) = serve::check(config, identity, stop)? else { return Ok(()) };
+    locks.iter_mut().for_each(dir_lock::DirLock::keep_file);
+    Ok(serve::run(broker)?)
 }
 
 /// The configuration of `file` and `overrides`, its warnings said.

@@ -1,7 +1,7 @@
 //! From a configuration to a running server, and to its end.
 //!
 //! ```text
-//! engine recovers -> metadata -> meta.properties -> listeners -> (serving) -> stop request
+//! preflight -> engine recovers -> metadata -> meta.properties -> listeners -> (serving) -> stop request
 //!                 -> connections drained, on all shards -> storage shut down, on all shards -> end
 //! ```
 //! The first shard leads; the others serve until it tells them that they are done.
@@ -10,7 +10,6 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -22,10 +21,9 @@ use thalweg_engine::small_file::replace_file;
 use thalweg_engine::volume::SharedSyncs;
 use thalweg_security::client::zookeeper_login;
 
-use super::host_name;
 use super::identity::Identity;
-use super::readiness;
 use super::signal::StopRequest;
+use super::{host_name, preflight, readiness};
 use crate::cluster::{
     BrokerEndpoint, BrokerNode, Cluster, ClusterError, Member, SessionStore, Standing, StandingError,
 };
@@ -82,12 +80,36 @@ pub enum ServeError {
 ///
 /// # Errors
 /// [`ServeError`].
-pub fn serve(mut config: BrokerConfig, identity: Identity, stop: StopRequest) -> Result<(), ServeError> {
+pub fn serve(config: BrokerConfig, identity: Identity, stop: StopRequest) -> Result<(), ServeError> {
+    check(config, identity, stop)?.map_or(Ok(()), run)
+}
+
+/// The part of a start that writes nothing. None if `stop` was requested meanwhile.
+pub(super) fn check(
+    mut config: BrokerConfig,
+    identity: Identity,
+    stop: StopRequest,
+) -> Result<Option<Arc<Broker>>, ServeError> {
     name_listeners(&mut config.listeners);
-    let standing = Standing::find(&config, &identity.dirs)?;
+    let standing = Standing::find(&config, &identity.dirs, || stop.is_requested())?;
     let session_store = SessionStore::in_directory(&identity.dirs[0]);
     let broker = Arc::new(Broker::new(config, identity, standing, session_store, stop)?);
     metrics::listen(broker.config.metrics.listener.as_ref(), broker.metrics_source());
+    match &broker.standing {
+        Standing::Alone(_) => preflight::check_standalone(&broker.config, &broker.identity)?,
+        Standing::Member(zookeeper, _) => {
+            preflight::check_member(&broker.member(zookeeper)?, &broker.config, &broker.stop)?;
+        }
+    }
+    if broker.stop.is_requested() {
+        tracing::info!("[KafkaServer id={}] shut down completed before the start", broker.identity.broker_id);
+        return Ok(None);
+    }
+    Ok(Some(broker))
+}
+
+/// Recovers the directories and serves.
+pub(super) fn run(broker: Arc<Broker>) -> Result<(), ServeError> {
     let (for_shards, for_main) = (Arc::clone(&broker), Arc::clone(&broker));
     runtime::run(
         broker.engine_options(),
@@ -163,6 +185,20 @@ impl Broker {
         EngineOptions { in_cluster, ..engine_options(&self.config, &self.identity.dirs) }
     }
 
+    fn member(&self, zookeeper: &ConnectString) -> Result<Member, ClusterError> {
+        let identity = &self.identity;
+        Ok(Member {
+            zookeeper: zookeeper.clone(),
+            broker_id: (!identity.is_new.broker_id).then_some(identity.broker_id),
+            reserved_broker_id_max: self.config.reserved_broker_id_max,
+            cluster_id: (!identity.is_new.cluster_id).then(|| identity.cluster_id.clone()),
+            proposed_cluster_id: identity.cluster_id.clone(),
+            login: zookeeper_login().map_err(ClusterError::Login)?,
+            connector: Arc::clone(&self.connector),
+            store: self.session_store.clone(),
+        })
+    }
+
     fn metrics_source(&self) -> Source {
         Source {
             metadata: Arc::clone(&self.metadata),
@@ -233,7 +269,7 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
 
 /// The first shard's part. Whatever happens, the storage of every shard is shut down, and every shard ends.
 async fn lead(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError> {
-    let Broker { identity, standing, session_store, stop, .. } = broker;
+    let Broker { identity, standing, stop, .. } = broker;
     let served = match standing {
         Standing::Alone(why) => {
             tracing::info!("This broker is alone: {why}");
@@ -242,7 +278,7 @@ async fn lead(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError
         Standing::Member(zookeeper, why) => {
             let shown = &shard.config.properties.get("zookeeper.connect").unwrap_or_default();
             tracing::info!("This broker is a member of the cluster at ZooKeeper {shown}: {why}");
-            serve_in_cluster(shard, identity, zookeeper, session_store, stop).await
+            serve_in_cluster(shard, broker, zookeeper).await
         }
     };
     let ended = end(shard).await;
@@ -281,23 +317,12 @@ async fn serve_until(
 /// As [`serve_until`], where topics and roles come from the cluster's controller.
 async fn serve_in_cluster(
     shard: &Rc<ServerShard>,
-    identity: &Identity,
+    broker: &Broker,
     zookeeper: &ConnectString,
-    session_store: &SessionStore,
-    stop: &StopRequest,
 ) -> Result<(), ServeError> {
-    let member = Member {
-        zookeeper: zookeeper.clone(),
-        broker_id: (!identity.is_new.broker_id).then_some(identity.broker_id),
-        reserved_broker_id_max: shard.config.reserved_broker_id_max,
-        cluster_id: (!identity.is_new.cluster_id).then(|| identity.cluster_id.clone()),
-        proposed_cluster_id: identity.cluster_id.clone(),
-        login: zookeeper_login().map_err(ClusterError::Login)?,
-        connector: Arc::clone(&shard.connector),
-        store: session_store.clone(),
-    };
+    let (identity, stop, member) = (&broker.identity, &broker.stop, broker.member(zookeeper)?);
     let joining = Cluster::join(&shard.io, &shard.config.cluster, member);
-    let Some(cluster) = unless(stop, joining).await.transpose()? else { return Ok(()) };
+    let Some(cluster) = stop.unless_requested(joining).await.transpose()? else { return Ok(()) };
     assert!(shard.cluster.set(Rc::clone(&cluster)).is_ok(), "a server joins its cluster once");
     let identity = identity.clone().in_cluster(cluster.id(), cluster.cluster_id());
     shard.metadata.identify(identity.broker_id, &identity.cluster_id);
@@ -306,7 +331,7 @@ async fn serve_in_cluster(
     }
     readiness::start(shard, &cluster).await;
     // Before retention and compaction start, and before any topic inherits from the broker's settings.
-    let loaded = unless(stop, replica::load_settings(shard)).await;
+    let loaded = stop.unless_requested(replica::load_settings(shard)).await;
     if !matches!(loaded, Some(Ok(()))) {
         cluster.leave().await;
         return Ok(loaded.unwrap_or(Ok(()))?);
@@ -325,7 +350,7 @@ async fn serve_in_cluster(
     shard.io.spawn("delegation tokens", replica::follow_tokens(Rc::clone(shard))).detach();
     shard.io.spawn("expired tokens", delegation::sweep(Rc::clone(shard))).detach();
     if shard.config.authorizer.is_some() {
-        let Some(()) = unless(stop, replica::load_acls(shard)).await.transpose()? else {
+        let Some(()) = stop.unless_requested(replica::load_acls(shard)).await.transpose()? else {
             cluster.leave().await;
             return Ok(());
         };
@@ -334,10 +359,16 @@ async fn serve_in_cluster(
     let bound = shard.listen()?;
     shard.metadata.advertise(endpoints(&shard.config.listeners, &bound));
     let node = registration(shard);
+    // Again: recovery may have taken long, and only now is every port known.
+    let checked = stop.unless_requested(cluster.check_addresses(&node)).await;
+    if !matches!(checked, Some(Ok(()))) {
+        cluster.leave().await;
+        return Ok(checked.unwrap_or(Ok(()))?);
+    }
     let mut failure = None;
-    if unless(stop, cluster.register(node)).await.is_some() {
+    if stop.unless_requested(cluster.register(node)).await.is_some() {
         announce(shard, &bound, MetadataStart { topics: 0, partitions: 0, created: 0, removed: 0 });
-        failure = unless(stop, replica::watch_disks(shard, &cluster)).await;
+        failure = stop.unless_requested(replica::watch_disks(shard, &cluster)).await;
         let reason = match &failure {
             Some(failure) => failure.to_string(),
             None => stop.requested().await.to_string(),
@@ -348,16 +379,6 @@ async fn serve_in_cluster(
     }
     cluster.leave().await;
     failure.map_or(Ok(()), |failure| Err(ServeError::Disks(failure)))
-}
-
-/// What `work` returns, or None if the server is to stop before it has ended.
-async fn unless<T>(stop: &StopRequest, work: impl Future<Output = T>) -> Option<T> {
-    let (mut work, mut stop) = (std::pin::pin!(work), std::pin::pin!(stop.requested()));
-    std::future::poll_fn(|cx| match work.as_mut().poll(cx) {
-        Poll::Ready(done) => Poll::Ready(Some(done)),
-        Poll::Pending => stop.as_mut().poll(cx).map(|_| None),
-    })
-    .await
 }
 
 /// How this broker is known in its cluster.

@@ -34,6 +34,20 @@ impl StopRequest {
         }
     }
 
+    pub fn is_requested(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).reason.is_some()
+    }
+
+    /// What `work` returns, or None if the stop is requested before it has ended.
+    pub async fn unless_requested<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let (mut work, mut stop) = (std::pin::pin!(work), std::pin::pin!(self.requested()));
+        poll_fn(|cx| match work.as_mut().poll(cx) {
+            Poll::Ready(done) => Poll::Ready(Some(done)),
+            Poll::Pending => stop.as_mut().poll(cx).map(|_| None),
+        })
+        .await
+    }
+
     /// Waits for it; one task at a time. Returns what asked for it.
     pub async fn requested(&self) -> &'static str {
         poll_fn(|cx| {

@@ -12,10 +12,26 @@ pub enum ClusterError {
     )]
     Unreachable { servers: String, waited_ms: u128 },
     #[error(
-        "the log.dirs belong to cluster {stored}, and the ZooKeeper of zookeeper.connect to cluster {found}. If they should be \
-         one, mend zookeeper.connect; a new broker needs empty log.dirs"
+        "the broker is trying to join the wrong cluster: log.dirs belong to cluster {stored}, and the ZooKeeper of \
+         zookeeper.connect holds cluster {found}. Check zookeeper.connect and its chroot path; a new broker needs empty log.dirs"
     )]
     OtherCluster { stored: String, found: String },
+    #[error(
+        "log.dirs belong to cluster {stored}, and the ZooKeeper of zookeeper.connect holds no cluster (/cluster/id is missing). \
+         Check zookeeper.connect and its chroot path. If ZooKeeper has lost its data, restore that; cluster.mode=alone serves this \
+         broker's replicas without it, and a new cluster needs empty log.dirs"
+    )]
+    NoCluster { stored: String },
+    #[error(
+        "broker.id={id} is already registered by a running broker at {at}. Stop that broker, or give this one another broker.id \
+         and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=alone"
+    )]
+    IdTaken { id: i32, at: String },
+    #[error(
+        "the advertised address {address} is already registered by broker {by}. Give each broker an address of its own in \
+         advertised.listeners"
+    )]
+    AddressTaken { address: String, by: i32 },
     #[error("ZooKeeper has something else than Kafka writes at {path}: {what}")]
     Malformed { path: String, what: String },
     /// What KAFKA_OPTS names.

@@ -9,43 +9,21 @@ use std::sync::Arc;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{Notified, Notify};
-use thalweg_security::client::TlsOptions;
-use thalweg_security::digest_md5::Login;
 
-use super::access;
 use super::acls::AclNotices;
 use super::configs::Notices;
 use super::contact::{Contact, Epochs};
 use super::controller::{Candidate, Reign};
 use super::error::ClusterError;
-use super::node::{self, BrokerNode, ClusterIdNode, ControllerNode, LogDirEventNode, path};
+use super::joining::{Member, await_vacancy};
+use super::node::{self, BrokerNode, ControllerNode, LogDirEventNode, path};
 use super::session_store::SessionStore;
 use super::stale::Stale;
 use super::tokens::TokenNotices;
 use crate::bounds::{REGISTRATION_PAUSE, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_COMPLAINT_EVERY};
 use crate::config::ClusterConfig;
 use crate::security::Connector;
-use crate::zookeeper::{
-    ConnectString, CreateMode, Credentials, Event, Op, OpReply, Options, ZkError, ZooKeeper,
-};
-
-/// Who wants to be a member.
-pub struct Member {
-    pub zookeeper: ConnectString,
-    /// None: the cluster gives one out.
-    pub broker_id: Option<i32>,
-    /// Given-out ids are above this.
-    pub reserved_broker_id_max: i32,
-    /// As `meta.properties` has it.
-    pub cluster_id: Option<String>,
-    /// For a cluster that has none yet.
-    pub proposed_cluster_id: String,
-    /// With which ZooKeeper knows it, if it does not by a certificate.
-    pub login: Option<Login>,
-    /// The way to other brokers.
-    pub connector: Arc<Connector>,
-    pub store: SessionStore,
-}
+use crate::zookeeper::{CreateMode, Event, Op, OpReply, ZkError, ZooKeeper};
 
 /// See the module.
 pub struct Cluster {
@@ -80,32 +58,10 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError`]; without a connection only after `zookeeper.connection.timeout.ms`.
     pub async fn join(io: &Io, config: &ClusterConfig, member: Member) -> Result<Rc<Cluster>, ClusterError> {
-        let has_certificate = config.zookeeper_tls.as_ref().is_some_and(|tls| tls.keystore.is_some());
-        if config.protects_nodes && member.login.is_none() && !has_certificate {
-            return Err(ClusterError::Unknown);
-        }
-        let options = Options {
-            servers: member.zookeeper,
-            session_timeout: config.session_timeout,
-            tls: config.zookeeper_tls.as_ref().map(TlsOptions::config).transpose()?.map(Arc::new),
-            login: member.login,
-            access: if config.protects_nodes { access::protected } else { access::open },
-            in_flight_max: config.in_flight_max,
-            resume: member.store.load().await,
-        };
-        let connected = connect(io, &options);
-        let (zk, credentials) = match config.connection_timeout {
-            None => connected.await?,
-            Some(limit) => io.timeout(limit, connected).await.map_err(|_elapsed| {
-                let servers = options.servers.servers.iter().map(|(host, port)| format!("{host}:{port}"));
-                let servers = servers.collect::<Vec<_>>().join(",");
-                ClusterError::Unreachable { servers, waited_ms: limit.as_millis() }
-            })??,
-        };
+        let (zk, credentials) = member.connect(io, config, member.store.load().await).await?;
+        let cluster_id = member.settle_cluster_id(&zk).await?;
         member.store.store(credentials.clone()).await;
-        zk.ensure_chroot().await?;
         zk.ensure(&path::PERSISTENT).await?;
-        let cluster_id = cluster_id(&zk, member.cluster_id, member.proposed_cluster_id).await?;
         let id = match member.broker_id {
             Some(id) => id,
             None => {
@@ -200,6 +156,15 @@ impl Cluster {
     /// What this broker decides for the cluster, while it is the controller.
     pub fn reign(&self) -> Option<Rc<Reign>> {
         self.candidate.reign()
+    }
+
+    /// Waits until no other broker advertises one of the addresses of `node`.
+    ///
+    /// # Errors
+    /// [`ClusterError::AddressTaken`] if one does for longer than a crashed broker stays registered.
+    pub async fn check_addresses(&self, node: &BrokerNode) -> Result<(), ClusterError> {
+        let addresses: Vec<_> = node.endpoints().into_iter().map(|at| (at.host, at.port)).collect();
+        await_vacancy(&self.io, &self.zk, Some(self.id), |_| true, &addresses).await
     }
 
     /// Puts the broker among the live ones, now and after each expired session; ready when it is there.
@@ -413,52 +378,6 @@ impl Cluster {
                 Err(error) => tracing::warn!("Changed configurations are not known: {error}"),
             }
         }
-    }
-}
-
-/// A session of our own. One that a killed server left behind is closed first, and its node is gone at once.
-async fn connect(io: &Io, options: &Options) -> Result<(ZooKeeper, Credentials), ClusterError> {
-    let mut zk = ZooKeeper::start(io, options.clone());
-    loop {
-        match zk.next_event().await {
-            Event::Connected { credentials, is_new: true } => return Ok((zk, credentials)),
-            // Waiting would not help, as it does where nobody answers.
-            Event::Refused(why) => return Err(ClusterError::Refused(why)),
-            Event::Connected { credentials, is_new: false }
-                if options.resume.as_ref() == Some(&credentials) =>
-            {
-                // Unanswered, it is asked again, or told to have expired.
-                if zk.close().await.is_err() {
-                    continue;
-                }
-                tracing::info!("Closed the {credentials:?} that this broker left behind when it ended");
-                zk = ZooKeeper::start(io, Options { resume: None, ..options.clone() });
-            }
-            _ => {}
-        }
-    }
-}
-
-/// The cluster's id, which the first broker writes.
-async fn cluster_id(
-    zk: &ZooKeeper,
-    stored: Option<String>,
-    proposed: String,
-) -> Result<String, ClusterError> {
-    let own = stored.clone().unwrap_or(proposed);
-    let data = node::write(&ClusterIdNode { version: "1".to_owned(), id: own });
-    let found = loop {
-        if let Some((data, _)) = zk.patiently(|zk| zk.get(path::CLUSTER_ID, false)).await? {
-            break node::read::<ClusterIdNode>(path::CLUSTER_ID, &data)?.id;
-        }
-        match zk.patiently(|zk| zk.create(Op::create(path::CLUSTER_ID, data.clone()))).await {
-            Ok(_) | Err(ZkError::NodeExists) => {}
-            Err(error) => return Err(error.into()),
-        }
-    };
-    match stored {
-        Some(stored) if stored != found => Err(ClusterError::OtherCluster { stored, found }),
-        _ => Ok(found),
     }
 }
 

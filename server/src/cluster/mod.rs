@@ -17,6 +17,7 @@ mod configs;
 mod contact;
 pub mod controller;
 mod error;
+mod joining;
 mod membership;
 pub mod node;
 mod notice;
@@ -33,12 +34,13 @@ pub use configs::{Settings, SettingsError};
 pub use contact::{Contact, Epochs};
 pub use controller::{Assignment, Election, MoveRefusal};
 pub use error::ClusterError;
-pub use membership::{Cluster, Member};
+pub use joining::Member;
+pub use membership::Cluster;
 pub use node::{BrokerEndpoint, BrokerNode};
 pub use request::{
     Elected, Wanted, alter_partition, create_partitions, create_topics, delete_topics, elect_leaders, moving,
     next_producer_ids, reassign, stop_broker,
 };
 pub use session_store::SessionStore;
-pub use standing::{Standing, StandingError};
+pub use standing::{METADATA_LOG, Standing, StandingError};
 pub use tokens::TokenNode;

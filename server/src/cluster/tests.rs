@@ -86,6 +86,67 @@ fn the_first_broker_names_the_cluster_and_ids_are_given_out() {
 }
 
 #[test]
+fn a_member_writes_nothing_to_a_zookeeper_without_its_cluster() {
+    let rig = Rig::new(1);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let stored = Arc::default();
+        let member = Member {
+            store: SessionStore::Memory(Arc::clone(&stored)),
+            ..member(Some(3), Some("ours"), None)
+        };
+        assert!(matches!(member.check(&io, &config(), &[]).await, Err(ClusterError::NoCluster { .. })));
+        assert!(matches!(Cluster::join(&io, &config(), member).await, Err(ClusterError::NoCluster { .. })));
+        assert!(server.tree.borrow().children("/").is_empty() && stored.lock().unwrap().is_none());
+    });
+}
+
+#[test]
+fn a_running_member_does_not_use_a_zookeeper_that_comes_back_empty_until_its_data_is_restored() {
+    let rig = Rig::new(1);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let cluster = Cluster::join(&io, &config(), member(Some(3), None, None)).await.unwrap();
+        cluster.register(broker()).await;
+        server.sessions().into_iter().for_each(|session| server.end_session(session));
+        let backup = server.tree.take();
+        // Neither may it register, nor take the absence of a node for an answer.
+        assert!(io.timeout(Duration::from_secs(30), cluster.settings("brokers/3")).await.is_err());
+        assert!(server.tree.borrow().children("/").is_empty() && cluster.broker_epoch().is_none());
+        server.tree.replace(backup);
+        io.sleep(Duration::from_secs(10)).await;
+        assert!(cluster.broker_epoch().is_some());
+    });
+}
+
+#[test]
+fn an_id_or_an_address_is_refused_while_its_broker_runs_and_free_once_that_has_gone() {
+    let rig = Rig::new(1);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let running = Cluster::join(&io, &config(), member(Some(3), None, None)).await.unwrap();
+        running.register(broker()).await;
+        let (epoch, own) = (running.broker_epoch(), running.zk.credentials());
+        let check = async |id, port, left| {
+            member(id, Some("proposed"), left).check(&io, &config(), &[("127.0.0.1".to_owned(), port)]).await
+        };
+        assert!(matches!(check(Some(3), 1, None).await, Err(ClusterError::IdTaken { id: 3, .. })));
+        assert!(matches!(check(Some(4), 9092, None).await, Err(ClusterError::AddressTaken { by: 3, .. })));
+        assert!(check(Some(4), 1, None).await.is_ok() && check(Some(3), 9092, Some(own)).await.is_ok());
+        let late = Cluster::join(&io, &config(), member(Some(4), None, None)).await.unwrap();
+        assert!(matches!(late.check_addresses(&broker()).await, Err(ClusterError::AddressTaken { .. })));
+        assert_eq!(running.broker_epoch(), epoch);
+        let there = io.clone();
+        let expire = async move {
+            there.sleep(Duration::from_secs(18)).await;
+            server.change(&[Op::delete("/k/brokers/ids/3")]);
+        };
+        io.spawn("expiry", expire).detach();
+        assert!(check(None, 9092, None).await.is_ok());
+    });
+}
+
+#[test]
 fn a_broker_is_registered_again_after_its_session_with_a_higher_epoch() {
     for seed in 0..20 {
         let rig = Rig::new(seed);

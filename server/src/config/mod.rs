@@ -26,6 +26,7 @@ mod listener;
 mod metrics;
 mod principal;
 mod properties;
+mod quorum;
 mod quota;
 mod resolve;
 mod security;

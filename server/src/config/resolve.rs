@@ -19,7 +19,7 @@ use super::{
     BrokerConfig, TopicConfig, authorizer, broker_keys, cluster, delegation, follower, group, listener,
     metrics, transaction, unsupported_keys,
 };
-use super::{quota, security, throttle};
+use super::{quorum, quota, security, throttle};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -119,7 +119,9 @@ pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Ve
         dynamic: DynamicConfig::default(),
         unusable: DynamicConfig::default(),
     };
-    Ok((BrokerConfig { properties, ..config }, warnings))
+    let config = BrokerConfig { properties, ..config };
+    quorum::check(&config)?;
+    Ok((config, warnings))
 }
 
 /// `config` with the values that `properties` have for the keys that can change while the server runs.

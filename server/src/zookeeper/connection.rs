@@ -31,6 +31,8 @@ pub(super) enum End {
     Closed,
     /// The login was of no use; this says why.
     Refused(String),
+    /// The server does not hold the data that this client has worked with; this says why.
+    Foreign(String),
 }
 
 impl From<io::Error> for End {
@@ -49,6 +51,7 @@ impl From<ZkError> for End {
 pub(super) async fn run(shared: Rc<Shared>) {
     let mut addresses = Vec::new();
     let mut complained: Option<Monotonic> = None;
+    let mut complained_of_data: Option<Monotonic> = None;
     // Since all addresses were asked for.
     let mut refused = None;
     while !shared.closed.get() {
@@ -79,6 +82,12 @@ pub(super) async fn run(shared: Rc<Shared>) {
                     tracing::warn!(
                         "ZooKeeper {address} does not answer: {error}; it is asked again until it does"
                     );
+                }
+            }
+            End::Foreign(why) => {
+                if is_due(complained_of_data) {
+                    complained_of_data = Some(shared.io.now());
+                    tracing::error!("ZooKeeper {address} is not used: {why}");
                 }
             }
             End::Refused(why) => {
@@ -162,6 +171,14 @@ async fn attend(shared: &Rc<Shared>, address: SocketAddr, host: &str, connected:
     let welcome = match io.timeout(connect_max, shaken).await.map_err(silent).flatten() {
         Ok(welcome) if welcome.timeout_ms <= 0 => return End::Expired,
         Ok(welcome) => welcome,
+        // All that a server says to a client that is ahead of it (ZOOKEEPER-832).
+        Err(error) if shared.last_zxid.get() > 0 && error.kind() != io::ErrorKind::TimedOut => {
+            return End::Broken(io::Error::other(format!(
+                "{error}. It may be starting or have no quorum. If it has lost its data, restore that: it refuses a client that \
+                 has seen later transactions (zxid {:#x})",
+                shared.last_zxid.get()
+            )));
+        }
         Err(error) => return End::Broken(error),
     };
     if let Some(login) = &shared.options.login {
@@ -170,10 +187,18 @@ async fn attend(shared: &Rc<Shared>, address: SocketAddr, host: &str, connected:
             return end;
         }
     }
+    let is_new = welcome.credentials.id != credentials.id;
+    let requirement = shared.requirement.borrow().clone();
+    if let Some(requirement) = requirement.filter(|_| is_new) {
+        let verified = requirement.verify(&socket, &mut frames, &shared.options.servers.chroot);
+        let verified = io.timeout(connect_max, verified).await;
+        if let Err(end) = verified.map_err(|elapsed| End::Broken(silent(elapsed))).flatten() {
+            return end;
+        }
+    }
     connected.set(true);
     let agreed = Duration::from_millis(welcome.timeout_ms.unsigned_abs().into());
     shared.agreed_timeout.set(agreed);
-    let is_new = welcome.credentials.id != credentials.id;
     *shared.credentials.borrow_mut() = welcome.credentials.clone();
     tracing::info!(
         "ZooKeeper {address}: session {:#x}, which may be silent for {agreed:?}",

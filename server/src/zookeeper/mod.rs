@@ -21,6 +21,7 @@ mod jute;
 mod login;
 mod reply;
 mod request;
+mod requirement;
 mod session;
 #[cfg(test)]
 pub(crate) mod simulated;

@@ -19,6 +19,7 @@ use super::error::{MultiFailure, ZkError};
 use super::jute::Reader;
 use super::reply::{self, Created, OpReply, Stat};
 use super::request::{self, Access, Op, kind};
+use super::requirement::Requirement;
 use super::watches::{Watched, Watches};
 use crate::bounds::ZOOKEEPER_REPEAT_PAUSE;
 
@@ -107,6 +108,7 @@ pub(super) struct Shared {
     pub(super) last_zxid: Cell<i64>,
     /// The session timeout as the last server has bounded it.
     pub(super) agreed_timeout: Cell<Duration>,
+    pub(super) requirement: RefCell<Option<Rc<Requirement>>>,
     pub(super) closed: Cell<bool>,
     events: RefCell<VecDeque<Event>>,
     news: Notify,
@@ -148,12 +150,20 @@ impl ZooKeeper {
             work: Notify::new(),
             watches: RefCell::default(),
             last_zxid: Cell::new(0),
+            requirement: RefCell::default(),
             closed: Cell::new(false),
             events: RefCell::default(),
             news: Notify::new(),
         });
         let connection = io.spawn("zookeeper", connection::run(Rc::clone(&shared)));
         ZooKeeper { shared, _connection: connection }
+    }
+
+    /// From now on a new session is used only if `check` accepts the data of the node at `path`, or its absence. Until a server
+    /// passes, calls wait and the reason is logged.
+    pub fn require(&self, path: &str, check: impl Fn(Option<&[u8]>) -> Result<(), String> + 'static) {
+        let requirement = Requirement { path: path.to_owned(), check: Box::new(check) };
+        self.shared.requirement.replace(Some(Rc::new(requirement)));
     }
 
     /// The next event; for one task.
