@@ -44,6 +44,8 @@ type Wanted = Option<Arc<HashMap<String, HashSet<i32>>>>;
 #[derive(Debug, Default)]
 struct Found {
     failed: bool,
+    /// The free and total bytes of its file system as last measured, since a disk that hangs must not block the shard.
+    space: Option<(u64, u64)>,
     /// By topic.
     partitions: Vec<(String, DescribeLogDirsPartition)>,
 }
@@ -64,9 +66,10 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     for (dir, part) in answers.into_iter().flatten().flatten() {
         let found = dirs.entry(dir).or_default();
         found.failed |= part.failed;
+        found.space = found.space.or(part.space);
         found.partitions.extend(part.partitions);
     }
-    let results = shard.config.log_dirs.iter().map(|dir| result(&shard, dir, dirs.remove(dir)));
+    let results = shard.config.log_dirs.iter().map(|dir| result(dir, dirs.remove(dir)));
     let response = DescribeLogDirsResponse::default().with_results(results.collect());
     request.reply_as(&response, version, API.is_flexible(request.version))
 }
@@ -82,7 +85,8 @@ fn look(shard: &ServerShard, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
     };
     let mut dirs: BTreeMap<PathBuf, Found> = BTreeMap::new();
     for volume in shard.storage.volumes() {
-        let found = Found { failed: volume.failure().is_some(), partitions: Vec::new() };
+        let found =
+            Found { failed: volume.failure().is_some(), space: volume.room.space(), partitions: Vec::new() };
         dirs.insert(volume.dir().to_path_buf(), found);
     }
     for log in shard.storage.logs() {
@@ -115,7 +119,7 @@ fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-fn result(shard: &ServerShard, dir: &Path, found: Option<Found>) -> DescribeLogDirsResult {
+fn result(dir: &Path, found: Option<Found>) -> DescribeLogDirsResult {
     let path = std::path::absolute(dir).unwrap_or_else(|_unknown| dir.to_path_buf());
     let result = DescribeLogDirsResult::default()
         .with_log_dir(StrBytes::from_string(path.display().to_string()))
@@ -124,12 +128,9 @@ fn result(shard: &ServerShard, dir: &Path, found: Option<Found>) -> DescribeLogD
     let Some(found) = found.filter(|found| !found.failed) else {
         return result.with_error_code(ResponseError::KafkaStorageError.code());
     };
-    let result = match shard.io.driver().disk_space(dir) {
-        Ok((free, total)) => result.with_usable_bytes(signed(free)).with_total_bytes(signed(total)),
-        Err(error) => {
-            tracing::warn!(%error, "the free space of {} is not known", dir.display());
-            result
-        }
+    let result = match found.space {
+        Some((free, total)) => result.with_usable_bytes(signed(free)).with_total_bytes(signed(total)),
+        None => result,
     };
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for (topic, partition) in found.partitions {
