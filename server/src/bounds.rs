@@ -337,6 +337,10 @@ pub const ZOOKEEPER_REPLY_BYTES_MAX: usize = 64 << 20;
 /// Longest pause before ZooKeeper's servers are tried from the first on again.
 pub const ZOOKEEPER_PAUSE_MAX: Duration = Duration::from_secs(1);
 
+/// First timeout for ZooKeeper's answer to a session request; it doubles each time it expires, so a slow server is still reached.
+/// ZooKeeper 3.6 neither answers nor closes a connection that it accepts while it starts.
+pub const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Pause between two log lines about a ZooKeeper that does not answer.
 pub const ZOOKEEPER_COMPLAINT_EVERY: Duration = Duration::from_secs(10);
 

@@ -18,7 +18,7 @@ use super::reply::unrooted;
 use super::request::{kind, xid};
 use super::session::{Change, Credentials, Event, Shared};
 use super::transport::{Frames, request, shake_hands};
-use crate::bounds::{ZOOKEEPER_COMPLAINT_EVERY, ZOOKEEPER_PAUSE_MAX};
+use crate::bounds::{ZOOKEEPER_COMPLAINT_EVERY, ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_PAUSE_MAX};
 use crate::lookup::look_up;
 use crate::security::{Transport, shake_hands_as_client};
 
@@ -54,6 +54,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
     let mut complained_of_data: Option<Monotonic> = None;
     // Since all addresses were asked for.
     let mut refused = None;
+    let mut handshake_timeout = ZOOKEEPER_HANDSHAKE_TIMEOUT;
     while !shared.closed.get() {
         let Some((address, host)) = addresses.pop() else {
             addresses = all_addresses(&shared).await;
@@ -63,7 +64,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
         let is_due = |complained: Option<Monotonic>| {
             complained.is_none_or(|at| shared.io.now().since(at) >= ZOOKEEPER_COMPLAINT_EVERY)
         };
-        match attend(&shared, address, &host, &connected).await {
+        match attend(&shared, address, &host, &connected, &mut handshake_timeout).await {
             End::Closed => shared.closed.set(true),
             End::Expired => {
                 tracing::warn!("The ZooKeeper session {:#x} has expired", shared.credentials.borrow().id);
@@ -154,7 +155,13 @@ async fn reach(shared: &Shared, address: SocketAddr, host: &str) -> io::Result<T
 }
 
 /// One connection from its beginning to its end.
-async fn attend(shared: &Rc<Shared>, address: SocketAddr, host: &str, connected: &Cell<bool>) -> End {
+async fn attend(
+    shared: &Rc<Shared>,
+    address: SocketAddr,
+    host: &str,
+    connected: &Cell<bool>,
+    handshake_timeout: &mut Duration,
+) -> End {
     let io = &shared.io;
     let asked = shared.options.session_timeout;
     let silent = |_elapsed| io::Error::from(io::ErrorKind::TimedOut);
@@ -168,7 +175,14 @@ async fn attend(shared: &Rc<Shared>, address: SocketAddr, host: &str, connected:
     let credentials = shared.credentials.borrow().clone();
     let timeout_ms = i32::try_from(asked.as_millis()).unwrap_or(i32::MAX);
     let shaken = shake_hands(&socket, &mut frames, &credentials, timeout_ms, shared.last_zxid.get());
-    let welcome = match io.timeout(connect_max, shaken).await.map_err(silent).flatten() {
+    let timeout = connect_max.min(*handshake_timeout);
+    let shaken = io.timeout(timeout, shaken).await;
+    *handshake_timeout = match shaken {
+        Ok(Ok(_)) => ZOOKEEPER_HANDSHAKE_TIMEOUT,
+        Ok(Err(_)) => timeout,
+        Err(_) => timeout * 2,
+    };
+    let welcome = match shaken.map_err(silent).flatten() {
         Ok(welcome) if welcome.timeout_ms <= 0 => return End::Expired,
         Ok(welcome) => welcome,
         // All that a server says to a client that is ahead of it (ZOOKEEPER-832).

@@ -50,6 +50,8 @@ pub(crate) struct SimulatedZooKeeper {
     pub(crate) loss: Cell<f64>,
     /// Whether anybody is let in.
     pub(crate) open: Cell<bool>,
+    /// How long a session request that arrives now waits for its answer.
+    pub(crate) handshake_delay: Cell<Duration>,
     /// Who may say anything but who he is; None for everybody.
     pub(crate) login: RefCell<Option<Login>>,
     /// What nodes were to be created with.
@@ -66,6 +68,7 @@ impl SimulatedZooKeeper {
             next: Cell::new(1),
             loss: Cell::new(0.0),
             open: Cell::new(true),
+            handshake_delay: Cell::default(),
             login: RefCell::default(),
             access: RefCell::default(),
             news: Notify::new(),
@@ -151,6 +154,10 @@ impl SimulatedZooKeeper {
         let hello = frames.next().await?;
         if !self.open.get() {
             return Ok(());
+        }
+        let delay = self.handshake_delay.get();
+        if !delay.is_zero() {
+            self.io.sleep(delay).await;
         }
         let connection = self.next() as u64;
         let (answer, id) = self.welcome(&hello, connection).map_err(io::Error::other)?;

@@ -203,6 +203,21 @@ fn a_silent_client_keeps_its_session_by_pings() {
     });
 }
 
+#[test]
+fn an_unanswered_handshake_is_retried_before_the_session_timeout_and_a_slow_one_succeeds() {
+    for later_delay in [Duration::ZERO, Duration::from_secs(20)] {
+        let rig = Rig::new(3);
+        let (server, io) = (Rc::clone(&rig.server), rig.runner.io(0).clone());
+        server.handshake_delay.set(LIMIT * 10);
+        let zk = ZooKeeper::start(&io, options("127.0.0.1:2181", 2 * LIMIT.as_millis() as u64));
+        rig.run(async move {
+            io.sleep(Duration::from_secs(1)).await;
+            server.handshake_delay.set(later_delay);
+            wait_for(&zk, |event| matches!(event, Event::Connected { .. })).await;
+        });
+    }
+}
+
 /// What is lost was done or not; what was answered was done, once.
 #[test]
 fn answers_are_true_whatever_breaks() {
