@@ -5,6 +5,7 @@
 
 mod batch;
 pub mod bounds;
+pub mod canary;
 pub mod checkpoint;
 pub mod clean;
 pub mod disk;

@@ -13,6 +13,7 @@ use super::produced::{Place, Produced};
 use super::{EpochEnd, Isolation, Log, LogState, ReadRequest};
 use crate::batch::{BatchHeader, StoredBatch};
 use crate::bounds::UNCOMMITTED_BYTES_MAX;
+use crate::canary::Canary;
 use crate::error::{AppendError, Rejection};
 use crate::journal::Lane;
 
@@ -60,7 +61,23 @@ impl Log {
             let mut state = self.state.borrow_mut();
             let end = state.reach.end();
             state.epochs.note(epoch, end);
+        } else {
+            self.forget_empty_epoch();
         }
+    }
+
+    /// Drops an epoch in which this broker led and wrote nothing. No other log has it, so every leader would answer a fetch in
+    /// it with a divergence that no truncation removes.
+    pub(super) fn forget_empty_epoch(&self) {
+        if !Canary::EmptyEpochKept.is_active() {
+            let state = &mut *self.state.borrow_mut();
+            state.epochs.trim_above(state.reach.end());
+        }
+    }
+
+    /// Whether its disk has room for an append.
+    pub fn has_room(&self) -> bool {
+        !matches!(self.check_room(self.claim(), 0), Err(AppendError::NoSpace { .. }))
     }
 
     /// The last epoch of which the log has something; -1 if it has nothing.
@@ -107,6 +124,14 @@ impl Log {
         self.check_appendable()?;
         let claim = self.claim();
         self.check_room(claim, batches.len())?;
+        // DeleteRecords may leave the leader's log start inside a batch, and an empty copy begins there.
+        if let Ok(Some(first)) = StoredBatch::first(&batches)
+            && self.log_start() == self.end()
+            && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.end())
+            && first.is_sound()
+        {
+            self.begin_at(first.header.base_offset).await?;
+        }
         let turn = self.patiently(claim, self.placing.acquire(1)).await?;
         if self.lane_stale.get() {
             self.change_lane().await?;

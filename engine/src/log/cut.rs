@@ -10,19 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::direct::Direct;
-use super::produced::note_stored;
 use super::reach::Reach;
+use super::rebuild::Rebuilt;
 use super::retention::unlink_all;
 use super::segment::FileKind;
-use super::{
-    EpochHistory, Isolation, Log, LogPosition, LogState, Producers, ReadRequest, Segment, Transactions,
-    staged,
-};
-use crate::batch::StoredBatch;
-use crate::bounds::{COLD_CHUNK_BYTES, JOURNAL_RETRY_MS};
+use super::{EpochHistory, Log, LogPosition, LogState, Producers, Segment, Transactions, staged};
+use crate::bounds::JOURNAL_RETRY_MS;
 use crate::error::{AppendError, IoFailure, ReadError};
 use crate::format::names::FileStage;
-use crate::io::Monotonic;
+use crate::io::{Monotonic, OpenMode};
 use crate::reactor::sync::OwnedPermit;
 
 impl Log {
@@ -35,6 +31,7 @@ impl Log {
     pub async fn cut(self: &Rc<Self>, end: i64) -> Result<i64, AppendError> {
         let turn = self.rest().await?;
         if end >= self.end() {
+            self.forget_empty_epoch();
             return Ok(self.end());
         }
         if end < self.log_start() {
@@ -43,14 +40,14 @@ impl Log {
             return Ok(end);
         }
         let at = self.position_of(end).await.map_err(append_error)?;
+        let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
         tracing::info!(
-            "{}: cut from {} to {}, where it agrees with its leader",
+            "Truncating {} from offset {} to {}, where it agrees with its leader",
             self.name,
             self.end(),
             at.offset
         );
-        let gone = self.forget_behind(at, false).await?;
-        self.relearn_producers().await.map_err(append_error)?;
+        let gone = self.forget_behind(at, Some(rebuilt)).await?;
         self.shorten(at, gone).await?;
         drop(turn);
         Ok(at.offset)
@@ -64,7 +61,7 @@ impl Log {
         let turn = self.rest().await?;
         tracing::info!("{}: begins anew at {offset}, as its leader has nothing of what it had", self.name);
         let at = LogPosition { segment: offset, position: 0, offset };
-        let gone = self.forget_behind(at, true).await?;
+        let gone = self.forget_behind(at, None).await?;
         self.shorten(at, gone).await?;
         drop(turn);
         Ok(())
@@ -134,9 +131,13 @@ impl Log {
         Ok(at)
     }
 
-    /// From here on the log ends at `at`, in memory, and also begins there if `begins`. Returns the segments that are no part of
+    /// From here on the log ends at `at`, in memory, and without producers' state also begins there. Returns the segments that are no part of
     /// it any more. The caller has the turn to place.
-    async fn forget_behind(self: &Rc<Self>, at: LogPosition, begins: bool) -> Result<Vec<i64>, AppendError> {
+    async fn forget_behind(
+        self: &Rc<Self>,
+        at: LogPosition,
+        rebuilt: Option<Rebuilt>,
+    ) -> Result<Vec<i64>, AppendError> {
         // A checkpoint under way would say of the log what was true before.
         let volume = self.volume();
         let _departure = volume.checkpointing.acquire(1).await;
@@ -152,36 +153,14 @@ impl Log {
         for journal in volume.journals() {
             state.cut_below[journal.lane().index()] = journal.committed_sequence() + 1;
         }
-        let gone = if begins { state.begin_at(at) } else { state.cut_to(at, self.io.now()) };
+        let gone = match rebuilt {
+            Some(rebuilt) => state.cut_to(at, rebuilt, self.io.now()),
+            None => state.begin_at(at),
+        };
         drop(guard);
         self.indexed.set(false);
         self.progress.notify_all();
         Ok(gone)
-    }
-
-    /// Of a producer whose last batches were cut off, those before them are known no more: the last segment has them.
-    async fn relearn_producers(self: &Rc<Self>) -> Result<(), ReadError> {
-        let (from, end) = {
-            let state = self.state.borrow();
-            (state.active().base_offset.max(state.reach.log_start()), state.reach.end())
-        };
-        let (mut producers, mut transactions) = (Producers::default(), Transactions::default());
-        let mut offset = from;
-        while offset < end {
-            let request =
-                ReadRequest { offset, max_bytes: 4 * COLD_CHUNK_BYTES, at_least_one: true, once: true };
-            let slice = self.consistent(async || self.read_cold(&request, Isolation::Replica).await).await?;
-            let bytes = slice.bytes.concat();
-            for view in StoredBatch::all(&bytes).filter_map(|batch| batch.view()) {
-                note_stored(&view, &mut producers, &mut transactions, self.io.wall_clock_ms());
-            }
-            if slice.next_offset <= offset {
-                break;
-            }
-            offset = slice.next_offset;
-        }
-        self.state.borrow_mut().producers.learn(producers);
-        Ok(())
     }
 
     /// Makes it durable that the log ends at `at`, then takes the rest out of its files.
@@ -195,7 +174,12 @@ impl Log {
         }
         let _one = self.materialising.acquire(1).await;
         self.check_appendable()?;
-        if let Err(failure) = self.shorten_files(at, gone).await {
+        while let Err(failure) = self.shorten_files(at, &gone).await {
+            if failure.is_shortage() && self.check_appendable().is_ok() {
+                tracing::warn!("Failed to truncate {}: {failure}. Retrying", self.name);
+                self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+                continue;
+            }
             // What follows would be written among what was cut off.
             volume.fence(failure.clone());
             return Err(failure.into());
@@ -206,7 +190,7 @@ impl Log {
         Ok(())
     }
 
-    async fn shorten_files(&self, at: LogPosition, gone: Vec<i64>) -> Result<(), IoFailure> {
+    async fn shorten_files(&self, at: LogPosition, gone: &[i64]) -> Result<(), IoFailure> {
         let directory = self.directory();
         let is_created = self.state.borrow().active().created;
         if is_created {
@@ -214,15 +198,27 @@ impl Log {
             let file = self.volume().files.open(&path).await?;
             file.truncate(at.position).await.map_err(|error| IoFailure::new("truncate", &path, error))?;
             file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
+            // An abort that was truncated would hide the records that take its offsets.
+            let index = FileKind::TransactionIndex.path(&directory, at.segment);
+            if !self
+                .io
+                .open(&index, OpenMode::Buffered)
+                .await
+                .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
+            {
+                self.write_aborted(at.segment..at.offset).await?;
+            }
         }
         let mut deleted: Vec<PathBuf> = Vec::new();
-        for base_offset in gone {
+        for &base_offset in gone {
             for kind in FileKind::ALL {
                 let live = kind.path(&directory, base_offset);
                 self.volume().forget_files(&live);
                 let away = staged(&live, FileStage::Deleted);
-                if self.io.rename(&live, &away).await.is_ok() {
-                    deleted.push(away);
+                match self.io.rename(&live, &away).await {
+                    Ok(()) => deleted.push(away),
+                    Err(error) if error.kind() == std::io::ErrorKind::NotFound => (),
+                    Err(error) => return Err(IoFailure::new("rename", &live, error)),
                 }
             }
         }
@@ -236,7 +232,7 @@ impl Log {
 
 impl LogState {
     /// Makes `at` the end. Returns the segments that lie behind it.
-    fn cut_to(&mut self, at: LogPosition, now: Monotonic) -> Vec<i64> {
+    fn cut_to(&mut self, at: LogPosition, rebuilt: Rebuilt, now: Monotonic) -> Vec<i64> {
         let behind = self.segments.partition_point(|segment| segment.base_offset <= at.segment);
         let gone = self.segments.split_off(behind);
         let options = Arc::clone(&self.options);
@@ -252,8 +248,7 @@ impl LogState {
         }
         self.reach.cut(at);
         self.epochs.trim_above(at.offset);
-        self.producers.trim_above(at.offset);
-        self.transactions.cut(at.offset);
+        self.truncate_producers(at.offset, rebuilt);
         self.settle_cut(at, gone)
     }
 

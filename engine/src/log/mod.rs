@@ -32,6 +32,7 @@ mod produced;
 pub mod producer;
 mod reach;
 mod read;
+mod rebuild;
 mod relocate;
 mod remove;
 mod replace;

@@ -197,6 +197,18 @@ impl Producers {
         });
     }
 
+    /// Whether a batch of the producer below `end` is remembered.
+    pub(super) fn has_batch_below(&self, producer_id: i64, end: i64) -> bool {
+        self.entries
+            .get(&producer_id)
+            .and_then(|entry| entry.batches.front())
+            .is_some_and(|batch| batch.last_offset < end)
+    }
+
+    pub(super) fn forget(&mut self, is_forgotten: impl Fn(i64) -> bool) {
+        self.entries.retain(|id, _| !is_forgotten(*id));
+    }
+
     /// Takes over the producers of `others` that are not known.
     pub fn learn(&mut self, others: Producers) {
         for (producer_id, entry) in others.entries {

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use super::segment::{FileKind, Phase};
 use super::{Log, LogPosition, LogState};
+use crate::canary::Canary;
 use crate::error::ReadError;
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::format::time_index::TimestampOffset;
@@ -21,7 +22,9 @@ impl Log {
     /// Applies `retention.ms` and `retention.bytes`, and forgets producers that were not heard of for
     /// `producer.id.expiration.ms`; returns how many segments went.
     pub(crate) async fn apply_retention(self: &Rc<Self>) -> usize {
-        if self.left_out().is_some() || !self.has_topic_options() {
+        if self.left_out().is_some()
+            || !(self.has_topic_options() || Canary::RetentionWithDefaults.is_active())
+        {
             return 0;
         }
         let written = WriteTimes::of(self);

@@ -1,0 +1,58 @@
+//! Known faults that the cluster simulation switches on, one at a time, to prove that it finds them.
+//!
+//! Each [`Canary`] disables one safety rule at the place that enforces it. Release builds contain none of them:
+//! without debug assertions [`Canary::is_active`] is the constant `false`.
+
+use std::cell::Cell;
+
+/// A safety rule that can be disabled.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Canary {
+    /// A former leader keeps the epoch in which it wrote nothing.
+    EmptyEpochKept,
+    /// A replica joins the ISR on progress that it reported in an earlier leader epoch.
+    StaleProgressJoinsIsr,
+    /// Retention runs before the topic's settings are known.
+    RetentionWithDefaults,
+    /// A truncation does not rebuild producer and transaction state.
+    ProducerStateNotRebuilt,
+    /// The transaction coordinator takes a topic that it has not heard of for deleted.
+    UnknownTopicIsDeleted,
+    /// A replica in the ISR replaces its lost log with an empty one.
+    EmptyReplicaLeads,
+    /// A replica whose log is damaged accepts leadership.
+    DamagedReplicaLeads,
+    /// A leader whose disk is full keeps leadership.
+    FullDiskLeads,
+    /// A setting is altered in the broker's cached copy, which then overwrites ZooKeeper's.
+    SettingsOverwritten,
+    /// A new epoch under the same leader fails the writes that wait for `acks=all`.
+    EpochChangeFailsWrites,
+    /// A new leader answers ListOffsets before its high watermark has caught up.
+    LatestOffsetGoesBack,
+    /// DeleteRecords does not wait for followers.
+    DeleteRecordsOnLeaderOnly,
+    /// The controller keeps the deletion mark of a topic that does not exist.
+    StaleDeletionMarkKept,
+}
+
+thread_local! {
+    static ACTIVE: Cell<Option<Canary>> = const { Cell::new(None) };
+}
+
+impl Canary {
+    /// Whether this build has canaries.
+    pub const ARE_BUILT_IN: bool = cfg!(debug_assertions);
+
+    /// Whether the rule is disabled on this thread.
+    #[inline]
+    pub fn is_active(self) -> bool {
+        Canary::ARE_BUILT_IN && ACTIVE.get() == Some(self)
+    }
+
+    /// Disables the rule on this thread, and enables all others.
+    pub fn activate(self) {
+        ACTIVE.set(Some(self));
+    }
+}
