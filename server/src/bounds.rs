@@ -308,6 +308,12 @@ pub const IN_SYNC_CHECKS_PER_LAG: u32 = 2;
 /// How often a member of a cluster looks whether it still has a disk.
 pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long a deleted replica is remembered, so that a delayed LeaderAndIsr does not create it again.
+pub const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
+
+/// Before a leader repeats an ISR proposal that the controller has called stale. As a rule a LeaderAndIsr comes first.
+pub const STALE_PROPOSAL_PAUSE: Duration = Duration::from_secs(1);
+
 /// Transactions of which a shard remembers the partitions that they write to.
 pub const JOINED_TRANSACTIONS_MAX: usize = 10_000;
 

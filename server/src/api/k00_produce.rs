@@ -30,7 +30,7 @@ use crate::bounds::PRODUCE_PARTITIONS_MAX;
 use crate::conversion::ConversionError;
 use crate::errors;
 use crate::metadata::{MetadataImage, Topic};
-use crate::replica::{self, Awaited};
+use crate::replica::{self, Awaited, Until};
 use crate::scatter::{join_all, scatter, work_at};
 use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
@@ -320,10 +320,17 @@ async fn append(
     for ((place, result), outcome) in waiting.zip(outcomes) {
         let awaits = awaiting.next().flatten();
         *result = match outcome {
-            Some(Ok(appended)) => {
+            Some(Ok((appended, leader_epoch))) => {
                 let last_offset = appended.last_offset;
                 appended_places.extend(awaits.map(|(partition, in_sync_min)| {
-                    (place, Awaited { partition, last_offset, in_sync_min })
+                    (
+                        place,
+                        Awaited {
+                            partition,
+                            leader_epoch,
+                            until: Until::Replicated { last_offset, in_sync_min },
+                        },
+                    )
                 }));
                 PartitionResult::Appended(appended)
             }
@@ -334,11 +341,15 @@ async fn append(
     appended_places
 }
 
-async fn append_all(shard: Rc<ServerShard>, appends: Vec<Append>) -> Vec<Result<Appended, AppendFailure>> {
+async fn append_all(
+    shard: Rc<ServerShard>,
+    appends: Vec<Append>,
+) -> Vec<Result<(Appended, i32), AppendFailure>> {
     join_all(appends.into_iter().map(|append| append_one(Rc::clone(&shard), append)).collect()).await
 }
 
-async fn append_one(shard: Rc<ServerShard>, append: Append) -> Result<Appended, AppendFailure> {
+/// Also returns the leader epoch in which the append began.
+async fn append_one(shard: Rc<ServerShard>, append: Append) -> Result<(Appended, i32), AppendFailure> {
     let log = shard.replicas.led(&shard, append.partition).map_err(AppendFailure::NotLed)?;
     if let Some(minimum) = append.in_sync_min.filter(|minimum| *minimum > 1) {
         let in_sync = shard.replicas.in_sync(append.partition);
@@ -346,7 +357,9 @@ async fn append_one(shard: Rc<ServerShard>, append: Append) -> Result<Appended, 
             return Err(AppendFailure::TooFewInSync { minimum, in_sync });
         }
     }
-    log.append_for(Origin::Producer(append.pass), append.batch).await.map_err(AppendFailure::Engine)
+    let leader_epoch = log.leader_epoch();
+    let appended = log.append_for(Origin::Producer(append.pass), append.batch).await;
+    appended.map(|appended| (appended, leader_epoch)).map_err(AppendFailure::Engine)
 }
 
 impl From<AppendFailure> for Refusal {

@@ -4,6 +4,9 @@
 //! by time, either. With no tiered storage, "earliest local" (-4, KIP-405) is
 //! the log start and "latest tiered" (-5, KIP-1005) does not exist (-1). Version 0 may ask for several
 //! offsets per partition, of segments in Kafka's case; it gets the one that later versions get.
+//!
+//! Other replicas are told the log end offset. Clients get OFFSET_NOT_AVAILABLE from a new leader until its high watermark has
+//! reached the start of its epoch, so that the latest offset never goes back (KIP-207).
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -15,6 +18,7 @@ use kafka_protocol::messages::list_offsets_response::{
 };
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Isolation, Log};
 use thalweg_protocol::wire::{Reader, WireError};
@@ -25,6 +29,7 @@ use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
+use crate::replica::DEBUGGING_REPLICA;
 use crate::scatter::{join_some, scatter};
 use crate::shard::ServerShard;
 
@@ -53,6 +58,8 @@ struct Question {
     current_leader_epoch: i32,
     timestamp: i64,
     isolation: Isolation,
+    /// Any replica answers, not only the leader.
+    is_debugging: bool,
 }
 
 /// Offset, timestamp and leader epoch, each -1 where there is none.
@@ -132,7 +139,11 @@ fn plan(
 ) -> (Vec<Planned>, Vec<(ShardId, Question)>) {
     let image = shard.metadata.image();
     let (mut results, mut questions) = (Vec::new(), Vec::new());
-    let isolation = isolation(body.isolation_level);
+    let is_debugging = body.replica_id.0 == DEBUGGING_REPLICA;
+    let is_replica = body.replica_id.0 >= 0 || is_debugging;
+    // A standalone broker has no replicas, whatever id a client sends.
+    let is_replica = is_replica && shard.replicas.membership().is_some();
+    let isolation = if is_replica { Isolation::Replica } else { isolation(body.isolation_level) };
     let mut seen = HashSet::new();
     for topic in &body.topics {
         let is_allowed = access.allows_topic(Operation::Describe, &topic.name);
@@ -153,6 +164,7 @@ fn plan(
                     current_leader_epoch,
                     timestamp: partition.timestamp,
                     isolation,
+                    is_debugging,
                 })
             });
             results.push(match question {
@@ -184,15 +196,30 @@ async fn answer_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Res
 }
 
 async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, ResponseError> {
-    let log = shard.replicas.led(&shard, question.partition)?;
+    let is_led = !question.is_debugging || shard.replicas.leads(question.partition);
+    let log = match is_led {
+        true => shard.replicas.led(&shard, question.partition)?,
+        false => match shard.replicas.stored(&shard, question.partition)? {
+            Some(log) => log,
+            None => return Ok(Answer { offset: 0, ..NOWHERE }),
+        },
+    };
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }
     errors::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
+    let is_catching_up = question.isolation != Isolation::Replica
+        && shard.replicas.is_catching_up(question.partition)
+        && !Canary::LatestOffsetGoesBack.is_active();
     match question.timestamp {
+        LATEST if is_catching_up => Err(ResponseError::OffsetNotAvailable),
         LATEST => {
             let offset = log.visible_end(question.isolation);
-            Ok(Answer { offset, timestamp: -1, leader_epoch: log.leader_epoch() })
+            Ok(Answer {
+                offset,
+                timestamp: -1,
+                leader_epoch: if is_led { log.leader_epoch() } else { log.last_epoch() },
+            })
         }
         EARLIEST | EARLIEST_LOCAL => {
             let offset = log.log_start();
@@ -203,7 +230,11 @@ async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, Re
         LATEST_TIERED => Ok(NOWHERE),
         timestamp => {
             let found = look_up(&log, timestamp).await?;
-            Ok(if found.offset < log.visible_end(question.isolation) { found } else { NOWHERE })
+            match (0..log.visible_end(question.isolation)).contains(&found.offset) {
+                true => Ok(found),
+                false if is_catching_up => Err(ResponseError::OffsetNotAvailable),
+                false => Ok(NOWHERE),
+            }
         }
     }
 }
@@ -240,7 +271,11 @@ fn respond_one(
     result: Result<Answer, ResponseError>,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
-    let code = result.as_ref().err().map_or(errors::NONE, ResponseError::code);
+    let code = match result {
+        Ok(_) => errors::NONE,
+        Err(ResponseError::OffsetNotAvailable) if version < 5 => ResponseError::LeaderNotAvailable.code(),
+        Err(error) => error.code(),
+    };
     let answer = result.unwrap_or(NOWHERE);
     ListOffsetsPartitionResponse::default()
         .with_partition_index(index)

@@ -81,6 +81,7 @@ fn orders(
                     replicas: partition.replicas.clone(),
                 },
                 is_new: partition.is_new,
+                is_unclean: partition.leader_recovery_state != 0,
                 leader_at: leader_at(partition.leader),
                 log_options: Arc::clone(options),
             };

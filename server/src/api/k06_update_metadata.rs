@@ -67,14 +67,45 @@ async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result
             tracing::error!("What controller {} says contradicts itself: {error}", asked.controller_id);
             ResponseError::InvalidRequest
         })?;
+        let epochs = Epochs { controller: asked.controller_epoch, broker: asked.broker_epoch };
         if let Some(cluster) = there.cluster.get() {
-            cluster.note_metadata(Epochs { controller: asked.controller_epoch, broker: asked.broker_epoch });
+            cluster.note_metadata(epochs);
+        }
+        if there.replicas.membership().is_some_and(|membership| membership.begins_metadata(epochs)) {
+            let named: HashSet<&str> = asked.topics.iter().map(|topic| topic.name.as_str()).collect();
+            let absent = there
+                .metadata
+                .image()
+                .topics()
+                .filter(|topic| !named.contains(topic.name.as_str()))
+                .cloned()
+                .collect();
+            there.io.spawn("deleted topics", forget_deleted(Rc::clone(&there), absent)).detach();
         }
         let here = Rc::clone(&there);
         there.io.spawn("configurations", async move { follow_up(&here, change).await }).detach();
         Ok(())
     });
     updated.await.unwrap_or(Err(ResponseError::BrokerNotAvailable))
+}
+
+/// A broker is not told of topics that were deleted while it was not registered. `absent` are those that the controller's first
+/// request lacks; only ZooKeeper can say that they are gone.
+async fn forget_deleted(shard: Rc<ServerShard>, absent: Vec<Arc<Topic>>) {
+    let Some(cluster) = shard.cluster.get() else { return };
+    for topic in absent {
+        if !cluster.existing_partitions(&topic.name).await.is_ok_and(|partitions| partitions.is_empty()) {
+            continue;
+        }
+        let turn = shard.metadata_turn.acquire(1).await;
+        let is_known = shard.metadata.image().topic_by_id(topic.id).is_some();
+        if is_known
+            && let Ok(change) = shard.metadata.apply(&[RemoveTopicRecord { topic_id: topic.id }.into()])
+        {
+            drop(turn);
+            follow_up(&shard, change).await;
+        }
+    }
 }
 
 /// What clients need not wait for.

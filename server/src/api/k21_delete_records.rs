@@ -2,15 +2,18 @@
 //!
 //! What an answer promises: the new start is on stable storage, so no restart and no power loss brings the
 //! records back. Their segments go in the background. -1 stands for the high watermark; an offset below
-//! the start changes nothing.
+//! the start changes nothing. In a cluster that holds for every replica in the ISR, and for live ones outside it; they are waited
+//! for up to `timeout_ms`.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::DeleteRecordsRequest;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
+use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::volume::Volume;
 
@@ -19,6 +22,7 @@ use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::errors;
 use crate::metadata::MetadataImage;
+use crate::replica::{self, Awaited, Until};
 use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
@@ -39,6 +43,8 @@ pub const SHAPE: &Shape = &[array(TOPIC), fixed(4)];
 type Question = (PartitionId, i64);
 /// The start of the log afterwards.
 type Answer = Result<i64, ResponseError>;
+/// The same on the leader, with its epoch.
+type Deleted = Result<(i64, i32), ResponseError>;
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let body: DeleteRecordsRequest = request.decode(SHAPE)?;
@@ -61,9 +67,16 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         }
     }
     let questions: Vec<(ShardId, Question)> = questions;
-    let mut deleted = scatter(&shard, questions, delete_all).await.into_iter();
+    let partitions: Vec<PartitionId> = questions.iter().map(|(_, (id, _))| *id).collect();
+    let deleted = scatter(&shard, questions, delete_all).await.into_iter();
+    let mut deleted: Vec<Deleted> =
+        deleted.map(|one| one.unwrap_or(Err(ResponseError::NotLeaderOrFollower))).collect();
+    if shard.replicas.membership().is_some() && !Canary::DeleteRecordsOnLeaderOnly.is_active() {
+        wait_for_followers(&shard, &partitions, &mut deleted, body.timeout_ms).await;
+    }
+    let mut deleted = deleted.into_iter().map(|one| one.map(|(start, _)| start));
     let mut answers = answers.into_iter().map(|answer: Option<Answer>| {
-        answer.unwrap_or_else(|| deleted.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)))
+        answer.unwrap_or_else(|| deleted.next().unwrap_or(Err(ResponseError::NotLeaderOrFollower)))
     });
     let topics = body.topics.into_iter().map(|topic| {
         let results = topic.partitions.iter().zip(answers.by_ref());
@@ -71,6 +84,23 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(results)
     });
     request.reply(&DeleteRecordsResponse::default().with_topics(topics.collect()))
+}
+
+async fn wait_for_followers(
+    shard: &Rc<ServerShard>,
+    partitions: &[PartitionId],
+    deleted: &mut [Deleted],
+    timeout_ms: i32,
+) {
+    let awaited = partitions.iter().zip(&*deleted).filter_map(|(partition, deleted)| {
+        let (start, leader_epoch) = deleted.ok()?;
+        Some(Awaited { partition: *partition, leader_epoch, until: Until::DeletedBelow(start) })
+    });
+    let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+    let outcomes = replica::wait_for_all(shard, awaited.collect(), timeout).await;
+    for (deleted, outcome) in deleted.iter_mut().filter(|deleted| deleted.is_ok()).zip(outcomes) {
+        *deleted = outcome.and(*deleted);
+    }
 }
 
 /// The partition, if its records are a client's to delete.
@@ -85,7 +115,7 @@ fn checked(image: &MetadataImage, name: &str, index: i32) -> Result<PartitionId,
 }
 
 /// Moves the logs' starts, and makes that durable once per directory.
-async fn delete_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Answer> {
+async fn delete_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Deleted> {
     let mut answers = Vec::with_capacity(questions.len());
     let mut touched: Vec<Rc<Volume>> = Vec::new();
     for (id, before) in questions {
@@ -96,7 +126,9 @@ async fn delete_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Ans
                 continue;
             }
         };
-        let answer = log.delete_records(before).await.map_err(|error| errors::of_read(&error));
+        let leader_epoch = log.leader_epoch();
+        let answer = log.delete_records(before).await;
+        let answer = answer.map(|start| (start, leader_epoch)).map_err(|error| errors::of_read(&error));
         // Where a move began to take the log elsewhere since, it took the new start along, durably.
         let volume = log.volume();
         if answer.is_ok() && !touched.iter().any(|touched| Rc::ptr_eq(touched, &volume)) {
@@ -114,7 +146,7 @@ async fn delete_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Ans
     let is_kept = |volume: &Option<Rc<Volume>>| {
         !failed.iter().any(|bad| volume.as_ref().is_some_and(|v| Rc::ptr_eq(v, bad)))
     };
-    let durable = |(volume, answer): (Option<Rc<Volume>>, Answer)| {
+    let durable = |(volume, answer): (Option<Rc<Volume>>, Deleted)| {
         answer.and_then(
             |start| if is_kept(&volume) { Ok(start) } else { Err(ResponseError::KafkaStorageError) },
         )

@@ -1,4 +1,7 @@
-//! Waiting until every in-sync replica has what was appended (`acks=all`).
+//! Waiting for followers: until the ISR has what was appended (`acks=all`), or has deleted what the leader has (DeleteRecords).
+//!
+//! A wait outlasts a new leader epoch as long as this broker stays the leader, as in Kafka: failing it would make the producer
+//! send the batch again.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -9,7 +12,7 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::Isolation;
 
 use super::{Replica, Role};
-use crate::bounds::OWN_APPEND_PATIENCE;
+use crate::bounds::{DISK_CHECK_INTERVAL, OWN_APPEND_PATIENCE};
 use crate::errand;
 use crate::scatter::{first_of, join_all};
 use crate::shard::ServerShard;
@@ -18,9 +21,17 @@ use crate::shard::ServerShard;
 #[derive(Debug, Clone, Copy)]
 pub struct Awaited {
     pub partition: PartitionId,
-    pub last_offset: i64,
-    /// `min.insync.replicas`
-    pub in_sync_min: usize,
+    /// In which the leader has done its own part.
+    pub leader_epoch: i32,
+    pub until: Until,
+}
+
+#[derive(Debug, Clone, Copy)]
+pub enum Until {
+    /// The high watermark is past `last_offset`. `in_sync_min` is `min.insync.replicas`.
+    Replicated { last_offset: i64, in_sync_min: usize },
+    /// Followers' logs start at this offset or later.
+    DeletedBelow(i64),
 }
 
 /// Waits for all of `awaited` at the same time, up to `patience`. One outcome for each, in their order.
@@ -57,8 +68,12 @@ pub async fn wait_for_followers(
     partition: PartitionId,
     last_offset: i64,
 ) -> Result<(), ResponseError> {
-    let Some(replica) = shard.replicas.get(partition) else { return Ok(()) };
-    let awaited = Awaited { partition, last_offset, in_sync_min: 1 };
+    if shard.replicas.membership().is_none() {
+        return Ok(());
+    }
+    let replica = shard.replicas.get(partition).ok_or(ResponseError::NotLeaderOrFollower)?;
+    let until = Until::Replicated { last_offset, in_sync_min: in_sync_min(shard, partition) };
+    let awaited = Awaited { partition, leader_epoch: replica.leader_epoch(), until };
     replica.acknowledged(shard, awaited, shard.io.now().after(OWN_APPEND_PATIENCE)).await
 }
 
@@ -67,11 +82,14 @@ pub async fn wait_for_followers(
 /// # Errors
 /// How many are in sync, and how many have to be.
 pub fn has_enough_in_sync(shard: &ServerShard, partition: PartitionId) -> Result<(), (usize, usize)> {
+    let (in_sync, minimum) = (shard.replicas.in_sync(partition), in_sync_min(shard, partition));
+    if in_sync >= minimum { Ok(()) } else { Err((in_sync, minimum)) }
+}
+
+fn in_sync_min(shard: &ServerShard, partition: PartitionId) -> usize {
     let image = shard.metadata.image();
     let topic = image.topic_by_id(partition.topic).filter(|_| shard.replicas.membership().is_some());
-    let minimum = topic.map_or(1, |topic| usize::try_from(topic.config.min_insync_replicas).unwrap_or(1));
-    let in_sync = shard.replicas.in_sync(partition);
-    if in_sync >= minimum { Ok(()) } else { Err((in_sync, minimum)) }
+    topic.map_or(1, |topic| usize::try_from(topic.config.min_insync_replicas).unwrap_or(1))
 }
 
 async fn wait_here(
@@ -98,24 +116,48 @@ impl Replica {
         awaited: Awaited,
         deadline: Monotonic,
     ) -> Result<(), ResponseError> {
-        let epoch = self.leader_epoch();
         loop {
             let changed = self.changed.notified();
-            let in_sync = match &*self.role.borrow() {
-                Role::Leads(leadership) if leadership.assignment().leader_epoch == epoch => {
-                    leadership.assignment().isr.len()
-                }
-                _ => return Err(ResponseError::NotLeaderOrFollower),
-            };
-            if self.log.high_watermark() > awaited.last_offset {
-                let is_enough = in_sync >= awaited.in_sync_min;
-                return if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
+            if let Some(outcome) = self.outcome(shard, awaited) {
+                return outcome;
             }
-            if shard.io.now() >= deadline {
+            let now = shard.io.now();
+            if now >= deadline {
                 return Err(ResponseError::RequestTimedOut);
             }
-            let shown = self.log.wait_past(awaited.last_offset, Isolation::Uncommitted);
-            first_of(shown, first_of(changed, shard.io.sleep_until(deadline))).await;
+            match awaited.until {
+                Until::Replicated { last_offset, .. } => {
+                    let shown = self.log.wait_past(last_offset, Isolation::Uncommitted);
+                    first_of(shown, first_of(changed, shard.io.sleep_until(deadline))).await;
+                }
+                // Nothing tells a replica that a follower outside its ISR has died.
+                Until::DeletedBelow(_) => {
+                    first_of(changed, shard.io.sleep_until(deadline.min(now.after(DISK_CHECK_INTERVAL))))
+                        .await
+                }
+            }
+        }
+    }
+
+    /// None: it has to wait.
+    fn outcome(&self, shard: &ServerShard, awaited: Awaited) -> Option<Result<(), ResponseError>> {
+        let mut role = self.role.borrow_mut();
+        let leadership = match &mut *role {
+            Role::Leads(leadership) if leadership.has_led_since(awaited.leader_epoch) => leadership,
+            _ => return Some(Err(ResponseError::NotLeaderOrFollower)),
+        };
+        match awaited.until {
+            Until::Replicated { last_offset, in_sync_min } => {
+                let is_enough = leadership.assignment().isr.len() >= in_sync_min;
+                let outcome =
+                    if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
+                (self.log.high_watermark() > last_offset).then_some(outcome)
+            }
+            Until::DeletedBelow(offset) => {
+                leadership.require_start(offset);
+                let image = shard.metadata.image();
+                leadership.has_deleted_below(offset, |id| image.live_broker(id).is_some()).then_some(Ok(()))
+            }
         }
     }
 }

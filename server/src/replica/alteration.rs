@@ -11,15 +11,21 @@ use thalweg_protocol::control::{
 };
 
 use super::to_controller::ToController;
-use super::{Alteration, Replica, Role, broker_epoch_on};
-use crate::bounds::CONTROLLER_PAUSE;
+use super::{Alteration, Replica, Role, broker_epoch_on, eligibility};
+use crate::bounds::{CONTROLLER_PAUSE, STALE_PROPOSAL_PAUSE};
 use crate::errand;
 use crate::errors;
 use crate::metadata::CONTROLLER_SHARD;
 use crate::shard::ServerShard;
 
-/// The in-sync replicas as they are now, and the version of that. None: the controller refuses.
-type Answer = Option<(Vec<i32>, i32)>;
+/// What the controller says to a proposal.
+pub(super) enum Answer {
+    /// The ISR as it is now, and its partition epoch.
+    Current(Vec<i32>, i32),
+    NotAttempted,
+    /// Leader and controller disagree about the partition's state.
+    Stale,
+}
 
 /// What waits to be asked. Used on one shard.
 #[derive(Default)]
@@ -44,29 +50,53 @@ pub(super) fn ask(shard: &Rc<ServerShard>, replica: &Rc<Replica>, alteration: Al
     shard.io.spawn("in-sync replicas", wait_for_answer(here, replica, alteration)).detach();
 }
 
-async fn wait_for_answer(shard: Rc<ServerShard>, replica: Rc<Replica>, alteration: Alteration) {
-    let (partition, leader_epoch, wanted) =
-        (replica.name.clone(), alteration.leader_epoch, alteration.isr.clone());
-    let asked = errand::send(&shard, CONTROLLER_SHARD, |there| async move {
+/// Sends one proposal to the controller, until it answers.
+pub(super) async fn propose(
+    shard: &Rc<ServerShard>,
+    partition: TopicPartition,
+    alteration: Alteration,
+) -> Answer {
+    let asked = errand::send(shard, CONTROLLER_SHARD, |there| async move {
         let (answer, answered) = oneshot();
         there.alterations.waiting.borrow_mut().push(Wanted { partition, alteration, answer });
         there.alterations.added.notify_one();
-        answered.await.unwrap_or(None)
+        answered.await.unwrap_or(Answer::Stale)
     });
-    let answer = asked.await.unwrap_or(None);
-    if answer.as_ref().is_none_or(|(isr, _)| *isr != wanted) {
-        // The same would be asked again at once, until the controller has said what is true, or has changed its mind: a broker that
-        // is stopping does not join.
+    asked.await.unwrap_or(Answer::Stale)
+}
+
+async fn wait_for_answer(shard: Rc<ServerShard>, replica: Rc<Replica>, alteration: Alteration) {
+    let assignment = || match &*replica.role.borrow() {
+        Role::Leads(leadership) => {
+            Some(leadership.assignment().clone()).filter(|now| now.leader_epoch == alteration.leader_epoch)
+        }
+        Role::Follows { .. } => None,
+    };
+    let answer = loop {
+        match propose(&shard, replica.name.clone(), alteration.clone()).await {
+            Answer::Current(isr, partition_epoch) => break Some((isr, partition_epoch)),
+            Answer::NotAttempted => break None,
+            // An earlier attempt may have succeeded, and the new member may lead by now: it goes on counting until the
+            // controller says what is true (KAFKA-14144). Or the controller is the one that is behind (KAFKA-14154).
+            Answer::Stale => shard.io.sleep(STALE_PROPOSAL_PAUSE).await,
+        }
+        let Some(told) = assignment() else { return };
+        let known = eligibility::latest(&shard, replica.id, &told)
+            .filter(|now| now.leader_epoch == told.leader_epoch);
+        if let Some(now) = known.filter(|now| now.partition_epoch > told.partition_epoch) {
+            break Some((now.isr, now.partition_epoch));
+        }
+    };
+    if answer.as_ref().is_none_or(|(isr, _)| *isr != alteration.isr) {
+        // A broker that is stopping does not join, however often it is proposed.
         shard.io.sleep(CONTROLLER_PAUSE).await;
     }
-    if let Role::Leads(leadership) = &mut *replica.role.borrow_mut()
-        && leadership.assignment().leader_epoch == leader_epoch
-    {
-        let before = leadership.assignment().isr.len();
+    let Some(before) = assignment() else { return };
+    if let Role::Leads(leadership) = &mut *replica.role.borrow_mut() {
         leadership.answered(answer);
         let now = &leadership.assignment().isr;
-        if now.len() > before {
-            tracing::info!("{}: in sync are now {now:?}", replica.name);
+        if now.len() > before.isr.len() {
+            tracing::info!("ISR of {} expanded to {now:?}", replica.name);
         }
     }
     replica.changed.notify_all();
@@ -139,7 +169,7 @@ fn tell(wanted: Vec<Wanted>, response: &AlterPartitionResponse) -> Vec<Wanted> {
         let partition = topic.and_then(|t| t.partitions.iter().find(|p| p.index == one.partition.partition));
         match partition {
             Some(partition) if may_pass(partition) => again.push(one),
-            partition => one.answer.send(partition.and_then(answer)),
+            partition => one.answer.send(partition.map_or(Answer::Stale, answer)),
         }
     }
     again
@@ -161,5 +191,9 @@ fn may_pass(answered: &AlteredPartition) -> bool {
 }
 
 fn answer(answered: &AlteredPartition) -> Answer {
-    (answered.error_code == errors::NONE).then(|| (answered.isr.clone(), answered.partition_epoch))
+    match ResponseError::try_from_code(answered.error_code) {
+        None => Answer::Current(answered.isr.clone(), answered.partition_epoch),
+        Some(ResponseError::OperationNotAttempted) => Answer::NotAttempted,
+        Some(_) => Answer::Stale,
+    }
 }

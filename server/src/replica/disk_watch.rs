@@ -1,9 +1,11 @@
-//! Reports failed log directories to the controller.
+//! Makes the controller send LeaderAndIsr again when a log directory has failed, or a replica would answer it otherwise than it
+//! did (`eligibility`). The means is Kafka's notification of a failed log directory.
 
 use std::rc::Rc;
 
 use thalweg_engine::error::IoFailure;
 
+use super::eligibility;
 use crate::bounds::DISK_CHECK_INTERVAL;
 use crate::cluster::Cluster;
 use crate::scatter::on_all_shards;
@@ -26,7 +28,8 @@ pub async fn watch_disks(shard: &Rc<ServerShard>, cluster: &Cluster) -> IoFailur
         if let Some(failure) = of_last.flat_map(|(_, failures)| failures).next() {
             return failure;
         }
-        if count > told {
+        let changes = on_all_shards(shard, |there| async move { eligibility::has_changed(&there) }).await;
+        if count > told || changes.contains(&true) {
             match cluster.tell_failure().await {
                 Ok(()) => told = count,
                 Err(error) => {

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use thalweg_engine::canary::Canary;
 use thalweg_engine::io::Monotonic;
 
 /// What a controller says of a partition.
@@ -37,6 +38,14 @@ struct Progress {
     caught_up: Option<Monotonic>,
     /// When it last asked, and where the leader's log ended.
     asked: Option<(Monotonic, i64)>,
+    /// It has fetched since the last ISR proposal. Only such a fetch admits it to the ISR.
+    has_fetched: bool,
+}
+
+impl Progress {
+    fn unknown(caught_up: Option<Monotonic>) -> Progress {
+        Progress { start: 0, end: -1, caught_up, asked: None, has_fetched: false }
+    }
 }
 
 /// See the module.
@@ -45,6 +54,10 @@ pub struct Leadership {
     me: i32,
     /// Where the log ended when this epoch began. Who lacks something before that may lack what was acknowledged.
     began_at: i64,
+    /// The first of the leader epochs in which this broker has led without interruption.
+    first_epoch: i32,
+    /// A follower whose log starts below this offset could bring deleted records back.
+    start_required: i64,
     assignment: Assignment,
     followers: BTreeMap<i32, Progress>,
     /// Asked of the controller, and not answered.
@@ -57,31 +70,41 @@ impl Leadership {
     pub fn begin(me: i32, assignment: Assignment, end: i64, now: Monotonic, lag_max: Duration) -> Leadership {
         let progress = |id: i32| {
             let is_in_sync = assignment.isr.contains(&id);
-            (id, Progress { start: 0, end: -1, caught_up: is_in_sync.then_some(now), asked: None })
+            (id, Progress::unknown(is_in_sync.then_some(now)))
         };
         let others = assignment.replicas.iter().copied().filter(|id| *id != me);
         let followers = others.map(progress).collect();
-        Leadership { me, began_at: end, assignment, followers, asked: None, lag_max }
+        let first_epoch = assignment.leader_epoch;
+        Leadership {
+            me,
+            began_at: end,
+            first_epoch,
+            start_required: 0,
+            assignment,
+            followers,
+            asked: None,
+            lag_max,
+        }
     }
 
     pub fn assignment(&self) -> &Assignment {
         &self.assignment
     }
 
-    /// The leader stays, in a new epoch: with other replicas, or another ISR. Its log ends at `end`. Who is no longer in sync is
-    /// perhaps dead, and nobody waits for it, however well it kept up before.
+    /// The leader stays, in a new epoch. Its log ends at `end`. What followers reported before is void: any of them may have
+    /// restarted with less, or followed a leader that this broker never heard of.
     pub fn reassign(&mut self, assignment: Assignment, end: i64, now: Monotonic) {
-        self.began_at = end;
-        self.followers.retain(|id, _| assignment.replicas.contains(id));
-        for id in assignment.replicas.iter().filter(|id| **id != self.me) {
-            self.followers.entry(*id).or_insert(Progress { start: 0, end: -1, caught_up: None, asked: None });
+        let next = Leadership::begin(self.me, assignment, end, now, self.lag_max);
+        let before = std::mem::replace(self, next);
+        (self.first_epoch, self.start_required) = (before.first_epoch, before.start_required);
+        if Canary::StaleProgressJoinsIsr.is_active() {
+            for (id, progress) in &mut self.followers {
+                before
+                    .followers
+                    .get(id)
+                    .inspect(|stale| (progress.start, progress.end) = (stale.start, stale.end));
+            }
         }
-        for (id, progress) in &mut self.followers {
-            progress.caught_up = assignment.isr.contains(id).then_some(now);
-            progress.asked = None;
-        }
-        self.assignment = assignment;
-        self.asked = None;
     }
 
     /// Whether others have to have a batch before consumers see it.
@@ -105,16 +128,44 @@ impl Leadership {
         {
             progress.caught_up = progress.caught_up.max(Some(asked));
         }
-        progress.end = offset;
+        (progress.end, progress.has_fetched) = (offset, true);
         progress.asked = Some((now, end));
         true
     }
 
-    /// A follower's log begins at `offset`.
-    pub fn begins_at(&mut self, follower: i32, offset: i64) {
-        if let Some(progress) = self.followers.get_mut(&follower) {
-            progress.start = offset;
-        }
+    /// A follower's log begins at `offset`. Returns whether that is news.
+    pub fn begins_at(&mut self, follower: i32, offset: i64) -> bool {
+        self.followers
+            .get_mut(&follower)
+            .is_some_and(|progress| std::mem::replace(&mut progress.start, offset) != offset)
+    }
+
+    /// From now on a follower joins the ISR only once it has deleted the records below `offset`.
+    pub fn require_start(&mut self, offset: i64) {
+        self.start_required = self.start_required.max(offset);
+    }
+
+    /// Whether the ISR, and every live follower that fetches, has deleted the records below `offset`.
+    pub fn has_deleted_below(&self, offset: i64, is_live: impl Fn(i32) -> bool) -> bool {
+        let counts = |id: i32, progress: &Progress| {
+            self.counted().any(|one| one == id) || progress.end >= 0 && is_live(id)
+        };
+        self.followers.iter().all(|(id, progress)| progress.start >= offset || !counts(*id, progress))
+    }
+
+    /// The offset at which this leader epoch began.
+    pub fn epoch_start(&self) -> i64 {
+        self.began_at
+    }
+
+    /// Whether this broker has led since `epoch`, so that what it appended then is still in its log.
+    pub fn has_led_since(&self, epoch: i32) -> bool {
+        let since = if Canary::EpochChangeFailsWrites.is_active() {
+            self.assignment.leader_epoch
+        } else {
+            self.first_epoch
+        };
+        since <= epoch
     }
 
     /// Who of `near` serves a consumer that reads at `offset`, if the leader is not near itself: of those in sync the one that
@@ -141,7 +192,12 @@ impl Leadership {
 
     /// Who may join the in-sync replicas, if somebody may. `high_watermark` is what consumers see.
     pub fn expansion(&self, high_watermark: i64) -> Option<Alteration> {
-        let has_all = |progress: &Progress| progress.end >= high_watermark && progress.end >= self.began_at;
+        let has_all = |progress: &Progress| {
+            let is_fresh = progress.has_fetched || Canary::StaleProgressJoinsIsr.is_active();
+            is_fresh
+                && progress.end >= high_watermark.max(self.began_at)
+                && progress.start >= self.start_required
+        };
         let joins = |(id, progress): (&i32, &Progress)| {
             (!self.assignment.isr.contains(id) && has_all(progress)).then_some(*id)
         };
@@ -170,9 +226,10 @@ impl Leadership {
     /// The controller is being asked for this.
     pub fn ask(&mut self, alteration: &Alteration) {
         self.asked = Some(alteration.isr.clone());
+        self.followers.values_mut().for_each(|progress| progress.has_fetched = false);
     }
 
-    /// The controller has answered. None: it refuses, and will say what is true.
+    /// The controller has answered. None: it has not attempted the change.
     pub fn answered(&mut self, now_is: Option<(Vec<i32>, i32)>) {
         self.asked = None;
         if let Some((isr, partition_epoch)) = now_is
@@ -281,6 +338,45 @@ mod tests {
         leader.reassign(assignment, 12, at(2));
         leader.fetched(2, 12, 12, at(2));
         assert_eq!(leader.high_watermark(12, at(2)), 12, "3 had everything a second ago, and died");
+    }
+
+    /// A broker came back with an empty disk, and joined the ISR on what it had fetched before.
+    #[test]
+    fn progress_from_an_earlier_epoch_admits_nobody() {
+        let mut leader = leads(&[1, 2], 10);
+        leader.fetched(2, 10, 10, at(1));
+        leader.reassign(
+            Assignment { leader_epoch: 5, isr: vec![1], ..leader.assignment().clone() },
+            10,
+            at(2),
+        );
+        assert_eq!(leader.expansion(10), None);
+        leader.fetched(2, 0, 10, at(3));
+        assert_eq!(leader.expansion(10), None);
+        leader.fetched(2, 10, 10, at(4));
+        assert_eq!(leader.expansion(10).unwrap().isr, [1, 2]);
+    }
+
+    #[test]
+    fn a_refused_follower_is_proposed_again_only_after_another_fetch() {
+        let mut leader = leads(&[1], 10);
+        leader.fetched(2, 10, 10, at(1));
+        leader.ask(&leader.expansion(10).unwrap());
+        leader.answered(Some((vec![1], 7)));
+        assert_eq!(leader.expansion(10), None);
+        leader.fetched(2, 10, 10, at(2));
+        assert!(leader.expansion(10).is_some());
+    }
+
+    #[test]
+    fn a_follower_that_still_has_deleted_records_does_not_join() {
+        let mut leader = leads(&[1], 10);
+        leader.require_start(4);
+        leader.fetched(2, 10, 10, at(1));
+        assert_eq!(leader.expansion(10), None);
+        assert!(!leader.has_deleted_below(4, |_| true) && leader.has_deleted_below(4, |_| false));
+        leader.begins_at(2, 4);
+        assert!(leader.expansion(10).is_some() && leader.has_deleted_below(4, |_| true));
     }
 
     #[test]

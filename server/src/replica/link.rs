@@ -2,7 +2,7 @@
 //!
 //! One asks about partitions that had something new lately, one about those that have to catch up, in small pieces with rests between
 //! them, and one about all the rest: so thousands of quiet partitions cost a busy one nothing, and producers notice little of a
-//! broker that was away. Each partition is asked for on one of them at least; on two for a moment, which does no harm.
+//! broker that was away. Each partition is asked for on one of them at least; on two for a moment, and then only the first response counts.
 //!
 //! What an answer brings is on its way to the disk for all partitions together, in one commit as a rule; the next question says by
 //! its offsets that it is there.
@@ -38,8 +38,8 @@ use crate::shard::ServerShard;
 
 /// Of Kafka 3.2.0, with topics by id.
 const FETCH: (i16, i16) = (1, 13);
-const LIST_OFFSETS: (i16, i16) = (2, 7);
-const LATEST: i64 = -1;
+pub(super) const LIST_OFFSETS: (i16, i16) = (2, 7);
+pub(super) const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
 
 /// See the module.
@@ -144,6 +144,15 @@ pub(super) fn follow(shard: &Rc<ServerShard>, leader: i32, at: Endpoint) {
 struct Asked {
     replica: Rc<Replica>,
     leader_epoch: i32,
+    /// The fetch offset, and the epoch of the log's last batch.
+    position: (i64, i32),
+}
+
+impl Asked {
+    /// Whether a response is still about the log as it is. A late one would truncate what was fetched since, and acknowledged.
+    fn is_current(&self) -> bool {
+        self.replica.follows(self.leader_epoch) && self.replica.position() == self.position
+    }
 }
 
 /// What to do with a partition after an answer.
@@ -169,7 +178,9 @@ async fn run(shard: Rc<ServerShard>, link: Rc<Link>, side: Side) {
             resting.entry(replica.id).or_insert(now.after(HELD_BACK_PAUSE));
         }
         let due = partitions.into_iter().filter(|(replica, _)| !resting.contains_key(&replica.id));
-        let asked: Vec<Asked> = due.map(|(replica, leader_epoch)| Asked { replica, leader_epoch }).collect();
+        let asked: Vec<Asked> = due
+            .map(|(replica, leader_epoch)| Asked { position: replica.position(), replica, leader_epoch })
+            .collect();
         if asked.is_empty() {
             match side {
                 Side::Busy | Side::Behind if resting.is_empty() => {
@@ -280,13 +291,13 @@ fn question(shard: &ServerShard, asked: &[Asked], side: Side) -> FetchRequest {
         Side::Busy | Side::Quiet => (config.partition_bytes_max, config.response_bytes_max),
     };
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for Asked { replica, leader_epoch } in asked {
+    for Asked { replica, leader_epoch, position } in asked {
         let partition = FetchPartition::default()
             .with_partition(replica.id.index)
             .with_current_leader_epoch(*leader_epoch)
-            .with_fetch_offset(replica.asks_from())
-            .with_last_fetched_epoch(replica.log.last_epoch())
-            .with_log_start_offset(replica.log.log_start())
+            .with_fetch_offset(position.0)
+            .with_last_fetched_epoch(position.1)
+            .with_log_start_offset(replica.durable_start.get().0.min(replica.log.log_start()))
             .with_partition_max_bytes(partition_bytes_max);
         match topics.last_mut().filter(|topic| topic.topic_id == replica.id.topic) {
             Some(topic) => topic.partitions.push(partition),
@@ -307,9 +318,9 @@ fn question(shard: &ServerShard, asked: &[Asked], side: Side) -> FetchRequest {
 
 /// Takes what the leader says of one partition.
 async fn take(shard: &ServerShard, asked: &Asked, data: PartitionData) -> Next {
-    let Asked { replica, leader_epoch } = asked;
+    let replica = &asked.replica;
     let _turn = replica.turn.acquire(1).await;
-    if !replica.follows(*leader_epoch) {
+    if !asked.is_current() {
         return Next::GoOn;
     }
     match ResponseError::try_from_code(data.error_code) {
@@ -323,7 +334,8 @@ async fn take(shard: &ServerShard, asked: &Asked, data: PartitionData) -> Next {
     let log = &replica.log;
     let diverging = data.diverging_epoch;
     replica.receives(shard, data.records.as_ref().map_or(0, |records| records.len()));
-    let outcome = if diverging.epoch >= 0 || diverging.end_offset >= 0 {
+    let diverges = diverging.epoch >= 0 || diverging.end_offset >= 0;
+    let outcome = if diverges {
         let theirs = EpochReach { epoch: diverging.epoch, end_offset: diverging.end_offset };
         let ours = log.epoch_reach(theirs.epoch);
         let ours = EpochReach { epoch: ours.epoch, end_offset: ours.end_offset };
@@ -337,7 +349,7 @@ async fn take(shard: &ServerShard, asked: &Asked, data: PartitionData) -> Next {
         }
         if !replica.is_stuck.replace(true) {
             tracing::error!(
-                "{}: what its leader has cannot be taken: {error}; it is tried again",
+                "Failed to append records fetched from the leader to {}: {error}. Retrying",
                 replica.name
             );
         }
@@ -345,19 +357,40 @@ async fn take(shard: &ServerShard, asked: &Asked, data: PartitionData) -> Next {
     }
     replica.is_stuck.set(false);
     replica.lacking.set((data.high_watermark - log.end()).max(0));
+    if diverges {
+        // It may take further truncations until the log is a prefix of the leader's.
+        return Next::GoOn;
+    }
     let known = replica.doubted_from.get().unwrap_or(i64::MAX);
     log.tell_high_watermark(data.high_watermark.min(known));
     if data.log_start_offset > log.log_start() {
         // What is deleted there goes here too, once consumers could have seen it.
         let _ = log.delete_records(data.log_start_offset.min(log.high_watermark())).await;
     }
+    replica.persist_start(shard, data.log_start_offset);
     Next::GoOn
 }
 
 impl Replica {
-    fn asks_from(&self) -> i64 {
+    fn position(&self) -> (i64, i32) {
         let end = self.log.committed();
-        self.doubted_from.get().map_or(end, |from| from.min(end))
+        (self.doubted_from.get().map_or(end, |from| from.min(end)), self.log.last_epoch())
+    }
+
+    /// The leader answers DeleteRecords by the log start offsets that followers report, so they report what survives a restart.
+    /// Fetching does not wait for the checkpoint.
+    fn persist_start(self: &Rc<Self>, shard: &ServerShard, of_leader: i64) {
+        let ((durable, is_pending), start) = (self.durable_start.get(), self.log.log_start());
+        if is_pending || durable >= start.min(of_leader) {
+            return;
+        }
+        self.durable_start.set((durable, true));
+        let replica = Rc::clone(self);
+        let persist = async move {
+            let is_stored = replica.log.volume().try_checkpointed().await.is_ok();
+            replica.durable_start.set((if is_stored { start } else { durable }, false));
+        };
+        shard.io.spawn("log start offset", persist).detach();
     }
 
     /// Takes what the leader has at the offset that it was asked for.
@@ -380,15 +413,16 @@ impl Replica {
 /// The leader's log begins behind the end of ours, or ends before it.
 async fn find_place(shard: &ServerShard, peer: &mut Peer, asked: &Asked) -> io::Result<Next> {
     let log = &asked.replica.log;
+    // Before the lock: a leader that does not answer must not hold up the role change that replaces it.
+    let Some(end) = offset_at(shard, peer, asked, LATEST).await? else { return Ok(Next::Rest) };
+    let Some(start) = offset_at(shard, peer, asked, EARLIEST).await? else { return Ok(Next::Rest) };
     let _turn = asked.replica.turn.acquire(1).await;
-    if !asked.replica.follows(asked.leader_epoch) {
+    if !asked.is_current() {
         return Ok(Next::GoOn);
     }
-    let Some(end) = offset_at(shard, peer, asked, LATEST).await? else { return Ok(Next::Rest) };
     let outcome = if end < log.end() {
         log.cut(end).await.map(drop)
     } else {
-        let Some(start) = offset_at(shard, peer, asked, EARLIEST).await? else { return Ok(Next::Rest) };
         if start <= log.end() {
             let doubted_from = asked.replica.doubted_from.get().map(|from| from.max(start));
             asked.replica.doubted_from.set(doubted_from);

@@ -1,6 +1,7 @@
 //! What a member of a cluster knows of its own place there, the same on all shards.
 
-use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
@@ -20,12 +21,36 @@ pub struct Membership {
     pub(super) follower_throttle: Throttle,
     /// The highest seen.
     controller_epoch: AtomicI32,
+    is_stopping: AtomicBool,
+    /// Of the last UpdateMetadata.
+    metadata_epochs: Mutex<Option<Epochs>>,
 }
 
 impl Membership {
     pub fn new(lag_max: Duration) -> Membership {
         let (leader_throttle, follower_throttle) = Default::default();
-        Membership { lag_max, leader_throttle, follower_throttle, controller_epoch: AtomicI32::new(-1) }
+        Membership {
+            lag_max,
+            leader_throttle,
+            follower_throttle,
+            controller_epoch: AtomicI32::new(-1),
+            metadata_epochs: Mutex::default(),
+            is_stopping: AtomicBool::new(false),
+        }
+    }
+
+    /// Whether an UpdateMetadata is the first of its controller to this registration, so that earlier ones may have been missed.
+    pub fn begins_metadata(&self, epochs: Epochs) -> bool {
+        self.metadata_epochs.lock().unwrap_or_else(PoisonError::into_inner).replace(epochs) != Some(epochs)
+    }
+
+    /// Controlled shutdown has begun: the broker follows no new leader.
+    pub(super) fn begin_stopping(&self) {
+        self.is_stopping.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
     }
 
     /// `replica.lag.time.max.ms`: who has not caught up for so long is not in sync.

@@ -14,11 +14,14 @@ mod acls;
 mod alteration;
 mod disk_watch;
 mod divergence;
+mod eligibility;
 mod leadership;
 mod link;
+mod lost_log;
 mod membership;
 mod pace;
 mod quotas;
+mod role;
 mod settings;
 #[cfg(test)]
 mod simulation;
@@ -36,20 +39,17 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_engine::io::Monotonic;
-use thalweg_engine::log::{Log, LogOptions};
+use thalweg_engine::log::Log;
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
 use crate::bounds::IN_SYNC_CHECKS_PER_LAG;
 use crate::errors;
-use crate::group::{self, OFFSETS_TOPIC};
 use crate::metadata::CONTROLLER_SHARD;
-use crate::metadata::Endpoint;
 use crate::scatter::on_all_shards;
 use crate::shard::ServerShard;
-use crate::transaction::{self, TRANSACTIONS_TOPIC};
 
-pub use acknowledgement::{Awaited, has_enough_in_sync, wait_for_all, wait_for_followers};
+pub use acknowledgement::{Awaited, Until, has_enough_in_sync, wait_for_all, wait_for_followers};
 pub use acls::{
     create as create_acls, delete as delete_acls, follow as follow_acls, load as load_acls,
     refresh as refresh_acls,
@@ -59,6 +59,7 @@ pub use disk_watch::watch_disks;
 pub use leadership::{Alteration, Assignment};
 pub use membership::{Membership, note_roles};
 pub use quotas::set as set_quotas;
+pub use role::{Order, give_up, take_on};
 pub use settings::{
     alter as alter_settings, follow as follow_settings, learn as learn_settings, load as load_settings,
     log_options, of_topics as settings_of_topics, refresh as refresh_settings, set_users,
@@ -66,8 +67,12 @@ pub use settings::{
 pub use to_controller::{ProducerIds, create_topics, hand_over_leadership, next_producer_id};
 pub use tokens::{change as change_tokens, follow as follow_tokens};
 
+use eligibility::Offline;
 use leadership::Leadership;
 use link::Link;
+
+/// The replica id with which ListOffsets asks any replica, leader or not, about its own log.
+pub const DEBUGGING_REPLICA: i32 = -2;
 
 /// See the module. One per shard.
 #[derive(Default)]
@@ -77,9 +82,15 @@ pub struct Replicas {
     all: RefCell<ByPartition<Rc<Replica>>>,
     /// By leader.
     links: RefCell<HashMap<i32, Rc<Link>>>,
-    /// Logs that are being created. A controller that has waited for too long asks again.
-    creating: RefCell<HashSet<PartitionId>>,
-    created: Notify,
+    /// Partitions whose role is being changed.
+    changing: RefCell<HashSet<PartitionId>>,
+    unlocked: Notify,
+    deleted: RefCell<role::Tombstones>,
+    offline: RefCell<ByPartition<Offline>>,
+    /// The task that looks after lost logs runs.
+    is_recovering: Cell<bool>,
+    /// A read has found a damaged batch.
+    has_damage: Cell<bool>,
 }
 
 /// One partition's copy here.
@@ -96,6 +107,10 @@ pub(crate) struct Replica {
     doubted_from: Cell<Option<i64>>,
     /// What the leader has could not be taken, and that was said.
     is_stuck: Cell<bool>,
+    /// What a read has found wrong with the log.
+    damage: RefCell<Option<String>>,
+    /// The log start offset that survives a restart, and whether a checkpoint with a later one is under way.
+    durable_start: Cell<(i64, bool)>,
     /// Held while what a leader said is done to the log. Another role begins after it.
     turn: Semaphore,
 }
@@ -103,20 +118,6 @@ pub(crate) struct Replica {
 enum Role {
     Leads(Leadership),
     Follows { leader: i32, leader_epoch: i32 },
-}
-
-/// What the controller wants of one partition here.
-#[derive(Debug, Clone)]
-pub struct Order {
-    pub id: PartitionId,
-    pub name: TopicPartition,
-    pub assignment: Assignment,
-    /// Nobody has anything of it yet.
-    pub is_new: bool,
-    /// Where its leader is, if that is alive.
-    pub leader_at: Option<Endpoint>,
-    /// For its log, if there is none yet.
-    pub log_options: Arc<LogOptions>,
 }
 
 impl Replicas {
@@ -182,6 +183,31 @@ impl Replicas {
         if self.membership.is_some() { self.leads(id) } else { Some(id.topic) == topic }
     }
 
+    /// Whether this broker leads the partition and its high watermark may still be below the previous leader's (KIP-207).
+    pub fn is_catching_up(&self, id: PartitionId) -> bool {
+        self.get(id).is_some_and(|replica| match &*replica.role.borrow() {
+            Role::Leads(leadership) => replica.log.high_watermark() < leadership.epoch_start(),
+            Role::Follows { .. } => false,
+        })
+    }
+
+    /// This broker's log of a partition, whatever its role. None: it has none.
+    ///
+    /// # Errors
+    /// When the log may be in a directory that is offline.
+    pub fn stored(&self, shard: &ServerShard, id: PartitionId) -> Result<Option<Rc<Log>>, ResponseError> {
+        let is_unknown = eligibility::may_be_on_offline_directory(shard, id);
+        if is_unknown { Err(ResponseError::KafkaStorageError) } else { Ok(shard.storage.log(id)) }
+    }
+
+    /// A read has found a damaged batch: another replica is to lead, if one is in sync.
+    pub fn note_damage(&self, id: PartitionId, what: String) {
+        if let Some(replica) = self.get(id) {
+            replica.damage.borrow_mut().get_or_insert(what);
+            self.has_damage.set(true);
+        }
+    }
+
     /// How many replicas are in sync.
     pub fn in_sync(&self, id: PartitionId) -> usize {
         let Some(replica) = self.get(id) else { return 1 };
@@ -209,7 +235,9 @@ impl Replicas {
             if !leadership.fetched(follower, held.end, replica.log.committed(), shard.io.recent()) {
                 return Err(ResponseError::NotLeaderOrFollower);
             }
-            leadership.begins_at(follower, held.start);
+            if leadership.begins_at(follower, held.start) {
+                replica.changed.notify_all();
+            }
         }
         replica.show(shard.io.recent());
         replica.let_join(shard);
@@ -240,6 +268,22 @@ impl Replicas {
 }
 
 impl Replica {
+    fn new(log: Rc<Log>) -> Replica {
+        Replica {
+            id: log.id(),
+            name: log.name().clone(),
+            role: RefCell::new(Role::Follows { leader: -1, leader_epoch: -1 }),
+            changed: Notify::new(),
+            lacking: Cell::new(1),
+            doubted_from: Cell::new(None),
+            is_stuck: Cell::new(false),
+            damage: RefCell::default(),
+            durable_start: Cell::new((log.log_start(), false)),
+            turn: Semaphore::new(1),
+            log,
+        }
+    }
+
     fn lead(&self, me: i32, assignment: Assignment, now: Monotonic, lag_max: Duration) {
         let end = self.log.end();
         let mut role = self.role.borrow_mut();
@@ -248,6 +292,9 @@ impl Replica {
             Role::Follows { .. } => {
                 *role = Role::Leads(Leadership::begin(me, assignment, end, now, lag_max));
             }
+        }
+        if let Role::Leads(leadership) = &mut *role {
+            leadership.require_start(self.log.log_start());
         }
     }
 
@@ -272,7 +319,8 @@ impl Replica {
             Role::Leads(leadership) => leadership.expansion(self.log.high_watermark()),
             Role::Follows { .. } => None,
         };
-        if let Some(alteration) = joining {
+        // Two full brokers would hand leadership back and forth.
+        if let Some(alteration) = joining.filter(|_| self.log.has_room()) {
             alteration::ask(shard, self, alteration);
         }
     }
@@ -307,145 +355,6 @@ impl Replica {
     }
 }
 
-/// Does what the controller wants of a partition that lives on this shard. When it returns, that is in force.
-///
-/// # Errors
-/// The code that the controller is told.
-pub async fn take_on(shard: &Rc<ServerShard>, order: Order) -> Result<(), ResponseError> {
-    let replicas = &shard.replicas;
-    let Some(membership) = replicas.membership().cloned() else { return Err(ResponseError::NotController) };
-    let _creating = loop {
-        let created = replicas.created.notified();
-        match replicas.get(order.id) {
-            Some(_) => break None,
-            None => match Creating::begin(shard, order.id) {
-                Some(creating) => break Some(creating),
-                None => created.await,
-            },
-        }
-    };
-    let known = replicas.get(order.id);
-    if let Some(replica) = known.as_ref().filter(|replica| replica.log.volume().failure().is_some()) {
-        // It goes on serving what can be read, until the controller has another one lead.
-        if order.assignment.leader_epoch > replica.leader_epoch() {
-            replica.rest(shard, order.assignment.leader_epoch).await;
-        }
-        return Err(ResponseError::KafkaStorageError);
-    }
-    if known.as_ref().is_some_and(|replica| replica.leader_epoch() >= order.assignment.leader_epoch) {
-        // The controller repeats what has not changed: daily business.
-        return Err(ResponseError::StaleControllerEpoch);
-    }
-    let replica = match known {
-        Some(replica) => replica,
-        None => create(shard, &order).await?,
-    };
-    let leader_epoch = order.assignment.leader_epoch;
-    let _turn = replica.turn.acquire(1).await;
-    let me = shard.metadata.image().broker.id;
-    let leads = order.assignment.leader == me;
-    replica.log.begin_epoch(leader_epoch, leads);
-    let now = shard.io.now();
-    let leader = order.assignment.leader;
-    if leads {
-        replica.lead(me, order.assignment, now, membership.lag_max());
-    } else {
-        replica.log.let_tell(true);
-        replica.doubt();
-        *replica.role.borrow_mut() = Role::Follows { leader, leader_epoch };
-    }
-    replica.changed.notify_all();
-    replica.show(now);
-    if let Some(at) = order.leader_at.filter(|_| !leads) {
-        link::follow(shard, leader, at);
-    }
-    coordinate(shard, &replica.name.topic, order.id).await;
-    Ok(())
-}
-
-/// The creation of a log by one request, until that has ended in whatever way.
-struct Creating(Rc<ServerShard>, PartitionId);
-
-impl Creating {
-    /// None: another request does it.
-    fn begin(shard: &Rc<ServerShard>, id: PartitionId) -> Option<Creating> {
-        let is_first = shard.replicas.creating.borrow_mut().insert(id);
-        is_first.then(|| Creating(Rc::clone(shard), id))
-    }
-}
-
-impl Drop for Creating {
-    fn drop(&mut self) {
-        self.0.replicas.creating.borrow_mut().remove(&self.1);
-        self.0.replicas.created.notify_all();
-    }
-}
-
-/// Who leads a partition of coordinators' state is the coordinator, and nobody else is.
-async fn coordinate(shard: &Rc<ServerShard>, topic: &str, id: PartitionId) {
-    match topic {
-        OFFSETS_TOPIC => group::coordinate(shard, id).await,
-        TRANSACTIONS_TOPIC => transaction::coordinate(shard, id),
-        _ => (),
-    }
-}
-
-async fn create(shard: &Rc<ServerShard>, order: &Order) -> Result<Rc<Replica>, ResponseError> {
-    if !order.is_new && shard.storage.volumes().len() < shard.config.log_dirs.len() {
-        tracing::error!(
-            "{}: its log may be in a directory of log.dirs that is not there, so that none is begun in another. Bring the directory \
-             back, or take it out of log.dirs",
-            order.name
-        );
-        return Err(ResponseError::KafkaStorageError);
-    }
-    let options = group::log_options(&order.name.topic, &order.log_options);
-    let created = shard.storage.create(&order.name, order.id, options).await;
-    let log = created.map_err(|error| {
-        tracing::error!("{}: it has no log here: {error}", order.name);
-        ResponseError::KafkaStorageError
-    })?;
-    let replica = Rc::new(Replica {
-        id: order.id,
-        name: order.name.clone(),
-        log,
-        role: RefCell::new(Role::Follows { leader: -1, leader_epoch: -1 }),
-        changed: Notify::new(),
-        lacking: Cell::new(1),
-        doubted_from: Cell::new(None),
-        is_stuck: Cell::new(false),
-        turn: Semaphore::new(1),
-    });
-    shard.replicas.all.borrow_mut().insert(order.id, Rc::clone(&replica));
-    Ok(replica)
-}
-
-/// Gives up a partition that lives on this shard, and its log with it if `deletes`.
-///
-/// # Errors
-/// The code that the controller is told.
-pub async fn give_up(
-    shard: &Rc<ServerShard>,
-    id: PartitionId,
-    leader_epoch: i32,
-    deletes: bool,
-) -> Result<(), ResponseError> {
-    let known = shard.replicas.get(id);
-    // Below 0: the controller does not know it, or the topic is being deleted.
-    if leader_epoch >= 0 && known.as_ref().is_some_and(|replica| replica.leader_epoch() >= leader_epoch) {
-        return Err(ResponseError::FencedLeaderEpoch);
-    }
-    let removed = shard.replicas.all.borrow_mut().remove(&id);
-    if let Some(replica) = removed {
-        replica.rest(shard, replica.leader_epoch()).await;
-    }
-    if deletes && let Err(error) = shard.storage.remove(id).await {
-        tracing::error!("{id}: {error}");
-        return Err(ResponseError::KafkaStorageError);
-    }
-    Ok(())
-}
-
 impl Replica {
     /// The epoch in which it follows `leader`, if it does.
     fn follows_in(&self, leader: i32) -> Option<i32> {
@@ -453,13 +362,6 @@ impl Replica {
             Role::Follows { leader: of, leader_epoch } if *of == leader => Some(*leader_epoch),
             _ => None,
         }
-    }
-
-    /// It neither leads nor follows from now on.
-    async fn rest(&self, shard: &Rc<ServerShard>, leader_epoch: i32) {
-        *self.role.borrow_mut() = Role::Follows { leader: -1, leader_epoch };
-        self.changed.notify_all();
-        coordinate(shard, &self.name.topic, self.id).await;
     }
 
     fn leader_epoch(&self) -> i32 {
@@ -527,6 +429,7 @@ pub fn code(outcome: Result<(), ResponseError>) -> i16 {
 #[cfg(test)]
 mod tests {
     use thalweg_engine::io::sim::{SimOptions, SimWorld};
+    use thalweg_engine::log::LogOptions;
 
     use super::*;
     use crate::group::rig::Rig;

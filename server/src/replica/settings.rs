@@ -9,6 +9,7 @@ use std::borrow::Cow;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_engine::canary::Canary;
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 use thalweg_engine::log::LogOptions;
 use uuid::Uuid;
@@ -199,6 +200,7 @@ async fn alter_one(
     // The edits apply to what ZooKeeper has: the image lacks what was just altered at another broker.
     let altered = cluster.alter_settings(&entity, |stored| {
         let stored = match stored {
+            _ if Canary::SettingsOverwritten.is_active() => of.known(&shard.metadata.image()),
             Err(_) if alteration.replaces => Settings::new(),
             stored => stored.map_err(failed)?,
         };

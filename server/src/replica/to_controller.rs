@@ -90,6 +90,7 @@ pub async fn next_producer_id(shard: &Rc<ServerShard>) -> Option<i64> {
 
 /// Has others lead what this broker leads, before it stops. What nobody else is in sync for stays without a leader.
 pub async fn hand_over_leadership(shard: &Rc<ServerShard>) {
+    shard.replicas.membership().inspect(|membership| membership.begin_stopping());
     let mut controller = ToController::default();
     for _ in 0..HAND_OVER_TRIES {
         let request = ControlledShutdownRequest {

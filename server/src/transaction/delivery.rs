@@ -12,6 +12,7 @@ use kafka_protocol::messages::write_txn_markers_request::{
 };
 use kafka_protocol::messages::{ProducerId, TopicName, WriteTxnMarkersResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::canary::Canary;
 use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::log::TransactionMarker;
 
@@ -44,7 +45,9 @@ pub(crate) async fn deliver(
         }
     });
     left.extend(join_all(deliveries.collect()).await.into_iter().flatten());
-    left.extend(without_deleted(shard, unknown).await);
+    if !Canary::UnknownTopicIsDeleted.is_active() {
+        left.extend(without_deleted(shard, unknown).await);
+    }
     left
 }
 

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
+use thalweg_engine::error::ReadError;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Isolation, Log, ReadRequest};
@@ -199,6 +200,7 @@ struct Read {
     isolation: Isolation,
     from_any: bool,
     follower: Option<i32>,
+    current_leader_epoch: i32,
 }
 
 /// What a read brought.
@@ -230,7 +232,9 @@ pub async fn read_all(
         let reads = leased.iter().filter_map(|(at, request)| {
             let partition = places[*at].ok()?;
             let Reader { isolation, follower, from_any, .. } = *reader;
-            let read = Read { partition, request: *request, isolation, from_any, follower };
+            let current_leader_epoch = entries[*at].current_leader_epoch;
+            let read =
+                Read { partition, request: *request, isolation, from_any, follower, current_leader_epoch };
             Some((shard.home(partition), read))
         });
         let brought = scatter(shard, reads.collect(), bring_all).await;
@@ -292,6 +296,8 @@ async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseEr
     let log = shard.replicas.readable(&shard, read.partition, read.from_any)?;
     match log.read_isolated(read.request, read.isolation).await {
         Ok(slice) => {
+            // The log may have been truncated and written again since the fetch offset was validated.
+            errors::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
             if let Some(follower) = read.follower {
                 let bytes = slice.bytes.iter().map(Bytes::len).sum();
                 shard.replicas.sends(&shard, read.partition, follower, bytes);
@@ -311,6 +317,9 @@ async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseEr
         }
         Err(error) => {
             tracing::warn!(partition = %log.name(), offset = read.request.offset, "fetch: {error}");
+            if matches!(error, ReadError::Corrupt(_)) {
+                shard.replicas.note_damage(read.partition, error.to_string());
+            }
             Err(errors::of_read(&error))
         }
     }

@@ -1,5 +1,7 @@
 //! Topic deletion in ZooKeeper: the marks that ask for it, and the removal of the nodes when no broker has a log any more.
 
+use thalweg_engine::canary::Canary;
+
 use super::super::super::node::path;
 use super::{Failure, Reign};
 use crate::zookeeper::ZkError;
@@ -14,7 +16,9 @@ impl Reign {
             let (mark, topic) = (path::delete_topic(&name), path::topic(&name));
             let Some(marked) = self.zk.patiently(|zk| zk.exists(&mark, false)).await? else { continue };
             let created = self.zk.patiently(|zk| zk.exists(&topic, false)).await?;
-            if created.is_some_and(|created| created.czxid <= marked.czxid) {
+            if created.is_some_and(|created| created.czxid <= marked.czxid)
+                || Canary::StaleDeletionMarkKept.is_active()
+            {
                 self.state.borrow_mut().delete_topic(&name);
             } else {
                 tracing::warn!("Ignoring request to delete non-existing topic {name}: removing {mark}");

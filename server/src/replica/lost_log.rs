@@ -1,0 +1,185 @@
+//! A member of the ISR that has no log, in a partition that has no other leader.
+//!
+//! If it led, all other replicas would truncate to nothing. So it asks every other replica where its log ends:
+//! - If all are empty, nothing is lost, and it creates its log. That is also the case of a new partition whose first
+//!   LeaderAndIsr never arrived.
+//! - If a member of the ISR has records, that one is elected when it can serve.
+//! - Otherwise it lets itself be elected, serves nothing, adds the most complete replica to the ISR, and reports a storage
+//!   error, so that this replica leads (the unclean recovery of KIP-966). That works under Kafka's controller too.
+//!
+//! While a replica does not answer, the partition stays offline: that replica may be the one with the records.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::rc::Rc;
+
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse, TopicName};
+use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::id::{PartitionId, TopicPartition};
+
+use super::link::{LATEST, LIST_OFFSETS};
+use super::{Alteration, Assignment, DEBUGGING_REPLICA, alteration, eligibility};
+use crate::bounds::{CONTROLLER_PATIENCE, DISK_CHECK_INTERVAL};
+use crate::errors;
+use crate::peer::Peer;
+use crate::shard::ServerShard;
+
+/// What a replica without its log does next.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Remedy {
+    Wait,
+    Create,
+    /// It accepts leadership in name only.
+    HandOver,
+}
+
+/// The last leader epoch of a replica's log, and its end offset. The greater is the more complete.
+type LogEnd = (i32, i64);
+
+/// Looks after the shard's lost logs until there is none.
+pub(super) fn start(shard: &Rc<ServerShard>) {
+    if shard.replicas.is_recovering.replace(true) {
+        return;
+    }
+    let (io, shard) = (&shard.io, Rc::clone(shard));
+    let recover = async move {
+        let mut reported = BTreeSet::new();
+        while shard.replicas.offline.borrow().keys().any(|id| shard.storage.log(*id).is_none()) {
+            shard.io.sleep(DISK_CHECK_INTERVAL).await;
+            survey(&shard, &mut reported).await;
+        }
+        shard.replicas.is_recovering.set(false);
+    };
+    io.spawn("lost logs", recover).detach();
+}
+
+/// `reported`: partitions of which the log has said whom they wait for.
+async fn survey(shard: &Rc<ServerShard>, reported: &mut BTreeSet<PartitionId>) {
+    let me = shard.metadata.image().broker.id;
+    let lost = leaderless(shard, me);
+    let others: BTreeSet<i32> =
+        lost.iter().flat_map(|(.., now)| &now.replicas).copied().filter(|id| *id != me).collect();
+    let mut ends = BTreeMap::new();
+    for broker in others {
+        let names = lost.iter().filter(|(.., now)| now.replicas.contains(&broker)).map(|(_, name, _)| name);
+        match log_ends(shard, broker, names).await {
+            Ok(found) => ends.extend(found.into_iter().map(|(name, end)| ((name, broker), end))),
+            Err(error) => tracing::debug!("Failed to ask broker {broker} for its log end offsets: {error}"),
+        }
+    }
+    let mut handovers = Vec::new();
+    for (id, name, now) in lost {
+        let of_others = now.replicas.iter().filter(|id| **id != me);
+        let found: Result<Vec<_>, i32> =
+            of_others.map(|id| ends.get(&(name.clone(), *id)).map(|end| (*id, *end)).ok_or(*id)).collect();
+        let remedy = match found.map(|ends| most_complete(&ends, &now)) {
+            Ok(None) => Remedy::Create,
+            Ok(Some(best)) if now.isr.contains(&best) => Remedy::Wait,
+            Ok(Some(best)) => {
+                if now.leader == me {
+                    tracing::warn!(
+                        "{name}: no member of the ISR has the log. Broker {best} has the most complete one and becomes leader"
+                    );
+                    let (leader_epoch, partition_epoch) = (now.leader_epoch, now.partition_epoch);
+                    handovers.push((name, Alteration { leader_epoch, partition_epoch, isr: vec![me, best] }));
+                }
+                Remedy::HandOver
+            }
+            Err(silent) => {
+                if reported.insert(id) {
+                    tracing::warn!(
+                        "Partition {name} is offline: this broker has lost its log, and broker {silent}, which may have the records, \
+                         does not answer. Start it. If it is lost too, run an unclean leader election"
+                    );
+                }
+                Remedy::Wait
+            }
+        };
+        shard.replicas.offline.borrow_mut().entry(id).and_modify(|offline| offline.remedy = remedy);
+    }
+    // The next round sees in the metadata whether the controller has agreed.
+    let proposals =
+        handovers.into_iter().map(|(name, alteration)| alteration::propose(shard, name, alteration));
+    crate::scatter::join_all(proposals.collect()).await;
+}
+
+/// The lost logs that no other broker leads. For all others there is nothing to do but wait.
+fn leaderless(shard: &ServerShard, me: i32) -> Vec<(PartitionId, TopicPartition, Assignment)> {
+    let mut lost = Vec::new();
+    for (id, offline) in
+        shard.replicas.offline.borrow_mut().iter_mut().filter(|(id, _)| shard.storage.log(**id).is_none())
+    {
+        let now = eligibility::latest(shard, *id, &offline.assignment);
+        match now.filter(|now| now.isr.contains(&me) && [-1, me].contains(&now.leader)) {
+            Some(now) => lost.push((*id, offline.name.clone(), now)),
+            None => offline.remedy = Remedy::Wait,
+        }
+    }
+    lost
+}
+
+/// The replica that is to lead, a member of the ISR if one has records. None: all logs are empty.
+fn most_complete(ends: &[(i32, LogEnd)], now: &Assignment) -> Option<i32> {
+    // Kafka answers with the partition's current epoch, which says nothing about its log.
+    let has_epochs = ends.iter().all(|(_, (epoch, _))| *epoch < now.leader_epoch);
+    let rank =
+        |(id, (epoch, end)): &&(i32, LogEnd)| (now.isr.contains(id), has_epochs.then_some(*epoch), *end);
+    ends.iter().filter(|(_, (_, end))| *end > 0).max_by_key(rank).map(|(id, _)| *id)
+}
+
+async fn log_ends(
+    shard: &ServerShard,
+    broker: i32,
+    names: impl Iterator<Item = &TopicPartition>,
+) -> io::Result<Vec<(TopicPartition, LogEnd)>> {
+    let at = shard.metadata.image().endpoint(broker, shard.config.inter_broker_listener).cloned();
+    let at = at.ok_or_else(|| io::Error::other("it is not registered"))?;
+    let mut by_topic: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
+    for name in names {
+        let partition =
+            ListOffsetsPartition::default().with_partition_index(name.partition).with_timestamp(LATEST);
+        by_topic.entry(&name.topic).or_default().push(partition.with_current_leader_epoch(-1));
+    }
+    let topics = by_topic.into_iter().map(|(topic, partitions)| {
+        ListOffsetsTopic::default()
+            .with_name(TopicName(StrBytes::from_string(topic.to_owned())))
+            .with_partitions(partitions)
+    });
+    let request = ListOffsetsRequest::default()
+        .with_replica_id(BrokerId(DEBUGGING_REPLICA))
+        .with_topics(topics.collect());
+    let mut peer =
+        Peer::connect(&shard.io, &shard.connector, &at, "log-recovery", CONTROLLER_PATIENCE).await?;
+    let response: ListOffsetsResponse = peer.ask_as_client(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
+    let ends = response.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().filter(|found| found.error_code == errors::NONE).map(|found| {
+            (
+                TopicPartition { topic: topic.name.to_string(), partition: found.partition_index },
+                (found.leader_epoch, found.offset),
+            )
+        })
+    });
+    Ok(ends.collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_isr_counts_before_the_epoch_and_the_epoch_before_the_length() {
+        let now = |isr: &[i32]| Assignment {
+            leader: -1,
+            leader_epoch: 9,
+            partition_epoch: 0,
+            isr: isr.to_vec(),
+            replicas: vec![1, 2, 3],
+        };
+        assert_eq!(most_complete(&[(2, (-1, 0)), (3, (-1, 0))], &now(&[1])), None);
+        assert_eq!(most_complete(&[(2, (4, 10)), (3, (4, 12))], &now(&[1])), Some(3));
+        assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 12))], &now(&[1])), Some(2));
+        assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 8))], &now(&[1, 3])), Some(3));
+        assert_eq!(most_complete(&[(2, (9, 10)), (3, (4, 12))], &now(&[1])), Some(3), "2 is a Kafka broker");
+    }
+}
