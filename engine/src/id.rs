@@ -19,7 +19,8 @@ pub struct PartitionId {
 }
 
 /// What there is of each partition. Nobody chooses a topic's id, so nobody can make keys collide, and a quick hash will do.
-pub type ByPartition<T> = HashMap<PartitionId, T, foldhash::fast::RandomState>;
+/// Its seed is fixed so that a simulation iterates in the same order each time.
+pub type ByPartition<T> = HashMap<PartitionId, T, foldhash::fast::FixedState>;
 
 impl PartitionId {
     /// The shard that owns this partition when there are `shards` of them.

@@ -63,7 +63,6 @@ impl ZkError {
     }
 
     /// As a server says it.
-    #[cfg(test)]
     pub(super) fn code(self) -> i32 {
         CODES.iter().find(|(_, error)| *error == self).map_or(-1, |(code, _)| *code)
     }

@@ -23,13 +23,11 @@ mod reply;
 mod request;
 mod requirement;
 mod session;
-#[cfg(test)]
-pub(crate) mod simulated;
+pub mod simulated;
 #[cfg(test)]
 mod tests;
 mod transport;
-#[cfg(test)]
-pub(crate) mod tree;
+pub mod tree;
 mod watches;
 
 pub use connect_string::{ConnectString, InvalidConnectString};

@@ -3,6 +3,8 @@
 //! It speaks the protocol, keeps sessions with their timeouts, and tells watches. On request it loses connections, before or
 //! after it has done what was asked, and has clients log in on each connection before all else.
 
+#![expect(clippy::unwrap_used, reason = "a test fixture: a mistake in it ends the test")]
+
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -41,26 +43,26 @@ struct Session {
 }
 
 /// See the module.
-pub(crate) struct SimulatedZooKeeper {
+pub struct SimulatedZooKeeper {
     io: Io,
-    pub(crate) tree: RefCell<Tree>,
+    pub tree: RefCell<Tree>,
     sessions: RefCell<BTreeMap<i64, Session>>,
     next: Cell<i64>,
     /// How likely a request costs its connection.
-    pub(crate) loss: Cell<f64>,
+    pub loss: Cell<f64>,
     /// Whether anybody is let in.
-    pub(crate) open: Cell<bool>,
+    pub open: Cell<bool>,
     /// How long a session request that arrives now waits for its answer.
-    pub(crate) handshake_delay: Cell<Duration>,
+    pub handshake_delay: Cell<Duration>,
     /// Who may say anything but who he is; None for everybody.
-    pub(crate) login: RefCell<Option<Login>>,
+    pub login: RefCell<Option<Login>>,
     /// What nodes were to be created with.
-    pub(crate) access: RefCell<BTreeMap<String, Access>>,
+    pub access: RefCell<BTreeMap<String, Access>>,
     news: Notify,
 }
 
 impl SimulatedZooKeeper {
-    pub(crate) fn start(io: &Io, address: SocketAddr) -> Rc<SimulatedZooKeeper> {
+    pub fn start(io: &Io, address: SocketAddr) -> Rc<SimulatedZooKeeper> {
         let server = Rc::new(SimulatedZooKeeper {
             io: io.clone(),
             tree: RefCell::default(),
@@ -102,18 +104,18 @@ impl SimulatedZooKeeper {
         ((self.io.random() % 1_000_000) as f64) < self.loss.get() * 1e6
     }
 
-    pub(crate) fn sessions(&self) -> Vec<i64> {
+    pub fn sessions(&self) -> Vec<i64> {
         self.sessions.borrow().keys().copied().collect()
     }
 
     /// A write of somebody else.
-    pub(crate) fn change(&self, ops: &[Op]) {
+    pub fn change(&self, ops: &[Op]) {
         self.tree.borrow_mut().multi(i64::MAX, ops).unwrap();
         self.publish();
     }
 
     /// Ends a session as if it had been silent.
-    pub(crate) fn end_session(&self, session: i64) {
+    pub fn end_session(&self, session: i64) {
         self.sessions.borrow_mut().remove(&session);
         self.tree.borrow_mut().end_session(session);
         self.publish();
@@ -128,7 +130,7 @@ impl SimulatedZooKeeper {
     }
 
     /// Breaks every connection; the sessions stay.
-    pub(crate) fn disconnect(&self) {
+    pub fn disconnect(&self) {
         self.sessions.borrow_mut().values_mut().for_each(|session| session.connection = 0);
         self.news.notify_all();
     }

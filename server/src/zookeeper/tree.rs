@@ -18,13 +18,13 @@ struct Node {
 
 /// See the module.
 #[derive(Clone, Debug)]
-pub(crate) struct Tree {
+pub struct Tree {
     nodes: BTreeMap<String, Node>,
-    pub(crate) zxid: i64,
+    pub zxid: i64,
     /// By the servers' clock.
-    pub(crate) now_ms: i64,
+    pub now_ms: i64,
     /// What has changed since somebody looked.
-    pub(crate) changes: Vec<(String, Change)>,
+    pub changes: Vec<(String, Change)>,
 }
 
 impl Default for Tree {
@@ -42,18 +42,18 @@ fn parent(path: &str) -> &str {
 }
 
 impl Tree {
-    pub(crate) fn get(&self, path: &str) -> Option<(&[u8], Stat)> {
+    pub fn get(&self, path: &str) -> Option<(&[u8], Stat)> {
         self.nodes.get(path).map(|node| (&node.data[..], node.stat))
     }
 
-    pub(crate) fn children(&self, path: &str) -> Vec<String> {
+    pub fn children(&self, path: &str) -> Vec<String> {
         let prefix = if path == "/" { "/".to_owned() } else { format!("{path}/") };
         let below = self.nodes.range(prefix.clone()..).map_while(|(path, _)| path.strip_prefix(&prefix));
         below.filter(|name| !name.is_empty() && !name.contains('/')).map(str::to_owned).collect()
     }
 
     /// Writes of `session`, all or none.
-    pub(crate) fn multi(&mut self, session: i64, ops: &[Op]) -> Result<Vec<OpReply>, MultiFailure> {
+    pub fn multi(&mut self, session: i64, ops: &[Op]) -> Result<Vec<OpReply>, MultiFailure> {
         let before = self.clone();
         self.zxid += 1;
         let mut replies = Vec::new();
@@ -136,7 +136,7 @@ impl Tree {
     }
 
     /// The session has ended.
-    pub(crate) fn end_session(&mut self, session: i64) {
+    pub fn end_session(&mut self, session: i64) {
         self.zxid += 1;
         let own = self.nodes.iter().filter(|(_, node)| node.stat.owner == session);
         let own: Vec<String> = own.map(|(path, _)| path.clone()).collect();

@@ -222,6 +222,14 @@ impl Disk {
         Ok(())
     }
 
+    /// A file as the process sees it.
+    pub(super) fn read_file(&self, path: &Path) -> Option<Vec<u8>> {
+        let Node::File(inode) = self.names.lookup(path).ok()? else { return None };
+        let mut contents = vec![0; self.file(inode).len() as usize];
+        self.file(inode).read(0, &mut contents);
+        Some(contents)
+    }
+
     /// Flips bits of one byte of a file.
     pub(super) fn corrupt(&mut self, path: &Path, offset: u64, bits: u8) -> io::Result<()> {
         match self.names.lookup(path)? {

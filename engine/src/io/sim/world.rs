@@ -340,6 +340,11 @@ impl SimWorld {
         self.world.borrow().disk.live_image()
     }
 
+    /// One file as the process sees it now.
+    pub fn read_file(&self, path: impl AsRef<Path>) -> Option<Vec<u8>> {
+        self.world.borrow().disk.read_file(path.as_ref())
+    }
+
     /// Ends the world at this moment; see [`SimWorld::is_dead`].
     pub fn crash_at(&self, point: CrashPoint) {
         self.world.borrow_mut().crash_point = Some(point);

@@ -1,0 +1,90 @@
+//! Many seeds, each in a process of its own: a panic, a hang or a leak stays with its seed.
+
+use std::ops::Range;
+use std::process::{Command, ExitCode};
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use thalweg_engine::canary::Canary;
+
+/// See the module.
+pub struct Campaign {
+    pub seeds: Range<u64>,
+    /// No seed is started after this time.
+    pub time: Option<Duration>,
+    pub jobs: usize,
+    pub keeps_going: bool,
+    pub canary: Option<Canary>,
+}
+
+/// The seeds that ran, and those that failed with their messages.
+struct Results {
+    ran: Range<u64>,
+    failures: Vec<(u64, String)>,
+}
+
+impl Campaign {
+    fn run(&self) -> Results {
+        let (started, next, has_failed) =
+            (Instant::now(), AtomicU64::new(self.seeds.start), AtomicBool::new(false));
+        let failures = Mutex::new(Vec::new());
+        let work = || {
+            while self.time.is_none_or(|time| started.elapsed() < time)
+                && (self.keeps_going || !has_failed.load(Ordering::Relaxed))
+            {
+                let seed = next.fetch_add(1, Ordering::Relaxed);
+                if seed >= self.seeds.end {
+                    return;
+                }
+                if let Err(message) = run_child(seed, None, self.canary) {
+                    println!("FAIL seed {seed}: {message}\n  replay: {}", replay_command(seed, self.canary));
+                    has_failed.store(true, Ordering::Relaxed);
+                    failures.lock().expect("no worker panics").push((seed, message));
+                }
+            }
+        };
+        std::thread::scope(|scope| (0..self.jobs).for_each(|_| drop(scope.spawn(work))));
+        let ran = self.seeds.start..next.into_inner().min(self.seeds.end);
+        Results { ran, failures: failures.into_inner().expect("no worker panics") }
+    }
+
+    /// Runs the seeds, and the first one twice to see that it replays.
+    pub fn report(&self) -> ExitCode {
+        let first = self.seeds.start;
+        let runs = [run_child(first, None, None), run_child(first, None, None)];
+        if runs[0] != runs[1] {
+            println!("FAIL seed {first} does not replay: {runs:?}");
+            return ExitCode::FAILURE;
+        }
+        let Results { ran, failures } = self.run();
+        let passed = ran.end - ran.start - failures.len() as u64;
+        println!(
+            "cluster simulation, seeds {} to {}: {passed} passed, {} failed",
+            ran.start,
+            ran.end - 1,
+            failures.len()
+        );
+        if failures.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    }
+}
+
+/// The seed's summary, or why it failed.
+pub fn run_child(seed: u64, scenario: Option<&str>, canary: Option<Canary>) -> Result<String, String> {
+    let mut command = Command::new(std::env::current_exe().expect("this program has a path"));
+    command.args(["--quiet", "--seed", &seed.to_string()]).env("RUST_BACKTRACE", "0");
+    command.args(canary.map(|canary| format!("--canary={canary:?}")));
+    command.args(scenario.map(|name| format!("--scenario={name}")));
+    let output = command.output().expect("this program can be started");
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
+    if output.status.success() {
+        return Ok(text(&output.stdout));
+    }
+    let message = text(&output.stderr);
+    Err(if message.is_empty() { output.status.to_string() } else { message })
+}
+
+fn replay_command(seed: u64, canary: Option<Canary>) -> String {
+    let canary = canary.map(|canary| format!(" --canary {canary:?}")).unwrap_or_default();
+    format!("cargo run --profile checked -p thalweg-simulation -- --seed {seed}{canary}")
+}

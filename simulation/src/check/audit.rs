@@ -1,0 +1,223 @@
+//! Liveness, and the final comparison of the cluster with all that it has promised.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+
+use super::RECOVERY_TIME_MAX;
+use crate::client::{Acks, Client, Isolation, Reply, Route, check};
+use crate::cluster::Cluster;
+use crate::history::{Fate, Outcome, Partition, RecordId};
+use crate::workload::{eventually, producer};
+
+const IDLE_TIME_MS: u64 = 3_000;
+
+/// A shard has up to three connections to each leader, with two long polls a second on each. The rest is for ZooKeeper.
+const IDLE_REQUESTS_PER_SECOND_MAX: (u64, u64) = (6, 4);
+
+/// Waits until every broker is registered and every partition has a leader and a full ISR.
+pub async fn settle(cluster: &Cluster) {
+    let unsettled = || {
+        let absent =
+            cluster.brokers().find(|id| !cluster.is_running(*id) || cluster.observer.session(*id).is_none());
+        let absent =
+            absent.map(|id| format!("broker {id} is not registered; its exit: {:?}", cluster.last_exit(id)));
+        absent.or_else(|| cluster.observer.unsettled())
+    };
+    let is_settled = cluster.within_ms(RECOVERY_TIME_MAX.as_millis() as u64, || unsettled().is_none()).await;
+    assert!(is_settled, "the cluster does not recover: {}", unsettled().unwrap_or_default());
+}
+
+/// Checks a cluster whose faults are repaired and whose clients have stopped.
+pub async fn audit(cluster: &Rc<Cluster>) {
+    let client = &mut Client::new(cluster);
+    let partitions: Vec<Partition> = cluster.history.borrow().partitions.keys().cloned().collect();
+    settle(cluster).await;
+    for partition in &partitions {
+        let write = async |client: &mut Client| producer::write(client, partition, Acks::All).await;
+        eventually(client, &format!("a write to {partition}"), write).await;
+        let has_ended = async |client: &mut Client| has_no_open_transaction(client, partition).await;
+        eventually(client, &format!("the end of all transactions in {partition}"), has_ended).await;
+    }
+    settle(cluster).await;
+    let mut transactions = BTreeMap::new();
+    for partition in &partitions {
+        records(client, partition, &mut transactions).await;
+    }
+    offsets(client).await;
+    settings(client).await;
+    topics(client).await;
+    idle_traffic(cluster).await;
+}
+
+async fn has_no_open_transaction(client: &mut Client, partition: &Partition) -> Reply<()> {
+    let leader = client.leader(partition).await?;
+    let stable = client.list_offset(leader, partition, -1, Isolation::Committed).await?;
+    let latest = client.list_offset(leader, partition, -1, Isolation::Uncommitted).await?;
+    if stable == latest { Ok(()) } else { Err(ResponseError::ConcurrentTransactions) }
+}
+
+/// One replica's records from `start` to `end`, and the bytes of their batches.
+async fn read(
+    client: &mut Client,
+    broker: i32,
+    partition: &Partition,
+    range: (i64, i64),
+    isolation: Isolation,
+) -> Reply<(BTreeMap<i64, RecordId>, Vec<u8>)> {
+    let (mut offset, mut records, mut bytes) = (range.0, BTreeMap::new(), Vec::new());
+    while offset < range.1 {
+        let read = client.fetch(Route::to(broker), partition, offset, isolation).await?;
+        // A late transaction marker may still arrive.
+        if read.next_offset == offset || read.high_watermark > range.1 {
+            return Err(ResponseError::OffsetNotAvailable);
+        }
+        records.extend(read.records);
+        bytes.extend_from_slice(&read.batches);
+        offset = read.next_offset;
+    }
+    Ok((records, bytes))
+}
+
+/// What all replicas have of a partition: its log start offset, all records, and those that `read_committed` shows.
+async fn read_replicas(
+    client: &mut Client,
+    partition: &Partition,
+) -> Reply<(i64, [BTreeMap<i64, RecordId>; 2])> {
+    let leader = client.leader(partition).await?;
+    let start = client.list_offset(leader, partition, -2, Isolation::Uncommitted).await?;
+    let deleted_below = client.cluster.history.borrow_mut().of(partition).deleted_below;
+    assert!(
+        start >= deleted_below,
+        "{partition}: records below {deleted_below} were deleted, and it starts at {start}"
+    );
+    // A deletion that was not acknowledged may have reached only some replicas.
+    let logs = client
+        .cluster
+        .observer
+        .replicas(partition)
+        .into_iter()
+        .filter_map(|id| client.cluster.log(id, partition));
+    let start = logs.map(|log| log.log_start()).fold(start, i64::max);
+    let end = client.list_offset(leader, partition, -1, Isolation::Uncommitted).await?;
+    let mut views = [BTreeMap::new(), BTreeMap::new()];
+    for isolation in [Isolation::Uncommitted, Isolation::Committed] {
+        let at_leader = read(client, leader.broker, partition, (start, end), isolation).await?;
+        for follower in
+            client.cluster.observer.replicas(partition).into_iter().filter(|id| *id != leader.broker)
+        {
+            let copy = read(client, follower, partition, (start, end), isolation).await?;
+            let first_difference =
+                at_leader.0.iter().chain(&copy.0).find(|(at, _)| at_leader.0.get(at) != copy.0.get(at));
+            assert!(
+                copy == at_leader,
+                "{partition}: broker {follower} and its leader differ ({isolation:?}) at {first_difference:?}"
+            );
+        }
+        views[isolation as usize] = at_leader.0;
+    }
+    Ok((start, views))
+}
+
+/// `transactions`: whether the records of each are visible, as far as other partitions have shown.
+async fn records(client: &mut Client, partition: &Partition, transactions: &mut BTreeMap<usize, bool>) {
+    let all_replicas = async |client: &mut Client| read_replicas(client, partition).await;
+    let (start, [all, visible]) =
+        eventually(client, &format!("reading the replicas of {partition}"), all_replicas).await;
+    let history = client.cluster.history.borrow();
+    let promises = &history.partitions[partition];
+    assert!(start <= promises.deletable_below, "{partition} starts at {start}");
+    for (offset, record) in promises.committed.range(start..) {
+        assert!(
+            all.get(offset) == Some(record),
+            "{partition}: record {record} was committed at offset {offset}, and is lost"
+        );
+    }
+    let mut seen = BTreeSet::new();
+    for (offset, record) in &all {
+        assert!(seen.insert(record), "{partition}: record {record} is duplicated at offset {offset}");
+        let is_visible = visible.contains_key(offset);
+        if is_visible {
+            history.check_visible(partition, *offset, *record);
+        }
+        let must_be_visible = match history.fate(*record) {
+            Fate::InTransaction(number) if history.transactions[number] == Outcome::Committed => true,
+            Fate::InTransaction(number) => *transactions.entry(number).or_insert(is_visible),
+            Fate::Possible | Fate::Refused(_) => true,
+        };
+        assert!(
+            is_visible == must_be_visible,
+            "{partition}: offset {offset} ({:?}) is visible: {is_visible}",
+            history.fate(*record)
+        );
+    }
+}
+
+async fn offsets(client: &mut Client) {
+    let offsets = client.cluster.history.borrow().offsets.clone();
+    for (group, (partition, offset)) in offsets {
+        let found = eventually(client, "an offset fetch", async |client| {
+            client.committed_offset(&group, &partition).await
+        })
+        .await;
+        assert!(found == offset, "{group} committed offset {offset}, and has {found}");
+    }
+}
+
+/// Every broker applies what ZooKeeper has.
+async fn settings(client: &mut Client) {
+    let cluster = Rc::clone(&client.cluster);
+    super::settings(&cluster);
+    let keys: Vec<_> = cluster.history.borrow().settings.keys().cloned().collect();
+    for (topic, key) in keys {
+        let Some(stored) = cluster.observer.topic_setting(&topic, key) else { continue };
+        for broker in cluster.brokers() {
+            let applied = eventually(client, "DescribeConfigs", async |client| {
+                client.setting(broker, &topic, key).await
+            })
+            .await;
+            assert!(
+                applied.as_ref() == Some(&stored),
+                "broker {broker} has {key}={applied:?}, and ZooKeeper {stored}"
+            );
+        }
+    }
+}
+
+/// Every broker's metadata has the topics that were created, and not those that were deleted.
+async fn topics(client: &mut Client) {
+    let cluster = Rc::clone(&client.cluster);
+    let topics = cluster.history.borrow().topics.clone();
+    for (topic, must_exist) in topics {
+        let exists = cluster.observer.children("/brokers/topics").contains(&topic);
+        assert!(
+            exists == must_exist,
+            "topic {topic} was {}",
+            if exists { "deleted, and exists" } else { "created, and is gone" }
+        );
+        for broker in cluster.brokers() {
+            let agrees = async |client: &mut Client| match check(
+                client.metadata(broker, &topic).await?.topics[0].error_code,
+            ) {
+                Ok(()) if !exists => Err(ResponseError::TopicAlreadyExists),
+                Err(ResponseError::UnknownTopicOrPartition) if !exists => Ok(()),
+                other => other,
+            };
+            eventually(client, &format!("the metadata of {topic} at broker {broker}"), agrees).await;
+        }
+    }
+}
+
+async fn idle_traffic(cluster: &Cluster) {
+    let before = cluster.network.borrow().broker_requests;
+    cluster.sleep_ms(IDLE_TIME_MS).await;
+    let sent = cluster.network.borrow().broker_requests - before;
+    let (brokers, shards) = (cluster.plan.brokers as u64, u64::from(cluster.plan.shards));
+    let (per_leader, per_broker) = IDLE_REQUESTS_PER_SECOND_MAX;
+    let limit = IDLE_TIME_MS / 1_000 * brokers * (shards * (brokers - 1) * per_leader + per_broker);
+    assert!(
+        sent <= limit,
+        "the idle cluster sent {sent} requests in {IDLE_TIME_MS} ms; the limit is {limit}"
+    );
+}

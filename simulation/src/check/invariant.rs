@@ -1,0 +1,77 @@
+//! Invariants that hold at every moment.
+
+use std::rc::Rc;
+
+use crate::cluster::Cluster;
+use crate::history::Partition;
+use crate::zookeeper::State;
+
+const WATCH_INTERVAL_MS: u64 = 200;
+
+/// Longer than any other fault, and than the timeouts that it can run into.
+const HANDOVER_TIME_MAX_MS: u64 = 90_000;
+
+/// A partition's state was written.
+pub fn state_change(cluster: &Cluster, partition: &Partition, before: Option<&State>, now: &State) {
+    if let Some(before) = before {
+        let least = before.leader_epoch + i32::from(before.leader != now.leader);
+        assert!(
+            now.leader_epoch >= least,
+            "{partition}: an epoch has two leaders, or went back: {before:?}, then {now:?}"
+        );
+    }
+    assert!(!now.isr.is_empty(), "{partition}: the ISR is empty");
+    assert!(
+        now.leader == -1 || now.isr.contains(&now.leader),
+        "{partition}: the leader is not in the ISR: {now:?}"
+    );
+    replicas(cluster, partition, now);
+}
+
+/// Checks the logs of all replicas, for as long as it runs.
+pub async fn watch_replicas(cluster: Rc<Cluster>) {
+    loop {
+        cluster.sleep_ms(WATCH_INTERVAL_MS).await;
+        cluster.observer.states().iter().for_each(|(partition, state)| replicas(&cluster, partition, state));
+    }
+}
+
+/// A replica that has lost its log, or knows that it is damaged, may stay in the ISR until the controller has heard of it.
+fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
+    let history = cluster.history.borrow();
+    let Some(promises) = history.partitions.get(partition) else { return };
+    for id in cluster.brokers() {
+        let Some(log) = cluster.log(id, partition).filter(|log| log.corruption().is_none()) else { continue };
+        let (start, end, committed) = (log.log_start(), log.committed(), promises.high_watermark);
+        assert!(
+            start <= promises.deletable_below,
+            "{partition}: broker {id} has deleted records below {start} that are to be kept"
+        );
+        if state.isr.contains(&id) {
+            assert!(
+                end >= committed,
+                "{partition}: broker {id} is in the ISR with {end} of {committed} committed records"
+            );
+        }
+    }
+}
+
+/// ZooKeeper has every acknowledged setting.
+pub fn settings(cluster: &Cluster) {
+    for ((topic, key), (acknowledged, unknown)) in &cluster.history.borrow().settings {
+        let stored = cluster.observer.topic_setting(topic, key);
+        let holds = stored == *acknowledged || stored.as_ref().is_some_and(|value| unknown.contains(value));
+        assert!(
+            holds,
+            "{key}={acknowledged:?} of topic {topic} was acknowledged, and ZooKeeper has {stored:?}"
+        );
+    }
+}
+
+/// A broker that cannot serve a partition stops leading it, if another replica is in sync.
+pub async fn hands_over(cluster: &Cluster, broker: i32, partition: &Partition, why: &str) {
+    let clings = |state: State| state.leader == broker && state.isr.len() > 1;
+    let has_handed_over =
+        cluster.within_ms(HANDOVER_TIME_MAX_MS, || !cluster.observer.state(partition).is_some_and(clings));
+    assert!(has_handed_over.await, "{partition}: broker {broker} goes on leading although its log {why}");
+}

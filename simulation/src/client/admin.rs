@@ -1,0 +1,141 @@
+//! Topics, settings, reassignments and elections.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
+use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, BrokerId, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeConfigsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
+};
+
+use kafka_protocol::messages::RequestHeader;
+use thalweg_engine::id::PartitionId;
+use thalweg_protocol::control::{
+    Message, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
+};
+
+use super::{BROKER_TIMEOUT_MS, Client, Reply, check, framed, text, topic_name};
+use crate::history::Partition;
+
+const TOPIC_RESOURCE: i8 = 2;
+
+impl Client {
+    fn controller(&self) -> Reply<i32> {
+        self.cluster.observer.controller().ok_or(ResponseError::NotController)
+    }
+
+    /// `assignments`: the replicas of each partition.
+    pub async fn create_topic(
+        &mut self,
+        name: &str,
+        assignments: &[Vec<i32>],
+        settings: &[(&str, &str)],
+    ) -> Reply<()> {
+        let assignment = |(index, replicas): (i32, &Vec<i32>)| {
+            CreatableReplicaAssignment::default()
+                .with_partition_index(index)
+                .with_broker_ids(broker_ids(replicas))
+        };
+        let setting = |(key, value): &(&str, &str)| {
+            CreatableTopicConfig::default().with_name(text(key)).with_value(Some(text(value)))
+        };
+        let topic = CreatableTopic::default()
+            .with_name(topic_name(name))
+            .with_num_partitions(-1)
+            .with_replication_factor(-1)
+            .with_assignments((0..).zip(assignments).map(assignment).collect())
+            .with_configs(settings.iter().map(setting).collect());
+        let request =
+            CreateTopicsRequest::default().with_topics(vec![topic]).with_timeout_ms(BROKER_TIMEOUT_MS);
+        check(self.call(self.controller()?, 7, &request).await?.topics[0].error_code)
+    }
+
+    pub async fn delete_topic(&mut self, name: &str) -> Reply<()> {
+        let request = DeleteTopicsRequest::default()
+            .with_topic_names(vec![topic_name(name)])
+            .with_timeout_ms(BROKER_TIMEOUT_MS);
+        check(self.call(self.controller()?, 5, &request).await?.responses[0].error_code)
+    }
+
+    pub async fn alter_setting(&mut self, broker: i32, topic: &str, key: &str, value: &str) -> Reply<()> {
+        let setting = AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)));
+        let resource = AlterConfigsResource::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(text(topic));
+        let request = IncrementalAlterConfigsRequest::default()
+            .with_resources(vec![resource.with_configs(vec![setting])]);
+        check(self.call(broker, 1, &request).await?.responses[0].error_code)
+    }
+
+    pub async fn setting(&mut self, broker: i32, topic: &str, key: &str) -> Reply<Option<String>> {
+        let resource = DescribeConfigsResource::default()
+            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_name(text(topic))
+            .with_configuration_keys(Some(vec![text(key)]));
+        let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
+        let result = self.call(broker, 4, &request).await?.results.remove(0);
+        check(result.error_code).map(|()| result.configs[0].value.as_deref().map(str::to_owned))
+    }
+
+    /// Without replicas it cancels a reassignment.
+    pub async fn reassign(&mut self, partition: &Partition, replicas: Option<&[i32]>) -> Reply<()> {
+        let wanted = ReassignablePartition::default().with_partition_index(partition.partition);
+        let topic = ReassignableTopic::default()
+            .with_name(topic_name(&partition.topic))
+            .with_partitions(vec![wanted.with_replicas(replicas.map(broker_ids))]);
+        let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
+        let response = self.call(self.controller()?, 0, &request).await?;
+        check(response.error_code)?;
+        check(response.responses[0].partitions[0].error_code)
+    }
+
+    /// Plays the controller: an UpdateMetadata that has only the topic of `id`, whose partitions all lie on `broker` alone.
+    pub async fn send_partial_metadata(&mut self, broker: i32, topic: &str, id: PartitionId) -> Reply<()> {
+        let observer = &self.cluster.observer;
+        let controller_epoch = observer.controller_epoch().ok_or(ResponseError::NotController)?;
+        let states = observer.states().into_iter().filter(|(partition, _)| partition.topic == topic);
+        let partitions = states.map(|(partition, state)| UpdateMetadataPartition {
+            index: partition.partition,
+            controller_epoch,
+            leader: state.leader,
+            leader_epoch: state.leader_epoch,
+            isr: state.isr,
+            partition_epoch: 0,
+            replicas: vec![broker],
+            offline_replicas: Vec::new(),
+        });
+        let topics = vec![UpdateMetadataTopic {
+            name: topic.to_owned(),
+            id: id.topic,
+            partitions: partitions.collect(),
+        }];
+        let request = UpdateMetadataRequest {
+            controller_id: self.controller()?,
+            controller_epoch,
+            broker_epoch: -1,
+            topics,
+            live_brokers: Vec::new(),
+        };
+        let header = RequestHeader::default()
+            .with_request_api_key(UpdateMetadataRequest::API_KEY)
+            .with_request_api_version(UpdateMetadataRequest::VERSION);
+        let frame = framed(&header, 2, |frame| request.encode(frame).expect("a request can be encoded"));
+        self.exchange(broker, frame).await.map(drop)
+    }
+
+    /// For all partitions.
+    pub async fn elect_preferred_leaders(&mut self) -> Reply<()> {
+        let request = ElectLeadersRequest::default().with_topic_partitions(None);
+        check(self.call(self.controller()?, 2, &request).await?.error_code)
+    }
+}
+
+fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
+    ids.iter().copied().map(BrokerId).collect()
+}

@@ -1,0 +1,89 @@
+//! Requests to group and transaction coordinators. Each looks its coordinator up first, at a random broker.
+
+use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::{
+    AddPartitionsToTxnRequest, EndTxnRequest, FindCoordinatorRequest, GroupId, InitProducerIdRequest,
+    OffsetCommitRequest, OffsetFetchRequest, ProducerId, TransactionalId,
+};
+
+use super::{Client, Producer, Reply, check, text, topic_name};
+use crate::history::Partition;
+
+const TRANSACTION_TIMEOUT_MS: i32 = 5_000;
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
+
+impl Client {
+    async fn coordinator(&mut self, kind: i8, key: &str) -> Reply<i32> {
+        let request = FindCoordinatorRequest::default().with_key_type(kind).with_key(text(key));
+        let response = self.call(self.cluster.any_broker(), 3, &request).await?;
+        check(response.error_code).map(|()| response.node_id.0)
+    }
+
+    pub async fn init_producer(&mut self, transactional_id: Option<&str>) -> Reply<Producer> {
+        let broker = match transactional_id {
+            Some(id) => self.coordinator(TRANSACTION, id).await?,
+            None => self.cluster.any_broker(),
+        };
+        let request = InitProducerIdRequest::default()
+            .with_transactional_id(transactional_id.map(|id| TransactionalId(text(id))))
+            .with_transaction_timeout_ms(TRANSACTION_TIMEOUT_MS);
+        let response = self.call(broker, 2, &request).await?;
+        check(response.error_code)?;
+        let transactional_id = transactional_id.map(str::to_owned);
+        Ok(Producer { id: response.producer_id.0, epoch: response.producer_epoch, transactional_id })
+    }
+
+    pub async fn add_to_transaction(&mut self, producer: &Producer, partition: &Partition) -> Reply<()> {
+        let id = producer.transactional_id.as_deref().expect("a transactional producer");
+        let topic = AddPartitionsToTxnTopic::default().with_name(topic_name(&partition.topic));
+        let request = AddPartitionsToTxnRequest::default()
+            .with_v3_and_below_transactional_id(TransactionalId(text(id)))
+            .with_v3_and_below_producer_id(ProducerId(producer.id))
+            .with_v3_and_below_producer_epoch(producer.epoch)
+            .with_v3_and_below_topics(vec![topic.with_partitions(vec![partition.partition])]);
+        let broker = self.coordinator(TRANSACTION, id).await?;
+        let response = self.call(broker, 3, &request).await?;
+        check(response.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code)
+    }
+
+    pub async fn end_transaction(&mut self, producer: &Producer, commits: bool) -> Reply<()> {
+        let id = producer.transactional_id.as_deref().expect("a transactional producer");
+        let request = EndTxnRequest::default()
+            .with_transactional_id(TransactionalId(text(id)))
+            .with_producer_id(ProducerId(producer.id))
+            .with_producer_epoch(producer.epoch)
+            .with_committed(commits);
+        let broker = self.coordinator(TRANSACTION, id).await?;
+        check(self.call(broker, 3, &request).await?.error_code)
+    }
+
+    pub async fn commit_offset(&mut self, group: &str, partition: &Partition, offset: i64) -> Reply<()> {
+        let committed = OffsetCommitRequestPartition::default().with_partition_index(partition.partition);
+        let topic = OffsetCommitRequestTopic::default()
+            .with_name(topic_name(&partition.topic))
+            .with_partitions(vec![committed.with_committed_offset(offset)]);
+        let request =
+            OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(vec![topic]);
+        let broker = self.coordinator(GROUP, group).await?;
+        check(self.call(broker, 8, &request).await?.topics[0].partitions[0].error_code)
+    }
+
+    /// -1 if the group has committed nothing.
+    pub async fn committed_offset(&mut self, group: &str, partition: &Partition) -> Reply<i64> {
+        let topic = OffsetFetchRequestTopic::default()
+            .with_name(topic_name(&partition.topic))
+            .with_partition_indexes(vec![partition.partition]);
+        let request =
+            OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(Some(vec![topic]));
+        let broker = self.coordinator(GROUP, group).await?;
+        let response = self.call(broker, 7, &request).await?;
+        check(response.error_code)?;
+        let found = &response.topics[0].partitions[0];
+        check(found.error_code).map(|()| found.committed_offset)
+    }
+}

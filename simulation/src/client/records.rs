@@ -1,0 +1,201 @@
+//! Produce, Fetch, ListOffsets and DeleteRecords.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use kafka_protocol::messages::{
+    BrokerId, DeleteRecordsRequest, FetchRequest, ListOffsetsRequest, ProduceRequest, TransactionalId,
+};
+use thalweg_protocol::batch::{BatchBuilder, BatchView};
+
+use super::{BROKER_TIMEOUT_MS, Client, Reply, Route, check, text, topic_name};
+use crate::history::{Partition, RecordId};
+
+/// Values are padded to this size, so that segments roll.
+const VALUE_BYTES: usize = 100;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    Leader = 1,
+    All = -1,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Isolation {
+    Uncommitted = 0,
+    Committed = 1,
+}
+
+/// An idempotent or transactional producer.
+#[derive(Clone, Debug)]
+pub struct Producer {
+    pub id: i64,
+    pub epoch: i16,
+    pub transactional_id: Option<String>,
+}
+
+/// A producer and the sequence number of a batch's first record.
+pub type Sequence<'a> = (&'a Producer, i32);
+
+/// A batch to be produced; a retry sends the same bytes.
+pub struct Batch {
+    bytes: Bytes,
+    transactional_id: Option<String>,
+}
+
+impl Batch {
+    pub fn new(records: &[RecordId], sequence: Option<Sequence<'_>>, now_ms: i64) -> Batch {
+        let transactional_id = sequence.and_then(|(producer, _)| producer.transactional_id.clone());
+        let mut builder = BatchBuilder::new();
+        if let Some((producer, sequence)) = sequence {
+            builder = builder.producer(producer.id, producer.epoch, sequence);
+        }
+        if transactional_id.is_some() {
+            builder = builder.transactional();
+        }
+        for record in records {
+            let mut value = record.to_be_bytes().to_vec();
+            value.resize(VALUE_BYTES, 0);
+            builder.push(now_ms, None, Some(&value), &[]);
+        }
+        Batch { bytes: builder.build().into(), transactional_id }
+    }
+}
+
+/// What a fetch returned.
+#[derive(Debug)]
+pub struct Read {
+    /// By offset; for a reader of committed records without those of aborted transactions.
+    pub records: Vec<(i64, RecordId)>,
+    pub next_offset: i64,
+    pub high_watermark: i64,
+    pub batches: Bytes,
+}
+
+impl Client {
+    /// Returns the offset of the first record.
+    pub async fn produce(
+        &mut self,
+        broker: i32,
+        partition: &Partition,
+        acks: Acks,
+        batch: &Batch,
+    ) -> Reply<i64> {
+        let data = PartitionProduceData::default()
+            .with_index(partition.partition)
+            .with_records(Some(batch.bytes.clone()));
+        let topic = TopicProduceData::default()
+            .with_name(topic_name(&partition.topic))
+            .with_partition_data(vec![data]);
+        let request = ProduceRequest::default()
+            .with_transactional_id(batch.transactional_id.as_deref().map(|id| TransactionalId(text(id))))
+            .with_acks(acks as i16)
+            .with_timeout_ms(BROKER_TIMEOUT_MS)
+            .with_topic_data(vec![topic]);
+        let reply = self.call(broker, 9, &request).await.and_then(|response| {
+            let result = &response.responses[0].partition_responses[0];
+            check(result.error_code).map(|()| result.base_offset)
+        });
+        self.routed(partition, reply)
+    }
+
+    /// Reads from a leader or a follower, without waiting for records.
+    pub async fn fetch(
+        &mut self,
+        route: Route,
+        partition: &Partition,
+        offset: i64,
+        isolation: Isolation,
+    ) -> Reply<Read> {
+        let wanted = FetchPartition::default()
+            .with_partition(partition.partition)
+            .with_current_leader_epoch(route.epoch)
+            .with_fetch_offset(offset)
+            .with_partition_max_bytes(1 << 20);
+        let topic =
+            FetchTopic::default().with_topic(topic_name(&partition.topic)).with_partitions(vec![wanted]);
+        let request = FetchRequest::default().with_isolation_level(isolation as i8).with_topics(vec![topic]);
+        let reply = self.call(route.broker, 12, &request).await.and_then(|mut response| {
+            check(response.error_code)?;
+            let data = response.responses.remove(0).partitions.remove(0);
+            check(data.error_code).map(|()| decode(data, offset, isolation))
+        });
+        self.routed(partition, reply)
+    }
+
+    /// `timestamp` -1 asks for the latest offset, -2 for the earliest.
+    pub async fn list_offset(
+        &mut self,
+        route: Route,
+        partition: &Partition,
+        timestamp: i64,
+        isolation: Isolation,
+    ) -> Reply<i64> {
+        let wanted = ListOffsetsPartition::default()
+            .with_partition_index(partition.partition)
+            .with_current_leader_epoch(route.epoch)
+            .with_timestamp(timestamp);
+        let topic =
+            ListOffsetsTopic::default().with_name(topic_name(&partition.topic)).with_partitions(vec![wanted]);
+        let request = ListOffsetsRequest::default()
+            .with_replica_id(BrokerId(-1))
+            .with_isolation_level(isolation as i8)
+            .with_topics(vec![topic]);
+        let reply = self.call(route.broker, 7, &request).await.and_then(|response| {
+            let found = &response.topics[0].partitions[0];
+            check(found.error_code).map(|()| found.offset)
+        });
+        self.routed(partition, reply)
+    }
+
+    /// Returns the low watermark.
+    pub async fn delete_records(&mut self, broker: i32, partition: &Partition, before: i64) -> Reply<i64> {
+        let wanted =
+            DeleteRecordsPartition::default().with_partition_index(partition.partition).with_offset(before);
+        let topic = DeleteRecordsTopic::default()
+            .with_name(topic_name(&partition.topic))
+            .with_partitions(vec![wanted]);
+        let request =
+            DeleteRecordsRequest::default().with_topics(vec![topic]).with_timeout_ms(BROKER_TIMEOUT_MS);
+        let reply = self.call(broker, 2, &request).await.and_then(|response| {
+            let result = &response.topics[0].partitions[0];
+            check(result.error_code).map(|()| result.low_watermark)
+        });
+        self.routed(partition, reply)
+    }
+}
+
+/// Leaves out aborted records as Kafka's consumer does: from a listed transaction's first offset up to its abort marker.
+fn decode(data: PartitionData, offset: i64, isolation: Isolation) -> Read {
+    let batches = data.records.unwrap_or_default();
+    let mut listed =
+        data.aborted_transactions.filter(|_| isolation == Isolation::Committed).unwrap_or_default();
+    let (mut aborting, mut records, mut next_offset) = (BTreeSet::new(), Vec::new(), offset);
+    let mut rest = &batches[..];
+    while !rest.is_empty() {
+        let batch = BatchView::parse(rest).expect("a broker sends whole batches");
+        assert!(batch.crc_ok(), "the batch at offset {} is damaged", batch.base_offset());
+        rest = &rest[batch.total_bytes()..];
+        next_offset = batch.last_offset() + 1;
+        let begun = listed.extract_if(.., |aborted| aborted.first_offset < next_offset);
+        aborting.extend(begun.map(|aborted| aborted.producer_id.0));
+        for record in batch.records().expect("batches are not compressed") {
+            let record = record.expect("a record is whole");
+            let at = batch.base_offset() + i64::from(record.offset_delta);
+            if batch.is_control() {
+                if record.key.is_some_and(|key| key.ends_with(&[0, 0])) {
+                    aborting.remove(&batch.producer_id());
+                }
+            } else if at >= offset && !(batch.is_transactional() && aborting.contains(&batch.producer_id())) {
+                let id = record.value.and_then(<[u8]>::first_chunk).expect("a value begins with its number");
+                records.push((at, RecordId::from_be_bytes(*id)));
+            }
+        }
+    }
+    Read { records, next_offset, high_watermark: data.high_watermark, batches }
+}

@@ -1,0 +1,254 @@
+//! The simulated cluster: its machines, the scheduler that runs them on one thread, and what a test can do to them.
+//!
+//! The test itself is a task on the clients' host. It never runs in the middle of a broker's turn.
+
+use std::cell::{Cell, RefCell};
+use std::future::Future;
+use std::path::Path;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
+use thalweg_engine::io::{Driver, Monotonic};
+use thalweg_engine::log::Log;
+use thalweg_engine::reactor::Io;
+use thalweg_server::cluster::SessionStore;
+use thalweg_server::zookeeper::simulated::SimulatedZooKeeper;
+
+use crate::history::{History, Partition};
+use crate::machine::{BrokerProcess, Exit, Host, Network, Process};
+use crate::plan::{Plan, disk_options};
+use crate::zookeeper::Observer;
+
+/// No run takes this much virtual time unless it hangs.
+const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
+
+/// One broker's machine.
+struct Machine {
+    disk: SimWorld,
+    session: SessionStore,
+    process: Option<BrokerProcess>,
+    last_exit: Option<Exit>,
+}
+
+/// See the module.
+pub struct Cluster {
+    pub plan: Plan,
+    /// The reactor of the test and its clients.
+    pub io: Io,
+    pub network: Rc<RefCell<Network>>,
+    pub history: RefCell<History>,
+    pub observer: Observer,
+    zookeeper: Rc<SimulatedZooKeeper>,
+    prng: RefCell<Prng>,
+    machines: Vec<RefCell<Machine>>,
+    zookeeper_process: Process,
+    client_process: Process,
+}
+
+impl Cluster {
+    /// Runs `test` against a cluster in which ZooKeeper runs and no broker has started.
+    pub fn run<T: 'static, F: Future<Output = T> + 'static>(
+        plan: Plan,
+        test: impl FnOnce(Rc<Cluster>) -> F,
+    ) -> T {
+        let cluster = Rc::new(Cluster::new(plan));
+        let output = Rc::new(Cell::new(None));
+        let (slot, test) = (Rc::clone(&output), test(Rc::clone(&cluster)));
+        let task = cluster.io.spawn("test", async move { slot.set(Some(test.await)) });
+        while !task.is_finished() {
+            cluster.step();
+        }
+        cluster.brokers().for_each(|id| cluster.kill(id));
+        cluster.client_process.end_reactors();
+        output.take().expect("the test has finished")
+    }
+
+    fn new(plan: Plan) -> Cluster {
+        let mut prng = Prng::new(!plan.seed);
+        let network = Rc::new(RefCell::new(Network::new(prng.fork(), plan.latency_max)));
+        let mut start = |host| Process::start(&network, host, SimWorld::new(SimOptions::new(prng.bits())));
+        let (zookeeper_process, client_process) = (start(Host::ZOOKEEPER), start(Host::CLIENTS));
+        let zookeeper =
+            SimulatedZooKeeper::start(&zookeeper_process.spawn_reactor(), Host::ZOOKEEPER.address());
+        let machines = (0..plan.brokers).map(|_| RefCell::new(Machine::new(&mut prng))).collect();
+        Cluster {
+            io: client_process.spawn_reactor(),
+            history: RefCell::default(),
+            observer: Observer::new(&zookeeper),
+            prng: RefCell::new(prng),
+            plan,
+            network,
+            zookeeper,
+            machines,
+            zookeeper_process,
+            client_process,
+        }
+    }
+
+    /// Moves time to the next event, and runs the processes that it concerns.
+    fn step(&self) {
+        let of_broker = |machine: &RefCell<Machine>| machine.borrow().process.as_ref()?.process.due();
+        let others =
+            [self.zookeeper_process.due(), self.client_process.due(), self.network.borrow().next_due()];
+        let next = self.machines.iter().map(of_broker).chain(others).flatten().min();
+        self.network.borrow_mut().advance(next.expect("ZooKeeper always has a timer"));
+        let now = self.now();
+        assert!(now.since(Monotonic(0)) < RUN_TIME_MAX, "the run hangs");
+        let is_due = |process: &Process| process.due().is_some_and(|due| due <= now);
+        for (id, machine) in self.brokers().zip(&self.machines) {
+            let mut machine = machine.borrow_mut();
+            let running = machine.process.as_mut().filter(|broker| is_due(&broker.process));
+            if let Some(exit) = running.and_then(|broker| broker.run(now)) {
+                tracing::info!("Broker {id} has exited: {exit:?}");
+                machine.end(SimWorld::process_kill);
+                machine.last_exit = Some(exit);
+            }
+        }
+        if is_due(&self.zookeeper_process) {
+            self.zookeeper_process.run(now);
+            self.observer.observe(self);
+        }
+        if is_due(&self.client_process) {
+            self.client_process.run(now);
+        }
+    }
+
+    pub fn now(&self) -> Monotonic {
+        self.network.borrow().now()
+    }
+
+    pub fn brokers(&self) -> std::ops::RangeInclusive<i32> {
+        1..=self.plan.brokers
+    }
+
+    /// Draws from the run's seed.
+    pub fn random<T>(&self, draw: impl FnOnce(&mut Prng) -> T) -> T {
+        draw(&mut self.prng.borrow_mut())
+    }
+
+    pub fn any_broker(&self) -> i32 {
+        self.random(|prng| prng.between(1, self.plan.brokers as u64)) as i32
+    }
+
+    pub async fn sleep_ms(&self, ms: u64) {
+        self.io.sleep(Duration::from_millis(ms)).await;
+    }
+
+    pub async fn sleep_between_ms(&self, least: u64, most: u64) {
+        self.sleep_ms(self.random(|prng| prng.between(least, most))).await;
+    }
+
+    /// Whether `condition` comes true within `limit_ms`.
+    pub async fn within_ms(&self, limit_ms: u64, mut condition: impl FnMut() -> bool) -> bool {
+        let deadline = self.now().after(Duration::from_millis(limit_ms));
+        while !condition() {
+            if self.now() >= deadline {
+                return false;
+            }
+            self.sleep_ms(50).await;
+        }
+        true
+    }
+
+    /// ZooKeeper, for a change that its process has to act on.
+    pub fn zookeeper(&self) -> &SimulatedZooKeeper {
+        self.zookeeper_process.wake();
+        &self.zookeeper
+    }
+
+    fn machine(&self, id: i32) -> &RefCell<Machine> {
+        &self.machines[id as usize - 1]
+    }
+
+    /// Starts a broker, unless it runs.
+    pub fn start(&self, id: i32) {
+        let machine = &mut *self.machine(id).borrow_mut();
+        if machine.process.is_some() {
+            return;
+        }
+        tracing::info!("Starting broker {id}");
+        self.network.borrow_mut().set_power(Host::broker(id), true);
+        let process = Process::start(&self.network, Host::broker(id), machine.disk.clone());
+        let (properties, session) = (self.plan.properties(id), machine.session.clone());
+        machine.process = Some(BrokerProcess::start(process, &machine.disk, &properties, session));
+        machine.last_exit = None;
+    }
+
+    pub fn is_running(&self, id: i32) -> bool {
+        self.machine(id).borrow().process.is_some()
+    }
+
+    /// How the broker ended, if it did so by itself.
+    pub fn last_exit(&self, id: i32) -> Option<Exit> {
+        self.machine(id).borrow().last_exit.clone()
+    }
+
+    /// SIGKILL.
+    pub fn kill(&self, id: i32) {
+        self.machine(id).borrow_mut().end(SimWorld::process_kill);
+    }
+
+    pub fn cut_power(&self, id: i32) {
+        self.network.borrow_mut().set_power(Host::broker(id), false);
+        self.machine(id).borrow_mut().end(SimWorld::power_loss);
+    }
+
+    /// SIGTERM, and waits for the exit.
+    pub async fn stop(&self, id: i32) {
+        self.machine(id).borrow().process.iter().for_each(BrokerProcess::request_stop);
+        assert!(self.within_ms(120_000, || !self.is_running(id)).await, "broker {id} does not shut down");
+    }
+
+    /// SIGSTOP and SIGCONT.
+    pub fn set_paused(&self, id: i32, is_paused: bool) {
+        self.machine(id).borrow().process.iter().for_each(|broker| broker.process.set_paused(is_paused));
+    }
+
+    /// Kills the broker and gives it an empty disk.
+    pub fn replace_disk(&self, id: i32) {
+        self.kill(id);
+        *self.machine(id).borrow_mut() = self.random(Machine::new);
+    }
+
+    /// The broker's disk until its process ends. Injected faults end then too.
+    pub fn disk(&self, id: i32) -> SimWorld {
+        self.machine(id).borrow().disk.clone()
+    }
+
+    /// Takes the second half off the oldest or newest segment in a partition's directory, on the disk of a broker that is down.
+    pub fn truncate_segment(&self, id: i32, directory: &Path, is_newest: bool) {
+        let disk = self.disk(id);
+        let files = disk.driver().list_dir(directory).unwrap_or_default();
+        let mut segments = files.iter().filter(|file| file.name.ends_with(".log") && file.len > 0);
+        let Some(segment) = (if is_newest { segments.next_back() } else { segments.next() }) else { return };
+        let path = directory.join(&segment.name);
+        let bytes = disk.read_file(&path).expect("a listed file can be read");
+        let used = bytes.iter().rposition(|byte| *byte != 0).unwrap_or(0);
+        disk.put_file(&path, &bytes[..used / 2]).expect("a file can be replaced");
+    }
+
+    /// The logs that a running broker has open.
+    pub fn logs(&self, id: i32) -> Vec<Rc<Log>> {
+        let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
+        shards.iter().flatten().flat_map(|shard| shard.storage.logs()).collect()
+    }
+
+    pub fn log(&self, id: i32, partition: &Partition) -> Option<Rc<Log>> {
+        self.logs(id).into_iter().find(|log| log.name() == partition)
+    }
+}
+
+impl Machine {
+    fn new(prng: &mut Prng) -> Machine {
+        let session = SessionStore::Memory(Arc::default());
+        Machine { disk: SimWorld::new(disk_options(prng)), session, process: None, last_exit: None }
+    }
+
+    /// The disk stops first, so that nothing that the process does while it is dropped has an effect.
+    fn end(&mut self, crash: fn(&SimWorld) -> SimWorld) {
+        self.disk = crash(&self.disk);
+        self.process = None;
+    }
+}

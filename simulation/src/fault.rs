@@ -1,0 +1,322 @@
+//! Faults, and their schedule. Each fault repairs what it broke, as an operator would, and up to two overlap.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use nix::errno::Errno;
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::io::sim::{Fault as DiskFault, OpKind};
+
+use crate::client::Client;
+use crate::cluster::Cluster;
+use crate::machine::Host;
+
+/// Fetch, LeaderAndIsr and AlterPartition: their epochs make a duplicate harmless. Kafka's other requests between
+/// brokers have no such protection.
+const DUPLICATED_APIS: [i16; 3] = [1, 4, 56];
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fault {
+    Kill,
+    PowerLoss,
+    PowerLossEverywhere,
+    Pause,
+    CleanRestart,
+    DiskReplaced,
+    /// The end of a segment is missing after a restart.
+    DiskDamaged,
+    DiskFull,
+    DiskReadOnly,
+    DiskSlow,
+    SessionExpired,
+    ZooKeeperUnreachable,
+    /// A broker restarts while it cannot reach ZooKeeper.
+    ZooKeeperLate,
+    ZooKeeperDropsConnections,
+    OneWayPartition,
+    /// A broker reaches only clients, and perhaps ZooKeeper.
+    Isolated,
+    ConnectionsStalled,
+    ConnectionsReset,
+    RequestsDuplicated,
+    /// A broker restarts while the controller cannot reach it.
+    ControllerSlow,
+}
+
+impl Fault {
+    pub const ALL: [Fault; 20] = [
+        Fault::Kill,
+        Fault::PowerLoss,
+        Fault::PowerLossEverywhere,
+        Fault::Pause,
+        Fault::CleanRestart,
+        Fault::DiskReplaced,
+        Fault::DiskDamaged,
+        Fault::DiskFull,
+        Fault::DiskReadOnly,
+        Fault::DiskSlow,
+        Fault::SessionExpired,
+        Fault::ZooKeeperUnreachable,
+        Fault::ZooKeeperLate,
+        Fault::ZooKeeperDropsConnections,
+        Fault::OneWayPartition,
+        Fault::Isolated,
+        Fault::ConnectionsStalled,
+        Fault::ConnectionsReset,
+        Fault::RequestsDuplicated,
+        Fault::ControllerSlow,
+    ];
+
+    /// With `durability=os` these take records that a broker cannot know it had.
+    pub fn loses_unsynced_data(self) -> bool {
+        matches!(self, Fault::PowerLoss | Fault::PowerLossEverywhere | Fault::DiskDamaged)
+    }
+
+    pub fn affects_disk(self) -> bool {
+        matches!(self, Fault::DiskFull | Fault::DiskReadOnly | Fault::DiskDamaged)
+    }
+
+    pub fn delays_requests(self) -> bool {
+        use Fault::*;
+        matches!(self, Pause | DiskSlow | OneWayPartition | Isolated | ConnectionsStalled | ControllerSlow)
+    }
+
+    fn destroys_data(self) -> bool {
+        matches!(self, Fault::DiskReplaced | Fault::DiskDamaged)
+    }
+}
+
+/// See the module.
+struct Schedule {
+    cluster: Rc<Cluster>,
+    end: Monotonic,
+    /// Brokers that a fault is acting on.
+    victims: RefCell<BTreeSet<i32>>,
+    /// One disk per run loses its data: a second loss may take the last copy of an acknowledged record.
+    has_destroyed_data: Cell<bool>,
+}
+
+/// Injects the plan's faults for its duration. When it returns, all are repaired and every broker has been started.
+pub async fn inject(cluster: &Rc<Cluster>) {
+    let end = cluster.now().after(cluster.plan.duration);
+    let schedule = Schedule {
+        cluster: Rc::clone(cluster),
+        end,
+        victims: RefCell::default(),
+        has_destroyed_data: Cell::new(false),
+    };
+    let schedule = Rc::new(schedule);
+    let second = cluster
+        .random(|prng| prng.chance(0.7))
+        .then(|| cluster.io.spawn("faults", Rc::clone(&schedule).run()));
+    schedule.run().await;
+    if let Some(second) = second {
+        second.await;
+    }
+}
+
+impl Schedule {
+    async fn run(self: Rc<Self>) {
+        let cluster = &self.cluster;
+        while cluster.now() < self.end {
+            cluster.sleep_between_ms(0, cluster.random(|prng| prng.pick(&[100, 1_000, 3_000]))).await;
+            let (fault, victim) =
+                (cluster.random(|prng| prng.pick(&cluster.plan.faults)), cluster.any_broker());
+            let victims = if fault == Fault::PowerLossEverywhere {
+                cluster.brokers().collect()
+            } else {
+                BTreeSet::from([victim])
+            };
+            if !self.victims.borrow().is_disjoint(&victims)
+                || fault.destroys_data() && !self.may_destroy(victim)
+            {
+                continue;
+            }
+            tracing::warn!("Fault {fault:?} begins on broker {victim}");
+            self.victims.borrow_mut().extend(&victims);
+            self.apply(fault, victim).await;
+            // A broker exits when its last log directory fails.
+            victims.iter().for_each(|id| cluster.start(*id));
+            self.victims.borrow_mut().retain(|id| !victims.contains(id));
+            tracing::warn!("Fault {fault:?} on broker {victim} is repaired");
+        }
+    }
+
+    /// Whether every partition has another replica in its ISR. What only one replica has is lost with that one's disk.
+    fn may_destroy(&self, victim: i32) -> bool {
+        let has_copies = self.cluster.observer.states().values().all(|state| state.isr != [victim]);
+        has_copies && !self.has_destroyed_data.replace(true)
+    }
+
+    /// Shorter than every timeout, or around them, or longer.
+    fn duration_ms(&self) -> u64 {
+        self.cluster.random(|prng| {
+            let most = prng.pick(&[300, 3_000, 6_000]);
+            prng.between(1, most)
+        })
+    }
+
+    async fn wait(&self) {
+        self.cluster.sleep_ms(self.duration_ms()).await;
+    }
+
+    async fn apply(&self, fault: Fault, victim: i32) {
+        let (cluster, host) = (&self.cluster, Host::broker(victim));
+        let both_ways = |other: Host| [(host, other), (other, host)];
+        match fault {
+            Fault::Kill => cluster.kill(victim),
+            Fault::PowerLoss => cluster.cut_power(victim),
+            Fault::PowerLossEverywhere => return self.cut_power_everywhere().await,
+            Fault::CleanRestart => cluster.stop(victim).await,
+            Fault::DiskReplaced => cluster.replace_disk(victim),
+            Fault::DiskDamaged => return self.damage_disk(victim).await,
+            Fault::DiskFull => return self.fill_disk(victim).await,
+            Fault::DiskReadOnly => return self.make_read_only(victim).await,
+            Fault::DiskSlow => {
+                let disk = cluster.disk(victim);
+                let slow = disk
+                    .inject(DiskFault::stall(Duration::from_millis(self.duration_ms() / 4)).probability(0.3));
+                self.wait().await;
+                return disk.lift(slow);
+            }
+            Fault::Pause => {
+                cluster.set_paused(victim, true);
+                self.wait().await;
+                return cluster.set_paused(victim, false);
+            }
+            Fault::SessionExpired => cluster
+                .observer
+                .session(victim)
+                .into_iter()
+                .for_each(|id| cluster.zookeeper().end_session(id)),
+            Fault::ZooKeeperUnreachable => {
+                let brokers =
+                    cluster.brokers().filter(|id| *id == victim || cluster.random(|prng| prng.chance(0.5)));
+                return self
+                    .block(&brokers.map(|id| (Host::broker(id), Host::ZOOKEEPER)).collect::<Vec<_>>())
+                    .await;
+            }
+            Fault::ZooKeeperLate => return self.restart_behind(victim, &both_ways(Host::ZOOKEEPER)).await,
+            Fault::ZooKeeperDropsConnections => {
+                cluster.zookeeper().loss.set(0.05);
+                self.wait().await;
+                return cluster.zookeeper().loss.set(0.0);
+            }
+            Fault::OneWayPartition => {
+                let other = Host::broker(cluster.any_broker());
+                let other = if other == host { Host::ZOOKEEPER } else { other };
+                return self.block(&[cluster.random(|prng| prng.pick(&both_ways(other)))]).await;
+            }
+            Fault::Isolated => {
+                let zookeeper = cluster.random(|prng| prng.chance(0.6)).then_some(Host::ZOOKEEPER);
+                let others = cluster.brokers().filter(|id| *id != victim).map(Host::broker).chain(zookeeper);
+                return self.block(&others.flat_map(both_ways).collect::<Vec<_>>()).await;
+            }
+            Fault::ConnectionsStalled => {
+                let time = Duration::from_millis(self.duration_ms());
+                cluster.network.borrow_mut().stall_some(host, time);
+                return cluster.io.sleep(time).await;
+            }
+            Fault::ConnectionsReset => return cluster.network.borrow_mut().reset_some(host),
+            Fault::RequestsDuplicated => return self.duplicate_requests().await,
+            Fault::ControllerSlow => {
+                let controller = cluster.observer.controller().filter(|id| *id != victim).map(Host::broker);
+                return self.restart_behind(victim, controller.map(|from| (from, host)).as_slice()).await;
+            }
+        }
+        self.wait().await;
+    }
+
+    async fn block(&self, links: &[(Host, Host)]) {
+        links.iter().for_each(|(from, to)| self.cluster.network.borrow_mut().block(*from, *to));
+        self.wait().await;
+        links.iter().for_each(|(from, to)| self.cluster.network.borrow_mut().unblock(*from, *to));
+    }
+
+    async fn restart_behind(&self, victim: i32, links: &[(Host, Host)]) {
+        self.cluster.kill(victim);
+        self.cluster.start(victim);
+        self.block(links).await;
+    }
+
+    /// They come back one by one, and one of them perhaps with an empty disk.
+    async fn cut_power_everywhere(&self) {
+        let cluster = &self.cluster;
+        let mut order: Vec<i32> = cluster.brokers().collect();
+        order.iter().for_each(|id| cluster.cut_power(*id));
+        cluster.random(|prng| prng.shuffle(&mut order));
+        if cluster.plan.faults.contains(&Fault::DiskReplaced) && self.may_destroy(order[0]) {
+            cluster.replace_disk(order[0]);
+        }
+        for id in order {
+            cluster.sleep_ms(self.duration_ms() / 2).await;
+            cluster.start(id);
+        }
+    }
+
+    async fn damage_disk(&self, victim: i32) {
+        let cluster = &self.cluster;
+        let Some(log) =
+            cluster.logs(victim).into_iter().find(|log| log.name().topic == crate::workload::KEPT)
+        else {
+            return;
+        };
+        let partition = log.name().clone();
+        let directory = log.directory();
+        drop(log);
+        cluster.kill(victim);
+        cluster.truncate_segment(victim, &directory, cluster.random(|prng| prng.chance(0.7)));
+        cluster.start(victim);
+        self.wait().await;
+        if cluster.log(victim, &partition).is_some_and(|log| log.corruption().is_some()) {
+            crate::check::hands_over(cluster, victim, &partition, "is damaged").await;
+        }
+        cluster.replace_disk(victim);
+    }
+
+    async fn fill_disk(&self, victim: i32) {
+        let (cluster, disk) = (&self.cluster, self.cluster.disk(victim));
+        disk.set_disk_bytes(1 << 20);
+        self.wait().await;
+        let states = cluster.observer.states();
+        if let Some(partition) = states.keys().find(|partition| states[partition].leader == victim) {
+            crate::check::hands_over(cluster, victim, partition, "is on a full disk").await;
+        }
+        // A restart has given the disk a new handle.
+        cluster.disk(victim).set_disk_bytes(1 << 40);
+    }
+
+    /// It stays so until the machine is restarted.
+    async fn make_read_only(&self, victim: i32) {
+        let writes = [
+            OpKind::Write,
+            OpKind::Allocate,
+            OpKind::Truncate,
+            OpKind::Rename,
+            OpKind::Unlink,
+            OpKind::MakeDir,
+        ];
+        let fault = writes.into_iter().fold(DiskFault::error(Errno::EROFS).path("/data0"), DiskFault::on);
+        self.cluster.disk(victim).inject(fault);
+        self.wait().await;
+        self.cluster.kill(victim);
+    }
+
+    /// Sends recent requests between brokers once more, late and on other connections.
+    async fn duplicate_requests(&self) {
+        let cluster = &self.cluster;
+        let requests = cluster.network.borrow().recent_requests();
+        cluster.sleep_ms(self.duration_ms() / 4).await;
+        for (to, frame) in requests {
+            if DUPLICATED_APIS.contains(&i16::from_be_bytes([frame[4], frame[5]])) {
+                let mut client = Client::new(cluster);
+                cluster
+                    .io
+                    .spawn("duplicate", async move { client.exchange(to.0.into(), frame).await })
+                    .detach();
+            }
+        }
+    }
+}

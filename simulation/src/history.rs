@@ -1,0 +1,106 @@
+//! What clients have been told, and so what the cluster has promised. Every observation is checked against the earlier ones.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub use thalweg_engine::id::TopicPartition as Partition;
+
+/// The number that a record carries as its value; no two records have the same.
+pub type RecordId = u64;
+
+/// Whether readers of committed records may see a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// It may be in the log, once.
+    Possible,
+    /// A broker refused it in a way that promises that it is not in the log. The text says how.
+    Refused(&'static str),
+    InTransaction(usize),
+}
+
+/// How far a transaction has come, as its producer knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Open, aborted or abandoned: no commit was requested.
+    NotCommitted,
+    CommitRequested,
+    Committed,
+}
+
+/// The promises about one partition.
+#[derive(Debug, Default)]
+pub struct Promises {
+    /// Acknowledged with `acks=all`, or shown to a consumer.
+    pub committed: BTreeMap<i64, RecordId>,
+    /// The highest high watermark that a client has seen.
+    pub high_watermark: i64,
+    /// The highest latest offset that ListOffsets gave, by isolation level and leader epoch.
+    pub latest: [BTreeMap<i32, i64>; 2],
+    /// Records below this offset may be deleted: a client has asked for it, or retention allows it.
+    pub deletable_below: i64,
+    /// DeleteRecords has acknowledged this log start offset.
+    pub deleted_below: i64,
+}
+
+/// The last acknowledged value, and values whose requests may still take effect.
+type Setting = (Option<String>, BTreeSet<String>);
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct History {
+    /// The partitions that the workload writes to.
+    pub partitions: BTreeMap<Partition, Promises>,
+    fates: Vec<Fate>,
+    pub transactions: Vec<Outcome>,
+    /// Acknowledged offset commits: each group commits once.
+    pub offsets: BTreeMap<String, (Partition, i64)>,
+    /// By topic and key.
+    pub settings: BTreeMap<(String, &'static str), Setting>,
+    /// Whether a topic has to exist, for those whose last creation or deletion was acknowledged.
+    pub topics: BTreeMap<String, bool>,
+}
+
+impl History {
+    pub fn of(&mut self, partition: &Partition) -> &mut Promises {
+        self.partitions.get_mut(partition).expect("a partition of the workload")
+    }
+
+    pub fn new_records(&mut self, count: u64, fate: Fate) -> Vec<RecordId> {
+        let first = self.fates.len() as u64;
+        self.fates.extend((0..count).map(|_| fate));
+        (first..first + count).collect()
+    }
+
+    pub fn fate(&self, record: RecordId) -> Fate {
+        self.fates[record as usize]
+    }
+
+    pub fn refuse(&mut self, records: &[RecordId], how: &'static str) {
+        records.iter().for_each(|record| self.fates[*record as usize] = Fate::Refused(how));
+    }
+
+    /// A client has learned that `record` is committed at `offset`.
+    pub fn commit(&mut self, partition: &Partition, offset: i64, record: RecordId) {
+        let promises = self.of(partition);
+        promises.high_watermark = promises.high_watermark.max(offset + 1);
+        let known = *promises.committed.entry(offset).or_insert(record);
+        assert!(
+            known == record,
+            "{partition}: offset {offset} was committed with record {known}, and now has record {record}"
+        );
+    }
+
+    /// A reader of committed records has been given `record`.
+    pub fn check_visible(&self, partition: &Partition, offset: i64, record: RecordId) {
+        match self.fate(record) {
+            Fate::InTransaction(number) if self.transactions[number] == Outcome::NotCommitted => {
+                panic!(
+                    "{partition}: offset {offset} is shown as committed, but its transaction {number} is open or aborted"
+                )
+            }
+            Fate::Refused(how) => {
+                panic!("{partition}: offset {offset} has record {record}, which was refused with {how}")
+            }
+            Fate::InTransaction(_) | Fate::Possible => (),
+        }
+    }
+}

@@ -1,0 +1,173 @@
+//! A broker's process: recovery, shards, and the files of a clean shutdown.
+//!
+//! It does what `runtime::run` does with threads. Everything that it runs is the server's and the engine's own code.
+
+use std::cell::RefCell;
+use std::path::Path;
+use std::pin::pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use thalweg_engine::format::meta_properties;
+use thalweg_engine::io::sim::SimWorld;
+use thalweg_engine::io::{Driver, Monotonic};
+use thalweg_engine::reactor::{Io, MeshEnd, Task};
+use thalweg_engine::recovery::{Recovered, RecoveryOptions, recover};
+use thalweg_engine::runtime::{self, CleanStop, ShardContext};
+use thalweg_engine::storage::{Storage, StorageSeed};
+use thalweg_server::broker::{Broker, StopRequest, read_identity_with};
+use thalweg_server::cluster::{SessionStore, Standing};
+use thalweg_server::config::resolve;
+use thalweg_server::shard::ServerShard;
+
+use super::process::Process;
+
+/// How a process ended by itself.
+pub type Exit = Result<(), String>;
+
+type Shards = Rc<RefCell<Vec<Rc<ServerShard>>>>;
+
+/// A shard's partitions if it shut down cleanly.
+type ShardExit = Result<Option<CleanStop>, String>;
+
+enum Phase {
+    Recovering(Task<Result<Recovered, String>>),
+    Serving(Vec<Task<ShardExit>>),
+    Exiting(Task<Exit>),
+}
+
+/// See the module.
+pub struct BrokerProcess {
+    phase: Phase,
+    shards: Shards,
+    broker: Rc<Broker>,
+    stop: StopRequest,
+    pub process: Process,
+}
+
+impl BrokerProcess {
+    pub fn start(
+        process: Process,
+        disk: &SimWorld,
+        settings: &[(String, String)],
+        session: SessionStore,
+    ) -> BrokerProcess {
+        let properties = settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
+        let (config, _warnings) = resolve(properties, 2).expect("the simulation's settings are valid");
+        for dir in config.log_dirs.iter().filter(|dir| disk.driver().list_dir(dir).is_err()) {
+            disk.make_dirs(dir).expect("a log directory can be created");
+        }
+        let read_file = |path: &Path| {
+            let decode = |bytes: Vec<u8>| {
+                meta_properties::decode(&bytes).expect("meta.properties is written atomically")
+            };
+            Ok(disk.read_file(path).map(|bytes| (decode(bytes), None)))
+        };
+        let identity =
+            read_identity_with(&config, &config.log_dirs, read_file).expect("a broker keeps its identity");
+        let zookeeper = config.cluster.zookeeper.clone().expect("zookeeper.connect is set");
+        let standing = Standing::Member(zookeeper, "cluster.mode=zookeeper".to_owned());
+        let stop = StopRequest::default();
+        let broker =
+            Broker::new(config, identity, standing, session, stop.clone()).expect("nothing has to be loaded");
+        let options = broker.engine_options();
+        let recovery = RecoveryOptions {
+            dirs: options.dirs,
+            failed_dirs: Vec::new(),
+            shards: options.shards,
+            options: Arc::new(options.default_log_options),
+            memory_bytes_max: options.cache_bytes,
+        };
+        let io = process.spawn_reactor();
+        let recovering =
+            io.clone().spawn("recovery", async move { recover(&io, &recovery).await.map_err(text) });
+        let (phase, broker) = (Phase::Recovering(recovering), Rc::new(broker));
+        BrokerProcess { phase, shards: Shards::default(), broker, stop, process }
+    }
+
+    /// As SIGTERM.
+    pub fn request_stop(&self) {
+        self.stop.request("SIGTERM");
+        self.process.wake();
+    }
+
+    /// Its shards, for checks that look at logs directly.
+    pub fn shards(&self) -> Vec<Rc<ServerShard>> {
+        self.shards.borrow().clone()
+    }
+
+    /// Runs it until all its tasks wait. Some: it has ended.
+    pub fn run(&mut self, now: Monotonic) -> Option<Exit> {
+        self.process.run(now);
+        match &mut self.phase {
+            Phase::Recovering(task) => match output(task)? {
+                Ok(recovered) => self.serve(&recovered),
+                Err(error) => return Some(Err(error)),
+            },
+            Phase::Serving(tasks) if tasks.iter().all(Task::is_finished) => {
+                match tasks.iter_mut().filter_map(output).collect::<Result<Vec<_>, _>>() {
+                    Ok(shards) => self.exit(shards.into_iter().collect()),
+                    Err(error) => return Some(Err(error)),
+                }
+            }
+            Phase::Serving(_) => (),
+            Phase::Exiting(task) => return output(task),
+        }
+        None
+    }
+
+    fn serve(&mut self, recovered: &Recovered) {
+        self.process.end_reactors();
+        let options = self.broker.engine_options();
+        let shards = runtime::seeds(&options, recovered).into_iter().zip(MeshEnd::wire(options.shards));
+        let start = |(seed, end)| {
+            let io = self.process.spawn_reactor();
+            io.spawn(
+                "main",
+                run_shard(io.clone(), Rc::clone(&self.broker), Rc::clone(&self.shards), seed, end),
+            )
+        };
+        self.phase = Phase::Serving(shards.map(start).collect());
+    }
+
+    fn exit(&mut self, clean: Option<Vec<CleanStop>>) {
+        self.shards.take();
+        self.process.end_reactors();
+        let (io, outcome) = (self.process.spawn_reactor(), self.broker.outcome().map_err(text));
+        self.phase = Phase::Exiting(io.clone().spawn("exit", async move {
+            if let Some(shards) = clean {
+                runtime::write_clean_stop(&io, &shards).await.map_err(text)?;
+            }
+            outcome
+        }));
+    }
+}
+
+async fn run_shard(
+    io: Io,
+    broker: Rc<Broker>,
+    shards: Shards,
+    seed: StorageSeed,
+    end: MeshEnd<ServerShard>,
+) -> ShardExit {
+    let (id, count) = (seed.shard, seed.shards);
+    let storage = Storage::open(&io, seed).await.map_err(text)?;
+    let context = ShardContext { id, shards: count, io: io.clone(), storage: Rc::clone(&storage) };
+    let shard = Rc::new(broker.shard(context));
+    shard.attach(end.attach(&io, Rc::clone(&shard)));
+    shards.borrow_mut().push(Rc::clone(&shard));
+    broker.run(shard).await;
+    Ok(storage.clean_stop())
+}
+
+fn output<T>(task: &mut Task<T>) -> Option<T> {
+    match pin!(task).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
+    }
+}
+
+fn text(error: impl std::fmt::Display) -> String {
+    error.to_string()
+}

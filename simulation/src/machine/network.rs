@@ -1,0 +1,418 @@
+//! TCP between simulated hosts, and the clock that all of them share.
+//!
+//! Bytes arrive in order after a random delay. A blocked link or a stalled connection holds them back, as retransmission
+//! would, and delivers them later, even after the sender has given up. Send buffers are unbounded.
+
+use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use nix::errno::Errno;
+use thalweg_engine::io::sim::Prng;
+use thalweg_engine::io::{Buffer, Completion, Monotonic, OpId, Outcome, SocketId};
+
+/// Requests between brokers that are kept for [`Network::recent_requests`].
+const RECENT_REQUESTS_MAX: usize = 64;
+
+/// A machine. Brokers have their ids. Addresses name hosts within the simulation: no real socket is ever opened.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Host(pub u8);
+
+impl Host {
+    pub const ZOOKEEPER: Host = Host(100);
+    pub const CLIENTS: Host = Host(101);
+
+    pub fn broker(id: i32) -> Host {
+        Host(id as u8)
+    }
+
+    /// Where its server listens.
+    pub fn address(self) -> SocketAddr {
+        SocketAddr::from((
+            Ipv4Addr::new(127, 0, 0, self.0),
+            if self == Host::ZOOKEEPER { 2181 } else { 9092 },
+        ))
+    }
+
+    fn at(address: SocketAddr) -> Host {
+        match address.ip() {
+            IpAddr::V4(ip) => Host(ip.octets()[3]),
+            IpAddr::V6(_) => Host(0),
+        }
+    }
+
+    fn is_broker(self) -> bool {
+        self < Host::ZOOKEEPER
+    }
+}
+
+/// Where one reactor's socket operations complete.
+pub struct Port {
+    pub host: Host,
+    pub completions: RefCell<Vec<Completion>>,
+    /// Shared by the reactors of a process: one of them has something to do.
+    pub is_ready: Rc<Cell<bool>>,
+}
+
+/// An operation that has not completed.
+pub struct Waiter(pub Rc<Port>, pub OpId);
+
+impl Waiter {
+    pub fn complete(self, result: io::Result<Outcome>, buffer: Buffer) {
+        self.0.completions.borrow_mut().push(Completion { id: self.1, result, buffer });
+        self.0.is_ready.set(true);
+    }
+
+    fn fail(self, errno: Errno) {
+        self.complete(Err(errno.into()), Buffer::None);
+    }
+
+    fn is(&self, port: &Rc<Port>, id: OpId) -> bool {
+        self.1 == id && Rc::ptr_eq(&self.0, port)
+    }
+}
+
+enum Segment {
+    Data(Bytes),
+    End,
+    Reset,
+}
+
+/// One end of a connection.
+struct Endpoint {
+    host: Host,
+    peer: i32,
+    peer_host: Host,
+    is_client: bool,
+    /// On their way to this end, with their arrival times.
+    incoming: VecDeque<(Monotonic, Segment)>,
+    received: VecDeque<Bytes>,
+    /// What a receive returns behind `received`: the end of the stream, or an error.
+    closed: Option<Result<(), Errno>>,
+    receive: Option<(Waiter, BytesMut, usize)>,
+    stalled_until: Monotonic,
+}
+
+#[derive(Default)]
+struct Listener {
+    backlog: VecDeque<i32>,
+    accept: Option<Waiter>,
+}
+
+/// See the module.
+pub struct Network {
+    now: Monotonic,
+    prng: Prng,
+    latency_max: Duration,
+    next_id: i32,
+    /// When to look at an endpoint or at a connection attempt.
+    due: BinaryHeap<Reverse<(Monotonic, i32)>>,
+    endpoints: BTreeMap<i32, Endpoint>,
+    attempts: BTreeMap<i32, (Waiter, Host)>,
+    listeners: BTreeMap<Host, Listener>,
+    /// From, to.
+    blocked: BTreeSet<(Host, Host)>,
+    powered_off: BTreeSet<Host>,
+    recent_requests: VecDeque<(Host, Bytes)>,
+    /// Sends on connections that brokers have opened.
+    pub broker_requests: u64,
+    /// Equal in two runs only if they sent as many bytes at the same times.
+    pub fingerprint: u64,
+}
+
+impl Network {
+    pub fn new(prng: Prng, latency_max: Duration) -> Network {
+        Network {
+            now: Monotonic(1_000_000_000),
+            prng,
+            latency_max,
+            next_id: 1_000,
+            due: BinaryHeap::new(),
+            endpoints: BTreeMap::new(),
+            attempts: BTreeMap::new(),
+            listeners: BTreeMap::new(),
+            blocked: BTreeSet::new(),
+            powered_off: BTreeSet::new(),
+            recent_requests: VecDeque::new(),
+            broker_requests: 0,
+            fingerprint: 0,
+        }
+    }
+
+    pub fn now(&self) -> Monotonic {
+        self.now
+    }
+
+    pub fn next_due(&self) -> Option<Monotonic> {
+        self.due.peek().map(|Reverse((at, _))| *at)
+    }
+
+    /// Moves the clock forward and delivers what has arrived by then.
+    pub fn advance(&mut self, to: Monotonic) {
+        self.now = self.now.max(to);
+        while let Some(&Reverse((at, id))) = self.due.peek()
+            && at <= self.now
+        {
+            self.due.pop();
+            self.establish(id);
+            self.deliver(id);
+        }
+    }
+
+    fn arrival(&mut self) -> Monotonic {
+        let factor = if self.prng.chance(0.005) { 30 } else { 1 };
+        let latency = self.prng.between(10_000, self.latency_max.as_nanos() as u64 * factor);
+        Monotonic(self.now.0 + latency)
+    }
+
+    fn is_open(&self, from: Host, to: Host) -> bool {
+        !self.blocked.contains(&(from, to)) && !self.powered_off.contains(&to)
+    }
+
+    fn fresh_id(&mut self) -> i32 {
+        self.next_id += 1;
+        self.next_id
+    }
+
+    pub fn listen(&mut self, host: Host) {
+        self.listeners.insert(host, Listener::default());
+    }
+
+    pub fn close_listener(&mut self, host: Host) {
+        let Some(listener) = self.listeners.remove(&host) else { return };
+        listener.accept.into_iter().for_each(|accept| accept.fail(Errno::ECANCELED));
+        listener.backlog.into_iter().for_each(|socket| self.abort(socket));
+    }
+
+    pub fn accept(&mut self, waiter: Waiter) {
+        let host = waiter.0.host;
+        let Some(listener) = self.listeners.get_mut(&host) else { return waiter.fail(Errno::EBADF) };
+        listener.accept = Some(waiter);
+        self.serve_accept(host);
+    }
+
+    fn serve_accept(&mut self, host: Host) {
+        let Some(listener) = self.listeners.get_mut(&host).filter(|there| !there.backlog.is_empty()) else {
+            return;
+        };
+        let Some(waiter) = listener.accept.take() else { return };
+        let Some(socket) = listener.backlog.pop_front() else { return };
+        let client = SocketAddr::new(self.endpoints[&socket].peer_host.address().ip(), socket as u16);
+        waiter.complete(Ok(Outcome::Accepted(SocketId(socket), client)), Buffer::None);
+    }
+
+    pub fn connect(&mut self, waiter: Waiter, address: SocketAddr) {
+        let (id, at) = (self.fresh_id(), self.arrival());
+        self.attempts.insert(id, (waiter, Host::at(address)));
+        self.due.push(Reverse((at, id)));
+    }
+
+    /// Completes a connection attempt. It waits while either direction is blocked.
+    fn establish(&mut self, id: i32) {
+        let Some((from, to)) = self.attempts.get(&id).map(|(waiter, to)| (waiter.0.host, *to)) else {
+            return;
+        };
+        if !self.is_open(from, to) || !self.is_open(to, from) {
+            return;
+        }
+        let Some((waiter, _)) = self.attempts.remove(&id) else { return };
+        let accepted = self.fresh_id();
+        let Some(listener) = self.listeners.get_mut(&to) else { return waiter.fail(Errno::ECONNREFUSED) };
+        listener.backlog.push_back(accepted);
+        for (socket, host, peer, peer_host) in [(id, from, accepted, to), (accepted, to, id, from)] {
+            let endpoint = Endpoint {
+                host,
+                peer,
+                peer_host,
+                is_client: socket == id,
+                incoming: VecDeque::new(),
+                received: VecDeque::new(),
+                closed: None,
+                receive: None,
+                stalled_until: Monotonic(0),
+            };
+            self.endpoints.insert(socket, endpoint);
+        }
+        waiter.complete(Ok(Outcome::Connected(SocketId(id))), Buffer::None);
+        self.serve_accept(to);
+    }
+
+    pub fn send(&mut self, waiter: Waiter, socket: i32, data: &[Bytes]) {
+        let Some(endpoint) = self.endpoints.get(&socket) else { return waiter.fail(Errno::EBADF) };
+        if let Some(Err(errno)) = endpoint.closed {
+            return waiter.fail(errno);
+        }
+        let (peer, peer_host, data) = (endpoint.peer, endpoint.peer_host, Bytes::from(data.concat()));
+        let count = data.len();
+        self.fingerprint = (self.fingerprint ^ self.now.0 ^ count as u64).wrapping_mul(0x0100_0000_01B3);
+        if endpoint.is_client && endpoint.host.is_broker() {
+            self.broker_requests += 1;
+            self.recent_requests.truncate(RECENT_REQUESTS_MAX - 1);
+            self.recent_requests.push_front((peer_host, data.clone()));
+        }
+        if self.endpoints.contains_key(&peer) {
+            self.transmit(peer, Segment::Data(data));
+        } else if !self.powered_off.contains(&peer_host) {
+            self.transmit(socket, Segment::Reset);
+        }
+        waiter.complete(Ok(Outcome::Count(count)), Buffer::None);
+    }
+
+    fn transmit(&mut self, to: i32, segment: Segment) {
+        let arrival = self.arrival();
+        let Some(endpoint) = self.endpoints.get_mut(&to) else { return };
+        let behind = endpoint.incoming.back().map_or(arrival, |(before, _)| *before);
+        let arrival = arrival.max(behind).max(endpoint.stalled_until);
+        endpoint.incoming.push_back((arrival, segment));
+        self.due.push(Reverse((arrival, to)));
+    }
+
+    pub fn receive(&mut self, waiter: Waiter, socket: i32, buffer: BytesMut, max: usize) {
+        let Some(endpoint) = self.endpoints.get_mut(&socket) else {
+            return waiter.complete(Err(Errno::EBADF.into()), Buffer::Stream(buffer));
+        };
+        assert!(endpoint.receive.replace((waiter, buffer, max)).is_none(), "two receives on one socket");
+        endpoint.serve_receive();
+    }
+
+    fn deliver(&mut self, id: i32) {
+        let Some(endpoint) = self.endpoints.get_mut(&id) else { return };
+        if self.blocked.contains(&(endpoint.peer_host, endpoint.host)) {
+            return;
+        }
+        while let Some((_, segment)) = endpoint.incoming.pop_front_if(|(at, _)| *at <= self.now) {
+            match segment {
+                Segment::Data(data) => endpoint.received.push_back(data),
+                Segment::End => endpoint.closed = endpoint.closed.or(Some(Ok(()))),
+                Segment::Reset => endpoint.closed = Some(Err(Errno::ECONNRESET)),
+            }
+        }
+        endpoint.serve_receive();
+    }
+
+    pub fn close(&mut self, socket: i32) {
+        self.remove(socket, Segment::End);
+    }
+
+    fn abort(&mut self, socket: i32) {
+        self.remove(socket, Segment::Reset);
+    }
+
+    fn remove(&mut self, socket: i32, last: Segment) {
+        let Some(mut endpoint) = self.endpoints.remove(&socket) else { return };
+        endpoint.cancel_receive();
+        if !self.powered_off.contains(&endpoint.host) {
+            self.transmit(endpoint.peer, last);
+        }
+    }
+
+    /// Ends a waiting operation early; `socket` is the one that it receives on, if it does.
+    pub fn cancel(&mut self, port: &Rc<Port>, id: OpId, socket: Option<i32>) {
+        if let Some(endpoint) = socket.and_then(|socket| self.endpoints.get_mut(&socket))
+            && endpoint.receive.as_ref().is_some_and(|(waiter, ..)| waiter.is(port, id))
+        {
+            return endpoint.cancel_receive();
+        }
+        let attempt = self.attempts.extract_if(.., |_, (waiter, _)| waiter.is(port, id)).next();
+        let accept = || self.listeners.get_mut(&port.host)?.accept.take_if(|waiter| waiter.is(port, id));
+        if let Some(waiter) = attempt.map(|(_, (waiter, _))| waiter).or_else(accept) {
+            waiter.fail(Errno::ECANCELED);
+        }
+    }
+
+    /// The host's process has ended, and its kernel closes what it had open.
+    pub fn close_all(&mut self, host: Host) {
+        self.close_listener(host);
+        self.attempts.retain(|_, (waiter, _)| waiter.0.host != host);
+        self.sockets_of(host).into_iter().for_each(|socket| self.close(socket));
+    }
+
+    fn sockets_of(&self, host: Host) -> Vec<i32> {
+        self.endpoints.iter().filter(|(_, endpoint)| endpoint.host == host).map(|(id, _)| *id).collect()
+    }
+
+    /// A host without power answers nothing, not even with a reset.
+    pub fn set_power(&mut self, host: Host, is_on: bool) {
+        if is_on {
+            self.powered_off.remove(&host);
+            self.retry();
+        } else {
+            self.powered_off.insert(host);
+        }
+    }
+
+    /// Holds back everything that `from` sends to `to`.
+    pub fn block(&mut self, from: Host, to: Host) {
+        self.blocked.insert((from, to));
+    }
+
+    pub fn unblock(&mut self, from: Host, to: Host) {
+        self.blocked.remove(&(from, to));
+        self.retry();
+    }
+
+    /// Looks again at all that was held back.
+    fn retry(&mut self) {
+        let held = self.endpoints.iter().filter(|(_, endpoint)| !endpoint.incoming.is_empty());
+        let ids: Vec<i32> = held.map(|(id, _)| id).chain(self.attempts.keys()).copied().collect();
+        for id in ids {
+            let at = self.arrival();
+            self.due.push(Reverse((at, id)));
+        }
+    }
+
+    /// Delays what some of the host's present connections receive; new connections overtake them.
+    pub fn stall_some(&mut self, host: Host, time: Duration) {
+        for endpoint in self.endpoints.values_mut().filter(|endpoint| endpoint.host == host) {
+            if self.prng.chance(0.3) {
+                endpoint.stalled_until = self.now.after(time);
+            }
+        }
+    }
+
+    /// Resets some of the host's connections at both ends.
+    pub fn reset_some(&mut self, host: Host) {
+        for socket in self.sockets_of(host) {
+            if self.prng.chance(0.5) {
+                self.transmit(self.endpoints[&socket].peer, Segment::Reset);
+                self.transmit(socket, Segment::Reset);
+            }
+        }
+    }
+
+    /// The last frames that brokers sent to other brokers, newest first, with their receivers.
+    pub fn recent_requests(&self) -> Vec<(Host, Bytes)> {
+        self.recent_requests.iter().filter(|(to, _)| to.is_broker()).cloned().collect()
+    }
+}
+
+impl Endpoint {
+    fn serve_receive(&mut self) {
+        let is_readable = !self.received.is_empty() || self.closed.is_some();
+        let Some((waiter, mut buffer, max)) = self.receive.take_if(|_| is_readable) else { return };
+        let (room, mut count) = (max.min(buffer.capacity() - buffer.len()), 0);
+        while let Some(data) = self.received.front_mut().filter(|_| count < room) {
+            let part = data.len().min(room - count);
+            buffer.extend_from_slice(&data[..part]);
+            data.advance(part);
+            count += part;
+            self.received.pop_front_if(|data| data.is_empty());
+        }
+        let result = match self.closed {
+            Some(Err(errno)) if count == 0 => Err(errno.into()),
+            _ => Ok(Outcome::Count(count)),
+        };
+        waiter.complete(result, Buffer::Stream(buffer));
+    }
+
+    fn cancel_receive(&mut self) {
+        if let Some((waiter, buffer, _)) = self.receive.take() {
+            waiter.complete(Err(Errno::ECANCELED.into()), Buffer::Stream(buffer));
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! What a seed's cluster is like: its size, its settings, and the kinds of faults that it meets.
+//!
+//! Each seed enables only some kinds of faults, so that rare combinations are not drowned by common ones.
+
+use std::time::Duration;
+
+use thalweg_engine::io::sim::{Delay, Prng, SimOptions};
+
+use crate::fault::Fault;
+use crate::machine::Host;
+
+/// See the module.
+#[derive(Clone, Debug)]
+pub struct Plan {
+    pub seed: u64,
+    pub brokers: i32,
+    pub shards: u16,
+    pub log_dirs: u16,
+    /// `durability=disk`; otherwise `os`, which does not survive a power loss.
+    pub is_durable: bool,
+    pub latency_max: Duration,
+    pub faults: Vec<Fault>,
+    /// How long workload and faults go on.
+    pub duration: Duration,
+    /// Broker settings over the common ones.
+    pub settings: Vec<(&'static str, String)>,
+}
+
+/// Timeouts are short so that little virtual time holds many failovers. Default retention is short so that a log which
+/// is maintained without its topic's settings loses records at once.
+const COMMON_SETTINGS: &[(&str, &str)] = &[
+    ("cluster.mode", "zookeeper"),
+    ("zookeeper.session.timeout.ms", "2000"),
+    ("replica.socket.timeout.ms", "3000"),
+    ("auto.create.topics.enable", "false"),
+    ("min.insync.replicas", "2"),
+    ("offsets.topic.num.partitions", "2"),
+    ("offsets.topic.replication.factor", "3"),
+    ("offsets.topic.segment.bytes", "4096"),
+    ("transaction.state.log.num.partitions", "2"),
+    ("transaction.state.log.segment.bytes", "8192"),
+    ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1000"),
+    ("log.retention.ms", "1000"),
+    ("log.retention.check.interval.ms", "700"),
+    ("log.cleaner.backoff.ms", "3000"),
+    ("log.cleaner.dedupe.buffer.size", "1048576"),
+    ("cache.bytes", "16777216"),
+    ("journal.bytes", "67108864"),
+    ("write.behind.bytes", "67108864"),
+];
+
+impl Plan {
+    /// Three brokers and no faults, for a scenario that makes its own.
+    pub fn calm(seed: u64) -> Plan {
+        Plan {
+            seed,
+            brokers: 3,
+            shards: 1 + (seed % 2) as u16,
+            log_dirs: 1,
+            is_durable: true,
+            latency_max: Duration::from_micros(if seed % 2 == 0 { 500 } else { 10_000 }),
+            faults: Vec::new(),
+            duration: Duration::ZERO,
+            settings: [
+                ("replica.lag.time.max.ms", "4000"),
+                ("log.segment.bytes", "2000"),
+                ("transaction.state.log.replication.factor", "1"),
+                ("transaction.state.log.min.isr", "1"),
+            ]
+            .map(|(key, value)| (key, value.to_owned()))
+            .to_vec(),
+        }
+    }
+
+    pub fn of_seed(seed: u64) -> Plan {
+        let mut prng = Prng::new(seed);
+        let is_durable = prng.chance(0.7);
+        let share = prng.pick(&[0.2, 0.4, 0.8]);
+        let possible = Fault::ALL.into_iter().filter(|fault| is_durable || !fault.loses_unsynced_data());
+        let mut faults: Vec<Fault> = possible.filter(|_| prng.chance(share)).collect();
+        faults.push(prng.pick(&[Fault::Kill, Fault::CleanRestart]));
+        Plan {
+            seed,
+            brokers: prng.pick(&[3, 3, 3, 4, 5]),
+            shards: prng.pick(&[1, 1, 2]),
+            log_dirs: prng.pick(&[1, 1, 1, 2]),
+            is_durable,
+            latency_max: Duration::from_micros(prng.pick(&[100, 1_000, 10_000])),
+            faults,
+            duration: Duration::from_secs(prng.between(10, 20)),
+            settings: vec![
+                ("replica.lag.time.max.ms", prng.pick(&["1500", "4000"]).to_owned()),
+                ("replica.fetch.wait.max.ms", prng.pick(&["500", "1000"]).to_owned()),
+                ("replica.fetch.max.bytes", prng.pick(&["1", "1000", "1048576"]).to_owned()),
+                ("log.segment.bytes", prng.pick(&["2000", "10000", "1000000"]).to_owned()),
+            ],
+        }
+    }
+
+    pub fn has_disk_faults(&self) -> bool {
+        self.faults.iter().any(|fault| fault.affects_disk())
+    }
+
+    /// Whether a request can arrive after its sender has given up on it.
+    pub fn delays_requests(&self) -> bool {
+        self.faults.iter().any(|fault| fault.delays_requests())
+    }
+
+    /// The `server.properties` of a broker.
+    pub fn properties(&self, id: i32) -> Vec<(String, String)> {
+        let dirs: Vec<String> = (0..self.log_dirs).map(|dir| format!("/data{dir}")).collect();
+        let own = [
+            ("broker.id", id.to_string()),
+            ("listeners", format!("PLAINTEXT://{}", Host::broker(id).address())),
+            ("zookeeper.connect", Host::ZOOKEEPER.address().to_string()),
+            ("log.dirs", dirs.join(",")),
+            ("num.shards", self.shards.to_string()),
+            ("durability", if self.is_durable { "disk" } else { "os" }.to_owned()),
+        ];
+        let common = COMMON_SETTINGS.iter().map(|(key, value)| (*key, (*value).to_owned()));
+        common.chain(own).chain(self.settings.clone()).map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+}
+
+/// A new, empty disk.
+pub fn disk_options(prng: &mut Prng) -> SimOptions {
+    SimOptions {
+        sync_delay: Delay::micros(100, prng.pick(&[500, 3_000, 20_000])),
+        ..SimOptions::new(prng.bits())
+    }
+}

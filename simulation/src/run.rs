@@ -1,0 +1,40 @@
+//! One seed: start, workload and faults, recovery, audit.
+
+use std::rc::Rc;
+
+use crate::cluster::Cluster;
+use crate::plan::Plan;
+use crate::workload::Workload;
+use crate::{check, fault};
+
+/// Runs the seed, and returns a summary that is the same in every run of it.
+///
+/// # Panics
+/// When an invariant is violated, or a broker panics.
+pub fn run(seed: u64) -> String {
+    let plan = Plan::of_seed(seed);
+    tracing::info!("{plan:?}");
+    Cluster::run(plan, simulate)
+}
+
+async fn simulate(cluster: Rc<Cluster>) -> String {
+    cluster.brokers().for_each(|id| cluster.start(id));
+    check::settle(&cluster).await;
+    let workload = Workload::prepare(&cluster).await;
+    let _watch = cluster.io.spawn("invariants", check::watch_replicas(Rc::clone(&cluster)));
+    let clients = workload.start();
+    fault::inject(&cluster).await;
+    workload.stop();
+    for client in clients {
+        client.await;
+    }
+    check::audit(&cluster).await;
+    let history = cluster.history.borrow();
+    format!(
+        "{} records committed, {} transactions, {} s of virtual time, fingerprint {:016x}",
+        history.partitions.values().map(|promises| promises.committed.len()).sum::<usize>(),
+        history.transactions.len(),
+        cluster.now().0 / 1_000_000_000,
+        cluster.network.borrow().fingerprint,
+    )
+}

@@ -1,0 +1,59 @@
+//! Disks that are replaced, damaged or full.
+
+use super::Stage;
+
+pub async fn an_empty_disk_that_returns_first_does_not_lead(mut stage: Stage) {
+    stage.partition(&[1, 2, 3]).await;
+    let cluster = &stage.cluster;
+    cluster.brokers().for_each(|id| cluster.cut_power(id));
+    cluster.replace_disk(2);
+    cluster.sleep_ms(3_000).await;
+    cluster.start(2);
+    cluster.sleep_ms(5_000).await;
+}
+
+/// A rolling shutdown leaves one member in the ISR, though all replicas have every record.
+pub async fn the_last_isr_member_hands_over_when_its_disk_is_empty(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    let cluster = &stage.cluster;
+    for id in [2, 3, 1] {
+        cluster.stop(id).await;
+    }
+    assert!(cluster.observer.state(&partition).is_some_and(|state| state.isr == [1]));
+    cluster.replace_disk(1);
+    for id in [1, 2] {
+        cluster.start(id);
+        cluster.sleep_ms(5_000).await;
+        let is_offline = cluster.observer.state(&partition).is_some_and(|state| state.leader == -1);
+        assert!(is_offline, "broker 3 may have more than the others");
+    }
+}
+
+pub async fn a_damaged_replica_does_not_lead(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2]).await;
+    let cluster = std::rc::Rc::clone(&stage.cluster);
+    let directory = cluster.log(1, &partition).expect("a replica").directory();
+    // Until a checkpoint has taken the records out of the journal.
+    cluster.sleep_ms(7_000).await;
+    cluster.brokers().for_each(|id| cluster.cut_power(id));
+    cluster.truncate_segment(1, &directory, true);
+    cluster.sleep_ms(3_000).await;
+    for id in cluster.brokers() {
+        cluster.start(id);
+        cluster.sleep_ms(3_000).await;
+    }
+    assert!(
+        cluster.log(1, &partition).is_some_and(|log| log.corruption().is_some()),
+        "the damage is noticed"
+    );
+    stage.write(&partition).await;
+    cluster.replace_disk(1);
+}
+
+pub async fn a_leader_with_a_full_disk_hands_over(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.disk(1).set_disk_bytes(1 << 20);
+    stage.wait_for_leader(&partition, 2).await;
+    stage.write(&partition).await;
+    stage.cluster.disk(1).set_disk_bytes(1 << 40);
+}

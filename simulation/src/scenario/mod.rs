@@ -1,0 +1,121 @@
+//! Scripted runs: one ordinary operation or known fault each, under the same invariants and audit as the random runs.
+//!
+//! A scenario that names a canary has to pass without it and to fail with it.
+
+mod disk;
+mod replication;
+
+use std::future::Future;
+use std::pin::Pin;
+use std::rc::Rc;
+
+use thalweg_engine::canary::Canary;
+
+use crate::check;
+use crate::client::{Acks, Client, Producer};
+use crate::cluster::Cluster;
+use crate::history::Partition;
+use crate::machine::Host;
+use crate::plan::Plan;
+use crate::workload::{create_topic, eventually, producer};
+
+/// See the module.
+pub struct Scenario {
+    pub name: &'static str,
+    pub canary: Option<Canary>,
+    script: fn(Stage) -> Pin<Box<dyn Future<Output = ()>>>,
+}
+
+macro_rules! scenarios {
+    ($($module:ident::$name:ident => $canary:expr,)*) => {
+        pub const ALL: &[Scenario] =
+            &[$(Scenario { name: stringify!($name), canary: $canary, script: |stage| Box::pin($module::$name(stage)) }),*];
+    };
+}
+
+scenarios! {
+    replication::a_former_leader_of_an_idle_partition_follows_again => Some(Canary::EmptyEpochKept),
+    replication::an_empty_replica_joins_the_isr_only_by_its_own_fetch => Some(Canary::StaleProgressJoinsIsr),
+    replication::retention_waits_for_the_topics_settings => Some(Canary::RetentionWithDefaults),
+    replication::aborted_records_stay_hidden_after_a_truncation => Some(Canary::ProducerStateNotRebuilt),
+    replication::a_restarted_coordinator_writes_every_marker => Some(Canary::UnknownTopicIsDeleted),
+    replication::settings_altered_at_different_brokers_are_all_kept => Some(Canary::SettingsOverwritten),
+    replication::a_write_outlasts_the_loss_of_a_follower => Some(Canary::EpochChangeFailsWrites),
+    replication::the_latest_offset_does_not_go_back => Some(Canary::LatestOffsetGoesBack),
+    replication::deleted_records_stay_deleted_after_a_failover => Some(Canary::DeleteRecordsOnLeaderOnly),
+    replication::an_old_deletion_mark_spares_a_new_topic => Some(Canary::StaleDeletionMarkKept),
+    replication::a_new_replica_copies_a_log_that_starts_inside_a_batch => None,
+    replication::a_topic_deleted_during_a_pause_is_forgotten => None,
+    replication::min_insync_replicas_holds_before_and_after_the_append => None,
+    disk::an_empty_disk_that_returns_first_does_not_lead => Some(Canary::EmptyReplicaLeads),
+    disk::the_last_isr_member_hands_over_when_its_disk_is_empty => None,
+    disk::a_damaged_replica_does_not_lead => Some(Canary::DamagedReplicaLeads),
+    disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
+}
+
+pub fn find(name: &str) -> Result<&'static Scenario, String> {
+    let names = || ALL.iter().map(|scenario| scenario.name).collect::<Vec<_>>().join(", ");
+    ALL.iter().find(|scenario| scenario.name == name).ok_or_else(|| format!("the scenarios are {}", names()))
+}
+
+/// Three running brokers. Broker 3 is the controller, and has the only replica of `__transaction_state`.
+pub struct Stage {
+    cluster: Rc<Cluster>,
+    client: Client,
+}
+
+impl Scenario {
+    /// # Panics
+    /// When it fails.
+    pub fn run(&'static self, seed: u64) {
+        Cluster::run(Plan::calm(seed), async |cluster| {
+            let mut stage = Stage { client: Client::new(&cluster), cluster: Rc::clone(&cluster) };
+            cluster.start(3);
+            stage.transactional_producer().await;
+            cluster.brokers().for_each(|id| cluster.start(id));
+            check::settle(&cluster).await;
+            let _watch = cluster.io.spawn("invariants", check::watch_replicas(Rc::clone(&cluster)));
+            (self.script)(stage).await;
+            cluster.brokers().for_each(|id| cluster.start(id));
+            check::audit(&cluster).await;
+        });
+    }
+}
+
+impl Stage {
+    /// A partition with some segments of records, which it keeps for ever.
+    async fn partition(&mut self, replicas: &[i32]) -> Partition {
+        let settings =
+            [("retention.ms", "-1"), ("min.insync.replicas", if replicas.len() > 2 { "2" } else { "1" })];
+        let partition = create_topic(&self.cluster, "t", &[replicas.to_vec()], &settings).await.remove(0);
+        for _ in 0..20 {
+            self.write(&partition).await;
+        }
+        partition
+    }
+
+    async fn write(&mut self, partition: &Partition) {
+        eventually(&mut self.client, "a write", async |client| {
+            producer::write(client, partition, Acks::All).await
+        })
+        .await;
+    }
+
+    async fn transactional_producer(&mut self) -> Producer {
+        eventually(&mut self.client, "InitProducerId", async |client| client.init_producer(Some("p")).await)
+            .await
+    }
+
+    async fn wait_for_leader(&self, partition: &Partition, leader: i32) {
+        let leads = || self.cluster.observer.state(partition).is_some_and(|state| state.leader == leader);
+        assert!(self.cluster.within_ms(30_000, leads).await, "{partition} does not get leader {leader}");
+    }
+
+    fn block(&self, from: i32, to: i32) {
+        self.cluster.network.borrow_mut().block(Host::broker(from), Host::broker(to));
+    }
+
+    fn unblock(&self, from: i32, to: i32) {
+        self.cluster.network.borrow_mut().unblock(Host::broker(from), Host::broker(to));
+    }
+}

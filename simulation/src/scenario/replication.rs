@@ -1,0 +1,185 @@
+//! Restarts, failovers and an operator's requests.
+
+use kafka_protocol::error::ResponseError;
+use thalweg_server::zookeeper::Op;
+
+use super::Stage;
+use crate::check;
+use crate::client::{Acks, Batch, Client, Isolation, Route};
+use crate::history::{Fate, Outcome, Partition};
+use crate::workload::{eventually, producer};
+
+pub async fn a_former_leader_of_an_idle_partition_follows_again(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.stop(1).await;
+    stage.cluster.start(1);
+    check::settle(&stage.cluster).await;
+    stage.client.elect_preferred_leaders().await.expect("an election");
+    stage.wait_for_leader(&partition, 1).await;
+}
+
+pub async fn an_empty_replica_joins_the_isr_only_by_its_own_fetch(mut stage: Stage) {
+    stage.partition(&[1, 2, 3]).await;
+    stage.cluster.replace_disk(2);
+    stage.block(1, 2);
+    stage.cluster.start(2);
+    stage.cluster.sleep_ms(10_000).await;
+    stage.unblock(1, 2);
+}
+
+pub async fn retention_waits_for_the_topics_settings(mut stage: Stage) {
+    stage.partition(&[1, 2, 3]).await;
+    stage.cluster.stop(1).await;
+    stage.block(3, 1);
+    stage.cluster.start(1);
+    stage.cluster.sleep_ms(5_000).await;
+    stage.unblock(3, 1);
+}
+
+/// Writes a transaction and asks for its end, which the coordinator stores but cannot complete yet.
+async fn decide(
+    stage: &mut Stage,
+    partition: &Partition,
+    outcome: Outcome,
+    before_the_end: impl FnOnce(&Stage),
+) {
+    let writer = stage.transactional_producer().await;
+    stage.cluster.history.borrow_mut().transactions.push(outcome);
+    eventually(&mut stage.client, "AddPartitionsToTxn", async |client| {
+        client.add_to_transaction(&writer, partition).await
+    })
+    .await;
+    let records = producer::new_records(&stage.client, Fate::InTransaction(0));
+    let batch = Batch::new(&records, Some((&writer, 0)), stage.cluster.io.wall_clock_ms());
+    let offset = stage.client.produce(1, partition, Acks::All, &batch).await.expect("a write");
+    producer::commit(&stage.client, partition, offset, &records);
+    before_the_end(stage);
+    let end = eventually(&mut stage.client, "EndTxn", async |client| {
+        client.end_transaction(&writer, outcome == Outcome::Committed).await
+    });
+    let _incomplete = stage.cluster.io.timeout(std::time::Duration::from_millis(1_500), end).await;
+}
+
+/// The leader dies with a marker that its follower lacks, truncates it after the restart, and copies the next leader's.
+pub async fn aborted_records_stay_hidden_after_a_truncation(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2]).await;
+    decide(&mut stage, &partition, Outcome::NotCommitted, |stage| stage.block(1, 2)).await;
+    stage.cluster.kill(1);
+    stage.wait_for_leader(&partition, 2).await;
+    stage.cluster.sleep_ms(5_000).await;
+    stage.unblock(1, 2);
+}
+
+/// The coordinator hears of `__transaction_state` before it hears of other topics, as from a controller that sends its
+/// metadata in parts.
+pub async fn a_restarted_coordinator_writes_every_marker(mut stage: Stage) {
+    let partition = stage.partition(&[1]).await;
+    decide(&mut stage, &partition, Outcome::Committed, |stage| stage.cluster.kill(1)).await;
+    stage.cluster.kill(3);
+    stage.cluster.sleep_ms(3_000).await;
+    stage.cluster.start(3);
+    while !stage.cluster.logs(3).iter().any(|log| log.has_topic_options()) {
+        stage.cluster.io.sleep(std::time::Duration::from_micros(10)).await;
+    }
+    stage.block(2, 3);
+    let log = stage.cluster.logs(3).remove(0);
+    let update =
+        async |client: &mut Client| client.send_partial_metadata(3, &log.name().topic, log.id()).await;
+    eventually(&mut stage.client, "UpdateMetadata", update).await;
+    stage.cluster.sleep_ms(5_000).await;
+    stage.unblock(2, 3);
+}
+
+pub async fn settings_altered_at_different_brokers_are_all_kept(mut stage: Stage) {
+    stage.partition(&[1, 2, 3]).await;
+    for (number, (broker, key)) in
+        (100_000_000..100_000_030).zip([(1, "segment.ms"), (2, "delete.retention.ms")].iter().cycle())
+    {
+        let value = i32::to_string(&number);
+        stage.client.alter_setting(*broker, "t", key, &value).await.expect("an alteration");
+        stage.cluster.history.borrow_mut().settings.entry(("t".to_owned(), key)).or_default().0 = Some(value);
+        check::settings(&stage.cluster);
+    }
+}
+
+pub async fn a_write_outlasts_the_loss_of_a_follower(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    stage.cluster.kill(2);
+    assert_eq!(producer::write(&mut stage.client, &partition, Acks::All).await, Ok(()));
+}
+
+/// The new leader has every record, but not the last high watermark, and its follower cannot fetch.
+pub async fn the_latest_offset_does_not_go_back(mut stage: Stage) {
+    let partition = stage.partition(&[1, 3, 2]).await;
+    stage.cluster.kill(1);
+    stage.block(2, 3);
+    stage.wait_for_leader(&partition, 3).await;
+    stage.cluster.sleep_ms(300).await;
+    let latest = stage.client.list_offset(Route::to(3), &partition, -1, Isolation::Uncommitted).await;
+    assert_eq!(latest, Err(ResponseError::OffsetNotAvailable));
+    stage.unblock(2, 3);
+}
+
+async fn delete_below(stage: &mut Stage, partition: &Partition, offset: i64) {
+    stage.cluster.history.borrow_mut().of(partition).deletable_below = offset;
+    assert_eq!(stage.client.delete_records(1, partition, offset).await, Ok(offset));
+    stage.cluster.history.borrow_mut().of(partition).deleted_below = offset;
+}
+
+pub async fn deleted_records_stay_deleted_after_a_failover(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    delete_below(&mut stage, &partition, 10).await;
+    stage.cluster.brokers().for_each(|id| stage.cluster.cut_power(id));
+    stage.cluster.sleep_ms(3_000).await;
+    stage.cluster.start(2);
+    stage.wait_for_leader(&partition, 2).await;
+    stage.cluster.sleep_ms(1_000).await;
+}
+
+pub async fn an_old_deletion_mark_spares_a_new_topic(mut stage: Stage) {
+    stage.cluster.zookeeper().change(&[Op::create("/admin/delete_topics/new", "")]);
+    stage.cluster.sleep_ms(500).await;
+    eventually(&mut stage.client, "CreateTopics", async |client| {
+        client.create_topic("new", &[vec![1]], &[]).await
+    })
+    .await;
+    stage.cluster.history.borrow_mut().topics.insert("new".to_owned(), true);
+    // The deletion of another topic makes the controller read all marks again.
+    stage.client.create_topic("other", &[vec![1]], &[]).await.expect("a creation");
+    stage.client.delete_topic("other").await.expect("a deletion");
+    stage.cluster.sleep_ms(2_000).await;
+}
+
+/// The follower began at the leader's log start offset, and refused the batch that begins before it for ever.
+pub async fn a_new_replica_copies_a_log_that_starts_inside_a_batch(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2]).await;
+    let records = stage.cluster.history.borrow_mut().new_records(3, Fate::Possible);
+    let batch = Batch::new(&records, None, stage.cluster.io.wall_clock_ms());
+    let offset = stage.client.produce(1, &partition, Acks::All, &batch).await.expect("a write");
+    producer::commit(&stage.client, &partition, offset, &records);
+    delete_below(&mut stage, &partition, offset + 1).await;
+    stage.client.reassign(&partition, Some(&[1, 2, 3])).await.expect("a reassignment");
+}
+
+pub async fn min_insync_replicas_holds_before_and_after_the_append(mut stage: Stage) {
+    let partition = stage.partition(&[3, 1, 2]).await;
+    stage.cluster.stop(1).await;
+    stage.cluster.kill(2);
+    for error in [ResponseError::NotEnoughReplicasAfterAppend, ResponseError::NotEnoughReplicas] {
+        let records = producer::new_records(&stage.client, Fate::Possible);
+        let batch = Batch::new(&records, None, stage.cluster.io.wall_clock_ms());
+        assert_eq!(stage.client.produce(3, &partition, Acks::All, &batch).await, Err(error));
+    }
+}
+
+/// The broker's session had expired, so no UpdateMetadata told it.
+pub async fn a_topic_deleted_during_a_pause_is_forgotten(mut stage: Stage) {
+    stage.client.create_topic("old", &[vec![3]], &[]).await.expect("a creation");
+    stage.cluster.sleep_ms(500).await;
+    stage.cluster.set_paused(1, true);
+    stage.cluster.sleep_ms(3_000).await;
+    stage.client.delete_topic("old").await.expect("a deletion");
+    stage.cluster.history.borrow_mut().topics.insert("old".to_owned(), false);
+    stage.cluster.sleep_ms(500).await;
+    stage.cluster.set_paused(1, false);
+}

@@ -1,0 +1,96 @@
+//! An operator's requests.
+
+use std::rc::Rc;
+
+use thalweg_server::zookeeper::Op;
+
+use super::{KEPT, Workload, random_replicas};
+use crate::check;
+use crate::client::Client;
+
+/// Settings that change nothing at the values that they are given here.
+const HARMLESS_KEYS: [&str; 3] = ["delete.retention.ms", "max.message.bytes", "segment.ms"];
+
+pub async fn delete_records(workload: Rc<Workload>) {
+    let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
+    while workload.goes_on(4_000).await {
+        let partition = workload.any_partition();
+        let Ok(leader) = client.leader(partition).await else { continue };
+        let before = {
+            let mut history = cluster.history.borrow_mut();
+            let promises = history.of(partition);
+            let before = cluster.random(|prng| prng.between(0, promises.high_watermark as u64)) as i64;
+            promises.deletable_below = promises.deletable_below.max(before);
+            before
+        };
+        if client.delete_records(leader.broker, partition, before).await.is_ok() {
+            tracing::debug!("{partition}: records below {before} are deleted");
+            let mut history = cluster.history.borrow_mut();
+            let promises = history.of(partition);
+            promises.deleted_below = promises.deleted_below.max(before);
+        }
+    }
+}
+
+/// Alters several settings of one topic in a row, each at another broker.
+pub async fn alter_settings(workload: Rc<Workload>) {
+    let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
+    let mut number = 100_000_000;
+    while workload.goes_on(6_000).await {
+        for key in HARMLESS_KEYS {
+            number += 1;
+            let value = number.to_string();
+            let reply = client.alter_setting(cluster.any_broker(), KEPT, key, &value).await;
+            let mut history = cluster.history.borrow_mut();
+            let (acknowledged, unknown) = history.settings.entry((KEPT.to_owned(), key)).or_default();
+            match reply {
+                Ok(()) => *acknowledged = Some(value),
+                Err(_) => drop(unknown.insert(value)),
+            }
+            drop(history);
+            check::settings(cluster);
+        }
+    }
+}
+
+/// A name is used again only as long as every request about it was answered.
+pub async fn create_and_delete_topics(workload: Rc<Workload>) {
+    let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
+    let mut number = 0;
+    while workload.goes_on(4_000).await {
+        let name = format!("passing-{number}");
+        let existed = cluster.history.borrow_mut().topics.remove(&name);
+        if existed.is_none()
+            && cluster.observer.controller().is_some()
+            && cluster.random(|prng| prng.chance(0.1))
+        {
+            // What a controller leaves behind that dies between removing a topic and its mark.
+            cluster.zookeeper().change(&[Op::create(format!("/admin/delete_topics/{name}"), "")]);
+            cluster.sleep_ms(500).await;
+        }
+        let reply = match existed {
+            Some(true) => client.delete_topic(&name).await,
+            _ => client.create_topic(&name, &[random_replicas(cluster)], &[]).await,
+        };
+        tracing::debug!("Topic {name}, which existed: {existed:?}, is created or deleted: {reply:?}");
+        if reply.is_ok() {
+            cluster.history.borrow_mut().topics.insert(name, existed != Some(true));
+        }
+        if reply.is_err() || cluster.random(|prng| prng.chance(0.3)) {
+            number += 1;
+        }
+    }
+}
+
+/// Reassigns partitions, cancels reassignments, and elects preferred leaders.
+pub async fn move_partitions(workload: Rc<Workload>) {
+    let (cluster, mut client) = (&workload.cluster, Client::new(&workload.cluster));
+    while workload.goes_on(3_000).await {
+        let partition = workload.any_partition();
+        let _may_be_refused = match cluster.random(|prng| prng.below(10)) {
+            0..=3 => client.reassign(partition, Some(&random_replicas(cluster))).await,
+            4 => client.reassign(partition, None).await,
+            _ => client.elect_preferred_leaders().await,
+        };
+    }
+}

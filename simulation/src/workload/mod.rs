@@ -1,0 +1,147 @@
+//! Model clients that run while faults happen. Each notes in the [`History`](crate::history::History) what it is promised.
+
+mod admin;
+mod consumer;
+pub mod producer;
+mod transaction;
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use thalweg_engine::reactor::Task;
+
+use crate::client::{Acks, Client, Isolation, Reply};
+use crate::cluster::Cluster;
+use crate::history::{Partition, Promises};
+
+/// Keeps its records for ever.
+pub const KEPT: &str = "kept";
+/// Has the brokers' short retention.
+const EXPIRING: &str = "expiring";
+
+/// See the module.
+pub struct Workload {
+    cluster: Rc<Cluster>,
+    partitions: Vec<Partition>,
+    /// Two thirds of them. The others are written to at the start, and then hardly ever.
+    busy: Vec<Partition>,
+    is_stopping: Cell<bool>,
+}
+
+impl Workload {
+    /// Creates the topics, with a few records in each partition.
+    pub async fn prepare(cluster: &Rc<Cluster>) -> Rc<Workload> {
+        let assignments = |count| (0..count).map(|_| random_replicas(cluster)).collect::<Vec<_>>();
+        let mut partitions = create_topic(cluster, KEPT, &assignments(5), &[("retention.ms", "-1")]).await;
+        partitions.extend(create_topic(cluster, EXPIRING, &assignments(1), &[]).await);
+        cluster.history.borrow_mut().of(&partitions[5]).deletable_below = i64::MAX;
+        let mut client = Client::new(cluster);
+        for partition in partitions.iter().cycle().take(3 * partitions.len()) {
+            eventually(&mut client, "a first write", async |client| {
+                producer::write(client, partition, Acks::All).await
+            })
+            .await;
+        }
+        // These create the internal topics.
+        eventually(&mut client, "a first offset fetch", async |client| {
+            client.committed_offset("g", &partitions[0]).await
+        })
+        .await;
+        eventually(&mut client, "a first transactional id", async |client| {
+            client.init_producer(Some("t")).await
+        })
+        .await;
+        let busy = partitions[2..].to_vec();
+        Rc::new(Workload { cluster: Rc::clone(cluster), partitions, busy, is_stopping: Cell::new(false) })
+    }
+
+    /// Starts the clients. Their tasks end some time after [`stop`](Self::stop).
+    pub fn start(self: &Rc<Self>) -> Vec<Task<()>> {
+        let (io, this) = (&self.cluster.io, || Rc::clone(self));
+        vec![
+            io.spawn("producer", producer::run_plain(this(), Acks::All)),
+            io.spawn("producer", producer::run_plain(this(), Acks::All)),
+            io.spawn("producer", producer::run_plain(this(), Acks::Leader)),
+            io.spawn("producer", producer::run_idempotent(this())),
+            io.spawn("producer", transaction::run(this(), "first")),
+            io.spawn("producer", transaction::run(this(), "second")),
+            io.spawn("consumer", consumer::run(this(), Isolation::Uncommitted)),
+            io.spawn("consumer", consumer::run(this(), Isolation::Committed)),
+            io.spawn("consumer", consumer::watch_offsets(this())),
+            io.spawn("consumer", consumer::commit_offsets(this())),
+            io.spawn("admin", admin::delete_records(this())),
+            io.spawn("admin", admin::alter_settings(this())),
+            io.spawn("admin", admin::create_and_delete_topics(this())),
+            io.spawn("admin", admin::move_partitions(this())),
+        ]
+    }
+
+    pub fn stop(&self) {
+        self.is_stopping.set(true);
+    }
+
+    /// Waits for up to `pause_ms`. False: the workload has ended.
+    async fn goes_on(&self, pause_ms: u64) -> bool {
+        self.cluster.sleep_between_ms(0, pause_ms).await;
+        !self.is_stopping.get()
+    }
+
+    fn any_partition(&self) -> &Partition {
+        &self.partitions[self.cluster.random(|prng| prng.below(self.partitions.len() as u64)) as usize]
+    }
+
+    fn partition_to_write(&self) -> &Partition {
+        if self.cluster.random(|prng| prng.chance(0.005)) {
+            return self.any_partition();
+        }
+        &self.busy[self.cluster.random(|prng| prng.below(self.busy.len() as u64)) as usize]
+    }
+}
+
+/// Creates a topic whose records are checked, and waits until every running broker knows it.
+pub async fn create_topic(
+    cluster: &Rc<Cluster>,
+    name: &str,
+    assignments: &[Vec<i32>],
+    settings: &[(&str, &str)],
+) -> Vec<Partition> {
+    let mut client = Client::new(cluster);
+    eventually(&mut client, "the creation of a topic", async |client| {
+        client.create_topic(name, assignments, settings).await
+    })
+    .await;
+    for broker in cluster.brokers().filter(|id| cluster.is_running(*id)) {
+        let is_known = async |client: &mut Client| {
+            crate::client::check(client.metadata(broker, name).await?.topics[0].error_code)
+        };
+        eventually(&mut client, "the metadata of a new topic", is_known).await;
+    }
+    let partitions =
+        (0..assignments.len() as i32).map(|partition| Partition { topic: name.to_owned(), partition });
+    let mut history = cluster.history.borrow_mut();
+    history.partitions.extend(partitions.clone().map(|partition| (partition, Promises::default())));
+    partitions.collect()
+}
+
+/// Repeats a request that has to succeed in a cluster without faults.
+pub async fn eventually<T>(
+    client: &mut Client,
+    what: &str,
+    mut request: impl AsyncFnMut(&mut Client) -> Reply<T>,
+) -> T {
+    let deadline = client.cluster.now().after(crate::check::RECOVERY_TIME_MAX);
+    loop {
+        match request(client).await {
+            Ok(reply) => return reply,
+            Err(error) => assert!(client.cluster.now() < deadline, "{what} still fails with {error:?}"),
+        }
+        client.cluster.sleep_ms(100).await;
+    }
+}
+
+fn random_replicas(cluster: &Cluster) -> Vec<i32> {
+    let mut replicas: Vec<i32> = cluster.brokers().collect();
+    cluster.random(|prng| prng.shuffle(&mut replicas));
+    replicas.truncate(3);
+    replicas
+}

@@ -1,0 +1,124 @@
+//! Producers outside transactions.
+
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+
+use super::Workload;
+use crate::client::{Acks, Batch, Client, Producer, Reply, Sequence};
+use crate::history::{Fate, Partition, RecordId};
+
+/// Sends each batch once, so a record that appears twice is a fault.
+pub async fn run_plain(workload: Rc<Workload>, acks: Acks) {
+    let mut client = Client::new(&workload.cluster);
+    while workload.goes_on(300).await {
+        let _unknown = write(&mut client, workload.partition_to_write(), acks).await;
+    }
+}
+
+/// Sends a batch of new records once.
+pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Reply<()> {
+    let cluster = Rc::clone(&client.cluster);
+    let broker = client.leader(partition).await?.broker;
+    let records = new_records(client, Fate::Possible);
+    let (batch, sent_at) = (Batch::new(&records, None, cluster.io.wall_clock_ms()), cluster.now());
+    let reply = client.produce(broker, partition, acks, &batch).await;
+    let has_led_throughout = || {
+        cluster
+            .observer
+            .state(partition)
+            .is_some_and(|now| now.leader == broker && now.leader_since < sent_at)
+    };
+    match reply {
+        Ok(offset) if acks == Acks::All => commit(client, partition, offset, &records),
+        Err(ResponseError::NotEnoughReplicas) => {
+            cluster.history.borrow_mut().refuse(&records, "NOT_ENOUGH_REPLICAS")
+        }
+        // A real producer sends the batch again, and so duplicates it. A leader with a failing disk steps down by itself.
+        Err(ResponseError::NotLeaderOrFollower)
+            if has_led_throughout() && !cluster.plan.has_disk_faults() =>
+        {
+            cluster
+                .history
+                .borrow_mut()
+                .refuse(&records, "NOT_LEADER_OR_FOLLOWER by a broker that stayed the leader");
+        }
+        _ => (),
+    }
+    reply.map(drop)
+}
+
+/// Repeats each batch until it is acknowledged.
+pub async fn run_idempotent(workload: Rc<Workload>) {
+    let mut client = Client::new(&workload.cluster);
+    let producer = loop {
+        match client.init_producer(None).await {
+            Ok(producer) => break producer,
+            Err(_) if workload.goes_on(200).await => (),
+            Err(_) => return,
+        }
+    };
+    let mut sequences = Sequences::default();
+    while workload.goes_on(150).await {
+        let partition = workload.partition_to_write();
+        let records = new_records(&client, Fate::Possible);
+        let sequence = sequences.next(&producer, partition, &records);
+        if write_in_sequence(&workload, &mut client, partition, &records, sequence).await.is_err() {
+            return;
+        }
+    }
+}
+
+/// The next sequence number for each partition, within one producer epoch.
+#[derive(Default)]
+pub struct Sequences(std::collections::BTreeMap<Partition, i32>);
+
+impl Sequences {
+    pub fn next<'a>(
+        &mut self,
+        producer: &'a Producer,
+        partition: &Partition,
+        records: &[RecordId],
+    ) -> Sequence<'a> {
+        let next = self.0.entry(partition.clone()).or_default();
+        (producer, std::mem::replace(next, *next + records.len() as i32))
+    }
+}
+
+/// Retries until the batch is acknowledged, the producer is fenced, or the workload ends.
+pub async fn write_in_sequence(
+    workload: &Workload,
+    client: &mut Client,
+    partition: &Partition,
+    records: &[RecordId],
+    sequence: Sequence<'_>,
+) -> Reply<()> {
+    let batch = Batch::new(records, Some(sequence), client.cluster.io.wall_clock_ms());
+    loop {
+        let attempt = async {
+            let broker = client.leader(partition).await?.broker;
+            client.produce(broker, partition, Acks::All, &batch).await
+        };
+        match attempt.await {
+            Ok(offset) => {
+                commit(client, partition, offset, records);
+                return Ok(());
+            }
+            Err(ResponseError::OutOfOrderSequenceNumber) => {
+                panic!("{partition}: {sequence:?} is refused as out of order")
+            }
+            Err(error) if !error.is_retriable() || !workload.goes_on(200).await => return Err(error),
+            Err(_) => (),
+        }
+    }
+}
+
+pub fn new_records(client: &Client, fate: Fate) -> Vec<RecordId> {
+    client.cluster.history.borrow_mut().new_records(client.cluster.random(|prng| prng.between(1, 3)), fate)
+}
+
+pub fn commit(client: &Client, partition: &Partition, first_offset: i64, records: &[RecordId]) {
+    tracing::debug!("{partition}: records {records:?} are acknowledged at offset {first_offset}");
+    let mut history = client.cluster.history.borrow_mut();
+    (first_offset..).zip(records).for_each(|(offset, record)| history.commit(partition, offset, *record));
+}

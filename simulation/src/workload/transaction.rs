@@ -1,0 +1,57 @@
+//! A transactional producer that commits, aborts, and sometimes abandons a transaction.
+
+use std::rc::Rc;
+
+use super::Workload;
+use super::producer::{Sequences, new_records, write_in_sequence};
+use crate::client::{Client, Producer, Reply};
+use crate::history::{Fate, Outcome};
+
+pub async fn run(workload: Rc<Workload>, transactional_id: &'static str) {
+    let mut client = Client::new(&workload.cluster);
+    while workload.goes_on(300).await {
+        let Ok(producer) = client.init_producer(Some(transactional_id)).await else { continue };
+        let mut sequences = Sequences::default();
+        // Within one producer epoch a late request or marker ends the wrong transaction, in Kafka 3.2.0 too (KIP-890).
+        let reuses_epoch = !workload.cluster.plan.delays_requests();
+        while transact(&workload, &mut client, &producer, &mut sequences).await == Ok(true) && reuses_epoch {}
+    }
+}
+
+/// One transaction. Returns whether the producer may begin another without a new epoch.
+async fn transact(
+    workload: &Workload,
+    client: &mut Client,
+    producer: &Producer,
+    sequences: &mut Sequences,
+) -> Reply<bool> {
+    let cluster = &workload.cluster;
+    let number = cluster.history.borrow().transactions.len();
+    cluster.history.borrow_mut().transactions.push(Outcome::NotCommitted);
+    for _ in 0..cluster.random(|prng| prng.between(1, 3)) {
+        let partition = workload.partition_to_write();
+        client.add_to_transaction(producer, partition).await?;
+        let records = new_records(client, Fate::InTransaction(number));
+        write_in_sequence(
+            workload,
+            client,
+            partition,
+            &records,
+            sequences.next(producer, partition, &records),
+        )
+        .await?;
+    }
+    if !workload.goes_on(400).await || cluster.random(|prng| prng.chance(0.1)) {
+        return Ok(false);
+    }
+    let commits = cluster.random(|prng| prng.chance(0.5));
+    let note = |outcome| {
+        cluster.history.borrow_mut().transactions[number] =
+            if commits { outcome } else { Outcome::NotCommitted }
+    };
+    note(Outcome::CommitRequested);
+    tracing::debug!("Transaction {number} of {producer:?} ends; commit: {commits}");
+    client.end_transaction(producer, commits).await?;
+    note(Outcome::Committed);
+    Ok(workload.goes_on(200).await)
+}
