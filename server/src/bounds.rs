@@ -311,6 +311,9 @@ pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a deleted replica is remembered, so that a delayed LeaderAndIsr does not create it again.
 pub const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
 
+/// Before a replica whose log could not be created is tried again: the controller then sends all roles of the broker.
+pub const LOG_CREATION_PAUSE: Duration = Duration::from_secs(20);
+
 /// Before a leader repeats an ISR proposal that the controller has called stale. As a rule a LeaderAndIsr comes first.
 pub const STALE_PROPOSAL_PAUSE: Duration = Duration::from_secs(1);
 

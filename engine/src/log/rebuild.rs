@@ -60,7 +60,7 @@ impl Log {
     fn needs_history(&self, batch: &BatchView<'_>, produced: &Produced, end: i64) -> bool {
         let state = self.state.borrow();
         match produced {
-            Produced::Records { claim, .. } if claim.base_sequence == 0 => false,
+            Produced::Records { .. } if self.is_first_of_epoch(batch) => false,
             Produced::Records { is_transactional: true, .. } => true,
             Produced::Records { claim, .. } => !state.producers.has_batch_below(claim.producer_id, end),
             // An abort that ended nothing is in no index.
@@ -69,6 +69,11 @@ impl Log {
                     || !state.transactions.markers_in(batch.base_offset()..batch.base_offset() + 1).is_empty()
             }
         }
+    }
+
+    /// A group coordinator writes every transactional offset commit with sequence 0.
+    fn is_first_of_epoch(&self, batch: &BatchView<'_>) -> bool {
+        batch.base_sequence() == 0 && self.name.topic != "__consumer_offsets"
     }
 
     /// Also returns whether nothing before `offsets` can change the result: each producer has a batch there, and the
@@ -90,7 +95,7 @@ impl Log {
             if matches!(produced, Produced::Records { .. }) {
                 with_batch.insert(id);
             }
-            if batch.is_control() || !batch.is_transactional() || batch.base_sequence() == 0 {
+            if batch.is_control() || !batch.is_transactional() || self.is_first_of_epoch(batch) {
                 with_boundary.insert(id);
             }
         })

@@ -5,14 +5,17 @@
 
 use std::fmt;
 use std::rc::Rc;
+use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, TopicPartition};
+use thalweg_engine::io::Monotonic;
 use thalweg_engine::volume::Volume;
 
 use super::lost_log::Remedy;
 use super::{Assignment, Order, Replica, Role};
+use crate::bounds::LOG_CREATION_PAUSE;
 use crate::shard::ServerShard;
 
 /// Why a replica does not take its role.
@@ -32,6 +35,8 @@ pub(super) struct Offline {
     pub assignment: Assignment,
     /// The controller was answered with an error.
     is_refused: bool,
+    /// The controller is not asked for the role again before.
+    retry_at: Monotonic,
     /// For a lost log.
     pub remedy: Remedy,
 }
@@ -66,7 +71,7 @@ pub(super) fn obstacle(
     let is_successor = |id: &i32| *id != me && image.live_broker(*id).is_some();
     let can_hand_over = assignment.leader == me && assignment.isr.iter().any(is_successor);
     // The last member of the ISR serves what it can read.
-    let damage = shard.replicas.get(id).and_then(|replica| replica.damage.borrow().clone());
+    let damage = shard.replicas.damage.borrow().get(&id).cloned();
     if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr) {
         return Some(Obstacle::Damaged(damage));
     }
@@ -94,8 +99,15 @@ pub(super) fn take_offline(
 ) -> Result<(), ResponseError> {
     let remedy = remedy(shard, order.id);
     let is_refused = refuses(obstacle, remedy);
-    let offline =
-        Offline { name: order.name.clone(), assignment: order.assignment.clone(), is_refused, remedy };
+    let pause = if matches!(obstacle, Obstacle::NotCreated(_)) { LOG_CREATION_PAUSE } else { Duration::ZERO };
+    let retry_at = shard.io.now().after(pause);
+    let offline = Offline {
+        retry_at,
+        name: order.name.clone(),
+        assignment: order.assignment.clone(),
+        is_refused,
+        remedy,
+    };
     if shard.replicas.offline.borrow_mut().insert(order.id, offline).is_none() {
         tracing::warn!("The replica of {} on this broker is offline: {obstacle}", order.name);
     }
@@ -132,14 +144,16 @@ pub(super) fn has_changed(shard: &ServerShard) -> bool {
             Some(obstacle) => refuses(&obstacle, offline.remedy),
             None => shard.storage.log(*id).is_none() && !can_create,
         };
-        would_refuse != offline.is_refused || offline.remedy == Remedy::Create && can_create
+        let is_due = shard.io.now() >= offline.retry_at;
+        is_due && (would_refuse != offline.is_refused || offline.remedy == Remedy::Create && can_create)
     };
     let is_unfit = |replica: &Rc<Replica>| match &*replica.role.borrow() {
         Role::Leads(leadership) => obstacle(shard, replica.id, leadership.assignment(), false).is_some(),
         Role::Follows { .. } => false,
     };
     // Thousands of healthy leaders are not looked at every second.
-    let may_be_unfit = shard.replicas.has_damage.get() || !shard.storage.volumes().iter().all(has_room);
+    let may_be_unfit =
+        !shard.replicas.damage.borrow().is_empty() || !shard.storage.volumes().iter().all(has_room);
     shard.replicas.offline.borrow().iter().any(is_different)
         || may_be_unfit && shard.replicas.all.borrow().values().any(is_unfit)
 }

@@ -5,7 +5,8 @@
 //!   LeaderAndIsr never arrived.
 //! - If a member of the ISR has records, that one is elected when it can serve.
 //! - Otherwise it lets itself be elected, serves nothing, adds the most complete replica to the ISR, and reports a storage
-//!   error, so that this replica leads (the unclean recovery of KIP-966). That works under Kafka's controller too.
+//!   error, so that this replica leads (the unclean recovery of KIP-966). Kafka 3.2.0's controller holds that
+//!   election only when some broker starts or stops.
 //!
 //! While a replica does not answer, the partition stays offline: that replica may be the one with the records.
 

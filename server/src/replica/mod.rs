@@ -89,8 +89,8 @@ pub struct Replicas {
     offline: RefCell<ByPartition<Offline>>,
     /// The task that looks after lost logs runs.
     is_recovering: Cell<bool>,
-    /// A read has found a damaged batch.
-    has_damage: Cell<bool>,
+    /// What reads have found wrong with logs. It outlasts a StopReplica that leaves the log.
+    damage: RefCell<ByPartition<String>>,
 }
 
 /// One partition's copy here.
@@ -107,8 +107,6 @@ pub(crate) struct Replica {
     doubted_from: Cell<Option<i64>>,
     /// What the leader has could not be taken, and that was said.
     is_stuck: Cell<bool>,
-    /// What a read has found wrong with the log.
-    damage: RefCell<Option<String>>,
     /// The log start offset that survives a restart, and whether a checkpoint with a later one is under way.
     durable_start: Cell<(i64, bool)>,
     /// Held while what a leader said is done to the log. Another role begins after it.
@@ -202,10 +200,7 @@ impl Replicas {
 
     /// A read has found a damaged batch: another replica is to lead, if one is in sync.
     pub fn note_damage(&self, id: PartitionId, what: String) {
-        if let Some(replica) = self.get(id) {
-            replica.damage.borrow_mut().get_or_insert(what);
-            self.has_damage.set(true);
-        }
+        self.damage.borrow_mut().entry(id).or_insert(what);
     }
 
     /// How many replicas are in sync.
@@ -277,7 +272,6 @@ impl Replica {
             lacking: Cell::new(1),
             doubted_from: Cell::new(None),
             is_stuck: Cell::new(false),
-            damage: RefCell::default(),
             durable_start: Cell::new((log.log_start(), false)),
             turn: Semaphore::new(1),
             log,

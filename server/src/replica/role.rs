@@ -9,7 +9,7 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::LogOptions;
 
 use super::eligibility::{self, Obstacle};
-use super::{Assignment, Replica, Role, link, lost_log};
+use super::{Alteration, Assignment, Replica, Role, alteration, link, lost_log};
 use crate::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
 use crate::group::{self, OFFSETS_TOPIC};
 use crate::metadata::Endpoint;
@@ -54,9 +54,12 @@ pub async fn take_on(shard: &Rc<ServerShard>, order: Order) -> Result<(), Respon
     }
     // A truncation holds the lock until its checkpoint is written, which a full disk puts off for good.
     let turn = loop {
-        if let Some(obstacle) =
-            eligibility::obstacle(shard, order.id, &order.assignment, order.is_new || order.is_unclean)
-        {
+        if let Some(obstacle) = eligibility::obstacle(
+            shard,
+            order.id,
+            &order.assignment,
+            order.is_new || order.is_unclean && leader == shard.metadata.image().broker.id,
+        ) {
             return refuse(shard, &order, &obstacle).await;
         }
         let Some(replica) = &known else { break None };
@@ -76,7 +79,12 @@ pub async fn take_on(shard: &Rc<ServerShard>, order: Order) -> Result<(), Respon
     let (me, now) = (shard.metadata.image().broker.id, shard.io.now());
     replica.log.begin_epoch(leader_epoch, leader == me);
     if leader == me {
+        let Assignment { partition_epoch, isr, .. } = order.assignment.clone();
         replica.lead(me, order.assignment, now, membership.lag_max());
+        if order.is_unclean {
+            // Clears the recovery state (KIP-704), which would otherwise excuse a later loss of the log.
+            alteration::ask(shard, &replica, Alteration { leader_epoch, partition_epoch, isr });
+        }
     } else if membership.is_stopping() {
         // A fetch in the new epoch would bring it back into the ISR, which Kafka 3.2.0's controller allows (KAFKA-14140).
         replica.follow(-1, leader_epoch);
@@ -128,6 +136,7 @@ pub async fn give_up(
         return Ok(());
     }
     shard.replicas.offline.borrow_mut().remove(&id);
+    shard.replicas.damage.borrow_mut().remove(&id);
     shard.storage.remove(id).await.map_err(|error| {
         tracing::error!("Failed to delete the log of {id}: {error}");
         ResponseError::KafkaStorageError
@@ -195,7 +204,6 @@ async fn create(shard: &Rc<ServerShard>, order: &Order) -> Result<Rc<Replica>, R
     }
     let options = group::log_options(&order.name.topic, &order.log_options);
     let log = shard.storage.create(&order.name, order.id, options).await.map_err(|error| {
-        // A full disk takes the log later.
         let _refused = eligibility::take_offline(shard, order, &Obstacle::NotCreated(error.to_string()));
         ResponseError::KafkaStorageError
     })?;
