@@ -14,13 +14,7 @@ use kafka_protocol::messages::{
     DescribeConfigsRequest, ElectLeadersRequest, IncrementalAlterConfigsRequest,
 };
 
-use kafka_protocol::messages::RequestHeader;
-use thalweg_engine::id::PartitionId;
-use thalweg_protocol::control::{
-    Message, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
-};
-
-use super::{BROKER_TIMEOUT_MS, Client, Reply, check, framed, text, topic_name};
+use super::{BROKER_TIMEOUT_MS, Client, Reply, check, text, topic_name};
 use crate::history::Partition;
 
 const TOPIC_RESOURCE: i8 = 2;
@@ -93,40 +87,6 @@ impl Client {
         let response = self.call(self.controller()?, 0, &request).await?;
         check(response.error_code)?;
         check(response.responses[0].partitions[0].error_code)
-    }
-
-    /// Plays the controller: an UpdateMetadata that has only the topic of `id`, whose partitions all lie on `broker` alone.
-    pub async fn send_partial_metadata(&mut self, broker: i32, topic: &str, id: PartitionId) -> Reply<()> {
-        let observer = &self.cluster.observer;
-        let controller_epoch = observer.controller_epoch().ok_or(ResponseError::NotController)?;
-        let states = observer.states().into_iter().filter(|(partition, _)| partition.topic == topic);
-        let partitions = states.map(|(partition, state)| UpdateMetadataPartition {
-            index: partition.partition,
-            controller_epoch,
-            leader: state.leader,
-            leader_epoch: state.leader_epoch,
-            isr: state.isr,
-            partition_epoch: 0,
-            replicas: vec![broker],
-            offline_replicas: Vec::new(),
-        });
-        let topics = vec![UpdateMetadataTopic {
-            name: topic.to_owned(),
-            id: id.topic,
-            partitions: partitions.collect(),
-        }];
-        let request = UpdateMetadataRequest {
-            controller_id: self.controller()?,
-            controller_epoch,
-            broker_epoch: -1,
-            topics,
-            live_brokers: Vec::new(),
-        };
-        let header = RequestHeader::default()
-            .with_request_api_key(UpdateMetadataRequest::API_KEY)
-            .with_request_api_version(UpdateMetadataRequest::VERSION);
-        let frame = framed(&header, 2, |frame| request.encode(frame).expect("a request can be encoded"));
-        self.exchange(broker, frame).await.map(drop)
     }
 
     /// For all partitions.

@@ -3,6 +3,7 @@
 //! It retries nothing and checks nothing: the workload does both.
 
 mod admin;
+mod controller;
 mod coordinator;
 mod records;
 

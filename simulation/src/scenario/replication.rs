@@ -77,15 +77,12 @@ pub async fn a_restarted_coordinator_writes_every_marker(mut stage: Stage) {
     decide(&mut stage, &partition, Outcome::Committed, |stage| stage.cluster.kill(1)).await;
     stage.cluster.kill(3);
     stage.cluster.sleep_ms(3_000).await;
-    stage.cluster.start(3);
-    while !stage.cluster.logs(3).iter().any(|log| log.has_topic_options()) {
-        stage.cluster.io.sleep(std::time::Duration::from_micros(10)).await;
-    }
     stage.block(2, 3);
+    stage.cluster.start(3);
+    stage.cluster.sleep_ms(2_000).await;
     let log = stage.cluster.logs(3).remove(0);
-    let update =
-        async |client: &mut Client| client.send_partial_metadata(3, &log.name().topic, log.id()).await;
-    eventually(&mut stage.client, "UpdateMetadata", update).await;
+    eventually(&mut stage.client, "a partial picture", async |client| client.announce_topic(3, &log).await)
+        .await;
     stage.cluster.sleep_ms(5_000).await;
     stage.unblock(2, 3);
 }
