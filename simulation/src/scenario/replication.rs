@@ -5,7 +5,7 @@ use thalweg_server::zookeeper::Op;
 
 use super::Stage;
 use crate::check;
-use crate::client::{Acks, Batch, Client, Isolation, Route};
+use crate::client::{Acks, Batch, Isolation, Route};
 use crate::history::{Fate, Outcome, Partition};
 use crate::workload::{eventually, producer};
 
