@@ -36,7 +36,7 @@ use crate::campaign::Campaign;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// A seed that takes more CPU time than this is stuck in a loop.
-const SEED_CPU_SECONDS_MAX: u64 = 300;
+const SEED_CPU_SECONDS_MAX: u64 = 60;
 
 /// Simulates a Thalweg cluster under faults and checks what it promises.
 #[derive(Parser)]

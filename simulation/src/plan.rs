@@ -58,7 +58,7 @@ impl Plan {
             shards: 1 + (seed % 2) as u16,
             log_dirs: 1,
             is_durable: true,
-            latency_max: Duration::from_micros(if seed % 2 == 0 { 500 } else { 10_000 }),
+            latency_max: Duration::from_micros(if seed.is_multiple_of(2) { 500 } else { 10_000 }),
             faults: Vec::new(),
             duration: Duration::ZERO,
             settings: [

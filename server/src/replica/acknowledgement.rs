@@ -127,8 +127,16 @@ impl Replica {
             }
             match awaited.until {
                 Until::Replicated { last_offset, .. } => {
-                    let shown = self.log.wait_past(last_offset, Isolation::Uncommitted);
+                    let mut is_closed = false;
+                    let shown = async {
+                        self.log.wait_past(last_offset, Isolation::Uncommitted).await;
+                        is_closed = self.log.high_watermark() <= last_offset;
+                    };
                     first_of(shown, first_of(changed, shard.io.sleep_until(deadline))).await;
+                    // A closed log ends every wait at once, and this loop would hold the shard until the deadline.
+                    if is_closed {
+                        return Err(ResponseError::NotLeaderOrFollower);
+                    }
                 }
                 // Nothing tells a replica that a follower outside its ISR has died.
                 Until::DeletedBelow(_) => {
