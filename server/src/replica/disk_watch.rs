@@ -14,7 +14,7 @@ use crate::shard::ServerShard;
 /// Tells the controller when a directory fails, so that others lead what is there. Resolves when a shard has none left that takes
 /// anything.
 pub async fn watch_disks(shard: &Rc<ServerShard>, cluster: &Cluster) -> IoFailure {
-    let mut told = 0;
+    let (mut told, mut is_due) = (0, false);
     loop {
         shard.io.sleep(DISK_CHECK_INTERVAL).await;
         let failures = on_all_shards(shard, |there| async move {
@@ -29,9 +29,10 @@ pub async fn watch_disks(shard: &Rc<ServerShard>, cluster: &Cluster) -> IoFailur
             return failure;
         }
         let changes = on_all_shards(shard, |there| async move { eligibility::has_changed(&there) }).await;
-        if count > told || changes.contains(&true) {
+        is_due |= count > told || changes.contains(&true);
+        if is_due {
             match cluster.tell_failure().await {
-                Ok(()) => told = count,
+                Ok(()) => (told, is_due) = (count, false),
                 Err(error) => {
                     tracing::warn!("The controller does not know of a failed directory yet: {error}")
                 }

@@ -108,7 +108,11 @@ pub(super) fn take_offline(
         is_refused,
         remedy,
     };
-    if shard.replicas.offline.borrow_mut().insert(order.id, offline).is_none() {
+    let before = shard.replicas.offline.borrow_mut().insert(order.id, offline);
+    if before.as_ref().is_none_or(|before| before.is_refused != is_refused) {
+        shard.replicas.has_new_answer.set(true);
+    }
+    if before.is_none() {
         tracing::warn!("The replica of {} on this broker is offline: {obstacle}", order.name);
     }
     if is_refused { Err(ResponseError::KafkaStorageError) } else { Ok(()) }
@@ -130,7 +134,7 @@ pub(super) fn latest(shard: &ServerShard, id: PartitionId, told: &Assignment) ->
     })
 }
 
-/// Whether a replica of this shard would now answer LeaderAndIsr otherwise than it did.
+/// Whether a replica of this shard would now answer LeaderAndIsr otherwise than the controller may have heard.
 pub(super) fn has_changed(shard: &ServerShard) -> bool {
     let me = shard.metadata.image().broker.id;
     let has_room = |volume: &Rc<Volume>| volume.room.check().is_ok();
@@ -154,7 +158,8 @@ pub(super) fn has_changed(shard: &ServerShard) -> bool {
     // Thousands of healthy leaders are not looked at every second.
     let may_be_unfit =
         !shard.replicas.damage.borrow().is_empty() || !shard.storage.volumes().iter().all(has_room);
-    shard.replicas.offline.borrow().iter().any(is_different)
+    shard.replicas.has_new_answer.take()
+        || shard.replicas.offline.borrow().iter().any(is_different)
         || may_be_unfit && shard.replicas.all.borrow().values().any(is_unfit)
 }
 

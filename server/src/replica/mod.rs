@@ -87,6 +87,8 @@ pub struct Replicas {
     unlocked: Notify,
     deleted: RefCell<role::Tombstones>,
     offline: RefCell<ByPartition<Offline>>,
+    /// A replica has gone offline or come back. The response that said so may have gone to a request that timed out.
+    has_new_answer: Cell<bool>,
     /// The task that looks after lost logs runs.
     is_recovering: Cell<bool>,
     /// What reads have found wrong with logs. It outlasts a StopReplica that leaves the log.

@@ -75,7 +75,9 @@ pub async fn take_on(shard: &Rc<ServerShard>, order: Order) -> Result<(), Respon
         Some(replica) => replica,
         None => create(shard, &order).await?,
     };
-    replicas.offline.borrow_mut().remove(&order.id);
+    if replicas.offline.borrow_mut().remove(&order.id).is_some() {
+        replicas.has_new_answer.set(true);
+    }
     let (me, now) = (shard.metadata.image().broker.id, shard.io.now());
     replica.log.begin_epoch(leader_epoch, leader == me);
     if leader == me {
