@@ -31,15 +31,15 @@ pub const API: Api = Api {
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: LeaderAndIsrRequest = control::decode(&request)?;
-    let checked = replica::check(&shard, asked.controller_epoch, asked.broker_epoch).await;
-    if let Err(error) = checked {
-        return control::reply(
-            &request,
-            &LeaderAndIsrResponse { error_code: error.code(), topics: Vec::new() },
-        );
-    }
-    let options = asked.topics.iter().map(|topic| replica::log_options(&shard, &topic.name, topic.id));
-    let options = join_some(options, LOG_CHANGES_MAX).await;
+    let options = match log_options(&shard, &asked).await {
+        Ok(options) => options,
+        Err(error) => {
+            return control::reply(
+                &request,
+                &LeaderAndIsrResponse { error_code: error.code(), topics: Vec::new() },
+            );
+        }
+    };
     let orders = orders(&shard, &asked, &options);
     let mut outcomes = scatter(&shard, orders, take_on_all).await.into_iter();
     let topics = asked.topics.iter().map(|topic| {
@@ -52,6 +52,19 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let topics = topics.collect();
     replica::note_roles(&shard, asked.controller_epoch, asked.broker_epoch).await;
     control::reply(&request, &LeaderAndIsrResponse { error_code: 0, topics })
+}
+
+/// The options of each topic's logs, if the request is current.
+async fn log_options(
+    shard: &Rc<ServerShard>,
+    asked: &LeaderAndIsrRequest,
+) -> Result<Vec<Arc<LogOptions>>, ResponseError> {
+    replica::check(shard, asked.controller_epoch, asked.broker_epoch).await?;
+    let options = asked.topics.iter().map(|topic| replica::log_options(shard, &topic.name, topic.id));
+    let options = join_some(options, LOG_CHANGES_MAX).await;
+    // ZooKeeper may have taken so long that this broker has registered again, and a topic of the request has been deleted.
+    replica::check(shard, asked.controller_epoch, asked.broker_epoch).await?;
+    Ok(options)
 }
 
 /// `options`: of each topic's logs.
