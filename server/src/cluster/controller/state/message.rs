@@ -77,8 +77,13 @@ impl State {
         let mine = self.names().filter(|(_, there)| there.assigned.replicas.contains(&id));
         let mine: Vec<Name> =
             mine.filter(|(_, there)| there.leadership.is_some()).map(|(name, _)| name).collect();
-        if let Some(outbox) = self.outboxes.get_mut(&id) {
-            mine.iter().for_each(|name| outbox.role(name, false));
+        mine.iter().for_each(|name| self.repeat_role(id, name));
+    }
+
+    /// Not for a topic that is being deleted: a role cancels the StopReplica that waits in the outbox.
+    fn repeat_role(&mut self, id: i32, name: &Name) {
+        if !self.is_deleting(&name.0) {
+            self.outboxes.get_mut(&id).into_iter().for_each(|outbox| outbox.role(name, false));
         }
     }
 
@@ -111,7 +116,7 @@ impl State {
     /// A replica that has lost its log recovers when it hears that it has left the ISR.
     pub(super) fn ask_failed(&mut self, name: &Name) {
         for id in self.partition(name).map(|there| there.failed.clone()).unwrap_or_default() {
-            self.outboxes.get_mut(&id).into_iter().for_each(|outbox| outbox.role(name, false));
+            self.repeat_role(id, name);
         }
     }
 
