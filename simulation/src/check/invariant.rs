@@ -70,7 +70,9 @@ pub fn settings(cluster: &Cluster) {
 
 /// A broker that cannot serve a partition stops leading it, if another replica is in sync.
 pub async fn hands_over(cluster: &Cluster, broker: i32, partition: &Partition, why: &str) {
-    let clings = |state: State| state.leader == broker && state.isr.len() > 1;
+    // A topic that is being deleted has no elections.
+    let is_deleted = || cluster.observer.children("/admin/delete_topics").contains(&partition.topic);
+    let clings = |state: State| state.leader == broker && state.isr.len() > 1 && !is_deleted();
     let has_handed_over =
         cluster.within_ms(HANDOVER_TIME_MAX_MS, || !cluster.observer.state(partition).is_some_and(clings));
     assert!(has_handed_over.await, "{partition}: broker {broker} goes on leading although its log {why}");
