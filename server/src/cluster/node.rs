@@ -239,6 +239,9 @@ pub struct StateNode {
     /// 1 after an unclean election, until the leader has recovered (KIP-704).
     #[serde(default, skip_serializing_if = "is_zero")]
     pub leader_recovery_state: i8,
+    /// The latest broker registration that the leader epoch accounts for. Kafka ignores it, and drops it when it writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub thalweg_broker_epoch: Option<i64>,
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]

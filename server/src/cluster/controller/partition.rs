@@ -35,7 +35,10 @@ pub struct Leadership {
 }
 
 impl Leadership {
-    pub fn read(node: &StateNode, version: i32, as_of: i64) -> Leadership {
+    /// `written`: the transaction that last changed the node. Its writer may not have seen a registration just before that, so
+    /// it counts only where the node does not say more, or has been copied from a ZooKeeper with higher transaction ids.
+    pub fn read(node: &StateNode, version: i32, written: i64) -> Leadership {
+        let as_of = node.thalweg_broker_epoch.map_or(written, |known| known.min(written));
         Leadership {
             leader: node.leader,
             leader_epoch: node.leader_epoch,
@@ -61,6 +64,7 @@ impl Leadership {
             controller_epoch: self.controller_epoch,
             isr: self.isr.clone(),
             leader_recovery_state: self.recovery,
+            thalweg_broker_epoch: Some(self.as_of),
         }
     }
 }

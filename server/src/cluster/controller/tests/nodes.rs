@@ -15,7 +15,7 @@ use uuid::Uuid;
 use super::admin::{by_name, more};
 use super::*;
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, REBALANCE_EVERY, TOPIC_NODES_BYTES_MAX};
-use crate::cluster::node::{self, PlanNode, StateNode, TopicNode, path};
+use crate::cluster::node::{self, BrokerNode, PlanNode, StateNode, TopicNode, path};
 use crate::zookeeper::Op;
 
 impl Rig {
@@ -46,6 +46,36 @@ impl Rig {
     /// The leader of a topic's first partition that clients of broker 1 are told.
     fn leader(&self, topic: &str) -> Option<i32> {
         Some(self.brokers[0].metadata.image().topic(topic)?.state(0)?.leader)
+    }
+
+    /// Changes ZooKeeper without an event for those who watch.
+    fn write_unnoticed(&self, ops: &[Op]) {
+        let mut tree = self.zookeeper.tree.borrow_mut();
+        tree.multi(i64::MAX, ops).unwrap();
+        tree.changes.clear();
+    }
+
+    fn state(&self, topic: &str) -> StateNode {
+        self.node(&path::state(topic, 0))
+    }
+
+    /// Broker 1's AlterPartition for `t-0`. Returns the error of the whole request.
+    fn alter(&self, broker_epoch: i64, leader_epoch: i32, partition_epoch: i32, isr: &[i32]) -> i16 {
+        let new_isr = isr.to_vec();
+        let asked = PartitionAlteration {
+            index: 0,
+            leader_epoch,
+            new_isr,
+            leader_recovery_state: 0,
+            partition_epoch,
+        };
+        let topics = vec![TopicAlteration { name: "t".to_owned(), partitions: vec![asked] }];
+        let request = AlterPartitionRequest { broker_id: 1, broker_epoch, topics };
+        self.connected(async move |mut peer| peer.ask(&request).await.unwrap().error_code)
+    }
+
+    fn broker_epoch(&self) -> i64 {
+        self.brokers[0].cluster.get().unwrap().broker_epoch().unwrap()
     }
 
     fn fail_over(&self) {
@@ -255,10 +285,7 @@ fn deposed() -> Rig {
         Op::create(path::CONTROLLER, elected),
         Op::set(path::CONTROLLER_EPOCH, "2", -1),
     ];
-    let mut tree = rig.zookeeper.tree.borrow_mut();
-    tree.multi(i64::MAX, &ops).unwrap();
-    tree.changes.clear();
-    drop(tree);
+    rig.write_unnoticed(&ops);
     rig
 }
 
@@ -292,19 +319,24 @@ fn a_deposed_controller_changes_nothing() {
 #[test]
 fn a_deposed_controller_sends_a_leader_with_a_newer_epoch_to_the_next_one() {
     let rig = deposed();
-    let alter = |broker_epoch| {
-        let asked = PartitionAlteration {
-            index: 0,
-            leader_epoch: 1,
-            new_isr: vec![1],
-            leader_recovery_state: 0,
-            partition_epoch: 1,
-        };
-        let topics = vec![TopicAlteration { name: "t".to_owned(), partitions: vec![asked] }];
-        let request = AlterPartitionRequest { broker_id: 1, broker_epoch, topics };
-        rig.connected(async move |mut peer| peer.ask(&request).await.unwrap().error_code)
-    };
-    let epoch = rig.brokers[0].cluster.get().unwrap().broker_epoch().unwrap();
-    assert_eq!(alter(epoch - 1), ResponseError::StaleBrokerEpoch.code());
-    assert_eq!(alter(epoch), ResponseError::NotController.code());
+    assert_eq!(rig.alter(rig.broker_epoch() - 1, 1, 1, &[1]), ResponseError::StaleBrokerEpoch.code());
+    assert_eq!(rig.alter(rig.broker_epoch(), 1, 1, &[1]), ResponseError::NotController.code());
+}
+
+/// Broker 7 restarts, maybe with an empty disk. The controller admits its earlier incarnation to the ISR before the event
+/// arrives, and dies. So the `state` node is younger than the registration, and does not account for it.
+#[test]
+fn the_next_controller_notices_a_restart_that_came_just_before_the_last_write() {
+    let rig = Rig::new(Mode::Cluster);
+    let register = Op::create(path::broker(7), node::write(&BrokerNode::new(&[], None, 0)));
+    rig.write(std::slice::from_ref(&register));
+    rig.write(&old_topic("t", &[1, 7], None));
+    rig.alter(rig.broker_epoch(), 0, 0, &[1]);
+    rig.write_unnoticed(&[Op::delete(path::broker(7)), register]);
+    rig.alter(rig.broker_epoch(), 0, 1, &[1, 7]);
+    assert_eq!(rig.state("t").isr, [1, 7]);
+    rig.fail_over();
+    assert_eq!((rig.state("t").isr, rig.state("t").leader_epoch), (vec![1], 1));
+    rig.fail_over();
+    assert_eq!(rig.state("t").leader_epoch, 1, "a restart is handled once");
 }
