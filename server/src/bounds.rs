@@ -395,9 +395,11 @@ pub const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
 /// How long another broker may take to answer (Kafka's `controller.socket.timeout.ms`).
 pub const BROKER_CALL_MAX: Duration = Duration::from_secs(30);
 
-/// How often a controller looks whether brokers lead what prefers them (Kafka's
-/// `leader.imbalance.check.interval.seconds`).
-pub const REBALANCE_EVERY: Duration = Duration::from_secs(300);
+/// How long after its election a controller first checks the leader imbalance, as in Kafka.
+pub const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
+
+/// How often a controller repeats LeaderAndIsr for offline replicas, whose brokers may not report that they have recovered.
+pub const OFFLINE_REPLICA_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// How long the answer to a client that has created a topic waits for all brokers to know it.
 pub const TELLING_MAX: Duration = Duration::from_secs(1);

@@ -52,7 +52,10 @@ impl Cluster {
                 Ok((mark.await?, topic.await?))
             }
         });
-        let (None, Some((topic, _))) = read.await? else { return Ok(BTreeSet::new()) };
+        let (mark, topic) = read.await?;
+        // With `delete.topic.enable=false` the controller removes the mark, and the topic stays.
+        let is_deleted = mark.is_some() && self.candidate.config.deletes_topics;
+        let Some((topic, _)) = topic.filter(|_| !is_deleted) else { return Ok(BTreeSet::new()) };
         let topic = node::read::<TopicNode>(&topic_path, &topic)?;
         Ok(topic.partitions.keys().filter_map(|index| index.parse().ok()).collect())
     }

@@ -37,6 +37,18 @@ pub struct ClusterConfig {
     pub protects_nodes: bool,
     /// `cluster.controller.enable`.
     pub may_control: bool,
+    pub controller: ControllerConfig,
+}
+
+/// What this broker does while it is the active controller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ControllerConfig {
+    /// `leader.imbalance.check.interval.seconds`; None with `auto.leader.rebalance.enable=false`.
+    pub rebalance_interval: Option<Duration>,
+    /// `leader.imbalance.per.broker.percentage`.
+    pub imbalance_percent_max: usize,
+    /// `delete.topic.enable`.
+    pub deletes_topics: bool,
 }
 
 pub(super) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError> {
@@ -68,6 +80,18 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError>
         zookeeper_tls: zookeeper_tls(reader)?,
         protects_nodes: reader.flag("zookeeper.set.acl")?,
         may_control: reader.flag("cluster.controller.enable")?,
+        controller: controller(reader)?,
+    })
+}
+
+fn controller(reader: &Reader<'_>) -> Result<ControllerConfig, ConfigError> {
+    let interval = Duration::from_secs(reader.unsigned("leader.imbalance.check.interval.seconds")?);
+    let percent = reader.int("leader.imbalance.per.broker.percentage")?;
+    Ok(ControllerConfig {
+        rebalance_interval: reader.flag("auto.leader.rebalance.enable")?.then_some(interval),
+        // Kafka takes a negative value, which tolerates as little as 0.
+        imbalance_percent_max: usize::try_from(percent).unwrap_or(0),
+        deletes_topics: reader.flag("delete.topic.enable")?,
     })
 }
 

@@ -48,7 +48,7 @@ use thalweg_engine::clean::CleanerOptions;
 
 pub use authorizer::AuthorizerConfig;
 pub use bearer::{KeySource, SignedRules, TokenRules, UnsecuredRules};
-pub use cluster::{ClusterConfig, ClusterMode};
+pub use cluster::{ClusterConfig, ClusterMode, ControllerConfig};
 pub use delegation::DelegationConfig;
 pub use describe::{
     ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,

@@ -17,8 +17,6 @@ const FOLLOWERS: &str =
 const THROTTLES: &str = "No effect: replication is held to its bounds second by second.";
 const MOVES: &str =
     "No effect: a move between log directories gives way to appends by itself, one at a time on each shard.";
-const PREFERRED: &str = "No effect: every 300 s the controller of a cluster gives partitions back to their \
-                         preferred leaders, where more than 10 % of a broker's are elsewhere.";
 const VERSIONS: &str = "No effect: the brokers of a cluster speak the protocol of Kafka 3.2 with each other.";
 const HAND_OVER: &str = "No effect: a broker of a cluster always has others lead before it stops.";
 const CALLBACK: &str = "No effect: quotas are found as Kafka does by itself, without Java classes.";
@@ -43,7 +41,6 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
         .check(Check::Min(1)),
     Key::new("alter.log.dirs.replication.quota.window.size.seconds", Kind::Int, Some("1"), MOVES)
         .check(Check::Min(1)),
-    Key::new("auto.leader.rebalance.enable", Kind::Boolean, Some("true"), PREFERRED),
     Key::new("background.threads", Kind::Int, Some("10"), THREADS).check(Check::Min(1)),
     Key::new("broker.heartbeat.interval.ms", Kind::Int, Some("2000"), QUORUM),
     Key::new("broker.session.timeout.ms", Kind::Int, Some("9000"), QUORUM),
@@ -69,9 +66,6 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
         .check(Check::KafkaVersion),
     Key::new("kafka.metrics.polling.interval.secs", Kind::Int, Some("10"), METRICS).check(Check::Min(1)),
     Key::new("kafka.metrics.reporters", Kind::List, Some(""), METRICS),
-    Key::new("leader.imbalance.check.interval.seconds", Kind::Long, Some("300"), PREFERRED)
-        .check(Check::Min(1)),
-    Key::new("leader.imbalance.per.broker.percentage", Kind::Int, Some("10"), PREFERRED),
     Key::new("log.cleaner.io.buffer.size", Kind::Int, Some("524288"), CLEANER).check(Check::Min(0)),
     Key::new("log.cleaner.threads", Kind::Int, Some("1"), CLEANER).check(Check::Min(0)),
     Key::new("log.flush.offset.checkpoint.interval.ms", Kind::Int, Some("60000"), CHECKPOINTS)

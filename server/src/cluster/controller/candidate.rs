@@ -11,13 +11,14 @@ use super::reign::{Reign, Resigned};
 use crate::bounds::CONTROLLER_PAUSE;
 use crate::cluster::node::path;
 use crate::cluster::stale::Stale;
+use crate::config::ControllerConfig;
 use crate::scatter::first_of;
 use crate::security::Connector;
 use crate::zookeeper::{ZkError, ZooKeeper};
 
 /// See the module.
-#[derive(Default)]
 pub struct Candidate {
+    pub(in super::super) config: ControllerConfig,
     /// There may be no controller.
     pub(in super::super) vacant: Stale,
     /// `unclean.leader.election.enable` of topics that do not set it.
@@ -26,6 +27,10 @@ pub struct Candidate {
 }
 
 impl Candidate {
+    pub(in super::super) fn new(config: ControllerConfig) -> Candidate {
+        Candidate { config, vacant: Stale::default(), may_lose: Rc::default(), reign: RefCell::default() }
+    }
+
     /// This broker's reign, while it is the controller.
     pub fn reign(&self) -> Option<Rc<Reign>> {
         self.reign.borrow().clone()
@@ -49,8 +54,8 @@ impl Candidate {
                 Ok(None) => {}
                 Ok(Some(fence)) => {
                     tracing::info!("[Controller id={id}] elected, epoch {}", fence.epoch);
-                    let reign =
-                        Reign::new(io, zk, id, fence, Arc::clone(connector), Rc::clone(&self.may_lose));
+                    let (connector, may_lose) = (Arc::clone(connector), Rc::clone(&self.may_lose));
+                    let reign = Reign::new(io, zk, id, self.config, fence, connector, may_lose);
                     self.reign.replace(Some(Rc::clone(&reign)));
                     let watch = async {
                         loop {

@@ -25,7 +25,8 @@ use super::super::error::ClusterError;
 use super::super::node::path;
 use super::fence::{Fence, Unwritten};
 use super::state::State;
-use crate::bounds::{CONTROLLER_PAUSE, REBALANCE_EVERY};
+use crate::bounds::{CONTROLLER_PAUSE, FIRST_REBALANCE_AFTER, OFFLINE_REPLICA_RETRY_INTERVAL};
+use crate::config::ControllerConfig;
 use crate::security::Connector;
 use crate::zookeeper::{Op, ZkError, ZooKeeper};
 
@@ -67,6 +68,7 @@ pub struct Reign {
     pub(super) io: Io,
     pub(super) zk: Rc<ZooKeeper>,
     id: i32,
+    config: ControllerConfig,
     /// The way to brokers.
     connector: Arc<Connector>,
     pub(super) fence: Fence,
@@ -90,6 +92,7 @@ impl Reign {
         io: &Io,
         zk: &Rc<ZooKeeper>,
         id: i32,
+        config: ControllerConfig,
         fence: Fence,
         connector: Arc<Connector>,
         may_lose: Rc<Cell<bool>>,
@@ -100,6 +103,7 @@ impl Reign {
             io: io.clone(),
             zk: Rc::clone(zk),
             id,
+            config,
             state: RefCell::new(State::new(id, fence.epoch, connector.listener().to_owned())),
             connector,
             fence,
@@ -175,12 +179,18 @@ impl Reign {
     /// Runs until another broker is the controller, or may be.
     pub(super) async fn run(self: &Rc<Self>) {
         let mut channels: BTreeMap<i32, (i64, Task<()>)> = BTreeMap::new();
-        let mut next_rebalance = self.io.now().after(REBALANCE_EVERY);
+        let mut next_rebalance =
+            self.config.rebalance_interval.map(|_| self.io.now().after(FIRST_REBALANCE_AFTER));
+        let mut next_retry = self.io.now().after(OFFLINE_REPLICA_RETRY_INTERVAL);
         while !self.over.get() {
-            let work = self.work.notified();
-            let rebalances = self.io.now() >= next_rebalance;
+            let (work, now) = (self.work.notified(), self.io.now());
+            let rebalances = next_rebalance.is_some_and(|at| at <= now);
             if rebalances {
-                next_rebalance = self.io.now().after(REBALANCE_EVERY);
+                next_rebalance = self.config.rebalance_interval.map(|interval| now.after(interval));
+            }
+            if next_retry <= now {
+                next_retry = now.after(OFFLINE_REPLICA_RETRY_INTERVAL);
+                self.state.borrow_mut().ask_again();
             }
             match self.turn(rebalances).await {
                 Ok(()) => {}
@@ -194,7 +204,8 @@ impl Reign {
             }
             self.connect(&mut channels);
             self.mail.notify_all();
-            let _elapsed = self.io.timeout(next_rebalance.since(self.io.now()), work).await;
+            let next = next_rebalance.map_or(next_retry, |at| at.min(next_retry));
+            let _elapsed = self.io.timeout(next.since(self.io.now()), work).await;
         }
         self.over.set(true);
         self.mail.notify_all();
@@ -210,8 +221,7 @@ impl Reign {
             self.answer(ask).await?;
         }
         if rebalances {
-            self.state.borrow_mut().ask_again();
-            let changes = self.state.borrow().rebalance();
+            let changes = self.state.borrow().rebalance(self.config.imbalance_percent_max);
             self.write(changes).await?;
         }
         self.settle().await?;

@@ -21,10 +21,6 @@ use super::partition::{Broker, Brokers, Leadership, Partition};
 pub use moving::{Move, MoveRefusal};
 pub use request::{Election, alteration_response, refused_alteration};
 
-/// Partitions of a hundred that a broker may not lead although they prefer it (Kafka's
-/// `leader.imbalance.per.broker.percentage`).
-const IMBALANCE_PERCENT_MAX: usize = 10;
-
 /// One topic.
 #[derive(Clone, Debug, Default)]
 pub struct Topic {
@@ -333,9 +329,9 @@ impl State {
         }
     }
 
-    /// Gives partitions back to their preferred leaders, for each broker that leads too few of those that prefer it. As in
-    /// Kafka, not while any partition is being reassigned.
-    pub fn rebalance(&self) -> Vec<Change> {
+    /// Gives partitions back to their preferred leaders, for each broker that has lost more than `percent_max` of those that
+    /// prefer it. As in Kafka, not while any partition is being reassigned.
+    pub fn rebalance(&self, percent_max: usize) -> Vec<Change> {
         if self.moving.iter().any(|(topic, _)| !self.is_deleting(topic)) {
             return Vec::new();
         }
@@ -350,7 +346,7 @@ impl State {
             changes.extend(new.map(|new| Change { name, new, is_first: false, by_leader: false }));
         }
         let is_uneven =
-            |(all, elsewhere, _): &(usize, usize, Vec<Change>)| elsewhere * 100 > all * IMBALANCE_PERCENT_MAX;
+            |(all, elsewhere, _): &(usize, usize, Vec<Change>)| elsewhere * 100 > all * percent_max;
         wanted.into_values().filter(is_uneven).flat_map(|(_, _, changes)| changes).collect()
     }
 }

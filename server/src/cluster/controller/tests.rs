@@ -44,6 +44,8 @@ struct Rig {
     runner: SimRunner,
     zookeeper: Rc<SimulatedZooKeeper>,
     brokers: Vec<Rc<ServerShard>>,
+    /// What every broker has beside the rig's own.
+    settings: Vec<(&'static str, &'static str)>,
 }
 
 impl Drop for Rig {
@@ -54,9 +56,13 @@ impl Drop for Rig {
 
 impl Rig {
     fn new(mode: Mode) -> Rig {
+        Rig::with(mode, &[])
+    }
+
+    fn with(mode: Mode, settings: &[(&'static str, &'static str)]) -> Rig {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1 + BROKERS_MAX);
         let zookeeper = SimulatedZooKeeper::start(runner.io(0), ZOOKEEPER.parse().unwrap());
-        let mut rig = Rig { runner, zookeeper, brokers: Vec::new() };
+        let mut rig = Rig { runner, zookeeper, brokers: Vec::new(), settings: settings.to_vec() };
         rig.add_broker(mode);
         rig
     }
@@ -72,7 +78,8 @@ impl Rig {
             ("cluster.controller.enable", if id == 1 { "true" } else { "false" }),
             ("num.partitions", "3"),
         ];
-        let config = resolve(settings.into_iter().collect(), 1).unwrap().0;
+        let config =
+            resolve(settings.into_iter().chain(self.settings.iter().copied()).collect(), 1).unwrap().0;
         self.runner.world().make_dirs(&dir).unwrap();
         let identity = read_identity_with(&config, &[PathBuf::from(&dir)], |_| Ok(None)).unwrap();
         let standing = match mode {

@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use super::admin::{by_name, more};
 use super::*;
-use crate::bounds::{CONFIG_TEXT_BYTES_MAX, REBALANCE_EVERY, TOPIC_NODES_BYTES_MAX};
+use crate::bounds::{CONFIG_TEXT_BYTES_MAX, TOPIC_NODES_BYTES_MAX};
 use crate::cluster::node::{self, BrokerNode, PlanNode, StateNode, TopicNode, path};
 use crate::zookeeper::Op;
 
@@ -192,9 +192,7 @@ fn a_request_supersedes_a_reassignment_plan() {
 
 #[test]
 fn preferred_leaders_are_elected_on_a_plan_and_periodically() {
-    let mut rig = Rig::new(Mode::Cluster);
-    rig.write(&["t", "u"].map(|name| old_topic(name, &[2, 1], None)).concat());
-    rig.add_broker(Mode::Cluster);
+    let rig = imbalanced(&[]);
     let entries =
         r#"{"version":1,"partitions":[{"topic":"t","partition":0},{"topic":"unknown","partition":0}]}"#;
     rig.write(&[Op::create(path::PREFERRED_ELECTION, entries)]);
@@ -202,8 +200,56 @@ fn preferred_leaders_are_elected_on_a_plan_and_periodically() {
         (rig.leader("t"), rig.leader("u"), rig.data(path::PREFERRED_ELECTION)),
         (Some(2), Some(1), None)
     );
-    rig.runner.run_for(REBALANCE_EVERY).unwrap();
+    rig.runner.run_for(Duration::from_secs(300)).unwrap();
     assert_eq!(rig.leader("u"), Some(2));
+}
+
+/// Broker 1 leads `t` and `u`, which prefer broker 2. That one is in sync.
+fn imbalanced(settings: &[(&'static str, &'static str)]) -> Rig {
+    let mut rig = Rig::with(Mode::Cluster, settings);
+    rig.write(&["t", "u"].map(|name| old_topic(name, &[2, 1], None)).concat());
+    rig.add_broker(Mode::Cluster);
+    rig
+}
+
+#[test]
+fn the_automatic_rebalance_follows_its_settings() {
+    let often = ("leader.imbalance.check.interval.seconds", "20");
+    for (settings, seconds, leader) in [
+        (&[][..], 30, 1),
+        (&[often], 30, 2),
+        (&[often, ("leader.imbalance.per.broker.percentage", "99")], 30, 2),
+        (&[often, ("leader.imbalance.per.broker.percentage", "100")], 30, 1),
+        (&[often, ("auto.leader.rebalance.enable", "false")], 310, 1),
+    ] {
+        let rig = imbalanced(settings);
+        rig.runner.run_for(Duration::from_secs(seconds)).unwrap();
+        assert_eq!(rig.leader("t"), Some(leader), "{settings:?}");
+    }
+}
+
+#[test]
+fn a_new_controller_rebalances_without_waiting_for_the_interval() {
+    let rig = imbalanced(&[]);
+    rig.fail_over();
+    rig.settle();
+    assert_eq!(rig.leader("t"), Some(2));
+}
+
+#[test]
+fn a_deletion_mark_is_removed_and_its_topic_stays_if_deletion_is_disabled() {
+    let rig = Rig::with(Mode::Cluster, &[("delete.topic.enable", "false")]);
+    rig.create("t", 1);
+    let mark = [Op::create(path::delete_topic("t"), "")];
+    rig.write(&mark);
+    assert_eq!((rig.leader("t"), rig.data(&path::delete_topic("t"))), (Some(1), None));
+
+    rig.write_unnoticed(&mark);
+    let cluster = Rc::clone(rig.brokers[0].cluster.get().unwrap());
+    let existing = rig.runner.run(1, LIMIT, async move { cluster.existing_partitions("t").await });
+    assert_eq!(existing.unwrap().unwrap().len(), 1, "transaction markers are still owed to it");
+    rig.fail_over();
+    assert_eq!((rig.leader("t"), rig.data(&path::delete_topic("t"))), (Some(1), None));
 }
 
 #[test]

@@ -111,9 +111,9 @@ fn the_preferred_leader_takes_over_each_time_it_is_back_in_the_isr() {
         rig.start(&[1]);
         rig.run();
         assert_eq!(rig.elect(Election::Preferred), Err(ResponseError::PreferredLeaderNotAvailable));
-        assert_eq!(rig.state.rebalance(), []);
+        assert_eq!(rig.state.rebalance(10), []);
         rig.alter(&[2, 1]);
-        assert_eq!(rig.state.rebalance().len(), 1);
+        assert_eq!(rig.state.rebalance(10).len(), 1);
         assert_eq!((rig.elect(Election::Preferred), rig.led()), (Ok(()), (1, vec![2, 1])));
     }
 }
@@ -125,14 +125,14 @@ fn leaders_are_rebalanced_only_above_the_imbalance_ratio_and_without_reassignmen
     rig.alter(&[2, 1]);
     rig.create("u", &[&[1][..]; 8]);
     rig.run();
-    assert_eq!(rig.state.rebalance().len(), 1, "1 of 9");
+    assert_eq!(rig.state.rebalance(10).len(), 1, "1 of 9");
     let other = (Rc::from("u"), 0);
     rig.write_move(rig.state.reassign(&other, Some(&[1, 3])).unwrap());
-    assert_eq!(rig.state.rebalance(), []);
+    assert_eq!(rig.state.rebalance(10), []);
     rig.write_move(rig.state.reassign(&other, None).unwrap());
     rig.create("v", &[&[1]]);
     rig.run();
-    assert_eq!(rig.state.rebalance(), [], "1 of 10");
+    assert_eq!(rig.state.rebalance(10), [], "1 of 10");
 }
 
 #[test]
