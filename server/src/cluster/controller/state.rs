@@ -310,7 +310,8 @@ impl State {
     /// unless it has just led: then it has to know who does now.
     fn tell(&mut self, name: &Name, leader_before: Option<i32>, is_new: bool) {
         self.tell_metadata(name);
-        let Some(partition) = self.partition(name) else { return };
+        // A role would cancel the StopReplica that deletes the log.
+        let Some(partition) = self.partition(name).filter(|_| !self.is_deleting(&name.0)) else { return };
         let Some(leader) = partition.leadership.as_ref().map(|there| there.leader) else { return };
         for id in partition.assigned.replicas.clone() {
             let is_stopping = self.brokers.get(&id).is_some_and(|broker| broker.stopping);

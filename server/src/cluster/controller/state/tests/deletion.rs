@@ -65,3 +65,24 @@ fn a_topic_with_another_id_inherits_nothing() {
     rig.state.set_topic("t", Uuid::from_u128(201), [(0, partition)].into());
     assert_eq!((rig.settle(), rig.led(), rig.leader_epoch()), (1, (2, vec![2]), 0));
 }
+
+/// A role replaces the StopReplica that waits in a broker's outbox, and is then dropped because its topic is being deleted.
+#[test]
+fn nothing_that_repeats_a_role_cancels_a_deletion() {
+    let causes: [fn(&mut Rig); 4] = [
+        |rig| rig.state.tell_roles(2),
+        |rig| rig.state.ask_again(),
+        |rig| rig.create("t", &[&[2, 1]]),
+        |rig| {
+            let known = rig.state.partition(&name()).unwrap().leadership.clone().unwrap();
+            rig.state.reread(&name(), Some(Leadership { version: 7, ..known }));
+        },
+    ];
+    for (row, cause) in causes.into_iter().enumerate() {
+        let mut rig = deleting(&[1, 2]);
+        rig.state.set_served(2, &name(), false);
+        cause(&mut rig);
+        rig.run();
+        assert_eq!(rig.state.deleted(), [Rc::from("t")], "row {row}");
+    }
+}
