@@ -13,6 +13,8 @@ pub trait Catalog {
     fn config(&self) -> &BrokerConfig;
     /// The ids of the brokers that can get replicas.
     fn live_brokers(&self) -> Vec<i32>;
+    /// Whether a broker that is not live may register later.
+    fn is_cluster(&self) -> bool;
     fn summary(&self, topic: &str) -> Option<TopicSummary>;
     fn name_of(&self, id: Uuid) -> Option<String>;
 }
@@ -65,6 +67,10 @@ impl Catalog for MetadataImage {
 
     fn live_brokers(&self) -> Vec<i32> {
         vec![self.broker.id]
+    }
+
+    fn is_cluster(&self) -> bool {
+        false
     }
 
     fn summary(&self, topic: &str) -> Option<TopicSummary> {

@@ -1,8 +1,8 @@
 //! A topic about to be created: validated as Kafka does it, in both modes, and put into a standalone broker's records.
 //!
 //! Order and wording of the checks follow `ZkAdminManager.createTopics` and
-//! `AdminZkClient.validateTopicCreate` of Kafka 3.2.0, where several things are wrong at once; unknown
-//! brokers in an assignment, which it accepts and then never finishes, are refused as KRaft refuses them.
+//! `AdminZkClient.validateTopicCreate` of Kafka 3.2.0, where several things are wrong at once. In a cluster an assignment may name
+//! brokers that are down. A partition without any live replica, for which Kafka times out, is refused as KRaft refuses it.
 //! Pure: nothing is written here.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -187,7 +187,7 @@ pub fn validate(
     }
     check_topic_name(&spec.name).map_err(|message| CreationError::new(CreationFault::Name, message))?;
     check_collision(&spec.name, names)?;
-    let layout = spread.map_or_else(|| given(&spec.assignments, &brokers), Ok)?;
+    let layout = spread.map_or_else(|| given(&spec.assignments, &brokers, catalog.is_cluster()), Ok)?;
     let config = catalog.config().topic_config(&overrides);
     let config = config.map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
     Ok(NewTopic { layout, overrides, config })
@@ -275,7 +275,11 @@ fn check_collision(name: &str, names: &MetricNames) -> Result<(), CreationError>
     refuse(CreationFault::Name, message)
 }
 
-fn given(assignments: &[(i32, Vec<i32>)], brokers: &[i32]) -> Result<ReplicaLayout, CreationError> {
+fn given(
+    assignments: &[(i32, Vec<i32>)],
+    brokers: &[i32],
+    is_cluster: bool,
+) -> Result<ReplicaLayout, CreationError> {
     let fault = CreationFault::Assignment;
     let partitions: BTreeMap<i32, Vec<i32>> = assignments.iter().cloned().collect();
     if assignments.iter().any(|(_, replicas)| replicas.len() != assignments[0].1.len()) {
@@ -288,7 +292,9 @@ fn given(assignments: &[(i32, Vec<i32>)], brokers: &[i32]) -> Result<ReplicaLayo
         if replicas.is_empty() {
             return refuse(fault, "The manual partition assignment includes an empty replica list.");
         }
-        if let Some(unknown) = replicas.iter().find(|replica| !brokers.contains(replica)) {
+        let may_be_down = is_cluster && replicas.iter().any(|id| brokers.contains(id));
+        let is_acceptable = |id: i32| brokers.contains(&id) || may_be_down && id >= 0;
+        if let Some(unknown) = replicas.iter().find(|id| !is_acceptable(**id)) {
             let message = format!(
                 "The manual partition assignment includes broker {unknown}, but no such broker is registered."
             );
@@ -358,7 +364,7 @@ mod tests {
 
     #[test]
     fn an_assignment_is_ordered_by_partition() {
-        let layout = given(&[(1, vec![1, 2]), (0, vec![2, 1])], &[1, 2]);
+        let layout = given(&[(1, vec![1, 2]), (0, vec![2, 1])], &[1, 2], true);
         assert_eq!(layout, Ok(ReplicaLayout::Given(vec![vec![2, 1], vec![1, 2]])));
     }
 }

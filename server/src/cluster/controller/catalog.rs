@@ -23,6 +23,10 @@ impl Catalog for ClusterCatalog<'_> {
         self.state.brokers().keys().copied().collect()
     }
 
+    fn is_cluster(&self) -> bool {
+        true
+    }
+
     fn summary(&self, topic: &str) -> Option<TopicSummary> {
         let topic = self.state.topic(topic)?;
         let mut assignments = topic.partitions.values().map(|partition| &partition.assigned);

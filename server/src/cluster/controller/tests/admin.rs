@@ -106,6 +106,8 @@ fn creations() -> Vec<(Vec<CreatableTopic>, Vec<Expected>)> {
         assignment(&[(0, &[1, 1])], "Duplicate replica assignment found"),
         assignment(&[(0, &[])], "The manual partition assignment includes an empty replica list."),
         assignment(&[(0, &[8])], "The manual partition assignment includes broker 8"),
+        assignment(&[(0, &[1, -1])], "The manual partition assignment includes broker -1"),
+        assignment(&[(0, &[1, 8]), (1, &[8, 9])], "The manual partition assignment includes broker 8"),
         (vec![topic("x", 1, 1), topic("x", 2, 1)], vec![refused(InvalidRequest, "Found multiple entries")]),
         (
             vec![topic("c.d", 1, 1), topic("c_d", 1, 1)],
@@ -268,4 +270,20 @@ fn a_request_sees_the_result_of_the_one_before_even_without_a_timeout() {
             [0, InvalidTopicException.code(), 0, InvalidPartitions.code(), 0, UnknownTopicOrPartition.code()];
         assert_eq!(found, expected, "{mode:?}");
     });
+}
+
+#[test]
+fn only_a_cluster_takes_an_assignment_with_a_broker_that_is_down() {
+    let create = |rig: &Rig| {
+        let request = CreateTopicsRequest::default().with_topics(vec![assigned("x", &[(0, &[2, 1])])]);
+        rig.ask(7, request).topics[0].error_code
+    };
+    assert_eq!(create(&Rig::new(Mode::Standalone)), InvalidReplicaAssignment.code());
+    let mut rig = Rig::new(Mode::Cluster);
+    let isr = |rig: &Rig| {
+        rig.brokers[0].metadata.image().topic("x").unwrap().state(0).unwrap().placement.isr.clone()
+    };
+    assert_eq!((create(&rig), isr(&rig)), (0, vec![1]));
+    rig.add_broker(Mode::Cluster);
+    assert_eq!(isr(&rig), [1, 2]);
 }
