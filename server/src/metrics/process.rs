@@ -1,10 +1,8 @@
-//! What the kernel knows of this process and its disks.
+//! What the kernel knows of this process.
 
-use std::path::Path;
 use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::statvfs::statvfs;
 use nix::sys::time::TimeValLike;
 
 /// Memory that the process has, bytes.
@@ -25,12 +23,6 @@ pub(super) fn cpu_time() -> Option<Duration> {
     Some(Duration::from_micros(u64::try_from(micros).ok()?))
 }
 
-/// Free and all bytes of the file system that `dir` is on.
-pub(super) fn disk_space(dir: &Path) -> Option<(u64, u64)> {
-    let space = statvfs(dir).ok()?;
-    Some((space.blocks_available() * space.fragment_size(), space.blocks() * space.fragment_size()))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -40,7 +32,5 @@ mod tests {
         assert_eq!(of_status("VmHWM:\t  9 kB\nVmRSS:\t    7 kB\n"), Some(7168));
         assert_eq!(of_status("Threads:\t1\n"), None);
         assert!(resident_bytes().is_some_and(|bytes| bytes > 0) && cpu_time().is_some());
-        let (free, total) = disk_space(Path::new("/")).unwrap();
-        assert!(free <= total && total > 0);
     }
 }

@@ -49,6 +49,8 @@ pub(super) struct Directory {
     /// Why it takes no more records.
     pub failure: Option<String>,
     pub awaited_writes: Durations,
+    /// Free and total bytes at the last measurement.
+    pub space: Option<(u64, u64)>,
 }
 
 /// A log.
@@ -115,6 +117,7 @@ fn directories(shard: &ServerShard) -> Vec<Directory> {
         path: volume.dir().to_path_buf(),
         failure: volume.failure().map(|failure| failure.to_string()),
         awaited_writes: volume.room.awaited_writes.read(),
+        space: volume.room.space(),
     };
     shard.storage.volumes().iter().map(directory).collect()
 }

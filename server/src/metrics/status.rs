@@ -56,7 +56,7 @@ fn broker(view: &View<'_>) -> Value {
     })
 }
 
-/// What `/readyz` and `/healthz` say, and what is wrong with replicas, which no restart mends.
+/// What `/readyz` and `/healthz` say, and what is wrong with replicas, which no restart fixes.
 fn complaints(view: &View<'_>) -> Vec<String> {
     let Replicas { under_replicated, under_minimum, offline, .. } = Replicas::of(&view.image);
     let partitions = [

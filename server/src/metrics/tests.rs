@@ -181,6 +181,17 @@ fn a_broker_that_no_controller_reaches_is_alive_and_not_ready() {
     assert_eq!(value(&parse(&respond(&source, "/metrics").body), "thalweg_ready", &[]), Some(0.0));
 }
 
+/// Asking the file system itself would block every scrape while one of them hangs.
+#[test]
+fn disk_space_is_what_a_shard_has_measured() {
+    let (rig, source) = source();
+    let dir = rig.shard.config.log_dirs[0].display().to_string();
+    let (_, simulated) = rig.shard.io.driver().disk_space("/data".as_ref()).unwrap();
+    let families = parse(&respond(&source, "/metrics").body);
+    let size = value(&families, "thalweg_disk_size_bytes", &[("directory", &dir)]);
+    assert_eq!(size.map(|size| size.to_string()), Some(simulated.to_string()));
+}
+
 #[test]
 fn a_directory_that_failed_or_did_not_open_is_named() {
     let image = MetadataImage::sample(1, &[("log.dirs", "/good,/bad,/missing")]);
@@ -188,6 +199,7 @@ fn a_directory_that_failed_or_did_not_open_is_named() {
         path: path.into(),
         failure: failure.map(str::to_owned),
         awaited_writes: Durations::default(),
+        space: None,
     };
     let directories = vec![directory("/good", None), directory("/bad", Some("sync: EIO"))];
     let shard = ShardMetrics::default();

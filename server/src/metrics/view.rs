@@ -1,4 +1,6 @@
-//! A broker as it is at one moment, put together from its shards, its metadata and the kernel.
+//! A broker as it is at one moment, put together from its shards and its metadata.
+//!
+//! Invariant: nothing here touches a log directory, so a file system that hangs does not block a scrape or a health probe.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
@@ -10,9 +12,9 @@ use thalweg_engine::log::Traffic;
 use thalweg_engine::meter::Durations;
 use uuid::Uuid;
 
+use super::ShardMetrics;
 use super::question::Answer;
 use super::sample::Sample;
-use super::{ShardMetrics, process};
 use crate::api::{APIS, Api};
 use crate::bounds::SAMPLE_PATIENCE;
 use crate::metadata::{Metadata, MetadataImage};
@@ -49,7 +51,7 @@ pub(super) struct ApiRequests {
 pub(super) struct Directory<'a> {
     pub failure: Option<&'a str>,
     pub awaited_writes: Durations,
-    /// Free and in all, bytes.
+    /// Free and total bytes, as a shard last measured them.
     pub space: Option<(u64, u64)>,
 }
 
@@ -103,10 +105,9 @@ impl View<'_> {
 
     /// Every configured log directory. One that no shard has did not open.
     pub fn directories(&self) -> BTreeMap<&Path, Directory<'_>> {
-        let empty = |dir| (dir, Directory { space: process::disk_space(dir), ..Directory::default() });
         let config = &self.image.config;
         let mut all: BTreeMap<&Path, Directory<'_>> =
-            config.log_dirs.iter().map(|dir| empty(dir.as_path())).collect();
+            config.log_dirs.iter().map(|dir| (dir.as_path(), Directory::default())).collect();
         for sample in self.samples() {
             for (path, directory) in &mut all {
                 let part = sample.directories.iter().find(|part| part.path == *path);
@@ -115,6 +116,7 @@ impl View<'_> {
                     None => Some("it could not be opened at the start"),
                 };
                 directory.failure = directory.failure.or(failure);
+                directory.space = directory.space.or(part.and_then(|part| part.space));
                 directory.awaited_writes += part.map(|part| part.awaited_writes).unwrap_or_default();
             }
         }
