@@ -10,8 +10,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use thalweg_security::Protocol;
 use thalweg_security::client::{Security, Stream};
+use thalweg_security::{Protocol, placeholder};
 
 use crate::wire::encode::CLIENT_ID;
 
@@ -33,9 +33,11 @@ impl Access {
         let failed = |why: &dyn std::fmt::Display| format!("--command-config {}: {why}", path.display());
         let bytes = std::fs::read(path).map_err(|error| failed(&error))?;
         let found = thalweg_properties::decode(&bytes).map_err(|error| failed(&error))?;
-        let settings: BTreeMap<_, _> =
+        let mut settings: BTreeMap<_, _> =
             found.into_iter().map(|setting| (setting.key, setting.value)).collect();
-        let security = Security::of(&settings).map_err(|error| failed(&error))?;
+        let resolved = placeholder::resolve(&mut settings).map_err(|error| failed(&error))?;
+        let security =
+            Security::of(&settings).map_err(|error| failed(&resolved.redact(&error.to_string())))?;
         Ok(Access { security, ..Access::default() })
     }
 
@@ -99,6 +101,8 @@ mod tests {
         std::fs::write(&path, "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\n").unwrap();
         let error = Access::of(Some(&path)).unwrap_err();
         assert!(error.contains("client.properties") && error.contains("sasl.jaas.config"), "{error}");
+        std::fs::write(&path, "ssl.key.password=${file:/secrets:key}\n").unwrap();
+        assert!(Access::of(Some(&path)).unwrap_err().contains("config.providers"));
         assert_eq!(Access::of(None).unwrap().protocol(), Protocol::Plaintext);
     }
 }

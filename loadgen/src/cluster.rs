@@ -155,7 +155,7 @@ impl<'a> Cluster<'a> {
             return Ok(address);
         }
         let mut last = None;
-        for name in self.bootstrap.split(',') {
+        for name in self.bootstrap.split(',').filter(|name| !name.trim().is_empty()) {
             match self.resolve(name.trim()).and_then(|a| self.connect(&a, name)) {
                 Ok((address, stream)) => {
                     self.connections.insert(address, stream);

@@ -9,9 +9,11 @@
 pub mod client;
 pub mod digest_md5;
 pub mod jaas;
+pub mod java_options;
 mod jks;
 pub mod keystore;
 pub mod place;
+pub mod placeholder;
 mod protocol;
 pub mod records;
 pub mod scram;
@@ -70,6 +72,7 @@ pub fn parse(bytes: &[u8]) {
     }
     if let Ok(text) = std::str::from_utf8(bytes) {
         let _options = jaas::module(text, None);
+        placeholder::parse(text);
         let written = scram::Credential::parse(text).map(|credential| credential.write());
         assert!(written.is_none_or(|written| scram::Credential::parse(&written).is_some()));
     }

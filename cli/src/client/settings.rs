@@ -6,6 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use thalweg_security::client::{Security, SettingError};
+use thalweg_security::placeholder;
 
 use crate::java;
 
@@ -74,25 +75,29 @@ impl Settings {
     pub fn from_properties(
         properties: impl IntoIterator<Item = (String, String)>,
     ) -> Result<Settings, SettingsError> {
-        let mut settings = Settings { properties: properties.into_iter().collect(), ..Settings::default() };
-        let given = settings.properties.clone();
+        let mut given = properties.into_iter().collect();
+        let invalid = |message| SettingError::Invalid(message);
+        let resolved = placeholder::resolve(&mut given).map_err(|error| invalid(error.to_string()))?;
+        let mut settings = Settings { properties: given.clone(), ..Settings::default() };
         for (key, value) in &given {
+            let millis = || millis(key, value, resolved.written(key).unwrap_or(value));
             match key.as_str() {
                 "client.id" => settings.client_id.clone_from(value),
-                "request.timeout.ms" => settings.request_timeout = millis(key, value)?,
-                "default.api.timeout.ms" => settings.api_timeout = millis(key, value)?,
-                "retry.backoff.ms" => settings.retry_backoff = millis(key, value)?,
-                "socket.connection.setup.timeout.ms" => settings.connect_timeout = millis(key, value)?,
+                "request.timeout.ms" => settings.request_timeout = millis()?,
+                "default.api.timeout.ms" => settings.api_timeout = millis()?,
+                "retry.backoff.ms" => settings.retry_backoff = millis()?,
+                "socket.connection.setup.timeout.ms" => settings.connect_timeout = millis()?,
                 _ => {}
             }
         }
-        settings.security = Security::of(&given)?;
+        settings.security =
+            Security::of(&given).map_err(|error| invalid(resolved.redact(&error.to_string())))?;
         Ok(settings)
     }
 }
 
-fn millis(key: &str, value: &str) -> Result<Duration, SettingsError> {
-    let no_number = || SettingsError::NoNumber { key: key.to_owned(), value: value.to_owned() };
+fn millis(key: &str, value: &str, written: &str) -> Result<Duration, SettingsError> {
+    let no_number = || SettingsError::NoNumber { key: key.to_owned(), value: written.to_owned() };
     let millis: u32 =
         value.trim().parse().ok().filter(|millis| *millis <= i32::MAX as u32).ok_or_else(no_number)?;
     Ok(Duration::from_millis(u64::from(millis)))
@@ -107,6 +112,22 @@ mod tests {
         let path = dir.path().join("client.properties");
         std::fs::write(&path, text).unwrap();
         Settings::load(&path)
+    }
+
+    #[test]
+    fn placeholders_are_resolved_and_their_text_is_in_no_error() {
+        let with = |key: &str| {
+            from(&format!(
+                "config.providers=env\nconfig.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n\
+                 {key}=${{env:CARGO_PKG_NAME}}\n"
+            ))
+        };
+        assert_eq!(with("client.id").unwrap().client_id, env!("CARGO_PKG_NAME"));
+        for key in ["request.timeout.ms", "security.protocol"] {
+            let error = with(key).unwrap_err().to_string();
+            assert!(error.contains("${env:") && !error.contains(env!("CARGO_PKG_NAME")), "{error}");
+        }
+        assert!(from("client.id=${env:PATH}").unwrap_err().to_string().contains("config.providers"));
     }
 
     #[test]

@@ -5,10 +5,11 @@
 mod disk;
 mod host;
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
-use thalweg_engine::format::java_properties::{self, Property};
+use thalweg_security::placeholder;
 
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, text};
@@ -72,19 +73,24 @@ fn split(dirs: &str) -> Vec<PathBuf> {
     dirs.split(',').map(str::trim).filter(|dir| !dir.is_empty()).map(PathBuf::from).collect()
 }
 
+/// The keys that the checks depend on.
+const KEYS: [&str; 3] = ["log.dirs", "log.dir", "tls.kernel.enable"];
+
 /// A server's configuration, as it reads it.
-struct Config(Vec<Property>);
+struct Config(BTreeMap<String, String>);
 
 impl Config {
     fn read(file: &Path) -> Result<Config, Failure> {
         let failed = |error: &dyn std::fmt::Display| Failure::message(format!("{}: {error}", file.display()));
-        let bytes = std::fs::read(file).map_err(|error| failed(&error))?;
-        java_properties::decode(&bytes).map(Config).map_err(|error| failed(&error))
+        let mut settings = crate::java::properties(file).map_err(|error| failed(&error))?;
+        // Whoever runs this may have no access to the server's secrets.
+        settings.retain(|key, _| KEYS.contains(&key.as_str()) || placeholder::is_key(key));
+        placeholder::resolve(&mut settings).map_err(|error| failed(&error))?;
+        Ok(Config(settings))
     }
 
     fn value(&self, key: &str) -> Option<&str> {
-        let set = self.0.iter().rev().find(|property| property.key == key);
-        set.map(|property| property.value.trim()).filter(|value| !value.is_empty())
+        self.0.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
     }
 
     fn log_dirs(&self) -> Vec<PathBuf> {

@@ -16,6 +16,7 @@ use rdkafka::error::KafkaError;
 use rdkafka::producer::{BaseProducer, Producer, ProducerContext};
 use thalweg_security::Protocol;
 use thalweg_security::client::{Security, is_key};
+use thalweg_security::placeholder::{self, Resolved};
 
 use super::log::{self, Level};
 use super::relay::{self, Route};
@@ -79,6 +80,7 @@ impl Key {
 pub struct Translated {
     pub client: ClientConfig,
     pub given: Properties,
+    resolved: Resolved,
     security: Security,
     table: &'static [&'static [Key]],
 }
@@ -136,21 +138,29 @@ impl Properties {
     ///
     /// # Errors
     /// In the words of the Java client where it would refuse too.
-    pub fn translate(self, client: &str, table: &'static [&'static [Key]]) -> Result<Translated, Failure> {
+    pub fn translate(
+        mut self,
+        client: &str,
+        table: &'static [&'static [Key]],
+    ) -> Result<Translated, Failure> {
+        let resolved = placeholder::resolve(&mut self.0).map_err(|error| {
+            Failure::message(format!("org.apache.kafka.common.config.ConfigException: {error}"))
+        })?;
+        let failed = |message: String| Failure::message(resolved.redact(&message));
         let mut config = ClientConfig::new();
         // Below its errors there is one thing to tell: see [`log::pass_on`].
         config.set_log_level(RDKafkaLogLevel::Info);
         for key in table.iter().copied().flatten() {
             let Some(value) = self.get(key.name).map(str::trim).or(key.default) else { continue };
-            key.kind.check(key.name, value).map_err(Failure::message)?;
-            key.apply(value, &mut config).map_err(Failure::message)?;
+            key.kind.check(key.name, value).map_err(failed)?;
+            key.apply(value, &mut config).map_err(failed)?;
         }
         for (name, value) in self.iter() {
-            if find(table, name).is_none() && !is_key(name) {
-                unknown(client, name, value)?;
+            if find(table, name).is_none() && !is_key(name) && !placeholder::is_key(name) {
+                unknown(client, name, resolved.written(name).unwrap_or(value))?;
             }
         }
-        Ok(Translated { client: config, given: self, security: Security::default(), table })
+        Ok(Translated { client: config, given: self, resolved, security: Security::default(), table })
     }
 }
 
@@ -254,6 +264,7 @@ impl Translated {
     pub fn secure(&mut self, side: &str) -> Result<(), Failure> {
         let security = Security::of(&self.given.0);
         self.security = security.map_err(|error| {
+            let error = self.resolved.redact(&error.to_string());
             unconstructed(side, &format!("org.apache.kafka.common.config.ConfigException: {error}"))
         })?;
         if self.is_relayed() {
@@ -313,6 +324,7 @@ impl Translated {
     pub fn check_servers(&self, side: &str) -> Result<(), Failure> {
         let Some(servers) = self.given.get("bootstrap.servers") else { return Ok(()) };
         let misconfigured = |why: String| {
+            let why = self.resolved.redact(&why);
             unconstructed(side, &format!("org.apache.kafka.common.config.ConfigException: {why}"))
         };
         let servers = parse_bootstrap(servers).map_err(misconfigured)?;
@@ -463,6 +475,15 @@ mod tests {
         assert!(secured.secure("producer").unwrap_err().text().contains("/no/where"));
         assert!(translate(&["metric.reporters="]).is_ok());
         assert!(translate(&["no.such.key=1"]).is_ok());
+    }
+
+    #[test]
+    fn placeholders_are_resolved() {
+        let class = "config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider";
+        let id = "client.id=${env:CARGO_PKG_NAME}";
+        let translated = translate(&["config.providers=env", class, id]).unwrap();
+        assert_eq!(translated.client.get("client.id"), Some(env!("CARGO_PKG_NAME")));
+        assert!(translate(&[id]).unwrap_err().contains("config.providers"));
     }
 
     #[test]

@@ -152,7 +152,7 @@ fn settings<'a>(config: &'a BrokerConfig, name: &str) -> [(ConfigSource, Option<
         (ConfigSource::DynamicDefaultBroker, config.dynamic.cluster.get(name).map(String::as_str)),
         (
             ConfigSource::StaticBroker,
-            config.properties.get(name).or_else(|| config.properties.get(twin(name)?)),
+            config.properties.described(name).or_else(|| config.properties.get(twin(name)?)),
         ),
     ]
 }

@@ -11,7 +11,25 @@ use super::value::trim;
 pub(super) fn doubts(properties: &Properties) -> impl Iterator<Item = String> {
     let is_shown = |name: &str| broker_keys::find(name).is_some_and(|key| !key.is_sensitive());
     let known = properties.iter().filter(move |(name, _)| is_shown(name));
-    known.filter_map(|(name, value)| doubt(trim(value)).map(|doubt| format!("{name}: {doubt}")))
+    let doubts = known.filter_map(|(name, _)| {
+        doubt(trim(properties.written(name)?)).map(|doubt| format!("{name}: {doubt}"))
+    });
+    let templated = properties.iter().filter(|(name, _)| {
+        !name.ends_with("ssl.principal.mapping.rules")
+            && properties.written(name).is_some_and(has_shell_variable)
+    });
+    doubts.chain(templated.map(|(name, _)| {
+        format!(
+            "{}: ${{NAME}} is used as literal text, as in Kafka. For an environment variable, write ${{env:NAME}} and declare \
+             the provider in config.providers",
+            name.escape_debug()
+        )
+    }))
+}
+
+fn has_shell_variable(value: &str) -> bool {
+    let mut names = value.split("${").skip(1).filter_map(|rest| rest.split_once('}'));
+    names.any(|(name, _)| !name.contains(':'))
 }
 
 fn doubt(value: &str) -> Option<String> {
@@ -52,6 +70,15 @@ mod tests {
         assert!(
             found[1].starts_with("log.dirs: ") && found[1].ends_with("write /data/citt\\u00E0"),
             "{found:?}"
+        );
+    }
+
+    #[test]
+    fn a_variable_that_no_template_has_filled_in_is_reported_without_the_value() {
+        let found =
+            of(&[("ssl.key.password", "a${HUNTER}"), ("ssl.principal.mapping.rules", "RULE:(?<a>.*)/${a}/")]);
+        assert!(
+            matches!(&found[..], [one] if one.starts_with("ssl.key.password") && !one.contains("HUNTER"))
         );
     }
 

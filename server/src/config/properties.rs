@@ -5,11 +5,24 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use thalweg_engine::format::java_properties::{self, Malformed};
+use thalweg_security::placeholder::{PlaceholderError, Providers, Resolved};
+
+use super::key::{Check, Kind};
 
 /// Keys and values as they were written. Sorted, so that every message about them is stable.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub struct Properties {
     values: BTreeMap<String, String>,
+    /// The config providers that placeholders were resolved with.
+    providers: Providers,
+    resolved: Resolved,
+}
+
+/// Keys only, since values include passwords.
+impl std::fmt::Debug for Properties {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.values.keys()).finish()
+    }
 }
 
 /// Why no properties could be read.
@@ -33,7 +46,7 @@ impl Properties {
             std::fs::read(path).map_err(|source| PropertiesError::Open { path: path.to_owned(), source })?;
         let found = java_properties::decode(&bytes)
             .map_err(|source| PropertiesError::Syntax { path: path.to_owned(), source })?;
-        Ok(Properties { values: found.into_iter().map(|setting| (setting.key, setting.value)).collect() })
+        Ok(found.iter().map(|setting| (setting.key.as_str(), setting.value.as_str())).collect())
     }
 
     /// Applies one `--override`.
@@ -50,7 +63,42 @@ impl Properties {
         }
     }
 
+    /// Replaces the placeholders of config providers (KIP-421) in the values that were set since the last call. It blocks while it
+    /// reads the files that they name, and reads nothing if there is no placeholder and no new allowlist.
+    ///
+    /// Once the providers have an allowlist, later `config.providers` keys are ignored, so that a dynamic setting cannot lift it.
+    ///
+    /// # Errors
+    /// For a provider that cannot be set up, or a placeholder that cannot be resolved.
+    pub fn resolve_placeholders(mut self) -> Result<Properties, PlaceholderError> {
+        if !self.providers.have_allowlist() {
+            self.providers = Providers::of(&self.values)?;
+        }
+        self.providers.resolve(&mut self.values, &mut self.resolved)?;
+        Ok(self)
+    }
+
+    /// `message` with placeholders in place of the text that providers have supplied.
+    pub fn redact(&self, message: &str) -> String {
+        self.resolved.redact(message)
+    }
+
+    /// The value before its placeholders were resolved.
+    pub fn written(&self, key: &str) -> Option<&str> {
+        self.resolved.written(key).or_else(|| self.get(key))
+    }
+
+    /// The value for a description. Free text keeps its placeholders, since it may be a secret; a number, a flag or a choice cannot.
+    pub fn described(&self, name: &str) -> Option<&str> {
+        let is_text = super::broker_key(name).is_none_or(|key| {
+            matches!(key.kind, Kind::String | Kind::List | Kind::Class | Kind::Password)
+                && key.check == Check::Any
+        });
+        if is_text { self.written(name) } else { self.get(name) }
+    }
+
     pub fn set(&mut self, key: String, value: String) {
+        self.resolved.forget(&key);
         self.values.insert(key, value);
     }
 
@@ -67,13 +115,14 @@ impl Properties {
 impl<'a> FromIterator<(&'a str, &'a str)> for Properties {
     fn from_iter<I: IntoIterator<Item = (&'a str, &'a str)>>(settings: I) -> Properties {
         let owned = |(key, value): (&str, &str)| (key.to_owned(), value.to_owned());
-        Properties { values: settings.into_iter().map(owned).collect() }
+        Properties { values: settings.into_iter().map(owned).collect(), ..Properties::default() }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::{describe_broker, resolve};
 
     fn load(text: &str) -> Properties {
         try_load(text).unwrap()
@@ -104,6 +153,62 @@ mod tests {
         assert_eq!(properties.get("listeners"), Some("PLAINTEXT://:9092?a=b"));
         assert!(properties.apply_override("broker.id").is_err());
         assert!(properties.apply_override("=3").is_err());
+    }
+
+    const ENV: [(&str, &str); 2] = [
+        ("config.providers", "env"),
+        ("config.providers.env.class", "org.apache.kafka.common.config.provider.EnvVarConfigProvider"),
+    ];
+    /// Cargo sets it for tests.
+    const PLACEHOLDER: &str = "${env:CARGO_PKG_NAME}";
+    const SECRET: &str = env!("CARGO_PKG_NAME");
+
+    fn with_env(settings: &[(&str, &str)]) -> Properties {
+        ENV.iter().chain(settings).copied().collect()
+    }
+
+    #[test]
+    fn a_provided_value_is_used_and_not_described() {
+        let keys = ["delegation.token.secret.key", "broker.rack"];
+        let (config, warnings) = resolve(with_env(&keys.map(|key| (key, PLACEHOLDER))), 1).unwrap();
+        assert!(warnings.is_empty(), "{warnings:?}");
+        assert_eq!(config.delegation.as_ref().unwrap().secret.0, SECRET);
+        assert_eq!(config.rack.as_deref(), Some(SECRET));
+        let described = format!("{:?} {:?}", describe_broker(&config, 0), config.properties);
+        assert!(described.contains(PLACEHOLDER) && !described.contains(SECRET));
+    }
+
+    #[test]
+    fn a_provided_value_is_in_no_error_or_warning() {
+        for key in ["num.partitions", "listeners", "authorizer.class.name"] {
+            let error = resolve(with_env(&[(key, PLACEHOLDER)]), 1).unwrap_err().to_string();
+            assert!(error.contains(PLACEHOLDER) && !error.contains(SECRET), "{error}");
+        }
+        let (_, warnings) = resolve(with_env(&[("replica.selector.class", PLACEHOLDER)]), 1).unwrap();
+        assert!(warnings[0].contains(PLACEHOLDER) && !warnings[0].contains(SECRET), "{warnings:?}");
+    }
+
+    #[test]
+    fn a_placeholder_without_its_provider_stops_the_start() {
+        let settings = [("delegation.token.secret.key", PLACEHOLDER)];
+        let error = resolve(settings.into_iter().collect(), 1).unwrap_err().to_string();
+        assert!(
+            error.contains("delegation.token.secret.key") && error.contains("config.providers"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn later_values_are_resolved_within_the_first_allowlist() {
+        const ALLOWLIST: &str = "config.providers.env.param.allowlist.pattern";
+        let mut properties =
+            with_env(&[(ALLOWLIST, "CARGO_.*"), ("a", PLACEHOLDER)]).resolve_placeholders().unwrap();
+        properties.set("a".to_owned(), format!("new {PLACEHOLDER}"));
+        let mut properties = properties.resolve_placeholders().unwrap();
+        assert_eq!(properties.get("a"), Some(format!("new {SECRET}").as_str()));
+        properties.set(ALLOWLIST.to_owned(), ".*".to_owned());
+        properties.set("b".to_owned(), "${env:PATH}".to_owned());
+        assert!(properties.resolve_placeholders().unwrap_err().to_string().contains("allowlist.pattern"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_engine::clean::CleanerOptions;
+use thalweg_security::placeholder::{self, PlaceholderError};
 
 use super::doubt::doubts;
 use super::dynamic::{DynamicConfig, is_dynamic};
@@ -34,6 +35,18 @@ pub enum ConfigError {
     /// Values that are fine alone and not together.
     #[error("{0}")]
     Conflict(String),
+    #[error(transparent)]
+    Placeholder(#[from] PlaceholderError),
+}
+
+impl ConfigError {
+    /// This error without the text that config providers have supplied to `properties`.
+    #[must_use]
+    pub fn redacted(self, properties: &Properties) -> ConfigError {
+        let message = self.to_string();
+        let redacted = properties.redact(&message);
+        if redacted == message { self } else { ConfigError::Conflict(redacted) }
+    }
 }
 
 /// Kafka's selector that sends consumers to a replica in their rack.
@@ -45,7 +58,13 @@ const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelect
 /// # Errors
 /// The first value that is not allowed.
 pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
-    let warnings = warnings(&properties);
+    let properties = properties.resolve_placeholders()?;
+    let warnings = warnings(&properties).iter().map(|line| properties.redact(line)).collect();
+    let config = broker_config(properties.clone(), cores).map_err(|error| error.redacted(&properties))?;
+    Ok((config, warnings))
+}
+
+fn broker_config(properties: Properties, cores: usize) -> Result<BrokerConfig, ConfigError> {
     // As Kafka does, also those that nothing reads with these settings.
     for (name, text) in properties.iter() {
         if let Some(key) = broker_keys::find(name).or_else(|| unsupported_keys::find(name)) {
@@ -121,7 +140,7 @@ pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Ve
     };
     let config = BrokerConfig { properties, ..config };
     quorum::check(&config)?;
-    Ok((config, warnings))
+    Ok(config)
 }
 
 /// `config` with the values that `properties` have for the keys that can change while the server runs.
@@ -462,7 +481,7 @@ fn retention_ms(reader: &Reader<'_>) -> Result<Option<Value>, ConfigError> {
 fn warnings(properties: &Properties) -> Vec<String> {
     let mut lines = Vec::new();
     let mut unsupported: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (name, _) in properties.iter() {
+    for (name, _) in properties.iter().filter(|(name, _)| !placeholder::is_key(name)) {
         let key = listener::key_of_all(name).unwrap_or(name);
         match (broker_keys::find(key), unsupported_keys::find(key)) {
             (Some(_), _) => {}
