@@ -100,11 +100,11 @@ pub(super) struct Directory {
 pub(super) struct Checkpoints {
     base: Option<Checkpoint>,
     partitions: HashMap<PartitionId, PartitionCheckpoint>,
-    needed: HashMap<ShardId, [u64; 2]>,
+    pub needed: HashMap<ShardId, [u64; 2]>,
     /// Shards whose running checkpoint is damaged: their segments are looked through instead.
     damaged: Vec<ShardId>,
     base_damaged: bool,
-    clean: bool,
+    pub clean: bool,
     /// Partitions that only the base has, although every shard has stopped cleanly since: they were removed, or
     /// refused.
     outdated: HashSet<PartitionId>,
@@ -270,7 +270,7 @@ impl Directory {
             None => self.adopt(&mut seed, &on_disk, marked).await?,
         }
         if is_refused {
-            seed.corruption = Some(self.reason_of_refusal(&path).await?);
+            seed.corruption = Some(reason_of_refusal(&self.io, &path).await?);
             self.refused_before.insert(id);
         }
         self.leader_epoch = self.leader_epoch.max(seed.epochs.latest().unwrap_or(-1));
@@ -466,20 +466,20 @@ impl Directory {
         seed.log_start =
             stored.log_start.max(seed.segments.first().map_or(synced.segment, |first| first.base_offset));
     }
+}
 
-    async fn reason_of_refusal(&self, path: &Path) -> Result<Corruption, IoFailure> {
-        let mark = path.join(REFUSED_MARK);
-        let reason = read_file(&self.io, &mark).await?.unwrap_or_default();
-        let what = format!(
-            "refused by an earlier start: {}; remove this file to serve what its segments prove",
-            String::from_utf8_lossy(&reason).trim()
-        );
-        Ok(Corruption { path: mark, position: 0, offset: -1, what })
-    }
+pub(super) async fn reason_of_refusal(io: &Io, path: &Path) -> Result<Corruption, IoFailure> {
+    let mark = path.join(REFUSED_MARK);
+    let reason = read_file(io, &mark).await?.unwrap_or_default();
+    let what = format!(
+        "refused by an earlier start: {}; remove this file to serve what its segments prove",
+        String::from_utf8_lossy(&reason).trim()
+    );
+    Ok(Corruption { path: mark, position: 0, offset: -1, what })
 }
 
 impl Checkpoints {
-    async fn read(io: &Io, dir: &Path, entries: &[DirEntry]) -> Result<Checkpoints, IoFailure> {
+    pub async fn read(io: &Io, dir: &Path, entries: &[DirEntry]) -> Result<Checkpoints, IoFailure> {
         let mut all = Checkpoints {
             base: None,
             partitions: HashMap::new(),
@@ -531,6 +531,12 @@ impl Checkpoints {
 
     pub fn knows(&self, partition: PartitionId) -> bool {
         self.partitions.contains_key(&partition)
+    }
+
+    /// The base, and what is stored of a partition. None if a checkpoint is damaged, or the partition's is not the latest word.
+    pub fn trusted(&self, id: PartitionId) -> Option<(&Checkpoint, &PartitionCheckpoint)> {
+        let is_trusted = !self.base_damaged && self.damaged.is_empty() && !self.outdated.contains(&id);
+        self.base.as_ref().zip(self.partitions.get(&id)).filter(|_| is_trusted)
     }
 
     fn is_absent(&self) -> bool {
@@ -596,7 +602,7 @@ pub(super) fn list(io: &Io, path: &Path) -> Result<Vec<DirEntry>, IoFailure> {
 }
 
 /// The `.log` files of a partition by base offset, with their file sizes.
-fn segments_on_disk(files: &[DirEntry]) -> Vec<SegmentSeed> {
+pub(super) fn segments_on_disk(files: &[DirEntry]) -> Vec<SegmentSeed> {
     let segment = |entry: &DirEntry| {
         let file = SegmentFile::parse(&entry.name)?;
         let is_log = file.kind == SegmentFileKind::Log && file.stage == FileStage::Live;

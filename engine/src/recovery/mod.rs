@@ -10,6 +10,7 @@ mod adopt;
 mod directory;
 mod journals;
 mod leading;
+pub mod preview;
 mod relocation;
 mod replacement;
 mod rest;
@@ -95,7 +96,7 @@ pub struct Recovered {
 /// Recovers all directories.
 ///
 /// # Errors
-/// When no directory can be used. One that fails is reported and left out.
+/// When a partition is in two directories, or no directory can be used. One that fails is reported and left out.
 pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, StartError> {
     let mut report = RecoveryReport { clean: true, ..RecoveryReport::default() };
     let mut directories = Vec::new();
@@ -104,18 +105,25 @@ pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, St
     }
     let is_left_out = |dir: &&PathBuf| options.failed_dirs.iter().any(|(failed, _)| failed == *dir);
     let mut dirs: Vec<&PathBuf> = options.dirs.iter().filter(|dir| !is_left_out(dir)).collect();
+    let mut topic_ids = TopicIds::read(io, &dirs).await;
+    // Before the first write.
+    topic_ids.check_no_duplicates(io)?;
     let settled = relocation::settle(io, &dirs, options.failed_dirs.is_empty()).await;
+    let is_outdated = settled.had_copies || !settled.failed.is_empty();
     for (failed, failure) in settled.failed {
         if dirs.contains(&&failed) {
             report.leave_out(&failed, &failure.to_string());
             dirs.retain(|dir| **dir != failed);
         }
     }
-    let topic_ids = Rc::new(TopicIds::read(io, &dirs).await);
+    if is_outdated {
+        topic_ids = TopicIds::read(io, &dirs).await;
+    }
+    let topic_ids = Rc::new(topic_ids);
     for dir in dirs {
         match recover_one(io, dir, options, Rc::clone(&topic_ids), &mut report).await {
             Ok(directory) => directories.push(directory),
-            Err(error) => report.leave_out(dir, &error.to_string()),
+            Err(error) => report.leave_out(dir, &explained(&error)),
         }
     }
     report.check_any_works(directories.len())?;
@@ -136,7 +144,7 @@ pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, St
         let (volume, logs) = match directory.seal(leader_epoch, options.shards).await {
             Ok(sealed) => sealed,
             Err(error) => {
-                recovered.report.leave_out(&dir, &error.to_string());
+                recovered.report.leave_out(&dir, &explained(&error));
                 continue;
             }
         };
@@ -154,19 +162,34 @@ pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, St
 }
 
 /// A partition in two directories is two logs under one name, and it cannot be told
-/// which of them was promised.
+/// which of them was promised. This finds what only a checkpoint or a finished move shows to be a partition.
 fn check_no_partition_is_twice(directories: &[Directory]) -> Result<(), StartError> {
     let mut seen: HashMap<PartitionId, PathBuf> = HashMap::new();
     for (id, log) in directories.iter().flat_map(|directory| &directory.logs) {
         if let Some(other) = seen.insert(*id, log.directory()) {
-            return Err(StartError::Unsupported(format!(
-                "{} and {} are the same partition: move the one that is not wanted out of log.dirs",
-                other.display(),
-                log.directory().display()
-            )));
+            return Err(duplicate(&other, &log.directory()));
         }
     }
     Ok(())
+}
+
+fn duplicate(one: &Path, other: &Path) -> StartError {
+    StartError::Unsupported(format!(
+        "{} and {} are the same partition: move the one that is not wanted out of log.dirs",
+        one.display(),
+        other.display()
+    ))
+}
+
+/// Why a directory's recovery has failed, with the fix where it is known.
+fn explained(error: &StartError) -> String {
+    match error {
+        StartError::Io(failure) if failure.is_no_space() => format!(
+            "{failure}. A start needs room to flush the journal to segments and to write a checkpoint. No record is lost: free \
+             some space on that disk without deleting files of this directory, and start again"
+        ),
+        error => error.to_string(),
+    }
 }
 
 async fn recover_one(

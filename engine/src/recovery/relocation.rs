@@ -33,6 +33,8 @@ pub type Intent = (PartitionId, PathBuf);
 pub(super) struct Settled {
     pub intents: Vec<Intent>,
     pub failed: Vec<(PathBuf, IoFailure)>,
+    /// There were copies, of which some may be live directories now.
+    pub had_copies: bool,
 }
 
 /// What a directory says of its arrival.
@@ -79,6 +81,7 @@ pub(super) async fn settle(io: &Io, dirs: &[&PathBuf], is_all: bool) -> Settled 
     if found.copies.is_empty() {
         return settled;
     }
+    settled.had_copies = true;
     for dir in dirs {
         // A rename that only the kernel knows of must not be built upon.
         if let Err(error) = io.sync_dir(dir.as_path()).await {

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use super::directory::{Checkpoints, Directory, list};
+use super::directory::{Checkpoints, Directory, list, segments_on_disk};
+use super::preview::FoundPartition;
 use crate::error::StartError;
 use crate::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::format::topic_id;
@@ -64,6 +65,36 @@ impl TopicIds {
             }));
         }
         TopicIds(RefCell::new(found))
+    }
+
+    /// The directories whose id could be read, ordered by path.
+    pub fn partitions(&self) -> Vec<FoundPartition> {
+        let partition = |(directory, found): (&PathBuf, &Result<TopicId, StartError>)| {
+            let parsed = PartitionDirectory::parse(directory.file_name()?.to_str()?)?;
+            let id = PartitionId { topic: found.as_ref().ok()?.id, index: parsed.partition };
+            Some(FoundPartition { id, topic: parsed.topic, directory: directory.clone() })
+        };
+        let mut found: Vec<_> = self.0.borrow().iter().filter_map(partition).collect();
+        found.sort_by(|one, other| one.directory.cmp(&other.directory));
+        found
+    }
+
+    /// Refuses two directories of one partition, also under different names. One with neither a topic id nor a segment is an
+    /// unfinished creation, and does not count.
+    pub fn check_no_duplicates(&self, io: &Io) -> Result<(), StartError> {
+        let is_partition = |path: &&PathBuf| {
+            matches!(self.0.borrow().get(*path), Some(Ok(TopicId { stored: Some(_), .. })))
+                || list(io, path).is_ok_and(|files| !segments_on_disk(&files).is_empty())
+        };
+        let mut found = self.partitions();
+        found.sort_by_key(|partition| partition.id);
+        for same in found.chunk_by(|one, next| one.id == next.id).filter(|same| same.len() > 1) {
+            let mut directories = same.iter().map(|partition| &partition.directory).filter(is_partition);
+            if let Some((one, other)) = directories.next().zip(directories.next()) {
+                return Err(super::duplicate(one, other));
+            }
+        }
+        Ok(())
     }
 
     async fn take(&self, io: &Io, path: &Path, topic: &str) -> Result<TopicId, StartError> {

@@ -29,6 +29,7 @@ mod model;
 mod options;
 mod oracle;
 mod placement;
+mod refused_starts;
 mod relocation;
 mod seeds;
 mod set_aside;

@@ -61,7 +61,7 @@ impl Identity {
 pub enum IdentityError {
     #[error("{}: {source}; check its permissions, or take the directory out of log.dirs", path.display())]
     Read { path: PathBuf, source: std::io::Error },
-    #[error("{}: {what}; mend it, or remove the directory if its data is not needed", path.display())]
+    #[error("{}: {what}; correct it, or remove the directory if its data is not needed", path.display())]
     Malformed { path: PathBuf, what: String },
     #[error(
         "{} belongs to broker.id={stored}, and the configuration says broker.id={configured}. If the data was moved, set \

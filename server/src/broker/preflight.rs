@@ -8,44 +8,62 @@ use std::rc::Rc;
 use thalweg_engine::error::{IoFailure, StartError};
 use thalweg_engine::io::{Probe, UringDriver};
 use thalweg_engine::reactor::Io;
+use thalweg_engine::recovery::preview;
 
 use super::identity::Identity;
 use super::serve::ServeError;
 use super::signal::StopRequest;
 use crate::cluster::{METADATA_LOG, Member};
 use crate::config::BrokerConfig;
-use crate::metadata::MetadataStartError;
+use crate::metadata::preflight::LogDirs;
+use crate::metadata::{self, MetadataImage, MetadataStartError};
 
-/// For a standalone broker: refuses to start without its metadata log where that may be on a disk that has failed or is not mounted.
-pub(super) fn check_standalone(config: &BrokerConfig, identity: &Identity) -> Result<(), MetadataStartError> {
-    if identity.dirs.iter().any(|dir| dir.join(METADATA_LOG).is_dir()) {
-        return Ok(());
+/// For a standalone broker: refuses a damaged metadata log, and a start without data that may be on a disk that has failed or is
+/// not mounted. `empty`: an image without topics.
+pub(super) fn check_standalone(identity: &Identity, empty: MetadataImage) -> Result<(), ServeError> {
+    let strangers = identity.strangers();
+    let log = identity.dirs.iter().map(|dir| dir.join(METADATA_LOG)).find(|log| log.is_dir());
+    if log.is_none() {
+        let unusable = empty.config.log_dirs.len().saturating_sub(identity.dirs.len());
+        if unusable > 0 {
+            return Err(MetadataStartError::Degraded(unusable).into());
+        }
+        if let Some(dir) = strangers.first().cloned() {
+            let missing = "the metadata log is in none of them".to_owned();
+            return Err(MetadataStartError::Stranger { dir, missing }.into());
+        }
     }
-    let unusable = config.log_dirs.len().saturating_sub(identity.dirs.len());
-    if unusable > 0 {
-        return Err(MetadataStartError::Degraded(unusable));
-    }
-    let missing = "the metadata log is in none of them".to_owned();
-    identity
-        .strangers()
-        .into_iter()
-        .next()
-        .map_or(Ok(()), |dir| Err(MetadataStartError::Stranger { dir, missing }))
+    with_reactor(async |io| {
+        preview::check_no_duplicates(io, &identity.dirs).await?;
+        let Some(log) = log else { return Ok(()) };
+        let dirs = LogDirs { usable: &identity.dirs, strangers: &strangers, others_ms: identity.others_ms };
+        Ok(metadata::preflight::check(io, &log, empty, dirs).await?)
+    })
 }
 
-/// For a cluster member: asks ZooKeeper whether it may join, on a reactor of its own. Returns early if `stop` is requested.
+/// For a cluster member: asks ZooKeeper whether it may join. Returns early if `stop` is requested.
 pub(super) fn check_member(
     member: &Member,
+    identity: &Identity,
     config: &BrokerConfig,
     stop: &StopRequest,
 ) -> Result<(), ServeError> {
+    with_reactor(async |io| {
+        preview::check_no_duplicates(io, &identity.dirs).await?;
+        let checked = stop.unless_requested(member.check(io, &config.cluster, &addresses(config))).await;
+        Ok(checked.unwrap_or(Ok(()))?)
+    })
+}
+
+/// Runs `check` on a reactor of its own, which has probed no directory.
+fn with_reactor(check: impl AsyncFnOnce(&Io) -> Result<(), ServeError>) -> Result<(), ServeError> {
     let no_dirs: [PathBuf; 0] = [];
     let capabilities = Probe::run(&no_dirs).map_err(|error| StartError::Unsupported(error.to_string()))?;
     let failed = |error| StartError::Io(IoFailure::new("set up", Path::new("io_uring"), error));
     let io = Io::new(Rc::new(UringDriver::new(&capabilities).map_err(failed)?));
-    let checked = io.block_on(stop.unless_requested(member.check(&io, &config.cluster, &addresses(config))));
+    let checked = io.block_on(check(&io));
     io.shutdown();
-    Ok(checked.map_err(failed)?.unwrap_or(Ok(()))?)
+    checked.map_err(failed)?
 }
 
 /// The advertised addresses, but for those whose port the system has yet to choose.

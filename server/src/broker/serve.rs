@@ -96,9 +96,16 @@ pub(super) fn check(
     let broker = Arc::new(Broker::new(config, identity, standing, session_store, stop)?);
     metrics::listen(broker.config.metrics.listener.as_ref(), broker.metrics_source());
     match &broker.standing {
-        Standing::Alone(_) => preflight::check_standalone(&broker.config, &broker.identity)?,
+        Standing::Alone(_) => {
+            preflight::check_standalone(&broker.identity, (*broker.metadata.snapshot()).clone())?
+        }
         Standing::Member(zookeeper, _) => {
-            preflight::check_member(&broker.member(zookeeper)?, &broker.config, &broker.stop)?;
+            preflight::check_member(
+                &broker.member(zookeeper)?,
+                &broker.identity,
+                &broker.config,
+                &broker.stop,
+            )?;
         }
     }
     if broker.stop.is_requested() {

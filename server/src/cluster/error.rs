@@ -8,7 +8,7 @@ use crate::zookeeper::ZkError;
 pub enum ClusterError {
     #[error(
         "no ZooKeeper of zookeeper.connect={servers} has answered for {waited_ms} ms (zookeeper.connection.timeout.ms): start \
-         it, or mend the addresses"
+         it, or correct the addresses"
     )]
     Unreachable { servers: String, waited_ms: u128 },
     #[error(

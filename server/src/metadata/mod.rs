@@ -26,6 +26,7 @@ mod fold;
 mod image;
 mod name;
 mod partition;
+pub mod preflight;
 mod producer_id;
 mod quotas;
 mod remains;

@@ -8,14 +8,16 @@
 //! is bounded by that key and the state.
 
 use std::cell::Cell;
+use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::error::{AppendError, ReadError, StorageError};
+use thalweg_engine::error::{AppendError, Corruption, ReadError, StorageError};
 use thalweg_engine::format::metadata_record::MetadataRecord;
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
 use thalweg_engine::log::{Durability, Log, LogOptions, ReadRequest};
 use thalweg_engine::reactor::Io;
+use thalweg_engine::recovery::preview::LogPreview;
 use thalweg_engine::storage::Storage;
 use thalweg_protocol::batch::{BatchHeaderWalker, WalkStop};
 
@@ -35,6 +37,9 @@ pub(super) struct EmbeddedLog {
     grown_bytes: Cell<u64>,
 }
 
+const DAMAGE_REMEDY: &str = "Restore log.dirs from a backup. Or move __cluster_metadata-0 out of log.dirs and start with \
+                             cluster.mode=alone: all records are then served, without topic settings, users, quotas and ACLs";
+
 /// Why the metadata could not be read back.
 #[derive(Debug, thiserror::Error)]
 pub enum SourceError {
@@ -42,7 +47,9 @@ pub enum SourceError {
     Open(#[from] StorageError),
     #[error("the metadata log cannot be read at offset {offset}: {source}")]
     Read { offset: i64, source: ReadError },
-    #[error("the metadata log {directory} is damaged at offset {offset}: {what}")]
+    #[error("the metadata log is damaged: {0}. {DAMAGE_REMEDY}")]
+    Corrupt(Corruption),
+    #[error("the metadata log {directory} is damaged at offset {offset}: {what}. {DAMAGE_REMEDY}")]
     Damaged { directory: String, offset: i64, what: String },
     #[error(
         "the metadata log {directory} begins at offset {log_start}, so it goes on from a snapshot (as a KRaft controller's \
@@ -75,6 +82,9 @@ impl EmbeddedLog {
 
     /// Applies all records from the start to an image that has `nothing` yet.
     pub(super) async fn replay(&self, nothing: MetadataImage) -> Result<Replay, SourceError> {
+        if let Some(corruption) = self.log.corruption() {
+            return Err(SourceError::Corrupt(corruption));
+        }
         let log_start = self.log.log_start();
         let mut reader = Reader::new(nothing);
         let mut offset = log_start;
@@ -162,6 +172,29 @@ impl Source for EmbeddedLog {
             Err(why) => tracing::warn!(grown_bytes, "The metadata log stays as it is: {why}"),
         }
     }
+}
+
+/// As [`EmbeddedLog::replay`], from what the log in `directory` holds before recovery.
+pub(super) fn replay_preview(
+    log: &LogPreview,
+    directory: &Path,
+    nothing: MetadataImage,
+) -> Result<Replay, SourceError> {
+    let directory = || directory.display().to_string();
+    let damaged = |offset, what: String| SourceError::Damaged { directory: directory(), offset, what };
+    let (mut reader, mut offset) = (Reader::new(nothing), log.log_start);
+    for batch in &log.batches {
+        let mut walker = BatchHeaderWalker::checked(batch);
+        while let Some(step) = walker.next_view() {
+            let (info, view) = step.map_err(|stop| damaged(offset, stop.to_string()))?;
+            reader.apply(&view).map_err(|what| damaged(offset, what.to_string()))?;
+            offset = info.last_offset + 1;
+        }
+    }
+    if log.log_start > 0 && !log.batches.is_empty() && !reader.is_from_snapshot() {
+        return Err(SourceError::Snapshot { directory: directory(), log_start: log.log_start });
+    }
+    Ok(reader.finish())
 }
 
 /// Everything is kept, and an acknowledgement always means stable storage.

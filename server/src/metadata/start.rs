@@ -33,8 +33,8 @@ pub enum MetadataStartError {
     #[error("what another server made of log.dirs cannot be taken over: {0}")]
     Adopt(String),
     #[error(
-        "the metadata log is in none of the log.dirs that can be used, and {0} of them cannot be used: mend what the lines \
-         above say of it, so that the metadata is found if it is there"
+        "the metadata log is in none of the log.dirs that can be used, and {0} of them cannot be used. It may be there: fix \
+         the errors logged above, and start again"
     )]
     Degraded(usize),
     #[error(
@@ -152,7 +152,7 @@ async fn append(
 }
 
 /// Refuses to go on when something is missing that may be in a directory that is not what it should be.
-fn check_strangers(
+pub(super) fn check_strangers(
     strangers: &[PathBuf],
     missing: impl FnOnce() -> Option<String>,
 ) -> Result<(), MetadataStartError> {
@@ -163,7 +163,7 @@ fn check_strangers(
     }
 }
 
-fn missing_log(image: &MetadataImage) -> Option<String> {
+pub(super) fn missing_log(image: &MetadataImage) -> Option<String> {
     image.topics().find_map(|topic| {
         let missing = topic.missing_logs(0).next()?;
         Some(format!("partition {}-{} is in none of them", topic.name, missing.index))

@@ -1,0 +1,219 @@
+//! What can be known of log directories before recovery, for a start that may still be refused.
+//!
+//! Invariant: nothing here writes. Where only recovery can tell, the answer is "unknown" and never a guess.
+
+use std::collections::HashSet;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use super::adopt::corruption;
+use super::directory::{Checkpoints, REFUSED_MARK, list, reason_of_refusal, segments_on_disk};
+use super::rest::rests_of;
+use super::topic_ids::TopicIds;
+use crate::batch::StoredBatch;
+use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
+use crate::error::{Corruption, IoFailure, StartError};
+use crate::format::names::{DirectoryStage, PartitionDirectory};
+use crate::id::PartitionId;
+use crate::io::DirEntry;
+use crate::journal::commit::check_payload;
+use crate::journal::scan::{OpenedCommit, Scan};
+use crate::journal::{JournalFileId, Lane};
+use crate::log::FileKind;
+use crate::reactor::Io;
+use crate::relocation::ARRIVAL_NAME;
+use crate::small_file::read_file;
+
+/// The directory of a partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FoundPartition {
+    pub id: PartitionId,
+    pub topic: String,
+    pub directory: PathBuf,
+}
+
+/// The batches of a log, from its start.
+#[derive(Clone, Debug, Default)]
+pub struct LogPreview {
+    pub log_start: i64,
+    pub batches: Vec<Bytes>,
+    /// Recovery will find no more than these.
+    pub is_complete: bool,
+    /// The offset after the last batch.
+    end: i64,
+}
+
+/// How much of a log is read after an unclean shutdown.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PreviewDepth {
+    /// What the last checkpoint has in segments.
+    Segments,
+    /// Also the journal of its shard, which takes about as long as recovery does.
+    Journal,
+}
+
+/// The partitions in `dirs`, with the ids that recovery gives them. What cannot be read is left out.
+pub async fn partitions(io: &Io, dirs: &[PathBuf]) -> Vec<FoundPartition> {
+    TopicIds::read(io, &dirs.iter().collect::<Vec<_>>()).await.partitions()
+}
+
+/// Looks for a partition that is in two of `dirs`. It reads no file unless two directories have the same name.
+///
+/// # Errors
+/// Names both directories.
+pub async fn check_no_duplicates(io: &Io, dirs: &[PathBuf]) -> Result<(), StartError> {
+    let is_live = |entry: &DirEntry| {
+        let parsed = PartitionDirectory::parse(&entry.name).filter(|_| entry.is_dir);
+        parsed.is_some_and(|parsed| matches!(parsed.stage, DirectoryStage::Live))
+    };
+    let (entries, mut names) =
+        (dirs.iter().flat_map(|dir| list(io, dir).unwrap_or_default()), HashSet::new());
+    if entries.filter(is_live).all(|entry| names.insert(entry.name)) {
+        return Ok(());
+    }
+    TopicIds::read(io, &dirs.iter().collect::<Vec<_>>()).await.check_no_duplicates(io)
+}
+
+/// Reads a small log with `durability=disk` that is never compacted into memory. None: no sound checkpoint knows it, or a file
+/// cannot be read, and recovery has to decide.
+///
+/// # Errors
+/// When its synced segments are damaged, or an earlier start has refused it.
+pub async fn log(
+    io: &Io,
+    directory: &Path,
+    id: PartitionId,
+    depth: PreviewDepth,
+) -> Result<Option<LogPreview>, Corruption> {
+    match read_log(io, directory, id, depth).await {
+        Ok(preview) => Ok(preview),
+        Err(Stop::Corrupt(corruption)) => Err(corruption),
+        Err(Stop::Io(failure)) => {
+            tracing::debug!("No preview of {}: {failure}", directory.display());
+            Ok(None)
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Stop {
+    #[error(transparent)]
+    Corrupt(#[from] Corruption),
+    #[error(transparent)]
+    Io(#[from] IoFailure),
+}
+
+async fn read_log(
+    io: &Io,
+    directory: &Path,
+    id: PartitionId,
+    depth: PreviewDepth,
+) -> Result<Option<LogPreview>, Stop> {
+    let Some(dir) = directory.parent() else { return Ok(None) };
+    let (entries, files) = (list(io, dir)?, list(io, directory)?);
+    let has = |name: &str| files.iter().any(|file| file.name == name);
+    if has(REFUSED_MARK) {
+        return Err(reason_of_refusal(io, directory).await?.into());
+    }
+    let checkpoints = Checkpoints::read(io, dir, &entries).await?;
+    let Some((base, stored)) = checkpoints.trusted(id).filter(|_| !has(ARRIVAL_NAME)) else {
+        return Ok(None);
+    };
+    let Some(mut preview) = read_segments(io, directory, &files, stored).await? else { return Ok(None) };
+    let is_spilled = rests_of(&entries, base.generation).iter().any(|rest| rest.partition == id);
+    preview.is_complete = match depth {
+        _ if is_spilled => false,
+        _ if checkpoints.clean => true,
+        PreviewDepth::Journal if !stored.leads => {
+            let needed = checkpoints.needed.get(&id.home(base.shards));
+            let needed = needed.map_or(1, |needed| needed[Lane::Durable.index()]);
+            preview.read_journal(io, dir, &entries, base, id, needed.max(1)).await?
+        }
+        _ => false,
+    };
+    Ok(Some(preview))
+}
+
+/// What the checkpoint says is synced. None: there is damage below the log start, which a read may or may not meet.
+async fn read_segments(
+    io: &Io,
+    directory: &Path,
+    files: &[DirEntry],
+    stored: &PartitionCheckpoint,
+) -> Result<Option<LogPreview>, Stop> {
+    let mut bases: Vec<i64> = segments_on_disk(files).iter().map(|segment| segment.base_offset).collect();
+    bases.retain(|base| *base < stored.synced.segment);
+    bases.push(stored.synced.segment);
+    let first = bases.partition_point(|base| *base <= stored.log_start).saturating_sub(1);
+    let log_start = stored.log_start.max(bases[first]);
+    let mut preview = LogPreview { log_start, end: bases[first], ..LogPreview::default() };
+    let ends = bases[first + 1..].iter().copied().chain([stored.synced.offset]);
+    for (base, end) in bases[first..].iter().copied().zip(ends) {
+        let path = FileKind::Log.path(directory, base);
+        let bytes = Bytes::from(read_file(io, &path).await?.unwrap_or_default());
+        let mut position = 0;
+        while preview.end < end {
+            match preview.push(&bytes.slice(position..)) {
+                Ok(taken) => position += taken,
+                Err(_) if preview.end < log_start => return Ok(None),
+                Err(what) => return Err(corruption(&path, position as u64, preview.end, what).into()),
+            }
+        }
+    }
+    Ok(Some(preview))
+}
+
+impl LogPreview {
+    /// Takes the batch that `bytes` begin with, and returns its length.
+    fn push(&mut self, bytes: &Bytes) -> Result<usize, String> {
+        let batch =
+            StoredBatch::first(bytes)?.ok_or("the file ends before the last checkpoint's position")?;
+        if batch.header.base_offset != self.end {
+            return Err(format!("the batch starts at offset {}", batch.header.base_offset));
+        }
+        if batch.header.last_offset >= self.log_start {
+            if !batch.is_sound() {
+                return Err("the batch does not match its CRC".to_owned());
+            }
+            self.batches.push(bytes.slice(..batch.bytes.len()));
+        }
+        self.end = batch.header.last_offset + 1;
+        Ok(batch.bytes.len())
+    }
+
+    /// Adds what the commits from sequence `needed` on have of the log. False: one is missing or damaged.
+    async fn read_journal(
+        &mut self,
+        io: &Io,
+        dir: &Path,
+        entries: &[DirEntry],
+        base: &Checkpoint,
+        id: PartitionId,
+        mut needed: u64,
+    ) -> Result<bool, IoFailure> {
+        let files = entries.iter().filter_map(|entry| JournalFileId::parse(&entry.name));
+        let files: Vec<_> =
+            files.filter(|file| (file.lane, file.shard) == (Lane::Durable, id.home(base.shards))).collect();
+        let scan = Scan::of(io, dir, &files, base.journal, base.generation).await?;
+        let mut commits = scan.sound_from(io, needed);
+        while let Some((found, bytes)) = commits.next().await? {
+            let opened = OpenedCommit::decode(&found.header, &bytes).ok();
+            let Some(opened) = opened.filter(|_| found.header.id.sequence == needed) else {
+                return Ok(false);
+            };
+            for (entry, range) in opened.entries.iter().filter(|(entry, _)| entry.partition == id) {
+                if entry.last_offset() < self.end {
+                    continue;
+                }
+                // A copy, so that the whole commit does not stay in memory.
+                let payload = Bytes::copy_from_slice(&bytes[range.clone()]);
+                if check_payload(entry, &payload).is_err() || self.push(&payload).is_err() {
+                    return Ok(false);
+                }
+            }
+            needed += 1;
+        }
+        Ok(true)
+    }
+}
