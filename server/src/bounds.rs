@@ -308,6 +308,9 @@ pub const IN_SYNC_CHECKS_PER_LAG: u32 = 2;
 /// How often a member of a cluster looks whether it still has a disk.
 pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// After so many of those intervals without an election, a replica that has lost its log asks the operator for one.
+pub const LOST_LOG_ELECTION_ROUNDS: u32 = 10;
+
 /// How long a deleted replica is remembered, so that a delayed LeaderAndIsr does not create it again.
 pub const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
 

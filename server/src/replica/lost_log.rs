@@ -6,7 +6,7 @@
 //! - If a member of the ISR has records, that one is elected when it can serve.
 //! - Otherwise it lets itself be elected, serves nothing, adds the most complete replica to the ISR, and reports a storage
 //!   error, so that this replica leads (the unclean recovery of KIP-966). Kafka 3.2.0's controller holds that
-//!   election only when some broker starts or stops.
+//!   election only when some broker starts or stops, or on request, so the log tells the operator when to ask.
 //!
 //! While a replica does not answer, the partition stays offline: that replica may be the one with the records.
 
@@ -21,7 +21,7 @@ use thalweg_engine::id::{PartitionId, TopicPartition};
 
 use super::link::{LATEST, LIST_OFFSETS};
 use super::{Alteration, Assignment, DEBUGGING_REPLICA, alteration, eligibility};
-use crate::bounds::{CONTROLLER_PATIENCE, DISK_CHECK_INTERVAL};
+use crate::bounds::{CONTROLLER_PATIENCE, DISK_CHECK_INTERVAL, LOST_LOG_ELECTION_ROUNDS};
 use crate::errors;
 use crate::peer::Peer;
 use crate::shard::ServerShard;
@@ -45,18 +45,24 @@ pub(super) fn start(shard: &Rc<ServerShard>) {
     }
     let (io, shard) = (&shard.io, Rc::clone(shard));
     let recover = async move {
-        let mut reported = BTreeSet::new();
+        let (mut reported, mut unelected) = (BTreeSet::new(), BTreeMap::new());
         while shard.replicas.offline.borrow().keys().any(|id| shard.storage.log(*id).is_none()) {
             shard.io.sleep(DISK_CHECK_INTERVAL).await;
-            survey(&shard, &mut reported).await;
+            survey(&shard, &mut reported, &mut unelected).await;
         }
         shard.replicas.is_recovering.set(false);
     };
     io.spawn("lost logs", recover).detach();
 }
 
-/// `reported`: partitions of which the log has said whom they wait for.
-async fn survey(shard: &Rc<ServerShard>, reported: &mut BTreeSet<PartitionId>) {
+/// `reported`: partitions of which the log has said whom they wait for. `unelected`: for how many rounds in a row this broker
+/// has been ready to hand a partition over, and has not been elected.
+async fn survey(
+    shard: &Rc<ServerShard>,
+    reported: &mut BTreeSet<PartitionId>,
+    unelected: &mut BTreeMap<PartitionId, u32>,
+) {
+    let rounds_before = std::mem::take(unelected);
     let me = shard.metadata.image().broker.id;
     let lost = leaderless(shard, me);
     let others: BTreeSet<i32> =
@@ -84,6 +90,16 @@ async fn survey(shard: &Rc<ServerShard>, reported: &mut BTreeSet<PartitionId>) {
                     );
                     let (leader_epoch, partition_epoch) = (now.leader_epoch, now.partition_epoch);
                     handovers.push((name, Alteration { leader_epoch, partition_epoch, isr: vec![me, best] }));
+                } else {
+                    let rounds = rounds_before.get(&id).map_or(1, |rounds| rounds.saturating_add(1));
+                    unelected.insert(id, rounds);
+                    if rounds == LOST_LOG_ELECTION_ROUNDS {
+                        tracing::warn!(
+                            "Partition {name} is offline until the controller holds an election, which Kafka's does not do by \
+                             itself. Run kafka-leader-election.sh --election-type unclean for it: that elects this broker, which \
+                             hands over to broker {best} with the most complete log"
+                        );
+                    }
                 }
                 Remedy::HandOver
             }
