@@ -357,10 +357,11 @@ async fn serve_in_cluster(
     shard.io.spawn("delegation tokens", replica::follow_tokens(Rc::clone(shard))).detach();
     shard.io.spawn("expired tokens", delegation::sweep(Rc::clone(shard))).detach();
     if shard.config.authorizer.is_some() {
-        let Some(()) = stop.unless_requested(replica::load_acls(shard)).await.transpose()? else {
+        let loaded = stop.unless_requested(replica::load_acls(shard)).await;
+        if !matches!(loaded, Some(Ok(()))) {
             cluster.leave().await;
-            return Ok(());
-        };
+            return Ok(loaded.unwrap_or(Ok(()))?);
+        }
         shard.io.spawn("ACLs", replica::follow_acls(Rc::clone(shard))).detach();
     }
     let bound = shard.listen()?;

@@ -3,8 +3,8 @@
 //!
 //! Whoever changes a node writes a notice behind it; every broker with an authorizer reads the notices, and removes those that are old.
 
-use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,7 +14,7 @@ use super::node;
 use super::notice::Board;
 use super::stale::Stale;
 use crate::authorizer::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
-use crate::bounds::ZOOKEEPER_REPEAT_PAUSE;
+use crate::bounds::{ZOOKEEPER_COMPLAINT_EVERY, ZOOKEEPER_REPEAT_PAUSE};
 use crate::zookeeper::{Op, ZkError};
 
 /// Where the resources are, by the pattern of their names, and where the notices.
@@ -31,6 +31,8 @@ pub(super) struct AclNotices {
     are_lost: Cell<bool>,
     /// By place, the first number that was not read.
     next: [Cell<u64>; PLACES.len()],
+    /// Resources whose node cannot be read, and why. Whoever repairs a node by hand writes no notice, so they are polled.
+    unreadable: RefCell<BTreeMap<Resource, String>>,
 }
 
 impl AclNotices {
@@ -208,6 +210,45 @@ impl Cluster {
         }
     }
 
+    /// The ACLs to enforce for a resource. A node that cannot be read may hold a DENY, so it denies everything to everybody.
+    ///
+    /// # Errors
+    /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
+    pub async fn enforced_acls(&self, resource: &Resource) -> Result<BTreeSet<Entry>, ClusterError> {
+        let why = match self.acls(resource).await {
+            Ok(entries) => {
+                self.acls.unreadable.borrow_mut().remove(resource);
+                return Ok(entries);
+            }
+            Err(ClusterError::Malformed { what, .. }) => what,
+            Err(ClusterError::ZooKeeper(error @ ZkError::NoAuth)) => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        if self.acls.unreadable.borrow_mut().insert(resource.clone(), why.clone()).is_none() {
+            let error = ClusterError::UnreadableAcls { path: path(resource), why };
+            tracing::error!("Only super users have access to a resource: {error}");
+            // Starts the polling.
+            self.acls.stale.mark();
+        }
+        Ok(BTreeSet::from([Entry {
+            principal: "User:*".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+        }]))
+    }
+
+    /// # Errors
+    /// If [`enforced_acls`](Self::enforced_acls) has met a node that still cannot be read.
+    pub fn require_readable_acls(&self) -> Result<(), ClusterError> {
+        match self.acls.unreadable.borrow().first_key_value() {
+            Some((resource, why)) => {
+                Err(ClusterError::UnreadableAcls { path: path(resource), why: why.clone() })
+            }
+            None => Ok(()),
+        }
+    }
+
     /// Changes the ACLs of a resource, and tells every broker. `change` may be asked several times, of what is there then.
     ///
     /// # Errors
@@ -260,7 +301,10 @@ impl Cluster {
 
     /// Waits until ACLs may have changed.
     pub async fn some_changed_acls(&self) {
-        self.acls.stale.marked().await;
+        if self.acls.unreadable.borrow().is_empty() {
+            return self.acls.stale.marked().await;
+        }
+        let _poll_is_due = self.io.timeout(ZOOKEEPER_COMPLAINT_EVERY, self.acls.stale.marked()).await;
     }
 
     /// Finds out which were changed until now, and watches for more.
@@ -268,12 +312,17 @@ impl Cluster {
     /// # Errors
     /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
     pub async fn changed_acls(&self) -> Result<ChangedAcls, ClusterError> {
-        let mut changed = BTreeSet::new();
-        let are_lost = self.acls.are_lost.replace(false);
+        let mut changed: BTreeSet<Resource> = self.acls.unreadable.borrow().keys().cloned().collect();
+        let mut are_lost = self.acls.are_lost.replace(false);
         for ((pattern, _, folder), next) in PLACES.iter().zip(&self.acls.next) {
             let take = |path: &str, data: &[u8]| match read_notice(*pattern, path, data) {
                 Ok(resource) => drop(changed.insert(resource)),
-                Err(error) => tracing::warn!("A notice of changed ACLs is passed over: {error}"),
+                Err(error) => {
+                    tracing::warn!(
+                        "Reading all ACLs again, since a change notification is unreadable: {error}"
+                    );
+                    are_lost = true;
+                }
             };
             board(folder).read(&self.zk, &self.io, next, take).await?;
         }

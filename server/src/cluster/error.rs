@@ -34,6 +34,11 @@ pub enum ClusterError {
     AddressTaken { address: String, by: i32 },
     #[error("ZooKeeper has something else than Kafka writes at {path}: {what}")]
     Malformed { path: String, what: String },
+    #[error(
+        "the ACLs in the ZooKeeper node {} cannot be read: {why}. Repair or delete that node",
+        path.escape_debug()
+    )]
+    UnreadableAcls { path: String, why: String },
     /// What KAFKA_OPTS names.
     #[error("login to ZooKeeper: {0}")]
     Login(String),

@@ -347,6 +347,33 @@ fn changed_acls_are_told_to_every_broker_and_none_gets_lost() {
 }
 
 #[test]
+fn an_unreadable_acl_node_denies_everything_until_it_is_repaired() {
+    let rig = Rig::new(9);
+    let io = rig.runner.io(0).clone();
+    rig.run(async move {
+        let one = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
+        one.ensure_acl_nodes().await.unwrap();
+        one.changed_acls().await.unwrap();
+        let resource = Resource { kind: ResourceKind::Topic, pattern: PatternKind::Literal, name: "t".to_owned() };
+        let node = "/kafka-acl/Topic/t";
+        one.zk.create(Op::create(node, r#"{"version":1,"acls":[{"principal":"#)).await.unwrap();
+        let enforced = one.enforced_acls(&resource).await.unwrap();
+        let rules: Vec<_> = enforced.iter().map(|it| (&*it.principal, &*it.host, it.operation, it.permission)).collect();
+        assert_eq!(rules, [("User:*", "*", Operation::All, Permission::Deny)]);
+        assert!(matches!(one.require_readable_acls(), Err(ClusterError::UnreadableAcls { path, .. }) if path == node));
+
+        one.some_changed_acls().await;
+        one.zk.set(node, br#"{"version":1,"acls":[]}"#, 0).await.unwrap();
+        one.some_changed_acls().await;
+        assert_eq!(one.changed_acls().await.unwrap(), ChangedAcls::These([resource.clone()].into()));
+        assert!(one.enforced_acls(&resource).await.unwrap().is_empty() && one.require_readable_acls().is_ok());
+
+        one.zk.create(Op::create("/kafka-acl-changes/acl_changes_0000000007", "?")).await.unwrap();
+        assert_eq!(one.changed_acls().await.unwrap(), ChangedAcls::All);
+    });
+}
+
+#[test]
 fn the_controller_is_known_while_there_is_one() {
     let rig = Rig::new(6);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));

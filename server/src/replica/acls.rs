@@ -20,11 +20,12 @@ use crate::zookeeper::ZkError;
 /// Brings all ACLs into force: before anybody is served, who could do what is denied.
 ///
 /// # Errors
-/// [`ClusterError`]; a broken connection is waited for.
+/// [`ClusterError`], also for a node that cannot be read; a broken connection is waited for.
 pub async fn load(shard: &Rc<ServerShard>) -> Result<(), ClusterError> {
     let Some(cluster) = shard.cluster.get() else { return Ok(()) };
     cluster.ensure_acl_nodes().await?;
-    learn_changed(shard, cluster).await
+    learn_changed(shard, cluster).await?;
+    cluster.require_readable_acls()
 }
 
 /// Follows all changes. For as long as the shard runs.
@@ -48,7 +49,7 @@ async fn learn_changed(shard: &ServerShard, cluster: &Cluster) -> Result<(), Clu
     let _turn = shard.acls_turn.acquire(1).await;
     let changed = changed(shard, cluster).await.inspect_err(|_| cluster.lose_acls())?;
     for resource in &changed {
-        learn(shard, cluster, resource).await;
+        learn(shard, cluster, resource).await?;
     }
     Ok(())
 }
@@ -66,11 +67,8 @@ async fn changed(shard: &ServerShard, cluster: &Cluster) -> Result<BTreeSet<Reso
 }
 
 /// Brings into force what a resource's node says. One at a time: who holds the turn.
-async fn learn(shard: &ServerShard, cluster: &Cluster, resource: &Resource) {
-    let wanted = match cluster.acls(resource).await {
-        Ok(wanted) => wanted,
-        Err(error) => return tracing::error!("Changed ACLs of {resource:?} are not in force: {error}"),
-    };
+async fn learn(shard: &ServerShard, cluster: &Cluster, resource: &Resource) -> Result<(), ClusterError> {
+    let wanted = cluster.enforced_acls(resource).await.inspect_err(|_| cluster.lose_acls())?;
     let records: Vec<MetadataRecord> = {
         let image = shard.metadata.image();
         let known = image.acls().of(resource).map(|(id, binding)| (&binding.entry, id));
@@ -83,9 +81,10 @@ async fn learn(shard: &ServerShard, cluster: &Cluster, resource: &Resource) {
         });
         gone.chain(new).collect()
     };
-    if let Err(error) = shard.metadata.apply(&records) {
-        tracing::error!("Changed ACLs of {resource:?} are not in force: {error}");
-    }
+    shard.metadata.apply(&records).map(drop).map_err(|error| {
+        cluster.lose_acls();
+        ClusterError::Malformed { path: format!("the ACLs of {resource:?}"), what: error.to_string() }
+    })
 }
 
 fn failed(error: ClusterError) -> ChangeError {
@@ -106,7 +105,7 @@ pub async fn create(shard: &Rc<ServerShard>, bindings: Vec<Binding>) -> Result<(
         let add = |now: &mut BTreeSet<Entry>| now.extend(entries.iter().cloned());
         cluster.alter_acls(&resource, add).await.map_err(failed)?;
         let _turn = shard.acls_turn.acquire(1).await;
-        learn(shard, cluster, &resource).await;
+        learn(shard, cluster, &resource).await.map_err(failed)?;
     }
     Ok(())
 }
@@ -135,7 +134,7 @@ pub async fn delete(shard: &Rc<ServerShard>, filters: Vec<Filter>) -> Result<Vec
             finder(entry).into_iter().for_each(|filter| deleted[filter].push(bound(entry)));
         }
         let _turn = shard.acls_turn.acquire(1).await;
-        learn(shard, cluster, &resource).await;
+        learn(shard, cluster, &resource).await.map_err(failed)?;
     }
     Ok(deleted)
 }
