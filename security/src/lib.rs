@@ -6,6 +6,8 @@
 //! Invariants: no secret is in an error, a log line or a description; whatever bytes come, nothing here panics. What a listener does
 //! with its clients is the server's.
 
+pub mod builtin;
+mod cipher_suites;
 pub mod client;
 pub mod digest_md5;
 pub mod jaas;
@@ -20,6 +22,7 @@ pub mod scram;
 
 use std::fmt;
 
+pub use cipher_suites::CipherSuites;
 pub use protocol::{Mechanism, Protocol};
 
 /// A text that no log line and no description shows.
@@ -71,12 +74,12 @@ pub fn parse(bytes: &[u8]) {
         assert!(exchange.end(bytes).is_err(), "nobody has a password");
     }
     if let Ok(text) = std::str::from_utf8(bytes) {
-        let _options = jaas::module(text, None);
         placeholder::parse(text);
         let written = scram::Credential::parse(text).map(|credential| credential.write());
         assert!(written.is_none_or(|written| scram::Credential::parse(&written).is_some()));
     }
     jks::parse(bytes);
+    jaas::parse(bytes);
     client::parse(bytes);
     digest_md5::parse(bytes);
 }

@@ -8,6 +8,11 @@ use rustls::pki_types::CertificateDer;
 use ureq::tls::{Certificate, RootCerts, TlsConfig};
 use ureq::{Agent, Body, http};
 
+use crate::java_options::{JavaOptions, VARIABLE};
+
+/// The system property with which Kafka 4 limits the URLs.
+const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
+
 /// Keys and tokens take a few kilobytes.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
 
@@ -23,6 +28,13 @@ impl Place {
     /// # Errors
     /// What is wrong with the URL. It is not shown, as it may have a password in it.
     pub fn parse(url: &str) -> Result<Place, String> {
+        Place::allowed(url, &JavaOptions::of_process())
+    }
+
+    fn allowed(url: &str, java: &JavaOptions) -> Result<Place, String> {
+        if !java.allows(ALLOWED_URLS, url) {
+            return Err(format!("the URL is not allowed by -D{ALLOWED_URLS} in {VARIABLE}"));
+        }
         let (scheme, rest) = url.split_once(':').unwrap_or_default();
         match scheme.to_ascii_lowercase().as_str() {
             "file" => {
@@ -134,6 +146,13 @@ mod tests {
             let error = Place::parse(wrong).unwrap_err();
             assert!(error.contains("file://"), "{wrong}: {error}");
         }
+    }
+
+    #[test]
+    fn an_allowlist_of_urls_is_obeyed() {
+        let java = JavaOptions(format!("-D{ALLOWED_URLS}=file:///a,file:///b"));
+        assert!(Place::allowed("file:///b", &java).is_ok());
+        assert!(Place::allowed("file:///c", &java).unwrap_err().contains(ALLOWED_URLS));
     }
 
     /// A server that answers one request, and what it was asked.

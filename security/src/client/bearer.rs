@@ -22,9 +22,12 @@ const ASKS: [&str; 2] = [
     "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler",
     "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginCallbackHandler",
 ];
-/// The one without a setting.
-const UNSECURED: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
 const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+/// Since Kafka 4.1 these count before the options of the login module.
+const CLIENT_ID: &str = "sasl.oauthbearer.client.credentials.client.id";
+const CLIENT_SECRET: &str = "sasl.oauthbearer.client.credentials.client.secret";
+const SCOPE: &str = "sasl.oauthbearer.scope";
+const URLENCODE: &str = "sasl.oauthbearer.header.urlencode";
 
 /// Where a client's tokens come from.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,14 +55,17 @@ enum Source {
     },
 }
 
-/// Whether this is the class that the mechanism has here.
-pub(super) fn is_known(key: &str, class: &str) -> bool {
-    key == HANDLER && (ASKS.contains(&class) || class == UNSECURED)
-}
-
 impl TokenSource {
     /// What the source is made of, beside the options of the login module.
-    pub const KEYS: [&str; 4] = [HANDLER, URL, "sasl.login.connect.timeout.ms", "sasl.login.read.timeout.ms"];
+    pub const KEYS: [&str; 7] = [
+        HANDLER,
+        URL,
+        CLIENT_ID,
+        CLIENT_SECRET,
+        SCOPE,
+        "sasl.login.connect.timeout.ms",
+        "sasl.login.read.timeout.ms",
+    ];
 
     /// By the settings of [`KEYS`](Self::KEYS) and a login module.
     ///
@@ -70,17 +76,12 @@ impl TokenSource {
         options: &LoginOptions,
     ) -> Result<TokenSource, SettingError> {
         let given = Given(properties);
-        if let Some(class) = given.text(HANDLER).filter(|class| !is_known(HANDLER, class)) {
-            return Err(invalid(format!(
-                "{HANDLER}={class}: there is no JVM to load a class into. Kafka's own is there, {}",
-                ASKS[0]
-            )));
-        }
+        given.check_classes()?;
         TokenSource::of(&given, options)
     }
 
     pub(super) fn of(given: &Given<'_>, options: &LoginOptions) -> Result<TokenSource, SettingError> {
-        let asks = given.text(HANDLER).is_some_and(|class| class != UNSECURED);
+        let asks = given.text(HANDLER).is_some_and(|class| ASKS.contains(&class));
         let prefix = if asks { "extension_" } else { "unsecuredLoginExtension_" };
         let extension =
             |(name, value): (&String, &String)| Some((name.strip_prefix(prefix)?.to_owned(), value.clone()));
@@ -119,14 +120,22 @@ impl Source {
         if matches!(place, Place::File(_)) {
             return Ok(Source::File(place));
         }
-        let option =
-            |name: &str| options.get(name).map(|value| value.trim()).filter(|value| !value.is_empty());
-        let (Some(id), Some(secret)) = (option("clientId"), option("clientSecret")) else {
+        let option = |key: &str, name: &str| {
+            given.text(key).or(options.get(name).map(|value| value.trim()).filter(|value| !value.is_empty()))
+        };
+        let (Some(id), Some(secret)) = (option(CLIENT_ID, "clientId"), option(CLIENT_SECRET, "clientSecret"))
+        else {
             return Err(invalid(format!(
                 "{URL} is asked with clientId and clientSecret: set them in sasl.jaas.config"
             )));
         };
-        let scope = option("scope").map(|scope| format!("&scope={}", encoded(scope))).unwrap_or_default();
+        let (id, secret) = match given.text(URLENCODE).map(str::to_lowercase).as_deref() {
+            Some("true") => (encoded(id), encoded(secret)),
+            Some("false") | None => (id.to_owned(), secret.to_owned()),
+            Some(other) => return Err(invalid(format!("{URLENCODE}={other}: it is true or false"))),
+        };
+        let scope =
+            option(SCOPE, "scope").map(|scope| format!("&scope={}", encoded(scope))).unwrap_or_default();
         let usual = Patience::default();
         let millis = |key: &str, usual: Duration| match given.text(key).map(str::parse::<u64>) {
             None => Ok(usual),
@@ -236,6 +245,8 @@ fn encoded(value: &str) -> String {
 mod tests {
     use super::*;
 
+    const UNSECURED: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredLoginCallbackHandler";
+
     fn source(properties: &[(&str, &str)], options: &[(&str, &str)]) -> Result<TokenSource, String> {
         let owned = |(key, value): &(&str, &str)| ((*key).to_owned(), (*value).to_owned());
         let (properties, options) =
@@ -278,6 +289,15 @@ mod tests {
     }
 
     #[test]
+    fn client_credentials_in_settings_count_before_those_of_the_module() {
+        let asks = [(HANDLER, ASKS[0]), (URL, "http://a/token")];
+        let settings = [(CLIENT_ID, "a b"), (CLIENT_SECRET, "c:d"), (SCOPE, "e"), (URLENCODE, "true")];
+        let module = |id, secret, scope| [("clientId", id), ("clientSecret", secret), ("scope", scope)];
+        let given = source(&[&asks[..], &settings].concat(), &module("x", "y", "z"));
+        assert_eq!(given.unwrap(), source(&asks, &module("a+b", "c%3Ad", "e")).unwrap());
+    }
+
+    #[test]
     fn what_is_missing_is_named_without_secrets() {
         let handler = (HANDLER, ASKS[0]);
         let secret = ("clientSecret", "hunter2");
@@ -285,6 +305,16 @@ mod tests {
             (&[][..], &[][..], "unsecuredLoginStringClaim_sub"),
             (&[(HANDLER, "com.example.Vault")], &[secret], "com.example.Vault"),
             (&[handler], &[secret], URL),
+            (
+                &[handler, (URL, "https://a")],
+                &[secret, ("clientId", "a"), ("ssl.provider", "a")],
+                "ssl.provider",
+            ),
+            (
+                &[handler, (URL, "https://a")],
+                &[secret, ("clientId", "a"), ("ssl.enabled.protocols", "TLSv1.3")],
+                "ssl.enabled.protocols",
+            ),
             (&[handler, (URL, "ftp://a")], &[secret], URL),
             (&[handler, (URL, "http://a/token")], &[secret], "clientId"),
         ] {

@@ -5,27 +5,19 @@ use std::sync::Arc;
 
 use rustls::ClientConfig;
 
+use super::TokenSource;
 use super::tls::TlsOptions;
-use super::{TokenSource, bearer};
 use crate::jaas::{self, LoginOptions};
+use crate::java_options::JavaOptions;
 use crate::keystore::{Store, StoreError, StoreKind, StoreSource};
-use crate::{Mechanism, Protocol, Secret};
+use crate::{Mechanism, Protocol, Secret, builtin};
 
 /// The section of a JAAS file that is for clients.
 const SECTION: &str = "KafkaClient";
 
-/// What a JVM would load, and so cannot be done here.
-const CLASSES: [&str; 5] = [
-    "ssl.provider",
-    "ssl.engine.factory.class",
-    "sasl.client.callback.handler.class",
-    "sasl.login.callback.handler.class",
-    "sasl.login.class",
-];
-
-/// All that Kafka 3.2's clients know with these names, for what is said of a key that nobody knows. Those that are not read here tune
+/// All that the clients of Kafka 3.2 to 4.4 know with these names, for what is said of a key that nobody knows. Those that are not read here tune
 /// mechanisms of others, or Java's own parts.
-const KEYS: [&str; 48] = [
+const KEYS: &[&str] = &[
     "security.protocol",
     "ssl.cipher.suites",
     "ssl.enabled.protocols",
@@ -64,13 +56,21 @@ const KEYS: [&str; 48] = [
     "sasl.login.retry.backoff.max.ms",
     "sasl.login.retry.backoff.ms",
     "sasl.mechanism",
+    "sasl.oauthbearer.allow.unverified.audience",
+    "sasl.oauthbearer.allow.unverified.issuer",
+    "sasl.oauthbearer.client.credentials.client.id",
+    "sasl.oauthbearer.client.credentials.client.secret",
     "sasl.oauthbearer.clock.skew.seconds",
     "sasl.oauthbearer.expected.audience",
     "sasl.oauthbearer.expected.issuer",
+    "sasl.oauthbearer.header.urlencode",
     "sasl.oauthbearer.jwks.endpoint.refresh.ms",
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms",
     "sasl.oauthbearer.jwks.endpoint.retry.backoff.ms",
     "sasl.oauthbearer.jwks.endpoint.url",
+    "sasl.oauthbearer.jwt.retriever.class",
+    "sasl.oauthbearer.jwt.validator.class",
+    "sasl.oauthbearer.scope",
     "sasl.oauthbearer.scope.claim.name",
     "sasl.oauthbearer.sub.claim.name",
     "sasl.oauthbearer.token.endpoint.url",
@@ -78,7 +78,7 @@ const KEYS: [&str; 48] = [
 
 /// Whether Kafka's clients have such a setting.
 pub fn is_key(name: &str) -> bool {
-    KEYS.contains(&name)
+    KEYS.contains(&name) || name.starts_with("sasl.oauthbearer.assertion.")
 }
 
 /// Why a client cannot be secured as it is asked to.
@@ -150,14 +150,8 @@ impl Security {
             let known = Protocol::ALL.map(Protocol::name).join(", ");
             invalid(format!("security.protocol={name} is none of {known}"))
         })?;
-        if protocol != Protocol::Plaintext
-            && let Some(key) = CLASSES
-                .into_iter()
-                .find(|key| given.text(key).is_some_and(|class| !bearer::is_known(key, class)))
-        {
-            return Err(invalid(format!(
-                "{key} is not supported: there is no JVM to load a class into; remove it"
-            )));
+        if protocol != Protocol::Plaintext {
+            given.check_classes()?;
         }
         let tls = protocol.has_tls().then(|| TlsOptions::of(&given)?.config()).transpose()?.map(Arc::new);
         let credentials = protocol.has_sasl().then(|| given.credentials()).transpose()?;
@@ -196,6 +190,14 @@ impl<'a> Given<'a> {
         self.text(key).map(|value| Secret(value.to_owned()))
     }
 
+    /// Refuses a client's settings that name what only a JVM has.
+    pub fn check_classes(&self) -> Result<(), SettingError> {
+        let mut settings = self.0.iter().filter(|(key, _)| is_key(key) || *key == "security.providers");
+        settings.try_for_each(|(key, value)| {
+            builtin::check(key, value).map_err(|why| invalid(format!("{key}={}: {why}", value.trim())))
+        })
+    }
+
     /// `ssl.NAME.location` with all that belongs to it, or the PEM texts under `texts`.
     pub fn store(&self, name: &str, texts: &[&str]) -> Result<Option<Store>, SettingError> {
         let kind_key = format!("ssl.{name}.type");
@@ -206,6 +208,10 @@ impl<'a> Given<'a> {
         };
         let given: Vec<&str> = texts.iter().filter_map(|key| self.text(key)).collect();
         let source = match self.text(&format!("ssl.{name}.location")) {
+            Some(_) if !given.is_empty() => {
+                let texts = texts.join(" and ");
+                return Err(invalid(format!("Both ssl.{name}.location and {texts} are set; remove one")));
+            }
             _ if !given.is_empty() && kind == StoreKind::Pem => StoreSource::Text(Secret(given.join("\n"))),
             _ if !given.is_empty() => {
                 return Err(invalid(format!("{} is for {kind_key}=PEM", texts.join(" and "))));
@@ -217,6 +223,22 @@ impl<'a> Given<'a> {
         Ok(Some(Store { kind, source, password, key_password: self.secret("ssl.key.password") }))
     }
 
+    /// Those of `sasl.jaas.config`, or else of the JAAS file.
+    fn login_options(&self, java: &JavaOptions) -> Result<LoginOptions, String> {
+        let modules = match self.text("sasl.jaas.config") {
+            Some(text) => jaas::modules(text).map_err(|why| format!("sasl.jaas.config, {why}"))?,
+            None => match jaas::File::of(java)? {
+                None => Vec::new(),
+                Some(file) => {
+                    let missing = || format!("JAAS file {} has no section {SECTION} {{ ... }};", file.path);
+                    file.section(SECTION).ok_or_else(missing)?.to_vec()
+                }
+            },
+        };
+        jaas::check_classes(&modules, java)?;
+        Ok(jaas::options(&modules))
+    }
+
     fn credentials(&self) -> Result<Credentials, SettingError> {
         let name = self.text("sasl.mechanism").unwrap_or("GSSAPI");
         let mechanism = Mechanism::parse(name).ok_or_else(|| {
@@ -224,12 +246,7 @@ impl<'a> Given<'a> {
             let default = if name == "GSSAPI" { ", which is Kafka's default," } else { "" };
             invalid(format!("sasl.mechanism={name}{default} is not supported: set one of {known}, or use Kafka's own tools"))
         })?;
-        let options = match self.text("sasl.jaas.config") {
-            Some(text) => {
-                jaas::module(text, None).map_err(|why| invalid(format!("sasl.jaas.config: {why}")))?
-            }
-            None => jaas::of_process(&[SECTION]).map_err(invalid)?,
-        };
+        let options = self.login_options(&JavaOptions::of_process()).map_err(invalid)?;
         if mechanism == Mechanism::OAuthBearer {
             return Ok(Credentials::of_tokens(TokenSource::of(self, &options)?));
         }
@@ -262,13 +279,18 @@ mod tests {
         Security::of(&pairs.iter().map(owned).collect()).map_err(|error| error.to_string())
     }
 
-    const LOGIN: (&str, &str) = ("sasl.jaas.config", "a.B required username=\"al\" password=\"hunter2\";");
+    const LOGIN: (&str, &str) = (
+        "sasl.jaas.config",
+        "org.apache.kafka.common.security.scram.ScramLoginModule required username='al' password='hunter2';",
+    );
 
     #[test]
     fn settings_mean_what_they_mean_in_kafka() {
         let plain = of(&[("ssl.truststore.location", "/nowhere"), ("sasl.mechanism", "GSSAPI")]).unwrap();
         assert!(plain.protocol() == Protocol::Plaintext && plain.tls().is_none());
-        let sasl = [("security.protocol", " sasl_plaintext "), ("sasl.mechanism", "SCRAM-SHA-512"), LOGIN];
+        let default = ("sasl.login.class", "org.apache.kafka.common.security.authenticator.DefaultLogin");
+        let sasl =
+            [("security.protocol", " sasl_plaintext "), ("sasl.mechanism", "SCRAM-SHA-512"), LOGIN, default];
         let sasl = of(&sasl).unwrap();
         let credentials = sasl.credentials().unwrap();
         assert_eq!((credentials.user.as_str(), credentials.mechanism), ("al", Mechanism::ScramSha512));
@@ -284,7 +306,19 @@ mod tests {
             (&[sasl, LOGIN], "GSSAPI, which is Kafka's default"),
             (&[sasl, plain], "sasl.jaas.config"),
             (&[sasl, plain, ("sasl.jaas.config", "a.B required password=\"hidden")], "sasl.jaas.config"),
-            (&[sasl, plain, ("sasl.jaas.config", "a.B required password=\"hidden\";")], "username"),
+            (&[sasl, plain, (LOGIN.0, &LOGIN.1.replace("username", "user"))], "username"),
+            (&[sasl, plain, (LOGIN.0, "a.B required username=al password=hidden;")], "a.B"),
+            (&[sasl, plain, LOGIN, ("security.providers", "a.B")], "security.providers"),
+            (&[sasl, plain, LOGIN, ("sasl.oauthbearer.jwt.retriever.class", "a.B")], "jwt.retriever.class"),
+            (&[("security.protocol", "SSL"), ("ssl.trustmanager.algorithm", "Spiffe")], "ssl.trustmanager"),
+            (
+                &[
+                    ("security.protocol", "SSL"),
+                    ("ssl.truststore.location", "/a"),
+                    ("ssl.truststore.certificates", "x"),
+                ],
+                "Both ssl.truststore.location",
+            ),
             (&[sasl, plain, LOGIN, ("sasl.login.class", "a.B")], "sasl.login.class"),
             (&[("security.protocol", "SSL"), ("ssl.truststore.location", "/no/where")], "/no/where"),
             (&[("security.protocol", "SSL"), ("ssl.truststore.type", "BKS")], "ssl.truststore.type=BKS"),

@@ -18,6 +18,7 @@ use rustls::{
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::settings::{Given, SettingError, invalid};
+use crate::CipherSuites;
 use crate::keystore::{self, Store, StoreKind, StoreSource};
 
 /// Where systems keep the authorities that everybody believes; Java has a file of its own for that.
@@ -37,17 +38,13 @@ pub struct TlsOptions {
     pub truststore: Option<Store>,
     /// Whether TLS 1.2 may be spoken, and 1.3.
     pub versions: (bool, bool),
+    pub cipher_suites: CipherSuites,
     /// Whether a certificate must name the host that was asked for.
     pub checks_names: bool,
 }
 
 impl TlsOptions {
     pub(super) fn of(given: &Given<'_>) -> Result<TlsOptions, SettingError> {
-        if given.text("ssl.cipher.suites").is_some() {
-            return Err(invalid(
-                "ssl.cipher.suites: which ciphers is not configurable; remove it".to_owned(),
-            ));
-        }
         let algorithm = given.raw("ssl.endpoint.identification.algorithm");
         let enabled = given.text("ssl.enabled.protocols").unwrap_or("TLSv1.2,TLSv1.3");
         let speaks = |version: &str| enabled.split(',').any(|one| one.trim() == version);
@@ -55,7 +52,11 @@ impl TlsOptions {
         if versions == (false, false) {
             return Err(invalid(format!("ssl.enabled.protocols={enabled}: TLSv1.2 and TLSv1.3 are there")));
         }
+        let cipher_suites = CipherSuites::parse(given.text("ssl.cipher.suites").unwrap_or_default());
+        let versions =
+            cipher_suites.versions(versions).map_err(|why| invalid(format!("ssl.cipher.suites: {why}")))?;
         Ok(TlsOptions {
+            cipher_suites,
             keystore: given.store("keystore", &["ssl.keystore.key", "ssl.keystore.certificate.chain"])?,
             truststore: given.store("truststore", &["ssl.truststore.certificates"])?,
             versions,
@@ -69,7 +70,7 @@ impl TlsOptions {
     /// What is wrong with them, or that there is no list of authorities.
     pub fn config(&self) -> Result<ClientConfig, SettingError> {
         let trusted = authorities(self.truststore.clone())?;
-        let provider = Arc::new(crate::provider());
+        let provider = Arc::new(self.cipher_suites.provider());
         let verifier = Verifier::new(trusted, provider.signature_verification_algorithms, self.checks_names);
         let unusable = |error: Error| invalid(format!("ssl.keystore.location: {error}"));
         let mut versions: Vec<&'static SupportedProtocolVersion> = Vec::new();
@@ -106,12 +107,22 @@ pub fn checks_names(algorithm: Option<&str>) -> Result<bool, SettingError> {
     }
 }
 
-/// `ssl.truststore.*`
+/// `ssl.truststore.*` among the options of a login module, for connections to an identity provider.
 ///
 /// # Errors
 /// [`SettingError`].
 pub fn truststore(properties: &BTreeMap<String, String>) -> Result<Option<Store>, SettingError> {
-    Given(properties).store("truststore", &["ssl.truststore.certificates"])
+    let given = Given(properties);
+    given.check_classes()?;
+    // Only the trust store is passed on to the HTTP client.
+    let options = TlsOptions::of(&given)?;
+    if options.versions != (true, true) || options.cipher_suites != CipherSuites::default() {
+        return Err(invalid(
+            "ssl.enabled.protocols and ssl.cipher.suites cannot be restricted for the identity provider; remove these options"
+                .to_owned(),
+        ));
+    }
+    Ok(options.truststore)
 }
 
 /// Whose signature is believed: those of the store, or those that the system has.

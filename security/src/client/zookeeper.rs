@@ -3,33 +3,30 @@
 use crate::Secret;
 use crate::digest_md5::Login;
 use crate::jaas;
+use crate::java_options::JavaOptions;
 
 /// Those with a user name and a password do the same here, and people use them all.
-const MODULES: [&str; 3] = [
-    "org.apache.zookeeper.server.auth.DigestLoginModule",
-    "org.apache.kafka.common.security.plain.PlainLoginModule",
-    "org.apache.kafka.common.security.scram.ScramLoginModule",
-];
+const MODULES: [&str; 3] = [jaas::DIGEST, jaas::PLAIN, jaas::SCRAM];
 
 /// With which user and password to log in to ZooKeeper, as `KAFKA_OPTS` has it; None for no login.
 ///
 /// # Errors
 /// A sentence that names the fix, without any of the file's secrets.
 pub fn zookeeper_login() -> Result<Option<Login>, String> {
-    of_options(&jaas::java_options())
+    of_options(&JavaOptions::of_process())
 }
 
-fn of_options(java_options: &str) -> Result<Option<Login>, String> {
-    let property = |name| jaas::property(java_options, name);
+fn of_options(java: &JavaOptions) -> Result<Option<Login>, String> {
+    let property = |name| java.property(name);
     if property("zookeeper.sasl.client").is_some_and(|value| !value.eq_ignore_ascii_case("true")) {
         return Ok(None);
     }
     let section = property("zookeeper.sasl.clientconfig").unwrap_or("Client");
-    let Some(modules) = jaas::modules_of_section(java_options, section)? else { return Ok(None) };
+    let file = jaas::File::of(java)?;
+    let Some(modules) = file.as_ref().and_then(|file| file.section(section)) else { return Ok(None) };
     let wanted = format!("{} required username=\"...\" password=\"...\";", MODULES[0]);
     // As in a JVM the first counts.
-    let Some(module) = modules.into_iter().next().filter(|module| MODULES.contains(&&module.class[..]))
-    else {
+    let Some(module) = modules.first().filter(|module| MODULES.contains(&&module.class[..])) else {
         return Err(format!(
             "section {section} of the JAAS file names a login module that is not supported, such as Kerberos' (GSSAPI): set {wanted} \
              or go without a login, with -Dzookeeper.sasl.client=false in KAFKA_OPTS"
@@ -51,8 +48,7 @@ mod tests {
         Client { org.apache.zookeeper.server.auth.DigestLoginModule required username="kafka" password="hidden"; };
         Other { org.apache.kafka.common.security.plain.PlainLoginModule required username="other" password="hidden"; };
         Kerberos { com.sun.security.auth.module.Krb5LoginModule required useKeyTab=true username="a" password="hidden"; };
-        Half { org.apache.zookeeper.server.auth.DigestLoginModule required password="hidden"; };
-        Broken { org.apache.zookeeper.server.auth.DigestLoginModule required password "hidden"; };"#;
+        Half { org.apache.zookeeper.server.auth.DigestLoginModule required password="hidden"; };"#;
 
     /// The user, or why there is none.
     fn user(file: &str, options: &str) -> Result<Option<String>, String> {
@@ -60,7 +56,7 @@ mod tests {
         let path = dir.path().join("jaas.conf");
         std::fs::write(&path, file).unwrap();
         let options = format!("-Xmx1g -Djava.security.auth.login.config={} {options}", path.display());
-        of_options(&options).map(|login| login.map(|login| login.user))
+        of_options(&JavaOptions(options)).map(|login| login.map(|login| login.user))
     }
 
     #[test]
@@ -77,20 +73,20 @@ mod tests {
             assert_eq!(user(FILE, options), Ok(expected.map(str::to_owned)), "{options}");
         }
         assert_eq!(user("KafkaServer { a.B required; };", ""), Ok(None));
-        assert_eq!(of_options("-Xmx1g"), Ok(None));
+        assert_eq!(of_options(&JavaOptions("-Xmx1g".to_owned())), Ok(None));
     }
 
     #[test]
     fn what_cannot_be_had_is_named_without_secrets() {
-        for (section, named) in [
-            ("Kerberos", "DigestLoginModule required username"),
-            ("Half", "lacks username or password"),
-            ("Broken", "jaas.conf, section Broken: a login module is"),
-        ] {
+        for (section, named) in
+            [("Kerberos", "DigestLoginModule required username"), ("Half", "lacks username or password")]
+        {
             let error = user(FILE, &format!("-Dzookeeper.sasl.clientconfig={section}")).unwrap_err();
             assert!(error.contains(section) && error.contains(named) && !error.contains("hidden"), "{error}");
         }
-        let missing = of_options("-Djava.security.auth.login.config=/no/where").unwrap_err();
+        assert!(user("Client { a.B required password \"x\"; };", "").unwrap_err().contains("line 1, column"));
+        let missing =
+            of_options(&JavaOptions("-Djava.security.auth.login.config=/no/where".to_owned())).unwrap_err();
         assert!(missing.contains("KAFKA_OPTS names /no/where"), "{missing}");
     }
 }

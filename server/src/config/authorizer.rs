@@ -3,14 +3,18 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::resolve::{ConfigError, Reader};
+use super::resolve::{ConfigError, Reader, all_keys};
 
 /// Kafka's authorizers. Both decide here as the first does.
 const KNOWN: [&str; 2] =
     ["kafka.security.authorizer.AclAuthorizer", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"];
 
-/// Kafka's keys for ACLs in another ZooKeeper than the cluster's.
-const ELSEWHERE: [&str; 2] = ["authorizer.zookeeper.url", "authorizer.zookeeper.ssl.client.enable"];
+/// Kafka's keys for ACLs in another ZooKeeper than the cluster's, or for other security there, each with the cluster's own key.
+fn overrides() -> impl Iterator<Item = (String, &'static str)> {
+    let tls = all_keys().map(|key| key.name).filter(|name| name.starts_with("zookeeper.ssl."));
+    let tls = tls.chain(["zookeeper.clientCnxnSocket"]).map(|name| (format!("authorizer.{name}"), name));
+    tls.chain([("authorizer.zookeeper.url".to_owned(), "zookeeper.connect")])
+}
 
 /// What an authorizer needs to know besides the ACLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -32,10 +36,13 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<Option<Arc<AuthorizerConfig
             KNOWN.join(", or ")
         ));
     }
-    if let Some(key) = ELSEWHERE.into_iter().find(|key| reader.raw(key).is_some()) {
-        return conflict(format!(
-            "{key}: ACLs are kept where the cluster's other metadata is; remove this key"
-        ));
+    for (key, clusters) in overrides() {
+        let Some(value) = reader.raw(&key) else { continue };
+        if value.trim() != reader.text(clusters)?.unwrap_or_default() {
+            return conflict(format!(
+                "{key} differs from {clusters}: ACLs are kept where the cluster's other metadata is; remove this key"
+            ));
+        }
     }
     let mut super_users = BTreeSet::new();
     for user in reader.text("super.users")?.iter().flat_map(|users| users.split(';')).map(str::trim) {
@@ -75,6 +82,11 @@ mod tests {
         assert!(refusal(&[("authorizer.class.name", "a.B")]).contains("a.B"));
         let own = ("authorizer.class.name", KNOWN[0]);
         assert!(refusal(&[own, ("super.users", "al")]).contains("principalType:principalName"));
-        assert!(refusal(&[own, (ELSEWHERE[0], "h:1")]).contains(ELSEWHERE[0]));
+        let elsewhere = ("authorizer.zookeeper.url", "h:1");
+        assert!(refusal(&[own, elsewhere]).contains(elsewhere.0));
+        assert!(resolved(&[own, elsewhere, ("zookeeper.connect", "h:1")]).is_ok());
+        assert!(
+            refusal(&[own, ("authorizer.zookeeper.ssl.truststore.location", "/t")]).contains("truststore")
+        );
     }
 }

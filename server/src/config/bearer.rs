@@ -9,12 +9,11 @@ use thalweg_security::place::Place;
 
 use super::resolve::ConfigError;
 use super::security::{OfListener, conflict};
-use super::value::{Value, split_list};
+use super::value::{Value, items};
 
 const ME: Mechanism = Mechanism::OAuthBearer;
 const HANDLER: &str = "sasl.server.callback.handler.class";
-/// Kafka's handlers. The first is the one without a setting.
-const UNSECURED: &str = "org.apache.kafka.common.security.oauthbearer.internals.unsecured.OAuthBearerUnsecuredValidatorCallbackHandler";
+/// Kafka's handler for signed tokens.
 const SIGNED: &str =
     "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler";
 /// Where Kafka 3.4 and later have it.
@@ -43,6 +42,8 @@ pub struct SignedRules {
     pub keys: KeySource,
     /// One of them must be the token's; none if it must not be for anybody in particular.
     pub audiences: Vec<String>,
+    /// `sasl.oauthbearer.allow.unverified.audience`: without `audiences`, the claim is not checked.
+    pub allows_any_audience: bool,
     pub issuer: Option<String>,
     /// Names of claims.
     pub principal: String,
@@ -62,14 +63,19 @@ pub struct KeySource {
 }
 
 impl OfListener<'_> {
-    /// Refuses classes that a JVM would load to judge clients: without them others would be let in.
+    /// Refuses one of Kafka's handlers that is set for a mechanism which it cannot serve.
     pub(super) fn check_handler(&self, mechanism: Mechanism) -> Result<(), ConfigError> {
-        let Some(class) = self.of_mechanism(mechanism, HANDLER)? else { return Ok(()) };
-        match [UNSECURED, SIGNED, SIGNED_LATER].contains(&class.as_str()) {
-            true => Ok(()),
-            false => Err(conflict(format!(
-                "{HANDLER}={class} for {}: there is no JVM to load a class into. Kafka's own is there for OAUTHBEARER, {SIGNED}; \
-                 remove others",
+        let key = format!("{}.{HANDLER}", mechanism.name().to_lowercase());
+        let package = match mechanism {
+            Mechanism::Plain => ".plain.",
+            Mechanism::OAuthBearer => ".oauthbearer.",
+            _ => ".scram.",
+        };
+        match self.own(&key).filter(|class| !class.is_empty() && !class.contains(package)) {
+            None => Ok(()),
+            Some(class) => Err(conflict(format!(
+                "{}{key}={class} is not a handler for {}; remove the setting",
+                self.prefix,
                 mechanism.name()
             ))),
         }
@@ -78,7 +84,7 @@ impl OfListener<'_> {
     pub(super) fn token_rules(&self, listener: &str) -> Result<TokenRules, ConfigError> {
         let class = self.of_mechanism(ME, HANDLER)?;
         let options = self.bearer_options(listener)?;
-        match class.filter(|class| class != UNSECURED) {
+        match class.filter(|class| [SIGNED, SIGNED_LATER].contains(&class.as_str())) {
             Some(_signed) => {
                 self.signed_rules(listener, &options.unwrap_or_default()).map(TokenRules::Signed)
             }
@@ -101,15 +107,8 @@ impl OfListener<'_> {
 
     /// Of the login module for this mechanism, if there is one. A setting for all mechanisms may be for another.
     pub(super) fn bearer_options(&self, listener: &str) -> Result<Option<LoginOptions>, ConfigError> {
-        let modules = match self.of_mechanism(ME, "sasl.jaas.config")? {
-            Some(text) => jaas::modules(&text, None),
-            None => jaas::modules_of_process(&[
-                &format!("{}.KafkaServer", listener.to_lowercase()),
-                "KafkaServer",
-            ]),
-        };
-        let modules = modules.map_err(|why| conflict(format!("listener {listener}: {why}")))?;
-        let own = modules.into_iter().find(|module| module.class.ends_with(".OAuthBearerLoginModule"));
+        let own =
+            self.login_modules(listener, ME)?.into_iter().find(|module| module.class == jaas::OAUTHBEARER);
         Ok(own.map(|module| module.options))
     }
 
@@ -134,16 +133,33 @@ impl OfListener<'_> {
                 retry_backoff: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?,
                 retry_backoff_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?,
             },
-            audiences: split_list(
-                &self.of_mechanism(ME, "sasl.oauthbearer.expected.audience")?.unwrap_or_default(),
-            ),
-            issuer: self.of_mechanism(ME, "sasl.oauthbearer.expected.issuer")?,
+            audiences: items(&self.expected(listener, "audience")?.unwrap_or_default()),
+            allows_any_audience: self.allows_unverified("audience")? == Some(true),
+            issuer: self.expected(listener, "issuer")?,
             principal: claim("sasl.oauthbearer.sub.claim.name")?,
             scope: claim("sasl.oauthbearer.scope.claim.name")?,
             clock_skew: Duration::from_secs(
                 self.number_of_mechanism(ME, "sasl.oauthbearer.clock.skew.seconds")?,
             ),
         })
+    }
+
+    /// `sasl.oauthbearer.allow.unverified.CLAIM`; None if it is not set.
+    fn allows_unverified(&self, claim: &str) -> Result<Option<bool>, ConfigError> {
+        let allowed = self.of_mechanism(ME, &format!("sasl.oauthbearer.allow.unverified.{claim}"))?;
+        Ok(allowed.map(|text| text.eq_ignore_ascii_case("true")))
+    }
+
+    /// `sasl.oauthbearer.expected.CLAIM`. It is optional, as in Kafka 3.2, unless a setting of Kafka 4.4 demands it.
+    fn expected(&self, listener: &str, claim: &str) -> Result<Option<String>, ConfigError> {
+        let key = format!("sasl.oauthbearer.expected.{claim}");
+        let expected = self.of_mechanism(ME, &key)?;
+        if expected.is_none() && self.allows_unverified(claim)? == Some(false) {
+            return Err(conflict(format!(
+                "listener {listener}: sasl.oauthbearer.allow.unverified.{claim}=false needs {key}; set it"
+            )));
+        }
+        Ok(expected)
     }
 
     /// A setting of one mechanism: `listener.name.NAME.MECHANISM.` before it, or the listener's, or that of all.
@@ -247,7 +263,7 @@ mod tests {
             handler,
             url,
             ("sasl.oauthbearer.expected.audience", "x"),
-            ("listener.name.a.sasl.oauthbearer.expected.audience", "a, b"),
+            ("listener.name.a.sasl.oauthbearer.expected.audience", "a, b,"),
             ("listener.name.a.oauthbearer.sasl.oauthbearer.clock.skew.seconds", "7"),
         ]);
         let Ok(TokenRules::Signed(given)) = given else { panic!("{given:?}") };

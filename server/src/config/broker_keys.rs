@@ -112,7 +112,7 @@ pub static BROKER_KEYS: &[Key] = &[
     Key::new("replica.selector.class", Kind::String, None, "In a cluster: org.apache.kafka.common.replica.RackAwareReplicaSelector sends consumers with a client.rack to a replica whose broker.rack is the same. Without it they read from the leader."),
     Key::new("replica.socket.timeout.ms", Kind::Int, Some("30000"), "In a cluster: how long a leader may take to answer a follower."),
     Key::new("reserved.broker.max.id", Kind::Int, Some("1000"), "Greatest broker.id that can be set while ids may be generated; generated ones are greater.").check(Check::Min(0)),
-    Key::new("sasl.enabled.mechanisms", Kind::List, Some("GSSAPI"), "How clients prove who they are on SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. Others are passed over."),
+    Key::new("sasl.enabled.mechanisms", Kind::List, Some("GSSAPI"), "How clients prove who they are on SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. Others are not offered."),
     Key::new("sasl.jaas.config", Kind::Password, None, "Login module: CLASS required user_NAME=PASSWORD ... with the users of PLAIN, username and password with which this broker logs in to others of its cluster; as listener.name.NAME.MECHANISM.sasl.jaas.config for one listener. That of OAUTHBEARER has clientId and clientSecret for the tokens of this broker, and the rules for unsecured ones."),
     Key::new("sasl.login.callback.handler.class", Kind::Class, None, "Where this broker gets the tokens of OAUTHBEARER that it logs in to others of its cluster with: org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler asks sasl.oauthbearer.token.endpoint.url; without it nobody signs them."),
     Key::new("sasl.login.connect.timeout.ms", Kind::Int, None, "How long a connection to sasl.oauthbearer.token.endpoint.url may take, 10 s without it."),
@@ -185,5 +185,5 @@ pub static BROKER_KEYS: &[Key] = &[
 
 /// The row of `name`.
 pub fn find(name: &str) -> Option<&'static Key> {
-    BROKER_KEYS.iter().find(|key| key.name == name)
+    BROKER_KEYS.iter().chain(super::security_keys::all()).find(|key| key.name == name)
 }

@@ -2,12 +2,10 @@
 
 use std::time::Duration;
 
-use thalweg_security::Secret;
-use thalweg_security::client::{TlsOptions, checks_names};
-use thalweg_security::keystore::{Store, StoreKind, StoreSource};
+use thalweg_security::client::TlsOptions;
+use thalweg_security::java_options::JavaOptions;
 
 use super::resolve::{ConfigError, Reader};
-use super::value::split_list;
 use crate::zookeeper::ConnectString;
 
 /// `cluster.mode`.
@@ -77,7 +75,7 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError>
             .and_then(|ms| u64::try_from(ms).ok())
             .map(Duration::from_millis),
         in_flight_max: reader.size("zookeeper.max.in.flight.requests")?,
-        zookeeper_tls: zookeeper_tls(reader)?,
+        zookeeper_tls: super::zookeeper_tls::resolve(reader, &JavaOptions::of_process())?,
         protects_nodes: reader.flag("zookeeper.set.acl")?,
         may_control: reader.flag("cluster.controller.enable")?,
         controller: controller(reader)?,
@@ -93,76 +91,4 @@ fn controller(reader: &Reader<'_>) -> Result<ControllerConfig, ConfigError> {
         imbalance_percent_max: usize::try_from(percent).unwrap_or(0),
         deletes_topics: reader.flag("delete.topic.enable")?,
     })
-}
-
-/// What of Java's speaks TLS with ZooKeeper; Kafka wants it named.
-const NETTY: &str = "org.apache.zookeeper.ClientCnxnSocketNetty";
-
-fn zookeeper_tls(reader: &Reader<'_>) -> Result<Option<TlsOptions>, ConfigError> {
-    if !reader.flag("zookeeper.ssl.client.enable")? {
-        return Ok(None);
-    }
-    if let Some(other) = reader.text("zookeeper.clientCnxnSocket")?.filter(|class| class != NETTY) {
-        return Err(ConfigError::Conflict(format!(
-            "zookeeper.clientCnxnSocket={other} does not speak TLS, which zookeeper.ssl.client.enable asks for: set {NETTY}"
-        )));
-    }
-    const VERSIONS: &str = "zookeeper.ssl.enabled.protocols";
-    let enabled = reader.text(VERSIONS)?.map(|text| split_list(&text));
-    let speaks =
-        |version: &str| enabled.as_ref().is_none_or(|enabled| enabled.iter().any(|one| one == version));
-    let versions = (speaks("TLSv1.2"), speaks("TLSv1.3"));
-    if versions == (false, false) {
-        return Err(ConfigError::Conflict(format!("{VERSIONS}: TLSv1.2 and TLSv1.3 are there")));
-    }
-    let names = reader.raw("zookeeper.ssl.endpoint.identification.algorithm");
-    let checks_names =
-        checks_names(names).map_err(|error| ConfigError::Conflict(format!("zookeeper.{error}")))?;
-    let (keystore, truststore) = (store(reader, "keystore")?, store(reader, "truststore")?);
-    Ok(Some(TlsOptions { keystore, truststore, versions, checks_names }))
-}
-
-/// `zookeeper.ssl.NAME.location` with all that belongs to it.
-fn store(reader: &Reader<'_>, name: &str) -> Result<Option<Store>, ConfigError> {
-    let text = |what: &str| reader.text(&format!("zookeeper.ssl.{name}.{what}"));
-    let Some(path) = text("location")? else { return Ok(None) };
-    // Without a type the end of the name says it.
-    let kind = match text("type")?.unwrap_or_default().to_uppercase().as_str() {
-        "PEM" => StoreKind::Pem,
-        "" if path.ends_with(".pem") => StoreKind::Pem,
-        "" | "JKS" | "PKCS12" => StoreKind::Java,
-        other => {
-            let key = format!("zookeeper.ssl.{name}.type");
-            return Err(ConfigError::Conflict(format!("{key}={other}: a store is PEM, JKS or PKCS12")));
-        }
-    };
-    let password = text("password")?.map(Secret);
-    Ok(Some(Store { kind, source: StoreSource::File(path.into()), key_password: password.clone(), password }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::resolve;
-
-    #[test]
-    fn zookeeper_is_spoken_with_as_its_settings_say() {
-        let of = |settings: &[(&str, &str)]| {
-            resolve(settings.iter().copied().collect(), 1).map(|(config, _)| config.cluster.zookeeper_tls)
-        };
-        let enabled = ("zookeeper.ssl.client.enable", "true");
-        let trust = ("zookeeper.ssl.truststore.location", "/trust.pem");
-        assert_eq!(of(&[trust]).unwrap(), None);
-        let tls =
-            of(&[enabled, trust, ("zookeeper.ssl.endpoint.identification.algorithm", "")]).unwrap().unwrap();
-        assert!(!tls.checks_names && tls.keystore.is_none() && tls.versions == (true, true));
-        assert_eq!(tls.truststore.unwrap().kind, super::StoreKind::Pem);
-        for (key, value) in [
-            ("zookeeper.clientCnxnSocket", "org.apache.zookeeper.ClientCnxnSocketNIO"),
-            ("zookeeper.ssl.enabled.protocols", "TLSv1"),
-            ("zookeeper.ssl.endpoint.identification.algorithm", "http"),
-        ] {
-            let error = of(&[enabled, (key, value)]).unwrap_err().to_string();
-            assert!(error.contains(key), "{error}");
-        }
-    }
 }

@@ -124,7 +124,10 @@ fn is_hidden(key: &Key) -> bool {
         "replica.alter.log.dirs.io.max.bytes.per.second",
         "super.users",
     ];
-    key.name.starts_with("remote.log.") || key.name.ends_with(".throttled.rate") || names.contains(&key.name)
+    key.name.starts_with("remote.log.")
+        || key.name.ends_with(".throttled.rate")
+        || names.contains(&key.name)
+        || super::security_keys::is_later(key.name)
 }
 
 fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Described {

@@ -11,7 +11,7 @@ use thalweg_security::Mechanism;
 pub use thalweg_security::Protocol;
 
 use super::security::{SaslSettings, TlsSettings};
-use super::value::split_list;
+use super::value::items;
 
 /// One listener of this broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -41,10 +41,10 @@ impl Listener {
 
 /// `NAME://HOST:PORT`
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Address {
+pub(super) struct Address {
     name: String,
-    host: Option<String>,
-    port: u16,
+    pub host: Option<String>,
+    pub port: u16,
 }
 
 /// The key that `name` is one listener's own of, or one mechanism's there: `listener.name.NAME.MECHANISM.KEY`.
@@ -53,7 +53,9 @@ pub(super) fn key_of_all(name: &str) -> Option<&str> {
     let (first, rest) = own.split_once('.')?;
     let is_mechanism = Mechanism::ALL.iter().any(|mechanism| mechanism.name().eq_ignore_ascii_case(first));
     let key = if is_mechanism { rest } else { own };
-    let is_listeners = ["ssl.", "sasl."].iter().any(|start| key.starts_with(start))
+    let is_listeners = ["ssl.", "sasl.", "principal.builder.class", "security.providers"]
+        .iter()
+        .any(|start| key.starts_with(start))
         || ["connections.max.reauth.ms", "max.connection.creation.rate"].contains(&key);
     is_listeners.then_some(key)
 }
@@ -101,7 +103,7 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize),
 }
 
 /// An empty host is `[::]`, which takes IPv4 too, or `0.0.0.0` where the kernel has no IPv6.
-fn bind_address(address: &Address) -> Result<SocketAddr, String> {
+pub(super) fn bind_address(address: &Address) -> Result<SocketAddr, String> {
     let Some(host) = &address.host else {
         let ipv6 = Path::new("/proc/net/if_inet6").exists();
         let any =
@@ -114,9 +116,9 @@ fn bind_address(address: &Address) -> Result<SocketAddr, String> {
     resolved.next().ok_or_else(|| format!("{host} resolves to no address"))
 }
 
-fn addresses(key: &str, text: &str) -> Result<Vec<Address>, String> {
-    let items = split_list(text);
-    if items.iter().all(String::is_empty) {
+pub(super) fn addresses(key: &str, text: &str) -> Result<Vec<Address>, String> {
+    let items = items(text);
+    if items.is_empty() {
         return Err(format!("{key} is empty: at least one NAME://HOST:PORT is needed"));
     }
     items.iter().map(|item| address(item).map_err(|why| format!("{key}={text}: {why}"))).collect()
@@ -141,7 +143,7 @@ fn protocol_map(text: &str) -> Result<BTreeMap<String, String>, String> {
         Some((name, protocol)) => Ok((name.to_uppercase(), protocol.to_uppercase())),
         None => Err(format!("listener.security.protocol.map={text}: '{item}' is not NAME:PROTOCOL")),
     };
-    split_list(text).into_iter().map(pair).collect()
+    items(text).into_iter().map(pair).collect()
 }
 
 fn require_distinct(key: &str, text: &str, listed: &[Address]) -> Result<(), String> {
@@ -274,6 +276,12 @@ mod tests {
         assert_eq!(listeners[0].bind.to_string(), "0.0.0.0:9093");
         assert_eq!(listeners[0].advertised, Some((Some("broker.example".to_owned()), 19093)));
         assert_eq!(listeners[1].bind.to_string(), "[::1]:9092");
+    }
+
+    #[test]
+    fn lists_may_end_in_a_comma() {
+        let asked = settings("PLAINTEXT://:1, ", Some("PLAINTEXT://a:1,"), "PLAINTEXT:PLAINTEXT,");
+        assert_eq!(resolve(&asked).unwrap().0.len(), 1);
     }
 
     #[test]

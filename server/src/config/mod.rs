@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Invariants: every key that is known stands in exactly one row of a table ([`broker_keys`],
-//! [`unsupported_keys`], [`topic_keys`]), which parsing, warnings and DescribeConfigs all read; a
+//! [`security_keys`], [`unsupported_keys`], [`topic_keys`]), which parsing, warnings and DescribeConfigs all read; a
 //! [`BrokerConfig`] exists only if every value was valid. A configuration never changes: an
 //! alteration makes another one.
 
@@ -15,6 +15,7 @@ mod authorizer;
 mod bearer;
 mod broker_keys;
 mod cluster;
+mod controller_listener;
 mod delegation;
 mod describe;
 mod doubt;
@@ -23,6 +24,7 @@ mod follower;
 mod group;
 mod key;
 mod listener;
+mod login_module;
 mod metrics;
 mod principal;
 mod properties;
@@ -30,6 +32,8 @@ mod quorum;
 mod quota;
 mod resolve;
 mod security;
+mod security_check;
+mod security_keys;
 mod throttle;
 mod token_renewal;
 mod topic;
@@ -37,6 +41,7 @@ mod topic_keys;
 mod transaction;
 mod unsupported_keys;
 mod value;
+mod zookeeper_tls;
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;

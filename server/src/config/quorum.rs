@@ -1,12 +1,12 @@
 //! KRaft's keys. There is no quorum of controllers here, so a configuration is usable only if it describes a single combined node,
 //! which runs standalone. Each node of a larger cluster would otherwise serve as a cluster of its own.
 
-use std::net::{ToSocketAddrs, UdpSocket};
+use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 
 use super::cluster::ClusterMode;
 use super::resolve::ConfigError;
 use super::value::split_list;
-use super::{BrokerConfig, Listener};
+use super::{BrokerConfig, listener};
 
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
@@ -33,7 +33,7 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
         (ROLES, "needs other nodes, since the controller quorum and the brokers are separate")
     } else if voters.len() > 1 || voters.iter().any(is_other_voter) {
         (VOTERS, "names other nodes")
-    } else if !list(BOOTSTRAP).iter().all(|address| is_own(address, &config.listeners)) {
+    } else if !list(BOOTSTRAP).iter().all(|address| is_own(address, config)) {
         (BOOTSTRAP, "names other nodes")
     } else {
         return Ok(());
@@ -45,22 +45,25 @@ pub(super) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     )))
 }
 
-/// Whether `HOST:PORT` is one of this node's listeners.
-fn is_own(address: &str, listeners: &[Listener]) -> bool {
+/// Whether `HOST:PORT` is one of this node's listeners, including the controller's, which are not opened.
+fn is_own(address: &str, config: &BrokerConfig) -> bool {
     let Some((host, Ok(port))) = address.rsplit_once(':').map(|(host, port)| (host, port.parse::<u16>()))
     else {
         return false;
     };
     let host = host.trim_start_matches('[').trim_end_matches(']');
-    let is_advertised = |listener: &Listener| matches!(&listener.advertised, Some((Some(own), at)) if *at == port && own.eq_ignore_ascii_case(host));
-    let is_bound = |listener: &Listener| {
-        let own = listener.bind.ip();
-        // Only an address of this machine can be bound.
-        let is_here = |ip| ip == own || (own.is_unspecified() && UdpSocket::bind((ip, 0)).is_ok());
-        listener.bind.port() == port
-            && (host, port).to_socket_addrs().is_ok_and(|mut found| found.any(|at| is_here(at.ip())))
+    let at_port = |key| {
+        let listed = listener::addresses(key, config.properties.get(key).unwrap_or_default());
+        listed.unwrap_or_default().into_iter().filter(|own| own.port == port)
     };
-    listeners.iter().any(is_advertised) || listeners.iter().any(is_bound)
+    let is_named = |own: listener::Address| own.host.is_some_and(|own| own.eq_ignore_ascii_case(host));
+    let is_bound = |own: SocketAddr| {
+        // Only an address of this machine can be bound.
+        let is_here = |ip| ip == own.ip() || (own.ip().is_unspecified() && UdpSocket::bind((ip, 0)).is_ok());
+        (host, port).to_socket_addrs().is_ok_and(|mut found| found.any(|at| is_here(at.ip())))
+    };
+    at_port("advertised.listeners").chain(at_port("listeners")).any(is_named)
+        || at_port("listeners").filter_map(|own| listener::bind_address(&own).ok()).any(is_bound)
 }
 
 #[cfg(test)]

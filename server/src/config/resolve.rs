@@ -20,7 +20,7 @@ use super::{
     BrokerConfig, TopicConfig, authorizer, broker_keys, cluster, delegation, follower, group, listener,
     metrics, transaction, unsupported_keys,
 };
-use super::{quorum, quota, security, throttle};
+use super::{controller_listener, quorum, quota, security, security_check, security_keys, throttle};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
@@ -59,8 +59,9 @@ const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelect
 /// The first value that is not allowed.
 pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
     let properties = properties.resolve_placeholders()?;
-    let warnings = warnings(&properties).iter().map(|line| properties.redact(line)).collect();
     let config = broker_config(properties.clone(), cores).map_err(|error| error.redacted(&properties))?;
+    let warnings = warnings(&properties).into_iter().chain(security_check::warnings(&config));
+    let warnings = warnings.map(|line| properties.redact(&line)).collect();
     Ok((config, warnings))
 }
 
@@ -71,6 +72,7 @@ fn broker_config(properties: Properties, cores: usize) -> Result<BrokerConfig, C
             key.parse(text)?;
         }
     }
+    security_check::check_broker(&properties)?;
     let reader = Reader::new(&properties);
     let shards = shards(&reader, cores)?;
     let (broker_id, broker_id_generation, reserved_broker_id_max) = broker_id(&reader)?;
@@ -140,6 +142,7 @@ fn broker_config(properties: Properties, cores: usize) -> Result<BrokerConfig, C
     };
     let config = BrokerConfig { properties, ..config };
     quorum::check(&config)?;
+    security_check::check_control_plane(&config)?;
     Ok(config)
 }
 
@@ -298,15 +301,18 @@ fn listeners(reader: &Reader<'_>) -> Result<(Vec<listener::Listener>, usize), Co
         reader.properties.get(name).map_or(default, str::trim).to_owned()
     };
     let (listeners, protocol_map) = (or_default("listeners"), or_default("listener.security.protocol.map"));
+    let (listeners, advertised) =
+        controller_listener::exclude(reader.properties, &listeners, set("advertised.listeners"))?;
     let (mut listeners, inter_broker) = listener::resolve(&listener::Settings {
         listeners: &listeners,
-        advertised: set("advertised.listeners"),
+        advertised: advertised.as_deref(),
         protocol_map: &protocol_map,
         inter_broker_name: set("inter.broker.listener.name"),
         inter_broker_protocol: set("security.inter.broker.protocol"),
     })
     .map_err(ConfigError::Listeners)?;
     for listener in &mut listeners {
+        security_check::check_listener(reader.properties, &listener.name)?;
         (listener.tls, listener.sasl) = security::resolve(reader, &listener.name, listener.protocol)?;
         const RATE: &str = "max.connection.creation.rate";
         let own = format!("listener.name.{}.{RATE}", listener.name.to_lowercase());
@@ -511,7 +517,7 @@ fn lower_first(sentence: &str) -> String {
 
 /// Every key of a broker, supported or not.
 pub(super) fn all_keys() -> impl Iterator<Item = &'static Key> {
-    broker_keys::BROKER_KEYS.iter().chain(unsupported_keys::UNSUPPORTED_KEYS)
+    broker_keys::BROKER_KEYS.iter().chain(security_keys::all()).chain(unsupported_keys::UNSUPPORTED_KEYS)
 }
 
 #[cfg(test)]
@@ -665,19 +671,17 @@ mod tests {
     #[test]
     fn keys_in_vain_are_named_with_what_happens_instead() {
         let settings = [
-            ("zookeeper.ssl.ocsp.enable", "true"),
-            ("zookeeper.ssl.crl.enable", "true"),
+            ("sasl.kerberos.service.name", "kafka"),
+            ("sasl.kerberos.kinit.cmd", "kinit"),
             ("my.key", "1"),
-            ("listener.name.a.ssl.client.auth", "none"),
-            ("listener.name.a.scram-sha-512.sasl.jaas.config", "x"),
+            ("listener.name.plaintext.ssl.client.auth", "none"),
+            ("listener.name.plaintext.scram-sha-512.sasl.jaas.config", "x"),
         ];
         let (_, lines) = resolve(settings.into_iter().collect(), 1).unwrap();
         assert_eq!(lines.len(), 2, "{lines:?}");
         assert_eq!(lines[0], "my.key: unknown key, ignored");
         assert!(
-            lines[1].starts_with(
-                "zookeeper.ssl.crl.enable, zookeeper.ssl.ocsp.enable: no effect: TLS to ZooKeeper"
-            )
+            lines[1].starts_with("sasl.kerberos.kinit.cmd, sasl.kerberos.service.name: no effect: GSSAPI")
         );
         assert!(resolve(Properties::default(), 1).unwrap().1.is_empty());
     }

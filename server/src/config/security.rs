@@ -4,17 +4,18 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use thalweg_security::client::{Credentials, checks_names};
-use thalweg_security::jaas::{self, LoginOptions};
+use thalweg_security::jaas;
+use thalweg_security::java_options::JavaOptions;
 use thalweg_security::keystore::{Store, StoreKind, StoreSource};
-use thalweg_security::{Mechanism, Protocol, Secret};
+use thalweg_security::{CipherSuites, Mechanism, Protocol, Secret};
 
-use super::BrokerConfig;
 use super::bearer::TokenRules;
 use super::listener::Listener;
 use super::principal::PrincipalMapping;
 use super::resolve::{ConfigError, Reader};
 use super::token_renewal::TokenRenewal;
-use super::value::split_list;
+use super::value::items;
+use super::{BrokerConfig, Properties};
 
 /// Whether a client has to show a certificate (`ssl.client.auth`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,6 +37,7 @@ pub struct TlsSettings {
     pub principals: PrincipalMapping,
     /// Whether TLS 1.2 may be spoken, and 1.3.
     pub versions: (bool, bool),
+    pub cipher_suites: CipherSuites,
     /// Whether the certificate of another broker must name its host (`ssl.endpoint.identification.algorithm`).
     pub checks_names: bool,
 }
@@ -52,6 +54,8 @@ pub struct SaslSettings {
     pub session_max: BTreeMap<Mechanism, Duration>,
     /// `connection.failed.authentication.delay.ms`.
     pub failure_delay: Duration,
+    /// `sasl.server.max.receive.size`: bound of a message before the login.
+    pub message_bytes_max: usize,
 }
 
 /// Reads settings of one listener: its own, or those of all.
@@ -59,15 +63,20 @@ pub(super) struct OfListener<'a> {
     pub reader: &'a Reader<'a>,
     /// `listener.name.NAME.`
     pub prefix: String,
+    pub java: JavaOptions,
 }
 
 impl<'a> OfListener<'a> {
-    fn new(reader: &'a Reader<'a>, listener: &str) -> OfListener<'a> {
-        OfListener { reader, prefix: format!("listener.name.{}.", listener.to_lowercase()) }
+    pub fn new(reader: &'a Reader<'a>, listener: &str) -> OfListener<'a> {
+        OfListener {
+            reader,
+            prefix: format!("listener.name.{}.", listener.to_lowercase()),
+            java: JavaOptions::of_process(),
+        }
     }
 
     /// What is set for this listener alone.
-    fn own(&self, name: &str) -> Option<&str> {
+    pub fn own(&self, name: &str) -> Option<&str> {
         self.reader.raw(&format!("{}{name}", self.prefix)).map(str::trim)
     }
 
@@ -95,10 +104,20 @@ impl<'a> OfListener<'a> {
         for key in texts {
             given.extend(self.text(key)?.map(|text| text + "\n"));
         }
-        let source = match self.text(&format!("ssl.{name}.location"))? {
-            _ if !given.is_empty() => StoreSource::Text(Secret(given)),
-            Some(path) => StoreSource::File(path.into()),
-            None => return Ok(None),
+        let location = format!("ssl.{name}.location");
+        let has_own_text = texts.iter().any(|key| self.own(key).is_some_and(|text| !text.is_empty()));
+        // What is set for this listener counts before what is set for all, in either form.
+        let source = match (self.text(&location)?, given.is_empty()) {
+            (None, true) => return Ok(None),
+            (Some(_), false) if self.own(&location).is_some() == has_own_text => {
+                let prefix = if has_own_text { self.prefix.as_str() } else { "" };
+                return Err(conflict(format!(
+                    "Both {prefix}{location} and {prefix}{} are set; remove one",
+                    texts.join(" / ")
+                )));
+            }
+            (Some(path), _) if !has_own_text => StoreSource::File(path.into()),
+            _ => StoreSource::Text(Secret(given)),
         };
         let (password, key_password) =
             (self.secret(&format!("ssl.{name}.password"))?, self.secret("ssl.key.password")?);
@@ -119,10 +138,13 @@ impl<'a> OfListener<'a> {
             true => self.own("ssl.client.auth").map(str::to_owned),
             false => self.text("ssl.client.auth")?,
         };
-        let client_certificate = match asks.unwrap_or_default().to_lowercase().as_str() {
-            "required" => ClientCertificate::Required,
-            "requested" => ClientCertificate::Requested,
-            _ => ClientCertificate::None,
+        let client_certificate = match asks.as_deref() {
+            Some("required") => ClientCertificate::Required,
+            Some("requested") => ClientCertificate::Requested,
+            Some("none") | None => ClientCertificate::None,
+            Some(other) => {
+                return Err(conflict(format!("ssl.client.auth={other}: it is required, requested or none")));
+            }
         };
         if client_certificate != ClientCertificate::None && truststore.is_none() {
             return Err(conflict(format!(
@@ -130,23 +152,35 @@ impl<'a> OfListener<'a> {
                  ssl.truststore.location"
             )));
         }
-        let versions = split_list(&self.text("ssl.enabled.protocols")?.unwrap_or_default());
-        let speaks = |version: &str| versions.iter().any(|enabled| enabled == version);
+        let versions = items(&self.text("ssl.enabled.protocols")?.unwrap_or_default());
+        let speaks = |version: &str| versions.is_empty() || versions.iter().any(|enabled| enabled == version);
         let versions = (speaks("TLSv1.2"), speaks("TLSv1.3"));
         if versions == (false, false) {
             return Err(conflict("ssl.enabled.protocols: TLSv1.2 and TLSv1.3 are there".to_owned()));
         }
+        let cipher_suites = CipherSuites::parse(&self.text("ssl.cipher.suites")?.unwrap_or_default());
+        let versions = cipher_suites
+            .versions(versions)
+            .map_err(|why| conflict(format!("listener {listener}: ssl.cipher.suites: {why}")))?;
         let rules = self.text("ssl.principal.mapping.rules")?.unwrap_or_default();
         let principals = PrincipalMapping::parse(&rules)
             .map_err(|error| conflict(format!("ssl.principal.mapping.rules: {error}")))?;
         const NAMES: &str = "ssl.endpoint.identification.algorithm";
         let checks_names = checks_names(self.own(NAMES).or(self.reader.raw(NAMES)))
             .map_err(|error| conflict(error.to_string()))?;
-        Ok(TlsSettings { keystore, truststore, client_certificate, principals, versions, checks_names })
+        Ok(TlsSettings {
+            keystore,
+            truststore,
+            client_certificate,
+            principals,
+            versions,
+            cipher_suites,
+            checks_names,
+        })
     }
 
     fn sasl(&self, listener: &str) -> Result<SaslSettings, ConfigError> {
-        let enabled = split_list(&self.text("sasl.enabled.mechanisms")?.unwrap_or_default());
+        let enabled = items(&self.text("sasl.enabled.mechanisms")?.unwrap_or_default());
         let mechanisms: Vec<Mechanism> = enabled.iter().filter_map(|name| Mechanism::parse(name)).collect();
         if mechanisms.is_empty() {
             return Err(conflict(format!(
@@ -158,6 +192,7 @@ impl<'a> OfListener<'a> {
         let mut session_max = BTreeMap::new();
         for mechanism in &mechanisms {
             self.check_handler(*mechanism)?;
+            self.login_modules(listener, *mechanism)?;
             let limit = self.number_of_mechanism(*mechanism, "connections.max.reauth.ms")?;
             session_max.extend((limit > 0).then(|| (*mechanism, Duration::from_millis(limit))));
         }
@@ -171,25 +206,18 @@ impl<'a> OfListener<'a> {
             plain_users,
             tokens: has_tokens.then(|| self.token_rules(listener)).transpose()?,
             session_max,
+            message_bytes_max: self.message_bytes_max()?,
             failure_delay: Duration::from_millis(
                 self.reader.unsigned("connection.failed.authentication.delay.ms")?,
             ),
         })
     }
 
-    fn plain_users(&self, listener: &str) -> Result<BTreeMap<String, Secret>, ConfigError> {
-        let user =
-            |(name, value): (String, String)| Some((name.strip_prefix("user_")?.to_owned(), Secret(value)));
-        Ok(self.login_module(listener, Mechanism::Plain)?.into_iter().filter_map(user).collect())
-    }
-
-    fn login_module(&self, listener: &str, mechanism: Mechanism) -> Result<LoginOptions, ConfigError> {
-        let own = self.own(&format!("{}.sasl.jaas.config", mechanism.name().to_lowercase()));
-        let module = match own.map(str::to_owned).or(self.text("sasl.jaas.config")?) {
-            Some(text) => jaas::module(&text, None),
-            None => jaas::of_process(&[&format!("{}.KafkaServer", listener.to_lowercase()), "KafkaServer"]),
-        };
-        module.map_err(|why| conflict(format!("listener {listener}: {why}")))
+    fn message_bytes_max(&self) -> Result<usize, ConfigError> {
+        const KEY: &str = "sasl.server.max.receive.size";
+        let own: Properties =
+            self.own(KEY).or(self.reader.raw(KEY)).map(|text| (KEY, text)).into_iter().collect();
+        Ok(Reader::new(&own).size(KEY)?)
     }
 
     fn credentials(&self, listener: &Listener) -> Result<Credentials, ConfigError> {
@@ -214,7 +242,10 @@ impl<'a> OfListener<'a> {
         if mechanism == Mechanism::OAuthBearer {
             return self.token_credentials(&listener.name);
         }
-        Credentials::of(mechanism, &self.login_module(&listener.name, mechanism)?).ok_or_else(|| {
+        let modules = self.login_modules(&listener.name, mechanism)?;
+        let has_password =
+            |module: &&jaas::Module| [jaas::PLAIN, jaas::SCRAM, jaas::DIGEST].contains(&&*module.class);
+        Credentials::of(mechanism, &jaas::options(modules.iter().filter(has_password))).ok_or_else(|| {
             conflict(format!(
                 "this broker has no username and password to log in to the others with: add username=\"...\" password=\"...\" to \
                  the login module in {}{}.sasl.jaas.config",
@@ -281,10 +312,13 @@ mod tests {
 
     #[test]
     fn a_broker_logs_in_to_others_as_its_listener_says() {
-        let all = ("sasl.jaas.config", "a.B required username=\"all\" password=\"hidden\";");
+        let all = (
+            "sasl.jaas.config",
+            "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"all\" password=\"hidden\";",
+        );
         let own = (
             "listener.name.b.scram-sha-512.sasl.jaas.config",
-            "a.B required username=\"own\" password=\"x\";",
+            "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"own\" password=\"x\";",
         );
         let user = |settings: &[_]| broker_credentials(&config(settings)).unwrap().unwrap().user;
         assert_eq!(user(&[MECHANISM, all]), "all");
@@ -303,11 +337,33 @@ mod tests {
         );
         let other = lacks(&[("sasl.mechanism.inter.broker.protocol", "PLAIN")]);
         assert!(other.contains("sasl.enabled.mechanisms"), "{other}");
-        let half = lacks(&[MECHANISM, ("sasl.jaas.config", "a.B required username=\"hidden\";")]);
+        let half = lacks(&[
+            MECHANISM,
+            (
+                "sasl.jaas.config",
+                "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"hidden\";",
+            ),
+        ]);
         assert!(
             half.contains("listener.name.b.scram-sha-512.sasl.jaas.config") && !half.contains("hidden"),
             "{half}"
         );
+    }
+
+    #[test]
+    fn a_listeners_own_store_counts_before_that_of_all_in_either_form() {
+        let source =
+            |settings: &[_]| config(settings).listeners.remove(0).tls.unwrap().truststore.unwrap().source;
+        let own = source(&[
+            ("ssl.truststore.certificates", "all"),
+            ("listener.name.a.ssl.truststore.location", "/own"),
+        ]);
+        assert_eq!(own, StoreSource::File("/own".into()));
+        let own = source(&[
+            ("ssl.truststore.location", "/all"),
+            ("listener.name.a.ssl.truststore.certificates", "own"),
+        ]);
+        assert_eq!(own, StoreSource::Text(Secret("own\n".to_owned())));
     }
 
     /// So in Kafka since 2.8: a setting for all listeners is for those that have nothing but certificates.

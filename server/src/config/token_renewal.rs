@@ -118,12 +118,10 @@ mod tests {
         let module = format!("{LOGIN} clientSecret=\"hunter2\";");
         let module = ("sasl.jaas.config", module.as_str());
         let url = ("sasl.oauthbearer.token.endpoint.url", "http://login.example/token");
-        let other = ("sasl.login.callback.handler.class", "com.example.Vault");
         for (settings, named) in [
             (&[module][..], "unsecuredLoginStringClaim_sub"),
             (&[module, ASKS], url.0),
             (&[module, ASKS, url], "clientId"),
-            (&[module, other], "com.example.Vault"),
         ] {
             let error = credentials(settings).unwrap_err();
             assert!(error.contains(named) && !error.contains("hunter2"), "{error}");

@@ -6,8 +6,8 @@
 use super::key::{Check, Key, Kind};
 
 const TLS: &str = "No effect: TLS takes its own choice of ciphers and providers, and SASL has PLAIN, SCRAM and OAUTHBEARER, without Java classes.";
-const ZOOKEEPER_TLS: &str =
-    "No effect: TLS to ZooKeeper takes its own choice of ciphers, and does not ask who has been revoked.";
+const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not offered.";
+const RENEWAL: &str = "No effect: a new certificate may have other names than the old one.";
 const QUORUM: &str =
     "No effect: there is no quorum of controllers; the metadata is in ZooKeeper, or in log.dirs.";
 const BETWEEN_BROKERS: &str =
@@ -19,7 +19,6 @@ const MOVES: &str =
     "No effect: a move between log directories gives way to appends by itself, one at a time on each shard.";
 const VERSIONS: &str = "No effect: the brokers of a cluster speak the protocol of Kafka 3.2 with each other.";
 const HAND_OVER: &str = "No effect: a broker of a cluster always has others lead before it stops.";
-const CALLBACK: &str = "No effect: quotas are found as Kafka does by itself, without Java classes.";
 const COMMITS: &str = "No effect: a commit is answered when it is on stable storage, or cannot be.";
 const LOADING: &str = "No effect: the offsets topic is read in steps of a fixed size.";
 const OFFSETS_CODEC: &str = "No effect: committed offsets are stored uncompressed; compressed ones are read.";
@@ -27,7 +26,6 @@ const CLEANER: &str = "No effect: every shard cleans its own logs, through buffe
 const METRICS: &str = "No effect: there are no metrics reporters in this version.";
 const TIERED: &str = "No effect: there is no tiered storage.";
 const PURGATORY: &str = "No effect: a waiting request is forgotten when it ends, there is nothing to purge.";
-const POLICIES: &str = "No effect: policies are Java classes, which this server cannot load.";
 const THREADS: &str = "No effect: the shards do this work (num.shards).";
 const REQUESTS: &str =
     "No effect: requests are bounded by their bytes (queued.max.request.bytes), and on each connection.";
@@ -36,7 +34,6 @@ const CHECKPOINTS: &str = "No effect: checkpoints are written as journal space i
 
 /// By name. `doc` is the effect.
 pub static UNSUPPORTED_KEYS: &[Key] = &[
-    Key::new("alter.config.policy.class.name", Kind::Class, None, POLICIES),
     Key::new("alter.log.dirs.replication.quota.window.num", Kind::Int, Some("11"), MOVES)
         .check(Check::Min(1)),
     Key::new("alter.log.dirs.replication.quota.window.size.seconds", Kind::Int, Some("1"), MOVES)
@@ -44,12 +41,10 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("background.threads", Kind::Int, Some("10"), THREADS).check(Check::Min(1)),
     Key::new("broker.heartbeat.interval.ms", Kind::Int, Some("2000"), QUORUM),
     Key::new("broker.session.timeout.ms", Kind::Int, Some("9000"), QUORUM),
-    Key::new("client.quota.callback.class", Kind::Class, None, CALLBACK),
     Key::new("control.plane.listener.name", Kind::String, None, BETWEEN_BROKERS),
     Key::new("controlled.shutdown.enable", Kind::Boolean, Some("true"), HAND_OVER),
     Key::new("controlled.shutdown.max.retries", Kind::Int, Some("3"), HAND_OVER),
     Key::new("controlled.shutdown.retry.backoff.ms", Kind::Long, Some("5000"), HAND_OVER),
-    Key::new("controller.listener.names", Kind::String, None, QUORUM),
     Key::new("controller.quorum.append.linger.ms", Kind::Int, Some("25"), QUORUM),
     Key::new("controller.quorum.election.backoff.max.ms", Kind::Int, Some("1000"), QUORUM),
     Key::new("controller.quorum.election.timeout.ms", Kind::Int, Some("1000"), QUORUM),
@@ -58,8 +53,8 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("controller.quorum.retry.backoff.ms", Kind::Int, Some("20"), QUORUM),
     Key::new("controller.quorum.voters", Kind::List, Some(""), QUORUM),
     Key::new("controller.socket.timeout.ms", Kind::Int, Some("30000"), BETWEEN_BROKERS),
-    Key::new("create.topic.policy.class.name", Kind::Class, None, POLICIES),
     Key::new("delete.records.purgatory.purge.interval.requests", Kind::Int, Some("1"), PURGATORY),
+    Key::new("early.start.listeners", Kind::List, None, QUORUM),
     Key::new("fetch.purgatory.purge.interval.requests", Kind::Int, Some("1000"), PURGATORY),
     Key::new("initial.broker.registration.timeout.ms", Kind::Int, Some("60000"), QUORUM),
     Key::new("inter.broker.protocol.version", Kind::String, Some("3.2-IV0"), VERSIONS)
@@ -97,12 +92,6 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("password.encoder.keyfactory.algorithm", Kind::String, None, TLS),
     Key::new("password.encoder.old.secret", Kind::Password, None, TLS),
     Key::new("password.encoder.secret", Kind::Password, None, TLS),
-    Key::new(
-        "principal.builder.class",
-        Kind::Class,
-        Some("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"),
-        TLS,
-    ),
     Key::new("process.roles", Kind::List, Some(""), QUORUM)
         .check(Check::EachOneOf(&["broker", "controller"])),
     Key::new("producer.purgatory.purge.interval.requests", Kind::Int, Some("1000"), PURGATORY),
@@ -133,25 +122,17 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("replication.quota.window.num", Kind::Int, Some("11"), THROTTLES).check(Check::Min(1)),
     Key::new("replication.quota.window.size.seconds", Kind::Int, Some("1"), THROTTLES).check(Check::Min(1)),
     Key::new("request.timeout.ms", Kind::Int, Some("30000"), BETWEEN_BROKERS),
-    Key::new("sasl.client.callback.handler.class", Kind::Class, None, TLS),
-    Key::new("sasl.kerberos.kinit.cmd", Kind::String, Some("/usr/bin/kinit"), TLS),
-    Key::new("sasl.kerberos.min.time.before.relogin", Kind::Long, Some("60000"), TLS),
-    Key::new("sasl.kerberos.principal.to.local.rules", Kind::List, Some("DEFAULT"), TLS),
-    Key::new("sasl.kerberos.service.name", Kind::String, None, TLS),
-    Key::new("sasl.kerberos.ticket.renew.jitter", Kind::Double, Some("0.05"), TLS),
-    Key::new("sasl.kerberos.ticket.renew.window.factor", Kind::Double, Some("0.8"), TLS),
-    Key::new("sasl.login.class", Kind::Class, None, TLS),
-    Key::new("sasl.mechanism.controller.protocol", Kind::String, Some("GSSAPI"), TLS),
-    Key::new("security.providers", Kind::String, None, TLS),
+    Key::new("sasl.kerberos.kinit.cmd", Kind::String, Some("/usr/bin/kinit"), KERBEROS),
+    Key::new("sasl.kerberos.min.time.before.relogin", Kind::Long, Some("60000"), KERBEROS),
+    Key::new("sasl.kerberos.principal.to.local.rules", Kind::List, Some("DEFAULT"), KERBEROS),
+    Key::new("sasl.kerberos.service.name", Kind::String, None, KERBEROS),
+    Key::new("sasl.kerberos.ticket.renew.jitter", Kind::Double, Some("0.05"), KERBEROS),
+    Key::new("sasl.kerberos.ticket.renew.window.factor", Kind::Double, Some("0.8"), KERBEROS),
+    Key::new("sasl.mechanism.controller.protocol", Kind::String, Some("GSSAPI"), QUORUM),
     Key::new("socket.connection.setup.timeout.max.ms", Kind::Long, Some("30000"), BETWEEN_BROKERS),
     Key::new("socket.connection.setup.timeout.ms", Kind::Long, Some("10000"), BETWEEN_BROKERS),
-    Key::new("ssl.cipher.suites", Kind::List, Some(""), TLS),
-    Key::new("ssl.engine.factory.class", Kind::Class, None, TLS),
-    Key::new("ssl.keymanager.algorithm", Kind::String, Some("SunX509"), TLS),
-    Key::new("ssl.protocol", Kind::String, Some("TLSv1.3"), TLS),
-    Key::new("ssl.provider", Kind::String, None, TLS),
-    Key::new("ssl.secure.random.implementation", Kind::String, None, TLS),
-    Key::new("ssl.trustmanager.algorithm", Kind::String, Some("PKIX"), TLS),
+    Key::new("ssl.allow.dn.changes", Kind::Boolean, Some("false"), RENEWAL),
+    Key::new("ssl.allow.san.changes", Kind::Boolean, Some("false"), RENEWAL),
     Key::new(
         "transaction.state.log.load.buffer.size",
         Kind::Int,
@@ -159,10 +140,6 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
         "No effect: a fixed amount is read at a time.",
     )
     .check(Check::Min(1)),
-    Key::new("zookeeper.ssl.cipher.suites", Kind::List, None, ZOOKEEPER_TLS),
-    Key::new("zookeeper.ssl.crl.enable", Kind::Boolean, Some("false"), ZOOKEEPER_TLS),
-    Key::new("zookeeper.ssl.ocsp.enable", Kind::Boolean, Some("false"), ZOOKEEPER_TLS),
-    Key::new("zookeeper.ssl.protocol", Kind::String, Some("TLSv1.2"), ZOOKEEPER_TLS),
 ];
 
 /// The row of `name`.

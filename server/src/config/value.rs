@@ -150,6 +150,11 @@ pub(super) fn split_list(text: &str) -> Vec<String> {
     text.split(',').map(|item| trim(item).to_owned()).collect()
 }
 
+/// The items of a list that are not empty, such as the one after a trailing comma.
+pub(super) fn items(text: &str) -> Vec<String> {
+    split_list(text).into_iter().filter(|item| !item.is_empty()).collect()
+}
+
 /// `MAJOR.MINOR`, with `-IVn` or further numbers: a version that Kafka had up to 3.2, or any of 3 and 4. What has
 /// such a value has no effect here, so a file of a newer Kafka's may keep it.
 fn is_kafka_version(text: &str) -> bool {

@@ -116,6 +116,7 @@ fn client_config(settings: &TlsSettings) -> Result<ClientConfig, TlsError> {
         keystore: Some(settings.keystore.clone()),
         truststore: settings.truststore.clone(),
         versions: settings.versions,
+        cipher_suites: settings.cipher_suites.clone(),
         checks_names: settings.checks_names,
     };
     options.config().map_err(|error| TlsError::Config(error.to_string()))

@@ -294,6 +294,7 @@ mod tests {
     fn settings(session_max: Option<Duration>) -> SaslSettings {
         let limited = |mechanism| session_max.map(|limit| (mechanism, limit));
         SaslSettings {
+            message_bytes_max: usize::MAX,
             mechanisms: vec![Mechanism::Plain, Mechanism::OAuthBearer],
             plain_users: ["al", "bo"].map(|user| (user.to_owned(), Secret("x".to_owned()))).into(),
             tokens: None,

@@ -9,7 +9,6 @@ use rustls::{Connection, RootCertStore, ServerConfig, ServerConnection, Supporte
 use thalweg_engine::io::KernelTls;
 use thalweg_engine::reactor::Socket;
 use thalweg_security::keystore::{self, StoreError};
-use thalweg_security::provider;
 
 use super::handshake::{self, HandshakeError};
 use super::renewal::Renewed;
@@ -98,7 +97,7 @@ pub async fn watch(shard: Rc<ServerShard>) {
 fn server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
     let unusable = |error: &dyn ToString| TlsError::Config(error.to_string());
     let identity = keystore::identity(&settings.keystore)?;
-    let provider = Arc::new(provider());
+    let provider = Arc::new(settings.cipher_suites.provider());
     let mut versions: Vec<&'static SupportedProtocolVersion> = Vec::new();
     versions.extend(settings.versions.0.then_some(&TLS12));
     versions.extend(settings.versions.1.then_some(&TLS13));

@@ -45,6 +45,9 @@ fn valid_until(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<i6
 
 /// A token that is for somebody in particular is not taken by others, even if nothing is expected.
 fn check_audience(token: &Token<'_>, rules: &SignedRules) -> Result<(), Refusal> {
+    if rules.allows_any_audience && rules.audiences.is_empty() {
+        return Ok(());
+    }
     let audiences = token.texts("aud").ok_or("its claim aud names no audience")?;
     let is_for_anybody = token.claim("aud").is_none() && rules.audiences.is_empty();
     match is_for_anybody || audiences.iter().any(|one| rules.audiences.iter().any(|expected| expected == one))
@@ -86,6 +89,7 @@ mod tests {
         SignedRules {
             keys,
             audiences: audiences.iter().map(|one| (*one).to_owned()).collect(),
+            allows_any_audience: false,
             issuer: issuer.map(str::to_owned),
             principal: "sub".to_owned(),
             scope: "scope".to_owned(),
@@ -125,6 +129,15 @@ mod tests {
         ] {
             assert!(judged(&any, wrong.clone()).is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn any_audience_is_accepted_only_on_request_and_where_none_is_expected() {
+        let accepts = |audiences, allows_any_audience| {
+            judged(&SignedRules { allows_any_audience, ..rules(audiences, None) }, json!({"aud": "b"}))
+                .is_ok()
+        };
+        assert_eq!([accepts(&[], true), accepts(&[], false), accepts(&["a"], true)], [true, false, false]);
     }
 
     #[test]

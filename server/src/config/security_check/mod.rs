@@ -1,0 +1,179 @@
+//! Security settings fail closed: one that cannot be obeyed, or that stands where nothing reads it, stops the start.
+//!
+//! A setting for a feature that is not in use, such as a listener that does not exist, restricts nothing in Kafka either and gets a
+//! warning. What the values mean is in [`security`](super::security).
+
+use thalweg_security::{Mechanism, Protocol, builtin};
+
+use super::resolve::{ConfigError, Reader};
+use super::security::{OfListener, conflict};
+use super::value::{InvalidValue, items, trim};
+use super::{BrokerConfig, Key, Listener, Properties, broker_key};
+
+const LISTENER: &str = "listener.name.";
+
+/// The narrowest place for which a key can be set.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    Broker,
+    Listener,
+    Mechanism,
+}
+
+/// None for a key that has no bearing on security.
+fn scope(key: &str) -> Option<Scope> {
+    const STARTS: &[(&str, Scope)] = &[
+        ("sasl.mechanism.", Scope::Broker),
+        ("sasl.enabled.mechanisms", Scope::Listener),
+        ("sasl.server.max.receive.size", Scope::Listener),
+        ("sasl.", Scope::Mechanism),
+        ("connections.max.reauth.ms", Scope::Mechanism),
+        ("ssl.", Scope::Listener),
+        ("principal.builder.class", Scope::Listener),
+        ("security.providers", Scope::Listener),
+        ("allow.everyone.if.no.acl.found", Scope::Broker),
+        ("alter.config.policy.", Scope::Broker),
+        ("authorizer.", Scope::Broker),
+        ("client.quota.callback.", Scope::Broker),
+        ("connection.failed.authentication.", Scope::Broker),
+        ("create.topic.policy.", Scope::Broker),
+        ("delegation.token.", Scope::Broker),
+        ("password.encoder.", Scope::Broker),
+        ("security.", Scope::Broker),
+        ("super.users", Scope::Broker),
+        ("zookeeper.clientCnxnSocket", Scope::Broker),
+        ("zookeeper.set.acl", Scope::Broker),
+        ("zookeeper.ssl.", Scope::Broker),
+    ];
+    STARTS.iter().find(|(start, _)| key.starts_with(start)).map(|(_, scope)| *scope)
+}
+
+/// A security key with a listener's prefix, in any case.
+struct Prefixed<'a> {
+    name: &'a str,
+    value: &'a str,
+    mechanism: Option<Mechanism>,
+    key: &'static Key,
+    scope: Scope,
+}
+
+fn prefixed<'a>(properties: &'a Properties, listener: &str) -> impl Iterator<Item = Prefixed<'a>> {
+    let prefix = format!("{LISTENER}{listener}.");
+    properties.iter().filter_map(move |(name, value)| {
+        let (start, own) = name.split_at_checked(prefix.len())?;
+        start.eq_ignore_ascii_case(&prefix).then_some(())?;
+        let (first, rest) = own.split_once('.')?;
+        let mechanism = Mechanism::ALL.into_iter().find(|one| one.name().eq_ignore_ascii_case(first));
+        let key = broker_key(if mechanism.is_some() { rest } else { own })?;
+        Some(Prefixed { name, value, mechanism, key, scope: scope(key.name)? })
+    })
+}
+
+/// Checks the keys without a prefix.
+pub(super) fn check_broker(properties: &Properties) -> Result<(), ConfigError> {
+    properties.iter().try_for_each(|(name, value)| check_builtin(name, name, value))
+}
+
+fn check_builtin(name: &str, key: &str, value: &str) -> Result<(), ConfigError> {
+    builtin::check(key, value).map_err(|why| conflict(format!("{name}={}: {why}", trim(value))))
+}
+
+/// Checks the keys with the prefix of `listener`, whether its protocol uses them or not.
+pub(super) fn check_listener(properties: &Properties, listener: &str) -> Result<(), ConfigError> {
+    let own = format!("{LISTENER}{}.", listener.to_lowercase());
+    for Prefixed { name, value, mechanism, key, scope } in prefixed(properties, listener) {
+        key.parse(value).map_err(|error| InvalidValue { key: name.to_owned(), ..error })?;
+        check_builtin(name, key.name, value)?;
+        // The names under which it counts, the narrowest first.
+        let of_mechanism = mechanism.filter(|_| scope == Scope::Mechanism);
+        let read = [
+            of_mechanism.map(|mechanism| format!("{own}{}.{}", mechanism.name().to_lowercase(), key.name)),
+            (scope >= Scope::Listener).then(|| format!("{own}{}", key.name)),
+            Some(key.name.to_owned()),
+        ];
+        let read: Vec<String> = read.into_iter().flatten().collect();
+        let effective = read.iter().find_map(|name| properties.get(name)).or(key.default);
+        if effective.map_or("", trim) != trim(value) {
+            return Err(conflict(format!(
+                "{name} is not read under that name, in Kafka either. Write {}, or remove it",
+                read[0]
+            )));
+        }
+    }
+    Ok(())
+}
+
+/// The controller's requests go to the inter-broker listener, which must not protect them less than they are meant to be.
+pub(super) fn check_control_plane(config: &BrokerConfig) -> Result<(), ConfigError> {
+    const KEY: &str = "control.plane.listener.name";
+    let name = config.properties.get(KEY).map_or("", trim);
+    let Some(meant) = config.listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(name))
+    else {
+        return Ok(());
+    };
+    let used = &config.listeners[config.inter_broker_listener];
+    let lacks = |has: fn(Protocol) -> bool| has(meant.protocol) && !has(used.protocol);
+    if config.cluster.zookeeper.is_some() && (lacks(Protocol::has_tls) || lacks(Protocol::has_sasl)) {
+        return Err(conflict(format!(
+            "{KEY}={name} uses {}, but the controller uses the inter-broker listener {}, with {}. Secure that listener as well, or \
+             remove {KEY}",
+            meant.protocol.name(),
+            used.name,
+            used.protocol.name()
+        )));
+    }
+    Ok(())
+}
+
+/// A line for each security setting that is valid and does less than it appears to.
+pub(super) fn warnings(config: &BrokerConfig) -> Vec<String> {
+    let properties = &config.properties;
+    let is_of = |name: &str, listener: &Listener| {
+        name.to_lowercase().starts_with(&format!("{LISTENER}{}.", listener.name.to_lowercase()))
+    };
+    let orphans = properties.iter().map(|(name, _)| name).filter(|name| {
+        name.starts_with(LISTENER) && !config.listeners.iter().any(|listener| is_of(name, listener))
+    });
+    let orphans =
+        orphans.map(|name| format!("{}: no effect: no such listener is opened", name.escape_debug()));
+    let of_listeners = config.listeners.iter().flat_map(|listener| listener_warnings(properties, listener));
+    orphans.chain(of_listeners).chain(super::controller_listener::warning(properties)).collect()
+}
+
+fn listener_warnings(properties: &Properties, listener: &Listener) -> Vec<String> {
+    let reader = Reader::new(properties);
+    let (name, of) = (&listener.name, OfListener::new(&reader, &listener.name));
+    let mut lines = Vec::new();
+    let asks = |value: Option<&str>| value.is_some_and(|value| trim(value) != "none");
+    let own = of.own("ssl.client.auth");
+    if listener.tls.is_none() && asks(own) {
+        lines.push(format!("{}ssl.client.auth: no effect: listener {name} does not use TLS", of.prefix));
+    }
+    if listener.protocol == Protocol::SaslSsl && own.is_none() && asks(reader.raw("ssl.client.auth")) {
+        lines.push(format!(
+            "ssl.client.auth: no effect on the SASL_SSL listener {name}, as in Kafka. Set {}ssl.client.auth",
+            of.prefix
+        ));
+    }
+    let suites = listener.tls.as_ref().map(|tls| tls.cipher_suites.unsupported()).unwrap_or_default();
+    if !suites.is_empty() {
+        lines.push(format!(
+            "ssl.cipher.suites: listener {name} does not offer {}: not supported",
+            suites.join(", ")
+        ));
+    }
+    let Some(sasl) = &listener.sasl else { return lines };
+    let mut mechanisms = items(&of.text("sasl.enabled.mechanisms").ok().flatten().unwrap_or_default());
+    mechanisms.retain(|mechanism| Mechanism::parse(mechanism).is_none());
+    if !mechanisms.is_empty() {
+        let mechanisms = mechanisms.join(", ");
+        lines.push(format!(
+            "sasl.enabled.mechanisms: listener {name} does not offer {mechanisms}: not supported"
+        ));
+    }
+    lines.extend(sasl.mechanisms.iter().filter_map(|mechanism| of.overruled_login_module(name, *mechanism)));
+    lines
+}
+
+#[cfg(test)]
+mod tests;
