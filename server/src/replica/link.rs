@@ -332,6 +332,11 @@ async fn take(shard: &ServerShard, asked: &Asked, data: PartitionData) -> Next {
         }
     }
     let log = &replica.log;
+    // The leader has checked the log only up to the fetch offset. Its batches for the offsets above would be skipped as duplicates.
+    if replica.is_new_follower.get() && log.committed() < log.end() {
+        return Next::Rest;
+    }
+    replica.is_new_follower.set(false);
     let diverging = data.diverging_epoch;
     replica.receives(shard, data.records.as_ref().map_or(0, |records| records.len()));
     let diverges = diverging.epoch >= 0 || diverging.end_offset >= 0;

@@ -107,6 +107,8 @@ pub(crate) struct Replica {
     lacking: Cell<i64>,
     /// From here on it is not known yet whether the log is its leader's: it has no epochs that would tell.
     doubted_from: Cell<Option<i64>>,
+    /// It has just begun to follow, so batches that are not committed yet may be those of another leader.
+    is_new_follower: Cell<bool>,
     /// What the leader has could not be taken, and that was said.
     is_stuck: Cell<bool>,
     /// The log start offset that survives a restart, and whether a checkpoint with a later one is under way.
@@ -273,6 +275,7 @@ impl Replica {
             changed: Notify::new(),
             lacking: Cell::new(1),
             doubted_from: Cell::new(None),
+            is_new_follower: Cell::new(false),
             is_stuck: Cell::new(false),
             durable_start: Cell::new((log.log_start(), false)),
             turn: Semaphore::new(1),

@@ -218,6 +218,7 @@ impl Replica {
     fn follow(&self, leader: i32, leader_epoch: i32) {
         self.log.let_tell(true);
         self.doubt();
+        self.is_new_follower.set(true);
         *self.role.borrow_mut() = Role::Follows { leader, leader_epoch };
     }
 
