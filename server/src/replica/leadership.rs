@@ -108,8 +108,19 @@ impl Leadership {
     }
 
     /// Whether others have to have a batch before consumers see it.
-    pub fn waits_for_others(&self) -> bool {
-        self.counted().any(|id| id != self.me)
+    pub fn waits_for_others(&self, now: Monotonic) -> bool {
+        self.awaited(now).next().is_some()
+    }
+
+    /// The followers that hold the high watermark back. One that keeps pace does so before it is in the ISR: under load it would
+    /// otherwise never reach the high watermark, which it must to join.
+    fn awaited(&self, now: Monotonic) -> impl Iterator<Item = &Progress> {
+        let is_near =
+            move |progress: &Progress| progress.caught_up.is_some_and(|at| now.since(at) <= self.lag_max);
+        let counts = move |(id, progress): &(&i32, &Progress)| {
+            self.counted().any(|one| one == **id) || is_near(progress)
+        };
+        self.followers.iter().filter(counts).map(|(_, progress)| progress)
     }
 
     /// Replicas without which nothing is acknowledged to all: also who was asked for counts, and who is to go still does.
@@ -182,12 +193,7 @@ impl Leadership {
 
     /// Up to where consumers may see a log of which the leader has everything below `end`.
     pub fn high_watermark(&self, end: i64, now: Monotonic) -> i64 {
-        let is_near =
-            |progress: &Progress| progress.caught_up.is_some_and(|at| now.since(at) <= self.lag_max);
-        let counts =
-            |id: &i32, progress: &Progress| self.counted().any(|one| one == *id) || is_near(progress);
-        let behind = self.followers.iter().filter(|(id, progress)| counts(id, progress));
-        behind.map(|(_, progress)| progress.end).fold(end, i64::min)
+        self.awaited(now).map(|progress| progress.end).fold(end, i64::min)
     }
 
     /// Who may join the in-sync replicas, if somebody may. `high_watermark` is what consumers see.
@@ -309,7 +315,7 @@ mod tests {
         leader.ask(&left);
         leader.answered(Some((left.isr, 8)));
         assert_eq!(leader.high_watermark(20, at(32)), 20);
-        assert!(!leader.waits_for_others());
+        assert!(!leader.waits_for_others(at(32)));
     }
 
     #[test]

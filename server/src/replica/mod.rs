@@ -308,7 +308,7 @@ impl Replica {
     fn show(&self, now: Monotonic) {
         let role = self.role.borrow();
         let Role::Leads(leadership) = &*role else { return };
-        self.log.let_tell(leadership.waits_for_others());
+        self.log.let_tell(leadership.waits_for_others(now));
         self.log.tell_high_watermark(leadership.high_watermark(self.log.committed(), now));
     }
 
@@ -376,7 +376,11 @@ pub async fn watch(shard: Rc<ServerShard>) {
     let Some(membership) = shard.replicas.membership().cloned() else { return };
     loop {
         shard.io.sleep(membership.lag_max() / IN_SYNC_CHECKS_PER_LAG).await;
-        shard.replicas.led_by_us().iter().for_each(|replica| replica.let_leave(&shard));
+        for replica in shard.replicas.led_by_us() {
+            // A follower outside the ISR that has stopped fetching no longer holds the high watermark.
+            replica.show(shard.io.now());
+            replica.let_leave(&shard);
+        }
     }
 }
 
