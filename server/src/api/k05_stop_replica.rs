@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_protocol::control::{StopReplicaPartitionError, StopReplicaRequest, StopReplicaResponse};
 
 use super::{Api, Reply, Request, RequestError, control};
@@ -38,10 +38,12 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let mut partitions = Vec::new();
     let mut stops: Vec<(ShardId, Stop)> = Vec::new();
     let named = asked.topics.iter().map(|topic| topic.name.clone()).collect();
-    let stored = replica::stored_topics(&shard, named).await;
+    let stored = replica::stored_partitions(&shard, named).await;
     for topic in &asked.topics {
-        let id = stored.get(&topic.name).copied();
         for partition in &topic.partitions {
+            let id = stored
+                .get(&TopicPartition { topic: topic.name.clone(), partition: partition.index })
+                .copied();
             let place = StopReplicaPartitionError {
                 topic: topic.name.clone(),
                 index: partition.index,
@@ -49,8 +51,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             };
             partitions.push((place, id.is_some()));
             // One that is not here is given up already.
-            let Some(topic) = id else { continue };
-            let id = PartitionId { topic, index: partition.index };
+            let Some(id) = id else { continue };
             let stop = Stop { id, leader_epoch: partition.leader_epoch, deletes: partition.delete };
             stops.push((shard.home(id), stop));
         }

@@ -411,7 +411,8 @@ impl Replica {
     }
 
     fn follows(&self, leader_epoch: i32) -> bool {
-        matches!(&*self.role.borrow(), Role::Follows { leader_epoch: epoch, .. } if *epoch == leader_epoch)
+        !self.is_stopped.get()
+            && matches!(&*self.role.borrow(), Role::Follows { leader_epoch: epoch, .. } if *epoch == leader_epoch)
     }
 }
 

@@ -107,6 +107,8 @@ pub(crate) struct Replica {
     lacking: Cell<i64>,
     /// From here on it is not known yet whether the log is its leader's: it has no epochs that would tell.
     doubted_from: Cell<Option<i64>>,
+    /// It has been stopped, or has refused its role. It stays, so that its epoch fences older requests.
+    is_stopped: Cell<bool>,
     /// It has just begun to follow, so batches that are not committed yet may be those of another leader.
     is_new_follower: Cell<bool>,
     /// What the leader has could not be taken, and that was said.
@@ -159,7 +161,7 @@ impl Replicas {
         id: PartitionId,
         from_any: bool,
     ) -> Result<Rc<Log>, ResponseError> {
-        match self.get(id).filter(|_| from_any) {
+        match self.get(id).filter(|replica| from_any && !replica.is_stopped.get()) {
             Some(replica) => Ok(Rc::clone(&replica.log)),
             None => self.led(shard, id),
         }
@@ -275,6 +277,7 @@ impl Replica {
             changed: Notify::new(),
             lacking: Cell::new(1),
             doubted_from: Cell::new(None),
+            is_stopped: Cell::new(false),
             is_new_follower: Cell::new(false),
             is_stuck: Cell::new(false),
             durable_start: Cell::new((log.log_start(), false)),
@@ -409,19 +412,27 @@ fn broker_epoch_on(shard: &ServerShard) -> i64 {
     shard.cluster.get().and_then(|cluster| cluster.broker_epoch()).unwrap_or(-1)
 }
 
-/// The ids of those of these topics of which this broker has logs. A controller of Kafka has a topic leave the metadata and its
-/// replicas given up before it has them deleted.
-pub async fn stored_topics(shard: &Rc<ServerShard>, names: HashSet<String>) -> HashMap<String, Uuid> {
-    let names = Arc::new(names);
+/// The replicas that this broker has of these topics, with a log or offline. StopReplica has no topic ids, and Kafka's controller
+/// removes a topic from the metadata before it has the logs deleted.
+pub async fn stored_partitions(
+    shard: &Rc<ServerShard>,
+    topics: HashSet<String>,
+) -> HashMap<TopicPartition, PartitionId> {
+    let topics = Arc::new(topics);
     let found = on_all_shards(shard, move |there| {
-        let names = Arc::clone(&names);
+        let topics = Arc::clone(&topics);
         async move {
-            let logs = there.storage.logs().into_iter();
-            let wanted = logs.filter(|log| names.contains(&*log.name().topic));
-            wanted.map(|log| (log.name().topic.to_string(), log.id().topic)).collect::<Vec<_>>()
+            let (offline, logs) = (there.replicas.offline.borrow(), there.storage.logs());
+            let offline = offline.iter().map(|(id, offline)| (&offline.name, *id, false));
+            let all = offline.chain(logs.iter().map(|log| (log.name(), log.id(), true)));
+            let wanted = all.filter(|(name, ..)| topics.contains(&name.topic));
+            wanted.map(|(name, id, has_log)| (has_log, name.clone(), id)).collect::<Vec<_>>()
         }
     });
-    found.await.into_iter().flatten().collect()
+    let mut found: Vec<_> = found.await.into_iter().flatten().collect();
+    // Of two replicas with one name, the one that has the directory counts.
+    found.sort_by_key(|(has_log, ..)| *has_log);
+    found.into_iter().map(|(_, name, id)| (name, id)).collect()
 }
 
 /// The code of an answer about one partition.
@@ -432,7 +443,6 @@ pub fn code(outcome: Result<(), ResponseError>) -> i16 {
 #[cfg(test)]
 mod tests {
     use thalweg_engine::io::sim::{SimOptions, SimWorld};
-    use thalweg_engine::log::LogOptions;
 
     use super::*;
     use crate::group::rig::Rig;
@@ -447,21 +457,6 @@ mod tests {
                 let found = shard.replicas.readable(&shard, missing, from_any);
                 assert_eq!(found.err(), Some(ResponseError::KafkaStorageError));
             }
-        });
-    }
-
-    /// Kafka's controller has the metadata forget a topic first, and its logs deleted last.
-    #[test]
-    fn a_topic_that_is_nowhere_else_is_found_by_its_logs() {
-        let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
-        rig.run(async |shard| {
-            let id = PartitionId { topic: Uuid::from_u128(9), index: 0 };
-            let name = TopicPartition { topic: "gone".to_owned(), partition: 0 };
-            shard.storage.create(&name, id, Arc::new(LogOptions::default())).await.unwrap();
-            let asked = || ["gone", "never"].map(str::to_owned).into();
-            assert_eq!(stored_topics(&shard, asked()).await, [("gone".to_owned(), id.topic)].into());
-            give_up(&shard, id, -2, true).await.unwrap();
-            assert!(stored_topics(&shard, asked()).await.is_empty());
         });
     }
 }

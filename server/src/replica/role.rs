@@ -79,6 +79,7 @@ pub async fn take_on(shard: &Rc<ServerShard>, order: Order) -> Result<(), Respon
         replicas.has_new_answer.set(true);
     }
     let (me, now) = (shard.metadata.image().broker.id, shard.io.now());
+    replica.is_stopped.set(false);
     replica.log.begin_epoch(leader_epoch, leader == me);
     if leader == me {
         let Assignment { partition_epoch, isr, .. } = order.assignment.clone();
@@ -133,10 +134,10 @@ pub async fn give_up(
         }
         replica.stop(shard, replica.leader_epoch()).await;
     }
-    shard.replicas.all.borrow_mut().remove(&id);
     if !deletes {
         return Ok(());
     }
+    shard.replicas.all.borrow_mut().remove(&id);
     shard.replicas.offline.borrow_mut().remove(&id);
     shard.replicas.damage.borrow_mut().remove(&id);
     shard.storage.remove(id).await.map_err(|error| {
@@ -226,6 +227,7 @@ impl Replica {
     async fn stop(&self, shard: &Rc<ServerShard>, leader_epoch: i32) {
         self.log.begin_epoch(leader_epoch, false);
         self.follow(-1, leader_epoch);
+        self.is_stopped.set(true);
         self.changed.notify_all();
         coordinate(shard, self).await;
     }
