@@ -52,13 +52,17 @@ pub async fn take_on(shard: &Rc<ServerShard>, order: Order) -> Result<(), Respon
     if is_deleted || known_epoch.max(offline_epoch) > Some(leader_epoch) {
         return Err(ResponseError::StaleControllerEpoch);
     }
+    let me = shard.metadata.image().broker.id;
+    if !order.assignment.replicas.contains(&me) {
+        return Err(ResponseError::UnknownTopicOrPartition);
+    }
     // A truncation holds the lock until its checkpoint is written, which a full disk puts off for good.
     let turn = loop {
         if let Some(obstacle) = eligibility::obstacle(
             shard,
             order.id,
             &order.assignment,
-            order.is_new || order.is_unclean && leader == shard.metadata.image().broker.id,
+            order.is_new || order.is_unclean && leader == me,
         ) {
             return refuse(shard, &order, &obstacle).await;
         }
@@ -78,7 +82,7 @@ pub async fn take_on(shard: &Rc<ServerShard>, order: Order) -> Result<(), Respon
     if replicas.offline.borrow_mut().remove(&order.id).is_some() {
         replicas.has_new_answer.set(true);
     }
-    let (me, now) = (shard.metadata.image().broker.id, shard.io.now());
+    let now = shard.io.now();
     replica.is_stopped.set(false);
     replica.log.begin_epoch(leader_epoch, leader == me);
     if leader == me {
