@@ -1,6 +1,7 @@
 //! Asking the controller for other in-sync replicas: one request at a time, with all that the leaders of all shards want.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -25,6 +26,8 @@ pub(super) enum Answer {
     NotAttempted,
     /// Leader and controller disagree about the partition's state.
     Stale,
+    /// An error that may pass.
+    Failed,
 }
 
 /// What waits to be asked. Used on one shard.
@@ -79,6 +82,7 @@ async fn wait_for_answer(shard: Rc<ServerShard>, replica: Rc<Replica>, alteratio
             // An earlier attempt may have succeeded, and the new member may lead by now: it goes on counting until the
             // controller says what is true (KAFKA-14144). Or the controller is the one that is behind (KAFKA-14154).
             Answer::Stale => shard.io.sleep(STALE_PROPOSAL_PAUSE).await,
+            Answer::Failed => shard.io.sleep(CONTROLLER_PAUSE).await,
         }
         let Some(told) = assignment() else { return };
         let known = eligibility::latest(&shard, replica.id, &told)
@@ -107,16 +111,17 @@ async fn wait_for_answer(shard: Rc<ServerShard>, replica: Rc<Replica>, alteratio
 /// Asks for all that waits, again and again. For as long as the shard runs.
 pub async fn run(shard: Rc<ServerShard>) {
     let mut controller = ToController::default();
-    let mut left: Vec<Wanted> = Vec::new();
+    // A response has one entry for each partition, so a later proposal replaces an earlier one, which ends as stale.
+    let mut left: BTreeMap<TopicPartition, Wanted> = BTreeMap::new();
     loop {
         let added = shard.alterations.added.notified();
-        left.append(&mut shard.alterations.waiting.borrow_mut());
+        left.extend(shard.alterations.waiting.take().into_iter().map(|one| (one.partition.clone(), one)));
         if left.is_empty() {
             added.await;
             continue;
         }
         match ask_controller(&shard, &mut controller, &left).await {
-            Ok(response) if response.error_code == errors::NONE => left = tell(left, &response),
+            Ok(response) if response.error_code == errors::NONE => tell(std::mem::take(&mut left), &response),
             Ok(response) => {
                 tracing::debug!("The controller answers AlterPartition with {}", response.error_code);
                 controller.forget();
@@ -135,15 +140,19 @@ pub async fn run(shard: Rc<ServerShard>) {
 async fn ask_controller(
     shard: &ServerShard,
     controller: &mut ToController,
-    wanted: &[Wanted],
+    wanted: &BTreeMap<TopicPartition, Wanted>,
 ) -> std::io::Result<AlterPartitionResponse> {
     let question = question(shard.metadata.image().broker.id, broker_epoch_on(shard), wanted);
     controller.peer(shard).await?.ask(&question).await
 }
 
-fn question(broker_id: i32, broker_epoch: i64, wanted: &[Wanted]) -> AlterPartitionRequest {
+fn question(
+    broker_id: i32,
+    broker_epoch: i64,
+    wanted: &BTreeMap<TopicPartition, Wanted>,
+) -> AlterPartitionRequest {
     let mut topics: Vec<TopicAlteration> = Vec::new();
-    for Wanted { partition, alteration, .. } in wanted {
+    for Wanted { partition, alteration, .. } in wanted.values() {
         let altered = PartitionAlteration {
             index: partition.partition,
             leader_epoch: alteration.leader_epoch,
@@ -161,39 +170,24 @@ fn question(broker_id: i32, broker_epoch: i64, wanted: &[Wanted]) -> AlterPartit
     AlterPartitionRequest { broker_id, broker_epoch, topics }
 }
 
-/// Tells those that were answered; returns those that are to be asked again.
-fn tell(wanted: Vec<Wanted>, response: &AlterPartitionResponse) -> Vec<Wanted> {
-    let mut again = Vec::new();
-    for one in wanted {
+fn tell(wanted: BTreeMap<TopicPartition, Wanted>, response: &AlterPartitionResponse) {
+    for one in wanted.into_values() {
         let topic = response.topics.iter().find(|topic| topic.name == one.partition.topic);
         let partition = topic.and_then(|t| t.partitions.iter().find(|p| p.index == one.partition.partition));
-        match partition {
-            Some(partition) if may_pass(partition) => again.push(one),
-            partition => one.answer.send(partition.map_or(Answer::Stale, answer)),
-        }
+        one.answer.send(partition.map_or(Answer::Stale, answer));
     }
-    again
-}
-
-/// Whether asking again may help. After other errors the controller says by itself what is true.
-fn may_pass(answered: &AlteredPartition) -> bool {
-    let error = ResponseError::try_from_code(answered.error_code);
-    !matches!(
-        error,
-        None | Some(
-            ResponseError::FencedLeaderEpoch
-                | ResponseError::InvalidUpdateVersion
-                | ResponseError::UnknownTopicOrPartition
-                | ResponseError::InvalidRequest
-                | ResponseError::OperationNotAttempted
-        )
-    )
 }
 
 fn answer(answered: &AlteredPartition) -> Answer {
     match ResponseError::try_from_code(answered.error_code) {
         None => Answer::Current(answered.isr.clone(), answered.partition_epoch),
         Some(ResponseError::OperationNotAttempted) => Answer::NotAttempted,
-        Some(_) => Answer::Stale,
+        Some(
+            ResponseError::FencedLeaderEpoch
+            | ResponseError::InvalidUpdateVersion
+            | ResponseError::UnknownTopicOrPartition
+            | ResponseError::InvalidRequest,
+        ) => Answer::Stale,
+        Some(_) => Answer::Failed,
     }
 }
