@@ -197,8 +197,9 @@ async fn answer_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Res
 
 async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, ResponseError> {
     let is_led = !question.is_debugging || shard.replicas.leads(question.partition);
+    let refusal = |error| shard.replicas.refusal(question.partition, question.current_leader_epoch, error);
     let log = match is_led {
-        true => shard.replicas.led(&shard, question.partition)?,
+        true => shard.replicas.led(&shard, question.partition).map_err(refusal)?,
         false => match shard.replicas.stored(&shard, question.partition)? {
             Some(log) => log,
             None => return Ok(Answer { offset: 0, ..NOWHERE }),

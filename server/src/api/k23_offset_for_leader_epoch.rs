@@ -142,7 +142,8 @@ async fn answer_all(
 }
 
 fn answer(shard: &ServerShard, question: &Question) -> Result<EpochEnd, ResponseError> {
-    let log = shard.replicas.led(shard, question.partition)?;
+    let refusal = |error| shard.replicas.refusal(question.partition, question.current_leader_epoch, error);
+    let log = shard.replicas.led(shard, question.partition).map_err(refusal)?;
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }

@@ -167,6 +167,23 @@ impl Replicas {
         }
     }
 
+    /// What a request is told that this broker's role does not allow. A mismatch of the leader epoch comes first: it says which of
+    /// the two is behind (KIP-320).
+    pub fn refusal(&self, id: PartitionId, current_leader_epoch: i32, error: ResponseError) -> ResponseError {
+        let check = |replica: Rc<Replica>| {
+            errors::check_leader_epoch(current_leader_epoch, replica.leader_epoch()).err()
+        };
+        self.get(id).and_then(check).unwrap_or(error)
+    }
+
+    /// Whether this broker leads a partition of which `broker` is another replica.
+    pub fn has_follower(&self, id: PartitionId, broker: i32) -> bool {
+        self.get(id).is_some_and(|replica| match &*replica.role.borrow() {
+            Role::Leads(leadership) => leadership.assignment().replicas.contains(&broker),
+            Role::Follows { .. } => false,
+        })
+    }
+
     /// The broker of `near` that a consumer is to read from rather than from here, if this one leads.
     pub fn nearest(&self, id: PartitionId, near: &[i32], offset: i64) -> Option<i32> {
         match &*self.get(id)?.role.borrow() {

@@ -136,18 +136,19 @@ async fn look_all(shard: Rc<ServerShard>, looks: Vec<Look>) -> Vec<Result<Bounds
 
 fn look(shard: &Rc<ServerShard>, look: &Look) -> Result<Bounds, ResponseError> {
     let Reader { isolation, follower, from_any, near } = &look.reader;
-    let log = shard.replicas.readable(shard, look.partition, *from_any)?;
+    let refusal = |error| shard.replicas.refusal(look.partition, look.current_leader_epoch, error);
+    let log = shard.replicas.readable(shard, look.partition, *from_any).map_err(refusal)?;
     if let Some(corruption) = log.corruption() {
         return Err(errors::of_read(&corruption.into()));
     }
     errors::check_leader_epoch(look.current_leader_epoch, log.leader_epoch())?;
-    let diverging = diverging(&log, look)?;
-    let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
-    // Kafka lets a reader wait between the high watermark and the end of the log.
-    let in_range = (log_start..=log.end()).contains(&look.fetch_offset);
-    if diverging.is_none() && !in_range {
-        return Err(ResponseError::OffsetOutOfRange);
+    let diverging = diverging(&log, look);
+    // A broker that is no replica is not told to truncate (KAFKA-13837). Otherwise `fetched` refuses it.
+    if diverging != Ok(None) && follower.is_some_and(|id| !shard.replicas.has_follower(look.partition, id)) {
+        return Err(ResponseError::NotLeaderOrFollower);
     }
+    let diverging = diverging?;
+    let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
     let visible_end = log.visible_end(*isolation);
     let near = near.as_ref().filter(|_| diverging.is_none());
     let nearest = near.and_then(|near| shard.replicas.nearest(look.partition, near, look.fetch_offset));
@@ -172,9 +173,14 @@ fn look(shard: &Rc<ServerShard>, look: &Look) -> Result<Bounds, ResponseError> {
     })
 }
 
+/// Where the reader's log and this one diverge, if they do. Otherwise the fetch offset must be in range.
 fn diverging(log: &Log, look: &Look) -> Result<Option<EpochEndOffset>, ResponseError> {
+    if look.fetch_offset < log.log_start() {
+        return Err(ResponseError::OffsetOutOfRange);
+    }
     if look.last_fetched_epoch < 0 {
-        return Ok(None);
+        // Kafka lets a reader wait between the high watermark and the end of the log.
+        return if look.fetch_offset <= log.end() { Ok(None) } else { Err(ResponseError::OffsetOutOfRange) };
     }
     let end = log.epoch_end(look.last_fetched_epoch);
     if end.epoch < 0 {
