@@ -17,6 +17,13 @@ use crate::canary::Canary;
 use crate::error::{AppendError, Rejection};
 use crate::journal::Lane;
 
+/// A log's leader epoch, and whether this broker leads in it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct LogRole {
+    leader_epoch: i32,
+    leads: bool,
+}
+
 impl Log {
     /// Whether others have to have a batch before consumers see it. Otherwise they see all that is as durable as the topic asks
     /// for, and nobody need say so.
@@ -64,6 +71,17 @@ impl Log {
         } else {
             self.forget_empty_epoch();
         }
+        self.progress.notify_all();
+    }
+
+    /// What [`begin_epoch`](Self::begin_epoch) has said last.
+    pub fn role(&self) -> LogRole {
+        LogRole { leader_epoch: self.leader_epoch.get(), leads: self.is_leading.get() }
+    }
+
+    /// As [`wait_past`](Self::wait_past), and also resolves when the log no longer has this `role`.
+    pub async fn wait_past_in(&self, role: LogRole, offset: i64, isolation: Isolation) {
+        self.wait_until(|state| state.visible_end(isolation) > offset || self.role() != role).await;
     }
 
     /// Drops an epoch in which this broker led and wrote nothing. No other log has it, so every leader would answer a fetch in

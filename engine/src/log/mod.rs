@@ -61,6 +61,7 @@ use std::sync::Arc;
 pub use append::{Appended, Origin, TransactionPass};
 pub use cold::ColdCache;
 pub(crate) use compact::SegmentInfo;
+pub use copy::LogRole;
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
 pub(crate) use large::check_memory;
 pub use lookup::TimestampedOffset;
@@ -411,11 +412,15 @@ impl Log {
 
     /// Resolves when something above `offset` is visible to such readers, or the log is gone.
     pub async fn wait_past(&self, offset: i64, isolation: Isolation) {
+        self.wait_until(|state| state.visible_end(isolation) > offset).await;
+    }
+
+    async fn wait_until(&self, is_reached: impl Fn(&LogState) -> bool) {
         loop {
             let progress = self.progress.notified();
             {
                 let state = self.state.borrow();
-                if state.visible_end(isolation) > offset || !matches!(state.status, Status::Open) {
+                if is_reached(&state) || !matches!(state.status, Status::Open) {
                     return;
                 }
             }

@@ -13,7 +13,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::error::ReadError;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{Isolation, Log, ReadRequest};
+use thalweg_engine::log::{Isolation, Log, LogRole, ReadRequest};
 use thalweg_protocol::fetch::EpochEndOffset;
 
 use super::entry::{Entry, Place};
@@ -41,6 +41,8 @@ pub struct Bounds {
     pub diverging: Option<EpochEndOffset>,
     /// The replica that the consumer is to read from rather than from this one (KIP-392).
     pub nearest: Option<i32>,
+    /// With another one the fetch has to be validated again.
+    pub role: LogRole,
 }
 
 /// What is known of one entry.
@@ -170,6 +172,7 @@ fn look(shard: &Rc<ServerShard>, look: &Look) -> Result<Bounds, ResponseError> {
         readable_bytes,
         diverging,
         nearest,
+        role: log.role(),
     })
 }
 

@@ -359,6 +359,7 @@ mod tests {
             readable_bytes: Some(records.len()),
             diverging: None,
             nearest: None,
+            role: Default::default(),
         };
         let records = if records.is_empty() { Vec::new() } else { vec![Bytes::from_static(records)] };
         Found { records, ..Found::new(Ok(bounds)) }

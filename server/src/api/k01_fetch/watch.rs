@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::Isolation;
+use thalweg_engine::log::{Isolation, LogRole};
 use thalweg_engine::reactor::Task;
 use thalweg_engine::reactor::sync::Latch;
 
@@ -30,8 +30,8 @@ pub struct FetchWatches {
     foreign: RefCell<HashMap<(ShardId, u64), Task<()>>>,
 }
 
-/// A partition, and the offset up to which its readers have seen it.
-type Mark = (PartitionId, i64, Isolation);
+/// A partition, the role in which its readers have seen it, and up to which offset.
+type Mark = (PartitionId, LogRole, i64, Isolation);
 
 /// Waits for growth.
 pub struct Watch {
@@ -57,7 +57,7 @@ impl Watch {
         let mut marks: HashMap<ShardId, Vec<Mark>> = HashMap::new();
         for (place, found) in places.iter().zip(found) {
             let (Some((home, partition)), Ok(bounds)) = (home(shard, place), &found.bounds) else { continue };
-            let mark = (partition, bounds.visible_end, isolation);
+            let mark = (partition, bounds.role, bounds.visible_end, isolation);
             if home == shard.id { watch.here.push(mark) } else { marks.entry(home).or_default().push(mark) }
         }
         for (target, marks) in marks {
@@ -85,7 +85,7 @@ impl Watch {
         self.shard.io.spawn("fetch watch", call).detach();
     }
 
-    /// Resolves when one of the partitions grew, or is gone.
+    /// Resolves when one of the partitions grew, has another role, or is gone.
     pub async fn grown(self) {
         let mut here = pin_all(waits(&self.shard, &self.here));
         let mut elsewhere = std::pin::pin!(self.grown.wait());
@@ -139,13 +139,13 @@ fn wait_there(shard: &Rc<ServerShard>, origin: ShardId, number: u64, marks: Vec<
 }
 
 fn waits(shard: &ServerShard, marks: &[Mark]) -> Vec<impl Future<Output = ()> + use<>> {
-    let logs = marks
-        .iter()
-        .map(|(partition, offset, isolation)| (shard.storage.log(*partition), *offset, *isolation));
-    logs.map(|(log, offset, isolation)| async move {
+    let logs = marks.iter().map(|(partition, role, offset, isolation)| {
+        (shard.storage.log(*partition), *role, *offset, *isolation)
+    });
+    logs.map(|(log, role, offset, isolation)| async move {
         // Without a log there is nothing to wait for, and something to tell.
         if let Some(log) = log {
-            log.wait_past(offset, isolation).await;
+            log.wait_past_in(role, offset, isolation).await;
         }
     })
     .collect()
