@@ -71,18 +71,24 @@ impl Link {
         let now = shard.io.now();
         let busy_for = BUSY_FOR.max(2 * shard.config.follower.wait_max);
         let followed = |id: &PartitionId| shard.replicas.follower_of(self.leader, *id);
+        // A leader fills its response in the order of the request, so the partition that has waited longest comes first.
+        let in_turns = |mut partitions: Vec<(Rc<Replica>, i32)>| {
+            let busy = self.busy.borrow();
+            partitions.sort_by_cached_key(|(replica, _)| (busy.get(&replica.id).copied(), replica.id));
+            partitions
+        };
         match side {
             Side::Behind => {
                 let mut behind = self.behind.borrow_mut();
                 behind.retain(|id| followed(id).is_some());
-                behind.iter().filter_map(followed).collect()
+                in_turns(behind.iter().filter_map(followed).collect())
             }
             Side::Busy => {
                 let (busy, behind) = (self.busy.borrow(), self.behind.borrow());
                 let partitions: Vec<_> =
                     busy.keys().filter(|id| !behind.contains(id)).filter_map(followed).collect();
                 self.taken.replace(partitions.iter().map(|(replica, _)| replica.id).collect());
-                partitions
+                in_turns(partitions)
             }
             Side::Quiet => {
                 let (mut busy, mut taken) = (self.busy.borrow_mut(), self.taken.borrow_mut());
