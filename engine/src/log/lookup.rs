@@ -12,7 +12,7 @@ use super::old_format::first_batch;
 use super::read::{ColdSegment, joined};
 use super::segment::Index;
 use super::unpack::unpack;
-use super::{Log, ReadRequest};
+use super::{Isolation, Log, ReadRequest};
 use crate::batch::BatchHeader;
 use crate::bounds::LOOKUP_RECORDS_PER_TURN;
 use crate::error::ReadError;
@@ -36,19 +36,36 @@ impl Log {
         self: &Rc<Self>,
         timestamp_ms: i64,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.consistent(async || self.find_timestamp(timestamp_ms).await).await
+        self.look_up_time(Some(timestamp_ms), Isolation::Uncommitted).await
+    }
+
+    /// The same, or without a timestamp [`max_timestamp`](Self::max_timestamp), in what such readers see.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn look_up_time(
+        self: &Rc<Self>,
+        timestamp_ms: Option<i64>,
+        isolation: Isolation,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
+        self.consistent(async || match timestamp_ms {
+            Some(timestamp_ms) => self.find_timestamp(timestamp_ms, isolation).await,
+            None => self.find_max_timestamp(isolation).await,
+        })
+        .await
     }
 
     async fn find_timestamp(
         self: &Rc<Self>,
         timestamp_ms: i64,
+        isolation: Isolation,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let mut offset = self.log_start();
         for base_offset in self.segment_bases() {
             let Some(max) = self.segment_max_timestamp(base_offset).await? else { continue };
             if max.timestamp >= timestamp_ms {
                 offset = offset.max(self.time_hint(base_offset, timestamp_ms).await?);
-                return self.scan_for(offset, timestamp_ms).await;
+                return self.scan_for(offset, timestamp_ms, isolation).await;
             }
         }
         Ok(None)
@@ -59,10 +76,13 @@ impl Log {
     /// # Errors
     /// See [`ReadError`].
     pub async fn max_timestamp(self: &Rc<Self>) -> Result<Option<TimestampedOffset>, ReadError> {
-        self.consistent(async || self.find_max_timestamp().await).await
+        self.look_up_time(None, Isolation::Uncommitted).await
     }
 
-    async fn find_max_timestamp(self: &Rc<Self>) -> Result<Option<TimestampedOffset>, ReadError> {
+    async fn find_max_timestamp(
+        self: &Rc<Self>,
+        isolation: Isolation,
+    ) -> Result<Option<TimestampedOffset>, ReadError> {
         let mut greatest: Option<TimestampOffset> = None;
         for base_offset in self.segment_bases() {
             if let Some(max) = self.segment_max_timestamp(base_offset).await?
@@ -77,7 +97,7 @@ impl Log {
             // After a failure, without it.
             let _ = self.wait_committed(greatest.offset).await;
         }
-        self.scan_for(greatest.offset.max(self.log_start()), greatest.timestamp).await
+        self.scan_for(greatest.offset.max(self.log_start()), greatest.timestamp, isolation).await
     }
 
     fn segment_bases(&self) -> Vec<i64> {
@@ -143,11 +163,15 @@ impl Log {
         self: &Rc<Self>,
         offset: i64,
         timestamp_ms: i64,
+        isolation: Isolation,
     ) -> Result<Option<TimestampedOffset>, ReadError> {
         let mut offset = offset;
-        while offset < self.high_watermark() {
+        while offset < self.visible_end(isolation) {
             let slice = self
-                .read(ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false })
+                .read_isolated(
+                    ReadRequest { offset, max_bytes: 64 << 10, at_least_one: true, once: false },
+                    isolation,
+                )
                 .await?;
             if slice.total_bytes == 0 {
                 break;

@@ -60,6 +60,8 @@ struct Question {
     isolation: Isolation,
     /// Any replica answers, not only the leader.
     is_debugging: bool,
+    /// A new leader makes the client wait for its high watermark. Kafka leaves version 0 out of that.
+    is_monotonic: bool,
 }
 
 /// Offset, timestamp and leader epoch, each -1 where there is none.
@@ -78,8 +80,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     } else {
         request.decode(SHAPE)?
     };
-    let (mut results, questions) =
-        plan(&shard, &Access::of(&shard, &request), &body, request.version.max(OLDEST));
+    let (mut results, questions) = plan(&shard, &Access::of(&shard, &request), &body, request.version);
     let mut answers = scatter(&shard, questions, answer_all).await.into_iter();
     for result in results.iter_mut().filter(|result| result.is_none()) {
         *result = Some(answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
@@ -157,7 +158,7 @@ fn plan(
                 if !seen.insert(id) {
                     return Err(ResponseError::InvalidRequest);
                 }
-                check_timestamp(partition.timestamp, version)?;
+                check_timestamp(partition.timestamp, version.max(OLDEST))?;
                 let current_leader_epoch = partition.current_leader_epoch;
                 Ok(Question {
                     partition: id,
@@ -165,6 +166,7 @@ fn plan(
                     timestamp: partition.timestamp,
                     isolation,
                     is_debugging,
+                    is_monotonic: !is_replica && version > 0,
                 })
             });
             results.push(match question {
@@ -209,7 +211,7 @@ async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, Re
         return Err(ResponseError::KafkaStorageError);
     }
     errors::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
-    let is_catching_up = question.isolation != Isolation::Replica
+    let is_catching_up = question.is_monotonic
         && shard.replicas.is_catching_up(question.partition)
         && !Canary::LatestOffsetGoesBack.is_active();
     match question.timestamp {
@@ -230,7 +232,7 @@ async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, Re
         }
         LATEST_TIERED => Ok(NOWHERE),
         timestamp => {
-            let found = look_up(&log, timestamp).await?;
+            let found = look_up(&log, timestamp, question.isolation).await?;
             match (0..log.visible_end(question.isolation)).contains(&found.offset) {
                 true => Ok(found),
                 false if is_catching_up => Err(ResponseError::OffsetNotAvailable),
@@ -240,11 +242,8 @@ async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, Re
     }
 }
 
-async fn look_up(log: &Rc<Log>, timestamp: i64) -> Result<Answer, ResponseError> {
-    let found = match timestamp {
-        MAX_TIMESTAMP => log.max_timestamp().await,
-        timestamp => log.offset_for_timestamp(timestamp).await,
-    };
+async fn look_up(log: &Rc<Log>, timestamp: i64, isolation: Isolation) -> Result<Answer, ResponseError> {
+    let found = log.look_up_time((timestamp != MAX_TIMESTAMP).then_some(timestamp), isolation).await;
     let found = found.map_err(|error| {
         tracing::warn!(partition = %log.name(), timestamp, "lookup by timestamp: {error}");
         errors::of_read(&error)
