@@ -54,11 +54,13 @@ struct Refusal {
     message: Option<String>,
     /// Records that are to blame, by their place in the batch, and what is wrong with each.
     records: Option<(Vec<i32>, String)>,
+    /// Where the log has rejected the batch. By it a producer tells lost records from deleted ones.
+    log_start: Option<i64>,
 }
 
 impl From<ResponseError> for Refusal {
     fn from(code: ResponseError) -> Refusal {
-        Refusal { code, message: None, records: None }
+        Refusal { code, message: None, records: None, log_start: None }
     }
 }
 
@@ -83,7 +85,8 @@ enum AppendFailure {
         minimum: usize,
         in_sync: usize,
     },
-    Engine(AppendError),
+    /// With the log start offset.
+    Engine(AppendError, i64),
 }
 
 /// Each request that waits for its append is one such future in memory, so what is rare is kept out of it, in a box.
@@ -186,7 +189,7 @@ impl From<ConversionError> for Refusal {
             ConversionError::Codec { .. } => ResponseError::UnsupportedCompressionType,
             ConversionError::Invalid(_) => ResponseError::InvalidRecord,
         };
-        Refusal { code, message: Some(error.to_string()), records: None }
+        Refusal { code, message: Some(error.to_string()), records: None, log_start: None }
     }
 }
 
@@ -281,6 +284,7 @@ fn check(
         code: errors::of_reject(&reject),
         message: Some(reject.to_string()),
         records: None,
+        log_start: None,
     })?;
     if view.is_transactional() && produce.transactional_id().is_none() {
         return Err(ResponseError::TransactionalIdAuthorizationFailed.into());
@@ -359,7 +363,9 @@ async fn append_one(shard: Rc<ServerShard>, append: Append) -> Result<(Appended,
     }
     let leader_epoch = log.leader_epoch();
     let appended = log.append_for(Origin::Producer(append.pass), append.batch).await;
-    appended.map(|appended| (appended, leader_epoch)).map_err(AppendFailure::Engine)
+    appended
+        .map(|appended| (appended, leader_epoch))
+        .map_err(|error| AppendFailure::Engine(error, log.log_start()))
 }
 
 impl From<AppendFailure> for Refusal {
@@ -370,8 +376,10 @@ impl From<AppendFailure> for Refusal {
                 code: ResponseError::NotEnoughReplicas,
                 message: Some(too_few(minimum, in_sync)),
                 records: None,
+                log_start: None,
             },
-            AppendFailure::Engine(error) => {
+            AppendFailure::Engine(error, log_start) => {
+                let is_rejected = matches!(&error, AppendError::Rejected(why) if !matches!(why, Rejection::TooLarge { .. }));
                 let (code, what) = (errors::of_append(&error), error.to_string());
                 let (message, records) = match error {
                     AppendError::Rejected(Rejection::WithoutKey { records, .. }) => {
@@ -382,7 +390,7 @@ impl From<AppendFailure> for Refusal {
                     }
                     _ => (what, None),
                 };
-                Refusal { code, message: Some(message), records }
+                Refusal { code, message: Some(message), records, log_start: is_rejected.then_some(log_start) }
             }
         }
     }
@@ -451,12 +459,13 @@ fn answer_partition(index: i32, result: &PartitionResult) -> PartitionProduceRes
             log_append_time_ms: appended.log_append_time_ms,
             ..PartitionProduceResponse::appended(index, appended.base_offset, appended.log_start)
         },
-        PartitionResult::Refused(Refusal { code, message, records }) => {
+        PartitionResult::Refused(Refusal { code, message, records, log_start }) => {
             let refusals = records.iter().flat_map(|(records, what)| {
                 records.iter().map(|at| RecordRefusal { batch_index: *at, message: Some(what) })
             });
             PartitionProduceResponse {
                 record_errors: refusals.collect(),
+                log_start_offset: log_start.unwrap_or(-1),
                 ..PartitionProduceResponse::refused(index, code.code(), message.as_deref())
             }
         }
