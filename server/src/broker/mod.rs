@@ -14,7 +14,7 @@ mod panics;
 mod preflight;
 mod readiness;
 #[cfg(test)]
-mod rig;
+pub(crate) mod rig;
 mod serve;
 mod signal;
 #[cfg(test)]

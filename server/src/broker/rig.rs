@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
-use thalweg_engine::reactor::MeshEnd;
+use thalweg_engine::reactor::{Io, MeshEnd};
 use thalweg_engine::recovery::{RecoveryOptions, recover};
-use thalweg_engine::runtime::{ShardContext, seeds};
+use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LeaderAndIsrTopic, UpdateMetadataBroker,
@@ -40,43 +40,41 @@ const SETTINGS: [(&str, &str); 6] = [
 ];
 
 /// Name, id and number of partitions.
-pub(super) type Topic = (&'static str, u128, i32);
+pub type Topic = (&'static str, u128, i32);
 
 /// See the module.
-pub(super) struct Rig {
+pub struct Rig {
     pub broker: Rc<Broker>,
     pub shard: Rc<ServerShard>,
     pub zookeeper: Rc<SimulatedZooKeeper>,
 }
 
 /// Runs `test` beside a broker that has had time to register. ZooKeeper has the `nodes` before, and broker 7 as controller.
-pub(super) fn run(nodes: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static) {
-    let world = SimWorld::new(SimOptions::new(1));
+pub fn run(nodes: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static) {
+    run_on(&SimWorld::new(SimOptions::new(1)), &[], nodes, test);
+}
+
+/// The same on a given machine, with more `settings` for the broker.
+pub fn run_on(
+    world: &SimWorld,
+    settings: &[(&str, &str)],
+    nodes: &[(&str, &str)],
+    test: impl AsyncFnOnce(Rig) + 'static,
+) {
     world.make_dirs("/data").unwrap();
-    let runner = SimRunner::new(&world, 2);
+    let runner = SimRunner::new(world, 2);
     let zookeeper = SimulatedZooKeeper::start(runner.io(1), "127.0.0.1:2181".parse().unwrap());
     let controller =
         [(path::CONTROLLER, r#"{"version":1,"brokerid":7,"timestamp":"1"}"#), (path::CONTROLLER_EPOCH, "1")];
     controller.iter().chain(nodes).for_each(|(path, data)| zookeeper.change(&[Op::create(*path, *data)]));
-    let config = resolve(SETTINGS.into_iter().collect(), 1).unwrap().0;
+    let config = resolve(SETTINGS.iter().chain(settings).copied().collect(), 1).unwrap().0;
     let identity = identity::read_with(&config, &[PathBuf::from("/data")], |_| Ok(None)).unwrap();
     let standing = Standing::Member(config.cluster.zookeeper.clone().unwrap(), String::new());
     let store = SessionStore::Memory(Arc::default());
     let broker = Rc::new(Broker::new(config, identity, standing, store, StopRequest::default()).unwrap());
     let io = runner.io(0).clone();
     let tested = runner.run(0, LIMIT, async move {
-        let options = broker.engine_options();
-        let recovery = RecoveryOptions {
-            dirs: options.dirs.clone(),
-            failed_dirs: Vec::new(),
-            shards: 1,
-            options: Arc::new(options.default_log_options.clone()),
-            memory_bytes_max: options.cache_bytes,
-        };
-        let recovered = recover(&io, &recovery).await.unwrap();
-        let storage = Storage::open(&io, seeds(&options, &recovered).remove(0)).await.unwrap();
-        let shard =
-            Rc::new(broker.shard(ShardContext { id: ShardId(0), shards: 1, io: io.clone(), storage }));
+        let shard = Rc::new(broker.shard(open_shard(&io, &broker.engine_options()).await));
         shard.attach(MeshEnd::wire(1).remove(0).attach(&io, Rc::clone(&shard)));
         let (running, on) = (Rc::clone(&broker), Rc::clone(&shard));
         io.spawn("broker", async move { running.run(on).await }).detach();
@@ -86,6 +84,21 @@ pub(super) fn run(nodes: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static)
     });
     (0..2).for_each(|shard| runner.io(shard).shutdown());
     tested.unwrap();
+}
+
+/// Recovers the log directories, and opens them for a broker with one shard.
+pub async fn open_shard(io: &Io, options: &EngineOptions) -> ShardContext {
+    let (dirs, defaults) = (options.dirs.clone(), Arc::new(options.default_log_options.clone()));
+    let memory_bytes_max = options.cache_bytes;
+    let recovery =
+        RecoveryOptions { dirs, failed_dirs: Vec::new(), shards: 1, options: defaults, memory_bytes_max };
+    let seed = seeds(options, &recover(io, &recovery).await.unwrap()).remove(0);
+    ShardContext {
+        id: ShardId(0),
+        shards: 1,
+        io: io.clone(),
+        storage: Storage::open(io, seed).await.unwrap(),
+    }
 }
 
 impl Rig {
@@ -199,7 +212,7 @@ impl Rig {
         self.shard.io.spawn("heal", heal).detach();
     }
 
-    fn broker_epoch(&self) -> i64 {
+    pub fn broker_epoch(&self) -> i64 {
         self.shard.cluster.get().unwrap().broker_epoch().unwrap()
     }
 }

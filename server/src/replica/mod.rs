@@ -25,6 +25,8 @@ mod role;
 mod settings;
 #[cfg(test)]
 mod simulation;
+#[cfg(test)]
+mod tests;
 mod throttle;
 mod to_controller;
 mod tokens;
@@ -455,25 +457,4 @@ pub async fn stored_partitions(
 /// The code of an answer about one partition.
 pub fn code(outcome: Result<(), ResponseError>) -> i16 {
     outcome.err().map_or(errors::NONE, |error| error.code())
-}
-
-#[cfg(test)]
-mod tests {
-    use thalweg_engine::io::sim::{SimOptions, SimWorld};
-
-    use super::*;
-    use crate::group::rig::Rig;
-
-    /// There is no other broker for the client to look for.
-    #[test]
-    fn alone_a_log_that_is_missing_is_a_failed_disk_for_every_consumer() {
-        let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
-        rig.run(async |shard| {
-            let missing = PartitionId { topic: Uuid::from_u128(9), index: 0 };
-            for from_any in [false, true] {
-                let found = shard.replicas.readable(&shard, missing, from_any);
-                assert_eq!(found.err(), Some(ResponseError::KafkaStorageError));
-            }
-        });
-    }
 }

@@ -1,0 +1,15 @@
+//! The rules of replication, on one whole broker. The test plays the controller, the other replicas and the clients.
+
+mod alter_partition;
+mod client;
+mod fetch;
+mod fetcher;
+mod fixture;
+mod leader_and_isr;
+mod leader_epoch;
+mod list_offsets;
+mod mock;
+mod offline;
+mod produce;
+mod stop_replica;
+mod throttle;

@@ -1,0 +1,308 @@
+//! The brokers that the one under test connects to, on the simulated network: a leader, and the controller.
+
+use std::cell::{Cell, RefCell, RefMut};
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes, BytesMut};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::fetch_request::FetchPartition;
+use kafka_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicResponse, PartitionData};
+use kafka_protocol::messages::list_offsets_response::{
+    ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
+};
+use kafka_protocol::messages::{
+    ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, RequestHeader,
+};
+use kafka_protocol::protocol::{Decodable, Encodable};
+use thalweg_engine::io::ListenOptions;
+use thalweg_engine::reactor::sync::{OneshotSender, oneshot};
+use thalweg_engine::reactor::{Io, Socket};
+use thalweg_protocol::batch::BatchBuilder;
+use thalweg_protocol::control::{
+    AlterPartitionRequest, AlterPartitionResponse, AlteredPartition, AlteredTopic, Message,
+    PartitionAlteration,
+};
+
+use super::fixture::{TOPIC, TOPIC_ID};
+
+/// Not so old that retention deletes the records.
+pub const TIMESTAMP: i64 = 4_000_000_000_000;
+
+pub fn port(broker: i32) -> u16 {
+    9091 + u16::try_from(broker).unwrap()
+}
+
+pub fn address(broker: i32) -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], port(broker)))
+}
+
+/// None: the connection has ended.
+pub async fn read_frame(socket: &Socket) -> Option<Bytes> {
+    let read = async |bytes: usize| {
+        let mut buffer = BytesMut::with_capacity(bytes);
+        while buffer.len() < bytes {
+            let (left, count);
+            left = bytes - buffer.len();
+            (count, buffer) = socket.recv(buffer, left).await;
+            count.ok().filter(|count| *count > 0)?;
+        }
+        Some(buffer.freeze())
+    };
+    let length = read(4).await?.get_u32();
+    read(length as usize).await
+}
+
+pub async fn write_frame(socket: &Socket, frame: BytesMut) -> Option<()> {
+    let length = Bytes::copy_from_slice(&u32::try_from(frame.len()).unwrap().to_be_bytes());
+    socket.send_counting(vec![length, frame.freeze()], false, |_| ()).await.ok()
+}
+
+/// Listens as `broker`. `respond` returns the body of the response, or None to close the connection.
+fn listen(io: &Io, broker: i32, respond: impl AsyncFn(RequestHeader, Bytes) -> Option<BytesMut> + 'static) {
+    let options = ListenOptions { backlog: 64, ..ListenOptions::default() };
+    let (listener, _) = io.driver().listen(address(broker), options).unwrap();
+    let (accepting, respond) = (io.clone(), Rc::new(respond));
+    let accept = async move {
+        while let Ok((socket, _)) = accepting.accept(listener).await {
+            let respond = Rc::clone(&respond);
+            let serve = async move {
+                loop {
+                    let mut request = read_frame(&socket).await?;
+                    let header = RequestHeader::decode(&mut request, 2).unwrap();
+                    let mut response = BytesMut::new();
+                    response.put_i32(header.correlation_id);
+                    response.put_u8(0);
+                    response.put(respond(header, request).await?);
+                    write_frame(&socket, response).await?;
+                }
+            };
+            accepting.spawn::<Option<()>>("mock connection", serve).detach();
+        }
+    };
+    io.spawn("mock listener", accept).detach();
+}
+
+/// The batch of one record that every log has at this offset, if it has it from this epoch.
+pub fn batch(offset: i64, epoch: i32) -> Vec<u8> {
+    BatchBuilder::new()
+        .base_offset(offset)
+        .leader_epoch(epoch)
+        .record(TIMESTAMP, None, Some(b"value"))
+        .build()
+}
+
+/// A partition of the [`MockLeader`].
+#[derive(Default)]
+pub struct MockLog {
+    pub start: i64,
+    /// The leader epoch of each offset, from 0.
+    pub epochs: Vec<i32>,
+    pub high_watermark: i64,
+    pub fetch_error: Option<ResponseError>,
+    pub list_offsets_error: Option<ResponseError>,
+    /// The batch at this offset is sent with a wrong checksum.
+    pub corrupt_offset: Option<i64>,
+    /// It does not look at the last fetched epoch, as a leader whose log has no epochs.
+    pub ignores_epochs: bool,
+    /// What was asked for, in order.
+    pub fetches: Vec<FetchPartition>,
+}
+
+impl MockLog {
+    fn end(&self) -> i64 {
+        self.epochs.len() as i64
+    }
+
+    fn fetch(&mut self, asked: &FetchPartition) -> PartitionData {
+        self.fetches.push(asked.clone());
+        let data = PartitionData::default().with_partition_index(asked.partition);
+        let (offset, last_epoch) = (asked.fetch_offset, asked.last_fetched_epoch);
+        let epoch_end = self.epochs.partition_point(|epoch| *epoch <= last_epoch);
+        let epoch = epoch_end.checked_sub(1).map_or(last_epoch, |last| self.epochs[last]);
+        let diverges =
+            last_epoch >= 0 && !self.ignores_epochs && (epoch < last_epoch || (epoch_end as i64) < offset);
+        let is_out_of_range = offset < self.start || !diverges && offset > self.end();
+        if let Some(error) = self.fetch_error.or(is_out_of_range.then_some(ResponseError::OffsetOutOfRange)) {
+            return data.with_error_code(error.code());
+        }
+        let data = data.with_high_watermark(self.high_watermark).with_log_start_offset(self.start);
+        if diverges {
+            return data.with_diverging_epoch(
+                EpochEndOffset::default().with_epoch(epoch).with_end_offset(epoch_end as i64),
+            );
+        }
+        let batches = (offset..self.end()).flat_map(|offset| {
+            let mut batch = batch(offset, self.epochs[offset as usize]);
+            *batch.last_mut().unwrap() ^= u8::from(self.corrupt_offset == Some(offset));
+            batch
+        });
+        data.with_records(Some(batches.collect()))
+    }
+}
+
+/// Broker 2. It answers Fetch and ListOffsets from logs that the test edits.
+#[derive(Default)]
+pub struct MockLeader {
+    logs: RefCell<[MockLog; 2]>,
+    /// How long a response that is built from now on takes to arrive, unless it is empty.
+    pub delay: Cell<Duration>,
+    /// It closes the connection instead of answering.
+    pub disconnects: Cell<bool>,
+    /// Only the first partition with records gets any, as when that one fills the response.
+    pub serves_one_partition: Cell<bool>,
+    /// Each partition gets another record with each fetch.
+    pub is_under_load: Cell<bool>,
+    pub last_fetch: RefCell<Option<(i16, FetchRequest)>>,
+}
+
+impl MockLeader {
+    pub fn start(io: &Io) -> Rc<MockLeader> {
+        let leader = Rc::<MockLeader>::default();
+        let (mock, timer) = (Rc::clone(&leader), io.clone());
+        listen(io, 2, async move |header, mut request| {
+            let (version, mut body, mut delay) =
+                (header.request_api_version, BytesMut::new(), mock.delay.get());
+            if header.request_api_key == ApiKey::Fetch as i16 {
+                let request = FetchRequest::decode(&mut request, version).unwrap();
+                let (response, is_empty) = mock.fetch(&request);
+                response.encode(&mut body, version).unwrap();
+                mock.last_fetch.replace(Some((version, request)));
+                delay = if is_empty { Duration::from_millis(100) } else { delay };
+            } else {
+                let request = ListOffsetsRequest::decode(&mut request, version).unwrap();
+                mock.list_offsets(&request).encode(&mut body, version).unwrap();
+            }
+            timer.sleep(delay).await;
+            (!mock.disconnects.get()).then_some(body)
+        });
+        leader
+    }
+
+    pub fn log(&self, index: i32) -> RefMut<'_, MockLog> {
+        RefMut::map(self.logs.borrow_mut(), |logs| &mut logs[index as usize])
+    }
+
+    /// Also returns whether a real leader would have waited for records.
+    fn fetch(&self, request: &FetchRequest) -> (FetchResponse, bool) {
+        if self.is_under_load.get() {
+            self.logs.borrow_mut().iter_mut().for_each(|log| log.epochs.push(0));
+        }
+        let asked = request.topics.iter().flat_map(|topic| &topic.partitions);
+        let mut partitions: Vec<_> = asked.map(|asked| self.log(asked.partition).fetch(asked)).collect();
+        let has_records =
+            |data: &PartitionData| data.records.as_ref().is_some_and(|records| !records.is_empty());
+        if self.serves_one_partition.get() {
+            partitions
+                .iter_mut()
+                .filter(|data| has_records(data))
+                .skip(1)
+                .for_each(|data| data.records = None);
+        }
+        let has_news = |data: &PartitionData| {
+            has_records(data) || data.error_code != 0 || data.diverging_epoch.epoch >= 0
+        };
+        let is_empty = !partitions.iter().any(has_news);
+        let topic = FetchableTopicResponse::default().with_topic_id(TOPIC_ID).with_partitions(partitions);
+        (FetchResponse::default().with_responses(vec![topic]), is_empty)
+    }
+
+    fn list_offsets(&self, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+        let partitions = request.topics[0].partitions.iter().map(|asked| {
+            let log = self.log(asked.partition_index);
+            let found = ListOffsetsPartitionResponse::default().with_partition_index(asked.partition_index);
+            match log.list_offsets_error {
+                Some(error) => found.with_error_code(error.code()),
+                None => found.with_offset(if asked.timestamp == -1 { log.end() } else { log.start }),
+            }
+        });
+        let topic = ListOffsetsTopicResponse::default().with_name(request.topics[0].name.clone());
+        ListOffsetsResponse::default().with_topics(vec![topic.with_partitions(partitions.collect())])
+    }
+}
+
+/// Broker 7. It hands each AlterPartition request to the test.
+pub struct MockController {
+    io: Io,
+    received: RefCell<VecDeque<Proposal>>,
+}
+
+/// An AlterPartition request. Dropping it closes its connection.
+pub struct Proposal {
+    pub request: AlterPartitionRequest,
+    response: OneshotSender<AlterPartitionResponse>,
+}
+
+impl MockController {
+    pub fn start(io: &Io) -> Rc<MockController> {
+        let controller = Rc::new(MockController { io: io.clone(), received: RefCell::default() });
+        let mock = Rc::clone(&controller);
+        listen(io, 7, async move |_, request| {
+            let (response, responded) = oneshot();
+            let request = AlterPartitionRequest::decode(&request).unwrap();
+            mock.received.borrow_mut().push_back(Proposal { request, response });
+            let mut body = BytesMut::new();
+            responded.await.ok()?.encode(&mut body).unwrap();
+            Some(body)
+        });
+        controller
+    }
+
+    /// The next request, if one comes within so many seconds.
+    pub async fn within(&self, seconds: u64) -> Option<Proposal> {
+        for _ in 0..20 * seconds {
+            if let Some(proposal) = self.received.borrow_mut().pop_front() {
+                return Some(proposal);
+            }
+            self.io.sleep(Duration::from_millis(50)).await;
+        }
+        None
+    }
+
+    pub async fn next(&self) -> Proposal {
+        self.within(3).await.expect("the leader sends AlterPartition")
+    }
+
+    pub async fn is_idle(&self) -> bool {
+        self.within(3).await.is_none()
+    }
+}
+
+impl Proposal {
+    pub fn partitions(&self) -> &[PartitionAlteration] {
+        &self.request.topics[0].partitions
+    }
+
+    /// Of the only partition.
+    pub fn isr(&self) -> &[i32] {
+        let [partition] = self.partitions() else { panic!("{:?}", self.request) };
+        &partition.new_isr
+    }
+
+    pub fn accept(self) {
+        self.respond(0, Some(0));
+    }
+
+    pub fn refuse_partitions(self, error: ResponseError) {
+        self.respond(0, Some(error.code()));
+    }
+
+    /// `of_partitions`: None leaves them out.
+    pub fn respond(self, error_code: i16, of_partitions: Option<i16>) {
+        let partitions = self.partitions().iter().filter_map(|asked| {
+            Some(AlteredPartition {
+                index: asked.index,
+                error_code: of_partitions?,
+                leader: 1,
+                leader_epoch: asked.leader_epoch,
+                isr: asked.new_isr.clone(),
+                leader_recovery_state: 0,
+                partition_epoch: asked.partition_epoch + 1,
+            })
+        });
+        let topics = vec![AlteredTopic { name: TOPIC.0.to_owned(), partitions: partitions.collect() }];
+        self.response.send(AlterPartitionResponse { throttle_time_ms: 0, error_code, topics });
+    }
+}
