@@ -92,3 +92,15 @@ fn controller(reader: &Reader<'_>) -> Result<ControllerConfig, ConfigError> {
         deletes_topics: reader.flag("delete.topic.enable")?,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::super::resolve;
+
+    /// Otherwise a leader that is cut off could shrink the ISR to itself before it is replaced, and leave nobody to elect.
+    #[test]
+    fn by_default_a_session_expires_long_before_a_follower_leaves_the_isr() {
+        let config = resolve(std::iter::empty::<(&str, &str)>().collect(), 1).unwrap().0;
+        assert!(config.cluster.session_timeout * 3 <= config.replica_lag_max);
+    }
+}

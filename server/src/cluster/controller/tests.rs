@@ -1,7 +1,9 @@
 //! Whole brokers on a simulated network and disk, standalone or with a simulated ZooKeeper.
 
 mod admin;
+mod failover;
 mod nodes;
+mod zookeeper;
 
 use std::path::PathBuf;
 use std::rc::Rc;

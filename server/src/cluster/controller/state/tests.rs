@@ -3,6 +3,7 @@
 mod deletion;
 mod election;
 mod isr;
+mod messages;
 mod reassignment;
 mod restart;
 

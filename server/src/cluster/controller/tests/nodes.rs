@@ -9,101 +9,14 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, DeleteTopicsRequest,
 };
 use thalweg_engine::format::topic_id;
-use thalweg_protocol::control::{AlterPartitionRequest, PartitionAlteration, TopicAlteration};
 use uuid::Uuid;
 
 use super::admin::{by_name, more};
+use super::zookeeper::{led_by, old_topic, plan};
 use super::*;
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, TOPIC_NODES_BYTES_MAX};
-use crate::cluster::node::{self, BrokerNode, PlanNode, StateNode, TopicNode, path};
+use crate::cluster::node::{self, PlanNode, StateNode, TopicNode, path};
 use crate::zookeeper::Op;
-
-impl Rig {
-    fn write(&self, ops: &[Op]) {
-        self.zookeeper.change(ops);
-        self.settle();
-    }
-
-    fn data(&self, path: &str) -> Option<Vec<u8>> {
-        self.zookeeper.tree.borrow().get(path).map(|(data, _)| data.to_vec())
-    }
-
-    /// A node and all below it.
-    fn dump(&self, path: &str) -> Vec<(String, Vec<u8>)> {
-        let children = self.zookeeper.tree.borrow().children(path);
-        let below = children.iter().flat_map(|child| self.dump(&format!("{path}/{child}")));
-        below.chain([(path.to_owned(), self.data(path).unwrap())]).collect()
-    }
-
-    fn node<T: serde::de::DeserializeOwned>(&self, path: &str) -> T {
-        node::read(path, &self.data(path).unwrap()).unwrap()
-    }
-
-    fn replicas(&self, topic: &str, index: i32) -> Vec<i32> {
-        self.node::<TopicNode>(&path::topic(topic)).partitions[&index.to_string()].clone()
-    }
-
-    /// The leader of a topic's first partition that clients of broker 1 are told.
-    fn leader(&self, topic: &str) -> Option<i32> {
-        Some(self.brokers[0].metadata.image().topic(topic)?.state(0)?.leader)
-    }
-
-    /// Changes ZooKeeper without an event for those who watch.
-    fn write_unnoticed(&self, ops: &[Op]) {
-        let mut tree = self.zookeeper.tree.borrow_mut();
-        tree.multi(i64::MAX, ops).unwrap();
-        tree.changes.clear();
-    }
-
-    fn state(&self, topic: &str) -> StateNode {
-        self.node(&path::state(topic, 0))
-    }
-
-    /// Broker 1's AlterPartition for `t-0`. Returns the error of the whole request.
-    fn alter(&self, broker_epoch: i64, leader_epoch: i32, partition_epoch: i32, isr: &[i32]) -> i16 {
-        let new_isr = isr.to_vec();
-        let asked = PartitionAlteration {
-            index: 0,
-            leader_epoch,
-            new_isr,
-            leader_recovery_state: 0,
-            partition_epoch,
-        };
-        let topics = vec![TopicAlteration { name: "t".to_owned(), partitions: vec![asked] }];
-        let request = AlterPartitionRequest { broker_id: 1, broker_epoch, topics };
-        self.connected(async move |mut peer| peer.ask(&request).await.unwrap().error_code)
-    }
-
-    fn broker_epoch(&self) -> i64 {
-        self.brokers[0].cluster.get().unwrap().broker_epoch().unwrap()
-    }
-
-    fn fail_over(&self) {
-        self.write(&[Op::delete(path::CONTROLLER)]);
-    }
-}
-
-/// A topic without an id, whose one partition has these replicas, and this `state` node if any.
-fn old_topic(name: &str, replicas: &[i32], state: Option<&str>) -> Vec<Op> {
-    let mut ops =
-        vec![Op::create(path::topic(name), format!(r#"{{"version":1,"partitions":{{"0":{replicas:?}}}}}"#))];
-    if let Some(state) = state {
-        ops.extend([path::partitions(name), path::partition(name, 0)].map(|path| Op::create(path, "")));
-        ops.push(Op::create(path::state(name, 0), state));
-    }
-    ops
-}
-
-fn led_by(leader: i32) -> String {
-    format!(r#"{{"version":1,"leader":{leader},"leader_epoch":3,"controller_epoch":1,"isr":[{leader}]}}"#)
-}
-
-fn plan(entries: &[(&str, i32, &[i32])]) -> String {
-    let entry = |(topic, index, replicas): &(&str, i32, &[i32])| {
-        format!(r#"{{"topic":"{topic}","partition":{index},"replicas":{replicas:?},"log_dirs":["any"]}}"#)
-    };
-    format!(r#"{{"version":1,"partitions":[{}]}}"#, entries.iter().map(entry).collect::<Vec<_>>().join(","))
-}
 
 #[test]
 fn topics_without_an_id_get_one_that_they_keep() {
@@ -311,78 +224,4 @@ fn a_new_topic_does_not_inherit_settings_that_were_left_behind() {
     rig.write(&[Op::create(path::topic_config("t"), r#"{"version":1,"config":{"retention.ms":"1"}}"#)]);
     rig.create("t", 1);
     assert_eq!(rig.brokers[0].metadata.image().topic("t").unwrap().config.stored().count(), 0);
-}
-
-#[test]
-fn a_controller_resigns_when_its_node_is_deleted_and_the_next_has_a_higher_epoch() {
-    let rig = Rig::new(Mode::Cluster);
-    assert_eq!(rig.data(path::CONTROLLER_EPOCH).unwrap(), b"1");
-    rig.fail_over();
-    assert_eq!(rig.data(path::CONTROLLER_EPOCH).unwrap(), b"2");
-}
-
-/// Broker 7 is elected, and the event does not reach broker 1.
-fn deposed() -> Rig {
-    let rig = Rig::new(Mode::Cluster);
-    rig.create("t", 1);
-    let elected = r#"{"version":1,"brokerid":7,"timestamp":"1"}"#;
-    let ops = [
-        Op::delete(path::CONTROLLER),
-        Op::create(path::CONTROLLER, elected),
-        Op::set(path::CONTROLLER_EPOCH, "2", -1),
-    ];
-    rig.write_unnoticed(&ops);
-    rig
-}
-
-#[test]
-fn a_deposed_controller_changes_nothing() {
-    let event = format!("{}/log_dir_event_0000000000", path::LOG_DIR_EVENTS);
-    for op in [
-        old_topic("u", &[1], None).remove(0),
-        Op::create(path::delete_topic("unknown"), ""),
-        Op::create(path::REASSIGN_PARTITIONS, plan(&[("t", 0, &[2])])),
-        Op::create(path::PREFERRED_ELECTION, plan(&[("t", 0, &[])])),
-        Op::create(event, r#"{"version":1,"broker":1,"event":1}"#),
-    ] {
-        let rig = deposed();
-        rig.zookeeper.change(&[op]);
-        let before =
-            rig.dump("/brokers").into_iter().chain(rig.dump("/admin")).chain(rig.dump(path::LOG_DIR_EVENTS));
-        rig.settle();
-        assert!(before.into_iter().all(|(path, data)| rig.data(&path) == Some(data)));
-        assert!(rig.brokers[0].cluster.get().unwrap().reign().is_none());
-    }
-    let rig = deposed();
-    let deleted = rig.ask(6, DeleteTopicsRequest::default().with_topics(vec![by_name("t")]));
-    assert_eq!(deleted.responses[0].error_code, ResponseError::NotController.code());
-    let created = rig.ask(7, CreateTopicsRequest::default().with_topics(vec![topic("u", 1, 1)]));
-    assert_eq!(created.topics[0].error_code, ResponseError::NotController.code());
-    assert_eq!((rig.data(&path::delete_topic("t")), rig.data(&path::topic_config("u"))), (None, None));
-}
-
-/// The leader has its epoch from the next controller, and would give up on FENCED_LEADER_EPOCH (KAFKA-14154).
-#[test]
-fn a_deposed_controller_sends_a_leader_with_a_newer_epoch_to_the_next_one() {
-    let rig = deposed();
-    assert_eq!(rig.alter(rig.broker_epoch() - 1, 1, 1, &[1]), ResponseError::StaleBrokerEpoch.code());
-    assert_eq!(rig.alter(rig.broker_epoch(), 1, 1, &[1]), ResponseError::NotController.code());
-}
-
-/// Broker 7 restarts, maybe with an empty disk. The controller admits its earlier incarnation to the ISR before the event
-/// arrives, and dies. So the `state` node is younger than the registration, and does not account for it.
-#[test]
-fn the_next_controller_notices_a_restart_that_came_just_before_the_last_write() {
-    let rig = Rig::new(Mode::Cluster);
-    let register = Op::create(path::broker(7), node::write(&BrokerNode::new(&[], None, 0)));
-    rig.write(std::slice::from_ref(&register));
-    rig.write(&old_topic("t", &[1, 7], None));
-    rig.alter(rig.broker_epoch(), 0, 0, &[1]);
-    rig.write_unnoticed(&[Op::delete(path::broker(7)), register]);
-    rig.alter(rig.broker_epoch(), 0, 1, &[1, 7]);
-    assert_eq!(rig.state("t").isr, [1, 7]);
-    rig.fail_over();
-    assert_eq!((rig.state("t").isr, rig.state("t").leader_epoch), (vec![1], 1));
-    rig.fail_over();
-    assert_eq!(rig.state("t").leader_epoch, 1, "a restart is handled once");
 }

@@ -176,3 +176,29 @@ fn a_write_that_failed_is_decided_again_from_what_zookeeper_has() {
     rig.settle();
     assert_eq!((rig.led(), rig.state.altered(&name()).partition_epoch), ((3, vec![3]), 6));
 }
+
+#[test]
+fn the_order_of_the_assignment_decides_and_not_that_of_the_isr() {
+    for is_controlled in [false, true] {
+        let mut rig = Rig::new(&[1, 2, 3]);
+        rig.alter(&[1, 3, 2]);
+        match is_controlled {
+            true => rig.state.stop_broker(1, -1).unwrap(),
+            false => drop(rig.kill(&[1])),
+        }
+        rig.run();
+        assert_eq!(rig.led(), (2, vec![3, 2]));
+    }
+}
+
+#[test]
+fn a_leader_that_shrinks_the_isr_to_itself_and_dies_is_waited_for_also_by_the_next_controller() {
+    let mut rig = Rig::new(&[1, 2]);
+    rig.alter(&[1]);
+    rig.live.remove(&1);
+    rig.fail_over();
+    rig.run();
+    assert_eq!(rig.led(), (-1, vec![1]));
+    rig.start(&[1]);
+    assert_eq!(rig.led(), (1, vec![1]));
+}

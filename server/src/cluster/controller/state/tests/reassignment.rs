@@ -79,3 +79,14 @@ fn invalid_plans_are_refused() {
     }
     assert!(rig.state.planned(&(Rc::from("t"), 1), &[2]).is_err());
 }
+
+#[test]
+fn a_reassignment_does_not_end_while_its_target_is_in_the_isr_and_down() {
+    let mut rig = Rig::new(&[1, 2]);
+    rig.kill(&[1, 2]);
+    rig.reassign(Some(&[2])).unwrap();
+    assert_eq!((rig.led(), rig.replicas()), ((-1, vec![1, 2]), vec![2, 1]));
+    rig.start(&[2]);
+    rig.run();
+    assert_eq!((rig.led(), rig.replicas()), ((2, vec![2]), vec![2]));
+}
