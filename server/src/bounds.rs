@@ -362,6 +362,9 @@ pub const ZOOKEEPER_REPEAT_PAUSE: Duration = Duration::from_millis(100);
 /// How long a stop waits for ZooKeeper to take the session back.
 pub const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
 
+/// How long a broker waits for its new ZooKeeper session to be stored before it registers without that.
+pub const SESSION_STORE_MAX: Duration = Duration::from_secs(3);
+
 /// How often a broker looks whether its id has become free.
 pub const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
 

@@ -60,7 +60,7 @@ impl Cluster {
     pub async fn join(io: &Io, config: &ClusterConfig, member: Member) -> Result<Rc<Cluster>, ClusterError> {
         let (zk, credentials) = member.connect(io, config, member.store.load().await).await?;
         let cluster_id = member.settle_cluster_id(&zk).await?;
-        member.store.store(credentials.clone()).await;
+        member.store.store_or_give_up(io, credentials.clone()).await;
         zk.ensure(&path::PERSISTENT).await?;
         let id = match member.broker_id {
             Some(id) => id,
@@ -243,7 +243,7 @@ impl Cluster {
             match self.zk.next_event().await {
                 Event::Connected { credentials, is_new: true } => {
                     let session = credentials.id;
-                    self.store.store(credentials).await;
+                    self.store.store_or_give_up(&self.io, credentials).await;
                     self.session.set(session);
                     self.change_contact(|contact| contact.expires = None);
                     self.notices.has_missed.set(true);

@@ -11,8 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use thalweg_engine::reactor::Io;
 
 use crate::aside::aside;
+use crate::bounds::SESSION_STORE_MAX;
 use crate::zookeeper::Credentials;
 
 pub(super) const FILE_NAME: &str = "thalweg.session";
@@ -53,6 +55,9 @@ pub enum SessionStore {
     File(PathBuf),
     /// For simulations, which have no threads.
     Memory(Arc<Mutex<Option<Credentials>>>),
+    /// A file on a file system that hangs.
+    #[cfg(test)]
+    Frozen,
 }
 
 impl SessionStore {
@@ -67,16 +72,31 @@ impl SessionStore {
             SessionStore::Memory(memory) => {
                 return memory.lock().unwrap_or_else(PoisonError::into_inner).clone();
             }
+            #[cfg(test)]
+            SessionStore::Frozen => return None,
         };
         aside("session file", move || read(&path)).await.ok()?
     }
 
-    pub(super) async fn store(&self, credentials: Credentials) {
+    /// Waits for a bounded time: a log directory that hangs must not keep the broker from registering. A
+    /// write that ends late may leave an older session in the file, which has expired.
+    pub(super) async fn store_or_give_up(&self, io: &Io, credentials: Credentials) {
+        if io.timeout(SESSION_STORE_MAX, self.store(credentials)).await.is_err() {
+            tracing::warn!(
+                "Writing {FILE_NAME} to the first log directory takes more than {SESSION_STORE_MAX:?}; going on without it. \
+                 Check that disk"
+            );
+        }
+    }
+
+    async fn store(&self, credentials: Credentials) {
         let path = match self {
             SessionStore::File(path) => path.clone(),
             SessionStore::Memory(memory) => {
                 return drop(memory.lock().unwrap_or_else(PoisonError::into_inner).replace(credentials));
             }
+            #[cfg(test)]
+            SessionStore::Frozen => std::future::pending().await,
         };
         let shown = path.display().to_string();
         let written = aside("session file", move || replace(&path, credentials)).await.flatten();

@@ -169,6 +169,23 @@ fn a_broker_is_registered_again_after_its_session_with_a_higher_epoch() {
     }
 }
 
+#[test]
+fn a_log_directory_that_hangs_does_not_keep_a_broker_from_registering_again() {
+    let rig = Rig::new(1);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let frozen = Member { store: SessionStore::Frozen, ..member(Some(3), None, None) };
+        let cluster = Cluster::join(&io, &config(), frozen).await.unwrap();
+        cluster.register(broker()).await;
+        let first = cluster.broker_epoch();
+        let session = server.tree.borrow().get("/k/brokers/ids/3").unwrap().1.owner;
+        server.end_session(session);
+        server.disconnect();
+        io.sleep(Duration::from_secs(30)).await;
+        assert!(cluster.broker_epoch() > first);
+    });
+}
+
 /// Kafka ends with `NodeExists` until the old session has run out.
 #[test]
 fn a_killed_broker_takes_its_place_at_once_and_a_stranger_waits() {
