@@ -10,9 +10,10 @@ use super::segment::{FileKind, Index};
 use super::{EpochHistory, EpochStart, Log};
 use crate::error::IoFailure;
 use crate::format::epoch_checkpoint::{self, EpochStart as StoredEpoch};
+use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::format::segment_index::IndexBytes;
 use crate::format::{snapshot, transaction_index};
-use crate::small_file::{replace_file, write_file};
+use crate::small_file::{read_file, replace_file, write_file};
 
 impl Log {
     /// Writes `.index` and `.timeindex` of a segment whose index is complete in memory; an incomplete one is
@@ -68,6 +69,29 @@ impl Log {
         };
         for segment in segments {
             self.write_aborted(segment).await?;
+        }
+        Ok(())
+    }
+
+    /// Durably takes the aborts with markers from offset `end` on out of every `.txnindex`: a start would believe them, and hide the
+    /// records that take their offsets. Any index may have some, since a replay does not roll segments where they were rolled before.
+    pub(crate) async fn trim_transaction_indexes(&self, end: i64) -> Result<(), IoFailure> {
+        let directory = self.directory();
+        let files =
+            self.io.list_dir(&directory).await.map_err(|error| IoFailure::new("list", &directory, error))?;
+        let is_index = |file: &SegmentFile| {
+            file.kind == SegmentFileKind::TransactionIndex && file.stage == FileStage::Live
+        };
+        for index in files.iter().filter_map(|entry| SegmentFile::parse(&entry.name)).filter(is_index) {
+            let path = FileKind::TransactionIndex.path(&directory, index.base_offset);
+            let bytes = read_file(&self.io, &path).await?.unwrap_or_default();
+            // A start reports an index that cannot be decoded, and takes nothing from it.
+            let Ok(mut aborted) = transaction_index::decode(&bytes) else { continue };
+            let before = aborted.len();
+            aborted.retain(|aborted| aborted.last_offset < end);
+            if aborted.len() < before {
+                replace_file(&self.io, &path, transaction_index::encode(&aborted).into()).await?;
+            }
         }
         Ok(())
     }

@@ -18,7 +18,7 @@ use super::{EpochHistory, Log, LogPosition, LogState, Producers, Segment, Transa
 use crate::bounds::JOURNAL_RETRY_MS;
 use crate::error::{AppendError, IoFailure, ReadError};
 use crate::format::names::FileStage;
-use crate::io::{Monotonic, OpenMode};
+use crate::io::Monotonic;
 use crate::reactor::sync::OwnedPermit;
 
 impl Log {
@@ -198,16 +198,6 @@ impl Log {
             let file = self.volume().files.open(&path).await?;
             file.truncate(at.position).await.map_err(|error| IoFailure::new("truncate", &path, error))?;
             file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
-            // An abort that was truncated would hide the records that take its offsets.
-            let index = FileKind::TransactionIndex.path(&directory, at.segment);
-            if !self
-                .io
-                .open(&index, OpenMode::Buffered)
-                .await
-                .is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound)
-            {
-                self.write_aborted(at.segment..at.offset).await?;
-            }
         }
         let mut deleted: Vec<PathBuf> = Vec::new();
         for &base_offset in gone {
@@ -222,6 +212,7 @@ impl Log {
                 }
             }
         }
+        self.trim_transaction_indexes(at.offset).await?;
         let synced = self.io.sync_dir(&*directory).await;
         synced.map_err(|error| IoFailure::new("sync", &directory, error))?;
         let io = self.io.clone();
