@@ -20,6 +20,7 @@ mod durability;
 mod failing_disks;
 mod failing_file_systems;
 mod faults;
+mod follower_log;
 mod harness;
 mod journal_growth;
 mod kafka_in_between;
@@ -37,6 +38,7 @@ mod shard_panic;
 mod shortage;
 mod topic_ids;
 mod transactions;
+mod truncation;
 mod workload;
 mod write_behind;
 
