@@ -37,7 +37,11 @@ impl Log {
         }
         let mut affected = BTreeMap::new();
         self.visit(end..self.end(), |batch, produced| {
-            affected.entry(batch.producer_id()).or_insert_with(|| self.needs_history(batch, produced, end));
+            if !self.is_empty_abort(batch, produced) {
+                affected
+                    .entry(batch.producer_id())
+                    .or_insert_with(|| self.needs_history(batch, produced, end));
+            }
         })
         .await?;
         let producer_ids: BTreeSet<i64> =
@@ -63,12 +67,15 @@ impl Log {
             Produced::Records { .. } if self.is_first_of_epoch(batch) => false,
             Produced::Records { is_transactional: true, .. } => true,
             Produced::Records { claim, .. } => !state.producers.has_batch_below(claim.producer_id, end),
-            // An abort that ended nothing is in no index.
-            Produced::Marker(marker) => {
-                marker.commits
-                    || !state.transactions.markers_in(batch.base_offset()..batch.base_offset() + 1).is_empty()
-            }
+            Produced::Marker(_) => true,
         }
+    }
+
+    /// An abort that ended nothing is in no index. It says nothing of what came before, so the producer's next batch decides.
+    fn is_empty_abort(&self, batch: &BatchView<'_>, produced: &Produced) -> bool {
+        let offset = batch.base_offset();
+        matches!(produced, Produced::Marker(marker) if !marker.commits)
+            && self.state.borrow().transactions.markers_in(offset..offset + 1).is_empty()
     }
 
     /// A group coordinator writes every transactional offset commit with sequence 0.

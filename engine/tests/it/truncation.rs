@@ -230,6 +230,15 @@ fn a_producer_that_loses_many_batches_goes_on_after_the_last_one_that_is_left() 
 }
 
 #[test]
+fn a_producer_whose_lost_batches_begin_with_an_empty_abort_keeps_its_sequence() {
+    let mut batches = vec![transactional(2, 0), marker(2, true), marker(2, false)];
+    batches.extend((1..7).map(|sequence| transactional(2, sequence)));
+    let follower = Follower::with(&batches);
+    follower.truncate(2);
+    assert_eq!(follower.state(), State::of(&batches[..2]));
+}
+
+#[test]
 fn a_transaction_whose_marker_is_truncated_is_open_again_from_its_first_batch() {
     for commits in [true, false] {
         let mut batches = vec![Batch::Plain, transactional(2, 0), marker(2, true), transactional(2, 1)];
