@@ -6,19 +6,23 @@
 //! Invariants: no secret is in an error, a log line or a description; whatever bytes come, nothing here panics. What a listener does
 //! with its clients is the server's.
 
+mod ber;
 pub mod builtin;
 mod cipher_suites;
 pub mod client;
 pub mod digest_md5;
+mod hash;
+mod https;
 pub mod jaas;
 pub mod java_options;
-mod jks;
 pub mod keystore;
+mod p521;
 pub mod place;
 pub mod placeholder;
 mod protocol;
 pub mod records;
 pub mod scram;
+pub mod trust;
 
 use std::fmt;
 
@@ -78,8 +82,9 @@ pub fn parse(bytes: &[u8]) {
         let written = scram::Credential::parse(text).map(|credential| credential.write());
         assert!(written.is_none_or(|written| scram::Credential::parse(&written).is_some()));
     }
-    jks::parse(bytes);
     jaas::parse(bytes);
+    keystore::parse(bytes);
+    trust::parse(bytes);
     client::parse(bytes);
     digest_md5::parse(bytes);
 }

@@ -1,14 +1,15 @@
 //! Where keys and tokens of others come from: a file, or a server that speaks HTTP. Both block.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use rustls::pki_types::CertificateDer;
-use ureq::tls::{Certificate, RootCerts, TlsConfig};
+use ureq::unversioned::resolver::DefaultResolver;
+use ureq::unversioned::transport::{Connector, TcpConnector};
 use ureq::{Agent, Body, http};
 
+use crate::https::TlsConnector;
 use crate::java_options::{JavaOptions, VARIABLE};
+use crate::trust::TrustStore;
 
 /// The system property with which Kafka 4 limits the URLs.
 const ALLOWED_URLS: &str = "org.apache.kafka.sasl.oauthbearer.allowed.urls";
@@ -54,11 +55,11 @@ impl Place {
         matches!(self, Place::Web(url) if url.to_ascii_lowercase().starts_with("https:"))
     }
 
-    /// The text that is there. Servers with TLS must be certified by one of `trusted`.
+    /// The text that is there. A server with TLS must be `trusted`.
     ///
     /// # Errors
     /// Why there is none.
-    pub fn read(&self, trusted: &[CertificateDer<'_>], patience: Patience) -> Result<String, String> {
+    pub fn read(&self, trusted: &TrustStore, patience: Patience) -> Result<String, String> {
         match self {
             Place::File(path) => {
                 std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()))
@@ -75,7 +76,7 @@ impl Place {
         &self,
         authorization: &str,
         form: &str,
-        trusted: &[CertificateDer<'_>],
+        trusted: &TrustStore,
         patience: Patience,
     ) -> Result<String, String> {
         let Place::Web(url) = self else { return Err("a file answers no requests".to_owned()) };
@@ -107,20 +108,14 @@ fn text(answer: Result<http::Response<Body>, ureq::Error>) -> Result<String, Str
     body.map_err(|error| error.to_string())
 }
 
-fn agent(trusted: &[CertificateDer<'_>], patience: Patience) -> Agent {
-    let trusted: Vec<Certificate<'static>> =
-        trusted.iter().map(|one| Certificate::from_der(one).to_owned()).collect();
-    let tls = TlsConfig::builder()
-        .root_certs(RootCerts::new_with_certs(&trusted))
-        .unversioned_rustls_crypto_provider(Arc::new(crate::provider()))
-        .build();
+fn agent(trusted: &TrustStore, patience: Patience) -> Agent {
     // A JVM does not look at the proxies of the environment, and clients of Kafka go to their brokers without one.
     let config = Agent::config_builder()
-        .tls_config(tls)
         .proxy(None)
         .timeout_connect(Some(patience.connect))
         .timeout_global(Some(patience.connect + patience.answer));
-    config.build().new_agent()
+    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(trusted.clone()));
+    Agent::with_parts(config.build(), connector, DefaultResolver::default())
 }
 
 #[cfg(test)]
@@ -175,10 +170,11 @@ mod tests {
     #[test]
     fn a_server_is_asked_and_its_refusal_is_told() {
         let (place, asked) = serve("HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nhi");
-        assert_eq!(place.read(&[], Patience::default()).unwrap(), "hi");
+        assert_eq!(place.read(&TrustStore::default(), Patience::default()).unwrap(), "hi");
         assert!(asked.join().unwrap().starts_with("GET /x HTTP/1.1\r\n"));
         let (place, asked) = serve("HTTP/1.1 401 Unauthorized\r\ncontent-length: 0\r\n\r\n");
-        let refused = place.ask("Basic secret", "a=b", &[], Patience::default()).unwrap_err();
+        let refused =
+            place.ask("Basic secret", "a=b", &TrustStore::default(), Patience::default()).unwrap_err();
         assert!(refused.contains("401") && !refused.contains("secret"), "{refused}");
         assert!(asked.join().unwrap().to_lowercase().contains("\r\nauthorization: basic secret\r\n"));
     }

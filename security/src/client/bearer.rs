@@ -15,6 +15,7 @@ use crate::Secret;
 use crate::jaas::LoginOptions;
 use crate::keystore::Store;
 use crate::place::{Patience, Place};
+use crate::trust::TrustStore;
 
 /// Kafka's handler that asks `sasl.oauthbearer.token.endpoint.url`; without it tokens are unsecured.
 const HANDLER: &str = "sasl.login.callback.handler.class";
@@ -212,11 +213,11 @@ impl Source {
                 Ok(format!("{header}.{claims}."))
             }
             Source::File(place) => {
-                place.read(&[], Patience::default()).map_err(|why| format!("{URL}: {why}"))
+                place.read(&TrustStore::default(), Patience::default()).map_err(|why| format!("{URL}: {why}"))
             }
             Source::Server { place, authorization, form, truststore, patience } => {
                 let trusted = authorities(truststore.clone()).map_err(|error| error.to_string());
-                let trusted = if place.has_tls() { trusted? } else { Vec::new() };
+                let trusted = if place.has_tls() { trusted? } else { TrustStore::default() };
                 let answer = place
                     .ask(&authorization.0, form, &trusted, *patience)
                     .map_err(|why| {

@@ -19,6 +19,7 @@ pub use login::{Login, Step};
 pub use refusal::{Cause, Refusal};
 pub use settings::{Credentials, Security, SettingError, is_key};
 pub use stream::Stream;
+pub(crate) use tls::client_config;
 pub use tls::{TlsOptions, authorities, checks_names, truststore};
 pub use zookeeper::zookeeper_login;
 

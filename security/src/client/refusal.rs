@@ -3,7 +3,9 @@
 
 use std::io;
 
-use rustls::{AlertDescription, CertificateError, Error};
+use rustls::{AlertDescription, Error};
+
+use crate::trust::Untrusted;
 
 /// Something that trying again does not mend.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -51,16 +53,17 @@ impl Refusal {
     pub fn of_tls(error: &Error) -> Refusal {
         use AlertDescription as Alert;
         let advice = match error {
-            Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-                "ssl.truststore.location names nobody who has signed the broker's certificate".to_owned()
-            }
-            Error::InvalidCertificate(
-                why @ (CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }),
-            ) => format!(
-                "the broker's certificate is for another host ({why}); connect by a name that it has, or have names not \
-                 checked with an empty ssl.endpoint.identification.algorithm"
-            ),
-            Error::InvalidCertificate(why) => format!("the broker's certificate is not valid: {why}"),
+            Error::InvalidCertificate(other) => match Untrusted::within(error) {
+                Some(why @ Untrusted::UnknownIssuer { .. }) => {
+                    format!("the broker is not trusted: {why}; add its CA to ssl.truststore.location")
+                }
+                Some(why @ Untrusted::OtherHost { .. }) => format!(
+                    "the broker's certificate is for another host ({why}); connect by a name that it has, or have names not \
+                     checked with an empty ssl.endpoint.identification.algorithm"
+                ),
+                Some(why) => format!("the broker is not trusted: {why}"),
+                None => format!("the broker's certificate is not valid: {other}"),
+            },
             Error::AlertReceived(
                 alert @ (Alert::CertificateRequired
                 | Alert::BadCertificate
@@ -70,7 +73,7 @@ impl Refusal {
                 | Alert::UnknownCA
                 | Alert::AccessDenied),
             ) => format!(
-                "the broker wants another certificate of this client ({alert:?}); set ssl.keystore.location"
+                "the broker wants another certificate of this client ({alert:?}); set ssl.keystore.location to one that it trusts"
             ),
             Error::AlertReceived(Alert::ProtocolVersion) | Error::PeerIncompatible(_) => {
                 format!("the broker speaks another version of TLS ({error}); see ssl.enabled.protocols")

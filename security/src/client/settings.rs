@@ -203,7 +203,7 @@ impl<'a> Given<'a> {
         let kind_key = format!("ssl.{name}.type");
         let kind = match self.text(&kind_key).unwrap_or("JKS").to_uppercase().as_str() {
             "PEM" => StoreKind::Pem,
-            "JKS" | "PKCS12" => StoreKind::Java,
+            "JKS" | "JCEKS" | "PKCS12" => StoreKind::Java,
             other => return Err(invalid(format!("{kind_key}={other}: a store is PEM, JKS or PKCS12"))),
         };
         let given: Vec<&str> = texts.iter().filter_map(|key| self.text(key)).collect();

@@ -1,25 +1,15 @@
-//! Whom a client believes, and who it says it is: `ssl.*` as a configuration of the TLS library.
-//!
-//! What Java believes is believed here: a certificate that is in the trust store itself, whoever has signed it, and a host that only
-//! the common name of an old certificate names.
+//! The `ssl.*` settings of a client as a configuration of rustls.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::server::ParsedCertificate;
 use rustls::version::{TLS12, TLS13};
-use rustls::{
-    ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme, SupportedProtocolVersion,
-};
-use x509_parser::prelude::{FromDer, X509Certificate};
+use rustls::{ClientConfig, SupportedProtocolVersion};
 
 use super::settings::{Given, SettingError, invalid};
 use crate::CipherSuites;
-use crate::keystore::{self, Store, StoreKind, StoreSource};
+use crate::keystore::{Keys, Store, StoreKind, StoreSource};
+use crate::trust::TrustStore;
 
 /// Where systems keep the authorities that everybody believes; Java has a file of its own for that.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
@@ -70,25 +60,33 @@ impl TlsOptions {
     /// What is wrong with them, or that there is no list of authorities.
     pub fn config(&self) -> Result<ClientConfig, SettingError> {
         let trusted = authorities(self.truststore.clone())?;
-        let provider = Arc::new(self.cipher_suites.provider());
-        let verifier = Verifier::new(trusted, provider.signature_verification_algorithms, self.checks_names);
-        let unusable = |error: Error| invalid(format!("ssl.keystore.location: {error}"));
-        let mut versions: Vec<&'static SupportedProtocolVersion> = Vec::new();
-        versions.extend(self.versions.0.then_some(&TLS12));
-        versions.extend(self.versions.1.then_some(&TLS13));
-        let builder = ClientConfig::builder_with_provider(provider)
-            .with_protocol_versions(&versions)
-            .map_err(unusable)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier));
-        match &self.keystore {
-            None => Ok(builder.with_no_client_auth()),
-            Some(store) => {
-                let identity = keystore::identity(store)?;
-                builder.with_client_auth_cert(identity.chain, identity.key).map_err(unusable)
-            }
+        let mut config = client_config(trusted, &self.cipher_suites, self.versions, self.checks_names)
+            .map_err(|error| invalid(format!("ssl.enabled.protocols: {error}")))?;
+        if let Some(store) = &self.keystore {
+            config.client_auth_cert_resolver = Arc::new(Keys::load(store)?);
         }
+        Ok(config)
     }
+}
+
+/// For a client without a certificate of its own.
+pub(crate) fn client_config(
+    trusted: TrustStore,
+    cipher_suites: &CipherSuites,
+    (has_tls12, has_tls13): (bool, bool),
+    checks_names: bool,
+) -> Result<ClientConfig, rustls::Error> {
+    let mut provider = cipher_suites.provider();
+    provider.kx_groups.push(&crate::p521::Group);
+    let mut versions: Vec<&'static SupportedProtocolVersion> = Vec::new();
+    versions.extend(has_tls12.then_some(&TLS12));
+    versions.extend(has_tls13.then_some(&TLS13));
+    let builder =
+        ClientConfig::builder_with_provider(Arc::new(provider)).with_protocol_versions(&versions)?;
+    Ok(builder
+        .dangerous()
+        .with_custom_certificate_verifier(trusted.server_verifier(checks_names))
+        .with_no_client_auth())
 }
 
 /// What `ssl.endpoint.identification.algorithm` says; None if it is not set.
@@ -129,8 +127,11 @@ pub fn truststore(properties: &BTreeMap<String, String>) -> Result<Option<Store>
 ///
 /// # Errors
 /// [`SettingError`].
-pub fn authorities(truststore: Option<Store>) -> Result<Vec<CertificateDer<'static>>, SettingError> {
-    Ok(keystore::certificates(&truststore.map_or_else(system_authorities, Ok)?)?)
+pub fn authorities(truststore: Option<Store>) -> Result<TrustStore, SettingError> {
+    Ok(match truststore {
+        Some(store) => TrustStore::load(&store)?,
+        None => TrustStore::load_system(&system_authorities()?)?,
+    })
 }
 
 fn system_authorities() -> Result<Store, SettingError> {
@@ -144,139 +145,4 @@ fn system_authorities() -> Result<Store, SettingError> {
         password: None,
         key_password: None,
     })
-}
-
-/// Judges a broker's certificate.
-#[derive(Debug)]
-struct Verifier {
-    trusted: Vec<CertificateDer<'static>>,
-    /// The same as authorities.
-    roots: RootCertStore,
-    algorithms: WebPkiSupportedAlgorithms,
-    checks_names: bool,
-}
-
-impl Verifier {
-    fn new(
-        trusted: Vec<CertificateDer<'static>>,
-        algorithms: WebPkiSupportedAlgorithms,
-        checks_names: bool,
-    ) -> Verifier {
-        let mut roots = RootCertStore::empty();
-        roots.add_parsable_certificates(trusted.iter().cloned());
-        Verifier { trusted, roots, algorithms, checks_names }
-    }
-}
-
-impl ServerCertVerifier for Verifier {
-    fn verify_server_cert(
-        &self,
-        shown: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
-        host: &ServerName<'_>,
-        _revocation: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let certificate = ParsedCertificate::try_from(shown)?;
-        if !self.trusted.iter().any(|trusted| trusted == shown) {
-            let algorithms = self.algorithms.all;
-            verify_server_cert_signed_by_trust_anchor(&certificate, &self.roots, others, now, algorithms)?;
-        }
-        if self.checks_names && !has_common_name(shown, host) {
-            verify_server_name(&certificate, host)?;
-        }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-}
-
-/// Whether a certificate without alternative names has this host as its common name, as `keytool` makes them by default.
-fn has_common_name(shown: &CertificateDer<'_>, host: &ServerName<'_>) -> bool {
-    let ServerName::DnsName(host) = host else { return false };
-    let Ok((_, certificate)) = X509Certificate::from_der(shown) else { return false };
-    if !matches!(certificate.subject_alternative_name(), Ok(None)) {
-        return false;
-    }
-    let common = certificate.subject().iter_common_name().next().and_then(|name| name.as_str().ok());
-    common.is_some_and(|common| is_named(host.as_ref(), common))
-}
-
-/// `*` stands for the first label of a host.
-fn is_named(host: &str, name: &str) -> bool {
-    let rest = name.strip_prefix("*.").filter(|rest| rest.contains('.'));
-    let parent = host.split_once('.').map(|(_, parent)| parent);
-    host.eq_ignore_ascii_case(name)
-        || rest.zip(parent).is_some_and(|(rest, parent)| rest.eq_ignore_ascii_case(parent))
-}
-
-#[cfg(test)]
-mod tests {
-    use rustls::CertificateError;
-    use rustls::pki_types::pem::PemObject;
-
-    use super::*;
-
-    /// Made by `openssl req -x509 -subj /CN=broker.example`: an authority by itself, without alternative names.
-    const SELF_SIGNED: &[u8] = b"-----BEGIN CERTIFICATE-----
-MIIBiTCCAS+gAwIBAgIUHIF2abBrtj1ziO0s5ZDtTODkNl8wCgYIKoZIzj0EAwIw
-GTEXMBUGA1UEAwwOYnJva2VyLmV4YW1wbGUwIBcNMjYxMjIxMDQyMjMwWhgPMjEy
-NjExMjcwNDIyMzBaMBkxFzAVBgNVBAMMDmJyb2tlci5leGFtcGxlMFkwEwYHKoZI
-zj0CAQYIKoZIzj0DAQcDQgAEwAa7d/PIOMjkzkdmKQPQpG8DMV5ZhFCXANLXhnk4
-dlbHKbgRIDNxIvpdbpdNeVKJc5JSV5Bknu8RHrKK8zLCTaNTMFEwHQYDVR0OBBYE
-FKTA3CaJWCIqXIQhpfPrCBPI1jP1MB8GA1UdIwQYMBaAFKTA3CaJWCIqXIQhpfPr
-CBPI1jP1MA8GA1UdEwEB/wQFMAMBAf8wCgYIKoZIzj0EAwIDSAAwRQIhAP8R0i4h
-kWBzn++JPsyx+bd8wr1WrtKPZviqq77SHkbiAiAk85CAzDs6KrXYO9pSyenANl4l
-fSjXMihaAwjNbmsWgQ==
------END CERTIFICATE-----";
-
-    #[test]
-    fn a_certificate_of_the_store_itself_is_believed_for_its_common_name() {
-        let shown = CertificateDer::from_pem_slice(SELF_SIGNED).unwrap();
-        let judge = |trusted: &[&CertificateDer<'static>], host: &'static str, checks_names| {
-            let trusted = trusted.iter().map(|one| (*one).clone()).collect();
-            let algorithms = crate::provider().signature_verification_algorithms;
-            let verifier = Verifier::new(trusted, algorithms, checks_names);
-            let host = ServerName::try_from(host).unwrap();
-            verifier.verify_server_cert(&shown, &[], &host, &[], UnixTime::now()).map(drop)
-        };
-        assert_eq!(judge(&[&shown], "broker.example", true), Ok(()));
-        let other = judge(&[&shown], "other.example", true).unwrap_err();
-        assert!(
-            matches!(other, Error::InvalidCertificate(CertificateError::NotValidForNameContext { .. })),
-            "{other}"
-        );
-        assert_eq!(judge(&[&shown], "other.example", false), Ok(()));
-        assert!(judge(&[], "broker.example", false).is_err());
-    }
-
-    #[test]
-    fn a_star_is_one_label() {
-        assert!(is_named("broker.example.org", "BROKER.example.org"));
-        assert!(is_named("broker.example.org", "*.example.org"));
-        for name in ["*.org", "*", "*.broker.example.org", "example.org", "b*.example.org"] {
-            assert!(!is_named("broker.example.org", name), "{name}");
-        }
-        assert!(!is_named("example.org", "*.org"));
-    }
 }

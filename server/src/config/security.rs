@@ -95,7 +95,7 @@ impl<'a> OfListener<'a> {
         let kind_key = format!("ssl.{name}.type");
         let kind = match self.text(&kind_key)?.unwrap_or_default().to_uppercase().as_str() {
             "PEM" => StoreKind::Pem,
-            "JKS" | "PKCS12" | "" => StoreKind::Java,
+            "JKS" | "JCEKS" | "PKCS12" | "" => StoreKind::Java,
             other => {
                 return Err(conflict(format!("{kind_key}={other}: a store is PEM, JKS or PKCS12")));
             }

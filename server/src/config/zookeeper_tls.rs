@@ -96,7 +96,7 @@ fn store(reader: &Reader<'_>, name: &str) -> Result<Option<Store>, ConfigError> 
     let kind = match text("type")?.unwrap_or_default().to_uppercase().as_str() {
         "PEM" => StoreKind::Pem,
         "" if path.ends_with(".pem") => StoreKind::Pem,
-        "" | "JKS" | "PKCS12" => StoreKind::Java,
+        "" | "JKS" | "JCEKS" | "PKCS12" => StoreKind::Java,
         other => {
             let key = format!("zookeeper.ssl.{name}.type");
             return Err(ConfigError::Conflict(format!("{key}={other}: a store is PEM, JKS or PKCS12")));

@@ -8,6 +8,7 @@ use bytes::BytesMut;
 use rustls::Connection;
 use thalweg_engine::reactor::Socket;
 use thalweg_security::records::Progress;
+use thalweg_security::trust::Untrusted;
 
 use super::stream::{feed, pending};
 use crate::aside::{Worker, aside};
@@ -23,8 +24,14 @@ pub(super) enum HandshakeError {
     #[error("{0}")]
     Io(#[from] io::Error),
     /// What the TLS library says, inside.
-    #[error("TLS: {0}")]
+    #[error("TLS: {}", explained(.0))]
     Refused(io::Error),
+}
+
+/// rustls would print the reason of a verifier in its debug form.
+fn explained(error: &io::Error) -> String {
+    let untrusted = error.get_ref().and_then(|inner| Untrusted::within(inner.downcast_ref()?));
+    untrusted.map_or_else(|| error.to_string(), Untrusted::to_string)
 }
 
 /// A connection whose handshake has ended well.

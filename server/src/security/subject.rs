@@ -2,21 +2,9 @@
 
 use std::fmt::Write;
 
+use thalweg_security::trust::KEYWORDS;
 use x509_parser::asn1_rs::{Any, Tag, ToDer};
 use x509_parser::prelude::{AttributeTypeAndValue, FromDer, X509Certificate, X509Name};
-
-/// What RFC 2253 has names for; Java prints all else by its number.
-const ATTRIBUTES: [(&str, &str); 9] = [
-    ("2.5.4.3", "CN"),
-    ("2.5.4.6", "C"),
-    ("2.5.4.7", "L"),
-    ("2.5.4.8", "ST"),
-    ("2.5.4.9", "STREET"),
-    ("2.5.4.10", "O"),
-    ("2.5.4.11", "OU"),
-    ("0.9.2342.19200300.100.1.25", "DC"),
-    ("0.9.2342.19200300.100.1.1", "UID"),
-];
 
 /// The subject of a certificate; None if it is none. Empty for one without a subject.
 pub fn of(certificate: &[u8]) -> Option<String> {
@@ -36,7 +24,7 @@ fn printed(subject: &X509Name<'_>) -> Option<String> {
 /// `CN=alice`
 fn part(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
     let id = attribute.attr_type().to_id_string();
-    let name = ATTRIBUTES.iter().find(|(number, _)| *number == id).map(|(_, name)| *name);
+    let name = KEYWORDS.iter().find(|(number, _)| *number == id).map(|(_, name)| *name);
     if let Some(name) = name
         && let Some(text) = text(attribute.attr_value())
     {

@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
-use rustls::server::WebPkiClientVerifier;
 use rustls::version::{TLS12, TLS13};
-use rustls::{Connection, RootCertStore, ServerConfig, ServerConnection, SupportedProtocolVersion};
+use rustls::{Connection, ServerConfig, ServerConnection, SupportedProtocolVersion};
 use thalweg_engine::io::KernelTls;
 use thalweg_engine::reactor::Socket;
-use thalweg_security::keystore::{self, StoreError};
+use thalweg_security::keystore::{Keys, StoreError};
+use thalweg_security::trust::TrustStore;
 
 use super::handshake::{self, HandshakeError};
 use super::renewal::Renewed;
@@ -31,6 +31,8 @@ pub enum TlsError {
 pub struct Acceptor {
     config: Renewed<ServerConfig>,
     kernel: Arc<KernelTls>,
+    /// The principal then comes from the login, so the mapping rules do not apply to a client's certificate.
+    has_sasl: bool,
 }
 
 /// By listener; None for one without TLS.
@@ -53,7 +55,7 @@ impl Acceptor {
             let Some(settings) = listener.tls.clone() else { return Ok(None) };
             let what = format!("listener {}", listener.name);
             let config = Renewed::new(what, settings, server_config)?;
-            Ok(Some(Acceptor { config, kernel: Arc::clone(&kernel) }))
+            Ok(Some(Acceptor { config, kernel: Arc::clone(&kernel), has_sasl: listener.sasl.is_some() }))
         };
         Ok(Arc::new(config.listeners.iter().map(one).collect::<Result<_, _>>()?))
     }
@@ -73,7 +75,7 @@ impl Acceptor {
         }
         // Requests go first, however many shake hands.
         let agreed = handshake::agree(socket, session.into(), heard, Some(worker)).await.map_err(said)?;
-        let name = principal(&agreed.session, &self.config.settings)?;
+        let name = if self.has_sasl { None } else { principal(&agreed.session, &self.config.settings)? };
         Transport::encrypted(agreed, name, &self.kernel)
             .map_err(|error| format!("the kernel cannot go on: {error}"))
     }
@@ -95,32 +97,23 @@ pub async fn watch(shard: Rc<ServerShard>) {
 }
 
 fn server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
-    let unusable = |error: &dyn ToString| TlsError::Config(error.to_string());
-    let identity = keystore::identity(&settings.keystore)?;
-    let provider = Arc::new(settings.cipher_suites.provider());
+    let keys = Keys::load(&settings.keystore)?;
     let mut versions: Vec<&'static SupportedProtocolVersion> = Vec::new();
     versions.extend(settings.versions.0.then_some(&TLS12));
     versions.extend(settings.versions.1.then_some(&TLS13));
-    let builder = ServerConfig::builder_with_provider(Arc::clone(&provider))
+    let builder = ServerConfig::builder_with_provider(Arc::new(settings.cipher_suites.provider()))
         .with_protocol_versions(&versions)
-        .map_err(|error| unusable(&error))?;
+        .map_err(|error| TlsError::Config(error.to_string()))?;
     let asks =
         settings.truststore.as_ref().filter(|_| settings.client_certificate != ClientCertificate::None);
     let builder = match asks {
         None => builder.with_no_client_auth(),
         Some(truststore) => {
-            let mut roots = RootCertStore::empty();
-            roots.add_parsable_certificates(keystore::certificates(truststore)?);
-            let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
-            let verifier = match settings.client_certificate {
-                ClientCertificate::Requested => verifier.allow_unauthenticated(),
-                _ => verifier,
-            };
-            builder.with_client_cert_verifier(verifier.build().map_err(|error| unusable(&error))?)
+            let is_required = settings.client_certificate == ClientCertificate::Required;
+            builder.with_client_cert_verifier(TrustStore::load(truststore)?.client_verifier(is_required))
         }
     };
-    let config = builder.with_single_cert(identity.chain, identity.key);
-    let mut config = config.map_err(|error| unusable(&error))?;
+    let mut config = builder.with_cert_resolver(Arc::new(keys));
     // The kernel is given the keys.
     config.enable_secret_extraction = true;
     Ok(config)

@@ -146,7 +146,13 @@ async fn all_addresses(shared: &Shared) -> Vec<(SocketAddr, String)> {
 async fn reach(shared: &Shared, address: SocketAddr, host: &str) -> io::Result<Transport> {
     let socket = shared.io.connect(address).await?;
     let Some(tls) = &shared.options.tls else { return Ok(Transport::Plain(socket)) };
-    let shaken = shake_hands_as_client(socket, Arc::clone(tls), host).await;
+    let mut shaken = shake_hands_as_client(socket, Arc::clone(tls), host).await;
+    // Unlike Kafka's clients, ZooKeeper's also accepts a certificate for the address that the name resolves to.
+    let ip = address.ip().to_string();
+    if ip != host && shaken.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
+        let socket = shared.io.connect(address).await?;
+        shaken = shake_hands_as_client(socket, Arc::clone(tls), &ip).await.or(shaken);
+    }
     // What is said of brokers has other names here.
     let named = |error: io::Error| {
         error.to_string().replace("the broker", "ZooKeeper").replace("ssl.", "zookeeper.ssl.")

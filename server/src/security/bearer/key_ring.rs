@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use arc_swap::ArcSwap;
 use thalweg_security::client;
 use thalweg_security::place::Patience;
+use thalweg_security::trust::TrustStore;
 
 use super::Refusal;
 use super::key::{self, Key};
@@ -124,7 +125,7 @@ fn persist(source: &KeySource) -> Result<Vec<Key>, String> {
 fn read(source: &KeySource) -> Result<Vec<Key>, String> {
     let trusted = match source.place.has_tls() {
         true => client::authorities(source.truststore.clone()).map_err(|error| error.to_string())?,
-        false => Vec::new(),
+        false => TrustStore::default(),
     };
     key::parse_set(&source.place.read(&trusted, Patience::default())?)
 }
