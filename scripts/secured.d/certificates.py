@@ -1,4 +1,4 @@
-"""The server, the tools and the load generator all use the security crate's rules for certificates, whose own tests have the details."""
+"""Server, tools and load generator all apply the rules for certificates. The tests of the security crate have the details."""
 
 import shutil
 import subprocess
