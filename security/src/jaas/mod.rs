@@ -2,8 +2,8 @@
 //! `org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="secret";`, in `sasl.jaas.config` or in a section of a
 //! [`File`].
 //!
-//! What Kafka's `JaasConfig` and Java's `ConfigFile` accept has the same meaning here, or is refused as ambiguous. Two things that Java
-//! refuses are accepted: `#` comments, and unquoted values such as `1234`. No error shows a value.
+//! What Kafka's `JaasConfig` and Java's `ConfigFile` accept has the same meaning here, or is refused as ambiguous. Three things that they
+//! refuse are accepted: `#` comments, unquoted values such as `1234`, and several modules in a setting. No error shows a value.
 
 mod file;
 mod parser;

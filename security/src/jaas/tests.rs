@@ -34,7 +34,6 @@ fn values_are_read_as_java_reads_them() {
         ("x=a / x=b\n;", "a"),
         ("x=\"a b\n;", "a b"),
         ("y=\"a\"x=\"b\";", "b"),
-        ("x=a; c.D optional x=b;", "a"),
     ] {
         assert_eq!(in_setting(written).as_deref(), Ok(value), "{written}");
         assert_eq!(in_file(written, "").as_deref(), Ok(value), "{written}");
@@ -49,6 +48,7 @@ fn single_quotes_are_quotes_in_a_setting_and_refused_in_a_file() {
 
 #[test]
 fn unambiguous_text_that_java_refuses_is_accepted() {
+    assert_eq!(in_setting("x=a; c.D optional x=b;").as_deref(), Ok("a"));
     for (written, value) in
         [("x=123;", "123"), ("x=a@b/c;", "a@b/c"), ("x=/a/b;", "/a/b"), ("x=a # x=b\n;", "a")]
     {
