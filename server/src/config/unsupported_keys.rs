@@ -7,7 +7,7 @@ use super::key::{Check, Key, Kind};
 
 const TLS: &str = "No effect: TLS takes its own choice of ciphers and providers, and SASL has PLAIN, SCRAM and OAUTHBEARER, without Java classes.";
 const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not offered.";
-const RENEWAL: &str = "No effect: a new certificate may have other names than the old one.";
+const RENEWAL: &str = "No effect: a dynamic update cannot change the names in a certificate.";
 const QUORUM: &str =
     "No effect: there is no quorum of controllers; the metadata is in ZooKeeper, or in log.dirs.";
 const BETWEEN_BROKERS: &str =
