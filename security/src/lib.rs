@@ -17,6 +17,7 @@ pub mod jaas;
 pub mod java_options;
 pub mod keystore;
 mod p521;
+pub mod password_encoder;
 pub mod place;
 pub mod placeholder;
 mod protocol;
@@ -79,6 +80,7 @@ pub fn parse(bytes: &[u8]) {
     }
     if let Ok(text) = std::str::from_utf8(bytes) {
         placeholder::parse(text);
+        password_encoder::parse(text);
         let written = scram::Credential::parse(text).map(|credential| credential.write());
         assert!(written.is_none_or(|written| scram::Credential::parse(&written).is_some()));
     }

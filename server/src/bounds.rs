@@ -100,6 +100,9 @@ pub const UNFINISHED_CREATIONS_EVERY: Duration = Duration::from_secs(5);
 /// How long a shutdown waits for running requests and unsent replies.
 pub const DRAIN_MAX: Duration = Duration::from_secs(2);
 
+/// Pause between two attempts to apply stored listener settings that have failed.
+pub const LISTENER_RETRY_EVERY: Duration = Duration::from_secs(5);
+
 /// Pause of an acceptor that is at `max.connections`, or whose accept failed (too many open files).
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 

@@ -25,6 +25,7 @@ pub mod dispatch;
 pub mod errand;
 pub mod errors;
 pub mod group;
+pub mod listener;
 pub mod lookup;
 pub mod metadata;
 pub mod metrics;

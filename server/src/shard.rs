@@ -5,7 +5,6 @@
 //! (ring, storage) is owned through `ShardContext`.
 
 use std::cell::{Cell, OnceCell};
-use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -20,15 +19,16 @@ use crate::aside::Worker;
 use crate::bounds::LOG_CHANGES_MAX;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
-use crate::connection::{self, Connections, ListenError};
+use crate::connection::Connections;
 use crate::conversion::Conversions;
 use crate::errand::Errands;
 use crate::group::Coordinator;
+use crate::listener::Listeners;
 use crate::metadata::{ControllerSlot, Metadata};
 use crate::metrics::ShardMetrics;
 use crate::quota::Meters;
 use crate::replica::{Alterations, Membership, ProducerIds, Replicas};
-use crate::security::{Acceptors, Connector, KeyRings};
+use crate::security::Connector;
 use crate::transaction::{Joined, Transactions};
 
 /// Per-shard context of the server.
@@ -66,12 +66,10 @@ pub struct ServerShard {
     pub alterations: Alterations,
     /// What the controller gave this broker, on its shard.
     pub producer_ids: ProducerIds,
-    /// TLS, by listener.
-    pub acceptors: Acceptors,
+    /// The running listeners, on shard 0.
+    pub listeners: Listeners,
     /// What reckons the handshakes of its clients.
     pub handshakes: Worker,
-    /// Keys for tokens of clients, by listener.
-    pub key_rings: KeyRings,
     /// The way to other brokers.
     pub connector: Arc<Connector>,
     /// Held while settings of the cluster are brought into force.
@@ -97,7 +95,7 @@ impl ServerShard {
         config: Arc<BrokerConfig>,
         metadata: Arc<Metadata>,
         membership: Option<Arc<Membership>>,
-        (acceptors, connector): (Acceptors, Arc<Connector>),
+        connector: Arc<Connector>,
         metrics: Arc<ShardMetrics>,
         meters: Arc<Meters>,
     ) -> ServerShard {
@@ -117,9 +115,8 @@ impl ServerShard {
             replicas: Replicas::new(membership),
             alterations: Alterations::default(),
             producer_ids: ProducerIds::default(),
-            acceptors,
+            listeners: Listeners::default(),
             handshakes: Worker::new("TLS handshake"),
-            key_rings: KeyRings::default(),
             connector,
             settings_turn: Semaphore::new(1),
             metadata_turn: Semaphore::new(1),
@@ -159,15 +156,6 @@ impl ServerShard {
     /// The shard that owns `partition`.
     pub fn home(&self, partition: PartitionId) -> ShardId {
         partition.home(self.shards)
-    }
-
-    /// Binds and serves every configured listener; called once, on shard 0, after recovery. Returns the bound
-    /// addresses (port 0 resolved), by listener.
-    ///
-    /// # Errors
-    /// As bind(2); the message names the listener.
-    pub fn listen(self: &Rc<Self>) -> Result<Vec<SocketAddr>, ListenError> {
-        connection::listen(self)
     }
 
     /// A number that no other connection of this process has (connections are

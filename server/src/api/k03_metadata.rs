@@ -67,7 +67,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         false => NO_OPERATIONS,
     };
     let response = MetadataResponse::default()
-        .with_brokers(brokers(&image, request.client.listener))
+        .with_brokers(brokers(&image, &request.client.listener.name))
         .with_cluster_id(Some(StrBytes::from_string(image.broker.cluster_id.clone())))
         .with_controller_id(BrokerId(image.controller().unwrap_or(-1)))
         .with_topics(topics)
@@ -109,7 +109,7 @@ fn wanted(asked: &MetadataRequest, version: i16) -> Wanted<'_> {
     }
 }
 
-fn brokers(image: &MetadataImage, listener: usize) -> Vec<MetadataResponseBroker> {
+fn brokers(image: &MetadataImage, listener: &str) -> Vec<MetadataResponseBroker> {
     let told = |(broker, endpoint): (&Broker, &Endpoint)| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(broker.id))
@@ -240,7 +240,7 @@ fn described(
     request: &Request,
     asked: &MetadataRequest,
 ) -> MetadataResponseTopic {
-    let (listener, version) = (request.client.listener, request.version);
+    let (listener, version) = (request.client.listener.name.as_str(), request.version);
     let partitions = (0..).zip(&topic.partitions);
     let partitions =
         partitions.map(|(index, partition)| described_partition(image, listener, index, partition, version));
@@ -258,7 +258,7 @@ fn described(
 
 fn described_partition(
     image: &MetadataImage,
-    listener: usize,
+    listener: &str,
     index: i32,
     partition: &Partition,
     version: i16,
@@ -268,7 +268,7 @@ fn described_partition(
         .with_replica_nodes(broker_ids(&partition.placement.replicas))
         .with_isr_nodes(broker_ids(&partition.placement.isr))
         .with_offline_replicas(image.offline_replicas(partition).map(BrokerId).collect());
-    if image.endpoint(partition.leader, listener).is_some() {
+    if image.endpoint_on(partition.leader, listener).is_some() {
         return described
             .with_leader_id(BrokerId(partition.leader))
             .with_leader_epoch(partition.leader_epoch);
@@ -328,8 +328,8 @@ mod tests {
     #[test]
     fn a_client_is_told_of_brokers_that_have_its_listener() {
         let image = MetadataImage::sample_cluster();
-        let told = |listener| -> Vec<_> {
-            let brokers = brokers(&image, listener).into_iter();
+        let told = |listener: usize| -> Vec<_> {
+            let brokers = brokers(&image, ["A", "B"][listener]).into_iter();
             brokers.map(|broker| (broker.node_id.0, broker.host.to_string(), broker.port)).collect()
         };
         assert_eq!(told(0), [(1, "b1".to_owned(), 9092), (2, "b2".to_owned(), 9092)]);
@@ -339,9 +339,9 @@ mod tests {
     #[test]
     fn a_partition_is_told_with_its_leader_or_with_why_there_is_none() {
         let image = MetadataImage::sample_cluster();
-        let partition = |index, listener, version| {
+        let partition = |index, listener: usize, version| {
             let partition = image.topic("t").unwrap().state(index).unwrap();
-            described_partition(&image, listener, index, partition, version)
+            described_partition(&image, ["A", "B"][listener], index, partition, version)
         };
         let told = |index, listener, version| {
             let told = partition(index, listener, version);

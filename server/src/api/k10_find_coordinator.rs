@@ -69,7 +69,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let image = shard.metadata.image();
     let find = |key: &str| {
         allowed(key)?;
-        coordinator_of(&image, kept_in?, key, request.client.listener)
+        coordinator_of(&image, kept_in?, key, &request.client.listener.name)
     };
     let response = respond(body, find, request.version);
     request.reply(&response)
@@ -107,12 +107,12 @@ fn coordinator_of(
     image: &MetadataImage,
     topic: &str,
     key: &str,
-    listener: usize,
+    listener: &str,
 ) -> Result<Node, ResponseError> {
     let topic = image.topic(topic).ok_or(ResponseError::CoordinatorNotAvailable)?;
     let home = topic.state(group::partition_of(key, topic.partitions.len()));
     let leader = home.filter(|home| home.has_leader()).map_or(image.broker.id, |home| home.leader);
-    let endpoint = image.endpoint(leader, listener).ok_or(ResponseError::CoordinatorNotAvailable)?;
+    let endpoint = image.endpoint_on(leader, listener).ok_or(ResponseError::CoordinatorNotAvailable)?;
     Ok(Node {
         id: leader,
         host: StrBytes::from_string(endpoint.host.clone()),
@@ -195,7 +195,9 @@ mod tests {
     #[test]
     fn a_coordinator_leads_the_partition_and_has_the_clients_listener() {
         let image = MetadataImage::sample_cluster();
-        let found = |key: &str, listener| coordinator_of(&image, "t", key, listener).map(|node| node.id);
+        let found = |key: &str, listener: usize| {
+            coordinator_of(&image, "t", key, ["A", "B"][listener]).map(|node| node.id)
+        };
         let nobody = Err(ResponseError::CoordinatorNotAvailable);
         // Their partitions are 0 to 3.
         let led = ["d", "a", "b", "c"].map(|key| found(key, 0));

@@ -3,8 +3,6 @@
 //! With version 0 its tokens come without requests around them, as clients from before Kafka 1.0 send them. On a listener without
 //! SASL: ILLEGAL_SASL_STATE.
 
-use std::rc::Rc;
-
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -12,7 +10,6 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::config::Mechanism;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 17,
@@ -20,12 +17,12 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: i16::MAX,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handle: |_shard, request| Box::pin(handle(request)),
 };
 
 pub const SHAPE: &Shape = &[string()];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(request: Request) -> Result<Reply, RequestError> {
     let asked: SaslHandshakeRequest = request.decode(SHAPE)?;
     let answer = |error: Option<ResponseError>, mechanisms: &[Mechanism]| {
         let names = mechanisms.iter().map(|mechanism| StrBytes::from_static_str(mechanism.name()));
@@ -34,7 +31,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             .with_mechanisms(names.collect());
         request.reply(&response)
     };
-    let Some(sasl) = &shard.config.listeners[request.client.listener].sasl else {
+    let security = request.client.listener.security();
+    let Some(sasl) = &security.settings.sasl else {
         return answer(Some(ResponseError::IllegalSaslState), &[]);
     };
     match Mechanism::parse(&asked.mechanism).filter(|chosen| sasl.mechanisms.contains(chosen)) {

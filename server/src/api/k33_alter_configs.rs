@@ -13,7 +13,8 @@ use super::config_resource::{Refusal, allowed, each_once, resource};
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::metadata::{self, Alteration, ConfigEdit, EditKind};
+use crate::listener;
+use crate::metadata::{Alteration, ConfigEdit, EditKind};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -42,7 +43,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         let planned = once.and_then(|()| allowed(resource)).and_then(|()| alteration(resource, broker));
         refusals.push(planned.map(|planned| alterations.push(planned)).err());
     }
-    let mut answers = metadata::alter_configs(&shard, alterations, asked.validate_only).await.into_iter();
+    let mut answers = listener::alter_configs(&shard, alterations, asked.validate_only).await.into_iter();
     let responses = asked.resources.iter().zip(refusals).map(|(resource, refusal)| {
         let answered = || answers.next()?.err().map(|error| (error.code(), error.to_string()));
         response(resource, refusal.or_else(answered))

@@ -38,7 +38,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             .with_error_message(Some(StrBytes::from_string(message)));
         request.reply(&response)
     };
-    let sasl = shard.config.listeners[request.client.listener].sasl.as_ref();
+    let security = request.client.listener.security();
+    let sasl = security.settings.sasl.as_ref();
     let taken = sasl.and_then(|sasl| Some((sasl, take(&shard, &request.client, sasl, &asked.auth_bytes)?)));
     match taken {
         None => {
@@ -74,7 +75,8 @@ fn take(
     token: &[u8],
 ) -> Option<Result<Step, Denied>> {
     let image = shard.metadata.image();
-    let keys = shard.key_rings.get(client.listener).and_then(Option::as_deref);
+    let security = client.listener.security();
+    let keys = security.token_keys.as_deref();
     let judge = OnListener { shard, image: &image, sasl, keys };
     let taken = client.session.take(token, sasl, shard.io.recent(), &judge);
     if let Some(Err(denied)) = &taken {
@@ -129,7 +131,8 @@ impl Judge for OnListener<'_> {
 pub fn answer_bare(shard: &Rc<ServerShard>, client: &Rc<Client>, token: Bytes) -> HandlerFuture {
     let (shard, client) = (Rc::clone(shard), Rc::clone(client));
     Box::pin(async move {
-        let sasl = shard.config.listeners[client.listener].sasl.as_ref();
+        let security = client.listener.security();
+        let sasl = security.settings.sasl.as_ref();
         let taken = sasl.and_then(|sasl| take(&shard, &client, sasl, &token));
         match taken {
             Some(Ok(Step::GoOn(answer) | Step::Done(answer, _))) => {

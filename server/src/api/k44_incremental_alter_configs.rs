@@ -21,6 +21,7 @@ use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::broker::loggers::{self, LoggerError};
+use crate::listener;
 use crate::metadata::{self, Alteration, ConfigEdit, EditKind};
 use crate::shard::ServerShard;
 
@@ -62,7 +63,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         });
         outcomes.push(planned.unwrap_or_else(Outcome::Refused));
     }
-    let mut answers = metadata::alter_configs(&shard, alterations, asked.validate_only).await.into_iter();
+    let mut answers = listener::alter_configs(&shard, alterations, asked.validate_only).await.into_iter();
     let responses = asked.resources.iter().zip(outcomes).map(|(resource, outcome)| {
         let refusal = match outcome {
             Outcome::Refused(refusal) => Some(refusal),

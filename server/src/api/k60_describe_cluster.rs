@@ -35,7 +35,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let asked: DescribeClusterRequest = request.decode(SHAPE)?;
     let image = shard.metadata.image();
     let response = match asked.endpoint_type {
-        BROKERS => cluster(&image, &Access::of(&shard, &request), &asked, request.client.listener),
+        BROKERS => cluster(&image, &Access::of(&shard, &request), &asked, &request.client.listener.name),
         CONTROLLERS => refused(ResponseError::UnsupportedEndpointType, "There is no controller listener."),
         _ => refused(ResponseError::InvalidRequest, "Unknown endpoint type."),
     };
@@ -46,7 +46,7 @@ fn cluster(
     image: &MetadataImage,
     access: &Access,
     asked: &DescribeClusterRequest,
-    listener: usize,
+    listener: &str,
 ) -> DescribeClusterResponse {
     let told = |(broker, endpoint): (&Broker, &Endpoint)| {
         DescribeClusterBroker::default()

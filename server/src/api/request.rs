@@ -1,7 +1,9 @@
 //! A request as a handler sees it, and the reply as the connection sends it.
 
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
@@ -13,6 +15,7 @@ use super::shape::Shape;
 use super::{Api, shape};
 use crate::bounds;
 use crate::connection::Trips;
+use crate::listener::ActiveListener;
 use crate::quota::Allowance;
 use crate::security::Session;
 
@@ -21,9 +24,10 @@ pub struct Client {
     /// Unique among the connections of this process.
     pub connection_id: u64,
     pub peer: SocketAddr,
-    /// The listener that accepted the connection: index into the configured listeners. Metadata answers with
-    /// the addresses advertised for it.
-    pub listener: usize,
+    /// The listener that accepted the connection. Metadata answers with the addresses advertised for it.
+    pub listener: Arc<ActiveListener>,
+    /// When its last bytes arrived, or else the connection.
+    pub last_received: Cell<Monotonic>,
     /// Who the client has proved to be.
     pub session: Session,
     /// What it may use.

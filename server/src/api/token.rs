@@ -23,7 +23,7 @@ pub fn requester<'a>(
     request: &Request,
 ) -> Result<(String, &'a DelegationConfig), ResponseError> {
     let session = &request.client.session;
-    let protocol = shard.config.listeners[request.client.listener].protocol;
+    let protocol = request.client.listener.protocol;
     let principal = session.who(request.client.peer.ip()).principal.clone();
     let is_anonymous = protocol == Protocol::Ssl && split(&principal).1 == ANONYMOUS;
     if protocol == Protocol::Plaintext || session.is_delegated() || is_anonymous {

@@ -5,8 +5,10 @@
 
 mod arguments;
 mod dir_lock;
-mod host_name;
+pub(crate) mod host_name;
 mod identity;
+#[cfg(test)]
+mod listener_tests;
 mod log_dirs;
 pub mod loggers;
 mod output;
@@ -29,7 +31,7 @@ pub use identity::{Identity, IdentityError, read_with as read_identity_with};
 pub use serve::{Broker, ServeError, serve};
 pub use signal::StopRequest;
 
-use crate::config::{BrokerConfig, ConfigError, Properties, PropertiesError, resolve};
+use crate::config::{BrokerConfig, ConfigError, Properties, PropertiesError, resolve_file};
 
 /// Runs the program with these arguments (without its name) until it has ended.
 pub fn main(arguments: impl IntoIterator<Item = String>) -> ExitCode {
@@ -100,7 +102,7 @@ fn configure(file: &Path, overrides: &[String]) -> Result<BrokerConfig, BrokerEr
     // Those that this process may run on, or as many as its control groups' quota of CPU time makes, rounded down:
     // with more threads than that, all of them stand still whenever it is used up.
     let cores = std::thread::available_parallelism().map_err(BrokerError::Cores)?;
-    let (config, warnings) = resolve(properties, cores.get())
+    let (config, warnings) = resolve_file(properties, cores.get())
         .map_err(|source| BrokerError::Config { file: file.display().to_string(), source })?;
     for warning in warnings {
         tracing::warn!("{}: {warning}", file.display());

@@ -14,7 +14,8 @@ use super::identity::Identity;
 use super::serve::ServeError;
 use super::signal::StopRequest;
 use crate::cluster::{METADATA_LOG, Member};
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, StoredListeners, is_listener_setting};
+use crate::listener::{self, Blocking, Setup, Startup};
 use crate::metadata::preflight::LogDirs;
 use crate::metadata::{self, MetadataImage, MetadataStartError};
 
@@ -55,8 +56,39 @@ pub(super) fn check_member(
     })
 }
 
+/// Loads the listeners of the file. A failure refuses the start here unless stored settings may replace what has failed: the
+/// file may name a store that is long gone, or lack its password.
+pub(super) fn load_listeners(
+    config: &BrokerConfig,
+    identity: &Identity,
+    member: Option<&Member>,
+    stop: &StopRequest,
+) -> Result<Startup, ServeError> {
+    let error = match Setup::build(config, StoredListeners::default(), member.is_some(), None) {
+        Ok(setup) => return Ok(Startup { blocking: Blocking::OnThread, of_file: Some(setup) }),
+        Err(error) => error,
+    };
+    let may_be_stored = match member {
+        _ if !config.applies_stored_listeners => false,
+        None => identity.dirs.iter().any(|dir| dir.join(METADATA_LOG).is_dir()),
+        Some(member) => with_reactor(async |io| {
+            let stored = stop.unless_requested(member.stored_settings(io, &config.cluster)).await.transpose();
+            let stored = stored
+                .inspect_err(|error| tracing::warn!("Cannot read this broker's stored settings: {error}"));
+            Ok(stored
+                .ok()
+                .flatten()
+                .is_some_and(|stored| stored.keys().any(|name| is_listener_setting(name))))
+        })?,
+    };
+    match may_be_stored {
+        true => Ok(Startup { blocking: Blocking::OnThread, of_file: None }),
+        false => Err(listener::StartError::File(error).into()),
+    }
+}
+
 /// Runs `check` on a reactor of its own, which has probed no directory.
-fn with_reactor(check: impl AsyncFnOnce(&Io) -> Result<(), ServeError>) -> Result<(), ServeError> {
+fn with_reactor<T>(check: impl AsyncFnOnce(&Io) -> Result<T, ServeError>) -> Result<T, ServeError> {
     let no_dirs: [PathBuf; 0] = [];
     let capabilities = Probe::run(&no_dirs).map_err(|error| StartError::Unsupported(error.to_string()))?;
     let failed = |error| StartError::Io(IoFailure::new("set up", Path::new("io_uring"), error));

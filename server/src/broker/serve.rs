@@ -6,7 +6,6 @@
 //! ```
 //! The first shard leads; the others serve until it tells them that they are done.
 
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,24 +22,20 @@ use thalweg_security::client::zookeeper_login;
 
 use super::identity::Identity;
 use super::signal::StopRequest;
-use super::{host_name, preflight, readiness};
-use crate::cluster::{
-    BrokerEndpoint, BrokerNode, Cluster, ClusterError, Member, SessionStore, Standing, StandingError,
-};
-use crate::config::{BrokerConfig, Listener};
-use crate::connection::ListenError;
+use super::{preflight, readiness};
+use crate::cluster::{Cluster, ClusterError, Member, SessionStore, Standing, StandingError};
+use crate::config::BrokerConfig;
 use crate::delegation;
 use crate::group;
+use crate::listener::{self, Started, Startup, name_listeners};
 use crate::metadata::{
-    self, BrokerInfo, CONTROLLER_SHARD, Endpoint, Metadata, MetadataImage, MetadataStart, MetadataStartError,
+    self, BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage, MetadataStart, MetadataStartError,
 };
 use crate::metrics::{self, ShardMetrics, Source};
 use crate::quota::Meters;
 use crate::replica::{self, Membership};
 use crate::scatter::on_all_shards;
-use crate::security::{
-    self, Acceptor, Acceptors, Connector, ConnectorError, KeyRing, KeyRingError, KeyRings, TlsError,
-};
+use crate::security::Connector;
 use crate::shard::ServerShard;
 use crate::transaction;
 use crate::zookeeper::ConnectString;
@@ -59,13 +54,7 @@ pub enum ServeError {
     #[error(transparent)]
     Metadata(#[from] MetadataStartError),
     #[error(transparent)]
-    Listen(#[from] ListenError),
-    #[error(transparent)]
-    Tls(#[from] TlsError),
-    #[error(transparent)]
-    Keys(#[from] KeyRingError),
-    #[error(transparent)]
-    Connector(#[from] ConnectorError),
+    Listeners(#[from] listener::StartError),
     /// What is acknowledged is in the journal, and will be recovered.
     #[error("the shutdown was not clean, so the next start recovers: {0}")]
     Shutdown(String),
@@ -95,18 +84,15 @@ pub(super) fn check(
     let session_store = SessionStore::in_directory(&identity.dirs[0]);
     let broker = Arc::new(Broker::new(config, identity, standing, session_store, stop)?);
     metrics::listen(broker.config.metrics.listener.as_ref(), broker.metrics_source());
-    match &broker.standing {
-        Standing::Alone(_) => {
-            preflight::check_standalone(&broker.identity, (*broker.metadata.snapshot()).clone())?
-        }
-        Standing::Member(zookeeper, _) => {
-            preflight::check_member(
-                &broker.member(zookeeper)?,
-                &broker.identity,
-                &broker.config,
-                &broker.stop,
-            )?;
-        }
+    let member = match &broker.standing {
+        Standing::Alone(_) => None,
+        Standing::Member(zookeeper, _) => Some(broker.member(zookeeper)?),
+    };
+    let startup = preflight::load_listeners(&broker.config, &broker.identity, member.as_ref(), &broker.stop)?;
+    *broker.startup.lock().unwrap_or_else(PoisonError::into_inner) = startup;
+    match &member {
+        None => preflight::check_standalone(&broker.identity, (*broker.metadata.snapshot()).clone())?,
+        Some(member) => preflight::check_member(member, &broker.identity, &broker.config, &broker.stop)?,
     }
     if broker.stop.is_requested() {
         tracing::info!("[KafkaServer id={}] shut down completed before the start", broker.identity.broker_id);
@@ -137,9 +123,8 @@ pub struct Broker {
     stop: StopRequest,
     membership: Option<Arc<Membership>>,
     metadata: Arc<Metadata>,
-    acceptors: Acceptors,
+    startup: Mutex<Startup>,
     connector: Arc<Connector>,
-    key_rings: KeyRings,
     metrics: Vec<Arc<ShardMetrics>>,
     meters: Arc<Meters>,
     failure: Mutex<Option<ServeError>>,
@@ -147,7 +132,7 @@ pub struct Broker {
 
 impl Broker {
     /// # Errors
-    /// When certificates, keys or credentials cannot be loaded.
+    /// None at present: certificates, keys and credentials are loaded once the stored settings are known.
     pub fn new(
         config: BrokerConfig,
         identity: Identity,
@@ -155,12 +140,11 @@ impl Broker {
         session_store: SessionStore,
         stop: StopRequest,
     ) -> Result<Broker, ServeError> {
+        let inter_broker = &config.listeners[config.inter_broker_listener].name;
         let (membership, connector) = match &standing {
-            Standing::Alone(_) => {
-                (None, Connector::plain(&config.listeners[config.inter_broker_listener].name))
-            }
+            Standing::Alone(_) => (None, Connector::plain(inter_broker)),
             Standing::Member(..) => {
-                (Some(Arc::new(Membership::new(config.replica_lag_max))), Connector::new(&config)?)
+                (Some(Arc::new(Membership::new(config.replica_lag_max))), Connector::pending(inter_broker))
             }
         };
         let info = BrokerInfo {
@@ -170,8 +154,7 @@ impl Broker {
         };
         let config = Arc::new(config);
         Ok(Broker {
-            acceptors: Acceptor::all(&config)?,
-            key_rings: KeyRing::all(&config)?,
+            startup: Mutex::default(),
             metadata: Arc::new(Metadata::new(MetadataImage::new(info, Arc::clone(&config)))),
             metrics: ShardMetrics::of_shards(config.shards),
             connector: Arc::new(connector),
@@ -206,6 +189,11 @@ impl Broker {
         })
     }
 
+    async fn start_listeners(&self, shard: &Rc<ServerShard>) -> Result<Started, listener::StartError> {
+        let startup = std::mem::take(&mut *self.startup.lock().unwrap_or_else(PoisonError::into_inner));
+        listener::start(shard, startup).await
+    }
+
     fn metrics_source(&self) -> Source {
         Source {
             metadata: Arc::clone(&self.metadata),
@@ -219,11 +207,9 @@ impl Broker {
     pub fn shard(&self, context: ShardContext) -> ServerShard {
         let (config, metadata) = (Arc::clone(&self.config), Arc::clone(&self.metadata));
         let metrics = Arc::clone(&self.metrics[usize::from(context.id.0)]);
-        let ways = (Arc::clone(&self.acceptors), Arc::clone(&self.connector));
+        let connector = Arc::clone(&self.connector);
         let (membership, meters) = (self.membership.clone(), Arc::clone(&self.meters));
-        let mut shard = ServerShard::new(context, config, metadata, membership, ways, metrics, meters);
-        shard.key_rings = Arc::clone(&self.key_rings);
-        shard
+        ServerShard::new(context, config, metadata, membership, connector, metrics, meters)
     }
 
     /// The main task of each shard. It returns when the broker has shut down.
@@ -243,16 +229,6 @@ impl Broker {
     /// [`ServeError`].
     pub fn outcome(&self) -> Result<(), ServeError> {
         self.failure.lock().unwrap_or_else(PoisonError::into_inner).take().map_or(Ok(()), Err)
-    }
-}
-
-/// Listeners without a host are advertised by this machine's name. Asking for it may take seconds.
-fn name_listeners(listeners: &mut [Listener]) {
-    let mut name = None;
-    for listener in listeners {
-        if let Some((host @ None, _)) = &mut listener.advertised {
-            *host = Some(name.get_or_insert_with(host_name::canonical).clone());
-        }
     }
 }
 
@@ -276,11 +252,10 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
 
 /// The first shard's part. Whatever happens, the storage of every shard is shut down, and every shard ends.
 async fn lead(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError> {
-    let Broker { identity, standing, stop, .. } = broker;
-    let served = match standing {
+    let served = match &broker.standing {
         Standing::Alone(why) => {
             tracing::info!("This broker is alone: {why}");
-            serve_until(shard, identity, stop).await
+            serve_until(shard, broker).await
         }
         Standing::Member(zookeeper, why) => {
             let shown = &shard.config.properties.get("zookeeper.connect").unwrap_or_default();
@@ -292,11 +267,8 @@ async fn lead(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError
     served.and(ended)
 }
 
-async fn serve_until(
-    shard: &Rc<ServerShard>,
-    identity: &Identity,
-    stop: &StopRequest,
-) -> Result<(), ServeError> {
+async fn serve_until(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError> {
+    let (identity, stop) = (&broker.identity, &broker.stop);
     let found = metadata::start(shard, &identity.strangers(), identity.others_ms).await?;
     // Not before: a disk that is not mounted must look like one at the next start, too.
     for (path, properties) in &identity.missing {
@@ -309,12 +281,9 @@ async fn serve_until(
         transaction::start(&there);
     })
     .await;
-    shard.io.spawn("certificates", security::watch(Rc::clone(shard))).detach();
     shard.io.spawn("delegation tokens", delegation::sweep(Rc::clone(shard))).detach();
-    let bound = shard.listen()?;
-    // Between binding and here nothing was awaited, so nobody has been accepted yet.
-    shard.metadata.advertise(endpoints(&shard.config.listeners, &bound));
-    announce(shard, &bound, found);
+    let listeners = broker.start_listeners(shard).await?;
+    announce(shard, &listeners, found);
     let reason = stop.requested().await;
     shard.metrics.set_serving(false);
     tracing::info!("[KafkaServer id={}] shutting down ({reason})", identity.broker_id);
@@ -353,7 +322,6 @@ async fn serve_in_cluster(
     .await;
     shard.io.spawn("in-sync replicas", replica::ask_controller(Rc::clone(shard))).detach();
     shard.io.spawn("configurations", replica::follow_settings(Rc::clone(shard))).detach();
-    shard.io.spawn("certificates", security::watch(Rc::clone(shard))).detach();
     shard.io.spawn("delegation tokens", replica::follow_tokens(Rc::clone(shard))).detach();
     shard.io.spawn("expired tokens", delegation::sweep(Rc::clone(shard))).detach();
     if shard.config.authorizer.is_some() {
@@ -364,9 +332,14 @@ async fn serve_in_cluster(
         }
         shard.io.spawn("ACLs", replica::follow_acls(Rc::clone(shard))).detach();
     }
-    let bound = shard.listen()?;
-    shard.metadata.advertise(endpoints(&shard.config.listeners, &bound));
-    let node = registration(shard);
+    let listeners = match broker.start_listeners(shard).await {
+        Ok(listeners) => listeners,
+        Err(error) => {
+            cluster.leave().await;
+            return Err(error.into());
+        }
+    };
+    let node = listeners.registration(shard);
     // Again: recovery may have taken long, and only now is every port known.
     let checked = stop.unless_requested(cluster.check_addresses(&node)).await;
     if !matches!(checked, Some(Ok(()))) {
@@ -375,7 +348,7 @@ async fn serve_in_cluster(
     }
     let mut failure = None;
     if stop.unless_requested(cluster.register(node)).await.is_some() {
-        announce(shard, &bound, MetadataStart { topics: 0, partitions: 0, created: 0, removed: 0 });
+        announce(shard, &listeners, MetadataStart { topics: 0, partitions: 0, created: 0, removed: 0 });
         failure = stop.unless_requested(replica::watch_disks(shard, &cluster)).await;
         let reason = match &failure {
             Some(failure) => failure.to_string(),
@@ -389,45 +362,11 @@ async fn serve_in_cluster(
     failure.map_or(Ok(()), |failure| Err(ServeError::Disks(failure)))
 }
 
-/// How this broker is known in its cluster.
-fn registration(shard: &ServerShard) -> BrokerNode {
-    let image = shard.metadata.image();
-    let listeners = shard.config.listeners.iter().enumerate();
-    let endpoints = listeners.filter_map(|(index, listener)| {
-        let Endpoint { host, port } = image.endpoint(image.broker.id, index)?.clone();
-        Some(BrokerEndpoint { listener: listener.name.clone(), protocol: listener.protocol, host, port })
-    });
-    let endpoints: Vec<BrokerEndpoint> = endpoints.collect();
-    BrokerNode::new(&endpoints, image.broker.rack.clone(), shard.io.wall_clock_ms())
-}
-
-/// What clients are told for each advertised listener, by its name, now that every port is known.
-fn endpoints(listeners: &[Listener], bound: &[SocketAddr]) -> Vec<(String, Endpoint)> {
-    let endpoint = |(listener, bound): (&Listener, &SocketAddr)| {
-        let (host, port) = listener.advertised.clone()?;
-        let port = if port == 0 { bound.port() } else { port };
-        Some((listener.name.clone(), Endpoint { host: host?, port }))
-    };
-    listeners.iter().zip(bound).filter_map(endpoint).collect()
-}
-
 /// One summary of the start.
-fn announce(shard: &ServerShard, bound: &[SocketAddr], found: MetadataStart) {
+fn announce(shard: &ServerShard, listeners: &Started, found: MetadataStart) {
     let image = shard.metadata.image();
     let config = &shard.config;
-    for (index, (listener, bound)) in config.listeners.iter().zip(bound).enumerate() {
-        match image.endpoint(image.broker.id, index) {
-            None => tracing::info!("Listening on {}://{bound}, not advertised", listener.name),
-            Some(endpoint) => {
-                tracing::info!(
-                    "Listening on {}://{bound}, advertised as {}:{}",
-                    listener.name,
-                    endpoint.host,
-                    endpoint.port
-                );
-            }
-        }
-    }
+    listeners.announce();
     shard.metrics.set_serving(true);
     let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
     let MetadataStart { topics, partitions, created, removed } = found;
@@ -462,29 +401,4 @@ async fn end(shard: &Rc<ServerShard>) -> Result<(), ServeError> {
         return Ok(());
     }
     Err(ServeError::Shutdown(failures.join("; ")))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::config::resolve;
-
-    #[test]
-    fn advertised_addresses_fall_back_to_the_host_and_the_bound_port() {
-        let settings = [
-            ("listeners", "A://127.0.0.1:0,B://127.0.0.1:9,C://:8"),
-            ("advertised.listeners", "A://a.example:0,C://:8"),
-            ("listener.security.protocol.map", "A:PLAINTEXT,B:PLAINTEXT,C:PLAINTEXT"),
-            ("inter.broker.listener.name", "A"),
-        ];
-        let mut config = resolve(settings.into_iter().collect(), 1).unwrap().0;
-        name_listeners(&mut config.listeners);
-        let bound: Vec<SocketAddr> = ["127.0.0.1:4321", "127.0.0.1:9", "127.0.0.1:8"]
-            .iter()
-            .map(|text| text.parse().unwrap())
-            .collect();
-        let endpoints = endpoints(&config.listeners, &bound);
-        let told = |name: &str, host: String, port| (name.to_owned(), Endpoint { host, port });
-        assert_eq!(endpoints, [told("A", "a.example".into(), 4321), told("C", host_name::canonical(), 8)]);
-    }
 }

@@ -10,6 +10,7 @@ use thalweg_security::client::TlsOptions;
 use thalweg_security::digest_md5::Login;
 
 use super::access;
+use super::configs::{self, Settings};
 use super::error::ClusterError;
 use super::node::{self, BrokerNode, ClusterIdNode, path};
 use super::session_store::SessionStore;
@@ -53,6 +54,19 @@ impl Member {
             await_vacancy(io, &zk, self.broker_id, |owner| Some(owner) == left_behind, addresses).await;
         close(io, &zk).await;
         checked
+    }
+
+    /// What is stored for this broker alone, read in a session of its own.
+    ///
+    /// # Errors
+    /// As [`check`](Self::check).
+    pub async fn stored_settings(&self, io: &Io, config: &ClusterConfig) -> Result<Settings, ClusterError> {
+        let Some(id) = self.broker_id else { return Ok(Settings::new()) };
+        let (zk, _) = self.connect(io, config, None).await?;
+        let path = path::config(&format!("brokers/{id}"));
+        let found = zk.patiently(|zk| zk.get(&path, false)).await;
+        close(io, &zk).await;
+        configs::parse(&path, &found?.unwrap_or_default().0)
     }
 
     /// A new session with the ZooKeeper of this broker's cluster. `left_behind`: a session to close first.

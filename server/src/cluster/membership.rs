@@ -36,6 +36,10 @@ pub struct Cluster {
     session: Cell<i64>,
     /// What is to stand in this broker's node.
     node: RefCell<Option<BrokerNode>>,
+    /// The node in ZooKeeper may have older endpoints.
+    is_node_outdated: Cell<bool>,
+    /// An update that came before the registration.
+    early_node: RefCell<Option<BrokerNode>>,
     /// The session that made the node, and the broker epoch that came of it.
     registered: Cell<Option<(i64, i64)>>,
     registration: Stale,
@@ -77,6 +81,8 @@ impl Cluster {
             cluster_id,
             session: Cell::new(credentials.id),
             node: RefCell::default(),
+            is_node_outdated: Cell::new(false),
+            early_node: RefCell::default(),
             registered: Cell::default(),
             registration: Stale::default(),
             registrations: Notify::new(),
@@ -169,7 +175,8 @@ impl Cluster {
 
     /// Puts the broker among the live ones, now and after each expired session; ready when it is there.
     pub async fn register(&self, node: BrokerNode) {
-        self.node.replace(Some(node));
+        // The listeners may have changed since the caller looked.
+        self.node.replace(Some(self.early_node.take().unwrap_or(node)));
         self.registration.mark();
         loop {
             let registered = self.registrations.notified();
@@ -177,6 +184,19 @@ impl Cluster {
                 return;
             }
             registered.await;
+        }
+    }
+
+    /// Writes other endpoints into this broker's node, in the background. The broker epoch stays, so no leadership moves.
+    pub fn update_registration(&self, node: BrokerNode) {
+        match &mut *self.node.borrow_mut() {
+            None => drop(self.early_node.replace(Some(node))),
+            Some(known) if known.endpoints() == node.endpoints() => {}
+            Some(known) => {
+                *known = node;
+                self.is_node_outdated.set(true);
+                self.registration.mark();
+            }
         }
     }
 
@@ -284,7 +304,11 @@ impl Cluster {
             self.registration.marked().await;
             let (session, node) = (self.session.get(), self.node.borrow().clone());
             let is_done = self.registered.get().is_some_and(|(by, _)| by == session);
-            let Some(node) = node.filter(|_| session != 0 && !is_done) else { continue };
+            let Some(node) = node.filter(|_| session != 0) else { continue };
+            if is_done {
+                self.rewrite_node(&node).await;
+                continue;
+            }
             match create_node(&self.zk, self.id, &node).await {
                 Ok(Registration::Own(epoch)) => {
                     tracing::info!(
@@ -297,6 +321,9 @@ impl Cluster {
                     self.registrations.notify_all();
                     self.contact_changes.notify_all();
                     self.election.mark();
+                    if self.is_node_outdated.get() {
+                        self.registration.mark();
+                    }
                     continue;
                 }
                 Ok(Registration::Others(owner)) => {
@@ -315,6 +342,24 @@ impl Cluster {
             }
             self.io.sleep(REGISTRATION_PAUSE).await;
             self.registration.mark();
+        }
+    }
+
+    async fn rewrite_node(&self, node: &BrokerNode) {
+        if !self.is_node_outdated.take() {
+            return;
+        }
+        match update_node(&self.zk, self.id, node).await {
+            Ok(()) => {
+                tracing::info!("Updated the registration of broker {}: {}", self.id, node.endpoints.join(","))
+            }
+            Err(ZkError::Closed) => {}
+            Err(error) => {
+                tracing::warn!("Failed to update the registration of broker {}: {error}. Retrying", self.id);
+                self.is_node_outdated.set(true);
+                self.io.sleep(REGISTRATION_PAUSE).await;
+                self.registration.mark();
+            }
         }
     }
 
@@ -386,6 +431,14 @@ enum Registration {
     Own(i64),
     /// By this session.
     Others(i64),
+}
+
+/// Only a node of this session: after an expiry another broker may have the id.
+async fn update_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<(), ZkError> {
+    let path = path::broker(id);
+    let own =
+        zk.patiently(|zk| zk.exists(&path, false)).await?.filter(|stat| stat.owner == zk.credentials().id);
+    zk.set(&path, &node::write(node), own.ok_or(ZkError::NoNode)?.version).await.map(drop)
 }
 
 async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Registration, ZkError> {

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use super::dynamic::is_dynamic;
 use super::key::{Key, Kind};
+use super::listener_keys::base_key;
 use super::resolve::all_keys;
 use super::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use super::{BrokerConfig, TopicConfig, broker_keys, unsupported_keys};
@@ -92,7 +93,7 @@ pub fn describe_broker(config: &BrokerConfig, broker_id: i32) -> Vec<Described> 
 /// What was set for all brokers while they ran, and nothing else.
 pub fn describe_cluster_default(config: &BrokerConfig) -> Vec<Described> {
     let describe = |(name, value): (&String, &String)| {
-        let key = find_key(name);
+        let key = find_key(name).or_else(|| base_key(name));
         let sensitive = key.is_none_or(Key::is_sensitive);
         let value = key.map_or_else(String::new, |key| canonical(key, value));
         let value = (!sensitive).then_some(value);
@@ -176,7 +177,27 @@ fn set_value<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a str> {
 /// A key that nobody knows may hold anything, so its value is not shown.
 fn stranger(config: &BrokerConfig, name: &str) -> Described {
     let set = settings(config, name).into_iter().filter(|(_, value)| value.is_some());
-    hidden(name, set.map(|(source, _)| source))
+    let described = hidden(name, set.map(|(source, _)| source));
+    base_key(name).map_or(described, |key| of_listener(config, name, key))
+}
+
+/// A key with a listener's prefix has the type of `key`, and that key as its synonym.
+fn of_listener(config: &BrokerConfig, name: &str, key: &Key) -> Described {
+    let own = settings(config, name).into_iter().filter_map(|(source, value)| {
+        Some(Synonym { name: name.to_owned(), ..synonym(key, canonical(key, value?), source) })
+    });
+    let synonyms: Vec<_> = own.chain(broker_synonyms(config, key.name)).collect();
+    Described {
+        name: name.to_owned(),
+        value: synonyms.first().and_then(|synonym| synonym.value.clone()),
+        source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
+        // As Kafka reports it, although it can be altered.
+        read_only: true,
+        sensitive: key.is_sensitive(),
+        synonyms,
+        kind: key.kind.code(),
+        documentation: Some(key.doc),
+    }
 }
 
 fn hidden(name: &str, sources: impl IntoIterator<Item = ConfigSource>) -> Described {

@@ -2,11 +2,13 @@
 //! keys, and what they then mean.
 //!
 //! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
-//! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less listeners, TLS, SASL
-//! and metrics reporters, plus this server's own defaults of topic keys.
+//! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus this
+//! server's own defaults of topic keys. Of listeners' settings only names and types are checked here, and nothing is read from
+//! them: [`super::StoredListeners`] resolves them.
 
 use std::collections::BTreeMap;
 
+use super::listener_keys::{base_key, is_listener_setting, is_security_setting, is_store_key, split_prefix};
 use super::resolve::{self, ConfigError};
 use super::{BrokerConfig, Properties, broker_keys, unsupported_keys};
 
@@ -71,20 +73,9 @@ const CLEANER_THREADS: &str = "log.cleaner.threads";
 /// Keys that may be 0 in `server.properties` and not later.
 const POSITIVE_KEYS: &[&str] = &["max.connection.creation.rate", "max.connections"];
 
-/// Keys that Kafka changes while it runs and only for one broker; here they are read at start alone.
-const PER_BROKER_PREFIXES: &[&str] = &[
-    "listener.name.",
-    "listeners",
-    "advertised.listeners",
-    "listener.security.protocol.map",
-    "ssl.",
-    "sasl.",
-    "principal.builder.class",
-];
-
 /// Whether `name` can be changed while the server runs.
 pub fn is_dynamic(name: &str) -> bool {
-    DYNAMIC_KEYS.binary_search(&name).is_ok()
+    DYNAMIC_KEYS.binary_search(&name).is_ok() || is_listener_setting(name) || split_prefix(name).is_some()
 }
 
 /// What was set while the server ran, by key.
@@ -104,6 +95,10 @@ pub enum InvalidDynamicConfig {
     #[error("Cannot update these configs at default cluster level, broker id must be specified: Set({0})")]
     PerBroker(String),
     #[error(
+        "These security configs can be dynamically updated only per-listener using the listener prefix: Set({0})"
+    )]
+    NoListenerPrefix(String),
+    #[error(
         "Invalid value org.apache.kafka.common.config.ConfigException: Dynamic thread count update validation failed for \
          {key}={value}, value {rule} the current value {current} for configuration Invalid dynamic configuration"
     )]
@@ -117,7 +112,7 @@ pub enum InvalidDynamicConfig {
         "Invalid value org.apache.kafka.common.config.ConfigException: Invalid {0} 0 for configuration Invalid dynamic \
          configuration"
     )]
-    Zero(&'static str),
+    Zero(String),
     #[error(transparent)]
     Value(#[from] ConfigError),
 }
@@ -129,6 +124,7 @@ impl BrokerConfig {
     /// [`InvalidDynamicConfig`], for any of the keys in it.
     pub fn with_dynamic(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
         check_names(&dynamic)?;
+        check_listener_types(&dynamic)?;
         let (before, after) = (merge(&self.properties, &self.dynamic), merge(&self.properties, &dynamic));
         check_positive(&before, &after)?;
         check_threads(&before, &after)?;
@@ -187,9 +183,18 @@ impl BrokerConfig {
         }
     }
 
+    /// All that is set over the file, whether it has an effect or not.
+    pub fn stored(&self) -> DynamicConfig {
+        let mut stored = self.dynamic.clone();
+        stored.broker.extend(self.unusable.broker.clone());
+        stored.cluster.extend(self.unusable.cluster.clone());
+        stored
+    }
+
     fn resolved(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
-        let merged = merge(&self.properties, &dynamic);
-        Ok(BrokerConfig { dynamic, ..resolve::reconfigured(self, &merged)? })
+        let merged = merge(&self.properties, &dynamic).resolve_placeholders().map_err(ConfigError::from)?;
+        let config = resolve::reconfigured(self, &merged).map_err(|error| error.redacted(&merged))?;
+        Ok(BrokerConfig { dynamic, ..config })
     }
 }
 
@@ -218,28 +223,47 @@ fn check_names(dynamic: &DynamicConfig) -> Result<(), InvalidDynamicConfig> {
 /// Keys that nobody knows are kept, as Kafka keeps them for its plug-ins.
 fn check_names_of(settings: &BTreeMap<String, String>, is_cluster: bool) -> Result<(), InvalidDynamicConfig> {
     let is_known = |name: &str| broker_keys::find(name).is_some() || unsupported_keys::find(name).is_some();
-    let is_per_broker = |name: &str| PER_BROKER_PREFIXES.iter().any(|prefix| name.starts_with(prefix));
     let named = |is_wrong: &dyn Fn(&str) -> bool| {
         let names: Vec<&str> = settings.keys().map(String::as_str).filter(|name| is_wrong(name)).collect();
         (!names.is_empty()).then(|| names.join(", "))
     };
-    if is_cluster && let Some(names) = named(&is_per_broker) {
-        return Err(InvalidDynamicConfig::PerBroker(names));
+    if let Some(names) = named(&|name| (is_known(name) || is_security_setting(name)) && !is_dynamic(name)) {
+        return Err(InvalidDynamicConfig::NotDynamic(names));
     }
-    match named(&|name| (is_known(name) || is_per_broker(name)) && !is_dynamic(name)) {
-        Some(names) => Err(InvalidDynamicConfig::NotDynamic(names)),
+    if let Some(names) = named(&is_store_key) {
+        return Err(InvalidDynamicConfig::NoListenerPrefix(names));
+    }
+    match named(&|name| is_cluster && is_listener_setting(name)) {
+        Some(names) => Err(InvalidDynamicConfig::PerBroker(names)),
         None => Ok(()),
     }
 }
 
+/// Also for a listener that does not exist yet. A placeholder is checked when it is resolved.
+fn check_listener_types(dynamic: &DynamicConfig) -> Result<(), ConfigError> {
+    for (name, text) in dynamic.broker.iter().chain(&dynamic.cluster).filter(|(_, text)| !text.contains("${"))
+    {
+        base_key(name).map(|key| key.parse(text)).transpose()?;
+    }
+    Ok(())
+}
+
 fn check_positive(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
-    let becomes_zero = |name: &&&str| number(after, name) == Some(0) && number(before, name) != Some(0);
-    POSITIVE_KEYS.iter().find(becomes_zero).map_or(Ok(()), |name| Err(InvalidDynamicConfig::Zero(name)))
+    let is_limit = |name: &str| POSITIVE_KEYS.contains(&split_prefix(name).map_or(name, |(_, key)| key));
+    let is_zero = |text: &str| text.trim().parse() == Ok(0);
+    let becomes_zero = |(name, text): &(&str, &str)| {
+        is_limit(name) && is_zero(text) && !before.get(name).is_some_and(is_zero)
+    };
+    after
+        .iter()
+        .find(becomes_zero)
+        .map_or(Ok(()), |(name, _)| Err(InvalidDynamicConfig::Zero(name.to_owned())))
 }
 
 fn merge(file: &Properties, dynamic: &DynamicConfig) -> Properties {
     let mut merged = file.clone();
-    for (name, value) in dynamic.cluster.iter().chain(&dynamic.broker) {
+    let settings = dynamic.cluster.iter().chain(&dynamic.broker);
+    for (name, value) in settings.filter(|(name, _)| !is_listener_setting(name)) {
         merged.set(name.clone(), value.clone());
     }
     merged
@@ -409,6 +433,50 @@ mod tests {
         assert!(
             refusal(&[("leader.replication.throttled.rate", "-5")], &[]).contains("Value must be at least 0")
         );
+    }
+
+    #[test]
+    fn a_listeners_limits_are_set_for_one_broker_or_for_all() {
+        let dynamic = DynamicConfig {
+            broker: settings(&[("listener.name.a.max.connections", "2"), ("max.connections", "9")]),
+            cluster: settings(&[("listener.name.b.max.connection.creation.rate", "3")]),
+        };
+        let config = config().with_dynamic(dynamic).unwrap();
+        assert_eq!((config.connections_max_of("A"), config.connections_max_of("B")), (2, 9));
+        assert_eq!(config.connection_rate_max_of("B"), 3);
+        let limit = |value| refusal(&[("listener.name.a.max.connections", value)], &[]);
+        assert!(limit("0").contains("Invalid listener.name.a.max.connections 0"));
+        assert!(limit("many").contains("Not a number"));
+    }
+
+    #[test]
+    fn settings_of_listeners_need_a_broker_and_stores_a_prefix() {
+        assert!(refusal(&[("ssl.keystore.location", "/k")], &[]).contains("using the listener prefix"));
+        for name in ["listener.name.a.ssl.keystore.location", "sasl.enabled.mechanisms", "sasl.jaas.config"] {
+            assert!(refusal(&[], &[(name, "x")]).contains("broker id must be specified"), "{name}");
+        }
+        for name in ["sasl.oauthbearer.expected.issuer", "ssl.principal.mapping.rules", "ssl.other"] {
+            assert!(
+                refusal(&[(name, "x")], &[]).contains("Cannot update these configs dynamically"),
+                "{name}"
+            );
+        }
+        assert!(refusal(&[("listener.name.a.ssl.client.auth", "true")], &[]).contains("must be one of"));
+    }
+
+    #[test]
+    fn a_dynamic_value_may_come_from_a_config_provider() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("values");
+        std::fs::write(&file, "ms=7").unwrap();
+        let broker = settings(&[
+            ("config.providers", "file"),
+            ("config.providers.file.class", "org.apache.kafka.common.config.provider.FileConfigProvider"),
+            ("log.retention.ms", &format!("${{file:{}:ms}}", file.display())),
+        ]);
+        let config = config().with_dynamic(DynamicConfig { broker, ..Default::default() }).unwrap();
+        assert_eq!(config.topic_defaults.log.retention_ms, Some(7));
+        assert!(refusal(&[("log.retention.ms", "${file:/x:ms}")], &[]).contains("config.providers"));
     }
 
     #[test]

@@ -28,8 +28,6 @@ pub struct Listener {
     pub tls: Option<TlsSettings>,
     /// Where the protocol has it.
     pub sasl: Option<SaslSettings>,
-    /// `listener.name.NAME.max.connection.creation.rate`: new connections per second, beside the broker's bound.
-    pub connection_rate_max: u32,
 }
 
 impl Listener {
@@ -56,7 +54,7 @@ pub(super) fn key_of_all(name: &str) -> Option<&str> {
     let is_listeners = ["ssl.", "sasl.", "principal.builder.class", "security.providers"]
         .iter()
         .any(|start| key.starts_with(start))
-        || ["connections.max.reauth.ms", "max.connection.creation.rate"].contains(&key);
+        || ["connections.max.reauth.ms", "max.connection.creation.rate", "max.connections"].contains(&key);
     is_listeners.then_some(key)
 }
 
@@ -92,7 +90,6 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize),
             protocol,
             tls: None,
             sasl: None,
-            connection_rate_max: u32::MAX,
             bind: bind_address(address).map_err(|why| format!("listeners={}: {why}", settings.listeners))?,
             name: address.name.clone(),
             advertised: told(&address.name).map(|address| (address.host.clone(), address.port)),

@@ -24,8 +24,11 @@ mod follower;
 mod group;
 mod key;
 mod listener;
+mod listener_keys;
+mod listener_limits;
 mod login_module;
 mod metrics;
+mod password_encoder;
 mod principal;
 mod properties;
 mod quorum;
@@ -34,6 +37,7 @@ mod resolve;
 mod security;
 mod security_check;
 mod security_keys;
+mod stored_listeners;
 mod throttle;
 mod token_renewal;
 mod topic;
@@ -63,12 +67,16 @@ pub use follower::FollowerConfig;
 pub use group::GroupConfig;
 pub use key::{Check, Key, Kind};
 pub use listener::{Listener, Protocol};
+pub use listener_keys::{is_listener_setting, is_password, is_store_key, split_prefix};
+pub use listener_limits::ListenerLimits;
 pub use metrics::MetricsConfig;
+pub use password_encoder::{EncoderError, PasswordEncoder};
 pub use principal::PrincipalMapping;
 pub use properties::{Properties, PropertiesError};
 pub use quota::QuotaConfig;
-pub use resolve::{ConfigError, resolve};
+pub use resolve::{ConfigError, resolve, resolve_file};
 pub use security::{ClientCertificate, SaslSettings, TlsSettings, broker_credentials, broker_token_renewal};
+pub use stored_listeners::{StoredListeners, StoredListenersError};
 pub use thalweg_security::keystore::{Store, StoreKind, StoreSource};
 pub use thalweg_security::{Mechanism, Secret};
 pub use throttle::{ReplicationRates, ThrottledReplicas};
@@ -97,10 +105,18 @@ pub struct BrokerConfig {
     pub reserved_broker_id_max: i32,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// `listeners` with their advertised addresses; at least one. A client's listener is an index into this.
+    /// `listeners` with their advertised addresses; at least one. Those of the file: the running ones, with the stored settings
+    /// over them, are [`crate::listener`]'s.
     pub listeners: Vec<Listener>,
     /// The listener that `inter.broker.listener.name` (or `security.inter.broker.protocol`) names.
     pub inter_broker_listener: usize,
+    pub listener_limits: ListenerLimits,
+    /// Why the file alone does not secure the listeners. They have no TLS and SASL settings then, and do not open unless stored
+    /// settings supply what is missing.
+    pub listener_error: Option<ConfigError>,
+    /// `dynamic.listener.config.enable`.
+    pub applies_stored_listeners: bool,
+    pub password_encoder: PasswordEncoder,
     pub cluster: ClusterConfig,
     /// None: everybody may do everything.
     pub authorizer: Option<Arc<AuthorizerConfig>>,
@@ -185,7 +201,7 @@ pub struct BrokerConfig {
     pub topic_defaults: Arc<TopicConfig>,
     /// What was set in the file and on the command line.
     pub properties: Properties,
-    /// What was set since, over it.
+    /// What was set since, over it. Passwords are encoded.
     pub dynamic: DynamicConfig,
     /// What was set since and is not valid in this version, or not with this file. Kept, without effect.
     pub unusable: DynamicConfig,

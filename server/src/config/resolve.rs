@@ -59,13 +59,38 @@ const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelect
 /// The first value that is not allowed.
 pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
     let properties = properties.resolve_placeholders()?;
-    let config = broker_config(properties.clone(), cores).map_err(|error| error.redacted(&properties))?;
+    let config =
+        broker_config(properties.clone(), cores, None).map_err(|error| error.redacted(&properties))?;
     let warnings = warnings(&properties).into_iter().chain(security_check::warnings(&config));
     let warnings = warnings.map(|line| properties.redact(&line)).collect();
     Ok((config, warnings))
 }
 
-fn broker_config(properties: Properties, cores: usize) -> Result<BrokerConfig, ConfigError> {
+/// As [`resolve`], for a start. Kafka lets a listener's stores and login modules be stored settings alone, so that the file has no
+/// password. Where it may be so, an error in the listeners' security settings waits in [`BrokerConfig::listener_error`].
+///
+/// # Errors
+/// The first value that is not allowed.
+pub fn resolve_file(
+    properties: Properties,
+    cores: usize,
+) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
+    let error = match resolve(properties.clone(), cores) {
+        Err(error) if properties.get("password.encoder.secret").is_some() => error,
+        resolved => return resolved,
+    };
+    let properties = properties.resolve_placeholders()?;
+    let config =
+        broker_config(properties.clone(), cores, Some(error)).map_err(|error| error.redacted(&properties))?;
+    Ok((config, warnings(&properties).iter().map(|line| properties.redact(line)).collect()))
+}
+
+/// With a `listener_error`, listeners get no TLS and SASL settings.
+fn broker_config(
+    properties: Properties,
+    cores: usize,
+    listener_error: Option<ConfigError>,
+) -> Result<BrokerConfig, ConfigError> {
     // As Kafka does, also those that nothing reads with these settings.
     for (name, text) in properties.iter() {
         if let Some(key) = broker_keys::find(name).or_else(|| unsupported_keys::find(name)) {
@@ -76,7 +101,7 @@ fn broker_config(properties: Properties, cores: usize) -> Result<BrokerConfig, C
     let reader = Reader::new(&properties);
     let shards = shards(&reader, cores)?;
     let (broker_id, broker_id_generation, reserved_broker_id_max) = broker_id(&reader)?;
-    let (listeners, inter_broker_listener) = listeners(&reader)?;
+    let (listeners, inter_broker_listener) = listeners(&reader, listener_error.is_none())?;
     let mut resolved_hosts = HashMap::new();
     let connections_per_ip_overrides = connections_per_ip_overrides(&reader, |host| {
         let addresses =
@@ -92,6 +117,10 @@ fn broker_config(properties: Properties, cores: usize) -> Result<BrokerConfig, C
         rack: reader.text("broker.rack")?,
         listeners,
         inter_broker_listener,
+        listener_limits: super::listener_limits::resolve(&properties)?,
+        listener_error,
+        applies_stored_listeners: reader.flag("dynamic.listener.config.enable")?,
+        password_encoder: super::password_encoder::resolve(&reader)?,
         cluster: cluster::resolve(&reader)?,
         authorizer: authorizer::resolve(&reader)?,
         delegation: delegation::resolve(&reader)?.map(Arc::new),
@@ -161,6 +190,7 @@ pub(super) fn reconfigured(
     }
     let reader = Reader::new(properties);
     Ok(BrokerConfig {
+        listener_limits: super::listener_limits::resolve(properties)?,
         connections_max: reader.size("max.connections")?,
         connections_per_ip_max: connections_per_ip(&reader)?,
         connections_per_ip_overrides: connections_per_ip_overrides(&reader, |host| {
@@ -294,7 +324,10 @@ fn broker_id(reader: &Reader<'_>) -> Result<(Option<i32>, bool, i32), ConfigErro
     Ok((u32::try_from(id).is_ok().then_some(id), generation, reserved))
 }
 
-fn listeners(reader: &Reader<'_>) -> Result<(Vec<listener::Listener>, usize), ConfigError> {
+fn listeners(
+    reader: &Reader<'_>,
+    with_security: bool,
+) -> Result<(Vec<listener::Listener>, usize), ConfigError> {
     let set = |name: &str| reader.properties.get(name).map(str::trim).filter(|text| !text.is_empty());
     let or_default = |name: &str| {
         let default = broker_keys::find(name).and_then(|key| key.default).unwrap_or_default();
@@ -313,14 +346,8 @@ fn listeners(reader: &Reader<'_>) -> Result<(Vec<listener::Listener>, usize), Co
     .map_err(ConfigError::Listeners)?;
     for listener in &mut listeners {
         security_check::check_listener(reader.properties, &listener.name)?;
-        (listener.tls, listener.sasl) = security::resolve(reader, &listener.name, listener.protocol)?;
-        const RATE: &str = "max.connection.creation.rate";
-        let own = format!("listener.name.{}.{RATE}", listener.name.to_lowercase());
-        if let Some(text) = reader.raw(&own)
-            && let Some(key) = broker_keys::find(RATE)
-            && let Value::Number(rate) = key.parse(text)?
-        {
-            listener.connection_rate_max = u32::try_from(rate).unwrap_or(u32::MAX);
+        if with_security {
+            (listener.tls, listener.sasl) = security::resolve(reader, &listener.name, listener.protocol)?;
         }
     }
     Ok((listeners, inter_broker))

@@ -5,7 +5,6 @@
 
 use super::key::{Check, Key, Kind};
 
-const TLS: &str = "No effect: TLS takes its own choice of ciphers and providers, and SASL has PLAIN, SCRAM and OAUTHBEARER, without Java classes.";
 const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not offered.";
 const RENEWAL: &str = "No effect: a dynamic update cannot change the names in a certificate.";
 const QUORUM: &str =
@@ -86,12 +85,6 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("offsets.commit.timeout.ms", Kind::Int, Some("5000"), COMMITS).check(Check::Min(1)),
     Key::new("offsets.load.buffer.size", Kind::Int, Some("5242880"), LOADING).check(Check::Min(1)),
     Key::new("offsets.topic.compression.codec", Kind::Int, Some("0"), OFFSETS_CODEC),
-    Key::new("password.encoder.cipher.algorithm", Kind::String, Some("AES/CBC/PKCS5Padding"), TLS),
-    Key::new("password.encoder.iterations", Kind::Int, Some("4096"), TLS).check(Check::Min(1024)),
-    Key::new("password.encoder.key.length", Kind::Int, Some("128"), TLS).check(Check::Min(8)),
-    Key::new("password.encoder.keyfactory.algorithm", Kind::String, None, TLS),
-    Key::new("password.encoder.old.secret", Kind::Password, None, TLS),
-    Key::new("password.encoder.secret", Kind::Password, None, TLS),
     Key::new("process.roles", Kind::List, Some(""), QUORUM)
         .check(Check::EachOneOf(&["broker", "controller"])),
     Key::new("producer.purgatory.purge.interval.requests", Kind::Int, Some("1000"), PURGATORY),

@@ -1,17 +1,21 @@
-//! Listeners and the tasks that accept on them, on shard 0.
+//! Listening sockets and the tasks that accept on them, on shard 0.
 //!
-//! At `max.connections` or the creation rate nothing is accepted: clients wait in the kernel's backlog. An
-//! address at its own limit is accepted and closed at once, with a log line, as Kafka does; one above its quota a moment later.
+//! At a connection limit or the creation rate a listener holds one accepted connection back, and further clients wait in the
+//! kernel's backlog. An address at its own limit is accepted and closed at once, as Kafka does; one above its quota a moment later.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_engine::io::{ListenOptions, ListenerId};
-use thalweg_engine::reactor::Socket;
+use thalweg_engine::reactor::{Socket, Task};
 
-use super::{Arrival, adopt, relocation};
+use super::admission::Gate;
+use super::{Arrival, COMPLAINTS, adopt, relocation};
 use crate::bounds::ACCEPT_PAUSE;
+use crate::config::Listener;
+use crate::listener::ActiveListener;
 use crate::shard::ServerShard;
 
 /// A listener that could not be opened.
@@ -23,35 +27,132 @@ pub struct ListenError {
     pub source: std::io::Error,
 }
 
-/// Opens every configured listener and starts accepting. Returns the bound addresses by listener.
+/// A listener and its sockets.
+pub(super) struct Acceptor {
+    listener: Arc<ActiveListener>,
+    gate: Rc<Gate>,
+    /// None while it cannot be bound.
+    sockets: Option<Sockets>,
+}
+
+struct Sockets {
+    configured: SocketAddr,
+    /// With the port that the system chose for 0.
+    bound: SocketAddr,
+    ids: Vec<ListenerId>,
+    tasks: Vec<Task<()>>,
+}
+
+impl Acceptor {
+    pub(super) fn close(&mut self, shard: &ServerShard) {
+        if let Some(Sockets { ids, tasks, .. }) = self.sockets.take() {
+            drop(tasks);
+            ids.into_iter().for_each(|id| shard.io.driver().close_listener(id));
+        }
+    }
+
+    fn open(&mut self, shard: &Rc<ServerShard>) -> Result<SocketAddr, ListenError> {
+        if let Some(sockets) = &self.sockets {
+            return Ok(sockets.bound);
+        }
+        let settings = &self.listener.security().settings;
+        let (ids, bound) = bind(shard, settings)?;
+        let start = |id: &ListenerId| {
+            shard.io.spawn(
+                "acceptor",
+                accept(Rc::clone(shard), *id, Arc::clone(&self.listener), Rc::clone(&self.gate)),
+            )
+        };
+        let tasks = ids.iter().map(start).collect();
+        self.sockets = Some(Sockets { configured: settings.address(), bound, ids, tasks });
+        Ok(bound)
+    }
+}
+
+/// Accepts on `listeners` and on no others from now on. Returns the bound address of each, or why it cannot be bound.
+pub fn listen(
+    shard: &Rc<ServerShard>,
+    listeners: &[Arc<ActiveListener>],
+) -> Vec<Result<SocketAddr, ListenError>> {
+    let mut old = shard.connections.acceptors.take();
+    let mut acceptors = Vec::new();
+    for listener in listeners {
+        let kept = old.iter().position(|acceptor| Arc::ptr_eq(&acceptor.listener, listener));
+        let new = || Acceptor {
+            listener: Arc::clone(listener),
+            gate: Rc::new(Gate::new(&listener.name)),
+            sockets: None,
+        };
+        let mut acceptor = kept.map_or_else(new, |index| old.swap_remove(index));
+        if acceptor
+            .sockets
+            .as_ref()
+            .is_some_and(|open| open.configured != listener.security().settings.address())
+        {
+            acceptor.close(shard);
+        }
+        // The only listener is the clients' too.
+        let inter_broker = &shard.config.listeners[shard.config.inter_broker_listener].name;
+        acceptor.gate.is_protected.set(listener.name == *inter_broker && listeners.len() > 1);
+        acceptors.push(acceptor);
+    }
+    // First, since a port may pass from one listener to another.
+    old.iter_mut().for_each(|acceptor| acceptor.close(shard));
+    if shard.connections.closing.is_set() {
+        return Vec::new();
+    }
+    let bound = acceptors.iter_mut().map(|acceptor| acceptor.open(shard)).collect();
+    shard.connections.acceptors.replace(acceptors);
+    bound
+}
+
+/// Of the listeners that are open.
+pub fn bound_addresses(shard: &ServerShard) -> Vec<SocketAddr> {
+    let acceptors = shard.connections.acceptors.borrow();
+    acceptors.iter().filter_map(|acceptor| Some(acceptor.sockets.as_ref()?.bound)).collect()
+}
+
+/// The listener whose connections are exempt from `max.connections`.
+pub(super) fn protected(shard: &ServerShard) -> Option<Arc<ActiveListener>> {
+    let acceptors = shard.connections.acceptors.borrow();
+    acceptors
+        .iter()
+        .find(|acceptor| acceptor.gate.is_protected.get())
+        .map(|acceptor| Arc::clone(&acceptor.listener))
+}
+
+/// Checks that `listener` could be bound once this broker's own sockets are out of the way.
 ///
 /// # Errors
-/// The first listener that cannot be bound.
-pub fn listen(shard: &Rc<ServerShard>) -> Result<Vec<SocketAddr>, ListenError> {
+/// As bind(2).
+pub fn probe(shard: &ServerShard, listener: &Listener) -> Result<(), ListenError> {
+    let (own, mut trial) = (bound_addresses(shard), listener.clone());
+    if own.contains(&listener.bind) {
+        return Ok(());
+    }
+    if own.iter().any(|bound| bound.port() == listener.bind.port()) {
+        trial.bind.set_port(0);
+    }
+    bind(shard, &trial)?.0.into_iter().for_each(|id| shard.io.driver().close_listener(id));
+    Ok(())
+}
+
+fn bind(shard: &ServerShard, listener: &Listener) -> Result<(Vec<ListenerId>, SocketAddr), ListenError> {
     let options = ListenOptions {
         send_buffer_bytes: shard.config.socket_send_buffer_bytes,
         receive_buffer_bytes: shard.config.socket_receive_buffer_bytes,
         backlog: shard.config.socket_backlog,
     };
-    let ipv6_alone = std::fs::read("/proc/sys/net/ipv6/bindv6only").is_ok_and(|set| set.starts_with(b"1"));
-    let mut bound = Vec::new();
-    for (index, listener) in shard.config.listeners.iter().enumerate() {
-        let listen = |address: SocketAddr| -> Result<SocketAddr, ListenError> {
-            let failed =
-                |source| ListenError { name: listener.name.clone(), address: address.to_string(), source };
-            let (id, address) = shard.io.driver().listen(address, options).map_err(failed)?;
-            shard.connections.listeners.borrow_mut().push(id);
-            let task = shard.io.spawn("acceptor", accept(Rc::clone(shard), id, index));
-            shard.connections.acceptors.borrow_mut().push(task);
-            Ok(address)
-        };
-        let address = listen(listener.address())?;
-        if ipv6_alone && let Some(ipv4) = ipv4_beside(address) {
-            listen(ipv4)?;
-        }
-        bound.push(address);
-    }
-    Ok(bound)
+    let listen = |address: SocketAddr| {
+        let failed =
+            |source| ListenError { name: listener.name.clone(), address: address.to_string(), source };
+        shard.io.driver().listen(address, options).map_err(failed)
+    };
+    let (id, bound) = listen(listener.address())?;
+    let ipv6_only = || std::fs::read("/proc/sys/net/ipv6/bindv6only").is_ok_and(|set| set.starts_with(b"1"));
+    let Some(ipv4) = ipv4_beside(bound).filter(|_| ipv6_only()) else { return Ok((vec![id], bound)) };
+    let (beside, _) = listen(ipv4).inspect_err(|_| shard.io.driver().close_listener(id))?;
+    Ok((vec![id, beside], bound))
 }
 
 /// Every interface is every one of IPv4 too, as in Java; where the system keeps the two apart, IPv4 needs a socket of
@@ -61,14 +162,15 @@ fn ipv4_beside(bound: SocketAddr) -> Option<SocketAddr> {
     everywhere.then(|| SocketAddr::from((Ipv4Addr::UNSPECIFIED, bound.port())))
 }
 
-async fn accept(shard: Rc<ServerShard>, listener: ListenerId, index: usize) {
+async fn accept(shard: Rc<ServerShard>, id: ListenerId, listener: Arc<ActiveListener>, gate: Rc<Gate>) {
     let mut failing = false;
     loop {
-        wait_for_room(&shard, index).await;
-        match shard.io.accept(listener).await {
+        match shard.io.accept(id).await {
             Ok((socket, peer)) => {
                 failing = false;
-                hand_over(&shard, socket, peer, index);
+                // Not before the accept: other listeners and new limits may take the room while that is pending.
+                wait_for_room(&shard, &gate).await;
+                hand_over(&shard, socket, peer, &listener, &gate);
             }
             Err(error) => {
                 // Said once: with too many open files every attempt fails until a connection closes.
@@ -81,23 +183,40 @@ async fn accept(shard: Rc<ServerShard>, listener: ListenerId, index: usize) {
     }
 }
 
-/// Waits while the server has as many connections as it may, or gets them faster than it may.
-async fn wait_for_room(shard: &ServerShard, listener: usize) {
+/// Waits while the listener or the broker has as many connections as it may, or gets them faster than it may.
+async fn wait_for_room(shard: &ServerShard, gate: &Gate) {
     let admission = &shard.connections.admission;
-    let limit_reached = || admission.limit_reached(&shard.metadata.image().config);
-    if let Some(limit) = limit_reached() {
-        tracing::warn!(open = admission.open(), "{limit} is reached: not accepting");
-        while limit_reached().is_some() {
-            shard.io.sleep(ACCEPT_PAUSE).await;
+    let mut is_logged = false;
+    loop {
+        let config = Arc::clone(&shard.metadata.image().config);
+        let Some(limit) = admission.limit_reached(&config, gate) else {
+            match admission.throttle(&config, gate, shard.io.now()) {
+                Some(pause) => shard.io.sleep(pause).await,
+                None => return,
+            }
+            continue;
+        };
+        let name = &gate.name;
+        if !std::mem::replace(&mut is_logged, true)
+            && COMPLAINTS.due(format!("{limit} {name}"), shard.io.now()).is_some()
+        {
+            tracing::warn!(open = admission.open(), "{limit} is reached: not accepting on listener {name}");
         }
-    }
-    let throttle = || admission.throttle(&shard.metadata.image().config, listener, shard.io.now());
-    while let Some(pause) = throttle() {
-        shard.io.sleep(pause).await;
+        shard.io.sleep(ACCEPT_PAUSE).await;
     }
 }
 
-fn hand_over(shard: &Rc<ServerShard>, socket: Socket, peer: SocketAddr, listener: usize) {
+fn hand_over(
+    shard: &Rc<ServerShard>,
+    socket: Socket,
+    peer: SocketAddr,
+    listener: &Arc<ActiveListener>,
+    gate: &Gate,
+) {
+    if listener.is_suspended() {
+        let why = format_args!("the stored settings of listener {} cannot be applied", listener.name);
+        return log_refusal(shard, "suspended listener", peer, &why);
+    }
     if let Some(rest) = rest(shard, peer.ip()) {
         tracing::debug!(%peer, ms = rest.as_millis(), "connection refused: its address opens more than its quota");
         if let Some(held) = shard.connections.admission.hold() {
@@ -110,18 +229,18 @@ fn hand_over(shard: &Rc<ServerShard>, socket: Socket, peer: SocketAddr, listener
         }
         return;
     }
-    let (target, ticket) = match shard.connections.admission.admit(&shard.metadata.image().config, peer.ip())
-    {
+    let (admission, image) = (&shard.connections.admission, shard.metadata.image());
+    let (target, ticket) = match admission.admit(&image.config, gate, peer.ip()) {
         Ok(admitted) => admitted,
-        Err(refused) => {
-            tracing::info!(%peer, "connection refused: {refused}");
-            return;
-        }
+        Err(refused) => return log_refusal(shard, "max.connections.per.ip", peer, &refused),
     };
+    if admission.excess(&image.config) > 0 {
+        shard.connections.limits_changed();
+    }
     let arrival = Arrival {
         socket: socket.into_id(),
         peer,
-        listener,
+        listener: Arc::clone(listener),
         connection_id: shard.next_connection_id(),
         ticket,
         luggage: None,
@@ -130,6 +249,17 @@ fn hand_over(shard: &Rc<ServerShard>, socket: Socket, peer: SocketAddr, listener
         return adopt(shard, arrival);
     }
     relocation::hand_over(shard, target, arrival);
+}
+
+/// One line a minute per `kind`: refused clients retry at once.
+fn log_refusal(shard: &ServerShard, kind: &str, peer: SocketAddr, why: &dyn std::fmt::Display) {
+    match COMPLAINTS.due(kind.to_owned(), shard.io.now()) {
+        Some(0) => tracing::info!(%peer, "connection refused: {why}"),
+        Some(more) => {
+            tracing::info!(%peer, "connection refused: {why} ({more} more since the last such line)")
+        }
+        None => tracing::debug!(%peer, "connection refused: {why}"),
+    }
 }
 
 /// How long an address has to rest that opens connections faster than its quota lets it.

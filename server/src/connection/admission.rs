@@ -1,5 +1,5 @@
 //! Which connections are accepted: `max.connections`, `max.connections.per.ip` and its overrides,
-//! `max.connection.creation.rate`, and the quotas of addresses (KIP-612).
+//! `max.connection.creation.rate`, the limits of single listeners (KIP-402), and the quotas of addresses (KIP-612).
 //!
 //! Kept by the acceptors of shard 0. Connections live on other shards, so what they give back when they end
 //! is atomic: a [`Ticket`] travels with the connection and counts it out on whichever thread it ends.
@@ -26,12 +26,30 @@ pub struct Admission {
     /// Connections that leave file descriptors for the files.
     sockets_max: usize,
     second: Second,
-    /// By listener.
-    seconds: Vec<Second>,
     /// What addresses with a quota have opened lately.
     rates: RefCell<HashMap<IpAddr, Rate>>,
     /// Connections that are held until their address has rested.
     held: Rc<Cell<usize>>,
+}
+
+/// The counts of one listener.
+pub struct Gate {
+    pub name: String,
+    /// It is the inter-broker listener among several: only its own limits keep its connections waiting.
+    pub is_protected: Cell<bool>,
+    open: Arc<AtomicUsize>,
+    second: Second,
+}
+
+impl Gate {
+    pub fn new(name: &str) -> Gate {
+        Gate {
+            name: name.to_owned(),
+            is_protected: Cell::new(false),
+            open: Arc::default(),
+            second: Second::default(),
+        }
+    }
 }
 
 /// When a second began, and the connections that were accepted in it.
@@ -59,6 +77,7 @@ pub struct Ticket {
     by_shard: Arc<[AtomicUsize]>,
     shard: usize,
     ip: Arc<AtomicUsize>,
+    listener: Arc<AtomicUsize>,
 }
 
 impl Ticket {
@@ -79,13 +98,12 @@ pub struct TooMany {
 }
 
 impl Admission {
-    pub fn new(shards: u16, listeners: usize, sockets_max: usize) -> Admission {
+    pub fn new(shards: u16, sockets_max: usize) -> Admission {
         Admission {
             by_shard: (0..shards).map(|_| AtomicUsize::default()).collect(),
             by_ip: RefCell::default(),
             sockets_max,
             second: Second::default(),
-            seconds: (0..listeners).map(|_| Second::default()).collect(),
             rates: RefCell::default(),
             held: Rc::default(),
         }
@@ -97,25 +115,36 @@ impl Admission {
     }
 
     /// What the next connection has to wait for: Kafka leaves it in the listener's backlog.
-    pub fn limit_reached(&self, config: &BrokerConfig) -> Option<&'static str> {
-        let open = self.open();
-        if open >= config.connections_max {
+    pub fn limit_reached(&self, config: &BrokerConfig, gate: &Gate) -> Option<&'static str> {
+        let (open, is_protected) = (self.open(), gate.is_protected.get());
+        if open >= config.connections_max && !is_protected {
             Some("max.connections")
-        } else if open >= self.sockets_max {
+        } else if gate.open.load(Ordering::Relaxed) >= config.connections_max_of(&gate.name) {
+            Some("the listener's max.connections")
+        } else if open >= self.sockets_max.saturating_add(is_protected.into()) {
+            // A protected listener gets one more, for which another connection is closed.
             Some("the process's limit on open files (ulimit -n)")
         } else {
             None
         }
     }
 
+    /// Connections above the broker's limit.
+    pub fn excess(&self, config: &BrokerConfig) -> usize {
+        self.open().saturating_sub(config.connections_max.min(self.sockets_max))
+    }
+
     /// How long the next connection of a listener has to wait for `max.connection.creation.rate`, the broker's or its own, and
     /// counts it if not at all.
-    pub fn throttle(&self, config: &BrokerConfig, listener: usize, now: Monotonic) -> Option<Duration> {
-        let own_max = config.listeners[listener].connection_rate_max;
-        let both = [(&self.second, config.connection_rate_max), (&self.seconds[listener], own_max)];
-        let wait = both.iter().filter_map(|(second, rate_max)| second.wait(*rate_max, now)).max();
+    pub fn throttle(&self, config: &BrokerConfig, gate: &Gate, now: Monotonic) -> Option<Duration> {
+        let both = [
+            (&gate.second, config.connection_rate_max_of(&gate.name)),
+            (&self.second, config.connection_rate_max),
+        ];
+        let rates = if gate.is_protected.get() { &both[..1] } else { &both };
+        let wait = rates.iter().filter_map(|(second, rate_max)| second.wait(*rate_max, now)).max();
         if wait.is_none() {
-            both.iter().for_each(|(second, _)| second.count(now));
+            rates.iter().for_each(|(second, _)| second.count(now));
         }
         wait
     }
@@ -151,7 +180,12 @@ impl Admission {
     ///
     /// # Errors
     /// [`TooMany`] if the address is at its limit: Kafka closes the connection.
-    pub fn admit(&self, config: &BrokerConfig, ip: IpAddr) -> Result<(ShardId, Ticket), TooMany> {
+    pub fn admit(
+        &self,
+        config: &BrokerConfig,
+        gate: &Gate,
+        ip: IpAddr,
+    ) -> Result<(ShardId, Ticket), TooMany> {
         let ip = ip.to_canonical();
         let limit =
             config.connections_per_ip_overrides.get(&ip).copied().unwrap_or(config.connections_per_ip_max);
@@ -161,7 +195,13 @@ impl Admission {
         }
         let load = |shard: &usize| self.by_shard[*shard].load(Ordering::Relaxed);
         let shard = (0..self.by_shard.len()).min_by_key(load).unwrap_or(0);
-        let ticket = Ticket { by_shard: Arc::clone(&self.by_shard), shard, ip: count };
+        let ticket = Ticket {
+            by_shard: Arc::clone(&self.by_shard),
+            shard,
+            ip: count,
+            listener: Arc::clone(&gate.open),
+        };
+        ticket.listener.fetch_add(1, Ordering::Relaxed);
         self.by_shard[shard].fetch_add(1, Ordering::Relaxed);
         ticket.ip.fetch_add(1, Ordering::Relaxed);
         Ok((ShardId(u16::try_from(shard).unwrap_or(0)), ticket))
@@ -189,6 +229,7 @@ impl Drop for Ticket {
     fn drop(&mut self) {
         self.by_shard[self.shard].fetch_sub(1, Ordering::Relaxed);
         self.ip.fetch_sub(1, Ordering::Relaxed);
+        self.listener.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -208,25 +249,27 @@ mod tests {
 
     #[test]
     fn connections_go_to_the_least_loaded_shard_and_come_back() {
-        let (admission, limits) = (Admission::new(3, 1, 100), limits(100, 100));
+        let (admission, limits) = (Admission::new(3, 100), limits(100, 100));
         let ip = "10.0.0.1".parse().unwrap();
-        let mut tickets: Vec<_> = (0..6).map(|_| admission.admit(&limits, ip).unwrap()).collect();
+        let mut tickets: Vec<_> =
+            (0..6).map(|_| admission.admit(&limits, &Gate::new("A"), ip).unwrap()).collect();
         let shards: Vec<u16> = tickets.iter().map(|(shard, _)| shard.0).collect();
         assert_eq!(shards, [0, 1, 2, 0, 1, 2]);
         drop(tickets.remove(4));
-        assert_eq!(admission.admit(&limits, ip).unwrap().0, ShardId(1));
+        assert_eq!(admission.admit(&limits, &Gate::new("A"), ip).unwrap().0, ShardId(1));
         drop(tickets);
         assert_eq!(admission.open(), 0);
     }
 
     #[test]
     fn a_connection_that_moves_counts_where_it_goes() {
-        let (admission, limits) = (Admission::new(2, 1, 100), limits(100, 100));
+        let (admission, limits) = (Admission::new(2, 100), limits(100, 100));
         let ip = "10.0.0.1".parse().unwrap();
-        let mut tickets: Vec<_> = (0..2).map(|_| admission.admit(&limits, ip).unwrap()).collect();
+        let mut tickets: Vec<_> =
+            (0..2).map(|_| admission.admit(&limits, &Gate::new("A"), ip).unwrap()).collect();
         tickets[0].1.move_to(ShardId(1));
-        tickets.push(admission.admit(&limits, ip).unwrap());
-        tickets.push(admission.admit(&limits, ip).unwrap());
+        tickets.push(admission.admit(&limits, &Gate::new("A"), ip).unwrap());
+        tickets.push(admission.admit(&limits, &Gate::new("A"), ip).unwrap());
         assert_eq!((tickets[2].0, tickets[3].0), (ShardId(0), ShardId(0)));
         drop(tickets);
         assert_eq!(admission.open(), 0);
@@ -234,36 +277,87 @@ mod tests {
 
     #[test]
     fn limits_per_address_and_in_all() {
-        let (admission, limits) = (Admission::new(1, 1, 100), limits(3, 2));
+        let (admission, limits) = (Admission::new(1, 100), limits(3, 2));
         let (one, nine): (IpAddr, IpAddr) = ("10.0.0.1".parse().unwrap(), "10.0.0.9".parse().unwrap());
-        let held = [admission.admit(&limits, one).unwrap(), admission.admit(&limits, one).unwrap()];
-        assert!(admission.admit(&limits, one).is_err() && admission.limit_reached(&limits).is_none());
+        let held = [
+            admission.admit(&limits, &Gate::new("A"), one).unwrap(),
+            admission.admit(&limits, &Gate::new("A"), one).unwrap(),
+        ];
+        assert!(
+            admission.admit(&limits, &Gate::new("A"), one).is_err()
+                && admission.limit_reached(&limits, &Gate::new("A")).is_none()
+        );
         let mapped: IpAddr = "::ffff:10.0.0.1".parse().unwrap();
         assert!(
-            admission.admit(&limits, mapped).is_err(),
+            admission.admit(&limits, &Gate::new("A"), mapped).is_err(),
             "an IPv4 address through an IPv6 listener is the same one"
         );
-        let last = admission.admit(&limits, nine).unwrap();
-        assert!(admission.admit(&limits, nine).is_err() && admission.limit_reached(&limits).is_some());
+        let last = admission.admit(&limits, &Gate::new("A"), nine).unwrap();
+        assert!(
+            admission.admit(&limits, &Gate::new("A"), nine).is_err()
+                && admission.limit_reached(&limits, &Gate::new("A")).is_some()
+        );
         drop((held, last));
-        assert!(admission.admit(&limits, one).is_ok());
+        assert!(admission.admit(&limits, &Gate::new("A"), one).is_ok());
     }
 
     #[test]
     fn the_creation_rate_is_per_second() {
-        let (admission, mut limits) = (Admission::new(1, 1, 100), limits(100, 100));
-        let at = |ms: u64| Monotonic(10_000_000_000 + ms * 1_000_000);
-        assert_eq!(admission.throttle(&limits, 0, at(0)), None);
-        assert_eq!(admission.throttle(&limits, 0, at(100)), None);
-        assert_eq!(admission.throttle(&limits, 0, at(400)), Some(Duration::from_millis(600)));
-        assert_eq!(admission.throttle(&limits, 0, at(1000)), None);
-        limits.listeners[0].connection_rate_max = 1;
-        assert_eq!(admission.throttle(&limits, 0, at(1500)), Some(Duration::from_millis(500)));
+        let (admission, gate) = (Admission::new(1, 100), Gate::new("A"));
+        let throttle = |limits: &BrokerConfig, ms: u64| {
+            admission.throttle(limits, &gate, Monotonic(10_000_000_000 + ms * 1_000_000))
+        };
+        let limits = limits(100, 100);
+        assert_eq!(
+            [0, 100, 400, 1000].map(|ms| throttle(&limits, ms)),
+            [None, None, Some(Duration::from_millis(600)), None]
+        );
+        let own = of_file(&[("listener.name.a.max.connection.creation.rate", "1")]);
+        assert_eq!(throttle(&own, 1500), Some(Duration::from_millis(500)));
+    }
+
+    fn of_file(settings: &[(&str, &str)]) -> BrokerConfig {
+        crate::config::resolve(settings.iter().copied().collect(), 1).unwrap().0
+    }
+
+    #[test]
+    fn a_listeners_own_limit_holds_no_other_back() {
+        let (admission, limits) =
+            (Admission::new(1, 100), of_file(&[("listener.name.a.max.connections", "1")]));
+        let (a, b) = (Gate::new("A"), Gate::new("B"));
+        let ticket = admission.admit(&limits, &a, "10.0.0.1".parse().unwrap()).unwrap();
+        assert!(
+            admission.limit_reached(&limits, &a).is_some() && admission.limit_reached(&limits, &b).is_none()
+        );
+        drop(ticket);
+        assert_eq!(admission.limit_reached(&limits, &a), None);
+    }
+
+    #[test]
+    fn the_inter_broker_listener_is_exempt_from_what_clients_have_used() {
+        let (limits, ip, now) = (limits(2, 100), "10.0.0.1".parse().unwrap(), Monotonic(10_000_000_000));
+        let (admission, clients, brokers) = (Admission::new(1, 100), Gate::new("A"), Gate::new("B"));
+        brokers.is_protected.set(true);
+        let is_open = |gate| {
+            [
+                admission.limit_reached(&limits, gate).is_none(),
+                admission.throttle(&limits, gate, now).is_none(),
+            ]
+        };
+        let mut tickets = Vec::new();
+        for gate in [&clients, &brokers] {
+            for _ in 0..2 {
+                assert_eq!(is_open(gate), [true; 2]);
+                tickets.push(admission.admit(&limits, gate, ip).unwrap());
+            }
+            assert_eq!(is_open(gate), [false; 2]);
+        }
+        assert_eq!(admission.excess(&limits), 2);
     }
 
     #[test]
     fn an_address_above_its_quota_rests_and_the_others_do_not() {
-        let (admission, windows) = (Admission::new(1, 1, 100), Windows { samples: 11, size_ms: 1000 });
+        let (admission, windows) = (Admission::new(1, 100), Windows { samples: 11, size_ms: 1000 });
         let (one, other): (IpAddr, IpAddr) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
         let rest = |ip, seconds: u64| admission.rest(windows, 2.0, ip, Monotonic(seconds * 1_000_000_000));
         assert!((0..20).all(|_| rest(one, 0).is_none()), "those of ten seconds may come at once");
@@ -278,11 +372,11 @@ mod tests {
 
     #[test]
     fn connections_leave_descriptors_for_files() {
-        let (admission, limits) = (Admission::new(1, 1, 2), limits(3, 3));
+        let (admission, limits) = (Admission::new(1, 2), limits(3, 3));
         let ip = "10.0.0.1".parse().unwrap();
-        let _one = admission.admit(&limits, ip).unwrap();
-        assert_eq!(admission.limit_reached(&limits), None);
-        let _other = admission.admit(&limits, ip).unwrap();
-        assert!(admission.limit_reached(&limits).unwrap().contains("ulimit"));
+        let _one = admission.admit(&limits, &Gate::new("A"), ip).unwrap();
+        assert_eq!(admission.limit_reached(&limits, &Gate::new("A")), None);
+        let _other = admission.admit(&limits, &Gate::new("A"), ip).unwrap();
+        assert!(admission.limit_reached(&limits, &Gate::new("A")).unwrap().contains("ulimit"));
     }
 }

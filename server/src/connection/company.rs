@@ -80,7 +80,8 @@ mod tests {
                 let spec = TopicSpec { configs, ..TopicSpec::with_defaults(durability.to_owned()) };
                 create_topics(&shard, vec![spec], false).await.remove(0).unwrap();
             }
-            super::super::listen(&shard).unwrap()[0]
+            crate::listener::start(&shard, Default::default()).await.unwrap();
+            super::super::bound_addresses(&shard)[0]
         });
         let client = world.connect(address).unwrap();
         // First appends make journals.

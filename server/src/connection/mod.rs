@@ -11,6 +11,7 @@ mod admission;
 mod budget;
 mod company;
 mod complaint;
+mod eviction;
 mod inbox;
 mod pipeline;
 mod relocation;
@@ -21,16 +22,19 @@ mod unsent;
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use slab::Slab;
-use thalweg_engine::io::{ListenerId, SocketId};
-use thalweg_engine::reactor::sync::{Latch, Semaphore, WaitGroup};
+use thalweg_engine::io::SocketId;
+use thalweg_engine::reactor::sync::{Latch, Notify, Semaphore, WaitGroup};
 use thalweg_engine::reactor::{Socket, Task};
 
-pub use acceptor::{ListenError, listen};
+use acceptor::Acceptor;
+pub use acceptor::{ListenError, bound_addresses, listen, probe};
 use admission::{Admission, Ticket};
 use budget::RequestBudget;
 pub(crate) use complaint::Complaints;
+pub use eviction::{close_excess, close_removed};
 pub use relocation::Trips;
 use relocation::{Luggage, Mail};
 use serve::{End, Outcome};
@@ -40,6 +44,7 @@ pub use unsent::Reservation;
 use crate::api::Client;
 use crate::bounds::{DRAIN_MAX, FAREWELL_MAX, SHARD_REQUEST_BYTES};
 use crate::config::BrokerConfig;
+use crate::listener::ActiveListener;
 use crate::quota::Allowance;
 use crate::security::{Encryption, Transport};
 use crate::shard::ServerShard;
@@ -60,16 +65,22 @@ pub struct Connections {
     closing: Latch,
     open: WaitGroup,
     encrypted: [(Encryption, WaitGroup); 2],
-    tasks: RefCell<Slab<Task<()>>>,
-    listeners: RefCell<Vec<ListenerId>>,
-    acceptors: RefCell<Vec<Task<()>>>,
+    served: RefCell<Slab<Served>>,
+    acceptors: RefCell<Vec<Acceptor>>,
+    limits_changed: Notify,
+}
+
+/// A connection of this shard. Dropping it closes the connection.
+struct Served {
+    client: Rc<Client>,
+    task: Task<()>,
 }
 
 /// A connection on its way to its shard: from the acceptor, or from another where it was served until now.
 struct Arrival {
     socket: SocketId,
     peer: SocketAddr,
-    listener: usize,
+    listener: Arc<ActiveListener>,
     connection_id: u64,
     ticket: Ticket,
     luggage: Option<Box<Luggage>>,
@@ -84,14 +95,14 @@ impl Connections {
             budget: RequestBudget::new(budget_bytes),
             reply_memory: Rc::default(),
             moving: Semaphore::new(1),
-            admission: Admission::new(shards, config.listeners.len(), sockets_max),
+            admission: Admission::new(shards, sockets_max),
             holds_clients: Cell::new(false),
             admitted: Latch::new(),
             closing: Latch::new(),
             open: WaitGroup::new(),
             encrypted: Encryption::ALL.map(|by| (by, WaitGroup::new())),
-            tasks: RefCell::default(),
-            listeners: RefCell::default(),
+            served: RefCell::default(),
+            limits_changed: Notify::new(),
             acceptors: RefCell::default(),
         }
     }
@@ -139,22 +150,21 @@ impl Connections {
         &self.moving
     }
 
-    fn closing(&self) -> Latch {
-        self.closing.clone()
+    /// Tells that the broker may have more connections than `max.connections`. On shard 0.
+    pub fn limits_changed(&self) {
+        self.limits_changed.notify_all();
     }
 
     /// Stops accepting (on shard 0), lets running requests end and replies leave for at most
     /// [`DRAIN_MAX`], then closes this shard's connections.
     pub async fn shutdown(&self, shard: &ServerShard) {
-        self.acceptors.borrow_mut().clear();
-        for listener in self.listeners.borrow_mut().drain(..) {
-            shard.io.driver().close_listener(listener);
-        }
+        self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(shard));
         self.closing.set();
+        self.served.borrow().iter().for_each(|(_, served)| served.client.gone.set());
         if shard.io.timeout(DRAIN_MAX, self.open.wait()).await.is_err() {
             tracing::info!(connections = self.open(), "closing connections that did not take their replies");
         }
-        let left = std::mem::take(&mut *self.tasks.borrow_mut());
+        let left = std::mem::take(&mut *self.served.borrow_mut());
         drop(left);
     }
 }
@@ -163,29 +173,31 @@ impl Connections {
 fn adopt(shard: &Rc<ServerShard>, arrival: Arrival) {
     let Arrival { socket, peer, listener, connection_id, ticket, luggage } = arrival;
     let socket = shard.io.adopt(socket);
-    if shard.connections.closing.is_set() {
+    if shard.connections.closing.is_set() || listener.is_removed() {
         return;
     }
-    let luggage = luggage.unwrap_or_else(|| Box::new(Luggage::new(&shard.config, listener)));
+    let luggage = luggage.unwrap_or_else(|| Box::new(Luggage::new(&shard.config, &listener)));
     let (session, mail) = luggage.unpack(shard);
     let (allowance, trips, gone) = (Allowance::default(), Trips::default(), Latch::new());
-    let client = Rc::new(Client { connection_id, peer, listener, session, allowance, trips, gone });
-    let mut tasks = shard.connections.tasks.borrow_mut();
-    let entry = tasks.vacant_entry();
+    let last_received = Cell::new(shard.io.recent());
+    let client =
+        Rc::new(Client { connection_id, peer, listener, last_received, session, allowance, trips, gone });
+    let mut served = shard.connections.served.borrow_mut();
+    let (entry, served_client) = (served.vacant_entry(), Rc::clone(&client));
     let (key, shard_here, member) = (entry.key(), Rc::clone(shard), shard.connections.open.enter());
     let task = shard.io.spawn("connection", async move {
         let _member = member;
         look_after(&shard_here, socket, client, mail, ticket).await;
-        if let Some(task) = shard_here.connections.tasks.borrow_mut().try_remove(key) {
-            task.detach();
+        if let Some(served) = shard_here.connections.served.borrow_mut().try_remove(key) {
+            served.task.detach();
         }
     });
-    entry.insert(task);
+    entry.insert(Served { client: served_client, task });
 }
 
 /// Serves a connection until it ends, or sends it on to the shard where it goes on.
 async fn look_after(shard: &Rc<ServerShard>, socket: Socket, client: Rc<Client>, mail: Mail, ticket: Ticket) {
-    let transport = match Transport::open(shard, socket, client.listener).await {
+    let transport = match Transport::open(shard, socket, &client.listener).await {
         Ok(transport) => transport,
         Err(why) => return log_end(shard, &End::Handshake(why), &client),
     };

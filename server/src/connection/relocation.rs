@@ -9,6 +9,7 @@
 
 use std::cell::Cell;
 use std::rc::Rc;
+use std::sync::Arc;
 
 use thalweg_engine::id::ShardId;
 use thalweg_engine::reactor::Socket;
@@ -20,6 +21,7 @@ use crate::api::Client;
 use crate::api::k01_fetch::OpenSession;
 use crate::bounds::{TRIP_BYTES_MAX, TRIPS_BEFORE_MOVE};
 use crate::config::BrokerConfig;
+use crate::listener::ActiveListener;
 use crate::security::{Proved, Session};
 use crate::shard::ServerShard;
 
@@ -73,9 +75,9 @@ pub struct Luggage {
 
 impl Luggage {
     /// Of a connection that was just accepted.
-    pub fn new(config: &BrokerConfig, listener: usize) -> Luggage {
+    pub fn new(config: &BrokerConfig, listener: &ActiveListener) -> Luggage {
         let inbox = Inbox::new(config.request_bytes_max);
-        let proved = Session::new(config.listeners[listener].protocol.has_sasl()).hand_over();
+        let proved = Session::new(listener.protocol.has_sasl()).hand_over();
         Luggage { mail: Mail { inbox, client_id: String::new() }, proved, fetch_session: None }
     }
 
@@ -102,7 +104,11 @@ pub fn depart(
     let fetch_session = shard.fetch_sessions.give_up(client.trips.fetch_session.get());
     let luggage = Some(Box::new(Luggage { mail, proved: client.session.hand_over(), fetch_session }));
     let socket = socket.into_id();
-    hand_over(shard, to, Arrival { socket, peer, listener: client.listener, connection_id, ticket, luggage });
+    hand_over(
+        shard,
+        to,
+        Arrival { socket, peer, listener: Arc::clone(&client.listener), connection_id, ticket, luggage },
+    );
 }
 
 /// Has another shard take over a connection.

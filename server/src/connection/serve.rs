@@ -42,7 +42,7 @@ pub enum End {
     Closed,
     #[error("the client closed it in the middle of a request")]
     ClosedInside,
-    #[error("the server is shutting down")]
+    #[error("the server is shutting down, or its listener was removed")]
     Shutdown,
     #[error("nothing came or went for {} ms (connections.max.idle.ms)", .0.as_millis())]
     Idle(Duration),
@@ -152,7 +152,7 @@ struct Connection {
 /// with acks=0 sends and closes.
 pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client>, mail: Mail) -> Outcome {
     let mut connection = Connection::new(shard, client, mail);
-    let closing = connection.shard.connections.closing();
+    let closing = connection.client.gone.clone();
     let mut closing = pin!(closing.wait());
     let mut receiving = pin!(None);
     let mut sending = pin!(None);
@@ -375,6 +375,7 @@ impl Connection {
             Ok(bytes) => {
                 self.shard.metrics.counters.received_bytes.add(bytes as u64);
                 self.active = self.shard.io.recent();
+                self.client.last_received.set(self.active);
             }
         }
         if let Err(error) = cut {

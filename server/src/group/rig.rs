@@ -99,8 +99,8 @@ impl Rig {
         let broker = BrokerInfo { id: 1, cluster_id: "c".to_owned(), rack: None };
         let metadata = Arc::new(Metadata::new(MetadataImage::new(broker, Arc::clone(&config))));
         let (metrics, meters) = (Arc::default(), Arc::default());
-        let ways = (Arc::default(), Arc::new(Connector::plain("PLAINTEXT")));
-        let shard = Rc::new(ServerShard::new(context, config, metadata, None, ways, metrics, meters));
+        let connector = Arc::new(Connector::plain("PLAINTEXT"));
+        let shard = Rc::new(ServerShard::new(context, config, metadata, None, connector, metrics, meters));
         let end = MeshEnd::wire(1).remove(0);
         shard.attach(end.attach(runner.io(0), Rc::clone(&shard)));
         let rig = Rig { runner, shard };

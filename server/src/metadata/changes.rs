@@ -19,6 +19,7 @@ use thalweg_engine::reactor::sync::{SenderGone, oneshot};
 use uuid::Uuid;
 
 use super::alteration::{Alteration, AlterationError};
+use super::broker::Endpoint;
 use super::controller::{ChangeError, Controller, DeletionError, Shards, TopicRef};
 use super::creation::{Creation, CreationError, TopicSpec};
 use super::expansion::{Expansion, ExpansionError};
@@ -101,7 +102,8 @@ pub async fn create_partitions(
 }
 
 /// Alters configurations, or checks whether they could be (`validate_only`). What is answered
-/// is in force on every shard.
+/// is in force on every shard. Values are stored as they are: a client's request goes through
+/// [`crate::listener::alter_configs`], which encodes passwords.
 pub async fn alter_configs(
     shard: &ServerShard,
     alterations: Vec<Alteration>,
@@ -114,12 +116,22 @@ pub async fn alter_configs(
         let altered = shard.mesh().call(CONTROLLER_SHARD, altering).await;
         return altered.unwrap_or_else(|ShardGone| vec![Err(ChangeError::Closing.into()); count]);
     }
-    let change =
-        on_controller(
-            shard,
-            move |controller| async move { controller.alter(alterations, validate_only).await },
-        );
+    let change = on_controller(shard, move |controller| async move {
+        let answers = controller.alter(alterations, validate_only).await;
+        controller.shards.shard.listeners.stored_settings_changed();
+        answers
+    });
     change.await.unwrap_or_else(|error| vec![Err(error.into()); count])
+}
+
+/// Replaces the addresses that clients are told for this broker while it runs. On [`CONTROLLER_SHARD`].
+pub async fn advertise(shard: &ServerShard, endpoints: Vec<(String, Endpoint)>) {
+    // A change that is being made would publish its image without them.
+    let _turn = match shard.controller.0.get() {
+        Some(controller) => Some(controller.turn.acquire(1).await),
+        None => None,
+    };
+    shard.metadata.advertise(endpoints);
 }
 
 /// Sets what is kept of users, or removes it: user, name, value. When it returns, it is in force.
@@ -211,6 +223,9 @@ pub(super) async fn finish_creations(shard: Rc<ServerShard>) {
 
 /// Brings into force on all shards what is configured otherwise since a change that came from elsewhere.
 pub async fn bring_into_force(shard: &Rc<ServerShard>, change: &Change) {
+    if change.is_broker_configured {
+        shard.listeners.stored_settings_changed();
+    }
     let image = shard.metadata.snapshot();
     let topics = change.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned()).collect();
     MeshShards::new(shard).reconfigure(topics, image.config.cleaner.clone()).await;

@@ -23,7 +23,7 @@ use super::broker::Broker;
 use super::image::{MetadataImage, Topic};
 use super::partition::Partition;
 use super::remains::gone_topic;
-use crate::config::{BrokerConfig, DynamicConfig};
+use crate::config::DynamicConfig;
 
 /// A record that does not follow from those before it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -350,7 +350,7 @@ impl Fold {
             return None;
         }
         let config = &self.image.config;
-        Some(self.dynamic.get_or_insert_with(|| stored(config)).scope(is_cluster))
+        Some(self.dynamic.get_or_insert_with(|| config.stored()).scope(is_cluster))
     }
 
     /// The topic `id`, to be changed.
@@ -389,14 +389,6 @@ impl Fold {
             self.stale = self.image.topics().map(|topic| topic.id).collect();
         }
     }
-}
-
-/// All that is set over the file, whether it has an effect or not.
-pub(super) fn stored(config: &BrokerConfig) -> DynamicConfig {
-    let mut stored = config.dynamic.clone();
-    stored.broker.extend(config.unusable.broker.clone());
-    stored.cluster.extend(config.unusable.cluster.clone());
-    stored
 }
 
 #[cfg(test)]

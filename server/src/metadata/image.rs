@@ -10,7 +10,6 @@ use thalweg_engine::id::PartitionId;
 use uuid::Uuid;
 
 use super::broker::{Broker, BrokerInfo, Endpoint};
-use super::fold;
 use super::partition::{Partition, Placements};
 use super::quotas::Quotas;
 use super::remains::Remains;
@@ -134,7 +133,7 @@ impl MetadataImage {
 
     /// What is set over the file for this broker, or with an empty `id` for all; nothing is known of others.
     pub fn stored_settings(&self, id: &str) -> BTreeMap<String, String> {
-        let stored = fold::stored(&self.config);
+        let stored = self.config.stored();
         match id {
             "" => stored.cluster,
             id if id == self.broker.id.to_string() => stored.broker,
@@ -184,14 +183,19 @@ impl MetadataImage {
 
     /// Where a client that came in on `listener` of this broker finds broker `id`: at the address of its
     /// listener of the same name. None if it is not live, or has no such listener.
+    pub fn endpoint_on(&self, id: i32, listener: &str) -> Option<&Endpoint> {
+        self.live_broker(id)?.endpoints.get(listener)
+    }
+
+    /// The same for a listener of the file, by its index: the inter-broker listener, whose name never changes.
     pub fn endpoint(&self, id: i32, listener: usize) -> Option<&Endpoint> {
-        self.live_broker(id)?.endpoints.get(&self.file.listeners.get(listener)?.name)
+        self.endpoint_on(id, &self.file.listeners.get(listener)?.name)
     }
 
     /// The live brokers that a client that came in on `listener` can find, and where.
-    pub fn nodes(&self, listener: usize) -> impl Iterator<Item = (&Broker, &Endpoint)> {
+    pub fn nodes(&self, listener: &str) -> impl Iterator<Item = (&Broker, &Endpoint)> {
         let brokers = self.brokers.values();
-        brokers.filter_map(move |broker| Some((&**broker, self.endpoint(broker.id, listener)?)))
+        brokers.filter_map(move |broker| Some((&**broker, self.endpoint_on(broker.id, listener)?)))
     }
 
     /// Replicas of `partition` whose broker is not live, or has lost their log directory.

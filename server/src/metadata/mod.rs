@@ -52,7 +52,7 @@ pub use alteration::{
 pub use broker::{Broker, BrokerInfo, Endpoint};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary};
 pub use changes::{
-    CONTROLLER_SHARD, ControllerSlot, alter_configs, bring_into_force, change_tokens, create_acls,
+    CONTROLLER_SHARD, ControllerSlot, advertise, alter_configs, bring_into_force, change_tokens, create_acls,
     create_partitions, create_topics, delete_acls, delete_topics, next_producer_id, set_quotas, set_users,
 };
 pub use controller::{ChangeError, DeletionError, TopicRef};

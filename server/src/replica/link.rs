@@ -252,7 +252,16 @@ async fn ask(
             let at = link.at.borrow().clone();
             let name = format!("broker-{}-fetcher-{}", shard.metadata.image().broker.id, shard.id.0);
             let patience = shard.config.follower.patience;
-            peer.insert(Peer::connect(&shard.io, &shard.connector, &at, &name, patience).await?)
+            let connected = Peer::connect(&shard.io, &shard.connector, &at, &name, patience).await;
+            // No LeaderAndIsr tells of a leader whose listener was moved while it ran.
+            if connected.is_err()
+                && *link.at.borrow() == at
+                && let Some(now) =
+                    shard.metadata.image().endpoint(link.leader, shard.config.inter_broker_listener)
+            {
+                link.at.replace(now.clone());
+            }
+            peer.insert(connected?)
         }
     };
     let request = question(shard, asked, side);

@@ -6,18 +6,21 @@
 use std::io;
 use std::sync::Arc;
 
+use arc_swap::ArcSwapOption;
 use bytes::BytesMut;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 use thalweg_engine::reactor::Socket;
-use thalweg_security::client::{Cause, Credentials, Login, Refusal, TlsOptions};
+use thalweg_security::client::{Cause, Credentials, Login, Refusal, TlsOptions, TokenSource};
 
 use super::bearer::LoginToken;
 use super::handshake::{self, HandshakeError};
 use super::renewal::Renewed;
 use super::stream::TlsStream;
 use super::{TlsError, Transport};
-use crate::config::{BrokerConfig, ConfigError, TlsSettings, broker_credentials, broker_token_renewal};
+use crate::config::{
+    BrokerConfig, ConfigError, TlsSettings, TokenRenewal, broker_credentials, broker_token_renewal,
+};
 
 /// Why a broker cannot be a client of others.
 #[derive(Debug, thiserror::Error)]
@@ -33,6 +36,12 @@ pub enum ConnectorError {
 /// See the module. One per broker.
 pub struct Connector {
     listener: String,
+    /// None until the stored settings are known.
+    security: ArcSwapOption<ClientSecurity>,
+}
+
+#[derive(Default)]
+struct ClientSecurity {
     tls: Option<Renewed<ClientConfig>>,
     proof: Option<Proof>,
 }
@@ -40,33 +49,58 @@ pub struct Connector {
 /// What this broker shows where the listener asks who it is.
 enum Proof {
     Password(Box<Credentials>),
-    Token(Arc<LoginToken>),
+    Token(Arc<LoginToken>, Box<(TokenSource, TokenRenewal)>),
 }
 
 impl Connector {
-    /// As the inter-broker listener has it.
+    /// As the inter-broker listener has it. The token of `previous` is kept if it has the same settings.
     ///
     /// # Errors
     /// What is missing, with the setting.
-    pub fn new(config: &BrokerConfig) -> Result<Connector, ConnectorError> {
+    pub fn new(config: &BrokerConfig, previous: Option<&Connector>) -> Result<Connector, ConnectorError> {
         let listener = &config.listeners[config.inter_broker_listener];
         let what = "connections to other brokers".to_owned();
         let tls = listener.tls.clone().map(|settings| Renewed::new(what, settings, client_config));
         let tls = tls.transpose()?;
+        let previous = previous.and_then(|connector| connector.security.load_full());
         let proof = match broker_credentials(config)? {
             None => None,
             Some(Credentials { tokens: Some(source), .. }) => {
-                let renewal = broker_token_renewal(config)?;
-                Some(Proof::Token(LoginToken::open(&listener.name, source, renewal)?))
+                let settings = Box::new((source, broker_token_renewal(config)?));
+                let token = match previous.as_ref().and_then(|previous| previous.proof.as_ref()) {
+                    Some(Proof::Token(token, old)) if *old == settings => Arc::clone(token),
+                    _ => LoginToken::open(&listener.name, settings.0.clone(), settings.1)?,
+                };
+                Some(Proof::Token(token, settings))
             }
             Some(credentials) => Some(Proof::Password(Box::new(credentials))),
         };
-        Ok(Connector { listener: listener.name.clone(), tls, proof })
+        let security = ArcSwapOption::from_pointee(ClientSecurity { tls, proof });
+        Ok(Connector { listener: listener.name.clone(), security })
     }
 
     /// For a listener without TLS and SASL.
     pub fn plain(listener: &str) -> Connector {
-        Connector { listener: listener.to_owned(), tls: None, proof: None }
+        Connector {
+            listener: listener.to_owned(),
+            security: ArcSwapOption::from_pointee(ClientSecurity::default()),
+        }
+    }
+
+    /// One that opens no connection before it has [adopted](Self::adopt) settings.
+    pub fn pending(listener: &str) -> Connector {
+        Connector { listener: listener.to_owned(), security: ArcSwapOption::empty() }
+    }
+
+    /// Opens new connections as `other` does.
+    pub fn adopt(&self, other: &Connector) {
+        self.security.store(other.security.load_full());
+    }
+
+    fn security(&self) -> io::Result<Arc<ClientSecurity>> {
+        self.security
+            .load_full()
+            .ok_or_else(|| io::Error::other("this broker's listeners have not started yet"))
     }
 
     /// The name of the listener that brokers have for each other.
@@ -80,10 +114,10 @@ impl Connector {
     /// A [`Refusal`] while there is no token to log in with.
     pub fn begin_login(&self, client_id: &str) -> io::Result<Option<(Login, Vec<u8>)>> {
         let begin = |credentials: &Credentials| Ok(Some(Login::begin(credentials, client_id)));
-        match &self.proof {
+        match &self.security()?.proof {
             None => Ok(None),
             Some(Proof::Password(credentials)) => begin(credentials),
-            Some(Proof::Token(token)) => match token.credentials() {
+            Some(Proof::Token(token, _)) => match token.credentials() {
                 Some(credentials) => begin(&credentials),
                 None => {
                     let message =
@@ -99,19 +133,19 @@ impl Connector {
     /// # Errors
     /// The socket's, or a [`Refusal`].
     pub async fn open(&self, socket: Socket, host: &str) -> io::Result<Transport> {
-        match &self.tls {
+        match &self.security()?.tls {
             None => Ok(Transport::Plain(socket)),
             Some(tls) => shake_hands_as_client(socket, tls.current(), host).await,
         }
     }
 
     /// Takes up files that were written since.
-    pub(super) fn refresh(&self) {
-        self.tls.iter().for_each(Renewed::refresh);
+    pub fn refresh(&self) {
+        self.security.load_full().iter().flat_map(|security| &security.tls).for_each(Renewed::refresh);
     }
 }
 
-fn client_config(settings: &TlsSettings) -> Result<ClientConfig, TlsError> {
+pub(super) fn client_config(settings: &TlsSettings) -> Result<ClientConfig, TlsError> {
     let options = TlsOptions {
         keystore: Some(settings.keystore.clone()),
         truststore: settings.truststore.clone(),

@@ -20,15 +20,17 @@ mod subject;
 mod tls;
 mod traffic_key;
 mod transport;
+mod trial;
 
-pub use bearer::{KeyRing, KeyRingError, KeyRings, Refusal, Vouched, judge as judge_token};
+pub use bearer::{KeyRing, KeyRingError, Refusal, Vouched, judge as judge_token};
 pub use connector::{Connector, ConnectorError, shake_hands_as_client};
 use kernel::KernelStream;
 pub use session::{ANONYMOUS, Judge, Proved, Session, Step};
 use stream::TlsStream;
 pub use thalweg_security::{Denied, scram};
-pub use tls::{Acceptor, Acceptors, TlsError, watch};
+pub use tls::{Acceptor, TlsError};
 pub use transport::{Encryption, Transport};
+pub use trial::TrialClient;
 
 /// Who a client has proved to be.
 pub type User = String;

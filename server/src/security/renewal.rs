@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
+use thalweg_security::keystore;
 
 use super::TlsError;
 use crate::config::{Store, StoreSource, TlsSettings};
@@ -16,6 +17,8 @@ pub(super) struct Renewed<T> {
     pub settings: TlsSettings,
     make: fn(&TlsSettings) -> Result<T, TlsError>,
     current: ArcSwap<T>,
+    /// The keystore's own, as it was then: the file may have been overwritten since.
+    certificate: ArcSwap<Vec<u8>>,
     /// When the files were written that it was made of.
     written: Mutex<Vec<Option<SystemTime>>>,
 }
@@ -30,7 +33,12 @@ impl<T> Renewed<T> {
     ) -> Result<Renewed<T>, TlsError> {
         let written = Mutex::new(written(&settings));
         let made = make(&settings).map_err(|error| TlsError::Config(format!("{what}: {error}")))?;
-        Ok(Renewed { what, settings, make, current: ArcSwap::from_pointee(made), written })
+        let certificate = ArcSwap::new(certificate(&settings));
+        Ok(Renewed { what, settings, make, current: ArcSwap::from_pointee(made), certificate, written })
+    }
+
+    pub fn certificate(&self) -> Arc<Vec<u8>> {
+        self.certificate.load_full()
     }
 
     pub fn current(&self) -> Arc<T> {
@@ -48,6 +56,7 @@ impl<T> Renewed<T> {
         match (self.make)(&self.settings) {
             Ok(made) => {
                 self.current.store(Arc::new(made));
+                self.certificate.store(certificate(&self.settings));
                 tracing::info!("{}: new certificates are in use", self.what);
             }
             Err(error) => tracing::error!(
@@ -56,6 +65,12 @@ impl<T> Renewed<T> {
             ),
         }
     }
+}
+
+/// Empty if it cannot be read.
+fn certificate(settings: &TlsSettings) -> Arc<Vec<u8>> {
+    let identity = keystore::identity(&settings.keystore).ok();
+    Arc::new(identity.and_then(|identity| Some(identity.chain.first()?.to_vec())).unwrap_or_default())
 }
 
 fn written(settings: &TlsSettings) -> Vec<Option<SystemTime>> {

@@ -1,6 +1,5 @@
 //! TLS of a listener: its key, whom it believes, and the handshakes with its clients, a few at a time.
 
-use std::rc::Rc;
 use std::sync::Arc;
 
 use rustls::version::{TLS12, TLS13};
@@ -13,10 +12,8 @@ use thalweg_security::trust::TrustStore;
 use super::handshake::{self, HandshakeError};
 use super::renewal::Renewed;
 use super::{Transport, subject};
-use crate::aside::{Worker, aside};
-use crate::bounds::CERTIFICATES_LOOKED_AT_EVERY;
+use crate::aside::Worker;
 use crate::config::{BrokerConfig, ClientCertificate, Listener, TlsSettings};
-use crate::shard::ServerShard;
 
 /// Why a listener cannot speak TLS.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -35,15 +32,12 @@ pub struct Acceptor {
     has_sasl: bool,
 }
 
-/// By listener; None for one without TLS.
-pub type Acceptors = Arc<Vec<Option<Acceptor>>>;
-
 impl Acceptor {
-    /// For every listener of the broker.
+    /// For every listener of the broker; None for one without TLS.
     ///
     /// # Errors
     /// The first listener that cannot, with its name.
-    pub fn all(config: &BrokerConfig) -> Result<Acceptors, TlsError> {
+    pub fn all(config: &BrokerConfig) -> Result<Vec<Option<Acceptor>>, TlsError> {
         let is_used = config.kernel_tls && config.listeners.iter().any(|listener| listener.tls.is_some());
         let kernel = Arc::new(if is_used { KernelTls::ask() } else { KernelTls::default() });
         if is_used && kernel.is_absent() {
@@ -57,7 +51,22 @@ impl Acceptor {
             let config = Renewed::new(what, settings, server_config)?;
             Ok(Some(Acceptor { config, kernel: Arc::clone(&kernel), has_sasl: listener.sasl.is_some() }))
         };
-        Ok(Arc::new(config.listeners.iter().map(one).collect::<Result<_, _>>()?))
+        config.listeners.iter().map(one).collect()
+    }
+
+    /// Reloads files that were written since.
+    pub fn refresh(&self) {
+        self.config.refresh();
+    }
+
+    /// What new connections get.
+    pub fn config(&self) -> Arc<ServerConfig> {
+        self.config.current()
+    }
+
+    /// The certificate that they are shown, in DER.
+    pub fn certificate(&self) -> Arc<Vec<u8>> {
+        self.config.certificate()
     }
 
     /// Shakes hands with a client.
@@ -78,21 +87,6 @@ impl Acceptor {
         let name = if self.has_sasl { None } else { principal(&agreed.session, &self.config.settings)? };
         Transport::encrypted(agreed, name, &self.kernel)
             .map_err(|error| format!("the kernel cannot go on: {error}"))
-    }
-}
-
-/// Looks for new certificates. For as long as the shard runs.
-pub async fn watch(shard: Rc<ServerShard>) {
-    while shard.acceptors.iter().any(Option::is_some) {
-        shard.io.sleep(CERTIFICATES_LOOKED_AT_EVERY).await;
-        let (acceptors, connector) = (Arc::clone(&shard.acceptors), Arc::clone(&shard.connector));
-        let refresh = move || {
-            acceptors.iter().flatten().for_each(|acceptor| acceptor.config.refresh());
-            connector.refresh();
-        };
-        if let Err(error) = aside("certificates", refresh).await {
-            tracing::warn!("New certificates are not looked for: {error}");
-        }
     }
 }
 

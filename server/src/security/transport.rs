@@ -9,6 +9,7 @@ use thalweg_engine::reactor::Socket;
 use super::handshake::Agreed;
 use super::{KernelStream, TlsStream, User, kernel};
 use crate::bounds::HANDSHAKE_MAX;
+use crate::listener::ActiveListener;
 use crate::shard::ServerShard;
 
 /// See the module.
@@ -42,8 +43,13 @@ impl Transport {
     ///
     /// # Errors
     /// Why the client cannot speak TLS with it, as a sentence.
-    pub async fn open(shard: &ServerShard, socket: Socket, listener: usize) -> Result<Transport, String> {
-        let Some(acceptor) = shard.acceptors.get(listener).and_then(Option::as_ref) else {
+    pub async fn open(
+        shard: &ServerShard,
+        socket: Socket,
+        listener: &ActiveListener,
+    ) -> Result<Transport, String> {
+        let security = listener.security();
+        let Some(acceptor) = &security.tls else {
             return Ok(Transport::Plain(socket));
         };
         // What a handshake needs is several times what a connection does, and goes with it.

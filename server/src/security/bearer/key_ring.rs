@@ -15,7 +15,7 @@ use super::Refusal;
 use super::key::{self, Key};
 use super::token::Token;
 use crate::bounds::TOKEN_KEYS_READ_EVERY_MIN;
-use crate::config::{BrokerConfig, KeySource, Listener, TokenRules};
+use crate::config::{KeySource, Listener, TokenRules};
 
 /// Why a listener has no keys to judge tokens with.
 #[derive(Debug, Clone, thiserror::Error)]
@@ -32,22 +32,16 @@ pub struct KeyRing {
     wanted: SyncSender<()>,
 }
 
-/// By listener; None for one without signed tokens.
-pub type KeyRings = Arc<Vec<Option<Arc<KeyRing>>>>;
-
 impl KeyRing {
-    /// For every listener of the broker.
+    /// None for a listener without signed tokens.
     ///
     /// # Errors
-    /// The first listener whose keys cannot be read.
-    pub fn all(config: &BrokerConfig) -> Result<KeyRings, KeyRingError> {
-        let one = |listener: &Listener| {
-            let tokens = listener.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
-            let Some(TokenRules::Signed(rules)) = tokens else { return Ok(None) };
-            let failed = |why| KeyRingError { listener: listener.name.clone(), why };
-            KeyRing::open(&listener.name, rules.keys.clone()).map(Some).map_err(failed)
-        };
-        Ok(Arc::new(config.listeners.iter().map(one).collect::<Result<_, _>>()?))
+    /// If its keys cannot be read.
+    pub fn of(listener: &Listener) -> Result<Option<Arc<KeyRing>>, KeyRingError> {
+        let tokens = listener.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
+        let Some(TokenRules::Signed(rules)) = tokens else { return Ok(None) };
+        let failed = |why| KeyRingError { listener: listener.name.clone(), why };
+        KeyRing::open(&listener.name, rules.keys.clone()).map(Some).map_err(failed)
     }
 
     fn open(listener: &str, source: KeySource) -> Result<Arc<KeyRing>, String> {

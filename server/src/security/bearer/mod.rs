@@ -16,7 +16,7 @@ mod signed;
 mod token;
 mod unsecured;
 
-pub use key_ring::{KeyRing, KeyRingError, KeyRings};
+pub use key_ring::{KeyRing, KeyRingError};
 pub use login_token::LoginToken;
 
 use super::User;

@@ -1,0 +1,198 @@
+//! A request that alters this broker's listeners: it is stored only if it can be applied, and applied before it is answered.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::reactor::sync::oneshot;
+use thalweg_security::placeholder;
+
+use super::reconfiguration::{apply, endpoints};
+use super::setup::Setup;
+use super::{SetupError, validation};
+use crate::config::{BrokerConfig, DynamicConfig, StoredListeners, is_listener_setting, is_password};
+use crate::metadata::{
+    self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigEdit, ConfigResource, EditKind,
+};
+use crate::shard::ServerShard;
+use crate::{connection, errand};
+
+/// Alters configurations, or checks whether they could be (`validate_only`). One answer per alteration, in their order.
+pub async fn alter_configs(
+    shard: &Rc<ServerShard>,
+    alterations: Vec<Alteration>,
+    validate_only: bool,
+) -> Vec<Result<(), AlterationError>> {
+    let (mut answers, mut others) = (Vec::new(), Vec::new());
+    for alteration in alterations {
+        let is_named = alteration
+            .edits
+            .iter()
+            .any(|edit| is_listener_setting(&edit.name) || placeholder::is_key(&edit.name));
+        if alteration.resource == ConfigResource::Broker && (is_named || alteration.replaces) {
+            answers.push(Some(alter_on_first_shard(shard, alteration, validate_only).await));
+        } else {
+            answers.push(None);
+            others.push(alteration);
+        }
+    }
+    let mut stored = metadata::alter_configs(shard, others, validate_only).await.into_iter();
+    answers.into_iter().filter_map(|answer| answer.or_else(|| stored.next())).collect()
+}
+
+/// As a task of its own, since the client's connection may end before it does.
+async fn alter_on_first_shard(
+    shard: &Rc<ServerShard>,
+    alteration: Alteration,
+    validate_only: bool,
+) -> Result<(), AlterationError> {
+    let run = move |there: Rc<ServerShard>| async move {
+        let ((answer, answered), io) = (oneshot(), there.io.clone());
+        let task = async move { answer.send(alter(&there, alteration, validate_only).await) };
+        io.spawn("listener change", task).detach();
+        answered.await.ok()
+    };
+    let answered = errand::send(shard, CONTROLLER_SHARD, run).await;
+    answered.ok().flatten().unwrap_or(Err(ChangeError::Closing.into()))
+}
+
+async fn alter(
+    shard: &Rc<ServerShard>,
+    asked: Alteration,
+    validate_only: bool,
+) -> Result<(), AlterationError> {
+    let _lock = shard.listeners.lock.acquire(1).await;
+    let applied = shard.listeners.applied().ok_or(ChangeError::Closing)?;
+    let before = StoredListeners::of(&shard.config, &shard.metadata.image().config.stored());
+    let after = stored_after(shard, &asked)?;
+    if before.is_empty() && after.is_empty() {
+        return store(shard, asked, validate_only).await;
+    }
+    let (file, old) = (Arc::clone(&shard.config), before.clone());
+    let encoded =
+        applied.blocking.run(move || encode_passwords(asked, &file, &old)).await.map_err(refused)?;
+    let after = stored_after(shard, &encoded)?;
+    let changed: BTreeSet<String> = before.differences(&after).into_iter().map(str::to_owned).collect();
+    if !shard.config.applies_stored_listeners {
+        if let Some(name) = changed.iter().find(|name| after.get(name).is_some()) {
+            let why = format!(
+                "{name} would have no effect: with dynamic.listener.config.enable=false it can only be deleted"
+            );
+            return Err(AlterationError::Value(why));
+        }
+        return store(shard, encoded, validate_only).await;
+    }
+    let (file, old) = (Arc::clone(&shard.config), Arc::clone(&applied.setup));
+    let build = move || {
+        let new = Setup::build(&file, after, old.connector.is_some(), Some(&old))?;
+        validation::check(&old, &new, &changed).map(|()| new)
+    };
+    let setup = applied.blocking.run(build).await.map_err(refused)?;
+    check_addresses(shard, &setup).map_err(refused)?;
+    store(shard, encoded, validate_only).await?;
+    if validate_only {
+        return Ok(());
+    }
+    let outcome = apply(shard, Arc::new(setup), applied.blocking).await;
+    shard.listeners.stored_settings_changed();
+    outcome.map(drop).map_err(|error| {
+        AlterationError::Value(format!(
+            "The change is stored, and the broker keeps trying to apply it: {error}"
+        ))
+    })
+}
+
+fn stored_after(shard: &ServerShard, alteration: &Alteration) -> Result<StoredListeners, AlterationError> {
+    let image = shard.metadata.snapshot();
+    let broker = metadata::settings_after(alteration, &image, &[])?;
+    Ok(StoredListeners::of(&shard.config, &DynamicConfig { broker, ..image.config.stored() }))
+}
+
+/// `kafka-configs.sh` sends all passwords again with every change. One that is the same keeps its stored text, and is no change.
+fn encode_passwords(
+    mut alteration: Alteration,
+    file: &BrokerConfig,
+    before: &StoredListeners,
+) -> Result<Alteration, SetupError> {
+    let encoder = &file.password_encoder;
+    for edit in
+        alteration.edits.iter_mut().filter(|edit| edit.kind == EditKind::Set && is_password(&edit.name))
+    {
+        let Some(clear) = &edit.value else { continue };
+        let is_same =
+            |stored: &&str| stored != clear && encoder.decode(stored).is_ok_and(|old| old.0 == *clear);
+        edit.value = Some(match before.get(&edit.name).filter(is_same) {
+            Some(stored) => stored.to_owned(),
+            None => encoder.encode(clear)?,
+        });
+    }
+    Ok(alteration)
+}
+
+/// Every listener can be bound, and no other broker advertises one of its addresses.
+fn check_addresses(shard: &ServerShard, setup: &Setup) -> Result<(), SetupError> {
+    for listener in &setup.listeners {
+        connection::probe(shard, &listener.settings)?;
+    }
+    let image = shard.metadata.image();
+    let configured = setup.listeners.iter().map(|listener| (&listener.settings, listener.settings.bind));
+    for own in endpoints(configured) {
+        let others = image.brokers().values().filter(|broker| broker.id != image.broker.id);
+        let mut theirs = others.flat_map(|broker| broker.endpoints.values().map(|at| (broker.id, at)));
+        if let Some((id, _)) =
+            theirs.find(|(_, at)| at.port == own.port && at.host.eq_ignore_ascii_case(&own.host))
+        {
+            let message = format!(
+                "advertised.listeners: {}:{} is already registered by broker {id}",
+                own.host, own.port
+            );
+            return Err(SetupError::Change(message));
+        }
+    }
+    Ok(())
+}
+
+fn refused(error: SetupError) -> AlterationError {
+    AlterationError::Value(format!("Invalid dynamic configuration: {error}"))
+}
+
+async fn store(
+    shard: &ServerShard,
+    alteration: Alteration,
+    validate_only: bool,
+) -> Result<(), AlterationError> {
+    let mut answers = metadata::alter_configs(shard, vec![alteration], validate_only).await;
+    answers.pop().unwrap_or(Err(ChangeError::Closing.into()))
+}
+
+/// Stores the passwords again that are not encoded with `password.encoder.secret`, so that the old secret can be dropped.
+pub(super) async fn reencode_passwords(shard: Rc<ServerShard>) {
+    let _lock = shard.listeners.lock.acquire(1).await;
+    let Some(applied) = shard.listeners.applied() else { return };
+    let mut stored = shard.metadata.image().config.dynamic.broker.clone();
+    stored.retain(|name, _| is_password(name));
+    if stored.is_empty() {
+        return;
+    }
+    let encoder = shard.config.password_encoder.clone();
+    let edit = move |(name, stored): (String, String)| {
+        Some(ConfigEdit { name, kind: EditKind::Set, value: Some(encoder.reencode(&stored)?) })
+    };
+    let edits =
+        applied.blocking.run(move || Ok(stored.into_iter().filter_map(edit).collect::<Vec<_>>())).await;
+    let stored = match edits {
+        Ok(edits) if edits.is_empty() => return,
+        Ok(edits) => {
+            store(&shard, Alteration { resource: ConfigResource::Broker, edits, replaces: false }, false)
+                .await
+        }
+        Err(error) => Err(refused(error)),
+    };
+    match stored {
+        Ok(()) => tracing::info!("Stored passwords are now encoded with password.encoder.secret"),
+        Err(error) => {
+            tracing::warn!("Failed to re-encode stored passwords; keep password.encoder.old.secret: {error}")
+        }
+    }
+    shard.listeners.stored_settings_changed();
+}

@@ -1,0 +1,339 @@
+//! Makes the running listeners match their stored settings: at the start, and whenever those change.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use super::alteration::reencode_passwords;
+use super::setup::{Setup, SetupError};
+use super::{ActiveListener, Applied, Blocking};
+use crate::bounds::{CERTIFICATES_LOOKED_AT_EVERY, LISTENER_RETRY_EVERY};
+use crate::cluster::{BrokerEndpoint, BrokerNode};
+use crate::config::{Listener, StoredListeners, split_prefix};
+use crate::connection::{self, Complaints};
+use crate::metadata::{self, Endpoint};
+use crate::scatter::first_of;
+use crate::shard::ServerShard;
+
+/// What the checks before a start leave for the listeners.
+#[derive(Default)]
+pub struct Startup {
+    pub blocking: Blocking,
+    /// Of the file alone, if it is built already.
+    pub of_file: Option<Setup>,
+}
+
+/// Why the listeners did not open.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    #[error(transparent)]
+    File(SetupError),
+    #[error(
+        "the listeners cannot start with the settings that are stored for this broker ({names}): {source}. Fix the cause, or start \
+         with dynamic.listener.config.enable=false and delete the stored settings with kafka-configs.sh"
+    )]
+    Stored { names: String, source: SetupError },
+}
+
+/// The listeners that are open, with their bound addresses.
+pub struct Started(Vec<(Listener, SocketAddr)>);
+
+impl Started {
+    /// This broker's node in ZooKeeper.
+    pub fn registration(&self, shard: &ServerShard) -> BrokerNode {
+        BrokerNode::new(&self.endpoints(), shard.config.rack.clone(), shard.io.wall_clock_ms())
+    }
+
+    fn endpoints(&self) -> Vec<BrokerEndpoint> {
+        endpoints(self.0.iter().map(|(listener, bound)| (listener, *bound)))
+    }
+
+    /// One log line per listener.
+    pub fn announce(&self) {
+        for (listener, bound) in &self.0 {
+            let advertised = match endpoints([(listener, *bound)].into_iter()).pop() {
+                Some(endpoint) => format!("advertised as {}:{}", endpoint.host, endpoint.port),
+                None => "not advertised".to_owned(),
+            };
+            tracing::info!("Listening on {}://{bound}, {advertised}", listener.name);
+        }
+    }
+}
+
+/// Opens the listeners with the stored settings of the metadata image, and follows their changes from then on. Once, on shard 0.
+///
+/// # Errors
+/// [`StartError`].
+pub async fn start(shard: &Rc<ServerShard>, startup: Startup) -> Result<Started, StartError> {
+    let Startup { blocking, mut of_file } = startup;
+    let _lock = shard.listeners.lock.acquire(1).await;
+    if !shard.config.applies_stored_listeners {
+        tracing::warn!(
+            "dynamic.listener.config.enable=false: stored listener and security settings are not applied"
+        );
+    }
+    loop {
+        let stored = wanted(shard);
+        let failed = |source| match stored.is_empty() {
+            true => StartError::File(source),
+            false => StartError::Stored { names: listed(stored.names()), source },
+        };
+        let setup = match of_file.take() {
+            Some(setup) if stored.is_empty() => setup,
+            previous => {
+                build(shard, stored.clone(), previous.map(Arc::new), blocking).await.map_err(failed)?
+            }
+        };
+        if wanted(shard) != stored {
+            continue;
+        }
+        if !stored.is_empty() {
+            tracing::info!(
+                "Applying stored listener settings over server.properties: {}",
+                listed(stored.names())
+            );
+        }
+        let started = apply(shard, Arc::new(setup), blocking).await.map_err(failed)?;
+        shard.io.spawn("stored passwords", reencode_passwords(Rc::clone(shard))).detach();
+        shard.io.spawn("listener settings", follow(Rc::clone(shard))).detach();
+        shard.io.spawn("certificates", watch_stores(Rc::clone(shard))).detach();
+        shard.io.spawn("excess connections", connection::close_excess(Rc::clone(shard))).detach();
+        return Ok(started);
+    }
+}
+
+fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    names.map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ")
+}
+
+fn wanted(shard: &ServerShard) -> StoredListeners {
+    match shard.config.applies_stored_listeners {
+        true => StoredListeners::of(&shard.config, &shard.metadata.image().config.stored()),
+        false => StoredListeners::default(),
+    }
+}
+
+async fn build(
+    shard: &ServerShard,
+    stored: StoredListeners,
+    previous: Option<Arc<Setup>>,
+    blocking: Blocking,
+) -> Result<Setup, SetupError> {
+    let (file, in_cluster) = (Arc::clone(&shard.config), shard.replicas.membership().is_some());
+    blocking.run(move || Setup::build(&file, stored, in_cluster, previous.as_deref())).await
+}
+
+/// Puts `setup` into use. The caller holds the lock.
+///
+/// # Errors
+/// A listener that cannot be bound. Everything else is applied, and that one is not advertised.
+pub(super) async fn apply(
+    shard: &Rc<ServerShard>,
+    setup: Arc<Setup>,
+    blocking: Blocking,
+) -> Result<Started, SetupError> {
+    let previous = shard.listeners.applied();
+    let old = previous.as_ref().map_or(&[][..], |applied| &applied.active);
+    let active = activate(old, &setup);
+    let removed: Vec<_> = old.iter().filter(|old| !active.iter().any(|new| Arc::ptr_eq(old, new))).collect();
+    for listener in &removed {
+        tracing::info!("Removing listener {} and closing its connections", listener.name);
+        listener.is_removed.store(true, Ordering::Release);
+    }
+    if let Some(connector) = &setup.connector {
+        shard.connector.adopt(connector);
+    }
+    let before = connection::bound_addresses(shard);
+    let (mut open, mut failure) = (Vec::new(), None);
+    for (listener, bound) in setup.listeners.iter().zip(connection::listen(shard, &active)) {
+        match bound {
+            Ok(bound) => open.push((listener.settings.clone(), bound)),
+            Err(error) => failure = failure.or(Some(error)),
+        }
+    }
+    let started = Started(open);
+    shard.listeners.applied.replace(Some(Rc::new(Applied { setup, active, blocking })));
+    shard.listeners.applied_changed.notify_all();
+    // At the start this does not wait, so no client is accepted before the broker knows its own addresses.
+    advertise(shard, &started, previous.is_some()).await;
+    if previous.is_some() && before != connection::bound_addresses(shard) {
+        started.announce();
+    }
+    if !removed.is_empty() {
+        connection::close_removed(shard).await;
+    }
+    failure.map_or(Ok(started), |error| Err(error.into()))
+}
+
+/// A listener that keeps its name and protocol keeps its connections.
+fn activate(old: &[Arc<ActiveListener>], setup: &Setup) -> Vec<Arc<ActiveListener>> {
+    let mut active = Vec::new();
+    for security in &setup.listeners {
+        let Listener { name, protocol, .. } = &security.settings;
+        active.push(match old.iter().find(|old| old.name == *name && old.protocol == *protocol) {
+            Some(old) => {
+                old.security.store(Arc::clone(security));
+                old.is_suspended.store(false, Ordering::Relaxed);
+                Arc::clone(old)
+            }
+            None => Arc::new(ActiveListener::new(Arc::clone(security))),
+        });
+    }
+    active
+}
+
+async fn advertise(shard: &ServerShard, started: &Started, is_running: bool) {
+    let named = |at: BrokerEndpoint| (at.listener, Endpoint { host: at.host, port: at.port });
+    let endpoints = started.endpoints().into_iter().map(named).collect();
+    if !is_running {
+        return shard.metadata.advertise(endpoints);
+    }
+    metadata::advertise(shard, endpoints).await;
+    if let Some(cluster) = shard.cluster.get() {
+        cluster.update_registration(started.registration(shard));
+    }
+}
+
+/// What clients are told for each advertised listener, given its bound address.
+pub(super) fn endpoints<'a>(bound: impl Iterator<Item = (&'a Listener, SocketAddr)>) -> Vec<BrokerEndpoint> {
+    let endpoint = |(listener, bound): (&Listener, SocketAddr)| {
+        let (host, port) = listener.advertised.clone()?;
+        let port = if port == 0 { bound.port() } else { port };
+        Some(BrokerEndpoint {
+            listener: listener.name.clone(),
+            protocol: listener.protocol,
+            host: host?,
+            port,
+        })
+    };
+    bound.filter_map(endpoint).collect()
+}
+
+/// Applies stored settings that no request to this broker has applied: those that were written to ZooKeeper directly, and those
+/// that failed before. For as long as the shard runs.
+async fn follow(shard: Rc<ServerShard>) {
+    let (complaints, mut has_failed) = (Complaints::new(), false);
+    loop {
+        let changed = shard.listeners.stored_changed.notified();
+        shard.connections.limits_changed();
+        match catch_up(&shard, has_failed).await {
+            Ok(()) => {
+                if std::mem::take(&mut has_failed) {
+                    tracing::info!(
+                        "The stored listener settings are applied, and all listeners accept connections"
+                    );
+                }
+                changed.await;
+            }
+            Err(error) => {
+                let is_due = complaints.due(String::new(), shard.io.now()).is_some();
+                if !std::mem::replace(&mut has_failed, true) || is_due {
+                    tracing::error!(
+                        "Failed to apply the stored listener settings: {error}. Listeners that refuse new connections until that \
+                         is fixed: [{}]. Retrying every {LISTENER_RETRY_EVERY:?}",
+                        suspended(&shard)
+                    );
+                }
+                first_of(changed, shard.io.sleep(LISTENER_RETRY_EVERY)).await;
+            }
+        }
+    }
+}
+
+async fn catch_up(shard: &Rc<ServerShard>, has_failed: bool) -> Result<(), SetupError> {
+    let _lock = shard.listeners.lock.acquire(1).await;
+    let (Some(applied), stored) = (shard.listeners.applied(), wanted(shard)) else { return Ok(()) };
+    let mut setup = Arc::clone(&applied.setup);
+    if setup.stored != stored {
+        let changed = applied.setup.stored.differences(&stored);
+        let built = build(shard, stored.clone(), Some(setup), applied.blocking).await;
+        setup = Arc::new(built.inspect_err(|_| suspend(shard, &applied, &stored, &changed))?);
+        tracing::info!("Applying changed listener settings: {}", listed(changed.into_iter()));
+    } else if !has_failed && connection::bound_addresses(shard).len() == applied.active.len() {
+        return Ok(());
+    }
+    apply(shard, setup, applied.blocking).await.map(drop)
+}
+
+/// The previous settings may admit clients that the new ones are meant to keep out, so they must not serve new connections.
+fn suspend(shard: &ServerShard, applied: &Applied, stored: &StoredListeners, changed: &BTreeSet<&str>) {
+    for listener in &applied.active {
+        let value = |name: &str| stored.get(name).or_else(|| shard.config.properties.get(name));
+        let is_affected = changed.iter().any(|name| affects(listener, name, value(name)));
+        listener.is_suspended.store(is_affected, Ordering::Relaxed);
+    }
+}
+
+/// Whether the setting `name`, which is to have `value`, may change whom `listener` admits.
+fn affects(listener: &ActiveListener, name: &str, value: Option<&str>) -> bool {
+    let lacks = |item: String| {
+        !value
+            .unwrap_or_default()
+            .split(',')
+            .any(|listed| format!("{},", listed.trim()).to_uppercase().starts_with(&item))
+    };
+    match (split_prefix(name), name) {
+        (Some((own, _)), _) => own.eq_ignore_ascii_case(&listener.name),
+        (None, "advertised.listeners") => false,
+        (None, "listeners") => lacks(format!("{}://", listener.name)),
+        (None, "listener.security.protocol.map") => {
+            lacks(format!("{}:{},", listener.name, listener.protocol.name()))
+        }
+        (None, _) if name.starts_with("ssl.") => listener.protocol.has_tls(),
+        (None, _) if name.starts_with("sasl.") => listener.protocol.has_sasl(),
+        (None, _) => true,
+    }
+}
+
+fn suspended(shard: &ServerShard) -> String {
+    let applied = shard.listeners.applied();
+    let active = applied.iter().flat_map(|applied| &applied.active);
+    listed(active.filter(|listener| listener.is_suspended()).map(|listener| listener.name.as_str()))
+}
+
+/// Reloads stores whose files have changed. For as long as the shard runs.
+async fn watch_stores(shard: Rc<ServerShard>) {
+    loop {
+        let changed = shard.listeners.applied_changed.notified();
+        if !shard.listeners.applied().is_some_and(|applied| applied.setup.has_tls()) {
+            changed.await;
+            continue;
+        }
+        shard.io.sleep(CERTIFICATES_LOOKED_AT_EVERY).await;
+        let Some(applied) = shard.listeners.applied() else { continue };
+        let setup = Arc::clone(&applied.setup);
+        let refresh = move || {
+            setup.refresh();
+            Ok(())
+        };
+        if let Err(error) = applied.blocking.run(refresh).await {
+            tracing::warn!("Failed to look for new certificates: {error}");
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::broker::host_name;
+    use crate::config::resolve;
+    use crate::listener::name_listeners;
+
+    #[test]
+    fn advertised_addresses_fall_back_to_the_host_and_the_bound_port() {
+        let settings = [
+            ("listeners", "A://127.0.0.1:0,B://127.0.0.1:9,C://:8"),
+            ("advertised.listeners", "A://a.example:0,C://:8"),
+            ("listener.security.protocol.map", "A:PLAINTEXT,B:PLAINTEXT,C:PLAINTEXT"),
+            ("inter.broker.listener.name", "A"),
+        ];
+        let mut config = resolve(settings.into_iter().collect(), 1).unwrap().0;
+        name_listeners(&mut config.listeners);
+        let bound = [4321, 9, 8].map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
+        let told = endpoints(config.listeners.iter().zip(bound));
+        let told: Vec<_> = told.iter().map(|at| (&*at.listener, &*at.host, at.port)).collect();
+        assert_eq!(told, [("A", "a.example", 4321), ("C", &*host_name::canonical(), 8)]);
+    }
+}

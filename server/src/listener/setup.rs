@@ -1,0 +1,120 @@
+//! Everything that the listeners need for one set of stored settings, loaded and not yet in use. Building it blocks.
+
+use std::sync::Arc;
+
+use super::ListenerSecurity;
+use crate::broker::host_name;
+use crate::config::{
+    BrokerConfig, EncoderError, Listener, StoredListeners, StoredListenersError, TokenRules,
+};
+use crate::connection::ListenError;
+use crate::security::{Acceptor, Connector, ConnectorError, KeyRing, KeyRingError, TlsError, TrialClient};
+
+/// Why listeners cannot have their settings.
+#[derive(Debug, thiserror::Error)]
+pub enum SetupError {
+    #[error(transparent)]
+    Stored(#[from] StoredListenersError),
+    #[error(transparent)]
+    Encoder(#[from] EncoderError),
+    #[error(transparent)]
+    Tls(#[from] TlsError),
+    #[error(transparent)]
+    Keys(#[from] KeyRingError),
+    #[error(transparent)]
+    Connector(#[from] ConnectorError),
+    #[error(transparent)]
+    Listen(#[from] ListenError),
+    /// One of the above without the text that a config provider has supplied.
+    #[error("{0}")]
+    Redacted(String),
+    /// Valid at a start, but not as a change of running listeners.
+    #[error("{0}")]
+    Change(String),
+    #[error("cannot start a thread to load the listeners' settings: {0}")]
+    Thread(std::io::Error),
+}
+
+/// See the module.
+pub struct Setup {
+    pub(super) stored: StoredListeners,
+    pub(super) listeners: Vec<Arc<ListenerSecurity>>,
+    /// Index of the inter-broker listener.
+    pub(super) inter_broker: usize,
+    /// None for a standalone broker.
+    pub(super) connector: Option<Connector>,
+    /// A client with the stores of the inter-broker listener, if it has TLS.
+    pub(super) trial_client: Option<TrialClient>,
+}
+
+impl Setup {
+    /// Loads every store again. Token keys and this broker's own token are taken from `previous` if their settings are the
+    /// same, so that a change does not depend on the identity provider.
+    ///
+    /// # Errors
+    /// The first setting that cannot be applied.
+    pub fn build(
+        file: &BrokerConfig,
+        stored: StoredListeners,
+        in_cluster: bool,
+        previous: Option<&Setup>,
+    ) -> Result<Setup, SetupError> {
+        let mut config = stored.resolve(file)?;
+        name_listeners(&mut config.listeners);
+        Setup::load(&config, stored, in_cluster, previous).map_err(|error| {
+            let (message, redacted) = (error.to_string(), config.properties.redact(&error.to_string()));
+            if redacted == message { error } else { SetupError::Redacted(redacted) }
+        })
+    }
+
+    fn load(
+        config: &BrokerConfig,
+        stored: StoredListeners,
+        in_cluster: bool,
+        previous: Option<&Setup>,
+    ) -> Result<Setup, SetupError> {
+        let previous_connector = previous.and_then(|setup| setup.connector.as_ref());
+        let connector = in_cluster.then(|| Connector::new(config, previous_connector)).transpose()?;
+        let inter_broker = config.inter_broker_listener;
+        let trial_client = config.listeners[inter_broker].tls.as_ref().and_then(TrialClient::new);
+        let acceptors = Acceptor::all(config)?;
+        let mut listeners = Vec::new();
+        for (settings, tls) in config.listeners.iter().cloned().zip(acceptors) {
+            let token_keys = match previous.and_then(|setup| setup.listener(&settings.name)) {
+                Some(old) if token_rules(&old.settings) == token_rules(&settings) => old.token_keys.clone(),
+                _ => KeyRing::of(&settings)?,
+            };
+            listeners.push(Arc::new(ListenerSecurity { settings, tls, token_keys }));
+        }
+        Ok(Setup { stored, listeners, inter_broker, connector, trial_client })
+    }
+
+    pub(super) fn listener(&self, name: &str) -> Option<&ListenerSecurity> {
+        self.listeners.iter().find(|listener| listener.settings.name == name).map(|listener| &**listener)
+    }
+
+    pub(super) fn has_tls(&self) -> bool {
+        self.listeners.iter().any(|listener| listener.tls.is_some())
+    }
+
+    /// Reloads the stores whose files were written since.
+    pub(super) fn refresh(&self) {
+        self.listeners.iter().filter_map(|listener| listener.tls.as_ref()).for_each(Acceptor::refresh);
+        self.connector.iter().for_each(Connector::refresh);
+        self.trial_client.iter().for_each(TrialClient::refresh);
+    }
+}
+
+fn token_rules(listener: &Listener) -> Option<&TokenRules> {
+    listener.sasl.as_ref()?.tokens.as_ref()
+}
+
+/// Listeners without a host are advertised by this machine's name. Asking for it may take seconds.
+pub fn name_listeners(listeners: &mut [Listener]) {
+    let mut name = None;
+    for listener in listeners {
+        if let Some((host @ None, _)) = &mut listener.advertised {
+            *host = Some(name.get_or_insert_with(host_name::canonical).clone());
+        }
+    }
+}

@@ -1,0 +1,121 @@
+//! What a request may not change of running listeners, although a start would accept it.
+//!
+//! The rules and key phrases are those of Kafka 3.2.0's `DynamicListenerConfig` and `SslFactory`.
+
+use std::collections::BTreeSet;
+
+use x509_parser::prelude::{FromDer, X509Certificate};
+
+use super::setup::Setup;
+use super::{ListenerSecurity, SetupError};
+use crate::config::{is_store_key, split_prefix};
+
+/// Checks the change from `old` to `new`. It blocks for a few TLS handshakes.
+pub(super) fn check(old: &Setup, new: &Setup, changed: &BTreeSet<String>) -> Result<(), SetupError> {
+    for after in &new.listeners {
+        let name = &after.settings.name;
+        let Some(before) = old.listener(name) else { continue };
+        check_immutable(name, changed).map_err(SetupError::Change)?;
+        if before.settings.protocol != after.settings.protocol {
+            let message = format!("Security protocol cannot be updated for existing listener {name}");
+            return Err(SetupError::Change(message));
+        }
+        check_stores(before, after).map_err(|why| refused_store(name, &why))?;
+    }
+    let name = &new.listeners[new.inter_broker].settings.name;
+    check_inter_broker(old, new).map_err(|why| refused_store(name, &why))
+}
+
+fn refused_store(listener: &str, why: &str) -> SetupError {
+    SetupError::Change(format!("Validation of dynamic config update of listener {listener} failed: {why}"))
+}
+
+/// A request that changes the set of listeners, or what they all inherit, may change only the stores of those that stay.
+fn check_immutable(listener: &str, changed: &BTreeSet<String>) -> Result<(), String> {
+    if changed.iter().all(|name| split_prefix(name).is_some()) {
+        return Ok(());
+    }
+    let mut own = changed.iter().filter_map(|name| split_prefix(name));
+    match own.find(|(name, key)| name.eq_ignore_ascii_case(listener) && !is_store_key(key)) {
+        None => Ok(()),
+        Some((_, key)) => Err(format!(
+            "Configs cannot be updated dynamically for existing listener {listener} together with settings of all listeners: \
+             alter its {key} in a request of its own"
+        )),
+    }
+}
+
+fn check_stores(before: &ListenerSecurity, after: &ListenerSecurity) -> Result<(), String> {
+    let has_truststore = |listener: &ListenerSecurity| {
+        listener.settings.tls.as_ref().is_some_and(|tls| tls.truststore.is_some())
+    };
+    if has_truststore(after) && !has_truststore(before) {
+        return Err(
+            "Cannot add SSL truststore to an existing listener for which no truststore was configured"
+                .to_owned(),
+        );
+    }
+    let names = |listener: &ListenerSecurity| Names::of(&listener.tls.as_ref()?.certificate());
+    match (names(before), names(after)) {
+        (Some(before), Some(after)) => before.check_successor(&after),
+        _ => Ok(()),
+    }
+}
+
+/// Brokers get new stores one at a time, so the old and the new ones must accept each other.
+fn check_inter_broker(old: &Setup, new: &Setup) -> Result<(), String> {
+    let server = |setup: &Setup| setup.listeners[setup.inter_broker].tls.as_ref().map(|tls| tls.config());
+    let (Some(old_server), Some(new_server), Some(old_client)) =
+        (server(old), server(new), &old.trial_client)
+    else {
+        return Ok(());
+    };
+    // Nothing is to be kept working, for example after the certificate has expired.
+    if old_client.handshake(&old_server).is_err() {
+        return Ok(());
+    }
+    let new_client =
+        new.trial_client.as_ref().ok_or("its new stores cannot be used to connect to other brokers")?;
+    let advice = "Add the new certificate authority to the truststore of every broker first, and remove the old one last";
+    let tried = old_client.handshake(&new_server).and_then(|()| new_client.handshake(&old_server));
+    let tried = tried.and_then(|()| new_client.handshake(&new_server));
+    tried.map_err(|error| {
+        format!("brokers with the old and the new stores could not connect ({error}). {advice}")
+    })
+}
+
+/// Whom a certificate identifies.
+struct Names {
+    /// In lower case with single spaces, as X.500 compares names.
+    subject: String,
+    alternatives: BTreeSet<String>,
+}
+
+impl Names {
+    fn of(certificate: &[u8]) -> Option<Names> {
+        let (_, certificate) = X509Certificate::from_der(certificate).ok()?;
+        let subject = certificate.subject().to_string().to_lowercase();
+        let extension = certificate.subject_alternative_name().ok().flatten();
+        let alternatives = extension.iter().flat_map(|extension| &extension.value.general_names);
+        Some(Names {
+            subject: subject.split_whitespace().collect::<Vec<_>>().join(" "),
+            alternatives: alternatives.map(ToString::to_string).collect(),
+        })
+    }
+
+    /// Clients and ACLs that know the broker by these names must still know it.
+    fn check_successor(&self, new: &Names) -> Result<(), String> {
+        if self.subject != new.subject {
+            return Err(format!(
+                "Keystore DistinguishedName does not match: existing={:?}, new={:?}",
+                self.subject, new.subject
+            ));
+        }
+        match self.alternatives.difference(&new.alternatives).next() {
+            Some(lost) => {
+                Err(format!("Keystore SubjectAltNames do not match: the new certificate lacks {lost}"))
+            }
+            None => Ok(()),
+        }
+    }
+}
