@@ -127,7 +127,8 @@ def changes_the_brokers_authority(broker: Broker) -> None:
 
 def adds_a_listener(broker: Broker) -> None:
     home = broker.home
-    must("openssl", "pkcs12", "-export", "-in", broker.issue("added", "new"), "-passout", f"pass:{STORE}", "-out", home / "added.p12")
+    must("openssl", "pkcs12", "-export", "-in", broker.issue("added", "new"), "-passout", f"pass:{STORE}",
+         "-out", home / "added.p12")
     broker.alter({"listeners": broker.listeners(*broker.ports), ADDED + "ssl.keystore.type": "PKCS12",
                   ADDED + KEYSTORE: home / "added.p12", ADDED + "ssl.keystore.password": STORE}, by_kafka=True)
     broker.expect("ADDED", "old-broker", "added")
