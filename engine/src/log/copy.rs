@@ -148,11 +148,11 @@ impl Log {
             && (first.header.base_offset + 1..=first.header.last_offset).contains(&self.end())
             && first.is_sound()
         {
-            self.begin_at(first.header.base_offset).await?;
+            Box::pin(self.begin_at(first.header.base_offset)).await?;
         }
         let turn = self.patiently(claim, self.placing.acquire(1)).await?;
         if self.lane_stale.get() {
-            self.change_lane().await?;
+            Box::pin(self.change_lane()).await?;
         }
         let (mut at, mut last, mut outcome, mut has_gaps) = (0, None, Ok(()), false);
         while at < batches.len() {

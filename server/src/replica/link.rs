@@ -290,7 +290,7 @@ async fn ask(
     let mut nexts = join_all(taken.collect()).await;
     for (asked, next) in asked.iter().zip(&mut nexts) {
         if matches!(next, Next::FindPlace) {
-            *next = find_place(shard, connected, asked).await?;
+            *next = Box::pin(find_place(shard, connected, asked)).await?;
         }
     }
     Ok(nexts)
@@ -359,7 +359,8 @@ async fn take(shard: &ServerShard, asked: &Asked, data: PartitionData) -> Next {
         let theirs = EpochReach { epoch: diverging.epoch, end_offset: diverging.end_offset };
         let ours = log.epoch_reach(theirs.epoch);
         let ours = EpochReach { epoch: ours.epoch, end_offset: ours.end_offset };
-        log.cut(cut_at(theirs, ours, log.end())).await.map(drop)
+        // Rare steps are boxed: this future is moved for every partition of every response.
+        Box::pin(log.cut(cut_at(theirs, ours, log.end()))).await.map(drop)
     } else {
         replica.copy(data.records.unwrap_or_default()).await
     };
@@ -385,7 +386,7 @@ async fn take(shard: &ServerShard, asked: &Asked, data: PartitionData) -> Next {
     log.tell_high_watermark(data.high_watermark.min(known));
     if data.log_start_offset > log.log_start() {
         // What is deleted there goes here too, once consumers could have seen it.
-        let _ = log.delete_records(data.log_start_offset.min(log.high_watermark())).await;
+        let _ = Box::pin(log.delete_records(data.log_start_offset.min(log.high_watermark()))).await;
     }
     replica.persist_start(shard, data.log_start_offset);
     Next::GoOn
@@ -416,7 +417,7 @@ impl Replica {
     /// Takes what the leader has at the offset that it was asked for.
     async fn copy(&self, batches: Bytes) -> Result<(), AppendError> {
         if let Some(from) = self.doubted_from.get() {
-            let doubted_from = self.log.compare_copies(from, &batches).await?;
+            let doubted_from = Box::pin(self.log.compare_copies(from, &batches)).await?;
             self.doubted_from.set(doubted_from);
             if doubted_from.is_some() {
                 return Ok(());
