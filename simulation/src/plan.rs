@@ -22,6 +22,8 @@ pub struct Plan {
     pub faults: Vec<Fault>,
     /// How long workload and faults go on.
     pub duration: Duration,
+    /// Multiplies the pauses of producers and consumers. A quiet cluster has faults of its own, and costs less to simulate.
+    pub pause_factor: u64,
     /// Broker settings over the common ones.
     pub settings: Vec<(&'static str, String)>,
 }
@@ -61,6 +63,7 @@ impl Plan {
             latency_max: Duration::from_micros(if seed.is_multiple_of(2) { 500 } else { 10_000 }),
             faults: Vec::new(),
             duration: Duration::ZERO,
+            pause_factor: 1,
             settings: [
                 ("replica.lag.time.max.ms", "4000"),
                 ("log.segment.bytes", "2000"),
@@ -87,7 +90,8 @@ impl Plan {
             is_durable,
             latency_max: Duration::from_micros(prng.pick(&[100, 1_000, 10_000])),
             faults,
-            duration: Duration::from_secs(prng.between(10, 20)),
+            duration: Duration::from_secs(prng.between(5, 15)),
+            pause_factor: prng.pick(&[1, 3, 3, 8, 8, 20]),
             settings: vec![
                 ("replica.lag.time.max.ms", prng.pick(&["1500", "4000"]).to_owned()),
                 ("replica.fetch.wait.max.ms", prng.pick(&["500", "1000"]).to_owned()),

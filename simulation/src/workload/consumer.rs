@@ -15,7 +15,7 @@ const EARLIEST: i64 = -2;
 pub async fn run(workload: Rc<Workload>, isolation: Isolation) {
     let mut client = Client::new(&workload.cluster);
     let mut positions: BTreeMap<Partition, i64> = BTreeMap::new();
-    while workload.goes_on(200).await {
+    while workload.goes_on_at_pace(200).await {
         let partition = workload.any_partition();
         let _retried =
             poll(&mut client, partition, positions.entry(partition.clone()).or_default(), isolation).await;
@@ -55,7 +55,7 @@ async fn poll(
 /// Checks that neither end of a log goes back.
 pub async fn watch_offsets(workload: Rc<Workload>) {
     let mut client = Client::new(&workload.cluster);
-    while workload.goes_on(80).await {
+    while workload.goes_on_at_pace(80).await {
         let _retried = check_offsets(&mut client, workload.any_partition()).await;
     }
 }
@@ -96,7 +96,7 @@ async fn check_offsets(client: &mut Client, partition: &Partition) -> Reply<()> 
 pub async fn commit_offsets(workload: Rc<Workload>) {
     let mut client = Client::new(&workload.cluster);
     let mut number = 0;
-    while workload.goes_on(600).await {
+    while workload.goes_on_at_pace(300).await {
         number += 1;
         let (group, partition) = (format!("group-{number}"), workload.any_partition());
         if client.commit_offset(&group, partition, number).await.is_ok() {

@@ -86,6 +86,11 @@ impl Workload {
         !self.is_stopping.get()
     }
 
+    /// As [`goes_on`](Self::goes_on), between two requests for records.
+    async fn goes_on_at_pace(&self, pause_ms: u64) -> bool {
+        self.goes_on(pause_ms * self.cluster.plan.pause_factor).await
+    }
+
     fn any_partition(&self) -> &Partition {
         &self.partitions[self.cluster.random(|prng| prng.below(self.partitions.len() as u64)) as usize]
     }

@@ -11,7 +11,7 @@ use crate::history::{Fate, Partition, RecordId};
 /// Sends each batch once, so a record that appears twice is a fault.
 pub async fn run_plain(workload: Rc<Workload>, acks: Acks) {
     let mut client = Client::new(&workload.cluster);
-    while workload.goes_on(300).await {
+    while workload.goes_on_at_pace(300).await {
         let _unknown = write(&mut client, workload.partition_to_write(), acks).await;
     }
 }
@@ -59,7 +59,7 @@ pub async fn run_idempotent(workload: Rc<Workload>) {
         }
     };
     let mut sequences = Sequences::default();
-    while workload.goes_on(150).await {
+    while workload.goes_on_at_pace(150).await {
         let partition = workload.partition_to_write();
         let records = new_records(&client, Fate::Possible);
         let sequence = sequences.next(&producer, partition, &records);

@@ -9,7 +9,7 @@ use crate::history::{Fate, Outcome};
 
 pub async fn run(workload: Rc<Workload>, transactional_id: &'static str) {
     let mut client = Client::new(&workload.cluster);
-    while workload.goes_on(300).await {
+    while workload.goes_on_at_pace(300).await {
         let Ok(producer) = client.init_producer(Some(transactional_id)).await else { continue };
         let mut sequences = Sequences::default();
         // Within one producer epoch a late request or marker ends the wrong transaction, in Kafka 3.2.0 too (KIP-890).
@@ -53,5 +53,5 @@ async fn transact(
     tracing::debug!("Transaction {number} of {producer:?} ends; commit: {commits}");
     client.end_transaction(producer, commits).await?;
     note(Outcome::Committed);
-    Ok(workload.goes_on(200).await)
+    Ok(workload.goes_on_at_pace(200).await)
 }

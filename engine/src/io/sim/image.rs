@@ -67,7 +67,7 @@ impl SparseImage {
 
     fn write_in_page(&mut self, index: u64, within: usize, bytes: &[u8]) {
         match <&[u8; PAGE_BYTES]>::try_from(bytes) {
-            Ok(&ZEROS) => drop(self.pages.remove(&index)),
+            Ok(whole) if whole[..] == ZEROS[..] => drop(self.pages.remove(&index)),
             Ok(whole) => drop(self.pages.insert(index, Rc::new(*whole))),
             Err(_) => {
                 let page = self.pages.entry(index).or_insert_with(|| Rc::new(ZEROS));
@@ -121,8 +121,8 @@ impl Extents {
     /// How many pages of the byte range are not in the set yet.
     pub(super) fn missing(&self, offset: u64, len: u64) -> u64 {
         let (start, end) = Extents::page_range(offset, len);
-        let covered: u64 =
-            self.ranges.range(..end).map(|(from, to)| to.min(&end).saturating_sub(*from.max(&start))).sum();
+        let overlapping = self.ranges.range(..end).rev().take_while(|(_, to)| **to > start);
+        let covered: u64 = overlapping.map(|(from, to)| to.min(&end).saturating_sub(*from.max(&start))).sum();
         end.saturating_sub(start) - covered
     }
 
