@@ -292,6 +292,11 @@ impl Log {
         let reach = Reach::found(seed.log_start, at_end, seed.told);
         transactions.settle(reach.high_watermark());
         transactions.forget_synced(seed.end_offset);
+        let mut unsynced = Unsynced::default();
+        if at_end.position == 0 && segments.last().is_some_and(|active| active.created) {
+            // The process that created the file may have been killed before it synced the directory.
+            unsynced.note_name();
+        }
         let state = LogState {
             options,
             status: seed.corruption.map_or(Status::Open, Status::Corrupt),
@@ -300,7 +305,7 @@ impl Log {
             tail: Tail::with_chunks_of(tails.chunk_bytes()),
             carry: None,
             retired: VecDeque::new(),
-            unsynced: Unsynced::default(),
+            unsynced,
             true_sized: (at_end.position > 0).then_some(at_end.segment),
             producers: seed.producers,
             transactions,

@@ -230,3 +230,24 @@ fn partitions_of_the_longest_topic_name_are_removed_side_by_side() {
         server.run(id, async move { storage.remove(id).await }).unwrap().unwrap();
     }
 }
+
+/// After the kill, the kernel shows a file whose name is not on the disk yet.
+#[test]
+fn a_segment_that_a_killed_process_created_survives_a_later_power_loss() {
+    let wait = |server: &Server| server.runner.run_for(std::time::Duration::from_secs(12)).unwrap();
+    for seed in 0..8 {
+        let world = SimWorld::new(SimOptions::new(seed));
+        let server = Server::start(&world, &engine_options(1));
+        let id = create(&server, 1);
+        world.inject(Fault::error(Errno::EIO).on(OpKind::Write).on(OpKind::Allocate).path(".log"));
+        append(&server, id, numbered(1, 100)).unwrap();
+        wait(&server);
+        let world = world.process_kill();
+        drop(server);
+        let server = Server::start(&world, &engine_options(1));
+        wait(&server);
+        let world = world.power_loss();
+        drop(server);
+        assert_eq!(ids(&Server::start(&world, &engine_options(1)), id), [1], "seed {seed}");
+    }
+}
