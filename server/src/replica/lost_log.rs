@@ -140,8 +140,11 @@ fn leaderless(shard: &ServerShard, me: i32) -> Vec<(PartitionId, TopicPartition,
 fn most_complete(ends: &[(i32, LogEnd)], now: &Assignment) -> Option<i32> {
     // Kafka answers with the partition's current epoch, which says nothing about its log.
     let has_epochs = ends.iter().all(|(_, (epoch, _))| *epoch < now.leader_epoch);
-    let rank =
-        |(id, (epoch, end)): &&(i32, LogEnd)| (now.isr.contains(id), has_epochs.then_some(*epoch), *end);
+    // Retention takes the last epoch with the last record, and deletes only what was committed.
+    let committed = ends.iter().filter(|(_, (epoch, _))| *epoch < 0).map(|(_, (_, end))| *end).max();
+    let rank = |(id, (epoch, end)): &&(i32, LogEnd)| {
+        (now.isr.contains(id), Some(*end) >= committed, has_epochs.then_some(*epoch), *end)
+    };
     ends.iter().filter(|(_, (_, end))| *end > 0).max_by_key(rank).map(|(id, _)| *id)
 }
 
@@ -198,5 +201,18 @@ mod tests {
         assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 12))], &now(&[1])), Some(2));
         assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 8))], &now(&[1, 3])), Some(3));
         assert_eq!(most_complete(&[(2, (9, 10)), (3, (4, 12))], &now(&[1])), Some(3), "2 is a Kafka broker");
+    }
+
+    #[test]
+    fn a_log_that_retention_has_emptied_counts_before_a_shorter_one() {
+        let now = Assignment {
+            leader: -1,
+            leader_epoch: 9,
+            partition_epoch: 0,
+            isr: vec![1],
+            replicas: vec![1, 2, 3],
+        };
+        assert_eq!(most_complete(&[(2, (6, 7)), (3, (-1, 10))], &now), Some(3));
+        assert_eq!(most_complete(&[(2, (6, 12)), (3, (-1, 10))], &now), Some(2));
     }
 }
