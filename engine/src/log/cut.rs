@@ -67,6 +67,11 @@ impl Log {
         Ok(())
     }
 
+    /// Journal commits below these sequences, by lane, are of an earlier log with this id.
+    pub(crate) fn ignore_commits_below(&self, sequences: [u64; 2]) {
+        self.state.borrow_mut().cut_below = sequences;
+    }
+
     /// The turn to place, with everything that was appended in synced segments.
     async fn rest(self: &Rc<Self>) -> Result<OwnedPermit, AppendError> {
         let turn = self.placing.acquire(1).await;

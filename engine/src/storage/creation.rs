@@ -55,6 +55,7 @@ impl Storage {
             }
             return Ok(log);
         }
+        self.finish_removal(id).await?;
         let begun = self.begun.borrow().get(&id).cloned();
         let volume = match begun {
             Some((volume, _)) if volume.takes_new_logs() => volume,
@@ -72,6 +73,7 @@ impl Storage {
         }
         let chosen = (volume, directory);
         let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
+        self.forget_removed(&volume, name, id).await?;
         self.make_directory(&directory).await?;
         mark(&self.io, &directory, &name.topic, id.topic).await?;
         self.sync_names(volume.dir()).await?;
@@ -80,6 +82,7 @@ impl Storage {
         if self.log(id).is_none() {
             self.adopt(seed, &options);
         }
+        self.log(id).inspect(|log| self.removals.borrow_mut().created(log));
         volume.open_lane(options.lane()).await;
         self.log(id).ok_or(StorageError::NoDirectory)
     }

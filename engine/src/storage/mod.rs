@@ -7,6 +7,7 @@ mod cached;
 mod compaction;
 mod creation;
 mod relocate;
+mod removal;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -27,7 +28,7 @@ use crate::error::{AppendError, IoFailure, StorageError};
 use crate::id::{ByPartition, PartitionId, ShardId};
 use crate::io::trim_recycled;
 use crate::journal::Lane;
-use crate::log::{ColdCache, Log, LogOptions, LogPosition, LogSeed, TailCache, Written, purge, purge_slowly};
+use crate::log::{ColdCache, Log, LogOptions, LogPosition, LogSeed, TailCache, Written, purge_slowly};
 use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
 use crate::runtime::{CleanPartition, CleanStop};
@@ -79,6 +80,7 @@ pub struct Storage {
     /// Partitions whose creation has begun, and their directories: there may be a part of them there, which a
     /// start would find beside another.
     begun: RefCell<HashMap<PartitionId, (Rc<Volume>, PathBuf)>>,
+    removals: RefCell<removal::Removals>,
     /// One log is cleaned at a time.
     cleaning: Semaphore,
     /// One log is moved to another directory at a time.
@@ -116,6 +118,7 @@ impl Storage {
             tails: TailCache::new(seed.cache_bytes / 2, seed.write_behind_bytes, volumes.len()),
             volumes,
             begun: RefCell::default(),
+            removals: RefCell::default(),
             cleaning: Semaphore::new(1),
             relocating: Semaphore::new(1),
             interrupted: RefCell::new(seed.relocations),
@@ -128,6 +131,7 @@ impl Storage {
         for log in seed.logs {
             storage.adopt(log, &seed.options);
         }
+        storage.removals.borrow_mut().at_start = storage.logs.borrow().keys().copied().collect();
         if storage.in_cluster {
             storage.logs.borrow().values().for_each(|log| log.await_options());
         }
@@ -186,33 +190,6 @@ impl Storage {
     /// The shard's part of each log directory.
     pub fn volumes(&self) -> &[Rc<Volume>] {
         &self.volumes
-    }
-
-    /// Removes a partition; when it returns no start finds it again. Its files go in the background.
-    ///
-    /// # Errors
-    /// When its directory cannot be renamed.
-    pub async fn remove(&self, id: PartitionId) -> Result<(), StorageError> {
-        // A checkpoint without the log gives up its commits. Until the directory's new name is durable, a power loss may
-        // bring the old one back, which would lack them.
-        let _departure = loop {
-            let Some(log) = self.log(id) else { break None };
-            let volume = log.volume();
-            let departure = volume.checkpointing.acquire(1).await;
-            if Rc::ptr_eq(&volume, &log.volume()) {
-                break Some(departure);
-            }
-        };
-        let begun = self.begun.borrow_mut().remove(&id);
-        let log = self.logs.borrow_mut().remove(&id);
-        match (log, begun) {
-            (Some(log), _) => Ok(log.remove().await?),
-            (None, Some((_, directory))) if self.io.list_dir(&directory).await.is_ok() => {
-                purge(&self.io, &directory).await;
-                Ok(())
-            }
-            _ => Ok(()),
-        }
     }
 
     /// Gives a partition other options while it runs. When it returns they are in force: every
@@ -348,6 +325,7 @@ impl Storage {
         for (log, position, leads) in &synced {
             log.note_checkpointed(*position, *leads);
         }
+        self.removals.borrow_mut().checkpointed(volume, needed);
         volume.end_checkpoint(number);
         for (place, journal) in volume.journals().enumerate() {
             // One that was opened meanwhile began at nothing.
@@ -430,6 +408,7 @@ impl Storage {
             partitions: Vec::new(),
         };
         let mut encoder = checkpoint::Encoder::new(&head);
+        self.removals.borrow().declared_on(volume).iter().for_each(|empty| encoder.push(empty));
         let mut synced = Vec::with_capacity(logs.len());
         for some in logs.chunks(SNAPSHOT_LOGS_PER_TURN) {
             for log in some {

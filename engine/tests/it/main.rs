@@ -32,6 +32,7 @@ mod oracle;
 mod placement;
 mod refused_starts;
 mod relocation;
+mod removal;
 mod seeds;
 mod set_aside;
 mod shard_panic;

@@ -1,0 +1,144 @@
+//! Removing a partition, and what has to happen before one with the same id is created again, as when a replica is reassigned
+//! away and back.
+//!
+//! Checkpoints and journals know a partition by its id, so a start would take what they have of the removed log for the new one's.
+//! A checkpoint therefore declares the log empty before its new directory is created.
+
+use std::collections::{HashMap, HashSet};
+use std::path::PathBuf;
+use std::rc::Rc;
+
+use super::Storage;
+use crate::checkpoint::PartitionCheckpoint;
+use crate::error::StorageError;
+use crate::id::{PartitionId, TopicPartition};
+use crate::log::{EpochHistory, Log, LogPosition, purge};
+use crate::volume::Volume;
+
+/// What may be on disk of removed logs.
+#[derive(Default)]
+pub(super) struct Removals {
+    /// Closed, but their directories could not be renamed.
+    failed: HashMap<PartitionId, Rc<Log>>,
+    /// The base checkpoints have these until the next start.
+    pub at_start: HashSet<PartitionId>,
+    /// By log directory: removed logs that its journals or running checkpoint may have, each with the first sequences that do not.
+    recent: HashMap<PathBuf, HashMap<PartitionId, [u64; 2]>>,
+    /// Logs that are being created again, and their log directories.
+    declared: HashMap<PartitionId, (PathBuf, PartitionCheckpoint)>,
+}
+
+impl Removals {
+    /// A checkpoint of `volume` is durable, by which a start reads its journals from the sequences `needed` on.
+    pub fn checkpointed(&mut self, volume: &Volume, needed: [u64; 2]) {
+        if let Some(recent) = self.recent.get_mut(volume.dir()) {
+            recent.retain(|_, next| needed[0] < next[0] || needed[1] < next[1]);
+        }
+    }
+
+    /// What a checkpoint of `volume` has beside its open logs.
+    pub fn declared_on(&self, volume: &Volume) -> Vec<PartitionCheckpoint> {
+        let here = self.declared.values().filter(|(dir, _)| dir == volume.dir());
+        let mut here: Vec<_> = here.map(|(_, empty)| empty.clone()).collect();
+        here.sort_by_key(|empty| empty.id);
+        here
+    }
+
+    /// The log is open, and checkpoints have it as it is.
+    pub fn created(&mut self, log: &Log) {
+        if let Some((_, empty)) = self.declared.remove(&log.id()) {
+            log.ignore_commits_below(empty.cut_below);
+        }
+    }
+}
+
+/// By lane.
+fn next_sequences(volume: &Volume) -> [u64; 2] {
+    let mut next = [0, 0];
+    volume.journals().for_each(|journal| next[journal.lane().index()] = journal.next_sequence());
+    next
+}
+
+impl Storage {
+    /// Removes a partition; when it returns no start finds it again. Its files go in the background.
+    ///
+    /// # Errors
+    /// When its directory cannot be renamed. The log is closed all the same, and the next call tries again.
+    pub async fn remove(&self, id: PartitionId) -> Result<(), StorageError> {
+        // A checkpoint without the log gives up its commits. Until the directory's new name is durable, a power loss may
+        // bring the old one back, which would lack them.
+        let _departure = loop {
+            let Some(log) = self.log(id) else { break None };
+            let volume = log.volume();
+            let departure = volume.checkpointing.acquire(1).await;
+            if Rc::ptr_eq(&volume, &log.volume()) {
+                break Some(departure);
+            }
+        };
+        let begun = self.begun.borrow_mut().remove(&id);
+        let open = self.logs.borrow_mut().remove(&id);
+        if let Some(volume) = open.as_ref().map(|log| log.volume()) {
+            let recent = &mut self.removals.borrow_mut().recent;
+            recent.entry(volume.dir().to_path_buf()).or_default().insert(id, next_sequences(&volume));
+        }
+        self.removals.borrow_mut().declared.remove(&id);
+        let log = open.or_else(|| self.removals.borrow().failed.get(&id).cloned());
+        match (log, begun) {
+            (Some(log), _) => {
+                let removed = log.remove().await;
+                let failed = &mut self.removals.borrow_mut().failed;
+                drop(if removed.is_ok() { failed.remove(&id) } else { failed.insert(id, log) });
+                Ok(removed?)
+            }
+            (None, Some((_, directory))) if self.io.list_dir(&directory).await.is_ok() => {
+                purge(&self.io, &directory).await;
+                Ok(())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Partitions that are closed, and whose [removal](Self::remove) has failed.
+    pub fn unremoved(&self) -> Vec<(TopicPartition, PartitionId)> {
+        self.removals.borrow().failed.values().map(|log| (log.name().clone(), log.id())).collect()
+    }
+
+    /// Returns when no start would give a new log on `volume` anything of an earlier one with this id.
+    pub(super) async fn forget_removed(
+        &self,
+        volume: &Volume,
+        name: &TopicPartition,
+        id: PartitionId,
+    ) -> Result<(), StorageError> {
+        {
+            let removals = &mut *self.removals.borrow_mut();
+            let is_recent = removals.recent.get(volume.dir()).is_some_and(|recent| recent.contains_key(&id));
+            if !is_recent && !removals.at_start.contains(&id) && !removals.declared.contains_key(&id) {
+                return Ok(());
+            }
+            let empty = PartitionCheckpoint {
+                id,
+                name: name.clone(),
+                log_start: 0,
+                synced: LogPosition { segment: 0, position: 0, offset: 0 },
+                cleaned: 0,
+                moves: 0,
+                leads: false,
+                epochs: EpochHistory::default(),
+                producers: Vec::new(),
+                open: Vec::new(),
+                aborted: Vec::new(),
+                told: self.in_cluster.then_some(0),
+                cut_below: next_sequences(volume),
+            };
+            removals.declared.insert(id, (volume.dir().to_path_buf(), empty));
+        }
+        Ok(volume.try_checkpointed().await?)
+    }
+
+    /// Tries a failed removal again.
+    pub(super) async fn finish_removal(&self, id: PartitionId) -> Result<(), StorageError> {
+        let has_failed = self.removals.borrow().failed.contains_key(&id);
+        if has_failed { self.remove(id).await } else { Ok(()) }
+    }
+}
