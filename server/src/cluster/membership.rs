@@ -178,10 +178,15 @@ impl Cluster {
         // The listeners may have changed since the caller looked.
         self.node.replace(Some(self.early_node.take().unwrap_or(node)));
         self.registration.mark();
+        self.await_registration().await;
+    }
+
+    /// The broker epoch, once this broker is registered.
+    pub async fn await_registration(&self) -> i64 {
         loop {
             let registered = self.registrations.notified();
-            if self.broker_epoch().is_some() {
-                return;
+            if let Some(epoch) = self.broker_epoch() {
+                return epoch;
             }
             registered.await;
         }

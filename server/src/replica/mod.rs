@@ -46,10 +46,10 @@ use thalweg_engine::reactor::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
 use crate::bounds::IN_SYNC_CHECKS_PER_LAG;
-use crate::errors;
 use crate::metadata::CONTROLLER_SHARD;
 use crate::scatter::on_all_shards;
 use crate::shard::ServerShard;
+use crate::{errand, errors};
 
 pub use acknowledgement::{Awaited, Until, has_enough_in_sync, wait_for_all, wait_for_followers};
 pub use acls::{
@@ -88,6 +88,8 @@ pub struct Replicas {
     changing: RefCell<HashSet<PartitionId>>,
     unlocked: Notify,
     deleted: RefCell<role::Tombstones>,
+    /// Logs whose deletion has failed. The controller keeps asking; the failure is logged once.
+    undeleted: RefCell<HashSet<PartitionId>>,
     offline: RefCell<ByPartition<Offline>>,
     /// A replica has gone offline or come back. The response that said so may have gone to a request that timed out.
     has_new_answer: Cell<bool>,
@@ -418,9 +420,15 @@ pub async fn check(
     let Some(membership) = shard.replicas.membership().cloned() else {
         return Err(ResponseError::NotController);
     };
-    let ours = shard.mesh().call(CONTROLLER_SHARD, |there| async move { broker_epoch_on(&there) }).await;
-    // A higher one is good: it may overtake the answer to our registration.
-    if broker_epoch >= 0 && ours.is_ok_and(|ours| broker_epoch < ours) {
+    // Without a registration there is no telling a request for the next one, which may overtake ZooKeeper's answer, from one
+    // for a previous process, which may have had another disk.
+    let ours = errand::send(shard, CONTROLLER_SHARD, move |there| async move {
+        match there.cluster.get() {
+            Some(cluster) if broker_epoch >= 0 => cluster.await_registration().await,
+            _ => -1,
+        }
+    });
+    if broker_epoch >= 0 && ours.await.is_ok_and(|ours| broker_epoch < ours) {
         return Err(ResponseError::StaleBrokerEpoch);
     }
     membership.check_controller(controller_epoch)
@@ -443,7 +451,9 @@ pub async fn stored_partitions(
         async move {
             let (offline, logs) = (there.replicas.offline.borrow(), there.storage.logs());
             let offline = offline.iter().map(|(id, offline)| (&offline.name, *id, false));
-            let all = offline.chain(logs.iter().map(|log| (log.name(), log.id(), true)));
+            let unremoved = there.storage.unremoved();
+            let closed = unremoved.iter().map(|(name, id)| (name, *id, true));
+            let all = offline.chain(closed).chain(logs.iter().map(|log| (log.name(), log.id(), true)));
             let wanted = all.filter(|(name, ..)| topics.contains(&name.topic));
             wanted.map(|(name, id, has_log)| (has_log, name.clone(), id)).collect::<Vec<_>>()
         }

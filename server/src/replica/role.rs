@@ -142,12 +142,27 @@ pub async fn give_up(
         return Ok(());
     }
     shard.replicas.all.borrow_mut().remove(&id);
+    let outcome = delete(shard, id).await;
+    match &outcome {
+        Ok(()) => drop(shard.replicas.undeleted.borrow_mut().remove(&id)),
+        Err(error) if shard.replicas.undeleted.borrow_mut().insert(id) => {
+            tracing::error!(
+                "Failed to delete the log of {id}: {error}. The deletion waits until the directory works"
+            );
+        }
+        Err(_) => (),
+    }
+    outcome.map_err(|_logged| ResponseError::KafkaStorageError)
+}
+
+/// Succeeds only if no log is left: one would be in the way of the next topic of that name.
+async fn delete(shard: &ServerShard, id: PartitionId) -> Result<(), String> {
     shard.replicas.offline.borrow_mut().remove(&id);
     shard.replicas.damage.borrow_mut().remove(&id);
-    shard.storage.remove(id).await.map_err(|error| {
-        tracing::error!("Failed to delete the log of {id}: {error}");
-        ResponseError::KafkaStorageError
-    })
+    if eligibility::may_be_on_offline_directory(shard, id) {
+        return Err("it may be in a directory of log.dirs that is offline".to_owned());
+    }
+    shard.storage.remove(id).await.map_err(|error| error.to_string())
 }
 
 /// Replicas that were deleted lately, with their last leader epochs. A LeaderAndIsr that its controller has given up on may
