@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde_json::Value;
-use thalweg_engine::io::Monotonic;
 use thalweg_server::cluster::node::StateNode;
 use thalweg_server::zookeeper::simulated::SimulatedZooKeeper;
 
@@ -19,8 +18,8 @@ pub struct State {
     pub leader: i32,
     pub leader_epoch: i32,
     pub isr: Vec<i32>,
-    /// Since when it has had this leader.
-    pub leader_since: Monotonic,
+    /// The first epoch in which it has had this leader without interruption.
+    pub leader_since: i32,
     created_zxid: i64,
     written_zxid: i64,
 }
@@ -61,7 +60,7 @@ impl Observer {
                         let StateNode { leader, leader_epoch, isr, .. } =
                             serde_json::from_slice(data).expect("a state node");
                         let same_leader = before.as_ref().filter(|before| before.leader == leader);
-                        let leader_since = same_leader.map_or(cluster.now(), |before| before.leader_since);
+                        let leader_since = same_leader.map_or(leader_epoch, |before| before.leader_since);
                         let (created_zxid, written_zxid) = (stat.czxid, stat.mzxid);
                         let state =
                             State { leader, leader_epoch, isr, leader_since, created_zxid, written_zxid };

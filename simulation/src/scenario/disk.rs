@@ -1,6 +1,13 @@
 //! Disks that are replaced, damaged or full.
 
+use nix::errno::Errno;
+use thalweg_engine::io::sim::{Fault, OpKind};
+
 use super::Stage;
+use crate::machine::Host;
+use crate::workload::{create_topic, eventually};
+
+const LEADER_AND_ISR: [u8; 2] = [0, 4];
 
 pub async fn an_empty_disk_that_returns_first_does_not_lead(mut stage: Stage) {
     stage.partition(&[1, 2, 3]).await;
@@ -27,6 +34,36 @@ pub async fn the_last_isr_member_hands_over_when_its_disk_is_empty(mut stage: St
         let is_offline = cluster.observer.state(&partition).is_some_and(|state| state.leader == -1);
         assert!(is_offline, "broker 3 may have more than the others");
     }
+}
+
+/// The LeaderAndIsr of a new partition allows an empty log. The previous process is still registered, and in the ISR.
+pub async fn a_late_request_for_the_previous_disk_creates_no_log(mut stage: Stage) {
+    let cluster = std::rc::Rc::clone(&stage.cluster);
+    let partition = create_topic(&cluster, "t", &[vec![1, 2, 3]], &[("retention.ms", "-1")]).await.remove(0);
+    let mut requests = cluster.network.borrow().recent_requests().into_iter().rev();
+    let role = requests.find(|(to, frame)| *to == Host::broker(2) && frame[4..6] == LEADER_AND_ISR);
+    stage.write(&partition).await;
+    cluster.replace_disk(2);
+    cluster.start(2);
+    cluster.sleep_ms(700).await;
+    let _stale = stage.client.exchange(2, role.expect("a LeaderAndIsr").1).await;
+    cluster.sleep_ms(500).await;
+}
+
+/// A log that is left would be in the way of the next topic of that name.
+pub async fn a_topic_is_deleted_only_when_its_logs_are_gone(mut stage: Stage) {
+    let (cluster, client) = (&stage.cluster, &mut stage.client);
+    let create =
+        async |client: &mut crate::client::Client| client.create_topic("t", &[vec![1, 2, 3]], &[]).await;
+    eventually(client, "the creation of a topic", create).await;
+    cluster.sleep_ms(1_000).await;
+    let fault = cluster.disk(1).inject(Fault::error(Errno::ENOSPC).on(OpKind::Rename).path("/t-0"));
+    let _pending = client.delete_topic("t").await;
+    cluster.sleep_ms(2_000).await;
+    assert!(cluster.observer.children("/admin/delete_topics") == ["t"], "broker 1 still has the log");
+    cluster.disk(1).lift(fault);
+    crate::check::settle(cluster).await;
+    eventually(client, "the creation of a topic", create).await;
 }
 
 pub async fn a_damaged_replica_does_not_lead(mut stage: Stage) {

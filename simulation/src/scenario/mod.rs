@@ -49,6 +49,8 @@ scenarios! {
     replication::min_insync_replicas_holds_before_and_after_the_append => None,
     disk::an_empty_disk_that_returns_first_does_not_lead => Some(Canary::EmptyReplicaLeads),
     disk::the_last_isr_member_hands_over_when_its_disk_is_empty => None,
+    disk::a_late_request_for_the_previous_disk_creates_no_log => None,
+    disk::a_topic_is_deleted_only_when_its_logs_are_gone => None,
     disk::a_damaged_replica_does_not_lead => Some(Canary::DamagedReplicaLeads),
     disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
 }

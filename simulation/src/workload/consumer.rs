@@ -81,7 +81,14 @@ async fn check_offsets(client: &mut Client, partition: &Partition) -> Reply<()> 
         latest >= least,
         "{partition}: the latest offset ({isolation:?}) went back from {least} to {latest} at {route:?}"
     );
-    cluster.history.borrow_mut().of(partition).latest[isolation as usize].insert(route.epoch, latest);
+    {
+        let mut history = cluster.history.borrow_mut();
+        let promises = history.of(partition);
+        // The last stable offset is at least the log start offset, which a deletion may have moved on this replica alone.
+        if isolation == Isolation::Uncommitted || latest > promises.deletable_below {
+            promises.latest[isolation as usize].insert(route.epoch, latest);
+        }
+    }
     if deleted_below > 0 {
         let earliest = client.list_offset(route, partition, EARLIEST, isolation).await?;
         let is_deleted = earliest >= deleted_below || !is_current();

@@ -21,13 +21,15 @@ pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Re
     let cluster = Rc::clone(&client.cluster);
     let broker = client.leader(partition).await?.broker;
     let records = new_records(client, Fate::Possible);
-    let (batch, sent_at) = (Batch::new(&records, None, cluster.io.wall_clock_ms()), cluster.now());
+    let batch = Batch::new(&records, None, cluster.io.wall_clock_ms());
+    // A broker that has not heard of an earlier epoch yet may still follow in that one.
+    let known_epoch = cluster.log(broker, partition).map_or(-1, |log| log.leader_epoch());
     let reply = client.produce(broker, partition, acks, &batch).await;
     let has_led_throughout = || {
         cluster
             .observer
             .state(partition)
-            .is_some_and(|now| now.leader == broker && now.leader_since < sent_at)
+            .is_some_and(|now| now.leader == broker && now.leader_since <= known_epoch)
     };
     match reply {
         Ok(offset) if acks == Acks::All => commit(client, partition, offset, &records),
