@@ -84,6 +84,8 @@ pub(super) struct Directory {
     pub cuts: Vec<Cut>,
     /// Segments whose index may be from before they were full.
     pub doubtful_indexes: Vec<(PartitionId, i64)>,
+    /// The offset of the last abort marker in each partition's transaction indexes.
+    pub last_indexed_aborts: HashMap<PartitionId, i64>,
     /// By lane: what commits below these sequences have of a partition was cut off.
     pub cut_below: HashMap<PartitionId, [u64; 2]>,
     /// Directories of removed partitions, whose files a stop left.
@@ -163,6 +165,7 @@ impl Directory {
             leading: Vec::new(),
             cuts: Vec::new(),
             doubtful_indexes: Vec::new(),
+            last_indexed_aborts: HashMap::new(),
             cut_below: HashMap::new(),
             removed: Vec::new(),
             topic_ids,
@@ -215,6 +218,8 @@ impl Directory {
         let mut seed =
             LogSeed { id: Some(id), name: Some(name), directory: path.clone(), ..LogSeed::default() };
         let aborted = self.aborted_transactions(&path, &files).await?;
+        self.last_indexed_aborts
+            .extend(aborted.iter().map(|one| one.last_offset).max().map(|last| (id, last)));
         seed.transactions = Transactions::found([], aborted, []);
         let arrival = self.arrival(&path, &files, checkpoints).await?;
         let is_refused = files.iter().any(|file| file.name == REFUSED_MARK);

@@ -40,6 +40,10 @@ impl Directory {
         }
         for (id, log) in self.logs.iter().filter(|(id, _)| self.may_change(**id)) {
             self.remove_leftovers(*id, log).await?;
+            // A crash has interrupted a truncation, or an index has survived records that were not synced.
+            if self.last_indexed_aborts.get(id).is_some_and(|last| *last >= log.end()) {
+                log.trim_transaction_indexes(log.end()).await?;
+            }
         }
         Ok(())
     }

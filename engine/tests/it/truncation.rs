@@ -7,7 +7,7 @@ use std::time::Duration;
 use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::format::transaction_index::{self, AbortedTransaction};
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
+use thalweg_engine::io::sim::{CrashPoint, Prng, SimOptions, SimWorld};
 use thalweg_engine::log::{Log, LogOptions, TransactionMarker};
 use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::{BatchBuilder, stamp};
@@ -322,4 +322,23 @@ fn a_truncation_lowers_the_high_watermark_and_drops_later_epochs() {
     assert_eq!((log.high_watermark(), log.last_epoch()), (2, 1));
     let log = follower.restart().log();
     assert_eq!((log.end(), log.last_epoch()), (2, 1));
+}
+
+/// The checkpoint says where the log ends before the indexes do.
+#[test]
+fn a_crash_during_a_truncation_leaves_no_abort_behind() {
+    let mut batches = vec![Batch::Plain, transactional(2, 0), marker(2, false)];
+    batches.extend([Batch::Plain; 6]);
+    for ops in 1.. {
+        let follower = Follower::with(&batches);
+        follower.world.crash_at(CrashPoint::OpIssued(follower.world.ops_issued() + ops));
+        let log = follower.log();
+        if follower.server.run(follower.id, async move { log.cut(2).await }).is_ok() {
+            break;
+        }
+        let follower = follower.restart();
+        follower.truncate(2);
+        follower.copy(&[marker(2, true), Batch::Plain]);
+        assert_eq!(follower.restart().restart().state().aborted, [], "after {ops} operations");
+    }
 }
