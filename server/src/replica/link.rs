@@ -362,7 +362,7 @@ async fn take(shard: &ServerShard, asked: &Asked, data: PartitionData) -> Next {
         // Rare steps are boxed: this future is moved for every partition of every response.
         Box::pin(log.cut(cut_at(theirs, ours, log.end()))).await.map(drop)
     } else {
-        replica.copy(data.records.unwrap_or_default()).await
+        replica.copy(data.records.unwrap_or_default(), data.log_start_offset).await
     };
     if let Err(error) = outcome {
         if matches!(error, AppendError::Closing | AppendError::Removed) {
@@ -415,7 +415,16 @@ impl Replica {
     }
 
     /// Takes what the leader has at the offset that it was asked for.
-    async fn copy(&self, batches: Bytes) -> Result<(), AppendError> {
+    async fn copy(&self, batches: Bytes, leader_start: i64) -> Result<(), AppendError> {
+        // DeleteRecords has left the leader's start inside a batch, where this log ends with other records: all are deleted.
+        let base_offset = batches.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
+        if let Some(base_offset) = base_offset.filter(|base| *base < leader_start)
+            && self.log.end() == leader_start
+            && self.log.log_start() < leader_start
+            && self.doubted_from.get().is_none()
+        {
+            Box::pin(self.log.begin_at(base_offset)).await?;
+        }
         if let Some(from) = self.doubted_from.get() {
             let doubted_from = Box::pin(self.log.compare_copies(from, &batches)).await?;
             self.doubted_from.set(doubted_from);

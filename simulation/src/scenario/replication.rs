@@ -119,7 +119,8 @@ pub async fn the_latest_offset_does_not_go_back(mut stage: Stage) {
 
 async fn delete_below(stage: &mut Stage, partition: &Partition, offset: i64) {
     stage.cluster.history.borrow_mut().of(partition).deletable_below = offset;
-    assert_eq!(stage.client.delete_records(1, partition, offset).await, Ok(offset));
+    let leader = stage.cluster.observer.state(partition).expect("a state").leader;
+    assert_eq!(stage.client.delete_records(leader, partition, offset).await, Ok(offset));
     stage.cluster.history.borrow_mut().of(partition).deleted_below = offset;
 }
 
@@ -156,6 +157,26 @@ pub async fn a_new_replica_copies_a_log_that_starts_inside_a_batch(mut stage: St
     producer::commit(&stage.client, &partition, offset, &records);
     delete_below(&mut stage, &partition, offset + 1).await;
     stage.client.reassign(&partition, Some(&[1, 2, 3])).await.expect("a reassignment");
+}
+
+/// The leader has forgotten where its epoch began, so the follower is truncated only to the log start offset.
+pub async fn a_diverged_replica_follows_a_log_that_starts_inside_a_batch(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2, 3]).await;
+    let cluster = std::rc::Rc::clone(&stage.cluster);
+    let batch = |records: &[u64]| Batch::new(records, None, cluster.io.wall_clock_ms());
+    [2, 3].into_iter().for_each(|id| stage.block(1, id));
+    for _ in 0..2 {
+        let unreplicated = cluster.history.borrow_mut().new_records(1, Fate::Possible);
+        stage.client.produce(1, &partition, Acks::Leader, &batch(&unreplicated)).await.expect("a write");
+    }
+    cluster.cut_power(1);
+    stage.wait_for_leader(&partition, 2).await;
+    cluster.sleep_ms(1_000).await;
+    let records = cluster.history.borrow_mut().new_records(3, Fate::Possible);
+    let offset = stage.client.produce(2, &partition, Acks::All, &batch(&records)).await.expect("a write");
+    producer::commit(&stage.client, &partition, offset, &records);
+    delete_below(&mut stage, &partition, offset + 1).await;
+    [2, 3].into_iter().for_each(|id| stage.unblock(1, id));
 }
 
 pub async fn min_insync_replicas_holds_before_and_after_the_append(mut stage: Stage) {
