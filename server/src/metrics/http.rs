@@ -5,6 +5,7 @@ use std::net::TcpStream;
 use std::time::Instant;
 
 use super::exposition::CONTENT_TYPE;
+use super::host::Hosts;
 use super::view::Source;
 use super::{families, health, status};
 use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_TIME_MAX};
@@ -13,6 +14,8 @@ use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_TIME_MAX};
 const PAGE: &str = include_str!("page.html");
 
 const TEXT: &str = "text/plain; charset=utf-8";
+
+const FOREIGN_HOST: &str = "metrics.listener is on loopback, so the Host header must be localhost, an IP address or the host of that setting\n";
 
 /// What is sent back.
 #[derive(Debug, PartialEq, Eq)]
@@ -33,7 +36,7 @@ impl Response {
 ///
 /// # Errors
 /// As recv(2) and send(2); nobody needs to know.
-pub(super) fn serve(mut stream: &TcpStream, source: &Source) -> io::Result<()> {
+pub(super) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> io::Result<()> {
     let Some(head) = read_head(stream)? else {
         return send(stream, &Response::text("431 Request Header Fields Too Large", "too long\n"), true);
     };
@@ -41,6 +44,7 @@ pub(super) fn serve(mut stream: &TcpStream, source: &Source) -> io::Result<()> {
         head.split(|byte| *byte == b' ').map(|word| std::str::from_utf8(word).unwrap_or_default());
     let (method, target) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
     let response = match method {
+        _ if !hosts.admit(&head) => Response::text("403 Forbidden", FOREIGN_HOST),
         "GET" | "HEAD" => respond(source, target.split('?').next().unwrap_or_default()),
         _ => Response::text("405 Method Not Allowed", "only GET\n"),
     };

@@ -9,6 +9,7 @@ use std::net::{Ipv4Addr, Ipv6Addr, Shutdown, SocketAddr, TcpListener, TcpStream}
 use std::sync::Arc;
 use std::thread::{Builder, JoinHandle};
 
+use super::host::Hosts;
 use super::http;
 use super::view::Source;
 use crate::bounds::{ACCEPT_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_STACK_BYTES};
@@ -24,7 +25,8 @@ pub fn listen(listener: Option<&(String, u16)>, source: Source) {
     let Some((host, port)) = listener else { return };
     let started = bind(host, *port).and_then(|socket| {
         let address = socket.local_addr()?;
-        thread("metrics").spawn(move || accept(&socket, &Arc::new(source)))?;
+        let hosts = Hosts::of(host, address);
+        thread("metrics").spawn(move || accept(&socket, &Arc::new(source), &hosts))?;
         Ok(address)
     });
     match started {
@@ -49,12 +51,12 @@ fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
     TcpListener::bind((host, port))
 }
 
-fn accept(socket: &TcpListener, source: &Arc<Source>) {
+fn accept(socket: &TcpListener, source: &Arc<Source>, hosts: &Hosts) {
     let mut visitors = VecDeque::new();
     loop {
         let served = socket.accept().and_then(|(stream, _)| {
             make_room(&mut visitors);
-            serve(stream, source)
+            serve(stream, source, hosts.clone())
         });
         match served {
             Ok(visitor) => visitors.push_back(visitor),
@@ -78,11 +80,11 @@ fn make_room(visitors: &mut VecDeque<Visitor>) {
     }
 }
 
-fn serve(stream: TcpStream, source: &Arc<Source>) -> io::Result<Visitor> {
+fn serve(stream: TcpStream, source: &Arc<Source>, hosts: Hosts) -> io::Result<Visitor> {
     let stream = Arc::new(stream);
     let (socket, source) = (Arc::clone(&stream), Arc::clone(source));
     let thread = thread("metrics-client").spawn(move || {
-        if let Err(error) = http::serve(&socket, &source) {
+        if let Err(error) = http::serve(&socket, &source, &hosts) {
             tracing::debug!(%error, "a client at metrics.listener was not answered");
         }
         // The listener still has the socket.
@@ -105,7 +107,7 @@ mod tests {
         let address = socket.local_addr().unwrap();
         let metadata = Arc::new(Metadata::new(MetadataImage::sample(1, &[])));
         let source = Source { metadata, in_cluster: false, shards: Vec::new(), started: SystemTime::now() };
-        std::thread::spawn(move || accept(&socket, &Arc::new(source)));
+        std::thread::spawn(move || accept(&socket, &Arc::new(source), &Hosts::Any));
         let connect = || TcpStream::connect(address).unwrap();
         let mut silent: Vec<TcpStream> = (0..HTTP_CONNECTIONS_MAX).map(|_| connect()).collect();
         let (mut client, mut answer) = (connect(), String::new());

@@ -14,6 +14,7 @@ mod counters;
 mod exposition;
 mod families;
 mod health;
+mod host;
 mod http;
 mod lag;
 mod listener;
