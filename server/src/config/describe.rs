@@ -86,7 +86,7 @@ pub fn describe_broker(config: &BrokerConfig, broker_id: i32) -> Vec<Described> 
         .collect();
     let known = all_keys()
         .filter(|key| !is_hidden(key) || set_value(config, key.name).is_some())
-        .map(|key| describe_broker_key(config, key, broker_id));
+        .map(|key| concealed(describe_broker_key(config, key, broker_id)));
     known.chain(strangers.into_iter().map(|name| stranger(config, name))).collect()
 }
 
@@ -109,7 +109,28 @@ pub fn describe_cluster_default(config: &BrokerConfig) -> Vec<Described> {
             documentation: key.map(|key| key.doc),
         }
     };
-    config.dynamic.cluster.iter().chain(&config.unusable.cluster).map(describe).collect()
+    config.dynamic.cluster.iter().chain(&config.unusable.cluster).map(describe).map(concealed).collect()
+}
+
+/// Makes a key sensitive that is no password and still tells how to get in: `super.users`, as Kafka does, and a URL with
+/// credentials. Its whole value is hidden, because a tool that writes back what it has read would store a masked one.
+fn concealed(mut key: Described) -> Described {
+    let is_secret = |value: &Option<String>| value.as_deref().is_some_and(has_credentials);
+    if key.name == "super.users"
+        || is_secret(&key.value)
+        || key.synonyms.iter().any(|synonym| is_secret(&synonym.value))
+    {
+        (key.value, key.sensitive) = (None, true);
+        key.synonyms.iter_mut().for_each(|synonym| synonym.value = None);
+    }
+    key
+}
+
+/// Whether a URL names a user, or has a secret in its query. A password may contain `/`, so any `@` counts.
+fn has_credentials(value: &str) -> bool {
+    let Some((_, rest)) = value.split_once("://") else { return false };
+    let query = rest.split_once('?').map(|(_, query)| query.to_ascii_lowercase()).unwrap_or_default();
+    rest.contains('@') || ["password", "secret", "token", "key"].iter().any(|word| query.contains(word))
 }
 
 fn find_key(name: &str) -> Option<&'static Key> {

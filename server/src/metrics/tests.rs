@@ -292,3 +292,20 @@ fn secrets_are_not_on_the_page() {
     let status = respond(&source_of(image, ShardMetrics::default()), "/status.json").body;
     assert!(status.contains("ssl.key.password") && status.contains("my.key") && !status.contains("hunter2"));
 }
+
+#[test]
+fn super_users_and_urls_with_credentials_are_neither_described_nor_on_the_page() {
+    const URL: &str = "sasl.oauthbearer.token.endpoint.url";
+    for (name, value, is_shown) in [
+        ("super.users", "User:hunter2", false),
+        (URL, "https://al:hunter2@login.example/token", false),
+        (URL, "https://login.example/token?client_secret=hunter2", false),
+        (URL, "https://login.example/hunter2/token?tenant=a", true),
+    ] {
+        let image = MetadataImage::sample(1, &[(name, value)]);
+        let described = format!("{:?}", crate::config::describe_broker(&image.config, 1));
+        let status = respond(&source_of(image, ShardMetrics::default()), "/status.json").body;
+        assert!(status.contains(name));
+        assert_eq!([&described, &status].map(|text| text.contains("hunter2")), [is_shown; 2], "{value}");
+    }
+}
