@@ -7,6 +7,7 @@
 mod buf;
 mod driver;
 mod memory;
+pub mod privacy;
 mod probe;
 pub mod sim;
 mod slab;

@@ -13,6 +13,7 @@ mod log_dirs;
 pub mod loggers;
 mod output;
 mod panics;
+mod permissions;
 mod preflight;
 mod readiness;
 #[cfg(test)]
@@ -90,6 +91,7 @@ fn run(file: &Path, overrides: &[String]) -> Result<(), BrokerError> {
     let identity = identity::read(&config, &dirs)?;
     let Some(broker) = serve::check(config, identity, stop)? else { return Ok(()) };
     locks.iter_mut().for_each(dir_lock::DirLock::keep_file);
+    dirs.iter().for_each(|dir| permissions::restrict(dir));
     Ok(serve::run(broker)?)
 }
 

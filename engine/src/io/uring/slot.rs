@@ -4,7 +4,7 @@
 //! Everything that an entry points to lives on the heap and is owned by the [`InFlight`] of that entry,
 //! which moves freely meanwhile.
 
-use std::ffi::CString;
+use std::ffi::{CStr, CString, OsStr};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 use std::os::fd::{IntoRawFd, OwnedFd};
@@ -18,7 +18,7 @@ use nix::libc;
 use nix::sys::socket::{SockaddrLike, SockaddrStorage};
 
 use crate::bounds::{GATHERED_PARTS_MAX, SEND_BUFFERS_MAX, TRANSFER_BYTES_MAX};
-use crate::io::{AlignedBuf, Buffer, FileId, OpenMode, Outcome, RecordType, SocketId};
+use crate::io::{AlignedBuf, Buffer, FileId, OpenMode, Outcome, RecordType, SocketId, privacy};
 
 const HERE: Fd = Fd(libc::AT_FDCWD);
 /// Wait for the socket before the first try (linux/io_uring.h, Linux 5.19).
@@ -110,6 +110,10 @@ pub(super) fn c_path(path: &Path) -> io::Result<CString> {
     Ok(CString::new(path.as_os_str().as_bytes())?)
 }
 
+fn permissions(path: &CStr, usual: libc::mode_t) -> libc::mode_t {
+    privacy::mode(Path::new(OsStr::from_bytes(path.to_bytes())), usual)
+}
+
 fn transfer(len: usize) -> u32 {
     len.min(TRANSFER_BYTES_MAX) as u32
 }
@@ -123,8 +127,9 @@ pub(super) fn open(path: CString, mode: OpenMode, direct: bool) -> (InFlight, sq
         OpenMode::WriteBehind => libc::O_RDWR,
     };
     let flags = if direct { flags } else { flags & !libc::O_DIRECT };
+    let permissions = permissions(&path, FILE_MODE);
     let entry =
-        opcode::OpenAt::new(HERE, path.as_ptr()).flags(flags | libc::O_CLOEXEC).mode(FILE_MODE).build();
+        opcode::OpenAt::new(HERE, path.as_ptr()).flags(flags | libc::O_CLOEXEC).mode(permissions).build();
     (InFlight::Open { path, mode, direct }, entry)
 }
 
@@ -145,7 +150,7 @@ pub(super) fn unlink(path: CString, flags: i32) -> (InFlight, squeue::Entry) {
 }
 
 pub(super) fn make_dir(path: CString) -> (InFlight, squeue::Entry) {
-    let entry = opcode::MkDirAt::new(HERE, path.as_ptr()).mode(DIRECTORY_MODE).build();
+    let entry = opcode::MkDirAt::new(HERE, path.as_ptr()).mode(permissions(&path, DIRECTORY_MODE)).build();
     (InFlight::Path { _from: path, _to: None }, entry)
 }
 
