@@ -65,6 +65,11 @@ pub enum Denied {
     /// It has proved to be somebody else before.
     #[error("Cannot change principals during re-authentication from User.{was}: User.{is}")]
     Changed { was: String, is: String },
+    /// It has authenticated with another mechanism before.
+    #[error(
+        "SASL mechanism '{is}' requested by client is not supported for re-authentication of mechanism '{was}'"
+    )]
+    MechanismChanged { was: &'static str, is: &'static str },
 }
 
 /// Whether two secrets are the same, in a time that does not tell where they differ.

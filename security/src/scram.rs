@@ -108,6 +108,9 @@ impl Credential {
     }
 }
 
+/// Bytes of a client's first message, which is a name and a nonce. The exchange keeps it for a client that has proved nothing.
+const FIRST_MESSAGE_BYTES_MAX: usize = 4 << 10;
+
 /// A client that has said who it wants to be.
 pub struct Exchange {
     mechanism: Mechanism,
@@ -146,6 +149,9 @@ impl Exchange {
         own_nonce: &str,
         find: impl FnOnce(&str) -> Option<Credential>,
     ) -> Result<(Exchange, Vec<u8>), Denied> {
+        if token.len() > FIRST_MESSAGE_BYTES_MAX {
+            return Err(Denied::Malformed("SCRAM client first message is longer than 4096 bytes"));
+        }
         let malformed = || Denied::Malformed("Invalid SCRAM client first message format");
         let text = std::str::from_utf8(token).map_err(|_not_text| malformed())?;
         let (binding, rest) = text.split_once(',').ok_or_else(malformed)?;
@@ -164,6 +170,11 @@ impl Exchange {
         let answer = format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
         let said = format!("{bare},{answer}");
         Ok((Exchange { mechanism, user, credential, nonce, said }, answer.into_bytes()))
+    }
+
+    /// Who the client claims to be.
+    pub fn user(&self) -> &str {
+        &self.user
     }
 
     pub fn mechanism(&self) -> Mechanism {
@@ -265,5 +276,15 @@ mod tests {
         {
             assert!(Exchange::begin(Mechanism::ScramSha256, wrong, |_| None).is_err(), "{wrong:?}");
         }
+    }
+
+    #[test]
+    fn a_long_first_message_is_not_kept() {
+        let begin = |name: &str, nonce: &str| {
+            Exchange::begin(Mechanism::ScramSha256, format!("n,,n={name},r={nonce}").as_bytes(), |_| None)
+                .is_ok()
+        };
+        let long = "x".repeat(FIRST_MESSAGE_BYTES_MAX);
+        assert!(begin(&long[..1000], &long[..1000]) && !begin(&long, "nonce") && !begin("al", &long));
     }
 }

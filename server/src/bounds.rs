@@ -58,7 +58,33 @@ pub const COLD_REQUEST_BYTES_MAX: usize = 2 << 20;
 /// Elements of all arrays of such a request together.
 pub const REQUEST_ELEMENTS_MAX: usize = 100_000;
 
-/// Partitions of one Produce request.
+/// Bytes of the names in a request, each counted once for every element below it: handlers hash, compare and copy a topic's name
+/// for each of its partitions. The longest list below the longest legal name fits.
+pub const REPEATED_NAME_BYTES_MAX: usize = 32 << 20;
+const _: () = assert!(REQUEST_ELEMENTS_MAX * USUAL_NAME_BYTES_MAX < REPEATED_NAME_BYTES_MAX);
+
+/// Names up to this size are bounded by their number in the tables that keep them.
+pub const USUAL_NAME_BYTES_MAX: usize = 255;
+
+/// Bytes of all longer names in one table.
+pub const LONG_NAMES_BYTES_MAX: usize = 16 << 20;
+
+/// ACLs, entities with quotas, and users with credentials that clients may create, each.
+pub const METADATA_ENTRIES_MAX: usize = 1_000_000;
+
+/// Filters of one DeleteAcls that have a name and the pattern type MATCH: each is compared with every ACL.
+pub const ACL_MATCH_FILTERS_MAX: usize = 100;
+
+/// Compiled size of the pattern in ListTransactions, bytes: matching takes time in proportion to it.
+pub const PATTERN_BYTES_MAX: usize = 32 << 10;
+
+/// Bytes of transactional ids that are matched against it in one turn of the shard.
+pub const MATCHED_BYTES_PER_TURN: usize = 16 << 10;
+
+/// Partitions of one Produce response that name their rejected records; the others have only the error.
+pub const PARTITIONS_WITH_RECORD_ERRORS_MAX: usize = 100;
+
+/// Partitions of one Produce request, and its topics.
 pub const PRODUCE_PARTITIONS_MAX: usize = 100_000;
 
 /// Record bytes of one Fetch response, whatever the client allows (a first batch larger
@@ -91,7 +117,8 @@ pub const METERS_MAX: usize = 100_000;
 /// Partitions of one incremental fetch session; a request for more gets no session (Kafka: sessionless).
 pub const FETCH_SESSION_PARTITIONS_MAX: usize = 10_000;
 
-/// Partitions of all fetch sessions of a shard, about 200 bytes each; beyond, new ones are refused.
+/// Partitions of all fetch sessions of a shard, about 200 bytes each; beyond, new ones are refused. One with a long topic name
+/// counts several times.
 pub const FETCH_SESSIONS_PARTITIONS_MAX: usize = 1_000_000;
 
 /// How often it is tried again to create logs that could not be created with their topics.
@@ -218,6 +245,9 @@ pub const GROUPS_ANSWER_BYTES_MAX: usize = 16 << 20;
 
 /// Committed offsets of all groups of one shard, about 200 bytes each.
 pub const OFFSETS_PER_SHARD_MAX: usize = 5_000_000;
+
+/// Offsets that open transactions have committed on one shard, counted in the same way.
+pub const OPEN_OFFSETS_PER_SHARD_MAX: usize = 500_000;
 
 /// Committed offsets of one shard that whoever watches the broker is told of, together with their groups.
 pub const GROUP_POSITIONS_MAX: usize = 100_000;
@@ -446,6 +476,32 @@ pub const TLS_SEND_BYTES: usize = 64 << 10;
 
 /// Names that a connection is known to have a right to, for each right, without a look at the ACLs.
 pub const REMEMBERED_NAMES_MAX: usize = 100;
+
+/// Bytes of a SCRAM credential's salt. Kafka's clients send about 26.
+pub const SCRAM_SALT_BYTES_MAX: usize = 1 << 10;
+
+/// Messages that a client may send before it has authenticated. The longest login takes five: ApiVersions twice, SaslHandshake, and two of SCRAM.
+pub const LOGIN_MESSAGES_MAX: u32 = 10;
+
+/// How long it may take to authenticate: Kafka's clients give up by then (`socket.connection.setup.timeout.max.ms`).
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Bytes of messages that such clients hold together on a shard; beyond, only small ones are received.
+pub const SHARD_LOGIN_BYTES: usize = 8 << 20;
+
+/// Time that a shard spends on SASL messages before they pause, and the least that one message counts for.
+pub const LOGIN_SLICE: Duration = Duration::from_micros(200);
+pub const LOGIN_STEP_COST_MIN: Duration = Duration::from_micros(20);
+
+/// The pause is this multiple of the time spent, up to a limit: a thread that was preempted measures too much.
+pub const LOGIN_PAUSE_FACTOR: u32 = 3;
+pub const LOGIN_PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// Different failed logins that are logged within [`COMPLAINT_EVERY`].
+pub const LOGIN_FAILURES_LOGGED_MAX: usize = 20;
+
+/// Bytes of a log line's message; the rest is left out.
+pub const LOG_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// Iterations that a SCRAM credential may have (Kafka's bounds).
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;

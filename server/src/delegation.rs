@@ -3,6 +3,7 @@
 //! A token's secret follows from its id and the broker's own, and is kept nowhere. It is the password of a SCRAM login, whose user is
 //! the id. Here is decided what becomes of a token; they are kept in the metadata.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::num::NonZeroU32;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ use thalweg_engine::format::metadata_record::{
 use crate::bounds::{DELEGATION_TOKENS_MAX, TOKEN_RENEWERS_MAX};
 use crate::config::{DelegationConfig, Mechanism, Secret};
 use crate::metadata::{self, ChangeError, Tokens};
+use crate::occupancy::Occupancy;
 use crate::security::scram::{Credential, salted_password};
 use crate::shard::ServerShard;
 
@@ -30,7 +32,7 @@ pub enum TokenError {
     NotTheirs,
     #[error("its time is up")]
     Expired,
-    #[error("there are {DELEGATION_TOKENS_MAX} tokens, or more than {TOKEN_RENEWERS_MAX} renewers")]
+    #[error("there are too many tokens, or it has more than {TOKEN_RENEWERS_MAX} renewers")]
     TooMany,
     #[error(transparent)]
     Change(#[from] ChangeError),
@@ -77,16 +79,20 @@ impl DelegationToken {
         self.record.owner == principal || self.record.renewers.iter().any(|renewer| renewer == principal)
     }
 
-    /// Whether who asks may see it, among those of `owners`, or of all.
+    /// Whether who asks may see it, among those of `owners`, or of all. Who has requested it for another owner sees it too (KIP-373).
     pub fn is_shown(
         &self,
         principal: &str,
-        owners: Option<&[String]>,
+        owners: Option<&HashSet<String>>,
         may_describe: impl FnOnce() -> bool,
     ) -> bool {
-        owners.is_none_or(|owners| owners.iter().any(|owner| self.is_for(owner)))
-            && (self.is_for(principal) || may_describe())
+        owners.is_none_or(|owners| principals(&self.record).any(|named| owners.contains(named)))
+            && (principals(&self.record).any(|named| named == principal) || may_describe())
     }
+}
+
+fn principals(record: &DelegationTokenRecord) -> impl Iterator<Item = &String> {
+    [&record.owner, &record.requester].into_iter().chain(&record.renewers)
 }
 
 /// The secret of the token with this id, as Kafka makes it.
@@ -171,7 +177,10 @@ fn removal(id: &str) -> MetadataRecord {
 /// # Errors
 /// [`TokenError::TooMany`].
 pub fn check_room(tokens: &Tokens, new: &DelegationTokenRecord) -> Result<(), TokenError> {
-    let has_room = tokens.iter().count() < DELEGATION_TOKENS_MAX && new.renewers.len() <= TOKEN_RENEWERS_MAX;
+    let bytes = |record: &DelegationTokenRecord| principals(record).map(String::len).sum();
+    let has_room = tokens.iter().count() < DELEGATION_TOKENS_MAX
+        && new.renewers.len() <= TOKEN_RENEWERS_MAX
+        && Occupancy::of(tokens.iter().map(|token| bytes(&token.record))).admit(bytes(new));
     if has_room { Ok(()) } else { Err(TokenError::TooMany) }
 }
 
@@ -251,9 +260,16 @@ mod tests {
     #[test]
     fn only_those_are_seen_that_are_asked_for_and_may_be() {
         let token = DelegationToken::from(made(-1));
-        let (al, cy) = (["User:al".to_owned()], ["User:cy".to_owned()]);
+        let [al, cy] = ["User:al", "User:cy"].map(|owner| HashSet::from([owner.to_owned()]));
         assert!(token.is_shown("User:bo", None, || false) && token.is_shown("User:bo", Some(&al), || false));
         assert!(!token.is_shown("User:cy", None, || false) && token.is_shown("User:cy", None, || true));
         assert!(!token.is_shown("User:al", Some(&cy), || true));
+    }
+
+    #[test]
+    fn who_has_requested_a_token_for_another_owner_sees_it() {
+        let token =
+            DelegationToken::from(DelegationTokenRecord { requester: "User:cy".to_owned(), ..made(-1) });
+        assert!(token.is_shown("User:cy", None, || false) && !token.is_for("User:cy"));
     }
 }

@@ -29,6 +29,7 @@ pub mod listener;
 pub mod lookup;
 pub mod metadata;
 pub mod metrics;
+mod occupancy;
 mod peer;
 mod peers;
 pub mod quota;

@@ -10,7 +10,7 @@ pub enum WireError {
     /// The input ends inside a field.
     #[error("byte {position}: {needed} bytes are needed, {left} are left")]
     Truncated { position: usize, needed: usize, left: usize },
-    /// A length or count below its null marker, or a null where none is allowed.
+    /// A length or count below its null marker, a null where none is allowed, or a string that is too long.
     #[error("byte {position}: length {length} is not allowed")]
     Length { position: usize, length: i64 },
     /// An array count beyond the bytes that are left.
@@ -107,10 +107,16 @@ impl<'a> Reader<'a> {
         self.nullable_string()?.ok_or(WireError::Length { position, length: -1 })
     }
 
+    /// At most 32,767 bytes, in flexible mode too, as Kafka has it.
     pub fn nullable_string(&mut self) -> Result<Option<&'a str>, WireError> {
         let start = self.position;
         let length = match self.flexible {
-            true => self.compact_length()?,
+            true => match self.compact_length()? {
+                Some(length) if length > i16::MAX as usize => {
+                    return Err(WireError::Length { position: start, length: length as i64 });
+                }
+                length => length,
+            },
             false => classic_length(start, i64::from(self.i16()?))?,
         };
         let Some(length) = length else { return Ok(None) };
@@ -249,5 +255,13 @@ mod tests {
         assert_eq!((read, seen), (Ok(()), vec![(7, 2, true)]));
         assert_eq!(reader.left(), 1);
         assert!(Reader::new(&input[..4], true).skip_tags().is_err());
+    }
+
+    #[test]
+    fn a_compact_string_is_no_longer_than_a_classic_one() {
+        let read =
+            |length: &[u8]| Reader::new(&[length, &[b'x'; 40_000]].concat(), true).string().map(str::len);
+        assert_eq!(read(&[0x80, 0x80, 0x02]), Ok(32_767));
+        assert_eq!(read(&[0x81, 0x80, 0x02]), Err(WireError::Length { position: 0, length: 32_768 }));
     }
 }

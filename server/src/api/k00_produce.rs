@@ -26,7 +26,7 @@ use thalweg_protocol::produce::{
 
 use super::{Api, Frame, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::bounds::PRODUCE_PARTITIONS_MAX;
+use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::conversion::ConversionError;
 use crate::errors;
 use crate::metadata::{MetadataImage, Topic};
@@ -95,8 +95,11 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let produce =
         ProduceRequest::decode(request.frame.clone(), request.body_at, request.version).map_err(malformed)?;
     let partitions = produce.partition_count();
-    if partitions > PRODUCE_PARTITIONS_MAX {
-        return Err(RequestError::Malformed(format!("{partitions} partitions in one Produce")));
+    if partitions.max(produce.topic_count()) > PRODUCE_PARTITIONS_MAX {
+        return Err(RequestError::Malformed(format!(
+            "{partitions} partitions of {} topics in one Produce",
+            produce.topic_count()
+        )));
     }
     let access = Access::of(&shard, &request);
     if !may_write_transaction(&access, &produce) {
@@ -123,9 +126,15 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     if !appended.is_empty() {
         wait_for_replicas(&shard, appended, produce.timeout_ms(), &mut results).await;
     }
-    for result in &results {
+    let mut with_records = 0;
+    for result in &mut results {
         if let PartitionResult::Refused(refusal) = result {
             shard.metrics.counters.refused_produces.count(refusal.code);
+            // A record's error is many times as long as the record.
+            with_records += usize::from(refusal.records.is_some());
+            if with_records > PARTITIONS_WITH_RECORD_ERRORS_MAX {
+                refusal.records = None;
+            }
         }
     }
     if produce.acks() == 0 { silent(&results) } else { answer(&request, &produce, &results) }

@@ -15,6 +15,7 @@ use kafka_protocol::messages::offset_commit_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::{Reader, WireError};
 
+use super::shape;
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{COLD_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
@@ -75,6 +76,9 @@ impl<'a> CommitRequest<'a> {
         if elements > REQUEST_ELEMENTS_MAX {
             return Err(RequestError::Malformed(format!("{elements} partitions in one OffsetCommit")));
         }
+        shape::check_repeated_names(
+            request.topics.iter().map(|(name, partitions)| name.len() * partitions.len()).sum(),
+        )?;
         Ok(request)
     }
 

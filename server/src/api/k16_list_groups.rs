@@ -14,6 +14,7 @@ use super::shape::{Shape, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::errors;
+use crate::group::Phase;
 use crate::group::{self, Listed};
 use crate::shard::ServerShard;
 
@@ -31,7 +32,10 @@ pub const SHAPE: &Shape = &[plain_array(&string()).since(4), plain_array(&string
 const CLASSIC: &str = "classic";
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: ListGroupsRequest = request.decode(SHAPE)?;
+    let mut asked: ListGroupsRequest = request.decode(SHAPE)?;
+    let states = [Phase::Empty, Phase::PreparingRebalance, Phase::CompletingRebalance, Phase::Stable];
+    shorten(&mut asked.states_filter, &states.map(Phase::name));
+    shorten(&mut asked.types_filter, &[CLASSIC]);
     let access = Access::of(&shard, &request);
     let sees_all = access.would_allow(Operation::Describe, ResourceKind::Cluster, CLUSTER);
     let is_seen = |group: &Listed| {
@@ -46,6 +50,14 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         Err(error) => ListGroupsResponse::default().with_error_code(errors::of_group(error).code()),
     };
     request.reply(&response)
+}
+
+/// Leaves a filter that lets the same of `values` through and has each once, since every group is compared with it.
+fn shorten(filter: &mut Vec<StrBytes>, values: &[&str]) {
+    let named =
+        values.iter().filter_map(|value| filter.iter().find(|wanted| wanted.eq_ignore_ascii_case(value)));
+    // One that matches nothing keeps it from becoming empty.
+    *filter = named.chain(filter.first()).cloned().collect();
 }
 
 /// An empty filter lets everything through.

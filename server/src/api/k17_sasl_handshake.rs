@@ -3,13 +3,17 @@
 //! With version 0 its tokens come without requests around them, as clients from before Kafka 1.0 send them. On a listener without
 //! SASL: ILLEGAL_SASL_STATE.
 
+use std::rc::Rc;
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
 
+use super::k36_sasl_authenticate::log_failure;
 use super::shape::{Shape, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::config::Mechanism;
+use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 17,
@@ -17,12 +21,12 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: i16::MAX,
     overlaps: false,
-    handle: |_shard, request| Box::pin(handle(request)),
+    handle: |shard, request| Box::pin(handle(shard, request)),
 };
 
 pub const SHAPE: &Shape = &[string()];
 
-async fn handle(request: Request) -> Result<Reply, RequestError> {
+async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: SaslHandshakeRequest = request.decode(SHAPE)?;
     let answer = |error: Option<ResponseError>, mechanisms: &[Mechanism]| {
         let names = mechanisms.iter().map(|mechanism| StrBytes::from_static_str(mechanism.name()));
@@ -36,10 +40,22 @@ async fn handle(request: Request) -> Result<Reply, RequestError> {
         return answer(Some(ResponseError::IllegalSaslState), &[]);
     };
     match Mechanism::parse(&asked.mechanism).filter(|chosen| sasl.mechanisms.contains(chosen)) {
-        None => Ok(answer(Some(ResponseError::UnsupportedSaslMechanism), &sasl.mechanisms)?.and_the_end()),
+        None => {
+            log_failure(
+                &shard,
+                &request.client,
+                &asked.mechanism,
+                "",
+                "Unsupported SASL mechanism; see sasl.enabled.mechanisms",
+            );
+            Ok(answer(Some(ResponseError::UnsupportedSaslMechanism), &sasl.mechanisms)?.and_the_end())
+        }
         Some(chosen) if request.client.session.choose(chosen, request.version == 0) => {
             answer(None, &sasl.mechanisms)
         }
-        Some(_) => answer(Some(ResponseError::IllegalSaslState), &[]),
+        Some(_) if request.client.session.is_established() => {
+            answer(Some(ResponseError::IllegalSaslState), &[])
+        }
+        Some(_) => Ok(answer(Some(ResponseError::IllegalSaslState), &[])?.and_the_end()),
     }
 }

@@ -80,7 +80,11 @@ fn may_delete(shard: &ServerShard, access: &Access, topic: &TopicRef) -> bool {
         TopicRef::Name(name) => access.allows_topic(Operation::Delete, name),
         TopicRef::Id(id) => {
             let image = shard.metadata.image();
-            image.topic_by_id(*id).is_none_or(|topic| access.allows_topic(Operation::Delete, &topic.name))
+            // The answer tells its name.
+            let needed = [Operation::Describe, Operation::Delete];
+            image.topic_by_id(*id).is_none_or(|topic| {
+                needed.iter().all(|operation| access.allows_topic(*operation, &topic.name))
+            })
         }
     }
 }

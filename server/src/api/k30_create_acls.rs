@@ -12,8 +12,9 @@ use thalweg_protocol::wire::Reader;
 use super::acl::{ACL, Fields, refusal};
 use super::shape::{Shape, array};
 use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::Access;
+use crate::authorizer::{Access, Binding};
 use crate::metadata;
+use crate::occupancy::Occupancy;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -44,7 +45,15 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 }
 
 async fn create(shard: &Rc<ServerShard>, asked: &[Fields<'_>], version: i16) -> Vec<AclCreationResult> {
-    let judged: Vec<_> = asked.iter().map(|fields| fields.binding(version)).collect();
+    let bytes = |Binding { resource, entry }: &Binding| {
+        resource.name.len() + entry.principal.len() + entry.host.len()
+    };
+    let mut occupancy =
+        Occupancy::of(shard.metadata.image().acls().iter().map(|(_, binding)| bytes(binding)));
+    let mut admitted = |binding| {
+        if occupancy.admit(bytes(&binding)) { Ok(binding) } else { Err(Occupancy::FULL.to_owned()) }
+    };
+    let judged: Vec<_> = asked.iter().map(|fields| fields.binding(version).and_then(&mut admitted)).collect();
     let created = metadata::create_acls(shard, judged.iter().flatten().cloned().collect()).await;
     let result = |judged: Result<_, String>| match (judged, &created) {
         (Err(message), _) => refused(ResponseError::InvalidRequest, StrBytes::from_string(message)),

@@ -15,6 +15,7 @@ use super::acl::{ACL, Fields, refusal};
 use super::shape::{Shape, array};
 use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Binding};
+use crate::bounds::ACL_MATCH_FILTERS_MAX;
 use crate::metadata;
 use crate::shard::ServerShard;
 
@@ -46,6 +47,11 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 
 async fn delete(shard: &Rc<ServerShard>, asked: &[Fields<'_>], version: i16) -> Vec<DeleteAclsFilterResult> {
     let filters: Vec<_> = asked.iter().map(|fields| fields.filter(version)).collect();
+    if filters.iter().flatten().filter(|filter| filter.is_by_match()).count() > ACL_MATCH_FILTERS_MAX {
+        let message =
+            format!("More than {ACL_MATCH_FILTERS_MAX} filters with the pattern type MATCH in one request");
+        return vec![refused(ResponseError::InvalidRequest, StrBytes::from_string(message)); asked.len()];
+    }
     let deleted = metadata::delete_acls(shard, filters.iter().flatten().cloned().collect()).await;
     let mut deleted = match deleted {
         Ok(deleted) => deleted.into_iter(),

@@ -5,7 +5,7 @@
 //! empty broker name asks for what was set for all brokers. A resource that is asked for twice is answered
 //! once, with all keys that were asked for; no keys are all keys.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -189,10 +189,12 @@ fn result(
         .with_resource_name(resource.resource_name.clone());
     match described {
         Ok(keys) => {
-            let wanted = |key: &Described| match &resource.configuration_keys {
-                Some(names) => names.iter().any(|name| name.as_str() == key.name),
-                None => true,
-            };
+            let names: Option<HashSet<&str>> = resource
+                .configuration_keys
+                .as_ref()
+                .map(|names| names.iter().map(StrBytes::as_str).collect());
+            let wanted =
+                |key: &Described| names.as_ref().is_none_or(|names| names.contains(key.name.as_str()));
             let configs = keys.into_iter().filter(wanted).map(|key| entry(key, shown)).collect();
             // Kafka sends an empty one.
             result.with_error_message(Some(StrBytes::from_static_str(""))).with_configs(configs)

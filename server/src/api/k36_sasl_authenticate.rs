@@ -1,7 +1,7 @@
 //! SaslAuthenticate (key 36), versions 0 to 2: one step of proving who a client is.
 //!
 //! What fails is answered after `connection.failed.authentication.delay.ms`, and ends the connection. On a listener without SASL,
-//! and after it has gone well: ILLEGAL_SASL_STATE.
+//! and after it has gone well: ILLEGAL_SASL_STATE. Without a SaslHandshake before it the connection is closed, as Kafka does.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,9 +14,9 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, bytes};
 use super::{Api, Client, Frame, HandlerFuture, Reply, Request, RequestError};
 use crate::config::{Mechanism, SaslSettings};
-use crate::connection::Complaints;
+
 use crate::metadata::MetadataImage;
-use crate::security::{self, Denied, Judge, KeyRing, Refusal, Step, Vouched, scram};
+use crate::security::{self, Denied, Judge, KeyRing, LoginFailure, Refusal, Step, Vouched, scram};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -40,8 +40,14 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     };
     let security = request.client.listener.security();
     let sasl = security.settings.sasl.as_ref();
-    let taken = sasl.and_then(|sasl| Some((sasl, take(&shard, &request.client, sasl, &asked.auth_bytes)?)));
+    let taken = match sasl {
+        Some(sasl) => take(&shard, &request.client, sasl, &asked.auth_bytes).await.map(|taken| (sasl, taken)),
+        None => None,
+    };
     match taken {
+        None if !request.client.session.is_established() => {
+            Err(RequestError::Unauthenticated("no SaslHandshake has come before it".to_owned()))
+        }
         None => {
             let message = "SaslAuthenticate request received after successful authentication";
             refused(ResponseError::IllegalSaslState, message.to_owned())
@@ -68,28 +74,35 @@ fn millis(limit: Duration) -> i64 {
     i64::try_from(limit.as_millis()).unwrap_or(i64::MAX)
 }
 
-fn take(
+async fn take(
     shard: &ServerShard,
     client: &Client,
     sasl: &SaslSettings,
     token: &[u8],
 ) -> Option<Result<Step, Denied>> {
-    let image = shard.metadata.image();
-    let security = client.listener.security();
-    let keys = security.token_keys.as_deref();
-    let judge = OnListener { shard, image: &image, sasl, keys };
-    let taken = client.session.take(token, sasl, shard.io.recent(), &judge);
-    if let Some(Err(denied)) = &taken {
-        tracing::debug!(peer = %client.peer, "{denied}");
-    }
-    taken
+    let step = || {
+        let image = shard.metadata.image();
+        let security = client.listener.security();
+        let keys = security.token_keys.as_deref();
+        let judge = OnListener { shard, client, image: &image, sasl, keys };
+        let claim = client.session.claim(token);
+        let taken = client.session.take(token, sasl, shard.io.recent(), &judge);
+        if let (Some(Err(denied)), Some((mechanism, user))) = (&taken, claim) {
+            log_failure(shard, client, mechanism.name(), &user, &denied.to_string());
+        }
+        taken
+    };
+    shard.connections.login_pace().run(&shard.io, step).await
 }
 
-/// Tokens that were refused.
-static REFUSED: Complaints = Complaints::new();
+pub(super) fn log_failure(shard: &ServerShard, client: &Client, mechanism: &str, user: &str, reason: &str) {
+    let listener = &client.listener.name;
+    LoginFailure { peer: client.peer, listener, mechanism, user, reason }.log(shard.io.recent());
+}
 
 struct OnListener<'a> {
     shard: &'a ServerShard,
+    client: &'a Client,
     image: &'a MetadataImage,
     sasl: &'a SaslSettings,
     keys: Option<&'a KeyRing>,
@@ -112,12 +125,15 @@ impl Judge for OnListener<'_> {
     fn token(&self, message: &[u8]) -> Result<Result<Vouched, Refusal>, Denied> {
         let rules = self.sasl.tokens.as_ref().ok_or(Denied::Credentials("OAUTHBEARER"))?;
         let judged = security::judge_token(message, rules, self.keys, self.now_ms())?;
-        if let Err(refusal) = &judged
-            && let Some(more) = REFUSED.due(refusal.why.clone(), self.shard.io.recent())
-        {
-            let others =
-                if more > 0 { format!(" (and {more} more since this was last said)") } else { String::new() };
-            tracing::info!("A client's token is refused: {}{others}", refusal.why);
+        // Now, because the client need not send the message that ends the exchange.
+        if let Err(Refusal { user, why, .. }) = &judged {
+            log_failure(
+                self.shard,
+                self.client,
+                Mechanism::OAuthBearer.name(),
+                user,
+                &format!("Invalid token: {why}"),
+            );
         }
         Ok(judged)
     }
@@ -133,7 +149,10 @@ pub fn answer_bare(shard: &Rc<ServerShard>, client: &Rc<Client>, token: Bytes) -
     Box::pin(async move {
         let security = client.listener.security();
         let sasl = security.settings.sasl.as_ref();
-        let taken = sasl.and_then(|sasl| take(&shard, &client, sasl, &token));
+        let taken = match sasl {
+            Some(sasl) => take(&shard, &client, sasl, &token).await,
+            None => None,
+        };
         match taken {
             Some(Ok(Step::GoOn(answer) | Step::Done(answer, _))) => {
                 let mut frame = BytesMut::with_capacity(answer.len() + 4);

@@ -3,6 +3,7 @@
 //!
 //! Version 0 is version 1, byte for byte.
 
+use std::collections::HashSet;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -52,7 +53,7 @@ fn describe(
         let owner = |owner: &DescribeDelegationTokenOwner| {
             format!("{}:{}", owner.principal_type.as_str(), owner.principal_name.as_str())
         };
-        owners.iter().map(owner).collect::<Vec<String>>()
+        owners.iter().map(owner).collect::<HashSet<String>>()
     });
     let access = Access::of(shard, request);
     let image = shard.metadata.image();
@@ -63,7 +64,7 @@ fn describe(
                 || access.is_restricted()
                     && access.would_allow(Operation::DescribeTokens, ResourceKind::User, owner)
         };
-        token.is_shown(&principal, owners.as_deref(), may_describe)
+        token.is_shown(&principal, owners.as_ref(), may_describe)
     });
     Ok(shown.map(|token| described(token, &config.secret, request.version)).collect())
 }

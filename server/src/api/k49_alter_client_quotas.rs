@@ -15,6 +15,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::metadata::{self, QuotaChange};
+use crate::occupancy::Occupancy;
 use crate::quota::{Entity, Misfit, check_address, value_of};
 use crate::shard::ServerShard;
 
@@ -34,7 +35,21 @@ pub const SHAPE: &Shape = &[array(ENTRY), fixed(1)];
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: AlterClientQuotasRequest = request.decode(SHAPE)?;
-    let judged: Vec<Result<QuotaChange, String>> = asked.entries.iter().map(judge).collect();
+    let judged: Vec<Result<QuotaChange, String>> = {
+        let image = shard.metadata.image();
+        let bytes = |entity: &Entity| entity.parts().iter().filter_map(|(_, name)| name.map(str::len)).sum();
+        let mut occupancy = Occupancy::of(image.quotas().iter().map(|(entity, _)| bytes(entity)));
+        let mut admitted = |change: QuotaChange| {
+            let is_new = image.quotas().get(&change.entity).is_none()
+                && change.quotas.iter().any(|(_, value)| value.is_some());
+            if is_new && !occupancy.admit(bytes(&change.entity)) {
+                Err(Occupancy::FULL.to_owned())
+            } else {
+                Ok(change)
+            }
+        };
+        asked.entries.iter().map(|entry| judge(entry).and_then(&mut admitted)).collect()
+    };
     let changes: Vec<QuotaChange> = judged.iter().flatten().cloned().collect();
     let idle = asked.validate_only || changes.is_empty();
     let stored = if idle { Ok(()) } else { metadata::set_quotas(&shard, changes).await };

@@ -1,9 +1,9 @@
 //! AlterUserScramCredentials (key 51), version 0: passwords for SCRAM are set and removed (KIP-554).
 //!
 //! A client sends them salted and hashed. Checks and sentences are those of Kafka 3.2.0 (`ZkAdminManager`); one answer for each
-//! user.
+//! user, whose changes are all made or none.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -19,10 +19,11 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, bytes, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::bounds::SCRAM_ITERATIONS;
+use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
 use crate::config::Mechanism;
 use crate::errors;
 use crate::metadata::{self, MetadataImage};
+use crate::occupancy::Occupancy;
 use crate::security::scram::{Credential, mechanism_of_type};
 use crate::shard::ServerShard;
 
@@ -39,53 +40,90 @@ const DELETION: &Shape = &[string(), fixed(1)];
 const UPSERTION: &Shape = &[string(), fixed(1), fixed(4), bytes(), bytes()];
 pub const SHAPE: &Shape = &[array(DELETION), array(UPSERTION)];
 
-/// What becomes of one credential, or why nothing does.
-type Judged = Result<(Mechanism, Option<Credential>), (ResponseError, &'static str)>;
+/// Why nothing changes for a user.
+type Refusal = (ResponseError, &'static str);
+
+/// What becomes of one credential; None deletes it.
+type Change = (Mechanism, Option<Credential>);
+
+type Judged = Result<Change, Refusal>;
+
+/// All changes of each user, in the order of the request.
+type Plan<'a> = Vec<(&'a StrBytes, Result<Vec<Change>, Refusal>)>;
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: AlterUserScramCredentialsRequest = request.decode(SHAPE)?;
-    let deletions = asked.deletions.iter().map(|deletion| (deletion.name.to_string(), delete(deletion)));
-    let upsertions = asked.upsertions.iter().map(|upsertion| (upsertion.name.to_string(), upsert(upsertion)));
-    let mut judged: Vec<(String, Judged)> = deletions.chain(upsertions).collect();
-    let is_allowed = Access::of(&shard, &request).allows_cluster(Operation::Alter);
-    if !is_allowed {
-        judged.iter_mut().for_each(|(_, judged)| {
-            *judged = Err((ResponseError::ClusterAuthorizationFailed, "Cluster authorization failed."));
-        });
+    let plan = if !Access::of(&shard, &request).allows_cluster(Operation::Alter) {
+        refuse_all(&asked, (ResponseError::ClusterAuthorizationFailed, "Cluster authorization failed."))
     } else if shard.controls() {
-        let image = shard.metadata.image();
-        refuse_doubles(&mut judged);
-        judged.iter_mut().for_each(|(user, judged)| refuse_missing(&image, user, judged));
+        plan(&asked, &shard.metadata.image())
     } else {
-        judged.iter_mut().for_each(|(_, judged)| {
-            *judged = Err((ResponseError::NotController, errors::NOT_CONTROLLER));
-        });
-    }
-    let settings = judged.iter().filter_map(|(user, judged)| {
-        let (mechanism, credential) = judged.as_ref().ok()?;
-        Some((user.clone(), mechanism.name(), credential.as_ref().map(Credential::write)))
-    });
-    let settings: Vec<_> = settings.collect();
-    let stored = if settings.is_empty() { Ok(()) } else { metadata::set_users(&shard, settings).await };
-    let mut results: Vec<AlterUserScramCredentialsResult> = Vec::new();
-    for (user, judged) in judged {
-        if results.iter().any(|result| result.user.as_str() == user) {
-            continue;
-        }
-        let outcome = judged.map(drop).map_err(|(error, message)| (error, message.to_owned()));
-        let outcome = outcome.and_then(|()| match &stored {
-            Ok(()) => Ok(()),
-            Err(error) => Err((error.code(), error.to_string())),
-        });
-        let result = AlterUserScramCredentialsResult::default().with_user(StrBytes::from_string(user));
-        results.push(match outcome {
-            Ok(()) => result.with_error_message(None),
-            Err((error, message)) => {
-                result.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)))
-            }
-        });
+        refuse_all(&asked, (ResponseError::NotController, errors::NOT_CONTROLLER))
+    };
+    // The metadata log takes all users in one batch. ZooKeeper has a node for each, and may fail between two.
+    let together = if shard.replicas.membership().is_some() { 1 } else { plan.len().max(1) };
+    let mut results = Vec::with_capacity(plan.len());
+    for users in plan.chunks(together) {
+        let settings: Vec<_> = users
+            .iter()
+            .flat_map(|(user, changes)| {
+                changes.iter().flatten().map(|(mechanism, credential)| {
+                    (user.to_string(), mechanism.name(), credential.as_ref().map(Credential::write))
+                })
+            })
+            .collect();
+        let stored = if settings.is_empty() { Ok(()) } else { metadata::set_users(&shard, settings).await };
+        results.extend(users.iter().map(|(user, changes)| {
+            let (code, message) = match (changes, &stored) {
+                (Err((error, message)), _) => (error.code(), Some(StrBytes::from_static_str(message))),
+                (Ok(_), Err(error)) => (error.code().code(), Some(StrBytes::from_string(error.to_string()))),
+                (Ok(_), Ok(())) => (errors::NONE, None),
+            };
+            AlterUserScramCredentialsResult::default()
+                .with_user((*user).clone())
+                .with_error_code(code)
+                .with_error_message(message)
+        }));
     }
     request.reply(&AlterUserScramCredentialsResponse::default().with_results(results))
+}
+
+fn refuse_all(asked: &AlterUserScramCredentialsRequest, refusal: Refusal) -> Plan<'_> {
+    let deletions = asked.deletions.iter().map(|deletion| &deletion.name);
+    let users = deletions.chain(asked.upsertions.iter().map(|upsertion| &upsertion.name));
+    by_user(users.map(|user| (user, Err(refusal))))
+}
+
+fn plan<'a>(asked: &'a AlterUserScramCredentialsRequest, image: &MetadataImage) -> Plan<'a> {
+    let deletions = asked.deletions.iter().map(|deletion| (&deletion.name, delete(deletion)));
+    let upsertions = asked.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(upsertion)));
+    let mut plan = by_user(deletions.chain(upsertions));
+    let mut occupancy = Occupancy::of(image.users().map(|(user, _)| user.len()));
+    for (user, planned) in &mut plan {
+        if let Ok(changes) = planned
+            && let Err(refusal) = check_together(image, user, changes, &mut occupancy)
+        {
+            *planned = Err(refusal);
+        }
+    }
+    plan
+}
+
+/// One refusal is that of all the user's changes; of several the last counts, as in Kafka.
+fn by_user<'a>(judged: impl Iterator<Item = (&'a StrBytes, Judged)>) -> Plan<'a> {
+    let (mut places, mut plan) = (HashMap::new(), Plan::new());
+    for (user, judged) in judged {
+        let place = *places.entry(user).or_insert_with(|| {
+            plan.push((user, Ok(Vec::new())));
+            plan.len() - 1
+        });
+        match (&mut plan[place].1, judged) {
+            (planned, Err(refusal)) => *planned = Err(refusal),
+            (Ok(changes), Ok(change)) => changes.push(change),
+            (Err(_), Ok(_)) => {}
+        }
+    }
+    plan
 }
 
 fn delete(asked: &ScramCredentialDeletion) -> Judged {
@@ -100,11 +138,14 @@ fn upsert(asked: &ScramCredentialUpsertion) -> Judged {
     if asked.iterations > *SCRAM_ITERATIONS.end() {
         return Err((ResponseError::UnacceptableCredential, "Too many iterations"));
     }
+    if asked.salt.len() > SCRAM_SALT_BYTES_MAX {
+        return Err((ResponseError::UnacceptableCredential, "Salt is too long"));
+    }
     let (salt, salted) = (asked.salt.to_vec(), &asked.salted_password);
     Ok((mechanism, Some(Credential::new(mechanism, salt, salted, asked.iterations.unsigned_abs()))))
 }
 
-fn check(user: &str, mechanism: i8) -> Result<Mechanism, (ResponseError, &'static str)> {
+fn check(user: &str, mechanism: i8) -> Result<Mechanism, Refusal> {
     if user.is_empty() {
         return Err((ResponseError::UnacceptableCredential, "Username must not be empty"));
     }
@@ -112,26 +153,74 @@ fn check(user: &str, mechanism: i8) -> Result<Mechanism, (ResponseError, &'stati
     mechanism_of_type(mechanism).ok_or(unknown)
 }
 
-fn refuse_doubles(judged: &mut [(String, Judged)]) {
-    let mut counts: HashMap<(String, Mechanism), usize> = HashMap::new();
-    for (user, judged) in judged.iter() {
-        if let Ok((mechanism, _)) = judged {
-            *counts.entry((user.clone(), *mechanism)).or_default() += 1;
-        }
+fn check_together(
+    image: &MetadataImage,
+    user: &str,
+    changes: &[Change],
+    occupancy: &mut Occupancy,
+) -> Result<(), Refusal> {
+    let mut mechanisms = HashSet::new();
+    if !changes.iter().all(|(mechanism, _)| mechanisms.insert(mechanism)) {
+        return Err((
+            ResponseError::DuplicateResource,
+            "A user credential cannot be altered twice in the same request",
+        ));
     }
-    for (user, judged) in judged {
-        if judged.as_ref().is_ok_and(|(mechanism, _)| counts[&(user.clone(), *mechanism)] > 1) {
-            let message = "A user credential cannot be altered twice in the same request";
-            *judged = Err((ResponseError::DuplicateResource, message));
-        }
+    let stored = image.user_settings(user);
+    let is_missing =
+        |mechanism: &Mechanism| stored.is_none_or(|stored| !stored.contains_key(mechanism.name()));
+    if changes.iter().any(|(mechanism, credential)| credential.is_none() && is_missing(mechanism)) {
+        return Err((
+            ResponseError::ResourceNotFound,
+            "Attempt to delete a user credential that does not exist",
+        ));
     }
+    if stored.is_none() && !occupancy.admit(user.len()) {
+        return Err((ResponseError::PolicyViolation, Occupancy::FULL));
+    }
+    Ok(())
 }
 
-fn refuse_missing(image: &MetadataImage, user: &str, judged: &mut Judged) {
-    if let Ok((mechanism, None)) = judged
-        && image.user_settings(user).is_none_or(|settings| !settings.contains_key(mechanism.name()))
-    {
-        let message = "Attempt to delete a user credential that does not exist";
-        *judged = Err((ResponseError::ResourceNotFound, message));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The error of each user. Mechanism 1 is SCRAM-SHA-256, 2 is SCRAM-SHA-512.
+    fn refusals(
+        deletions: &[(&'static str, i8)],
+        upsertions: &[(&'static str, i8, i32)],
+    ) -> Vec<Option<ResponseError>> {
+        let deletion = |(user, mechanism): &(&'static str, i8)| {
+            ScramCredentialDeletion::default()
+                .with_name(StrBytes::from_static_str(user))
+                .with_mechanism(*mechanism)
+        };
+        let upsertion = |(user, mechanism, iterations): &(&'static str, i8, i32)| {
+            ScramCredentialUpsertion::default()
+                .with_name(StrBytes::from_static_str(user))
+                .with_mechanism(*mechanism)
+                .with_iterations(*iterations)
+        };
+        let asked = AlterUserScramCredentialsRequest::default()
+            .with_deletions(deletions.iter().map(deletion).collect())
+            .with_upsertions(upsertions.iter().map(upsertion).collect());
+        plan(&asked, &MetadataImage::sample(1, &[]))
+            .into_iter()
+            .map(|(_, planned)| planned.err().map(|(error, _)| error))
+            .collect()
+    }
+
+    #[test]
+    fn the_changes_of_a_user_are_all_made_or_none() {
+        let (al, bo) = (("al", 1, 4096), ("bo", 1, 4096));
+        assert_eq!(refusals(&[], &[al, bo, ("al", 2, 4096)]), [None, None]);
+        let unacceptable = [Some(ResponseError::UnacceptableCredential), None];
+        assert_eq!(refusals(&[], &[al, bo, ("al", 2, 20_000)]), unacceptable);
+        assert_eq!(refusals(&[], &[("al", 2, 1), bo, al]), unacceptable);
+        assert_eq!(refusals(&[("al", 2)], &[al, bo]), [Some(ResponseError::ResourceNotFound), None]);
+        assert_eq!(
+            refusals(&[], &[("al", 2, 4096), al, al, bo]),
+            [Some(ResponseError::DuplicateResource), None]
+        );
     }
 }

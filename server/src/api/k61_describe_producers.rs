@@ -1,7 +1,9 @@
 //! DescribeProducers (key 61), version 0: the producers whose state a partition keeps (KIP-664).
 //!
-//! Producers appear as in Kafka, with their last sequence, and where their open transaction begins (-1 if there is none).
+//! Producers appear as in Kafka, with their last sequence, and where their open transaction begins (-1 if there is none). A partition that
+//! is named twice is described once.
 
+use std::collections::HashSet;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -35,7 +37,11 @@ pub const SHAPE: &Shape = &[array(TOPIC)];
 type Answer = Result<Vec<(ProducerEntry, Option<i64>)>, ResponseError>;
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: DescribeProducersRequest = request.decode(SHAPE)?;
+    let mut asked: DescribeProducersRequest = request.decode(SHAPE)?;
+    let mut seen = HashSet::new();
+    for topic in &mut asked.topics {
+        topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
+    }
     let mut questions: Vec<(ShardId, PartitionId)> = Vec::new();
     let mut known = Vec::new();
     {

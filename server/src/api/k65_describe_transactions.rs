@@ -1,5 +1,8 @@
 //! DescribeTransactions (key 65), version 0: where transactions are, and which partitions they write to (KIP-664).
+//!
+//! An id that is named twice is described once.
 
+use std::collections::HashSet;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -12,7 +15,9 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
+use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
+use crate::scatter::join_some;
 use crate::shard::ServerShard;
 use crate::transaction::{self, Transaction};
 
@@ -28,22 +33,21 @@ pub const API: Api = Api {
 pub const SHAPE: &Shape = &[plain_array(&string())];
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: DescribeTransactionsRequest = request.decode(SHAPE)?;
-    let mut states = Vec::with_capacity(asked.transactional_ids.len());
-    let access = Access::of(&shard, &request);
-    for id in asked.transactional_ids {
-        if !access.allows_transaction(Operation::Describe, &id) {
-            let code = ResponseError::TransactionalIdAuthorizationFailed.code();
-            states.push(TransactionState::default().with_transactional_id(id).with_error_code(code));
-            continue;
+    let mut asked: DescribeTransactionsRequest = request.decode(SHAPE)?;
+    let mut seen = HashSet::new();
+    asked.transactional_ids.retain(|id| seen.insert(id.clone()));
+    let (access, shard) = (&Access::of(&shard, &request), &shard);
+    let describe = |id: TransactionalId| async move {
+        let found = match access.allows_transaction(Operation::Describe, &id) {
+            true => transaction::describe(shard, id.0.clone()).await.map_err(errors::of_transaction),
+            false => Err(ResponseError::TransactionalIdAuthorizationFailed),
+        };
+        match found {
+            Ok(transaction) => described(id, transaction, access),
+            Err(error) => TransactionState::default().with_transactional_id(id).with_error_code(error.code()),
         }
-        states.push(match transaction::describe(&shard, id.0.clone()).await {
-            Ok(transaction) => described(id, transaction, &access),
-            Err(error) => TransactionState::default()
-                .with_transactional_id(id)
-                .with_error_code(errors::of_transaction(error).code()),
-        });
-    }
+    };
+    let states = join_some(asked.transactional_ids.into_iter().map(describe), LOOKUPS_MAX).await;
     request.reply(&DescribeTransactionsResponse::default().with_transaction_states(states))
 }
 

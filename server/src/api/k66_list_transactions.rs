@@ -7,13 +7,15 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
 use kafka_protocol::messages::{ListTransactionsRequest, ProducerId, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
-use regex_lite::Regex;
+use regex_lite::{Regex, RegexBuilder};
 
 use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
+use crate::bounds::{MATCHED_BYTES_PER_TURN, PATTERN_BYTES_MAX};
 use crate::errors;
 use crate::shard::ServerShard;
+use crate::transaction::Listed;
 use crate::transaction::{self, Filter, Phase, Scope};
 
 pub const API: Api = Api {
@@ -34,7 +36,7 @@ const PASSING: &[&str] = &["Dead", "PrepareEpochFence"];
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: ListTransactionsRequest = request.decode(SHAPE)?;
     let pattern = asked.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
-    let pattern = match pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose() {
+    let pattern = match pattern.map(compile).transpose() {
         Ok(pattern) => pattern,
         Err(_) => {
             let code = ResponseError::InvalidRegularExpression.code();
@@ -56,18 +58,39 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let is_seen = |id: &str| access.would_allow(Operation::Describe, ResourceKind::TransactionalId, id);
     let response = match transaction::list(&shard, filter).await {
         Ok(listed) => {
-            let matches = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
-            let states = listed.into_iter().filter(|(id, _, _)| matches(id) && is_seen(id)).map(
-                |(id, producer_id, phase)| {
-                    TransactionState::default()
-                        .with_transactional_id(TransactionalId(StrBytes::from_string(id)))
-                        .with_producer_id(ProducerId(producer_id))
-                        .with_transaction_state(StrBytes::from_static_str(phase.name()))
-                },
-            );
+            let mut listed: Vec<_> = listed.into_iter().filter(|(id, _, _)| is_seen(id)).collect();
+            if let Some(pattern) = &pattern {
+                listed = matching(&shard, listed, pattern).await;
+            }
+            let states = listed.into_iter().map(|(id, producer_id, phase)| {
+                TransactionState::default()
+                    .with_transactional_id(TransactionalId(StrBytes::from_string(id)))
+                    .with_producer_id(ProducerId(producer_id))
+                    .with_transaction_state(StrBytes::from_static_str(phase.name()))
+            });
             response.with_transaction_states(states.collect())
         }
         Err(error) => response.with_error_code(errors::of_transaction(error).code()),
     };
     request.reply(&response)
+}
+
+fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
+    RegexBuilder::new(&format!("^(?:{pattern})$")).size_limit(PATTERN_BYTES_MAX).build()
+}
+
+/// Those whose id matches. Other tasks of the shard run in between.
+async fn matching(shard: &ServerShard, listed: Vec<Listed>, pattern: &Regex) -> Vec<Listed> {
+    let (mut matching, mut bytes) = (Vec::new(), 0);
+    for transaction in listed {
+        bytes += transaction.0.len();
+        if pattern.is_match(&transaction.0) {
+            matching.push(transaction);
+        }
+        if bytes >= MATCHED_BYTES_PER_TURN {
+            bytes = 0;
+            shard.io.yield_now().await;
+        }
+    }
+    matching
 }

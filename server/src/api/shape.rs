@@ -10,7 +10,7 @@
 use thalweg_protocol::wire::{Reader, WireError};
 
 use super::RequestError;
-use crate::bounds::REQUEST_ELEMENTS_MAX;
+use crate::bounds::{REPEATED_NAME_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 
 /// The fields of a message or of an array's element, in wire order.
 pub type Shape = [Field];
@@ -84,6 +84,10 @@ enum Fault {
     Wire(#[from] WireError),
     #[error("more than {REQUEST_ELEMENTS_MAX} elements in all its arrays")]
     Elements,
+    #[error(
+        "long names with long lists below them: more than {REPEATED_NAME_BYTES_MAX} bytes, with each name counted for every element"
+    )]
+    Names,
 }
 
 /// A walk along a body.
@@ -92,47 +96,86 @@ struct Walk<'a> {
     version: i16,
     /// Elements that may still come.
     elements_left: usize,
+    /// What is left of [`REPEATED_NAME_BYTES_MAX`].
+    name_bytes_left: usize,
 }
 
 /// Proves that `body` holds every element that its array counts announce, and no more
-/// than [`REQUEST_ELEMENTS_MAX`].
+/// than [`REQUEST_ELEMENTS_MAX`], tagged fields included; and that its names keep to [`REPEATED_NAME_BYTES_MAX`].
 ///
 /// # Errors
 /// [`RequestError::Malformed`] naming what was short, or too much. Bytes after the last field are
 /// let through, as Kafka does.
 pub fn check(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result<(), RequestError> {
-    let mut walk = Walk { reader: Reader::new(body, flexible), version, elements_left: REQUEST_ELEMENTS_MAX };
-    walk.fields(shape).map_err(|fault| RequestError::Malformed(fault.to_string()))
+    let mut walk = Walk {
+        reader: Reader::new(body, flexible),
+        version,
+        elements_left: REQUEST_ELEMENTS_MAX,
+        name_bytes_left: REPEATED_NAME_BYTES_MAX,
+    };
+    walk.fields(shape, None).map(drop).map_err(|fault| RequestError::Malformed(fault.to_string()))
 }
 
+/// For requests that are read by hand: whether their names keep to [`REPEATED_NAME_BYTES_MAX`]. `bytes` has each name once for every
+/// element below it.
+///
+/// # Errors
+/// [`RequestError::Malformed`].
+pub fn check_repeated_names(bytes: usize) -> Result<(), RequestError> {
+    if bytes > REPEATED_NAME_BYTES_MAX {
+        Err(RequestError::Malformed(Fault::Names.to_string()))
+    } else {
+        Ok(())
+    }
+}
+
+/// Each step returns the bytes of the strings that it has passed. `above` is those of the elements that it is inside of.
 impl Walk<'_> {
-    fn fields(&mut self, shape: &Shape) -> Result<(), Fault> {
-        let version = self.version;
+    /// `above` is None for the request itself: its own strings, such as a group's name, are looked up once.
+    fn fields(&mut self, shape: &Shape, above: Option<usize>) -> Result<usize, Fault> {
+        let (version, mut own) = (self.version, 0);
         for field in shape.iter().filter(|field| field.first <= version && version <= field.last) {
-            self.field(field)?;
+            own += self.field(field, above.map_or(0, |above| above + own))?;
         }
-        Ok(self.reader.skip_tags()?)
+        let mut tags = 0;
+        self.reader.tags(|_, _| {
+            tags += 1;
+            Ok(())
+        })?;
+        self.count(tags)?;
+        Ok(own)
     }
 
-    fn field(&mut self, field: &Field) -> Result<(), Fault> {
+    fn field(&mut self, field: &Field, above: usize) -> Result<usize, Fault> {
         match field.kind {
-            Kind::Fixed(bytes) => Ok(self.reader.take(bytes).map(drop)?),
-            Kind::Str => Ok(self.reader.nullable_string().map(drop)?),
-            Kind::Bytes => Ok(self.reader.nullable_bytes().map(drop)?),
+            Kind::Fixed(bytes) => Ok(self.reader.take(bytes).map(|_| 0)?),
+            Kind::Str => Ok(self.reader.nullable_string()?.map_or(0, str::len)),
+            Kind::Bytes => Ok(self.reader.nullable_bytes().map(|_| 0)?),
             Kind::Optional(fields) => match self.reader.i8()? {
-                ..0 => Ok(()),
-                _ => self.fields(fields),
+                ..0 => Ok(0),
+                _ => self.fields(fields, Some(above)),
             },
-            Kind::Array(element) => self.elements(|walk| walk.fields(element)),
-            Kind::Plain(element) => self.elements(|walk| walk.field(element)),
+            Kind::Array(element) => self.elements(above, |walk| walk.fields(element, Some(above))),
+            Kind::Plain(element) => self.elements(above, |walk| walk.field(element, above)),
         }
     }
 
     /// The reader refuses a count beyond the bytes that are left.
-    fn elements(&mut self, mut element: impl FnMut(&mut Self) -> Result<(), Fault>) -> Result<(), Fault> {
+    fn elements(
+        &mut self,
+        above: usize,
+        mut element: impl FnMut(&mut Self) -> Result<usize, Fault>,
+    ) -> Result<usize, Fault> {
         let count = self.reader.nullable_count()?.unwrap_or(0);
-        self.elements_left = self.elements_left.checked_sub(count).ok_or(Fault::Elements)?;
-        (0..count).try_for_each(|_| element(self))
+        self.count(count)?;
+        self.name_bytes_left =
+            self.name_bytes_left.checked_sub(above.saturating_mul(count)).ok_or(Fault::Names)?;
+        (0..count).map(|_| element(self)).sum()
+    }
+
+    fn count(&mut self, elements: usize) -> Result<(), Fault> {
+        self.elements_left = self.elements_left.checked_sub(elements).ok_or(Fault::Elements)?;
+        Ok(())
     }
 }
 
@@ -185,5 +228,30 @@ mod tests {
         for end in 0..flexible.len() {
             assert!(check(LIST_OFFSETS, &flexible[..end], 6, true).is_err(), "{end} bytes passed");
         }
+    }
+
+    #[test]
+    fn a_long_name_has_no_long_list_below_it() {
+        const TOPICS: &Shape = &[string(), array(&[string(), plain_array(&fixed(1))])];
+        let name = |bytes: u16| [&bytes.to_be_bytes()[..], &vec![b'x'; bytes.into()]].concat();
+        let is_taken = |group, topic, count: u32| {
+            let body = [
+                name(group),
+                vec![0, 0, 0, 1],
+                name(topic),
+                count.to_be_bytes().to_vec(),
+                vec![0; count as usize],
+            ];
+            check(TOPICS, &body.concat(), 0, false).is_ok()
+        };
+        assert!(is_taken(32_767, 249, 99_999) && is_taken(1, 32_767, 1000));
+        assert!(!is_taken(1, 32_767, 2000));
+    }
+
+    #[test]
+    fn tagged_fields_count_as_elements() {
+        // 2^17 empty ones.
+        let body = [&[0x80, 0x80, 0x08][..], &[0; 2 << 17]].concat();
+        assert!(check(&[], &body, 0, true).unwrap_err().to_string().contains("elements"));
     }
 }

@@ -3,7 +3,7 @@
 //! A DENY that fits counts before every ALLOW. The right to read, write, delete or alter something implies that to describe it, the
 //! right to alter its configuration that to see it; what is denied implies nothing.
 
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -12,20 +12,20 @@ use uuid::Uuid;
 use super::binding::{
     Binding, EVERYBODY, Entry, Operation, PatternKind, Permission, Resource, ResourceKind, WILDCARD,
 };
-use super::filter::Filter;
+use super::filter::{Filter, FilterIndex};
 use super::memory::Memory;
 
 /// An ACL with the id that records name it by.
 type Known = (Uuid, Arc<Binding>);
 
-/// By kind of resource and of pattern, then by name.
-type Resources = BTreeMap<(ResourceKind, PatternKind), BTreeMap<String, Vec<Known>>>;
+/// By kind of resource and of pattern, then by name, then by the version that added them.
+type Resources = BTreeMap<(ResourceKind, PatternKind), BTreeMap<String, BTreeMap<u64, Known>>>;
 
 /// See the module. A change copies pointers only.
 #[derive(Debug, Clone, Default)]
 pub struct Acls {
     resources: Resources,
-    ids: HashMap<Uuid, Arc<Binding>>,
+    ids: HashMap<Uuid, (u64, Arc<Binding>)>,
     /// Changes so far.
     version: u64,
 }
@@ -62,19 +62,19 @@ impl Acls {
         let binding = Arc::new(binding);
         let Resource { kind, pattern, name } = &binding.resource;
         let names = self.resources.entry((*kind, *pattern)).or_default();
-        names.entry(name.clone()).or_default().push((id, Arc::clone(&binding)));
-        self.ids.insert(id, binding);
+        names.entry(name.clone()).or_default().insert(self.version, (id, Arc::clone(&binding)));
+        self.ids.insert(id, (self.version, binding));
     }
 
     /// Whether there was one.
     pub fn remove(&mut self, id: Uuid) -> bool {
-        let Some(binding) = self.ids.remove(&id) else { return false };
+        let Some((added, binding)) = self.ids.remove(&id) else { return false };
         self.version += 1;
         let Resource { kind, pattern, name } = &binding.resource;
         if let Some(names) = self.resources.get_mut(&(*kind, *pattern))
             && let Some(known) = names.get_mut(name)
         {
-            known.retain(|(other, _)| *other != id);
+            known.remove(&added);
             if known.is_empty() {
                 names.remove(name);
             }
@@ -89,7 +89,7 @@ impl Acls {
 
     /// All of them, resource by resource.
     pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Binding)> {
-        let known = self.resources.values().flat_map(BTreeMap::values).flatten();
+        let known = self.resources.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
         known.map(|(id, binding)| (*id, &**binding))
     }
 
@@ -97,22 +97,22 @@ impl Acls {
     pub fn of(&self, resource: &Resource) -> impl Iterator<Item = (Uuid, &Binding)> {
         let names = self.resources.get(&(resource.kind, resource.pattern));
         let known = names.and_then(|names| names.get(&resource.name));
-        known.into_iter().flatten().map(|(id, binding)| (*id, &**binding))
+        known.into_iter().flat_map(BTreeMap::values).map(|(id, binding)| (*id, &**binding))
     }
 
     /// Of `bindings` those that there are not, each once.
     pub fn missing(&self, bindings: Vec<Binding>) -> Vec<Binding> {
-        let mut seen = HashSet::new();
-        let is_there = |binding: &Binding| self.of(&binding.resource).any(|(_, known)| known == binding);
-        let is_new = |binding: &Binding| !is_there(binding) && seen.insert(binding.clone());
-        bindings.into_iter().filter(is_new).collect()
+        let resources: HashSet<&Resource> = bindings.iter().map(|binding| &binding.resource).collect();
+        let mut seen: HashSet<&Binding> =
+            resources.into_iter().flat_map(|resource| self.of(resource)).map(|(_, known)| known).collect();
+        bindings.iter().filter(|binding| seen.insert(binding)).cloned().collect()
     }
 
     /// The ACLs that each filter finds; one that several find belongs to the first.
     pub fn found(&self, filters: &[Filter]) -> Vec<Vec<(Uuid, Binding)>> {
-        let mut found = vec![Vec::new(); filters.len()];
+        let (mut found, index) = (vec![Vec::new(); filters.len()], FilterIndex::new(filters));
         for (id, binding) in self.iter() {
-            if let Some(first) = filters.iter().position(|filter| filter.matches(binding)) {
+            if let Some(first) = index.first(binding) {
                 found[first].push((id, binding.clone()));
             }
         }
@@ -150,20 +150,20 @@ impl Acls {
         let all = literal.filter(|_| name != WILDCARD).and_then(|names| names.get(WILDCARD));
         let prefixed = self.resources.get(&(kind, PatternKind::Prefixed));
         let prefixed = prefixed.into_iter().flat_map(move |names| prefixes(names, name));
-        own.into_iter().chain(all).chain(prefixed).flatten()
+        own.into_iter().chain(all).chain(prefixed).flat_map(BTreeMap::values)
     }
 
     /// Whether there is any resource of a kind that `who` may do this to: what an idempotent producer has to show (KIP-679).
     /// `by_default`: whether everybody may do everything to resources without ACLs.
     pub fn judge_any(&self, who: &Who, operation: Operation, kind: ResourceKind, by_default: bool) -> bool {
-        let names = |pattern, permission| -> Vec<&str> {
+        let names = |pattern, permission| -> BTreeSet<&str> {
             let fits = move |(_, binding): &&Known| {
                 let entry = &binding.entry;
                 entry.permission == permission && entry.is_about(who) && entry.covers(operation)
             };
             let known = self.resources.get(&(kind, pattern)).into_iter().flatten();
             known
-                .filter(|(_, known)| known.iter().any(|one| fits(&one)))
+                .filter(|(_, known)| known.values().any(|one| fits(&one)))
                 .map(|(name, _)| name.as_str())
                 .collect()
         };
@@ -174,8 +174,11 @@ impl Acls {
         if by_default {
             return true;
         }
-        let denied_prefixes = names(PatternKind::Prefixed, Permission::Deny);
-        let is_free = |name: &&str| !denied_prefixes.iter().any(|prefix| name.starts_with(prefix));
+        let denied_prefixes = names(PatternKind::Prefixed, Permission::Deny)
+            .into_iter()
+            .map(|prefix| (prefix.to_owned(), ()))
+            .collect();
+        let is_free = |name: &&str| prefixes(&denied_prefixes, name).next().is_none();
         let is_open = |name: &&str| *name == WILDCARD || (!denied.contains(name) && is_free(name));
         names(PatternKind::Prefixed, Permission::Allow).iter().any(is_free)
             || names(PatternKind::Literal, Permission::Allow).iter().any(is_open)

@@ -1,9 +1,11 @@
 //! Which ACLs a client asks for, to see them or to have them removed.
 
+use std::collections::{HashMap, HashSet};
+
 use super::binding::{Binding, Operation, PatternKind, Permission, ResourceKind, WILDCARD};
 
 /// Which patterns of names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PatternFilter {
     Any,
     /// Those that speak for a resource of the filter's name, whatever they are.
@@ -12,7 +14,7 @@ pub enum PatternFilter {
 }
 
 /// None stands for any.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Filter {
     pub kind: Option<ResourceKind>,
     pub name: Option<String>,
@@ -43,7 +45,43 @@ pub fn any_or<T>(code: i8, of_code: impl FnOnce(i8) -> Option<T>) -> Option<Opti
     if code == ANY { Some(None) } else { of_code(code).map(Some) }
 }
 
+/// Many filters, by the texts that they ask for: an ACL is compared with a bounded number of them.
+pub(super) struct FilterIndex<'a> {
+    filters: &'a [Filter],
+    /// Places of the filters by name, principal and host, in order. The other fields have few values, and no filter is here twice.
+    places: HashMap<[Option<&'a str>; 3], Vec<usize>>,
+}
+
+impl<'a> FilterIndex<'a> {
+    pub fn new(filters: &'a [Filter]) -> FilterIndex<'a> {
+        let (mut places, mut seen) = (HashMap::<_, Vec<usize>>::new(), HashSet::new());
+        for (place, filter) in filters.iter().enumerate().filter(|(_, filter)| seen.insert(*filter)) {
+            let name = filter.name.as_deref().filter(|_| !filter.is_by_match());
+            places
+                .entry([name, filter.principal.as_deref(), filter.host.as_deref()])
+                .or_default()
+                .push(place);
+        }
+        FilterIndex { filters, places }
+    }
+
+    /// The place of the first filter that finds `binding`.
+    pub fn first(&self, binding: &'a Binding) -> Option<usize> {
+        let texts = [&binding.resource.name, &binding.entry.principal, &binding.entry.host];
+        let keys =
+            (0..8).map(|given: u8| [0, 1, 2].map(|at| (given >> at & 1 == 1).then_some(texts[at].as_str())));
+        let first_of =
+            |places: &Vec<usize>| places.iter().copied().find(|place| self.filters[*place].matches(binding));
+        keys.filter_map(|key| first_of(self.places.get(&key)?)).min()
+    }
+}
+
 impl Filter {
+    /// Whether it finds ACLs of other names than its own.
+    pub fn is_by_match(&self) -> bool {
+        self.pattern == PatternFilter::Match && self.name.is_some()
+    }
+
     pub fn matches(&self, binding: &Binding) -> bool {
         let Binding { resource, entry } = binding;
         self.kind.is_none_or(|kind| kind == resource.kind)

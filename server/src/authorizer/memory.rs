@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
 
 use super::binding::{Operation, ResourceKind};
-use crate::bounds::REMEMBERED_NAMES_MAX;
+use crate::bounds::{REMEMBERED_NAMES_MAX, USUAL_NAME_BYTES_MAX};
 
 /// One connection's, up to [`REMEMBERED_NAMES_MAX`] names for each right.
 #[derive(Debug, Default)]
@@ -34,7 +34,7 @@ impl Memory {
             return true;
         }
         let is_allowed = decide();
-        if is_allowed {
+        if is_allowed && name.len() <= USUAL_NAME_BYTES_MAX {
             let names = rights.names.entry(right).or_default();
             if names.len() < REMEMBERED_NAMES_MAX {
                 names.insert(name.into());
@@ -65,5 +65,12 @@ mod tests {
         assert!(asked(2, "a", false), "the right is gone");
         (0..2 * REMEMBERED_NAMES_MAX).for_each(|name| assert!(asked(2, &name.to_string(), true)));
         assert!(!asked(2, "0", true) && asked(2, &REMEMBERED_NAMES_MAX.to_string(), true));
+    }
+
+    #[test]
+    fn a_long_name_is_not_remembered() {
+        let (memory, name) = (Memory::default(), "x".repeat(USUAL_NAME_BYTES_MAX + 1));
+        let allows = |decision| memory.allows(0, (Operation::Read, ResourceKind::Group), &name, || decision);
+        assert!(allows(true) && !allows(false));
     }
 }

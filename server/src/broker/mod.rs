@@ -11,6 +11,8 @@ mod identity;
 mod listener_tests;
 mod log_dirs;
 pub mod loggers;
+#[cfg(test)]
+mod login_tests;
 mod output;
 mod panics;
 mod permissions;

@@ -2,9 +2,11 @@
 //!
 //! `RUST_LOG` sets levels (`info,thalweg_engine=debug`); without it, `info`. A level that a client sets
 //! ([`loggers`]) takes its place.
+//!
+//! Invariant: an event is one line of bounded length, whatever text of a client it quotes.
 
 use std::fmt;
-use std::io::IsTerminal;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use tracing::level_filters::LevelFilter;
@@ -18,6 +20,7 @@ use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
 use super::loggers;
+use crate::bounds::LOG_MESSAGE_BYTES_MAX;
 
 /// Starts writing. Called once; later calls do nothing.
 pub fn start() {
@@ -25,8 +28,8 @@ pub fn start() {
     let levels = set.and_then(|levels| levels.parse::<Targets>().ok());
     let levels = levels.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
     let (filter, handle) = reload::Layer::new(levels);
-    let is_terminal = std::io::stdout().is_terminal();
-    let lines = tracing_subscriber::fmt::layer().with_ansi(is_terminal).event_format(Line);
+
+    let lines = tracing_subscriber::fmt::layer().with_ansi(false).event_format(Line);
     loggers::attach(Box::new(move |filter| {
         if let Err(error) = handle.reload(filter) {
             tracing::warn!(%error, "The levels of the loggers could not be changed");
@@ -51,8 +54,38 @@ where
     ) -> fmt::Result {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         write!(out, "[{}] {} ", Stamp(now), event.metadata().level())?;
-        ctx.format_fields(out.by_ref(), event)?;
+        let mut message = OneLine::default();
+        ctx.format_fields(Writer::new(&mut message), event)?;
+        out.write_str(&message.text)?;
+        if message.is_truncated {
+            out.write_str("... (truncated)")?;
+        }
         writeln!(out, " ({})", event.metadata().target())
+    }
+}
+
+/// A message in which everything that ends a line, moves the cursor or reorders text is escaped.
+#[derive(Default)]
+struct OneLine {
+    text: String,
+    is_truncated: bool,
+}
+
+impl fmt::Write for OneLine {
+    fn write_str(&mut self, text: &str) -> fmt::Result {
+        for letter in text.chars() {
+            if self.text.len() >= LOG_MESSAGE_BYTES_MAX {
+                self.is_truncated = true;
+                break;
+            }
+            // Unicode's line and paragraph separators, and its controls of direction.
+            if letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}') {
+                self.text.extend(letter.escape_default());
+            } else {
+                self.text.push(letter);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -94,5 +127,28 @@ mod tests {
         assert_eq!(shown(1_795_372_743, 123), "2026-11-22 18:39:03,123");
         assert_eq!(shown(951_782_399, 999), "2000-02-28 23:59:59,999");
         assert_eq!(shown(951_782_400, 0), "2000-02-29 00:00:00,000");
+    }
+
+    /// What is written for the events of `log`.
+    fn logged(log: impl FnOnce()) -> String {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let lines = tracing_subscriber::fmt::layer().with_writer(file.reopen().unwrap()).event_format(Line);
+        tracing::subscriber::with_default(Registry::default().with(lines), log);
+        std::fs::read_to_string(file.path()).unwrap()
+    }
+
+    #[test]
+    fn no_name_adds_a_line() {
+        let name = "b\u{f6}b\n[2030] ERROR\r\u{1b}[2K\u{85}\u{2028}\u{202e}";
+        let line = logged(|| tracing::info!(user = %name, "Hello {name}"));
+        let line = line.strip_suffix('\n').unwrap();
+        assert!(!line.contains(|letter: char| letter.is_control() || letter > '\u{ff}'), "{line:?}");
+        assert_eq!(line.matches("b\u{f6}b\\n[2030] ERROR\\r").count(), 2, "{line:?}");
+    }
+
+    #[test]
+    fn a_long_message_is_truncated() {
+        let line = logged(|| tracing::info!("{}", "x".repeat(1 << 20)));
+        assert!(line.len() < LOG_MESSAGE_BYTES_MAX + 200 && line.contains("x... (truncated) ("));
     }
 }

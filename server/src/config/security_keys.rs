@@ -58,7 +58,7 @@ static LATER_KEYS: &[Key] = &[
     Key::new("sasl.oauthbearer.jwt.retriever.class", Kind::Class, Some("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"), KAFKAS_CLASS),
     Key::new("sasl.oauthbearer.jwt.validator.class", Kind::Class, Some("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"), KAFKAS_CLASS),
     Key::new("sasl.oauthbearer.scope", Kind::String, None, "The scope that this broker requests for its tokens, in place of the login module's scope."),
-    Key::new("sasl.server.max.receive.size", Kind::Int, Some("524288"), "Longest message of a client that has not authenticated. A value above the default counts as the default.").check(Check::Min(1)),
+    Key::new("sasl.server.max.receive.size", Kind::Int, Some("524288"), "Longest message of a client that has not authenticated.").check(Check::Min(1)),
 ];
 
 pub(super) fn all() -> impl Iterator<Item = &'static Key> {

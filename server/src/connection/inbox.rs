@@ -169,6 +169,11 @@ impl Inbox {
         &self.buffer
     }
 
+    /// The size of the request that is being received, as it says itself. Not known while the buffer is lent.
+    pub fn announced_bytes(&self) -> Option<usize> {
+        self.splitter.frame_bytes(&self.buffer).ok().flatten()
+    }
+
     /// The oldest complete request.
     pub fn front(&self) -> Option<&Bytes> {
         self.frames.front()

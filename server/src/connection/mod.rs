@@ -13,6 +13,7 @@ mod company;
 mod complaint;
 mod eviction;
 mod inbox;
+mod login;
 mod pipeline;
 mod relocation;
 mod serve;
@@ -42,11 +43,11 @@ use unsent::ReplyMemory;
 pub use unsent::Reservation;
 
 use crate::api::Client;
-use crate::bounds::{DRAIN_MAX, FAREWELL_MAX, SHARD_REQUEST_BYTES};
+use crate::bounds::{DRAIN_MAX, FAREWELL_MAX, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES};
 use crate::config::BrokerConfig;
 use crate::listener::ActiveListener;
 use crate::quota::Allowance;
-use crate::security::{Encryption, Transport};
+use crate::security::{Encryption, LoginPace, Transport};
 use crate::shard::ServerShard;
 
 /// Those of all shards, as they have one log.
@@ -55,6 +56,9 @@ static COMPLAINTS: Complaints = Complaints::new();
 /// What one shard knows of its connections.
 pub struct Connections {
     budget: Rc<RequestBudget>,
+    /// Apart, so that clients that have not authenticated take nothing from those that have.
+    login_budget: Rc<RequestBudget>,
+    login_pace: LoginPace,
     reply_memory: Rc<ReplyMemory>,
     /// Who moves a large receive buffer to a larger one.
     moving: Semaphore,
@@ -93,6 +97,8 @@ impl Connections {
         let budget_bytes = configured.map_or(SHARD_REQUEST_BYTES, |bytes| bytes / usize::from(shards).max(1));
         Connections {
             budget: RequestBudget::new(budget_bytes),
+            login_budget: RequestBudget::new(SHARD_LOGIN_BYTES),
+            login_pace: LoginPace::default(),
             reply_memory: Rc::default(),
             moving: Semaphore::new(1),
             admission: Admission::new(shards, sockets_max),
@@ -142,8 +148,13 @@ impl Connections {
         self.encrypted.each_ref().map(|(by, connections)| (*by, connections.members()))
     }
 
-    fn budget(&self) -> &Rc<RequestBudget> {
-        &self.budget
+    pub fn login_pace(&self) -> &LoginPace {
+        &self.login_pace
+    }
+
+    /// What a connection's requests are charged to, before its client's first login and after.
+    fn budget(&self, is_authenticated: bool) -> &Rc<RequestBudget> {
+        if is_authenticated { &self.budget } else { &self.login_budget }
     }
 
     fn moving(&self) -> &Semaphore {

@@ -22,13 +22,15 @@ use thalweg_protocol::frame::FrameError;
 use super::budget::{Charge, Hold};
 use super::company::Company;
 use super::inbox::{Inbox, Loan};
+use super::login::{LoginExcess, PendingLogin};
 use super::pipeline::{Failed, Pipeline};
 use super::relocation::Mail;
 use super::stranger::Stranger;
 use super::unsent::Unsent;
 use crate::api::{Client, k36_sasl_authenticate};
 use crate::bounds::{
-    HELD_REQUEST_MAX, LARGE_REQUEST_BYTES, STALLED_REQUEST_MAX, TAKEN_BYTES_MIN, UNSENT_BYTES_MAX,
+    HELD_REQUEST_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_BETWEEN_MAX, RECEIVE_BYTES_MIN, STALLED_REQUEST_MAX,
+    TAKEN_BYTES_MIN, UNSENT_BYTES_MAX,
 };
 use crate::dispatch::{self, DispatchError};
 use crate::metrics::Stopwatch;
@@ -60,6 +62,8 @@ pub enum End {
         HELD_REQUEST_MAX.as_secs()
     )]
     NoMetadata,
+    #[error(transparent)]
+    Login(LoginExcess),
     #[error("{0}")]
     Handshake(String),
     #[error("receive: {0}")]
@@ -90,16 +94,19 @@ impl End {
             End::Unauthenticated | End::Dispatch(DispatchError::Unauthenticated { .. }) => {
                 Some("authentication".to_owned())
             }
+            End::Login(LoginExcess::Size { .. }) => Some("size before authentication".to_owned()),
             End::Handshake(_) => Some("TLS handshake".to_owned()),
             End::Stranger(Stranger::Text(_)) => Some("plain text".to_owned()),
             End::Dispatch(DispatchError::Version { name, .. }) => Some(format!("version of {name}")),
             End::Dispatch(DispatchError::Api { key, .. }) => {
                 Some(dispatch::name_of(*key).unwrap_or_else(|| "unknown API".to_owned()))
             }
-            End::Frame(_) => Some("size".to_owned()),
+            End::Frame(_) | End::Dispatch(DispatchError::Size { .. }) => Some("size".to_owned()),
             End::Dispatch(DispatchError::Header(_)) => Some("header".to_owned()),
             End::Request { failed, .. } => Some(failed.api.to_owned()),
-            End::Stranger(_) | End::Stalled | End::Deaf | End::NoMetadata => Some(self.to_string()),
+            End::Login(_) | End::Stranger(_) | End::Stalled | End::Deaf | End::NoMetadata => {
+                Some(self.to_string())
+            }
         }
     }
 }
@@ -125,6 +132,8 @@ struct Connection {
     inbox: Inbox,
     pipeline: Pipeline,
     charge: Charge,
+    /// None once the client has authenticated, and on a listener without SASL.
+    login: Option<PendingLogin>,
     /// The client id of the latest request, shortened.
     client_id: String,
     /// Replies that are ready and not yet given to the socket.
@@ -168,13 +177,17 @@ pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client
             if connection.end.is_none() && closing.as_mut().poll(cx).is_ready() {
                 connection.end_with(End::Shutdown);
             }
+            if connection.login.is_some() && connection.supervise_login() {
+                // It waits for the other budget.
+                freed.set(None);
+            }
             if receiving.is_none() && connection.wants_more() {
-                if connection.charge.room() > 0 {
+                if connection.room() > 0 {
                     let shard = Rc::clone(&connection.shard);
                     receiving.set(Some(receive(shard, socket, connection.lend())));
                     freed.set(None);
                 } else if freed.is_none() {
-                    freed.set(Some(connection.shard.connections.budget().freed()));
+                    freed.set(Some(connection.shard.connections.budget(connection.login.is_none()).freed()));
                 }
             }
             if ready(freed.as_mut(), cx).is_some() {
@@ -291,10 +304,16 @@ async fn send(socket: &Transport, pieces: Vec<Bytes>, taken: Rc<Cell<usize>>) ->
 impl Connection {
     fn new(shard: Rc<ServerShard>, client: Rc<Client>, mail: Mail) -> Connection {
         let Mail { inbox, client_id } = mail;
+        let security = client.listener.security();
+        let sasl = security.settings.sasl.as_ref();
+        let login = sasl
+            .filter(|_| !client.session.is_established())
+            .map(|sasl| PendingLogin::new(sasl, shard.io.now()));
         let mut connection = Connection {
             inbox,
             pipeline: Pipeline::timed(Stopwatch::new(&shard)),
-            charge: Charge::new(shard.connections.budget()),
+            charge: Charge::new(shard.connections.budget(login.is_none())),
+            login,
             client_id,
             ready: Vec::new(),
             unsent: Unsent::new(shard.connections.reply_memory()),
@@ -310,6 +329,36 @@ impl Connection {
         };
         connection.recharge();
         connection
+    }
+
+    /// Lifts the limits of a login once it is complete, and returns whether it is. Until then a message beyond them ends the connection,
+    /// but not while one before it may still complete the login.
+    fn supervise_login(&mut self) -> bool {
+        if self.client.session.is_established() {
+            self.login = None;
+            self.charge = Charge::new(self.shard.connections.budget(true));
+            self.recharge();
+            return true;
+        }
+        if self.pipeline.is_empty()
+            && let Err(excess) = self.check_login()
+        {
+            self.end_with(self.misunderstood(End::Login(excess)));
+        }
+        false
+    }
+
+    /// Whether the next message is within the limits of a login, if they still apply.
+    fn check_login(&self) -> Result<(), LoginExcess> {
+        let Some(login) = &self.login else { return Ok(()) };
+        let next = self.inbox.front().map(Bytes::len).or_else(|| self.inbox.announced_bytes());
+        next.map_or(Ok(()), |bytes| login.check(bytes))
+    }
+
+    /// Bytes that may be received now. A login of the usual size never waits for memory that others hold.
+    fn room(&self) -> usize {
+        let is_small_login = self.login.is_some() && self.inbox.held_bytes() <= RECEIVE_BYTES_BETWEEN_MAX;
+        self.charge.room().max(if is_small_login { RECEIVE_BYTES_MIN } else { 0 })
     }
 
     /// Looks between two receives whether the connection would better be on another shard.
@@ -344,6 +393,8 @@ impl Connection {
         self.end.is_none()
             && self.moves_to.is_none()
             && !self.inbox.is_full()
+// A login is received one message at a time.
+&& (self.login.is_none() || self.pipeline.is_empty() && self.inbox.front().is_none())
             && self.unsent.bytes() < UNSENT_BYTES_MAX
             && self.resting_until().is_none()
     }
@@ -356,7 +407,7 @@ impl Connection {
 
     /// A buffer to receive into, charged before it is filled.
     fn lend(&mut self) -> Loan {
-        let loan = self.inbox.lend(self.charge.room());
+        let loan = self.inbox.lend(self.room());
         self.recharge();
         loan
     }
@@ -409,6 +460,9 @@ impl Connection {
 
     fn start_next(&mut self) -> Result<bool, DispatchError> {
         let Some(frame) = self.inbox.front() else { return Ok(false) };
+        if self.login.is_some() && (!self.pipeline.is_empty() || self.check_login().is_err()) {
+            return Ok(false);
+        }
         if self.client.session.awaits_bare_token() {
             return Ok(self.start_bare_token());
         }
@@ -423,7 +477,7 @@ impl Connection {
         if !self.pipeline.admits(api, frame.len()) {
             return Ok(false);
         }
-        let Some(frame) = self.inbox.pop() else { return Ok(false) };
+        let Some(frame) = self.pop() else { return Ok(false) };
         let bytes = frame.len();
         dispatch::note_client_id(&mut self.client_id, &frame);
         let handler = dispatch::start(&self.shard, &self.client, api, frame)?;
@@ -431,11 +485,18 @@ impl Connection {
         Ok(true)
     }
 
+    fn pop(&mut self) -> Option<Bytes> {
+        if let Some(login) = &mut self.login {
+            login.count_message();
+        }
+        self.inbox.pop()
+    }
+
     fn start_bare_token(&mut self) -> bool {
         if !self.pipeline.is_empty() {
             return false;
         }
-        let Some(token) = self.inbox.pop() else { return false };
+        let Some(token) = self.pop() else { return false };
         let bytes = token.len();
         let handler = k36_sasl_authenticate::answer_bare(&self.shard, &self.client, token);
         self.pipeline.start(&k36_sasl_authenticate::API, bytes, handler);
@@ -523,12 +584,15 @@ impl Connection {
             Some(idle_at) if idle_at > now => idle_at.min(soon),
             Some(_) | None => soon,
         };
-        self.shard.io.sleep_until(look_at)
+        self.shard.io.sleep_until(self.login.as_ref().map_or(look_at, |login| look_at.min(login.deadline())))
     }
 
     /// Why the connection must end now although nothing happened on it.
     fn overdue(&mut self) -> Option<End> {
         let now = self.shard.io.now();
+        if self.login.as_ref().is_some_and(|login| now >= login.deadline()) {
+            return Some(End::Login(LoginExcess::Timeout));
+        }
         let quiet = now.since(self.active);
         if quiet >= STALLED_REQUEST_MAX {
             self.inbox.forget_proven();

@@ -154,6 +154,14 @@ pub async fn sync(shard: &Rc<ServerShard>, group: StrBytes, sync: Sync, gone: &L
 fn sync_here(shard: &Rc<ServerShard>, partition: PartitionId, group: &str, ticket: Ticket, sync: Sync) {
     let found = shard.groups.home(shard, partition).and_then(|home| {
         let slot = home.slot(group).ok_or(GroupError::UnknownMember)?;
+        let (brought, room) = (
+            sync.assignments.iter().map(|(_, bytes)| bytes.len()).sum::<usize>(),
+            shard.groups.member_room(),
+        );
+        if brought > room && brought > room + slot.group.borrow().assigned_bytes() {
+            tracing::error!(group, "The members of this shard's groups hold all the memory that they may");
+            return Err(GroupError::NotAvailable);
+        }
         Ok((home, slot))
     });
     match found {
@@ -250,15 +258,29 @@ fn commit_here(
     if offsets.is_empty() {
         return Ok(None);
     }
+    let entry = entry_of(home, group, &offsets)?;
     shard.groups.check_offsets(&slot, &offsets)?;
-    let mut entry = Entry::default();
-    for (topic, index, committed) in &offsets {
-        entry.offset(group, topic, *index, committed);
+    for (topic, index, _) in &offsets {
         shard.groups.begin_offset(&slot, topic, *index);
     }
     let (done, stored) = oneshot();
     home.write(shard, &entry, Effect::Committed { slot, offsets, done });
     Ok(Some(stored))
+}
+
+/// The records of a commit.
+///
+/// # Errors
+/// As soon as they are too large to be stored: each has the group's name, so they may be far larger than their request.
+pub(super) fn entry_of(home: &Home, group: &str, offsets: &[Commit]) -> Result<Entry, GroupError> {
+    let (mut entry, bytes_max) = (Entry::default(), home.entry_bytes_max());
+    for (topic, index, committed) in offsets {
+        entry.offset(group, topic, *index, committed);
+        if entry.batch_bytes() > bytes_max {
+            return Err(StoreError::TooLarge.into());
+        }
+    }
+    Ok(entry)
 }
 
 impl Coordinator {
@@ -267,7 +289,8 @@ impl Coordinator {
     /// # Errors
     /// [`GroupError::NotAvailable`] if not.
     pub(super) fn check_offsets(&self, slot: &Slot, offsets: &[Commit]) -> Result<(), GroupError> {
-        let weight: usize = offsets.iter().map(|(_, _, committed)| committed.weight()).sum();
+        let weight: usize =
+            offsets.iter().map(|(_, _, committed)| slot.group.borrow().offsets().weight_of(committed)).sum();
         if self.offsets.get() + weight > OFFSETS_PER_SHARD_MAX && adds_any(slot, offsets) {
             let group = &slot.name;
             tracing::error!(group, "Not committed: this shard keeps {OFFSETS_PER_SHARD_MAX} offsets");
@@ -355,6 +378,7 @@ pub async fn delete_offsets(
     let work = async move |there: Rc<ServerShard>, home: Rc<Home>| {
         let slot = home.slot(&group).ok_or(GroupError::NotFound)?;
         let mut results = check_each(&slot.group.borrow(), &partitions)?;
+        let mut seen = HashSet::new();
         let chosen: Vec<_> = partitions
             .into_iter()
             .zip(&results)
@@ -362,6 +386,7 @@ pub async fn delete_offsets(
                 result.is_ok() && slot.group.borrow().offsets().contains(topic, *index)
             })
             .map(|(partition, _)| partition)
+            .filter(|partition| seen.insert(partition.clone()))
             .collect();
         let (done, stored) = oneshot();
         expiry::remove_offsets(&there, &home, &slot, &chosen, Some(done));

@@ -21,8 +21,9 @@ use super::waits::{Answer, Waits, deliver};
 use super::{OFFSETS_TOPIC, expiry, load};
 use crate::bounds::{
     GROUP_MEMBER_BYTES_MAX, GROUP_MEMBER_BYTES_PER_SHARD_MAX, GROUP_MEMBERS_MAX, GROUPS_PER_SHARD_MAX,
-    GROUPS_PER_TURN, LOGGED_BYTES_MAX, LOST_MEMBERS_LOGGED_MAX,
+    GROUPS_PER_TURN, LOGGED_BYTES_MAX, LOST_MEMBERS_LOGGED_MAX, USUAL_NAME_BYTES_MAX,
 };
+use crate::occupancy;
 use crate::shard::ServerShard;
 
 /// See the module.
@@ -38,6 +39,8 @@ pub struct Coordinator {
     pub(super) offsets: Cell<usize>,
     /// What the members of all groups hold in memory, bytes.
     member_bytes: Cell<usize>,
+    /// What the [long names](occupancy) of all groups take, bytes.
+    long_name_bytes: Cell<usize>,
     pub(super) waits: Waits,
 }
 
@@ -115,10 +118,18 @@ impl Coordinator {
             tracing::error!(group, "Not created: this shard has {GROUPS_PER_SHARD_MAX} groups");
             return Err(GroupError::NotAvailable);
         }
+        if !occupancy::fits(self.long_name_bytes.get(), group.len()) {
+            tracing::error!(
+                "Group {group:.LOGGED_BYTES_MAX$} is not created: this shard has too many groups with names longer than {USUAL_NAME_BYTES_MAX} bytes. Use a shorter one"
+            );
+            return Err(GroupError::NotAvailable);
+        }
         Ok(self.insert(home, group, Group::new(limits(shard))))
     }
 
-    pub(super) fn insert(&self, home: &Home, name: &str, group: Group) -> Rc<Slot> {
+    pub(super) fn insert(&self, home: &Home, name: &str, mut group: Group) -> Rc<Slot> {
+        group.offsets_mut().set_group_name_bytes(name.len());
+        self.long_name_bytes.set(self.long_name_bytes.get() + occupancy::long_bytes(name.len()));
         self.numbers.set(self.numbers.get() + 1);
         self.groups.set(self.groups.get() + 1);
         self.offsets.set(self.offsets.get() + group.offsets().weight());
@@ -140,6 +151,7 @@ impl Coordinator {
         if groups.get(&slot.name).is_some_and(|there| Rc::ptr_eq(there, slot)) {
             groups.remove(&slot.name);
             self.groups.set(self.groups.get() - 1);
+            self.long_name_bytes.set(self.long_name_bytes.get() - occupancy::long_bytes(slot.name.len()));
             let group = slot.group.borrow();
             self.offsets.set(self.offsets.get().saturating_sub(group.offsets().weight()));
             self.member_bytes.set(self.member_bytes.get().saturating_sub(group.held_bytes()));

@@ -47,7 +47,7 @@ impl Member {
 
     /// Bytes that it holds in memory, about.
     pub fn bytes(&self) -> usize {
-        held_bytes(self.id.len(), &self.client_id, &self.client_host, &self.protocols)
+        held_bytes(self.id.len(), &self.client_id, &self.client_host, &self.protocols) + self.assignment.len()
     }
 
     pub fn joined(&self, protocol: &[u8]) -> JoinedMember {
@@ -67,12 +67,20 @@ pub(super) fn join_bytes(join: &Join) -> usize {
 }
 
 fn held_bytes(id_bytes: usize, client_id: &str, client_host: &str, protocols: &[(StrBytes, Bytes)]) -> usize {
-    let protocols: usize = protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum();
-    FIXED_BYTES + 2 * id_bytes + client_id.len() + client_host.len() + protocols
+    let texts: usize = protocols.iter().map(|(name, metadata)| name.len() + metadata.len()).sum();
+    FIXED_BYTES
+        + 2 * id_bytes
+        + client_id.len()
+        + client_host.len()
+        + texts
+        + protocols.len().saturating_sub(1) * PROTOCOL_BYTES
 }
 
 /// Of a member, whatever its strings are.
 const FIXED_BYTES: usize = 512;
+
+/// Of each protocol after the first.
+const PROTOCOL_BYTES: usize = 192;
 
 /// What is appended to a client's or instance's id to make a member id.
 const FRESH_BYTES: usize = 37;

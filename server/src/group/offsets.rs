@@ -56,6 +56,8 @@ pub struct Offsets {
     count: usize,
     /// What the stored ones weigh beyond their number.
     overweight: usize,
+    /// What each weighs more for the group's name, which is in its record and in its tombstone.
+    name_weight: usize,
 }
 
 impl Offsets {
@@ -70,7 +72,17 @@ impl Offsets {
 
     /// What they count against the shard's bound.
     pub fn weight(&self) -> usize {
-        self.count + self.overweight
+        self.count * (1 + self.name_weight) + self.overweight
+    }
+
+    /// What one more would count.
+    pub fn weight_of(&self, committed: &CommittedOffset) -> usize {
+        committed.weight() + self.name_weight
+    }
+
+    /// Before the weight is first counted.
+    pub fn set_group_name_bytes(&mut self, bytes: usize) {
+        self.name_weight = bytes / METADATA_BYTES_PER_WEIGHT;
     }
 
     pub fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {

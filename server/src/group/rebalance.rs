@@ -153,7 +153,7 @@ impl Group {
 
     pub(super) fn refuse_syncs(&mut self, error: GroupError, clock: Clock, out: &mut Vec<Action>) {
         for member in self.members.values_mut() {
-            member.assignment = bytes::Bytes::new();
+            self.member_bytes -= std::mem::take(&mut member.assignment).len();
         }
         self.answer_syncs(Some(error), clock, out);
     }
@@ -209,6 +209,7 @@ impl Group {
                 }
                 for (member, assignment) in assignments {
                     if let Some(member) = self.members.get_mut(member.as_bytes()) {
+                        self.member_bytes = self.member_bytes - member.assignment.len() + assignment.len();
                         member.assignment = assignment;
                     }
                 }

@@ -29,10 +29,14 @@ use super::offsets::Offsets;
 use super::pending::Pending;
 use super::record::{GroupMetadata, MemberMetadata};
 use super::subscription::subscribed_topics;
-use crate::bounds::GROUP_MEMBER_BYTES_MAX;
+use crate::bounds::{GROUP_MEMBER_BYTES_MAX, REQUEST_ELEMENTS_MAX};
+use crate::occupancy;
 
 /// Protocol type of Kafka's own consumers, whose subscriptions the coordinator can read.
 pub(super) const CONSUMER: &str = "consumer";
+
+/// What a topic takes in the set of subscribed ones, beside its name.
+const SUBSCRIBED_TOPIC_BYTES: usize = 64;
 
 /// Where a group is in its life.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -198,7 +202,15 @@ impl Group {
 
     /// What its members hold in memory, bytes.
     pub fn held_bytes(&self) -> usize {
-        self.member_bytes + self.pending.bytes()
+        // The protocol type outlasts the members.
+        let protocol_type = self.protocol_type.as_ref().map_or(0, |kind| occupancy::long_bytes(kind.len()));
+        let subscribed = self.subscribed.as_ref().map_or(0, BTreeSet::len) * SUBSCRIBED_TOPIC_BYTES;
+        self.member_bytes + self.pending.bytes() + protocol_type + subscribed
+    }
+
+    /// What the assignments take of that.
+    pub fn assigned_bytes(&self) -> usize {
+        self.members.values().map(|member| member.assignment.len()).sum()
     }
 
     /// The members may bring `room` bytes more, within the group's own bound.
@@ -351,6 +363,9 @@ impl Group {
         let mut topics = BTreeSet::new();
         for member in self.members.values() {
             topics.extend(subscribed_topics(&member.metadata(protocol.as_bytes()))?);
+            if topics.len() > REQUEST_ELEMENTS_MAX {
+                return None;
+            }
         }
         Some(topics)
     }

@@ -591,3 +591,22 @@ fn ids_that_are_given_out_one_by_one_are_forgotten_together() {
     assert!(room.group.is_forgettable_without(0));
     assert!(ticks <= 11, "{ticks} looks for a second's worth of ids");
 }
+
+#[test]
+fn empty_protocols_count_with_the_memory_that_they_take() {
+    let mut room = Room::new();
+    let ticket = room.join(Join { protocols: vec![(text(""), Bytes::new()); 10_000], ..room.request("") });
+    assert_eq!(room.told(ticket).error, Some(GroupError::Full));
+}
+
+#[test]
+fn assignments_count_as_memory_of_the_members() {
+    let mut room = Room::new();
+    let ticket = room.join(room.request(""));
+    room.pass(DELAY_MS);
+    room.pass(DELAY_MS);
+    let (member, before) = (room.told(ticket), room.group.held_bytes());
+    room.sync(&member, &[(&member.member_id, "mine")]);
+    room.stored(Ok(()));
+    assert_eq!(room.group.held_bytes(), before + "mine".len());
+}

@@ -174,7 +174,8 @@ fn plan_topic(
 
 /// Those of the settings without effect that `alteration` leaves as they are.
 fn untouched(unusable: &BTreeMap<String, String>, alteration: &Alteration) -> BTreeMap<String, String> {
-    let is_edited = |name: &String| alteration.edits.iter().any(|edit| edit.name == *name);
+    let edited: HashSet<&String> = alteration.edits.iter().map(|edit| &edit.name).collect();
+    let is_edited = |name: &String| edited.contains(name);
     let stays = |(name, _): &(&String, &String)| !alteration.replaces && !is_edited(name);
     unusable.iter().filter(stays).map(|(name, value)| (name.clone(), value.clone())).collect()
 }

@@ -178,7 +178,8 @@ fn held<T: Forgettable>(
 /// Starts a request's handler, and holds the client to its quotas if it has some.
 pub fn handle(shard: &Rc<ServerShard>, request: Request) -> HandlerFuture {
     let version = shard.metadata.quotas_version();
-    if version == 0 || EXEMPT.contains(&request.api.key) {
+    // Quotas keep nothing of a client that has not authenticated.
+    if version == 0 || EXEMPT.contains(&request.api.key) || !request.client.session.is_established() {
         return (request.api.handle)(Rc::clone(shard), request);
     }
     let found = request.client.allowance.find(shard, version, &request);

@@ -15,6 +15,7 @@ use super::bucket::Bucket;
 use super::limit::Owner;
 use super::rate::{Rate, Windows};
 use crate::bounds::METERS_MAX;
+use crate::occupancy;
 
 /// What one owner of a quota has used.
 #[derive(Debug, Default)]
@@ -119,11 +120,18 @@ struct Kept<T> {
     /// At how many those are looked for that can be forgotten, and when that was done last.
     tidy_at: usize,
     tidied: Monotonic,
+    /// What the [long names](occupancy) of their owners take, bytes.
+    long_bytes: usize,
 }
 
 impl<T> Default for Shelf<T> {
     fn default() -> Shelf<T> {
-        Shelf(Mutex::new(Kept { meters: HashMap::new(), tidy_at: TIDY_MIN, tidied: Monotonic(0) }))
+        Shelf(Mutex::new(Kept {
+            meters: HashMap::new(),
+            tidy_at: TIDY_MIN,
+            tidied: Monotonic(0),
+            long_bytes: 0,
+        }))
     }
 }
 
@@ -137,13 +145,16 @@ impl<T: Forgettable> Shelf<T> {
             return Arc::clone(meter);
         }
         let is_due = now.since(kept.tidied) >= Duration::from_millis(windows.size_ms);
-        if kept.meters.len() >= kept.tidy_at && is_due {
+        let bytes = |owner: &Owner| owner.user.len() + owner.client_id.len();
+        if (kept.meters.len() >= kept.tidy_at || !occupancy::fits(kept.long_bytes, bytes(&owner))) && is_due {
             kept.tidied = now;
             kept.meters.retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_spent(windows, now));
             kept.tidy_at = (2 * kept.meters.len()).clamp(TIDY_MIN, METERS_MAX);
+            kept.long_bytes = kept.meters.keys().map(|owner| occupancy::long_bytes(bytes(owner))).sum();
         }
-        let is_full = kept.meters.len() >= METERS_MAX;
+        let is_full = kept.meters.len() >= METERS_MAX || !occupancy::fits(kept.long_bytes, bytes(&owner));
         let owner = if is_full { Owner { user: String::new(), client_id: String::new() } } else { owner };
+        kept.long_bytes += occupancy::long_bytes(bytes(&owner));
         Arc::clone(kept.meters.entry(owner).or_default())
     }
 
@@ -207,5 +218,14 @@ mod tests {
         }
         assert!(meters.fetch.len() <= TIDY_MIN, "{}", meters.fetch.len());
         assert!(Arc::ptr_eq(&stays, &meters.fetch.meter(owner(0), WINDOWS, at(0))));
+    }
+
+    #[test]
+    fn owners_with_long_names_share_a_meter_once_there_are_many() {
+        let (shelf, windows) = (Shelf::<Meter>::default(), WINDOWS);
+        let owner = |number: usize| Owner { user: String::new(), client_id: format!("{number:16384}") };
+        let _held: Vec<_> =
+            (0..2000).map(|number| shelf.meter(owner(number), windows, Monotonic(0))).collect();
+        assert_eq!(shelf.len(), crate::bounds::LONG_NAMES_BYTES_MAX / 16384 + 1);
     }
 }

@@ -231,9 +231,12 @@ pub async fn set_users(
 ) -> Result<(), ChangeError> {
     let cluster = shard.cluster.get().ok_or(ChangeError::Closing)?;
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
-    for (user, name, value) in settings {
-        let entity = format!("users/{}", sanitized(&user));
-        cluster.edit_settings(&entity, &[(name.to_owned(), value)]).await.map_err(failed)?;
+    // The settings of a user follow each other, and are one write.
+    for of_user in settings.chunk_by(|one, next| one.0 == next.0) {
+        let entity = format!("users/{}", sanitized(&of_user[0].0));
+        let edits: Vec<_> =
+            of_user.iter().map(|(_, name, value)| ((*name).to_owned(), value.clone())).collect();
+        cluster.edit_settings(&entity, &edits).await.map_err(failed)?;
         learn(shard, &entity).await;
     }
     Ok(())

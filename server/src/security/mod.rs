@@ -8,8 +8,10 @@
 
 mod bearer;
 mod connector;
+mod failure;
 mod handshake;
 mod kernel;
+mod pace;
 mod plain;
 mod renewal;
 #[cfg(test)]
@@ -24,7 +26,9 @@ mod trial;
 
 pub use bearer::{KeyRing, KeyRingError, Refusal, Vouched, judge as judge_token};
 pub use connector::{Connector, ConnectorError, shake_hands_as_client};
+pub use failure::LoginFailure;
 use kernel::KernelStream;
+pub use pace::LoginPace;
 pub use session::{ANONYMOUS, Judge, Proved, Session, Step};
 use stream::TlsStream;
 pub use thalweg_security::{Denied, scram};

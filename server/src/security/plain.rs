@@ -13,7 +13,7 @@ use super::User;
 pub fn judge(token: &[u8], users: &BTreeMap<String, Secret>) -> Result<User, Denied> {
     let malformed = Denied::Malformed("Invalid SASL/PLAIN response: expected 3 tokens");
     let text = std::str::from_utf8(token).map_err(|_not_text| malformed.clone())?;
-    let parts: Vec<&str> = text.split('\0').collect();
+    let parts: Vec<&str> = text.splitn(4, '\0').collect();
     let [authorization, user, password] = parts[..] else { return Err(malformed) };
     if user.is_empty() || password.is_empty() {
         return Err(Denied::Malformed("username and password must be specified"));
@@ -28,6 +28,13 @@ pub fn judge(token: &[u8], users: &BTreeMap<String, Secret>) -> Result<User, Den
         ));
     }
     Ok(user.to_owned())
+}
+
+/// The user that a token names. Empty for a malformed one, in which the password could be anywhere.
+pub fn claimed_user(token: &[u8]) -> User {
+    let parts: Vec<&[u8]> = token.splitn(4, |byte| *byte == 0).collect();
+    let [_, user, _] = parts[..] else { return User::new() };
+    String::from_utf8_lossy(user).into_owned()
 }
 
 #[cfg(test)]

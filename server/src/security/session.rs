@@ -13,6 +13,7 @@ use super::bearer::{Refusal, Vouched};
 use super::scram::{Credential, Exchange};
 use super::{Denied, User, plain};
 use crate::authorizer::Who;
+
 use crate::config::{Mechanism, SaslSettings};
 
 /// APIs that need no authentication: ApiVersions, SaslHandshake and SaslAuthenticate.
@@ -24,6 +25,8 @@ pub struct Session {
     state: RefCell<State>,
     /// Who the client was when it last proved it: it stays the same.
     known: OnceCell<User>,
+    /// How it first proved it: that stays the same too.
+    mechanism: OnceCell<Mechanism>,
     /// Whom its certificate names, if it has shown one, on a listener without SASL.
     certified: OnceCell<User>,
     /// Whether it was somebody else's delegation token that proved it.
@@ -64,6 +67,7 @@ enum State {
 pub struct Proved {
     state: State,
     known: Option<User>,
+    mechanism: Option<Mechanism>,
     is_delegated: bool,
 }
 
@@ -100,14 +104,15 @@ impl Session {
     /// What another shard goes on with; nothing is left here.
     pub fn hand_over(&self) -> Proved {
         let (known, is_delegated) = (self.known.get().cloned(), self.is_delegated.get());
-        Proved { state: self.state.take(), known, is_delegated }
+        Proved { state: self.state.take(), known, mechanism: self.mechanism.get().copied(), is_delegated }
     }
 
     /// As it was on the shard that the connection comes from.
     pub fn resume(proved: Proved) -> Session {
         let known = proved.known.map_or_else(OnceCell::new, OnceCell::from);
         let is_delegated = Cell::new(proved.is_delegated);
-        Session { state: RefCell::new(proved.state), known, is_delegated, ..Session::default() }
+        let mechanism = proved.mechanism.map_or_else(OnceCell::new, OnceCell::from);
+        Session { state: RefCell::new(proved.state), known, mechanism, is_delegated, ..Session::default() }
     }
 
     /// Whether a request of this API may start.
@@ -120,6 +125,26 @@ impl Session {
                     false
                 }
             }
+    }
+
+    /// Whether the client is not in the middle of a login, or before its first.
+    pub fn is_established(&self) -> bool {
+        matches!(&*self.state.borrow(), State::Open | State::Known { .. })
+    }
+
+    /// The mechanism that `token` belongs to and the user that the client claims to be, for the log; before it is
+    /// [taken](Self::take). None if this is not the time for a token, or the login has failed already.
+    pub fn claim(&self, token: &[u8]) -> Option<(Mechanism, User)> {
+        match &*self.state.borrow() {
+            State::Chosen { mechanism: Mechanism::Plain, .. } => {
+                Some((Mechanism::Plain, plain::claimed_user(token)))
+            }
+            State::Chosen { mechanism, .. } => {
+                Some((*mechanism, self.known.get().cloned().unwrap_or_default()))
+            }
+            State::Exchanges { exchange, .. } => Some((exchange.mechanism(), exchange.user().to_owned())),
+            State::Open | State::Begins | State::Refused { .. } | State::Known { .. } => None,
+        }
     }
 
     /// Whether the next frame is a token by itself.
@@ -164,10 +189,18 @@ impl Session {
             return None;
         }
         let done = |mechanism: Mechanism, proof_ends_ms: Option<i64>, answer: Vec<u8>| {
+            self.mechanism.get_or_init(|| mechanism);
             let limit = session_length(settings, mechanism, proof_ends_ms, judge);
             (State::Known { until: limit.map(|limit| now.after(limit)) }, Step::Done(answer, limit))
         };
+        let first = self.mechanism.get().copied();
         let outcome = match std::mem::replace(&mut *state, State::Begins) {
+            _ if token.len() > settings.message_bytes_max => {
+                Err(Denied::Malformed("the message is longer than sasl.server.max.receive.size"))
+            }
+            State::Chosen { mechanism, .. } if first.is_some_and(|first| first != mechanism) => {
+                Err(Denied::MechanismChanged { was: first.unwrap_or(mechanism).name(), is: mechanism.name() })
+            }
             State::Chosen { mechanism: Mechanism::Plain, .. } => plain::judge(token, &settings.plain_users)
                 .and_then(|user| self.unchanged(user))
                 .map(|()| done(Mechanism::Plain, None, Vec::new())),
@@ -431,5 +464,26 @@ mod tests {
         let told = |principal: &str, host: &str| (principal.to_owned(), host.to_owned());
         assert_eq!(called(None, "::ffff:10.0.0.1"), told("User:ANONYMOUS", "10.0.0.1"));
         assert_eq!(called(Some("CN=a"), "fe80::12"), told("User:CN=a", "fe80:0:0:0:0:0:0:12"));
+    }
+
+    #[test]
+    fn a_login_is_renewed_by_the_same_mechanism() {
+        let (session, limit) = (Session::new(true), Some(Duration::from_secs(5)));
+        assert!(
+            session.choose(Mechanism::Plain, false) && take(&session, b"\0al\0x", limit).unwrap().is_ok()
+        );
+        let session = Session::resume(session.hand_over());
+        assert!(session.choose(Mechanism::OAuthBearer, false));
+        let denied = Denied::MechanismChanged { was: "PLAIN", is: "OAUTHBEARER" };
+        assert_eq!(take(&session, b"900", limit), Some(Err(denied)));
+        assert!(!session.admits(PRODUCE, Monotonic(0)));
+    }
+
+    #[test]
+    fn the_claimed_user_is_never_the_password() {
+        let session = Session::new(true);
+        assert!(session.choose(Mechanism::Plain, false));
+        let claimed = |token: &[u8]| session.claim(token).unwrap().1;
+        assert_eq!([claimed(b"\0al\0secret"), claimed(b"al\0secret")], ["al", ""]);
     }
 }

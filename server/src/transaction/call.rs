@@ -2,7 +2,9 @@
 //!
 //! Everything that a handler needs is here: it knows neither homes nor shards. What is acknowledged is stored.
 
+use std::collections::HashSet;
 use std::future::Future;
+use std::hash::Hash;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
@@ -73,6 +75,7 @@ pub async fn initialize(
         let slot = match home.slot(&id) {
             Some(slot) => slot,
             None => {
+                there.transactions.check_room(&id)?;
                 let new = Transaction::new(fresh_id(&there).await?, there.io.wall_clock_ms());
                 there.transactions.insert(&home, Slot::new(&id, new))?
             }
@@ -222,10 +225,10 @@ pub struct Filter {
 pub enum Scope<T> {
     #[default]
     All,
-    Only(Vec<T>),
+    Only(HashSet<T>),
 }
 
-impl<T: PartialEq> Scope<T> {
+impl<T: Eq + Hash> Scope<T> {
     fn has(&self, value: &T) -> bool {
         match self {
             Scope::All => true,

@@ -14,7 +14,11 @@ use thalweg_engine::reactor::sync::{OneshotReceiver, OneshotSender, OwnedPermit,
 use thalweg_protocol::batch::BatchBuilder;
 
 use super::{TRANSACTIONS_TOPIC, Transaction, TransactionError, load, overdue, record};
-use crate::bounds::{GROUP_BATCH_BYTES, TRANSACTION_WAIT_MAX, TRANSACTIONAL_IDS_PER_SHARD_MAX};
+use crate::bounds::{
+    GROUP_BATCH_BYTES, LOGGED_BYTES_MAX, TRANSACTION_WAIT_MAX, TRANSACTIONAL_IDS_PER_SHARD_MAX,
+    USUAL_NAME_BYTES_MAX,
+};
+use crate::occupancy;
 use crate::peers::Peers;
 use crate::replica;
 use crate::shard::ServerShard;
@@ -25,6 +29,8 @@ pub struct Transactions {
     homes: RefCell<HashMap<PartitionId, Rc<Home>>>,
     /// Ids of all homes.
     count: Cell<usize>,
+    /// What their [long names](occupancy) take, bytes.
+    long_id_bytes: Cell<usize>,
     /// Other brokers, which write markers.
     pub(super) leaders: Peers,
 }
@@ -151,6 +157,24 @@ impl Transactions {
         self.homes.borrow_mut().retain(|partition, _| shard.replicas.has_to_lead(*partition, topic));
         let count = self.homes.borrow().values().map(|home| home.slots.borrow().len()).sum();
         self.count.set(count);
+        let bytes = |home: &Rc<Home>| {
+            home.slots.borrow().keys().map(|id| occupancy::long_bytes(id.len())).sum::<usize>()
+        };
+        self.long_id_bytes.set(self.homes.borrow().values().map(bytes).sum());
+    }
+
+    /// Whether a client may create this id, as far as its length goes.
+    ///
+    /// # Errors
+    /// [`TransactionError::NotAvailable`] if not.
+    pub(super) fn check_room(&self, id: &str) -> Result<(), TransactionError> {
+        if occupancy::fits(self.long_id_bytes.get(), id.len()) {
+            return Ok(());
+        }
+        tracing::error!(
+            "Transactional id {id:.LOGGED_BYTES_MAX$} is not created: this shard has too many ids longer than {USUAL_NAME_BYTES_MAX} bytes. Use a shorter one"
+        );
+        Err(TransactionError::NotAvailable)
     }
 
     /// Puts an id into its home, if the shard takes any more.
@@ -170,6 +194,7 @@ impl Transactions {
             return Err(TransactionError::NotAvailable);
         }
         self.count.set(self.count.get() + 1);
+        self.long_id_bytes.set(self.long_id_bytes.get() + occupancy::long_bytes(slot.id.len()));
         home.slots.borrow_mut().insert(slot.id.clone(), Rc::clone(&slot));
         Ok(slot)
     }
@@ -177,6 +202,7 @@ impl Transactions {
     pub(super) fn remove(&self, home: &Home, id: &str) {
         if home.slots.borrow_mut().remove(id).is_some() {
             self.count.set(self.count.get().saturating_sub(1));
+            self.long_id_bytes.set(self.long_id_bytes.get().saturating_sub(occupancy::long_bytes(id.len())));
         }
     }
 }

@@ -248,7 +248,10 @@ impl Transaction {
             return Ok(None);
         }
         let mut next = Transaction { phase: Phase::Ongoing, updated_ms: now_ms, ..self.clone() };
-        next.partitions.extend(partitions.iter().cloned());
+        // Copies: a slice would keep its whole request in memory for as long as the transaction lasts.
+        next.partitions.extend(
+            partitions.iter().map(|(topic, index)| (StrBytes::from_string(topic.to_string()), *index)),
+        );
         if !is_ongoing {
             next.started_ms = now_ms;
         }

@@ -26,6 +26,14 @@ impl TopicKey {
         }
     }
 
+    /// Bytes of its name; 0 for an id.
+    pub fn name_bytes(&self) -> usize {
+        match self {
+            TopicKey::Name(name) => name.len(),
+            TopicKey::Id(_) => 0,
+        }
+    }
+
     /// As the response names it.
     pub fn as_ref(&self) -> TopicRef<'_> {
         match self {

@@ -38,7 +38,7 @@ use thalweg_engine::log::Isolation;
 pub use watch::FetchWatches;
 use watch::Watch;
 
-use super::{Api, Reply, Request, RequestError};
+use super::{Api, Reply, Request, RequestError, shape};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{
     COLD_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
@@ -70,6 +70,10 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         Ok(context) => context,
         Err(error) => return respond::refused(&request, error),
     };
+    // The names in a session are short.
+    if context.session_id == 0 {
+        shape::check_repeated_names(context.entries.iter().map(|entry| entry.topic.name_bytes()).sum())?;
+    }
     request.client.trips.note_fetch_session(context.session_id);
     let (found, _reserved) = find(&shard, &request, &fetch, &context.entries).await;
     let bytes = found.iter().map(Found::record_bytes).sum();

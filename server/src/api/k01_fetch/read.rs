@@ -233,11 +233,12 @@ pub async fn read_all(
     reader: &Reader,
     found: &mut [Found],
 ) {
-    let mut waiting: Vec<usize> = (0..found.len()).filter(|at| found[*at].is_readable()).collect();
+    let readable: Vec<usize> = (0..found.len()).filter(|at| found[*at].is_readable()).collect();
+    let mut waiting = readable.as_slice();
     let mut left = bytes_max;
     let mut any = false;
     while !waiting.is_empty() && (left > 0 || !any) {
-        let leased = lease(entries, &waiting, left, any);
+        let leased = lease(entries, waiting, left, any);
         let reads = leased.iter().filter_map(|(at, request)| {
             let partition = places[*at].ok()?;
             let Reader { isolation, follower, from_any, .. } = *reader;
@@ -254,9 +255,9 @@ pub async fn read_all(
             any |= bytes > 0;
             left = left.saturating_sub(bytes);
         }
-        waiting.drain(..leased.len());
+        waiting = &waiting[leased.len()..];
     }
-    waiting.into_iter().for_each(|at| found[at].has_rest = true);
+    waiting.iter().for_each(|at| found[*at].has_rest = true);
 }
 
 /// What the entries in `waiting` may read now: as many from the front as `left` has bytes for.

@@ -15,7 +15,7 @@ use thalweg_protocol::fetch::FetchRequest;
 
 use super::entry::{Entry, TopicKey, entries};
 use super::read::Found;
-use crate::bounds::{FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX};
+use crate::bounds::{FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX, USUAL_NAME_BYTES_MAX};
 use crate::config::BrokerConfig;
 
 /// A session that was not used for so long makes room for a new one (Kafka's
@@ -32,7 +32,7 @@ const TOPIC_IDS_FROM: i16 = 13;
 /// The sessions of one shard.
 pub struct FetchSessions {
     sessions: RefCell<HashMap<i32, Session>>,
-    /// Partitions of all of them.
+    /// The [weights](weight) of all their partitions.
     partitions: Cell<usize>,
     sessions_max: usize,
 }
@@ -79,6 +79,8 @@ struct Session {
     order: BTreeMap<u64, Cached>,
     places: HashMap<Key, u64>,
     next_place: u64,
+    /// Of all its partitions.
+    weight: usize,
 }
 
 /// A partition of a session, and what its client has heard last.
@@ -138,11 +140,18 @@ impl FetchSessions {
         if session.by_ids != (fetch.version() >= TOPIC_IDS_FROM) {
             return Err(ResponseError::FetchSessionTopicIdError);
         }
-        let before = session.order.len();
-        session.change(fetch);
+        let changed = entries(fetch);
+        if !changed.iter().all(|entry| is_kept(&entry.topic)) {
+            // The client starts over, and goes on without a session.
+            self.remove(&mut sessions, fetch.session_id);
+            return Err(ResponseError::FetchSessionIdNotFound);
+        }
+        let before = session.weight;
+        session.change(changed, fetch);
         let partitions = session.order.len();
-        self.partitions.set(self.partitions.get() - before + partitions);
-        let grows_too_large = partitions > before && self.partitions.get() > FETCH_SESSIONS_PARTITIONS_MAX;
+        self.partitions.set(self.partitions.get() - before + session.weight);
+        let grows_too_large =
+            session.weight > before && self.partitions.get() > FETCH_SESSIONS_PARTITIONS_MAX;
         if partitions == 0 || partitions > FETCH_SESSION_PARTITIONS_MAX || grows_too_large {
             let session = self.remove(&mut sessions, fetch.session_id);
             let entries = session.map_or_else(Vec::new, |session| session.entries());
@@ -161,10 +170,13 @@ impl FetchSessions {
         now: Monotonic,
         mut random: impl FnMut() -> u64,
     ) -> i32 {
-        if entries.is_empty() || entries.len() > FETCH_SESSION_PARTITIONS_MAX || !self.make_room(now) {
+        if entries.is_empty()
+            || entries.len() > FETCH_SESSION_PARTITIONS_MAX
+            || !entries.iter().all(|entry| is_kept(&entry.topic))
+        {
             return 0;
         }
-        if self.partitions.get() + entries.len() > FETCH_SESSIONS_PARTITIONS_MAX {
+        if !self.make_room(entries.iter().map(|entry| weight(&entry.topic)).sum(), now) {
             return 0;
         }
         let mut sessions = self.sessions.borrow_mut();
@@ -181,27 +193,27 @@ impl FetchSessions {
             order: BTreeMap::new(),
             places: HashMap::new(),
             next_place: 0,
+            weight: 0,
         };
         entries.iter().for_each(|entry| session.put(entry.clone()));
-        self.partitions.set(self.partitions.get() + session.order.len());
+        self.partitions.set(self.partitions.get() + session.weight);
         sessions.insert(id, session);
         id
     }
 
-    /// Whether one more session fits, after the one that was unused for longest has gone
-    /// if it was for long enough.
-    fn make_room(&self, now: Monotonic) -> bool {
+    /// Whether one more session of that weight fits, after those that were unused for longest have gone, if they were for long enough.
+    fn make_room(&self, weight: usize, now: Monotonic) -> bool {
         let mut sessions = self.sessions.borrow_mut();
-        if sessions.len() < self.sessions_max {
-            return true;
-        }
-        let oldest = sessions.iter().min_by_key(|(id, session)| (session.used, **id));
-        let Some((id, used)) = oldest.map(|(id, session)| (*id, session.used)) else { return false };
-        let evictable = now.since(used) >= EVICTABLE_AFTER;
-        if evictable {
+        while sessions.len() >= self.sessions_max
+            || self.partitions.get() + weight > FETCH_SESSIONS_PARTITIONS_MAX
+        {
+            let oldest = sessions.iter().map(|(id, session)| (session.used, *id)).min();
+            let Some((_, id)) = oldest.filter(|(used, _)| now.since(*used) >= EVICTABLE_AFTER) else {
+                return false;
+            };
             self.remove(&mut sessions, id);
         }
-        evictable
+        true
     }
 
     /// The session with that id, if there is one, for the shard to which its connection moves.
@@ -212,19 +224,18 @@ impl FetchSessions {
 
     /// Keeps a session of another shard, where there is room. Where there is none its client starts over.
     pub fn take_over(&self, open: OpenSession) {
-        let partitions = self.partitions.get() + open.session.order.len();
-        if partitions > FETCH_SESSIONS_PARTITIONS_MAX || !self.make_room(open.session.used) {
+        if !self.make_room(open.session.weight, open.session.used) {
             return;
         }
         if let hash_map::Entry::Vacant(place) = self.sessions.borrow_mut().entry(open.id) {
+            self.partitions.set(self.partitions.get() + open.session.weight);
             place.insert(open.session);
-            self.partitions.set(partitions);
         }
     }
 
     fn remove(&self, sessions: &mut HashMap<i32, Session>, id: i32) -> Option<Session> {
         let session = sessions.remove(&id)?;
-        self.partitions.set(self.partitions.get() - session.order.len());
+        self.partitions.set(self.partitions.get() - session.weight);
         Some(session)
     }
 
@@ -247,6 +258,16 @@ impl FetchSessions {
     }
 }
 
+/// Whether a session keeps a partition of this topic: not under a name that is longer than any topic's.
+fn is_kept(topic: &TopicKey) -> bool {
+    topic.name_bytes() <= USUAL_NAME_BYTES_MAX
+}
+
+/// What a partition counts against the shard's bound. It may hold two copies of its topic's name.
+fn weight(topic: &TopicKey) -> usize {
+    1 + topic.name_bytes() / 64
+}
+
 /// After the last positive epoch comes 1: 0 opens a session.
 fn next_epoch(epoch: i32) -> i32 {
     if epoch == i32::MAX { 1 } else { epoch + 1 }
@@ -258,13 +279,17 @@ impl Session {
     }
 
     /// Adds, changes and forgets what the request says.
-    fn change(&mut self, fetch: &FetchRequest) {
-        entries(fetch).into_iter().for_each(|entry| self.put(entry));
+    fn change(&mut self, changed: Vec<Entry>, fetch: &FetchRequest) {
+        changed.into_iter().for_each(|entry| self.put(entry));
         for topic in fetch.forgotten() {
             let key = TopicKey::of(topic.topic);
+            if !is_kept(&key) {
+                continue;
+            }
             for index in topic.partitions {
                 if let Some(place) = self.places.remove(&(key.clone(), index)) {
                     self.order.remove(&place);
+                    self.weight -= weight(&key);
                 }
             }
         }
@@ -276,6 +301,7 @@ impl Session {
             cached.entry = entry;
             return;
         }
+        self.weight += weight(&key.0);
         self.places.insert(key, self.next_place);
         self.order.insert(self.next_place, Cached { entry, high_watermark: -1, log_start: -1 });
         self.next_place += 1;
@@ -428,5 +454,17 @@ mod tests {
     #[test]
     fn epochs_wrap_past_the_opening_one() {
         assert_eq!(next_epoch(i32::MAX), 1);
+    }
+
+    #[test]
+    fn unused_sessions_make_room_for_partitions_too() {
+        let sessions = FetchSessions::with_capacity(10);
+        let fetch = request((0, 0), &[(0, 0)], &[]);
+        assert_ne!(open(&sessions, &fetch, NOW).unwrap().session_id, 0);
+        assert!(!sessions.make_room(FETCH_SESSIONS_PARTITIONS_MAX, NOW));
+        assert!(
+            sessions.make_room(FETCH_SESSIONS_PARTITIONS_MAX, NOW.after(EVICTABLE_AFTER))
+                && sessions.is_empty()
+        );
     }
 }

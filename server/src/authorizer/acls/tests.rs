@@ -73,3 +73,41 @@ fn what_is_removed_counts_no_more_and_nothing_is_there_twice() {
     assert!(acls.remove(Uuid::from_u128(1)) && !acls.remove(Uuid::from_u128(1)));
     assert_eq!((judge(&acls), acls.iter().count()), (Verdict::Silent, 0));
 }
+
+#[test]
+fn an_acl_belongs_to_the_first_filter_that_finds_it() {
+    use crate::authorizer::PatternFilter;
+
+    let bindings = [
+        ("Literal", "t", "User:a"),
+        ("Literal", "*", "User:b"),
+        ("Prefixed", "t", "User:a"),
+        ("Literal", "u", "User:b"),
+    ]
+    .map(|(pattern, name, principal)| binding(&["Topic", pattern, name, principal, "*", "Read", "Allow"]));
+    let mut filters = Vec::new();
+    for pattern in [PatternFilter::Only(PatternKind::Literal), PatternFilter::Match, PatternFilter::Any] {
+        for name in [Some("t"), Some("tt"), Some("u"), None] {
+            for (principal, host) in [(Some("User:a"), Some("h")), (Some("User:b"), Some("*")), (None, None)]
+            {
+                let [name, principal, host] = [name, principal, host].map(|text| text.map(str::to_owned));
+                filters.push(Filter {
+                    kind: None,
+                    name,
+                    pattern,
+                    principal,
+                    host,
+                    operation: None,
+                    permission: None,
+                });
+            }
+        }
+    }
+    for _ in 0..filters.len() {
+        filters.rotate_left(1);
+        let index = FilterIndex::new(&filters);
+        for binding in &bindings {
+            assert_eq!(index.first(binding), filters.iter().position(|filter| filter.matches(binding)));
+        }
+    }
+}

@@ -32,18 +32,15 @@ enum Public {
     },
 }
 
+/// The keys of a set that tokens can be checked with, which may be none.
+///
 /// # Errors
-/// Why the set has no keys to check tokens with.
+/// Why the text is no key set.
 pub fn parse_set(json: &str) -> Result<Vec<Key>, String> {
     let set: Value = serde_json::from_str(json).map_err(|error| format!("it is no JSON: {error}"))?;
     let keys =
         set.get("keys").and_then(Value::as_array).ok_or("it is no JSON Web Key Set: it has no \"keys\"")?;
-    let usable: Vec<Key> =
-        keys.iter().filter_map(|key| Key::parse(key.as_object()?)).take(TOKEN_KEYS_MAX).collect();
-    match usable.is_empty() {
-        true => Err("it has no public key for signatures, of RSA, P-256 or P-384".to_owned()),
-        false => Ok(usable),
-    }
+    Ok(keys.iter().filter_map(|key| Key::parse(key.as_object()?)).take(TOKEN_KEYS_MAX).collect())
 }
 
 impl Key {
@@ -182,14 +179,14 @@ mod tests {
     }
 
     #[test]
-    fn a_set_without_keys_is_refused() {
-        for (wrong, why) in
-            [("", "JSON"), ("{}", "keys"), (r#"{"keys":[]}"#, "public key"), (r#"{"keys":[1]}"#, "public")]
-        {
+    fn a_set_without_usable_keys_is_empty_and_other_text_is_refused() {
+        for (wrong, why) in [("", "JSON"), ("{}", "keys")] {
             let error = parse_set(wrong).err().unwrap();
             assert!(error.contains(why), "{wrong}: {error}");
         }
         let encryption = r#"{"keys":[{"kty":"RSA","use":"enc","n":"AQAB","e":"AQAB"}]}"#;
-        assert!(parse_set(encryption).is_err());
+        for empty in [r#"{"keys":[]}"#, r#"{"keys":[1]}"#, encryption] {
+            assert!(parse_set(empty).unwrap().is_empty(), "{empty}");
+        }
     }
 }

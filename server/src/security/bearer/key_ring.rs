@@ -45,7 +45,11 @@ impl KeyRing {
     }
 
     fn open(listener: &str, source: KeySource) -> Result<Arc<KeyRing>, String> {
-        let keys = ArcSwap::from_pointee(read(&source)?);
+        let keys = read(&source)?;
+        if keys.is_empty() {
+            return Err(format!("it {NO_KEYS}"));
+        }
+        let keys = ArcSwap::from_pointee(keys);
         let (wanted, asked) = sync_channel(1);
         let ring = Arc::new(KeyRing { listener: listener.to_owned(), keys, wanted });
         let weak = Arc::downgrade(&ring);
@@ -81,6 +85,8 @@ impl KeyRing {
     }
 }
 
+const NO_KEYS: &str = "has no public key for signatures, of RSA, P-256 or P-384";
+
 /// Until the ring is gone.
 fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
     while !matches!(asked.recv_timeout(source.refresh), Err(RecvTimeoutError::Disconnected)) {
@@ -88,6 +94,13 @@ fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
         let Some(ring) = ring.upgrade() else { return };
         match read {
             Ok(keys) => {
+                // An empty set counts too: that is how a provider withdraws its only key.
+                if keys.is_empty() {
+                    tracing::warn!(
+                        "Listener {}: all tokens are refused: sasl.oauthbearer.jwks.endpoint.url {NO_KEYS}",
+                        ring.listener
+                    );
+                }
                 tracing::debug!("Listener {}: {} keys for tokens are read", ring.listener, keys.len());
                 ring.keys.store(Arc::new(keys));
             }
@@ -161,5 +174,29 @@ mod tests {
         }
         std::fs::remove_file(&file).unwrap();
         assert!(KeyRing::open("A", source).err().unwrap().contains("keys.json"));
+    }
+
+    #[test]
+    fn the_only_key_stops_working_when_it_is_withdrawn() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(file.path(), KEY).unwrap();
+        let soon = Duration::from_millis(1);
+        let place = Place::File(file.path().to_owned());
+        let source = KeySource {
+            place,
+            truststore: None,
+            refresh: Duration::from_secs(3600),
+            retry_backoff: soon,
+            retry_backoff_max: soon,
+        };
+        let ring = KeyRing::open("A", source.clone()).unwrap();
+        std::fs::write(file.path(), r#"{"keys":[]}"#).unwrap();
+        ring.wanted.send(()).unwrap();
+        let began = Instant::now();
+        while !ring.keys.load().is_empty() {
+            assert!(began.elapsed() < Duration::from_secs(20), "the key stays");
+            thread::sleep(soon);
+        }
+        assert!(KeyRing::open("A", source).is_err(), "a start needs a key");
     }
 }

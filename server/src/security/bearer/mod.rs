@@ -38,6 +38,8 @@ pub struct Vouched {
 pub struct Refusal {
     /// For operators.
     pub why: String,
+    /// Whom the token names, unverified; empty if it cannot be read.
+    pub user: User,
     /// What the client would need.
     scope: Option<String>,
 }
@@ -54,7 +56,7 @@ impl Refusal {
 
 impl From<String> for Refusal {
     fn from(why: String) -> Refusal {
-        Refusal { why, scope: None }
+        Refusal { why, user: User::new(), scope: None }
     }
 }
 
@@ -75,13 +77,16 @@ pub fn judge(
     now_ms: i64,
 ) -> Result<Result<Vouched, Refusal>, Denied> {
     let message = Message::parse(message).ok_or(Denied::Credentials("OAUTHBEARER"))?;
-    let proved = Token::parse(message.token).and_then(|token| match (rules, keys) {
-        (TokenRules::Unsecured(rules), _) => unsecured::judge(&token, rules, now_ms),
-        (TokenRules::Signed(rules), Some(keys)) => {
-            keys.verify(&token)?;
-            signed::judge(&token, rules, now_ms)
-        }
-        (TokenRules::Signed(_), None) => Err("there are no keys".into()),
+    let proved = Token::parse(message.token).and_then(|token| {
+        let (claim, proved) = match (rules, keys) {
+            (TokenRules::Unsecured(rules), _) => (&rules.principal, unsecured::judge(&token, rules, now_ms)),
+            (TokenRules::Signed(rules), Some(keys)) => {
+                (&rules.principal, keys.verify(&token).and_then(|()| signed::judge(&token, rules, now_ms)))
+            }
+            (TokenRules::Signed(rules), None) => (&rules.principal, Err("there are no keys".into())),
+        };
+        let user = || token.text(claim).ok().flatten().unwrap_or_default().to_owned();
+        proved.map_err(|refusal| Refusal { user: user(), ..refusal })
     });
     if let Ok(proved) = &proved
         && !["", proved.user.as_str()].contains(&message.authorization.as_str())
@@ -128,7 +133,7 @@ mod tests {
     fn what_a_client_is_told_is_json_without_the_reason() {
         assert!(key::parse_set(A_KEY).is_ok());
         assert_eq!(told("it was signed by eve".into()), serde_json::json!({"status": "invalid_token"}));
-        let lacks = Refusal { why: String::new(), scope: Some("[read, write]".to_owned()) };
+        let lacks = Refusal { scope: Some("[read, write]".to_owned()), .."".into() };
         assert_eq!(
             told(lacks),
             serde_json::json!({"status": "insufficient_scope", "scope": "[read, write]"})

@@ -33,7 +33,7 @@ pub fn judge(token: &Token<'_>, rules: &UnsecuredRules, now_ms: i64) -> Result<V
     if rules.scopes_required.iter().any(|required| !scopes.iter().any(|scope| scope.trim() == required)) {
         let required = format!("[{}]", rules.scopes_required.join(", "));
         let why = format!("it lacks one of the scopes {required} (unsecuredValidatorRequiredScope)");
-        return Err(Refusal { why, scope: Some(required) });
+        return Err(Refusal { scope: Some(required), ..why.into() });
     }
     Ok(Vouched { user: user.to_owned(), until_ms: expires.round() as i64 })
 }

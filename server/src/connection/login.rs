@@ -1,0 +1,55 @@
+//! What a connection may use until its client has first authenticated: a few small messages, within a short time. Does no I/O.
+
+use thalweg_engine::io::Monotonic;
+
+use crate::bounds::{LOGIN_MESSAGES_MAX, LOGIN_TIMEOUT};
+use crate::config::SaslSettings;
+
+/// Why a connection is closed before its login.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum LoginExcess {
+    #[error(
+        "Invalid receive (size = {bytes} larger than sasl.server.max.receive.size={limit}) before authentication: set security.protocol in the client as the listener has it"
+    )]
+    Size { bytes: usize, limit: usize },
+    #[error("more than {LOGIN_MESSAGES_MAX} requests before authentication")]
+    Messages,
+    #[error("its client did not authenticate within {} s", LOGIN_TIMEOUT.as_secs())]
+    Timeout,
+}
+
+/// A first login that is not complete.
+pub struct PendingLogin {
+    deadline: Monotonic,
+    messages: u32,
+    message_bytes_max: usize,
+}
+
+impl PendingLogin {
+    pub fn new(settings: &SaslSettings, now: Monotonic) -> PendingLogin {
+        PendingLogin {
+            deadline: now.after(LOGIN_TIMEOUT),
+            messages: 0,
+            message_bytes_max: settings.message_bytes_max,
+        }
+    }
+
+    pub fn deadline(&self) -> Monotonic {
+        self.deadline
+    }
+
+    pub fn count_message(&mut self) {
+        self.messages += 1;
+    }
+
+    /// Whether the next message may be of that size.
+    ///
+    /// # Errors
+    /// [`LoginExcess`].
+    pub fn check(&self, bytes: usize) -> Result<(), LoginExcess> {
+        if bytes > self.message_bytes_max {
+            return Err(LoginExcess::Size { bytes, limit: self.message_bytes_max });
+        }
+        if self.messages >= LOGIN_MESSAGES_MAX { Err(LoginExcess::Messages) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,102 @@
+//! Failed logins in the log, at a bounded rate. Within a minute a failure is logged once, and only so many different ones are; the
+//! next line says how many were left out.
+
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Mutex, PoisonError};
+
+use thalweg_engine::io::Monotonic;
+
+use crate::bounds::{COMPLAINT_EVERY, LOGGED_BYTES_MAX, LOGIN_FAILURES_LOGGED_MAX};
+
+/// Of all shards, as they have one log.
+static RECENT: Mutex<Recent> = Mutex::new(Recent { logged: Vec::new(), suppressed: 0 });
+
+/// A login that was refused.
+pub struct LoginFailure<'a> {
+    pub peer: SocketAddr,
+    pub listener: &'a str,
+    pub mechanism: &'a str,
+    /// As the client claims; empty if it has not said.
+    pub user: &'a str,
+    pub reason: &'a str,
+}
+
+impl LoginFailure<'_> {
+    /// Logs it at INFO as Kafka does, or at DEBUG if it is beyond the rate.
+    pub fn log(&self, now: Monotonic) {
+        let LoginFailure { peer, listener, reason, .. } = *self;
+        let shortened = |text: &str| text.chars().take(LOGGED_BYTES_MAX).collect::<String>();
+        let (user, mechanism) = (shortened(self.user), shortened(self.mechanism));
+        let address = peer.ip().to_canonical();
+        let key = (address, user.clone(), mechanism.clone(), shortened(reason));
+        let due = RECENT.lock().unwrap_or_else(PoisonError::into_inner).due(key, now);
+        match due {
+            Some(suppressed) => {
+                let suppressed = (suppressed > 0).then_some(suppressed);
+                tracing::info!(
+                    user,
+                    mechanism,
+                    listener,
+                    suppressed,
+                    "Failed authentication with /{address} ({reason})"
+                );
+            }
+            None => {
+                tracing::debug!(user, mechanism, listener, "Failed authentication with /{address} ({reason})")
+            }
+        }
+    }
+}
+
+/// Address, user, mechanism and reason.
+type Key = (IpAddr, String, String, String);
+
+#[derive(Default)]
+struct Recent {
+    logged: Vec<(Monotonic, Key)>,
+    suppressed: u64,
+}
+
+impl Recent {
+    /// Whether a failure is logged now: the number of those since the last line that were not.
+    fn due(&mut self, key: Key, now: Monotonic) -> Option<u64> {
+        self.logged.retain(|(at, _)| now.since(*at) < COMPLAINT_EVERY);
+        if self.logged.len() >= LOGIN_FAILURES_LOGGED_MAX
+            || self.logged.iter().any(|(_, logged)| *logged == key)
+        {
+            self.suppressed += 1;
+            return None;
+        }
+        self.logged.push((now, key));
+        Some(std::mem::take(&mut self.suppressed))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn key(user: usize) -> Key {
+        ([127, 0, 0, 1].into(), user.to_string(), "PLAIN".to_owned(), String::new())
+    }
+
+    #[test]
+    fn a_client_that_retries_is_logged_once_a_minute_and_hides_nobody_else() {
+        let (mut recent, now) = (Recent::default(), Monotonic(0));
+        assert_eq!([0, 0, 0, 1].map(|user| recent.due(key(user), now)), [Some(0), None, None, Some(2)]);
+        assert_eq!(recent.due(key(0), now.after(COMPLAINT_EVERY)), Some(0));
+    }
+
+    #[test]
+    fn new_names_do_not_fill_the_log() {
+        let (mut recent, now) = (Recent::default(), Monotonic(0));
+        assert_eq!(
+            (0..1000).filter_map(|user| recent.due(key(user), now)).count(),
+            LOGIN_FAILURES_LOGGED_MAX
+        );
+        assert_eq!(
+            recent.due(key(0), now.after(COMPLAINT_EVERY)),
+            Some(1000 - LOGIN_FAILURES_LOGGED_MAX as u64)
+        );
+    }
+}

@@ -1,0 +1,62 @@
+//! Bounds the share of a shard's time that goes to SASL messages, which anybody can send.
+//!
+//! They are verified in the order of their arrival. After a short slice of such work they all pause for three times as long, so a
+//! turn of the shard has one slice at most, however many clients log in at once.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use thalweg_engine::reactor::Io;
+use thalweg_engine::reactor::sync::Semaphore;
+
+use crate::bounds::{LOGIN_PAUSE_FACTOR, LOGIN_PAUSE_MAX, LOGIN_SLICE, LOGIN_STEP_COST_MIN};
+
+/// See the module. One for each shard.
+pub struct LoginPace {
+    lock: Semaphore,
+    /// Since the last pause.
+    spent: Cell<Duration>,
+}
+
+impl Default for LoginPace {
+    fn default() -> LoginPace {
+        LoginPace { lock: Semaphore::new(1), spent: Cell::default() }
+    }
+}
+
+impl LoginPace {
+    /// Runs one step of a login when the pace allows it.
+    pub async fn run<T>(&self, io: &Io, step: impl FnOnce() -> T) -> T {
+        let _lock = self.lock.acquire(1).await;
+        if self.spent.get() >= LOGIN_SLICE {
+            io.sleep((self.spent.get() * LOGIN_PAUSE_FACTOR).min(LOGIN_PAUSE_MAX)).await;
+            self.spent.take();
+        }
+        let began = io.now();
+        let outcome = step();
+        self.spent.set(self.spent.get() + io.now().since(began).max(LOGIN_STEP_COST_MIN));
+        outcome
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+
+    use super::*;
+    use crate::scatter::join_all;
+
+    #[test]
+    fn logins_that_arrive_together_are_spread_over_many_turns() {
+        let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);
+        let io = runner.io(0).clone();
+        let times = runner.run(0, Duration::from_secs(60), async move {
+            let pace = LoginPace::default();
+            join_all((0..100).map(|_| pace.run(&io, || io.now())).collect()).await
+        });
+        let times = times.unwrap();
+        let slices = times.chunk_by(|one, next| next.since(*one) < LOGIN_SLICE);
+        assert!(times.is_sorted());
+        assert_eq!(slices.map(<[_]>::len).collect::<Vec<_>>(), [10; 10]);
+    }
+}
