@@ -39,7 +39,11 @@ impl Log {
         self.cold.forget(self.content.get(), None);
         let away = self.directory_in(&volume, DirectoryStage::Delete(self.id.topic));
         let io = self.io.clone();
-        io.rename(&directory, &away).await.map_err(|error| IoFailure::new("rename", &directory, error))?;
+        match io.rename(&directory, &away).await {
+            // An earlier attempt has come this far, or somebody has removed it.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => (),
+            renamed => renamed.map_err(|error| IoFailure::new("rename", &directory, error))?,
+        }
         let parent = volume.dir();
         io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))?;
         let background = io.clone();

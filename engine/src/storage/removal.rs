@@ -133,7 +133,17 @@ impl Storage {
             };
             removals.declared.insert(id, (volume.dir().to_path_buf(), empty));
         }
-        Ok(volume.try_checkpointed().await?)
+        // A commit that was queued by then still takes batches, and must not take the new log's.
+        let cut_below = next_sequences(volume);
+        loop {
+            volume.try_checkpointed().await?;
+            if volume
+                .journals()
+                .all(|journal| journal.committed_sequence() + 1 >= cut_below[journal.lane().index()])
+            {
+                return Ok(());
+            }
+        }
     }
 
     /// Tries a failed removal again.

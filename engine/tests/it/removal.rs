@@ -59,6 +59,9 @@ fn a_removal_fails_until_the_directory_is_gone() {
     assert!(remove(&server, id).is_err() && remove(&server, id).is_err());
     assert_eq!(server.storage_of(id).unremoved().len(), 1);
     world.lift(fault);
+    let fault = world.inject(Fault::error(Errno::EIO).on(OpKind::SyncDir).nth(1));
+    assert!(remove(&server, id).is_err(), "its new name is not durable");
+    world.lift(fault);
     remove(&server, id).unwrap();
     drop(server);
     assert!(Server::start(&world.process_kill(), &engine_options(1)).log(id).is_none());
