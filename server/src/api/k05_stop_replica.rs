@@ -39,18 +39,15 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let mut stops: Vec<(ShardId, Stop)> = Vec::new();
     let named = asked.topics.iter().map(|topic| topic.name.clone()).collect();
     let stored = replica::stored_partitions(&shard, named).await;
-    let has_offline_directory = shard.storage.volumes().len() < shard.config.log_dirs.len();
     for topic in &asked.topics {
         for partition in &topic.partitions {
             let id = stored
                 .get(&TopicPartition { topic: topic.name.clone(), partition: partition.index })
                 .copied();
-            // A log that is not found may be in the offline directory, and would come back with it.
-            let is_unknown = partition.delete && has_offline_directory;
             let place = StopReplicaPartitionError {
                 topic: topic.name.clone(),
                 index: partition.index,
-                error_code: if is_unknown { ResponseError::KafkaStorageError.code() } else { 0 },
+                error_code: 0,
             };
             partitions.push((place, id.is_some()));
             // One that is not here is given up already.

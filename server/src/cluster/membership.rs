@@ -181,12 +181,12 @@ impl Cluster {
         self.await_registration().await;
     }
 
-    /// The broker epoch, once this broker is registered.
-    pub async fn await_registration(&self) -> i64 {
+    /// The broker epoch, once this broker is registered. None: it does not try to be, or has left.
+    pub async fn await_registration(&self) -> Option<i64> {
         loop {
             let registered = self.registrations.notified();
-            if let Some(epoch) = self.broker_epoch() {
-                return epoch;
+            if self.broker_epoch().is_some() || self.node.borrow().is_none() {
+                return self.broker_epoch();
             }
             registered.await;
         }
@@ -209,6 +209,7 @@ impl Cluster {
     pub async fn leave(&self) {
         self.node.replace(None);
         self.registered.set(None);
+        self.registrations.notify_all();
         if self.io.timeout(ZOOKEEPER_CLOSE_MAX, self.zk.close()).await.is_err() {
             tracing::warn!(
                 "ZooKeeper does not answer: this broker counts as live until its session has run out"

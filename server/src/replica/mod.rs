@@ -90,6 +90,8 @@ pub struct Replicas {
     deleted: RefCell<role::Tombstones>,
     /// Logs whose deletion has failed. The controller keeps asking; the failure is logged once.
     undeleted: RefCell<HashSet<PartitionId>>,
+    /// Replicas whose logs may be in a directory that was offline at the start, and would come back with it.
+    unreachable: RefCell<ByPartition<TopicPartition>>,
     offline: RefCell<ByPartition<Offline>>,
     /// A replica has gone offline or come back. The response that said so may have gone to a request that timed out.
     has_new_answer: Cell<bool>,
@@ -424,7 +426,7 @@ pub async fn check(
     // for a previous process, which may have had another disk.
     let ours = errand::send(shard, CONTROLLER_SHARD, move |there| async move {
         match there.cluster.get() {
-            Some(cluster) if broker_epoch >= 0 => cluster.await_registration().await,
+            Some(cluster) if broker_epoch >= 0 => cluster.await_registration().await.unwrap_or(i64::MAX),
             _ => -1,
         }
     });
@@ -453,6 +455,8 @@ pub async fn stored_partitions(
             let offline = offline.iter().map(|(id, offline)| (&offline.name, *id, false));
             let unremoved = there.storage.unremoved();
             let closed = unremoved.iter().map(|(name, id)| (name, *id, true));
+            let unreachable = there.replicas.unreachable.borrow();
+            let offline = offline.chain(unreachable.iter().map(|(id, name)| (name, *id, false)));
             let all = offline.chain(closed).chain(logs.iter().map(|log| (log.name(), log.id(), true)));
             let wanted = all.filter(|(name, ..)| topics.contains(&name.topic));
             wanted.map(|(name, id, has_log)| (has_log, name.clone(), id)).collect::<Vec<_>>()

@@ -159,7 +159,7 @@ pub async fn give_up(
 async fn delete(shard: &ServerShard, id: PartitionId) -> Result<(), String> {
     shard.replicas.offline.borrow_mut().remove(&id);
     shard.replicas.damage.borrow_mut().remove(&id);
-    if eligibility::may_be_on_offline_directory(shard, id) {
+    if shard.replicas.unreachable.borrow().contains_key(&id) {
         return Err("it may be in a directory of log.dirs that is offline".to_owned());
     }
     shard.storage.remove(id).await.map_err(|error| error.to_string())
@@ -222,6 +222,7 @@ async fn create(shard: &Rc<ServerShard>, order: &Order) -> Result<Rc<Replica>, R
              of log.dirs",
             order.name
         );
+        shard.replicas.unreachable.borrow_mut().insert(order.id, order.name.clone());
         return Err(ResponseError::KafkaStorageError);
     }
     let options = group::log_options(&order.name.topic, &order.log_options);
@@ -230,6 +231,7 @@ async fn create(shard: &Rc<ServerShard>, order: &Order) -> Result<Rc<Replica>, R
         ResponseError::KafkaStorageError
     })?;
     let replica = Rc::new(Replica::new(log));
+    shard.replicas.unreachable.borrow_mut().remove(&order.id);
     shard.replicas.all.borrow_mut().insert(order.id, Rc::clone(&replica));
     Ok(replica)
 }
