@@ -21,8 +21,32 @@ impl JavaOptions {
         })
     }
 
+    /// # Errors
+    /// If they make the JVM refuse revoked certificates.
+    pub fn check_revocation(&self) -> Result<(), String> {
+        const PROPERTY: &str = "com.sun.net.ssl.checkRevocation";
+        if self.property(PROPERTY).is_some_and(|value| value.eq_ignore_ascii_case("true")) {
+            return Err(format!(
+                "certificate revocation checks are not supported: remove -D{PROPERTY} from {VARIABLE}"
+            ));
+        }
+        Ok(())
+    }
+
     /// Whether the allowlist in the property `name` has `item`. Without the property, everything is allowed.
     pub fn allows(&self, name: &str, item: &str) -> bool {
         self.property(name).is_none_or(|list| list.split(',').any(|allowed| allowed == item))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_for_revocation_checks_is_refused() {
+        let check =
+            |value| JavaOptions(format!("-Dcom.sun.net.ssl.checkRevocation={value}")).check_revocation();
+        assert!(check("TRUE").is_err() && check("false").is_ok());
     }
 }

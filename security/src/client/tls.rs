@@ -7,9 +7,10 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, SupportedProtocolVersion};
 
 use super::settings::{Given, SettingError, invalid};
-use crate::CipherSuites;
+use crate::java_options::JavaOptions;
 use crate::keystore::{Keys, Store, StoreKind, StoreSource};
 use crate::trust::TrustStore;
+use crate::{CipherSuites, Secret};
 
 /// Where systems keep the authorities that everybody believes; Java has a file of its own for that.
 const SYSTEM_AUTHORITIES: [&str; 4] = [
@@ -123,14 +124,25 @@ pub fn truststore(properties: &BTreeMap<String, String>) -> Result<Option<Store>
     Ok(options.truststore)
 }
 
-/// Whose signature is believed: those of the store, or those that the system has.
+/// The trusted CAs: those of the store, else of the JVM's default store if `KAFKA_OPTS` names one, else the system's.
 ///
 /// # Errors
 /// [`SettingError`].
 pub fn authorities(truststore: Option<Store>) -> Result<TrustStore, SettingError> {
-    Ok(match truststore {
+    Ok(match truststore.or_else(|| java_truststore(&JavaOptions::of_process())) {
         Some(store) => TrustStore::load(&store)?,
         None => TrustStore::load_system(&system_authorities()?)?,
+    })
+}
+
+fn java_truststore(java: &JavaOptions) -> Option<Store> {
+    Some(Store {
+        kind: StoreKind::Java,
+        source: StoreSource::File(java.property("javax.net.ssl.trustStore")?.into()),
+        password: java
+            .property("javax.net.ssl.trustStorePassword")
+            .map(|password| Secret(password.to_owned())),
+        key_password: None,
     })
 }
 
@@ -145,4 +157,20 @@ fn system_authorities() -> Result<Store, SettingError> {
         password: None,
         key_password: None,
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_jvms_default_truststore_replaces_the_systems() {
+        let of = |options: &str| java_truststore(&JavaOptions(options.to_owned()));
+        let store = of("-Djavax.net.ssl.trustStorePassword=p -Djavax.net.ssl.trustStore=/ca.jks").unwrap();
+        assert_eq!(
+            (store.source, store.password),
+            (StoreSource::File("/ca.jks".into()), Some(Secret("p".to_owned())))
+        );
+        assert_eq!(of("-Djavax.net.ssl.trustStorePassword=p"), None);
+    }
 }

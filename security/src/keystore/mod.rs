@@ -16,6 +16,7 @@ pub use self::keys::Keys;
 use self::pbe::Failure;
 use crate::Secret;
 use crate::ber::{Element, SEQUENCE};
+use crate::java_options::JavaOptions;
 use crate::trust::certificate::Certificate;
 
 /// `ssl.keystore.type` and `ssl.truststore.type`.
@@ -133,6 +134,7 @@ pub fn identity(store: &Store) -> Result<Identity, StoreError> {
 /// # Errors
 /// [`StoreError`], also if there are none.
 pub fn certificates(store: &Store) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+    JavaOptions::of_process().check_revocation().map_err(|why| failed(store, why))?;
     let contents = contents(store, Usage::Trust).map_err(|why| failed(store, why))?;
     let own = contents.keys.into_iter().filter_map(|entry| entry.chain.into_iter().next());
     let found: Vec<_> = contents.trusted.into_iter().chain(own).map(CertificateDer::from).collect();

@@ -98,6 +98,9 @@ fn read_entries(path: &str, data: &[u8]) -> Result<BTreeSet<Entry>, ClusterError
     let unknown =
         |what: &str| ClusterError::Malformed { path: path.to_owned(), what: format!("unknown {what}") };
     let entry = |entry: AclEntry| -> Result<Entry, ClusterError> {
+        if !entry.principal.contains(':') {
+            return Err(unknown(&format!("principal type in {}", entry.principal.escape_debug())));
+        }
         Ok(Entry {
             operation: Operation::parse(&entry.operation).ok_or_else(|| unknown(&entry.operation))?,
             permission: Permission::parse(&entry.permission_type)
@@ -343,6 +346,8 @@ mod tests {
         assert_eq!(entries.first().unwrap().operation, Operation::IdempotentWrite);
         assert_eq!(write_entries(&entries), text);
         assert!(read_entries("/a", b"").unwrap().is_empty() && read_entries("/a", b"x").is_err());
+        let untyped = String::from_utf8_lossy(text).replace("User:a", "a");
+        assert!(read_entries("/a", untyped.as_bytes()).is_err(), "a DENY like it would match nobody");
         let literal = resource(ResourceKind::TransactionalId, PatternKind::Literal, "a:b");
         let prefixed = resource(ResourceKind::Topic, PatternKind::Prefixed, "t");
         assert_eq!(path(&literal), "/kafka-acl/TransactionalId/a:b");

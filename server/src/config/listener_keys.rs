@@ -65,6 +65,8 @@ const MECHANISM_KEYS: &[&str] = &[
 /// A value is stored encoded if its key ends with one of these.
 const PASSWORD_KEYS: &[&str] = &[
     "sasl.jaas.config",
+    "sasl.oauthbearer.assertion.private.key.passphrase",
+    "sasl.oauthbearer.client.credentials.client.secret",
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
     "ssl.keystore.key",
@@ -133,6 +135,7 @@ mod tests {
             let key = broker_key(name).unwrap_or_else(|| panic!("{name}"));
             assert_eq!(is_password(name), key.kind == Kind::Password, "{name}");
         }
+        assert!(is_password("listener.name.a.oauthbearer.sasl.oauthbearer.client.credentials.client.secret"));
     }
 
     #[test]

@@ -108,6 +108,11 @@ fn server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
         }
     };
     let mut config = builder.with_cert_resolver(Arc::new(keys));
+    if asks.is_some() {
+        // A resumed session is not verified again and renews its tickets, so it would outlive the client's certificate.
+        config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+        config.send_tls13_tickets = 0;
+    }
     // The kernel is given the keys.
     config.enable_secret_extraction = true;
     Ok(config)

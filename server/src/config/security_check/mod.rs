@@ -3,6 +3,7 @@
 //! A setting for a feature that is not in use, such as a listener that does not exist, restricts nothing in Kafka either and gets a
 //! warning. What the values mean is in [`security`](super::security).
 
+use thalweg_security::java_options::JavaOptions;
 use thalweg_security::{Mechanism, Protocol, builtin};
 
 use super::resolve::{ConfigError, Reader};
@@ -137,7 +138,11 @@ pub(super) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let orphans =
         orphans.map(|name| format!("{}: no effect: no such listener is opened", name.escape_debug()));
     let of_listeners = config.listeners.iter().flat_map(|listener| listener_warnings(properties, listener));
-    orphans.chain(of_listeners).chain(super::controller_listener::warning(properties)).collect()
+    let has_tls = config.listeners.iter().any(|listener| listener.tls.is_some());
+    let policy = (has_tls && JavaOptions::of_process().property("java.security.properties").is_some()).then(|| {
+        "-Djava.security.properties in KAFKA_OPTS: no effect. Restrict TLS with ssl.enabled.protocols and ssl.cipher.suites".to_owned()
+    });
+    orphans.chain(policy).chain(of_listeners).chain(super::controller_listener::warning(properties)).collect()
 }
 
 fn listener_warnings(properties: &Properties, listener: &Listener) -> Vec<String> {
