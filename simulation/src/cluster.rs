@@ -235,6 +235,12 @@ impl Cluster {
         shards.iter().flatten().flat_map(|shard| shard.storage.logs()).collect()
     }
 
+    /// How many log directories a broker has opened. None: it does not run, or is still recovering.
+    pub fn open_log_dirs(&self, id: i32) -> Option<usize> {
+        let shards = self.machine(id).borrow().process.as_ref()?.shards();
+        shards.iter().map(|shard| shard.storage.volumes().len()).min()
+    }
+
     pub fn log(&self, id: i32, partition: &Partition) -> Option<Rc<Log>> {
         self.logs(id).into_iter().find(|log| log.name() == partition)
     }

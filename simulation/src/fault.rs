@@ -286,6 +286,13 @@ impl Schedule {
         }
         // A restart has given the disk a new handle.
         cluster.disk(victim).set_disk_bytes(1 << 40);
+        // A directory that was full during a start stays offline until the next one.
+        cluster
+            .within_ms(10_000, || !cluster.is_running(victim) || cluster.open_log_dirs(victim).is_some())
+            .await;
+        if cluster.open_log_dirs(victim).is_some_and(|open| open < usize::from(cluster.plan.log_dirs)) {
+            cluster.kill(victim);
+        }
     }
 
     /// It stays so until the machine is restarted.
