@@ -28,7 +28,7 @@ BATCH: bytes = wire.batch([b"x"])
 # By API key: name, version, whether that is flexible, layout.
 APIS: dict[int, tuple[str, int, bool, str]] = {
     0: ("Produce", 7, False, "null i16=1 i32=30000 [ topic [ index batch ] ]"),
-    1: ("Fetch", 7, False, "i32=-1 i32=0 i32=0 i32=1000000 i8=0 i32=0 i32=0 [ topic [ index i64=0 i64=-1 i32=100 ] ] "
+    1: ("Fetch", 7, False, "i32=-1 i32=0 i32=0 i32=1000000 i8=0 i32=0 i32=0 [ topic [ index i64=0 i64=-1 i32=10 ] ] "
                            "[ topic < index > ]"),
     2: ("ListOffsets", 1, False, "i32=-1 [ topic [ index i64=-1 ] ]"),
     3: ("Metadata", 4, False, "[ topic ] i8=0"),
