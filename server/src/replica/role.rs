@@ -132,16 +132,16 @@ pub async fn give_up(
         if (0..=replica.leader_epoch()).contains(&leader_epoch) {
             return Err(ResponseError::FencedLeaderEpoch);
         }
-        if deletes {
-            let last_epoch = if leader_epoch == TOPIC_DELETED { i32::MAX } else { replica.leader_epoch() };
-            shard.replicas.deleted.borrow_mut().note(id, last_epoch, shard.io.now());
-        }
         replica.stop(shard, replica.leader_epoch()).await;
     }
     if !deletes {
         return Ok(());
     }
-    shard.replicas.all.borrow_mut().remove(&id);
+    let stopped = shard.replicas.all.borrow_mut().remove(&id).map(|replica| replica.leader_epoch());
+    let refused = shard.replicas.offline.borrow().get(&id).map(|offline| offline.assignment.leader_epoch);
+    if let Some(last_epoch) = stopped.max(refused).max((leader_epoch == TOPIC_DELETED).then_some(i32::MAX)) {
+        shard.replicas.deleted.borrow_mut().note(id, last_epoch, shard.io.now());
+    }
     let outcome = delete(shard, id).await;
     match &outcome {
         Ok(()) => drop(shard.replicas.undeleted.borrow_mut().remove(&id)),
