@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError;
 
 use super::Workload;
 use crate::client::{Acks, Batch, Client, Producer, Reply, Sequence};
+use crate::cluster::Cluster;
 use crate::history::{Fate, Partition, RecordId};
 
 /// Sends each batch once, so a record that appears twice is a fault.
@@ -22,15 +23,8 @@ pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Re
     let broker = client.leader(partition).await?.broker;
     let records = new_records(client, Fate::Possible);
     let batch = Batch::new(&records, None, cluster.io.wall_clock_ms());
-    // A broker that has not heard of an earlier epoch yet may still follow in that one.
-    let known_epoch = cluster.log(broker, partition).map_or(-1, |log| log.leader_epoch());
+    let has_led_throughout = watch_leader(&cluster, broker, partition);
     let reply = client.produce(broker, partition, acks, &batch).await;
-    let has_led_throughout = || {
-        cluster
-            .observer
-            .state(partition)
-            .is_some_and(|now| now.leader == broker && now.leader_since <= known_epoch)
-    };
     match reply {
         Ok(offset) if acks == Acks::All => commit(client, partition, offset, &records),
         Err(ResponseError::NotEnoughReplicas) => {
@@ -48,6 +42,19 @@ pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Re
         _ => (),
     }
     reply.map(drop)
+}
+
+/// Says later whether `broker` has been the partition's leader, and has known it, since this call.
+fn watch_leader(cluster: &Rc<Cluster>, broker: i32, partition: &Partition) -> impl Fn() -> bool + use<> {
+    // A broker that has not heard of an earlier epoch yet may still follow in that one.
+    let known_epoch = cluster.log(broker, partition).map_or(-1, |log| log.leader_epoch());
+    let (cluster, partition) = (Rc::clone(cluster), partition.clone());
+    move || {
+        cluster
+            .observer
+            .state(&partition)
+            .is_some_and(|now| now.leader == broker && now.leader_since <= known_epoch)
+    }
 }
 
 /// Repeats each batch until it is acknowledged.
@@ -99,7 +106,14 @@ pub async fn write_in_sequence(
     loop {
         let attempt = async {
             let broker = client.leader(partition).await?.broker;
-            client.produce(broker, partition, Acks::All, &batch).await
+            let has_led_throughout = watch_leader(&client.cluster, broker, partition);
+            match client.produce(broker, partition, Acks::All, &batch).await {
+                // A deposed leader lacks what its successor has acknowledged. A real client ignores its older metadata.
+                Err(ResponseError::OutOfOrderSequenceNumber) if !has_led_throughout() => {
+                    Err(ResponseError::NotLeaderOrFollower)
+                }
+                reply => reply,
+            }
         };
         match attempt.await {
             Ok(offset) => {
