@@ -112,6 +112,13 @@ impl Log {
             Some(slice) => slice,
             None => self.consistent(async || self.read_cold(&request, isolation).await).await?,
         };
+        if isolation == Isolation::Committed && request.offset < self.log_start() {
+            // Deleted during the read, and with them the knowledge of which were aborted.
+            return Err(ReadError::OutOfRange {
+                log_start: self.log_start(),
+                high_watermark: self.high_watermark(),
+            });
+        }
         self.count_read(isolation, slice.total_bytes);
         Ok(slice)
     }

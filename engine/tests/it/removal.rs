@@ -1,13 +1,13 @@
-//! A partition that is removed and created again with the same id, as a replica that is reassigned away and back.
+//! What is removed stays out of sight: a partition that is created again with the same id, and records that are being read.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use nix::errno::Errno;
-use thalweg_engine::error::StorageError;
+use thalweg_engine::error::{ReadError, StorageError};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
-use thalweg_engine::log::{Durability, LogOptions};
+use thalweg_engine::log::{Durability, Isolation, LogOptions, ReadRequest};
 
 use crate::faults::{append, create, ids, numbered};
 use crate::harness::{Server, engine_options, small_options};
@@ -65,4 +65,30 @@ fn a_removal_fails_until_the_directory_is_gone() {
     remove(&server, id).unwrap();
     drop(server);
     assert!(Server::start(&world.process_kill(), &engine_options(1)).log(id).is_none());
+}
+
+/// The log forgets their aborted transactions at once, so the reader would take them for committed.
+#[test]
+fn records_that_are_deleted_during_a_read_of_committed_ones_are_not_returned() {
+    let world = SimWorld::new(SimOptions::new(3));
+    let server = Server::start(&world, &engine_options(1));
+    let id = create(&server, 1);
+    for number in 1..=3 {
+        append(&server, id, numbered(number, 100)).unwrap();
+    }
+    drop(server);
+    let world = world.process_kill();
+    let server = Server::start(&world, &engine_options(1));
+    world.inject(Fault::stall(Duration::from_secs(1)).on(OpKind::Read));
+    let (log, io) = (server.log(id).unwrap(), server.runner.io(0).clone());
+    let read = async move {
+        let (reader, request) =
+            (Rc::clone(&log), ReadRequest { offset: 0, max_bytes: 1, at_least_one: true, once: true });
+        let reading =
+            io.spawn("read", async move { reader.read_isolated(request, Isolation::Committed).await });
+        io.sleep(Duration::from_millis(100)).await;
+        log.delete_records(2).await.unwrap();
+        reading.await
+    };
+    assert!(matches!(server.run(id, read).unwrap(), Err(ReadError::OutOfRange { log_start: 2, .. })));
 }
