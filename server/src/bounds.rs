@@ -434,7 +434,7 @@ pub const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
 /// How long another broker may take to answer (Kafka's `controller.socket.timeout.ms`).
 pub const BROKER_CALL_MAX: Duration = Duration::from_secs(30);
 
-/// How long after its election a controller first checks the leader imbalance, as in Kafka.
+/// How long after a failover the controller first checks the leader imbalance, as in Kafka.
 pub const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
 
 /// How often a controller repeats LeaderAndIsr for offline replicas, whose brokers may not report that they have recovered.

@@ -179,8 +179,10 @@ impl Reign {
     /// Runs until another broker is the controller, or may be.
     pub(super) async fn run(self: &Rc<Self>) {
         let mut channels: BTreeMap<i32, (i64, Task<()>)> = BTreeMap::new();
+        // A cluster's first controller inherits no imbalance.
+        let first_wait = |interval| if self.fence.epoch > 1 { FIRST_REBALANCE_AFTER } else { interval };
         let mut next_rebalance =
-            self.config.rebalance_interval.map(|_| self.io.now().after(FIRST_REBALANCE_AFTER));
+            self.config.rebalance_interval.map(|interval| self.io.now().after(first_wait(interval)));
         let mut next_retry = self.io.now().after(OFFLINE_REPLICA_RETRY_INTERVAL);
         while !self.over.get() {
             let (work, now) = (self.work.notified(), self.io.now());
