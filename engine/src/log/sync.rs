@@ -51,6 +51,13 @@ impl Log {
     /// # Errors
     /// After a failed sync the volume is fenced.
     pub(crate) async fn sync_behind(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
+        let content = self.content.get();
+        let reached = self.sync_written().await?;
+        // After a truncation the position may be of records that are gone.
+        Ok(if content == self.content.get() { reached } else { self.state.borrow().reach.synced() })
+    }
+
+    async fn sync_written(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let (end, segments) = {
             let _one = self.materialising.acquire(1).await;
             let state = self.state.borrow();

@@ -1,4 +1,4 @@
-//! What is removed stays out of sight: a partition that is created again with the same id, and records that are being read.
+//! What is removed stays out of sight: a partition that is created again with its id, and records that are being read or synced.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -91,4 +91,24 @@ fn records_that_are_deleted_during_a_read_of_committed_ones_are_not_returned() {
         reading.await
     };
     assert!(matches!(server.run(id, read).unwrap(), Err(ReadError::OutOfRange { log_start: 2, .. })));
+}
+
+/// The periodic sync of `durability=os` runs beside everything else.
+#[test]
+fn a_sync_that_a_truncation_overtakes_does_not_count_the_truncated_records() {
+    let world = SimWorld::new(SimOptions::new(4));
+    let server = Server::start(&world, &engine_options(1));
+    let id = create(&server, 1);
+    server.set_options(id, LogOptions { durability: Durability::Os, ..small_options() });
+    for number in 1..=3 {
+        append(&server, id, numbered(number, 100)).unwrap();
+    }
+    world.inject(Fault::stall(Duration::from_secs(10)).on(OpKind::Sync).path(".log").nth(1));
+    server.runner.run_for(Duration::from_secs(7)).unwrap();
+    let log = server.log(id).unwrap();
+    assert_eq!(server.run(id, async move { log.cut(1).await }).unwrap().unwrap(), 1);
+    server.runner.run_for(Duration::from_secs(30)).unwrap();
+    let world = world.process_kill();
+    drop(server);
+    assert_eq!(ids(&Server::start(&world, &engine_options(1)), id), [1]);
 }
