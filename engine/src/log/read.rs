@@ -110,7 +110,14 @@ impl Log {
         self.check_readable()?;
         let slice = match self.read_tail(&request, isolation)? {
             Some(slice) => slice,
-            None => self.consistent(async || self.read_cold(&request, isolation).await).await?,
+            None => {
+                // The range is checked for each attempt: a truncation may have come between two.
+                let attempt = async || match self.read_tail(&request, isolation)? {
+                    Some(slice) => Ok(slice),
+                    None => self.read_cold(&request, isolation).await,
+                };
+                self.consistent(attempt).await?
+            }
         };
         if isolation == Isolation::Committed && request.offset < self.log_start() {
             // Deleted during the read, and with them the knowledge of which were aborted.

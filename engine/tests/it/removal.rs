@@ -112,3 +112,27 @@ fn a_sync_that_a_truncation_overtakes_does_not_count_the_truncated_records() {
     drop(server);
     assert_eq!(ids(&Server::start(&world, &engine_options(1)), id), [1]);
 }
+
+/// It is read again in the new segment, where nothing is damaged.
+#[test]
+fn a_read_that_a_new_log_start_overtakes_is_out_of_range() {
+    let world = SimWorld::new(SimOptions::new(5));
+    let server = Server::start(&world, &engine_options(1));
+    let id = create(&server, 1);
+    append(&server, id, numbered(1, 100)).unwrap();
+    drop(server);
+    let world = world.process_kill();
+    let server = Server::start(&world, &engine_options(1));
+    world.inject(Fault::stall(Duration::from_secs(5)).on(OpKind::Read).nth(1));
+    let (log, io) = (server.log(id).unwrap(), server.runner.io(0).clone());
+    let read = async move {
+        let (reader, request) =
+            (Rc::clone(&log), ReadRequest { offset: 0, max_bytes: 1, at_least_one: true, once: true });
+        let reading =
+            io.spawn("read", async move { reader.read_isolated(request, Isolation::Uncommitted).await });
+        io.sleep(Duration::from_millis(100)).await;
+        log.begin_at(23).await.unwrap();
+        reading.await
+    };
+    assert!(matches!(server.run(id, read).unwrap(), Err(ReadError::OutOfRange { log_start: 23, .. })));
+}
