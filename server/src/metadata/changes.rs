@@ -101,8 +101,8 @@ pub async fn create_partitions(
     change.await.unwrap_or_else(|error| vec![Err(error.into()); count])
 }
 
-/// Alters configurations, or checks whether they could be (`validate_only`). What is answered
-/// is in force on every shard. Values are stored as they are: a client's request goes through
+/// Alters configurations, or checks whether they could be (`validate_only`). An accepted change
+/// is applied on every shard before it returns. Values are stored as they are: a client's request goes through
 /// [`crate::listener::alter_configs`], which encodes passwords.
 pub async fn alter_configs(
     shard: &ServerShard,
