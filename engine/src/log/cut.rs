@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::direct::Direct;
-use super::reach::Reach;
 use super::rebuild::Rebuilt;
 use super::retention::unlink_all;
 use super::segment::FileKind;
@@ -59,7 +58,10 @@ impl Log {
     /// As [`cut`](Self::cut).
     pub async fn begin_at(self: &Rc<Self>, offset: i64) -> Result<(), AppendError> {
         let turn = self.rest().await?;
-        tracing::info!("{}: begins anew at {offset}, as its leader has nothing of what it had", self.name);
+        tracing::info!(
+            "Truncating {} fully and starting at offset {offset}: the leader has none of its records",
+            self.name
+        );
         let at = LogPosition { segment: offset, position: 0, offset };
         let gone = self.forget_behind(at, None).await?;
         self.shorten(at, gone).await?;
@@ -252,7 +254,7 @@ impl LogState {
     fn begin_at(&mut self, at: LogPosition) -> Vec<i64> {
         let gone = std::mem::take(&mut self.segments);
         self.segments.push(Segment::new(at.segment, &self.options, 0));
-        self.reach = Reach::found(at.offset, at, self.reach.told().map(|_| at.offset));
+        self.reach.restart(at);
         self.epochs = EpochHistory::default();
         self.producers = Producers::default();
         self.transactions = Transactions::default();

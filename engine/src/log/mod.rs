@@ -83,6 +83,7 @@ pub(crate) use reseal::BatchHeaderBytes;
 pub(crate) use scan::SegmentScan;
 pub use segment::{FileKind, Index, Phase, Segment};
 pub use set_aside::LeftOut;
+pub(crate) use sync::Checkpointed;
 pub use tail_cache::{TailCache, TailShare};
 pub use traffic::Traffic;
 pub use transactions::{OpenTransaction, Transactions};
@@ -376,6 +377,11 @@ impl Log {
     /// The lowest offset that can be read.
     pub fn log_start(&self) -> i64 {
         self.state.borrow().reach.log_start()
+    }
+
+    /// The log start offset that survives a crash. It follows [`log_start`](Self::log_start) with the next checkpoint.
+    pub fn durable_log_start(&self) -> i64 {
+        self.state.borrow().reach.durable_start()
     }
 
     /// The offset after the last one that consumers may see.

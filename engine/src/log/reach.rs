@@ -14,6 +14,8 @@ use super::LogPosition;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reach {
     log_start: i64,
+    /// A restart finds this log start offset, or a higher one.
+    durable_start: i64,
     /// Offset that the next batch gets.
     end: i64,
     /// Offset after the last batch that is as durable as asked for.
@@ -34,6 +36,7 @@ impl Reach {
     pub fn found(log_start: i64, end: LogPosition, told: Option<i64>) -> Reach {
         Reach {
             log_start,
+            durable_start: log_start,
             end: end.offset,
             committed: end.offset,
             high_watermark: told.map_or(end.offset, |told| told.clamp(log_start, end.offset.max(log_start))),
@@ -46,6 +49,10 @@ impl Reach {
 
     pub fn log_start(&self) -> i64 {
         self.log_start
+    }
+
+    pub fn durable_start(&self) -> i64 {
+        self.durable_start
     }
 
     pub fn end(&self) -> i64 {
@@ -131,7 +138,9 @@ impl Reach {
         is_more
     }
 
-    pub fn checkpoint(&mut self, position: LogPosition) {
+    /// A durable checkpoint has this log start offset, and says that the log is synced up to `position`.
+    pub fn checkpoint(&mut self, log_start: i64, position: LogPosition) {
+        self.durable_start = log_start;
         self.checkpointed = self.checkpointed.max(position);
     }
 
@@ -156,11 +165,18 @@ impl Reach {
         }
     }
 
+    /// The log is empty, and starts and ends at `at`.
+    pub fn restart(&mut self, at: LogPosition) {
+        let durable_start = self.durable_start.min(at.offset);
+        *self = Reach { durable_start, ..Reach::found(at.offset, at, self.told().map(|_| at.offset)) };
+    }
+
     /// The log ends at `end`, which is in a segment, whatever it had behind that.
     pub fn cut(&mut self, end: LogPosition) {
         self.end = end.offset;
         self.committed = end.offset;
         self.log_start = self.log_start.min(end.offset);
+        self.durable_start = self.durable_start.min(end.offset);
         self.high_watermark = self.high_watermark.min(end.offset);
         (self.written, self.synced, self.checkpointed) = (end, end, end);
     }

@@ -11,6 +11,16 @@ use super::{Log, LogPosition, LogState};
 use crate::error::IoFailure;
 use crate::journal::Lane;
 
+/// What a log has to know of its entry in a checkpoint.
+#[derive(Clone, Copy)]
+pub(crate) struct Checkpointed {
+    pub log_start: i64,
+    /// Everything up to here is in synced segments.
+    pub synced: LogPosition,
+    /// More may follow there.
+    pub leads: bool,
+}
+
 impl Log {
     /// Brings everything that is committed into synced segments. Returns up to where.
     ///
@@ -136,11 +146,11 @@ impl Log {
         }
     }
 
-    /// A durable checkpoint says that everything up to `position` is in synced segments, and whether more may follow there.
-    pub(crate) fn note_checkpointed(&self, position: LogPosition, leads: bool) {
+    /// A checkpoint that says this of the log is durable.
+    pub(crate) fn note_checkpointed(&self, Checkpointed { log_start, synced, leads }: Checkpointed) {
         let mut state = self.state.borrow_mut();
-        state.reach.checkpoint(position);
-        state.leads = leads && state.is_joined_to(position);
+        state.reach.checkpoint(log_start, synced);
+        state.leads = leads && state.is_joined_to(synced);
     }
 
     /// A checkpoint is made that does not say that the log leads: what an earlier one says no longer counts.

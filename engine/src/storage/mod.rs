@@ -28,7 +28,9 @@ use crate::error::{AppendError, IoFailure, StorageError};
 use crate::id::{ByPartition, PartitionId, ShardId};
 use crate::io::trim_recycled;
 use crate::journal::Lane;
-use crate::log::{ColdCache, Log, LogOptions, LogPosition, LogSeed, TailCache, Written, purge_slowly};
+use crate::log::{
+    Checkpointed, ColdCache, Log, LogOptions, LogPosition, LogSeed, TailCache, Written, purge_slowly,
+};
 use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
 use crate::runtime::{CleanPartition, CleanStop};
@@ -322,8 +324,8 @@ impl Storage {
         }
         written.inspect_err(|_| volume.checkpoint_stale.set(true))?;
         volume.closed.set(clean);
-        for (log, position, leads) in &synced {
-            log.note_checkpointed(*position, *leads);
+        for (log, checkpointed) in &synced {
+            log.note_checkpointed(*checkpointed);
         }
         self.removals.borrow_mut().checkpointed(volume, needed);
         volume.end_checkpoint(number);
@@ -332,8 +334,8 @@ impl Storage {
             let began = began.get(place).copied().unwrap_or_default();
             journal.release(needed[journal.lane().index()], began);
         }
-        for (log, position, _) in synced {
-            log.take_up_again(position.offset).await;
+        for (log, checkpointed) in synced {
+            log.take_up_again(checkpointed.synced.offset).await;
         }
         failed.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
     }
@@ -393,7 +395,7 @@ impl Storage {
         volume: &Rc<Volume>,
         logs: &[Rc<Log>],
         clean: bool,
-    ) -> (Vec<u8>, [u64; 2], Vec<(Rc<Log>, LogPosition, bool)>) {
+    ) -> (Vec<u8>, [u64; 2], Vec<(Rc<Log>, Checkpointed)>) {
         let mut needed = [0, 0];
         for journal in volume.journals() {
             needed[journal.lane().index()] = journal.committed_sequence() + 1;
@@ -423,7 +425,9 @@ impl Storage {
                         log.forget_leading();
                     }
                     encoder.push(&partition);
-                    synced.push((Rc::clone(log), partition.synced, partition.leads));
+                    let PartitionCheckpoint { log_start, leads, .. } = partition;
+                    synced
+                        .push((Rc::clone(log), Checkpointed { log_start, synced: partition.synced, leads }));
                 }
             }
             self.io.yield_now().await;

@@ -312,7 +312,7 @@ fn question(shard: &ServerShard, asked: &[Asked], side: Side) -> FetchRequest {
             .with_current_leader_epoch(*leader_epoch)
             .with_fetch_offset(position.0)
             .with_last_fetched_epoch(position.1)
-            .with_log_start_offset(replica.durable_start.get().0.min(replica.log.log_start()))
+            .with_log_start_offset(replica.log.durable_log_start())
             .with_partition_max_bytes(partition_bytes_max);
         match topics.last_mut().filter(|topic| topic.topic_id == replica.id.topic) {
             Some(topic) => topic.partitions.push(partition),
@@ -401,15 +401,14 @@ impl Replica {
     /// The leader answers DeleteRecords by the log start offsets that followers report, so they report what survives a restart.
     /// Fetching does not wait for the checkpoint.
     fn persist_start(self: &Rc<Self>, shard: &ServerShard, of_leader: i64) {
-        let ((durable, is_pending), start) = (self.durable_start.get(), self.log.log_start());
-        if is_pending || durable >= start.min(of_leader) {
+        let is_durable = self.log.durable_log_start() >= self.log.log_start().min(of_leader);
+        if is_durable || self.is_persisting_start.replace(true) {
             return;
         }
-        self.durable_start.set((durable, true));
         let replica = Rc::clone(self);
         let persist = async move {
-            let is_stored = replica.log.volume().try_checkpointed().await.is_ok();
-            replica.durable_start.set((if is_stored { start } else { durable }, false));
+            let _retried_with_the_next_response = replica.log.volume().try_checkpointed().await;
+            replica.is_persisting_start.set(false);
         };
         shard.io.spawn("log start offset", persist).detach();
     }

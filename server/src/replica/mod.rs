@@ -119,8 +119,8 @@ pub(crate) struct Replica {
     is_new_follower: Cell<bool>,
     /// What the leader has could not be taken, and that was said.
     is_stuck: Cell<bool>,
-    /// The log start offset that survives a restart, and whether a checkpoint with a later one is under way.
-    durable_start: Cell<(i64, bool)>,
+    /// A checkpoint with a higher log start offset is under way.
+    is_persisting_start: Cell<bool>,
     /// Held while what a leader said is done to the log. Another role begins after it.
     turn: Semaphore,
 }
@@ -303,7 +303,7 @@ impl Replica {
             is_stopped: Cell::new(false),
             is_new_follower: Cell::new(false),
             is_stuck: Cell::new(false),
-            durable_start: Cell::new((log.log_start(), false)),
+            is_persisting_start: Cell::new(false),
             turn: Semaphore::new(1),
             log,
         }

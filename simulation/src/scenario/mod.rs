@@ -46,6 +46,8 @@ scenarios! {
     replication::an_old_deletion_mark_spares_a_new_topic => Some(Canary::StaleDeletionMarkKept),
     replication::a_new_replica_copies_a_log_that_starts_inside_a_batch => None,
     replication::a_diverged_replica_follows_a_log_that_starts_inside_a_batch => None,
+    replication::nobody_replaces_a_leader_that_shrank_the_isr_to_itself => None,
+    replication::a_follower_replaces_a_leader_that_is_cut_off => None,
     replication::a_topic_deleted_during_a_pause_is_forgotten => None,
     replication::min_insync_replicas_holds_before_and_after_the_append => None,
     disk::an_empty_disk_that_returns_first_does_not_lead => Some(Canary::EmptyReplicaLeads),

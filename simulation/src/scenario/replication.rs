@@ -7,6 +7,7 @@ use super::Stage;
 use crate::check;
 use crate::client::{Acks, Batch, Isolation, Route};
 use crate::history::{Fate, Outcome, Partition};
+use crate::machine::Host;
 use crate::workload::{eventually, producer};
 
 pub async fn a_former_leader_of_an_idle_partition_follows_again(mut stage: Stage) {
@@ -188,6 +189,31 @@ pub async fn min_insync_replicas_holds_before_and_after_the_append(mut stage: St
         let batch = Batch::new(&records, None, stage.cluster.io.wall_clock_ms());
         assert_eq!(stage.client.produce(3, &partition, Acks::All, &batch).await, Err(error));
     }
+}
+
+/// Its followers lack what it acknowledged alone, so the partition stays offline until it returns.
+pub async fn nobody_replaces_a_leader_that_shrank_the_isr_to_itself(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2]).await;
+    let cluster = std::rc::Rc::clone(&stage.cluster);
+    stage.block(1, 2);
+    stage.write(&partition).await;
+    assert!(cluster.observer.state(&partition).is_some_and(|state| state.isr == [1]));
+    cluster.kill(1);
+    stage.unblock(1, 2);
+    cluster.sleep_ms(10_000).await;
+    assert!(cluster.observer.state(&partition).is_some_and(|state| state.leader == -1));
+    cluster.start(1);
+    stage.wait_for_leader(&partition, 1).await;
+}
+
+/// A leader that is cut off from everybody loses its session before it could shrink the ISR.
+pub async fn a_follower_replaces_a_leader_that_is_cut_off(mut stage: Stage) {
+    let partition = stage.partition(&[1, 2]).await;
+    let others = [Host::broker(2), Host::broker(3), Host::ZOOKEEPER];
+    others.iter().for_each(|other| stage.cluster.network.borrow_mut().block(Host::broker(1), *other));
+    stage.wait_for_leader(&partition, 2).await;
+    stage.write(&partition).await;
+    others.iter().for_each(|other| stage.cluster.network.borrow_mut().unblock(Host::broker(1), *other));
 }
 
 /// The broker's session had expired, so no UpdateMetadata told it.

@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError::{
     FencedLeaderEpoch, KafkaStorageError, NotLeaderOrFollower, UnknownLeaderEpoch, UnknownServerError,
     UnknownTopicId,
 };
+use nix::errno::Errno;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind};
 use thalweg_engine::log::{Isolation, ReadRequest};
@@ -89,6 +90,53 @@ fn a_follower_takes_the_leaders_log_start_offset_and_reports_it() {
         broker.pause(2).await;
         let reported = broker.leader.log(0).fetches.last().unwrap().log_start_offset;
         assert_eq!((broker.log().log_start(), reported), (2, 2));
+    });
+}
+
+/// The follower reported the start that it had stored before the truncation, DeleteRecords was acknowledged on that, and a power
+/// loss brought the records back.
+#[test]
+fn a_follower_reports_only_a_stored_log_start_offset_after_a_truncation_has_lowered_it() {
+    run(async |broker| {
+        let reported = || broker.leader.log(0).fetches.last().unwrap().log_start_offset;
+        follow_with(&broker, &[1, 1, 1]).await;
+        (broker.leader.log(0).start, broker.leader.log(0).high_watermark) = (2, 3);
+        broker.pause(2).await;
+        broker.leader.log(0).start = 0;
+        lead_with(&broker, &[1, 5, 5]).await;
+        assert_eq!((broker.log().log_start(), reported()), (1, 1));
+        let fault = broker.world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Write).path("checkpoint"));
+        broker.leader.log(0).start = 2;
+        broker.pause(2).await;
+        assert_eq!((broker.log().log_start(), reported()), (2, 1));
+        broker.world.lift(fault);
+        broker.pause(10).await;
+        assert_eq!(reported(), 2);
+    });
+}
+
+/// With every partition in every request, thousands of idle ones cost CPU at the rate of the busiest (KAFKA-9048).
+#[test]
+fn an_idle_partition_is_not_fetched_at_the_rate_of_a_busy_one() {
+    run(async |broker| {
+        follow_with(&broker, &[0]).await;
+        broker.assign(LeaderAndIsrPartition { index: 1, ..follower(9) }).await;
+        let fetches_under_load = async |milliseconds| {
+            (0..2).for_each(|index| broker.leader.log(index).fetches.clear());
+            for _ in 0..milliseconds {
+                broker.leader.log(0).epochs.push(0);
+                broker.shard.io.sleep(Duration::from_millis(1)).await;
+            }
+            [0, 1].map(|index| broker.leader.log(index).fetches.len())
+        };
+        broker.leader.delay.set(Duration::from_millis(2));
+        fetches_under_load(500).await;
+        let [busy, idle] = fetches_under_load(1_000).await;
+        // The mock holds a fetch without records for 100 ms.
+        assert!(
+            busy > 100 && (1..=11).contains(&idle),
+            "{busy} fetches of the busy partition, {idle} of the idle one"
+        );
     });
 }
 

@@ -4,11 +4,11 @@ use kafka_protocol::error::ResponseError::{
     FencedLeaderEpoch, KafkaStorageError, NotLeaderOrFollower, StaleBrokerEpoch, StaleControllerEpoch,
 };
 use nix::errno::Errno;
-use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::{LeaderAndIsrPartition, StopReplicaPartition, StopReplicaRequest};
 use uuid::Uuid;
 
-use super::fixture::{Fixture, follower, leader, run};
+use super::fixture::{Fixture, Setup, follower, leader, run, run_with};
 
 const NO_EPOCH: i32 = -1;
 const TOPIC_DELETED: i32 = -2;
@@ -127,6 +127,23 @@ fn a_delayed_role_does_not_create_a_deleted_replica_that_was_offline() {
         broker.stop(TOPIC_DELETED, true).await.unwrap();
         assert_eq!(broker.try_assign(follower(5)).await, Err(StaleControllerEpoch));
         assert!(!has_directory(&broker));
+    });
+}
+
+/// The log would come back with the directory, and be in the way of the next topic of that name.
+#[test]
+fn a_replica_that_may_be_in_a_directory_that_was_offline_at_the_start_is_not_reported_as_deleted() {
+    let world = SimWorld::new(SimOptions::new(1));
+    world.inject(Fault::error(Errno::EIO).path("/failed"));
+    let setup = Setup { world: Some(world), broker: &[("log.dirs", "/data,/failed")], ..Setup::default() };
+    run_with(setup, async |broker| {
+        let known = LeaderAndIsrPartition { is_new: false, isr: vec![2], ..follower(5) };
+        assert_eq!(broker.try_assign(known).await, Err(KafkaStorageError));
+        assert_eq!(broker.stop(6, false).await, Ok(()));
+        for _ in 0..2 {
+            assert_eq!(broker.stop(TOPIC_DELETED, true).await, Err(KafkaStorageError));
+        }
+        assert!(!broker.has_log());
     });
 }
 
