@@ -293,6 +293,12 @@ pub const QUESTIONS_PER_PEER: usize = 8;
 /// An answer of another broker: what a fetch may bring, with the first batch whole.
 pub const PEER_FRAME_BYTES_MAX: usize = 128 << 20;
 
+/// The largest receive buffer that a connection to another broker keeps between responses.
+pub const PEER_BUFFER_BYTES_MAX: usize = 16 << 20;
+
+/// That buffer is freed after a response that is this many times smaller.
+pub const PEER_BUFFER_SHRINK_RATIO: usize = 256;
+
 /// An answer of a broker that does not know yet who asks.
 pub const LOGIN_BYTES_MAX: usize = 64 << 10;
 

@@ -1,5 +1,7 @@
 //! A connection to another broker, which is asked one thing at a time. It is secured as the brokers' listener has it.
 
+mod receiver;
+
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +14,7 @@ use thalweg_protocol::control::{Message, Request};
 use thalweg_protocol::wire::Reader;
 use thalweg_security::client::{Refusal, Step};
 
+use self::receiver::Receiver;
 use crate::aside::aside;
 use crate::bounds::{LOGIN_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use crate::connection::Complaints;
@@ -31,6 +34,7 @@ pub struct Peer {
     connector: Arc<Connector>,
     at: Endpoint,
     transport: Transport,
+    receiver: Receiver,
     client_id: String,
     correlation_id: i32,
     patience: Duration,
@@ -54,6 +58,7 @@ impl Peer {
                 connector: Arc::clone(connector),
                 at: at.clone(),
                 transport: connector.open(reach(io, at).await?, &at.host).await?,
+                receiver: Receiver::default(),
                 client_id: client_id.to_owned(),
                 correlation_id: 0,
                 patience,
@@ -137,11 +142,12 @@ impl Peer {
         frame.put_slice(body);
         let length = i32::try_from(frame.len() - 4).map_err(|error| invalid(&error))?;
         frame[..4].copy_from_slice(&length.to_be_bytes());
+        let (io, patience) = (self.io.clone(), self.patience);
         let answered = async {
             self.transport.send_counting(vec![frame.freeze()], |_| ()).await?;
             self.receive(PEER_FRAME_BYTES_MAX).await
         };
-        let answer = self.io.timeout(self.patience, answered).await.map_err(|_elapsed| late())?;
+        let answer = io.timeout(patience, answered).await.map_err(|_elapsed| late())?;
         let answer = answer.map_err(|error| explained(&self.io, &self.at, error))?;
         let mut reader = Reader::new(&answer, true);
         let correlation_id = reader.i32().map_err(|error| invalid(&error))?;
@@ -155,26 +161,9 @@ impl Peer {
         Ok(answer.slice(body_at..))
     }
 
-    async fn receive(&self, bytes_max: usize) -> io::Result<Bytes> {
-        let head = self.receive_exactly(4).await?;
-        let length = u32::from_be_bytes([head[0], head[1], head[2], head[3]]) as usize;
-        if length > bytes_max {
-            return Err(invalid(&format!("an answer of {length} bytes")));
-        }
-        self.receive_exactly(length).await
-    }
-
-    async fn receive_exactly(&self, bytes: usize) -> io::Result<Bytes> {
-        let mut received = BytesMut::with_capacity(bytes);
-        while received.len() < bytes {
-            let left = bytes - received.len();
-            let (count, buf) = self.transport.recv(received, left).await;
-            received = buf;
-            if count? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(received.freeze())
+    async fn receive(&mut self, bytes_max: usize) -> io::Result<Bytes> {
+        let transport = &self.transport;
+        self.receiver.receive(bytes_max, async |buffer, room| transport.recv(buffer, room).await).await
     }
 }
 
