@@ -1,0 +1,96 @@
+//! Which segments retention and DeleteRecords take, and what the log knows afterwards.
+
+use thalweg_engine::log::LogOptions;
+
+use crate::replica::{Batch, Replica, idempotent, keeping, marker, transactional};
+
+const HOUR_MS: i64 = 3_600_000;
+
+#[test]
+fn segments_go_from_the_front_by_size_by_age_and_below_the_log_start() {
+    let segment_bytes = 5 * Batch::Plain.bytes().len() as u64;
+    let by_size = |bytes| LogOptions { retention_bytes: Some(bytes), ..keeping() };
+    let by_age = || LogOptions { retention_ms: Some(HOUR_MS as u64), ..keeping() };
+    // The age of each segment in hours, the target of DeleteRecords, and the log start offset that results.
+    let cases = [
+        (by_size(3 * segment_bytes), [0, 0, 0], 0, 0),
+        (by_size(2 * segment_bytes + 1), [0, 0, 0], 0, 0),
+        (by_size(2 * segment_bytes), [0, 0, 0], 0, 5),
+        (by_size(1), [0, 0, 0], 0, 10),
+        (by_size(0), [0, 0, 0], 0, 15),
+        (by_age(), [0, 0, 0], 0, 0),
+        (by_age(), [2, 2, 2], 0, 15),
+        (by_age(), [0, 2, 2], 0, 0),
+        (by_age(), [0, 2, 0], 5, 10),
+        (LogOptions { compact: true, ..by_age() }, [2, 2, 2], 0, 15),
+        (LogOptions { compact: true, min_compaction_lag_ms: 1 << 40, ..keeping() }, [2, 2, 2], 5, 5),
+        (keeping(), [2, 2, 2], 1, 1),
+        (keeping(), [2, 2, 2], 6, 6),
+    ];
+    for (case, (options, ages, deleted, log_start)) in cases.into_iter().enumerate() {
+        let replica = Replica::new(options);
+        let now_ms = replica.server.runner.io(0).wall_clock_ms();
+        replica.copy(&ages.map(|age| [Batch::Timed(now_ms - age * HOUR_MS); 5]).concat());
+        replica.commit();
+        replica.delete_records(deleted);
+        replica.wait(8);
+        let left: Vec<i64> = [0, 5, 10].into_iter().filter(|base| base + 5 > log_start).collect();
+        assert_eq!((replica.files(".log"), replica.log.log_start()), (left, log_start), "case {case}");
+        let replica = Replica::start(replica.world.power_loss(), keeping());
+        assert_eq!(
+            (replica.log.log_start(), replica.produce(Batch::Plain)),
+            (log_start, Ok(15)),
+            "case {case}"
+        );
+    }
+}
+
+#[test]
+fn leader_epochs_begin_no_earlier_than_the_log() {
+    let replica = Replica::new(keeping());
+    let epochs = [0, 0, 0, 1, 1, 1, 1, 2, 2, 2, 2, 2];
+    replica
+        .try_copy(epochs.iter().zip(0..).flat_map(|(epoch, at)| Batch::Plain.at(at, *epoch)).collect())
+        .unwrap();
+    replica.commit();
+    let bytes = 7 * Batch::Plain.bytes().len() as u64;
+    replica.server.set_options(replica.log.id(), LogOptions { retention_bytes: Some(bytes), ..keeping() });
+    replica.wait(8);
+    let ends = |replica: &Replica| [0, 1, 2].map(|epoch| replica.log.epoch_reach(epoch).end_offset);
+    assert_eq!((ends(&replica), replica.log.epoch_of(4), replica.log.epoch_of(5)), ([5, 7, 12], -1, 1));
+    replica.delete_records(12);
+    assert_eq!((ends(&replica), replica.log.epoch_of(11), replica.log.last_epoch()), ([12, 12, 12], -1, 2));
+}
+
+#[test]
+fn a_producer_outlives_its_segment_and_a_snapshot_does_not() {
+    let mut batches = [Batch::Plain; 17];
+    batches[0] = idempotent(1, 0);
+    let replica = Replica::with(&batches);
+    assert_eq!(replica.files(".snapshot"), [5, 10, 15]);
+    replica.commit();
+    replica.delete_records(10);
+    assert_eq!(replica.files(".snapshot"), [10, 15]);
+    let replica = replica.restart();
+    assert!(replica.produce(idempotent(1, 2)).is_err());
+    assert_eq!(replica.produce(idempotent(1, 1)), Ok(17));
+}
+
+#[test]
+fn the_last_stable_offset_follows_the_log_start_into_an_open_transaction() {
+    let mut batches = [Batch::Plain; 12];
+    batches[1] = transactional(1, 0);
+    let mut replica = Replica::with(&batches);
+    // Inside the first segment, and behind it.
+    for log_start in [3, 7] {
+        replica.commit();
+        replica.delete_records(log_start);
+        assert_eq!(replica.log.last_stable(), log_start);
+        replica.wait(8);
+        replica = replica.restart();
+        assert_eq!(replica.log.last_stable(), log_start);
+    }
+    replica.copy(&[marker(1, false)]);
+    replica.commit();
+    assert_eq!((replica.log.last_stable(), replica.log.aborted_in(7..8).len()), (13, 1));
+}
