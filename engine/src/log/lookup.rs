@@ -131,7 +131,10 @@ impl Log {
         };
         let index = self.stored_index(&segment).await?;
         let max = TimeIndexView::new(base_offset, &index.time_index).last();
-        if let Some(segment) = self.state.borrow_mut().segment_mut(base_offset) {
+        // A segment that was truncated or replaced meanwhile has other records.
+        if segment.content == self.content.get()
+            && let Some(segment) = self.state.borrow_mut().segment_mut(base_offset)
+        {
             segment.max_timestamp = max;
             segment.untimed = max.is_none();
         }

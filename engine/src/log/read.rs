@@ -107,16 +107,13 @@ impl Log {
         request: ReadRequest,
         isolation: Isolation,
     ) -> Result<LogSlice, ReadError> {
-        self.check_readable()?;
-        let slice = match self.read_tail(&request, isolation)? {
-            Some(slice) => slice,
-            None => {
-                // The range is checked for each attempt: a truncation may have come between two.
-                let attempt = async || match self.read_tail(&request, isolation)? {
-                    Some(slice) => Ok(slice),
-                    None => self.read_cold(&request, isolation).await,
-                };
-                self.consistent(attempt).await?
+        let slice = loop {
+            self.check_readable()?;
+            if let Some(slice) = self.read_tail(&request, isolation)? {
+                break slice;
+            }
+            if let Some(slice) = self.attempt(async || self.read_cold(&request, isolation).await).await? {
+                break slice;
             }
         };
         if isolation == Isolation::Committed && request.offset < self.log_start() {
@@ -141,23 +138,37 @@ impl Log {
         state.tail.bytes_from(offset, end)
     }
 
-    /// Reads from segment files, anew when they were replaced by compacted ones meanwhile.
+    /// Reads from segment files, again if they have changed meanwhile.
     pub(super) async fn consistent<T>(
         &self,
         read: impl AsyncFn() -> Result<T, ReadError>,
     ) -> Result<T, ReadError> {
         loop {
-            self.unless_replacing().await;
-            if let Some(corruption) = self.half_replaced() {
-                return Err(corruption.into());
-            }
-            self.check_readable()?;
-            let content = self.content.get();
-            let outcome = read().await;
-            if content == self.content.get() {
-                return outcome.map_err(|error| self.attributed(error));
+            if let Some(outcome) = self.attempt(&read).await? {
+                return Ok(outcome);
             }
         }
+    }
+
+    /// None: the files were replaced or truncated meanwhile, or the read failed while some were deleted.
+    async fn attempt<T>(
+        &self,
+        read: impl AsyncFnOnce() -> Result<T, ReadError>,
+    ) -> Result<Option<T>, ReadError> {
+        if let Some(corruption) = self.half_replaced() {
+            return Err(corruption.into());
+        }
+        if self.replacing.get() {
+            self.unless_replacing().await;
+            return Ok(None);
+        }
+        self.check_readable()?;
+        let (content, log_start) = (self.content.get(), self.log_start());
+        let outcome = read().await;
+        if content != self.content.get() || outcome.is_err() && log_start != self.log_start() {
+            return Ok(None);
+        }
+        outcome.map(Some).map_err(|error| self.attributed(error))
     }
 
     /// Damage that a failed sync explains is no corruption: the journal has what it left out, and the next start serves it.

@@ -37,10 +37,14 @@ impl Log {
             state.producers.expire(now_ms, state.options.producer_id_expiration_ms, is_open);
             state.options.retention_ms.is_some()
         };
-        let mut candidates = Vec::new();
+        let (content, mut candidates) = (self.content.get(), Vec::new());
         for base in self.closed_segments() {
             let newest_ms = if by_age { self.segment_newest_ms(base, &written).await } else { None };
             candidates.push((base, newest_ms.map(|newest_ms| now_ms.saturating_sub(newest_ms))));
+        }
+        if content != self.content.get() {
+            // After a truncation or a compaction, a candidate may hold newer records or be the active segment.
+            return 0;
         }
         let gone = {
             let state = self.state.borrow();

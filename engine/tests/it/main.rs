@@ -29,6 +29,7 @@ mod large_batches;
 mod model;
 mod options;
 mod oracle;
+mod overtaken;
 mod placement;
 mod producers;
 mod reads;

@@ -1,0 +1,99 @@
+//! Reads, lookups, syncs and retention checks that wait for the disk while records are deleted or truncated.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_engine::error::ReadError;
+use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_engine::log::{Durability, Isolation, Log, LogOptions};
+
+use crate::replica::{Batch, NOW_MS, Replica, keeping, one_batch};
+
+/// Offsets 0 to 11 in three segments, of which nothing is in memory.
+fn cold_replica() -> Replica {
+    let replica = Replica::with(&[Batch::Plain; 12]);
+    assert_eq!(replica.files(".log"), [0, 5, 10]);
+    let replica = replica.restart();
+    replica.commit();
+    replica
+}
+
+/// Runs `slow` on a cold replica whose first read of a file stalls, and `fast` meanwhile.
+fn overtake<T: 'static>(
+    slow: impl AsyncFnOnce(Rc<Log>) -> T + 'static,
+    fast: impl AsyncFnOnce(Rc<Log>) + 'static,
+) -> T {
+    let replica = cold_replica();
+    replica.world.inject(Fault::stall(Duration::from_secs(20)).on(OpKind::Read).path("topic1-0/0").nth(1));
+    let io = replica.server.runner.io(0).clone();
+    replica.run(async move |log| {
+        let slow = io.spawn("slow", slow(Rc::clone(&log)));
+        io.sleep(Duration::from_millis(100)).await;
+        fast(log).await;
+        slow.await
+    })
+}
+
+/// The log forgets their aborted transactions at once, so the reader would take them for committed.
+#[test]
+fn records_that_are_deleted_during_a_read_of_committed_ones_are_not_returned() {
+    let read = async |log: Rc<Log>| log.read_isolated(one_batch(0), Isolation::Committed).await;
+    let read = overtake(read, async |log| assert!(log.delete_records(2).await.is_ok()));
+    assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 2, .. })), "{read:?}");
+}
+
+/// The disk is healthy: any other error would count against it or against the replica.
+#[test]
+fn a_read_whose_segment_is_deleted_meanwhile_is_out_of_range() {
+    let read = async |log: Rc<Log>| log.read(one_batch(0)).await;
+    let read = overtake(read, async |log| assert!(log.delete_records(7).await.is_ok()));
+    assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 7, .. })), "{read:?}");
+}
+
+/// It is read again in the new segment, where nothing is damaged.
+#[test]
+fn a_read_that_a_new_log_start_overtakes_is_out_of_range() {
+    let read = async |log: Rc<Log>| log.read(one_batch(0)).await;
+    let read = overtake(read, async |log| log.begin_at(23).await.unwrap());
+    assert!(matches!(read, Err(ReadError::OutOfRange { log_start: 23, .. })), "{read:?}");
+}
+
+#[test]
+fn a_lookup_by_time_that_a_deletion_overtakes_finds_the_first_record_that_is_left() {
+    for log_start in [2, 7] {
+        let lookup = async |log: Rc<Log>| log.offset_for_timestamp(NOW_MS).await;
+        let delete = async move |log: Rc<Log>| assert!(log.delete_records(log_start).await.is_ok());
+        assert_eq!(overtake(lookup, delete).unwrap().unwrap().offset, log_start);
+    }
+}
+
+/// The first segment is expired by what its time index says, and has a new record by the time the check ends.
+#[test]
+fn a_retention_check_that_a_truncation_overtakes_deletes_nothing() {
+    // The check stalls on the index of the first segment, or of the one behind it.
+    for (stalled, new_records) in [(0, 5), (5, 1)] {
+        let replica = cold_replica();
+        let index = format!("{stalled:020}.timeindex");
+        replica.world.inject(Fault::stall(Duration::from_secs(20)).on(OpKind::Read).path(&index).nth(1));
+        replica.world.step_wall_clock(3_600_000);
+        replica.server.set_options(replica.log.id(), LogOptions { retention_ms: Some(600_000), ..keeping() });
+        replica.wait(3);
+        replica.truncate(2);
+        replica.copy(&vec![Batch::Timed(replica.server.runner.io(0).wall_clock_ms()); new_records]);
+        replica.commit();
+        replica.wait(30);
+        assert_eq!((replica.log.log_start(), replica.stored().len()), (0, 2 + new_records));
+    }
+}
+
+/// The periodic sync of `durability=os` runs beside everything else.
+#[test]
+fn a_sync_that_a_truncation_overtakes_does_not_count_the_truncated_records() {
+    let replica = Replica::new(LogOptions { durability: Durability::Os, ..keeping() });
+    replica.copy(&[Batch::Plain; 3]);
+    replica.world.inject(Fault::stall(Duration::from_secs(10)).on(OpKind::Sync).path(".log").nth(1));
+    replica.wait(7);
+    replica.truncate(1);
+    replica.wait(30);
+    assert_eq!(Replica::start(replica.world.process_kill(), keeping()).stored(), [Batch::Plain.at(0, 1)]);
+}
