@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use thalweg_protocol::batch::{BatchView, NO_TIMESTAMP, stamp, stamp_log_append_time};
+use thalweg_protocol::batch::{BatchView, MAGIC_AT, NO_TIMESTAMP, stamp, stamp_log_append_time};
 
 use super::intake;
 use super::lane::effective;
@@ -314,7 +314,7 @@ impl Log {
         let stored = state.tail.append(batch, mark, last_offset + 1, patch, now);
         state.active_mut().note(batch.len(), last_offset, timestamp_ms, now);
         state.reach.append(last_offset + 1);
-        state.epochs.note(epoch, base_offset);
+        state.epochs.note_batch(batch[MAGIC_AT].cast_signed(), epoch, base_offset);
         if let Some(produced) = produced {
             let now_ms = self.io.wall_clock_ms();
             produced.note(&mut state.producers, &mut state.transactions, place, now_ms);

@@ -137,11 +137,13 @@ impl Log {
     /// with the offset after them.
     ///
     /// # Errors
-    /// As [`append`](Self::append); a batch that is damaged or does not follow on ends it, and those before it stay.
+    /// As [`append`](Self::append); a batch that is damaged or does not follow on ends it, and those before it stay. If
+    /// their offsets do not rise, none is appended.
     pub async fn append_copies(self: &Rc<Self>, batches: Bytes) -> Result<i64, AppendError> {
         self.check_appendable()?;
         let claim = self.claim();
         self.check_room(claim, batches.len())?;
+        check_order(&batches)?;
         // DeleteRecords may leave the leader's log start inside a batch, and an empty copy begins there.
         if let Ok(Some(first)) = StoredBatch::first(&batches)
             && self.log_start() == self.end()
@@ -171,6 +173,9 @@ impl Log {
             if last_offset < self.end() {
                 continue;
             }
+            if self.is_behind_wide_gap(last_offset) {
+                Box::pin(self.cross_gap(base_offset)).await?;
+            }
             if self.should_leave_journal() {
                 self.leave_journal().await;
             }
@@ -197,6 +202,19 @@ impl Log {
         }
         outcome.map(|()| self.end()).map_err(AppendError::from)
     }
+}
+
+/// No checksum covers a base offset, so only the batch behind it shows that one is too high.
+fn check_order(batches: &[u8]) -> Result<(), Rejection> {
+    let mut previous = -1;
+    for BatchHeader { last_offset, .. } in StoredBatch::all(batches).map(|batch| batch.header) {
+        if last_offset <= previous {
+            let what = format!("Out of order offsets found: {last_offset} follows {previous}");
+            return Err(Rejection::Unreadable { what });
+        }
+        previous = last_offset;
+    }
+    Ok(())
 }
 
 /// The batch that `bytes` begin with. None if it is not all there.

@@ -5,6 +5,8 @@
 //! their records keep the epochs that they have. So the list says of the log's later part what each batch has,
 //! and of the part before only what consumers are to be told.
 
+use thalweg_protocol::batch::MAGIC;
+
 /// Offsets from `start_offset` on were written in `epoch`, until the next entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochStart {
@@ -68,6 +70,12 @@ impl EpochHistory {
             }
         }
         self.starts.push(EpochStart { epoch, start_offset: offset });
+    }
+
+    /// As [`note`](Self::note), for a batch of this record `format`. A message of the formats 0 and 1 clears the history, as in
+    /// Kafka: any leader may have written it, so the epoch before it no longer shows where two logs agree.
+    pub(crate) fn note_batch(&mut self, format: i8, epoch: i32, offset: i64) {
+        if format < MAGIC { self.starts.clear() } else { self.note(epoch, offset) }
     }
 
     /// The epoch that wrote `offset`; -1 when unknown.

@@ -266,7 +266,7 @@ impl Log {
         Ok((file, path))
     }
 
-    async fn segment_file(&self, segment: i64, path: &Path) -> Result<File, IoFailure> {
+    pub(super) async fn segment_file(&self, segment: i64, path: &Path) -> Result<File, IoFailure> {
         let created = self.state.borrow_mut().segment_mut(segment).is_some_and(|segment| segment.created);
         if created {
             return self.volume().files.open(path).await;

@@ -50,6 +50,7 @@ mod traffic;
 mod transactions;
 mod unpack;
 mod unsynced;
+mod wide_gap;
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

@@ -91,7 +91,7 @@ impl Log {
 impl LogState {
     /// What a batch in the log means to epochs and producers.
     fn remember(&mut self, batch: &StoredBatch<'_>, now_ms: i64) {
-        self.epochs.note(batch.header.leader_epoch, batch.header.base_offset);
+        self.epochs.note_batch(batch.header.format, batch.header.leader_epoch, batch.header.base_offset);
         if let Some(view) = batch.view() {
             note_stored(&view, &mut self.producers, &mut self.transactions, now_ms);
         }

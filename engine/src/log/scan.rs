@@ -54,7 +54,7 @@ impl SegmentScan {
     pub async fn run(&mut self, seed: &mut LogSeed) -> Result<(), IoFailure> {
         while let Some(header) = self.next_batch(seed.end_offset).await? {
             seed.end_offset = header.last_offset + 1;
-            seed.epochs.note(header.leader_epoch, header.base_offset);
+            seed.epochs.note_batch(header.format, header.leader_epoch, header.base_offset);
             // An older format knows no producers.
             if let Ok(batch) = BatchView::parse(self.at_position(header.total_bytes).await?) {
                 note_stored(&batch, &mut seed.producers, &mut seed.transactions, batch.max_timestamp());

@@ -27,6 +27,7 @@ mod kafka_in_between;
 mod kafkas_segments;
 mod large_batches;
 mod model;
+mod offset_gaps;
 mod options;
 mod oracle;
 mod overtaken;

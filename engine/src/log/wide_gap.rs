@@ -1,0 +1,62 @@
+//! Following a leader across a gap that compaction has left and that no segment can span.
+//!
+//! A segment's indexes have 31 bits for an offset, and a journal entry has 32 for the gap before its batch. So the log ends its
+//! active segment and begins one at the offset behind the gap, and a durable checkpoint says so before anything is appended there.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use super::segment::{FileKind, Phase};
+use super::{Log, LogPosition, Segment};
+use crate::bounds::JOURNAL_RETRY_MS;
+use crate::error::{AppendError, IoFailure};
+
+impl Log {
+    /// Whether a batch that ends at `last_offset` is out of reach of a segment that begins at the log end offset.
+    pub(super) fn is_behind_wide_gap(&self, last_offset: i64) -> bool {
+        last_offset - self.end() > i64::from(i32::MAX)
+    }
+
+    /// Moves the log end offset up to `base_offset`. The caller has the turn to place.
+    pub(super) async fn cross_gap(self: &Rc<Self>, base_offset: i64) -> Result<(), AppendError> {
+        self.unless_replacing().await;
+        self.wait_committed(self.end() - 1).await?;
+        self.wait_direct().await;
+        self.note_synced(self.settle().await?);
+        self.roll_to(base_offset).await?;
+        // No way leads back: without the checkpoint, a start would miss the offsets before the next commit.
+        while let Err(failure) = self.checkpoint_end().await {
+            self.check_appendable()?;
+            self.volume().check_acknowledging()?;
+            tracing::warn!("Failed to roll {} at offset {base_offset}: {failure}. Retrying", self.name);
+            self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
+        }
+        Ok(())
+    }
+
+    /// All of the log is in synced segments.
+    async fn roll_to(&self, base_offset: i64) -> Result<(), AppendError> {
+        let _one = self.materialising.acquire(1).await;
+        self.check_appendable()?;
+        // An empty segment gets a file too: it may be the one that holds the log start offset.
+        if let Some(empty) =
+            self.with_state(|state| (!state.active().created).then(|| state.active().base_offset))
+        {
+            self.segment_file(empty, &FileKind::Log.path(&self.directory(), empty)).await?;
+        }
+        let state = &mut *self.state.borrow_mut();
+        state.active_mut().phase = Phase::Closing;
+        while self.drop_front(state) {}
+        state.carry = None;
+        state.segments.push(Segment::new(base_offset, &state.options, self.io.random()));
+        state.reach.append(base_offset);
+        state.reach.commit(base_offset);
+        state.reach.write(LogPosition::start_of(base_offset));
+        Ok(())
+    }
+
+    async fn checkpoint_end(self: &Rc<Self>) -> Result<(), IoFailure> {
+        self.note_synced(self.settle().await?);
+        self.volume().try_checkpointed().await
+    }
+}
