@@ -176,9 +176,11 @@ impl TimeIndexAppender {
         self.append_later(entry, out)
     }
 
-    /// The last entry of a segment that rolls or closes: may use the entry kept free for it.
+    /// The last entry of a segment that rolls or closes: may use the entry kept free for it. An offset beyond the index's reach is
+    /// stored as the last one within it: retention and lookups need the timestamp, and scan from there.
     pub fn finish(&mut self, entry: TimestampOffset, out: &mut Vec<u8>) -> Result<bool, AppendError> {
-        self.append_later(entry, out)
+        let offset = entry.offset.min(self.base_offset.saturating_add(i32::MAX.into()));
+        self.append_later(TimestampOffset { offset, ..entry }, out)
     }
 
     /// A full index makes its segment roll before the next append. One entry is kept free

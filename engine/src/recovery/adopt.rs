@@ -46,11 +46,14 @@ impl Directory {
         on_disk: &[SegmentSeed],
         marked: bool,
     ) -> Result<(), IoFailure> {
-        let Some(last) = on_disk.last() else { return Ok(()) };
-        seed.epochs = self.stored_epochs(&seed.directory).await?;
         let stored_start =
             self.stored_offset(seed, LOG_START_FILE_NAME, "logs start at their first segment").await?;
-        seed.log_start = stored_start.unwrap_or(0).max(on_disk[0].base_offset);
+        seed.log_start = stored_start.unwrap_or(0).max(on_disk.first().map_or(0, |first| first.base_offset));
+        let Some(last) = on_disk.last() else {
+            (seed.active_base, seed.end_offset) = (seed.log_start, seed.log_start);
+            return Ok(());
+        };
+        seed.epochs = self.stored_epochs(&seed.directory).await?;
         let cleaned = self.stored_offset(seed, CLEANER_FILE_NAME, "compaction starts over").await?;
         seed.cleaned = cleaned.unwrap_or(0).min(last.base_offset);
         self.take_kafkas_high_watermark(seed).await?;

@@ -318,3 +318,28 @@ fn the_age_of_a_segment_is_that_of_its_first_batch() {
         assert_eq!(found, segments, "after {seconds} s");
     }
 }
+
+/// Kafka before 2.0 could write such a segment when it compacted. Later versions split it.
+#[test]
+fn a_segment_whose_offsets_overflow_its_index_is_served() {
+    let far = 1 << 32;
+    let first = [batch(0, 0, 1), batch(i64::from(i32::MAX), 0, 2), batch(far, 0, 1)].concat();
+    let last = batch(far + 1, 0, 1);
+    let (world, id) = left_by_kafka(&[(0, &first), (far + 1, &last)], true);
+    let server = Server::start(&world, &engine_options(1));
+    assert_eq!(stored_from(&server, id, 0, 1).unwrap(), [&first[..], &last].concat());
+    let log = server.log(id).unwrap();
+    let found = server.run(id, async move { log.offset_for_timestamp(NOW_MS + far).await }).unwrap();
+    assert_eq!(found.unwrap().unwrap().offset, far);
+}
+
+/// Consumers have committed offsets up to there, and would skip new records that reuse them.
+#[test]
+fn a_partition_without_segments_begins_at_its_stored_log_start_offset() {
+    let (world, id) = left_by_kafka(&[], true);
+    world.put_file("/data/log-start-offset-checkpoint", b"0\n1\ntopic1 0 500\n").unwrap();
+    let server = Server::start(&world, &engine_options(1));
+    assert_eq!(append(&server, id, numbered(1, 10)).unwrap().base_offset, 500);
+    let log = Server::start(&world.power_loss(), &engine_options(1)).log(id).unwrap();
+    assert_eq!((log.log_start(), log.end()), (500, 501));
+}
