@@ -110,6 +110,7 @@ impl Storage {
         name: &TopicPartition,
         id: PartitionId,
     ) -> Result<(), StorageError> {
+        let cut_below = next_sequences(volume);
         {
             let removals = &mut *self.removals.borrow_mut();
             let is_recent = removals.recent.get(volume.dir()).is_some_and(|recent| recent.contains_key(&id));
@@ -129,12 +130,11 @@ impl Storage {
                 open: Vec::new(),
                 aborted: Vec::new(),
                 told: self.in_cluster.then_some(0),
-                cut_below: next_sequences(volume),
+                cut_below,
             };
             removals.declared.insert(id, (volume.dir().to_path_buf(), empty));
         }
         // A commit that was queued by then still takes batches, and must not take the new log's.
-        let cut_below = next_sequences(volume);
         loop {
             volume.try_checkpointed().await?;
             if volume
