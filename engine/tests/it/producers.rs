@@ -88,3 +88,15 @@ fn an_abort_is_not_lost_with_a_transaction_index_that_cannot_be_written() {
     replica.commit();
     assert_eq!((replica.log.last_stable(), replica.log.aborted_in(0..1).len()), (8, 1));
 }
+
+#[test]
+fn compaction_deletes_the_snapshots_of_the_segments_that_it_merges() {
+    let replica = Replica::new(LogOptions { compact: true, ..keeping() });
+    replica.copy(&[Batch::Plain; 17]);
+    assert_eq!(replica.files(".snapshot"), [5, 10, 15]);
+    replica
+        .server
+        .set_options(replica.log.id(), LogOptions { compact: true, segment_bytes: 9_000, ..keeping() });
+    replica.commit();
+    assert_eq!((replica.files(".log"), replica.files(".snapshot")), (vec![0, 15], vec![15]));
+}
