@@ -18,6 +18,7 @@ use crate::api::k01_fetch::{FetchSessions, FetchWatches};
 use crate::aside::Worker;
 use crate::bounds::LOG_CHANGES_MAX;
 use crate::cluster::Cluster;
+use crate::cluster::plane::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::connection::Connections;
 use crate::conversion::Conversions;
@@ -27,7 +28,7 @@ use crate::listener::Listeners;
 use crate::metadata::{ControllerSlot, Metadata};
 use crate::metrics::ShardMetrics;
 use crate::quota::Meters;
-use crate::replica::{Alterations, Membership, ProducerIds, Replicas};
+use crate::replica::{Alterations, Membership, Replicas};
 use crate::security::Connector;
 use crate::transaction::{Joined, Transactions};
 

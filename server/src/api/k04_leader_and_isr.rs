@@ -60,7 +60,8 @@ async fn log_options(
     asked: &LeaderAndIsrRequest,
 ) -> Result<Vec<Arc<LogOptions>>, ResponseError> {
     replica::check(shard, asked.controller_epoch, asked.broker_epoch).await?;
-    let options = asked.topics.iter().map(|topic| replica::log_options(shard, &topic.name, topic.id));
+    let options =
+        asked.topics.iter().map(|topic| crate::cluster::plane::log_options(shard, &topic.name, topic.id));
     let options = join_some(options, LOG_CHANGES_MAX).await;
     // ZooKeeper may have taken so long that this broker has registered again, and a topic of the request has been deleted.
     replica::check(shard, asked.controller_epoch, asked.broker_epoch).await?;

@@ -55,8 +55,9 @@ async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result
         }
         // From its first request on a topic is as it was created.
         let new = new_topics(&there.metadata.image(), &asked);
-        let settings =
-            replica::settings_of_topics(&there, new).await.ok_or(ResponseError::BrokerNotAvailable)?;
+        let settings = crate::cluster::plane::settings_of_topics(&there, new)
+            .await
+            .ok_or(ResponseError::BrokerNotAvailable)?;
         // ZooKeeper may have taken long.
         if let Some(membership) = there.replicas.membership() {
             membership.check_controller(asked.controller_epoch)?;
@@ -127,7 +128,7 @@ async fn follow_up(shard: &Rc<ServerShard>, change: Change) {
     metadata::bring_into_force(shard, &Change { configured, ..Change::default() }).await;
     // Somebody may have altered them meanwhile.
     for topic in created {
-        replica::learn_settings(shard, &format!("topics/{topic}")).await;
+        crate::cluster::plane::learn_settings(shard, &format!("topics/{topic}")).await;
     }
 }
 

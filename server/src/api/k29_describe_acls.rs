@@ -15,7 +15,6 @@ use super::acl::{ACL, Fields, is_known};
 use super::shape::Shape;
 use super::{Api, Reply, Request, RequestError, cluster_right, oldest};
 use crate::authorizer::{Access, Binding, Operation};
-use crate::replica;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -41,7 +40,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     } else if !access.allows_cluster(Operation::Describe) {
         refused(ResponseError::ClusterAuthorizationFailed, cluster_right::message())
     } else {
-        replica::refresh_acls(&shard).await;
+        crate::cluster::plane::refresh_acls(&shard).await;
         let flexible = API.is_flexible(request.version);
         let filter =
             Fields::read(&mut Reader::new(&body, flexible), request.version)?.filter(request.version);

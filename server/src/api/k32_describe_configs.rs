@@ -24,7 +24,6 @@ use crate::config::{
     ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,
 };
 use crate::metadata::check_topic_name;
-use crate::replica;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -53,7 +52,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         0 => request.decode_extended(SHAPE, OLDEST, NO_SYNONYMS)?,
         _ => request.decode(SHAPE)?,
     };
-    replica::refresh_settings(&shard).await;
+    crate::cluster::plane::refresh_settings(&shard).await;
     let documented = asked.include_documentation && request.version >= KINDS_FROM;
     let shown = Shown {
         synonyms: asked.include_synonyms,

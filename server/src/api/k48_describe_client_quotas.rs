@@ -13,7 +13,6 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::quota::Entity;
-use crate::replica;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -43,7 +42,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let response = DescribeClientQuotasResponse::default();
     let response = match filter(&asked.components) {
         Ok(filter) => {
-            replica::refresh_settings(&shard).await;
+            crate::cluster::plane::refresh_settings(&shard).await;
             let image = shard.metadata.image();
             let all = image.quotas().iter().filter(|(entity, _)| matches(entity, &filter, asked.strict));
             let entries = all.map(|(entity, quotas)| {

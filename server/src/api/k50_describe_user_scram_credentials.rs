@@ -14,7 +14,6 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::metadata::MetadataImage;
-use crate::replica;
 use crate::security::scram::{Credential, mechanism_of, type_of};
 use crate::shard::ServerShard;
 
@@ -32,7 +31,7 @@ pub const SHAPE: &Shape = &[array(USER)];
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: DescribeUserScramCredentialsRequest = request.decode(SHAPE)?;
-    replica::refresh_settings(&shard).await;
+    crate::cluster::plane::refresh_settings(&shard).await;
     let image = shard.metadata.image();
     let names: Vec<String> =
         asked.users.unwrap_or_default().iter().map(|user| user.name.to_string()).collect();

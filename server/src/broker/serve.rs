@@ -307,7 +307,7 @@ async fn serve_in_cluster(
     }
     readiness::start(shard, &cluster).await;
     // Before retention and compaction start, and before any topic inherits from the broker's settings.
-    let loaded = stop.unless_requested(replica::load_settings(shard)).await;
+    let loaded = stop.unless_requested(crate::cluster::plane::load_settings(shard)).await;
     if !matches!(loaded, Some(Ok(()))) {
         cluster.leave().await;
         return Ok(loaded.unwrap_or(Ok(()))?);
@@ -321,16 +321,16 @@ async fn serve_in_cluster(
     })
     .await;
     shard.io.spawn("in-sync replicas", replica::ask_controller(Rc::clone(shard))).detach();
-    shard.io.spawn("configurations", replica::follow_settings(Rc::clone(shard))).detach();
-    shard.io.spawn("delegation tokens", replica::follow_tokens(Rc::clone(shard))).detach();
+    shard.io.spawn("configurations", crate::cluster::plane::follow_settings(Rc::clone(shard))).detach();
+    shard.io.spawn("delegation tokens", crate::cluster::plane::follow_tokens(Rc::clone(shard))).detach();
     shard.io.spawn("expired tokens", delegation::sweep(Rc::clone(shard))).detach();
     if shard.config.authorizer.is_some() {
-        let loaded = stop.unless_requested(replica::load_acls(shard)).await;
+        let loaded = stop.unless_requested(crate::cluster::plane::load_acls(shard)).await;
         if !matches!(loaded, Some(Ok(()))) {
             cluster.leave().await;
             return Ok(loaded.unwrap_or(Ok(()))?);
         }
-        shard.io.spawn("ACLs", replica::follow_acls(Rc::clone(shard))).detach();
+        shard.io.spawn("ACLs", crate::cluster::plane::follow_acls(Rc::clone(shard))).detach();
     }
     let listeners = match broker.start_listeners(shard).await {
         Ok(listeners) => listeners,
@@ -356,7 +356,7 @@ async fn serve_in_cluster(
         };
         shard.metrics.set_serving(false);
         tracing::info!("[KafkaServer id={}] shutting down ({reason})", identity.broker_id);
-        replica::hand_over_leadership(shard).await;
+        crate::cluster::plane::hand_over_leadership(shard).await;
     }
     cluster.leave().await;
     failure.map_or(Ok(()), |failure| Err(ServeError::Disks(failure)))

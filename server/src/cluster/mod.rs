@@ -21,6 +21,7 @@ mod joining;
 mod membership;
 pub mod node;
 mod notice;
+pub mod plane;
 mod request;
 mod session_store;
 mod stale;

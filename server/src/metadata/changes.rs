@@ -34,7 +34,6 @@ use crate::bounds::{TOPICS_PER_TURN, UNFINISHED_CREATIONS_EVERY};
 use crate::delegation::TokenError;
 use crate::errand;
 use crate::group;
-use crate::replica;
 use crate::scatter::on_all_shards;
 use crate::shard::ServerShard;
 
@@ -62,7 +61,7 @@ pub async fn create_topics(
 ) -> Vec<Result<Creation, CreationError>> {
     let count = specs.len();
     if shard.replicas.membership().is_some() {
-        let creating = move |there| async move { replica::create_topics(&there, &specs).await };
+        let creating = move |there| async move { crate::cluster::plane::create_topics(&there, &specs).await };
         let created = shard.mesh().call(CONTROLLER_SHARD, creating).await;
         return created.unwrap_or_else(|ShardGone| vec![Err(ChangeError::Closing.into()); count]);
     }
@@ -111,8 +110,9 @@ pub async fn alter_configs(
 ) -> Vec<Result<(), AlterationError>> {
     let count = alterations.len();
     if shard.replicas.membership().is_some() {
-        let altering =
-            move |there| async move { replica::alter_settings(&there, alterations, validate_only).await };
+        let altering = move |there| async move {
+            crate::cluster::plane::alter_settings(&there, alterations, validate_only).await
+        };
         let altered = shard.mesh().call(CONTROLLER_SHARD, altering).await;
         return altered.unwrap_or_else(|ShardGone| vec![Err(ChangeError::Closing.into()); count]);
     }
@@ -143,7 +143,7 @@ pub async fn set_users(
     settings: Vec<(String, &'static str, Option<String>)>,
 ) -> Result<(), ChangeError> {
     if shard.replicas.membership().is_some() {
-        let setting = move |there| async move { replica::set_users(&there, settings).await };
+        let setting = move |there| async move { crate::cluster::plane::set_users(&there, settings).await };
         return shard.mesh().call(CONTROLLER_SHARD, setting).await.unwrap_or(Err(ChangeError::Closing));
     }
     let records = settings.into_iter().map(|(user, name, value)| users::record(&user, name, value)).collect();
@@ -156,7 +156,7 @@ pub async fn set_users(
 /// [`ChangeError`]; some of it may have changed in a cluster.
 pub async fn set_quotas(shard: &ServerShard, changes: Vec<QuotaChange>) -> Result<(), ChangeError> {
     if shard.replicas.membership().is_some() {
-        let setting = move |there| async move { replica::set_quotas(&there, changes).await };
+        let setting = move |there| async move { crate::cluster::plane::set_quotas(&there, changes).await };
         return shard.mesh().call(CONTROLLER_SHARD, setting).await.unwrap_or(Err(ChangeError::Closing));
     }
     let records = changes.iter().flat_map(QuotaChange::records).collect();
@@ -173,7 +173,7 @@ pub async fn set_quotas(shard: &ServerShard, changes: Vec<QuotaChange>) -> Resul
 /// [`ChangeError`]; some of them may have been added in a cluster.
 pub async fn create_acls(shard: &Rc<ServerShard>, bindings: Vec<Binding>) -> Result<(), ChangeError> {
     if shard.replicas.membership().is_some() {
-        let creating = move |there| async move { replica::create_acls(&there, bindings).await };
+        let creating = move |there| async move { crate::cluster::plane::create_acls(&there, bindings).await };
         return errand::send(shard, CONTROLLER_SHARD, creating).await.unwrap_or(Err(ChangeError::Closing));
     }
     on_controller(shard, move |controller| async move { controller.create_acls(bindings).await }).await?
@@ -188,7 +188,7 @@ pub async fn delete_acls(
     filters: Vec<Filter>,
 ) -> Result<Vec<Vec<Binding>>, ChangeError> {
     if shard.replicas.membership().is_some() {
-        let deleting = move |there| async move { replica::delete_acls(&there, filters).await };
+        let deleting = move |there| async move { crate::cluster::plane::delete_acls(&there, filters).await };
         return errand::send(shard, CONTROLLER_SHARD, deleting).await.unwrap_or(Err(ChangeError::Closing));
     }
     on_controller(shard, move |controller| async move { controller.delete_acls(filters).await }).await?
@@ -203,7 +203,7 @@ pub async fn change_tokens<R: Send + 'static>(
     decide: impl FnOnce(&Tokens) -> Result<(Vec<MetadataRecord>, R), TokenError> + Send + 'static,
 ) -> Result<R, TokenError> {
     if shard.replicas.membership().is_some() {
-        let changing = move |there| async move { replica::change_tokens(&there, decide).await };
+        let changing = move |there| async move { crate::cluster::plane::change_tokens(&there, decide).await };
         let changed = errand::send(shard, CONTROLLER_SHARD, changing).await;
         return changed.unwrap_or(Err(ChangeError::Closing.into()));
     }
@@ -237,9 +237,9 @@ pub async fn bring_into_force(shard: &Rc<ServerShard>, change: &Change) {
 /// [`ChangeError`] when a block of ids could not be made durable.
 pub async fn next_producer_id(shard: &ServerShard) -> Result<i64, ChangeError> {
     if shard.replicas.membership().is_some() {
-        let asked = shard
-            .mesh()
-            .call(CONTROLLER_SHARD, |there| async move { replica::next_producer_id(&there).await });
+        let asked = shard.mesh().call(CONTROLLER_SHARD, |there| async move {
+            crate::cluster::plane::next_producer_id(&there).await
+        });
         return asked.await.ok().flatten().ok_or(ChangeError::Closing);
     }
     on_controller(shard, |controller| async move { controller.next_producer_id().await }).await?

@@ -11,9 +11,9 @@ use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, AlteredPartition, PartitionAlteration, TopicAlteration,
 };
 
-use super::to_controller::ToController;
 use super::{Alteration, Replica, Role, broker_epoch_on, eligibility};
 use crate::bounds::{CONTROLLER_PAUSE, STALE_PROPOSAL_PAUSE};
+use crate::cluster::plane::ToController;
 use crate::errand;
 use crate::errors;
 use crate::metadata::CONTROLLER_SHARD;

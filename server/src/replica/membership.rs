@@ -45,7 +45,7 @@ impl Membership {
     }
 
     /// Controlled shutdown has begun: the broker follows no new leader.
-    pub(super) fn begin_stopping(&self) {
+    pub fn begin_stopping(&self) {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 

@@ -10,7 +10,6 @@
 //! part of its log that survives a crash, so a leader never counts more than that.
 
 mod acknowledgement;
-mod acls;
 mod alteration;
 mod disk_watch;
 mod divergence;
@@ -20,16 +19,12 @@ mod link;
 mod lost_log;
 mod membership;
 mod pace;
-mod quotas;
 mod role;
-mod settings;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
 mod tests;
 mod throttle;
-mod to_controller;
-mod tokens;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -52,22 +47,11 @@ use crate::shard::ServerShard;
 use crate::{errand, errors};
 
 pub use acknowledgement::{Awaited, Until, has_enough_in_sync, wait_for_all, wait_for_followers};
-pub use acls::{
-    create as create_acls, delete as delete_acls, follow as follow_acls, load as load_acls,
-    refresh as refresh_acls,
-};
 pub use alteration::{Alterations, run as ask_controller};
 pub use disk_watch::watch_disks;
 pub use leadership::{Alteration, Assignment};
 pub use membership::{Membership, note_roles};
-pub use quotas::set as set_quotas;
 pub use role::{Order, give_up, take_on};
-pub use settings::{
-    alter as alter_settings, follow as follow_settings, learn as learn_settings, load as load_settings,
-    log_options, of_topics as settings_of_topics, refresh as refresh_settings, set_users,
-};
-pub use to_controller::{ProducerIds, create_topics, hand_over_leadership, next_producer_id};
-pub use tokens::{change as change_tokens, follow as follow_tokens};
 
 use eligibility::Offline;
 use leadership::Leadership;
@@ -437,7 +421,7 @@ pub async fn check(
 }
 
 /// The epoch of this broker's registration; -1 while it has none. On the controller's shard.
-fn broker_epoch_on(shard: &ServerShard) -> i64 {
+pub fn broker_epoch_on(shard: &ServerShard) -> i64 {
     shard.cluster.get().and_then(|cluster| cluster.broker_epoch()).unwrap_or(-1)
 }
 
