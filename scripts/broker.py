@@ -21,13 +21,19 @@ START_DEADLINE_S = 60
 STOP_DEADLINE_S = 30
 # Nothing may hold a shard's thread longer than this.
 STALL_MS = 50
-_STALLS = re.compile(r'held too long.*?name="([^"]*)".*?\bmillis=(\d+)')
+_STALLS = re.compile(r'name="([^"]*)".*?\bmillis=(\d+)')
 # The kernel function is looked up before any fork: a child may not take the loader's lock.
 _prctl = ctypes.CDLL(None, use_errno=True).prctl
 
 
 class HarnessError(Exception):
     """What went wrong, as a sentence that names the log to read."""
+
+
+def events(text, *codes):
+    """The lines of a server's log that end in one of `codes`. Each is written out with its `event=`, so that scripts/links finds it."""
+    assert all(code.startswith("event=") for code in codes), codes
+    return [line for line in text.splitlines() if line.rpartition(") ")[2] in codes]
 
 
 def program(name):
@@ -154,7 +160,7 @@ class Server:
         known to be idle (THALWEG_STALLS=fail, as `scripts/check --full` sets it): beside other work, the kernel's own waits
         (a page from the host, a lock of the file system) look the same.
         """
-        said = self.log.read_text(encoding="utf-8", errors="replace")
+        said = "\n".join(events(self.log.read_text(encoding="utf-8", errors="replace"), "event=shard_stalled"))
         worst = max(((int(millis), name) for name, millis in _STALLS.findall(said)), default=(0, ""))
         if worst[0] <= STALL_MS:
             return

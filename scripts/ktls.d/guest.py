@@ -313,7 +313,7 @@ def main(home: str) -> None:
             guest.server.stop()
         except (HarnessError, OSError, wire.Closed) as error:
             log = guest.server.log.read_text(encoding="utf-8", errors="replace").splitlines()
-            said = [line for line in log if "held too long" not in line]
+            said = [line for line in log if not line.endswith(" event=shard_stalled")]
             sys.exit("\n".join([f"FAIL  {error!r}", *said[-20:]]))
         finally:
             guest.server.discard()

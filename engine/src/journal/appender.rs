@@ -164,6 +164,7 @@ impl Journal {
         self.settings.has_failed.note();
         if self.failure.borrow_mut().replace(failure.clone()).is_none() {
             tracing::error!(
+                event = "journal_failed",
                 "{} stops acknowledging: {failure}; restart the server once the disk is mended",
                 self.dir().display()
             );

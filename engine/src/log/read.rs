@@ -401,7 +401,7 @@ impl Log {
         let corruption = Corruption { path: segment.path.clone(), position, offset, what: what.to_string() };
         // Of a file that was replaced meanwhile: it is read again.
         if segment.content == self.content.get() {
-            tracing::error!("{}: {corruption}", self.name);
+            tracing::error!(event = "segment_corrupt", "{}: {corruption}", self.name);
         }
         ReadError::Corrupt(corruption)
     }

@@ -153,7 +153,12 @@ impl Log {
             next
         };
         self.cold.forget(self.content.get(), Some(next));
-        tracing::info!("{}: deleting {} segments below offset {next}", self.name, gone.len());
+        tracing::info!(
+            event = "segments_deleted",
+            "{}: deleting {} segments below offset {next}",
+            self.name,
+            gone.len()
+        );
         let log = Rc::clone(self);
         let delay = Duration::from_millis(self.options().file_delete_delay_ms);
         let count = gone.len();

@@ -70,7 +70,13 @@ impl StallDetector {
         }
         self.seen.set(seen);
         let (millis, waited_millis) = (held.as_millis(), waited.as_millis());
-        tracing::warn!(name, millis, waited_millis, "the shard's thread was held too long");
+        tracing::warn!(
+            event = "shard_stalled",
+            name,
+            millis,
+            waited_millis,
+            "the shard's thread was held too long"
+        );
     }
 
     pub(super) fn seen(&self) -> Stalls {

@@ -179,6 +179,7 @@ impl Directory {
             let is_last = on_disk.last() == Some(segment);
             if is_kafkas && !is_explained && !is_last {
                 tracing::error!(
+                    event = "segment_corrupt",
                     "{}; the segments after it are served",
                     unexplained(seed, segment, scan.position)
                 );

@@ -577,7 +577,11 @@ fn later<'a>(
 async fn read_checkpoint(io: &Io, path: &Path) -> Result<Option<Result<Checkpoint, ()>>, IoFailure> {
     let Some(bytes) = read_file_within(io, path, CHECKPOINT_BYTES_MAX).await? else { return Ok(None) };
     Ok(Some(checkpoint::decode(&bytes).map_err(|fault| {
-        tracing::error!("{} is corrupt at {fault}; the segments are looked through instead", path.display());
+        tracing::error!(
+            event = "checkpoint_corrupt",
+            "{} is corrupt at {fault}; the segments are looked through instead",
+            path.display()
+        );
     })))
 }
 

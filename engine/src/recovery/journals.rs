@@ -298,6 +298,7 @@ impl Directory {
     fn refuse_shard(&mut self, shard: ShardId, scan: &Scan, found: &FoundCommit, what: &str) {
         let damage = corruption(scan.path_of(found), found.position, -1, what.to_string());
         tracing::error!(
+            event = "journal_corrupt",
             "{damage}; the partitions of shard {} in {} are refused",
             shard.0,
             self.path.display()
@@ -311,7 +312,7 @@ impl Directory {
 
     pub(super) fn refuse(&mut self, id: PartitionId, corruption: Corruption) {
         if let Some(log) = self.logs.get(&id) {
-            tracing::error!("partition {} is refused: {corruption}", log.name());
+            tracing::error!(event = "partition_corrupt", "partition {} is refused: {corruption}", log.name());
             self.refused.entry(id).or_insert(corruption);
         }
     }

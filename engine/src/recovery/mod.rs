@@ -65,7 +65,11 @@ pub struct RecoveryReport {
 
 impl RecoveryReport {
     fn leave_out(&mut self, dir: &Path, what: &str) {
-        tracing::error!("log directory {} is left out with its partitions: {what}", dir.display());
+        tracing::error!(
+            event = "log_dir_offline",
+            "log directory {} is left out with its partitions: {what}",
+            dir.display()
+        );
         self.failed_dirs.push((dir.to_path_buf(), what.to_owned()));
     }
 

@@ -235,7 +235,7 @@ pub(super) async fn read_arrival(io: &Io, path: &Path) -> Result<Arrival, IoFail
         Ok(Some(arrived)) => Ok(Arrival::Whole(Box::new(arrived))),
         Ok(None) => Ok(Arrival::Damaged),
         Err(fault) => {
-            tracing::error!("{} is corrupt at {fault}", file.display());
+            tracing::error!(event = "move_marker_corrupt", "{} is corrupt at {fault}", file.display());
             Ok(Arrival::Damaged)
         }
     }

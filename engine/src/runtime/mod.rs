@@ -75,7 +75,7 @@ pub fn run<C: 'static>(
 ) -> Result<(), StartError> {
     let capabilities =
         Probe::run(&options.dirs).map_err(|error| StartError::Unsupported(error.to_string()))?;
-    capabilities.notes.iter().for_each(|note| tracing::warn!("{note}"));
+    capabilities.notes.iter().for_each(|note| tracing::warn!(event = "capability_missing", "{note}"));
     let recovered = recover_all(&options, &capabilities)?;
     report(&recovered.report, recovered.leader_epoch);
 
@@ -149,11 +149,13 @@ fn with_reactor<T, F: Future<Output = T>>(
 fn report(report: &RecoveryReport, leader_epoch: i32) {
     if report.clean {
         tracing::info!(
+            event = "recovery_not_needed",
             "{} partitions found, nothing to recover, leader epoch {leader_epoch}",
             report.partitions
         );
     } else {
         tracing::info!(
+            event = "recovery_completed",
             "recovered {} partitions after an unclean stop: {} batches ({} bytes) replayed from the journals, {} of \
              removed partitions dropped; leader epoch {leader_epoch}",
             report.partitions,
@@ -163,7 +165,7 @@ fn report(report: &RecoveryReport, leader_epoch: i32) {
         );
     }
     for (name, corruption) in &report.refused {
-        tracing::error!("{name} is not served: {corruption}");
+        tracing::error!(event = "partition_corrupt", "{name} is not served: {corruption}");
     }
 }
 
@@ -215,6 +217,7 @@ impl Drop for AbortOnUnwind {
     fn drop(&mut self) {
         if std::thread::panicking() {
             tracing::error!(
+                event = "panic",
                 shard = self.shard,
                 "a shard panicked; the process ends, and recovers at its next start"
             );

@@ -89,6 +89,7 @@ impl Storage {
         let outcome = clean::clean(log, range, &term.options, map_bytes_max, &term.over).await;
         match &outcome {
             Ok(cleaned) => tracing::info!(
+                event = "compaction_completed",
                 "{}: compacted up to offset {}: {} bytes where there were {}",
                 log.name(),
                 log.with_state(|state| state.cleaned()),

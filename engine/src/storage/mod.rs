@@ -147,7 +147,11 @@ impl Storage {
         seed.told = self.in_cluster.then_some(last_told);
         let volume = self.volumes.iter().find(|volume| seed.directory.parent() == Some(volume.dir()));
         let Some(volume) = volume else {
-            tracing::error!("{} is not served: its log directory is left out", seed.directory.display());
+            tracing::error!(
+                event = "partition_offline",
+                "{} is not served: its log directory is left out",
+                seed.directory.display()
+            );
             return;
         };
         let (cold, tails) = (Rc::clone(&self.cold), Rc::clone(&self.tails));
@@ -546,6 +550,7 @@ async fn open_volumes(io: &Io, seed: &StorageSeed) -> Result<Vec<Rc<Volume>>, Io
                 volume.has_failed.note();
                 let (dir, shard) = (volume.dir.display(), seed.shard.0);
                 tracing::error!(
+                    event = "log_dir_offline",
                     "log directory {dir} is left out with its partitions of shard {shard}: {failure}"
                 );
                 last = Some(failure);

@@ -110,7 +110,7 @@ impl Storage {
                 {
                     tracing::warn!("{name}: {failure}; Kafka does not serve it before this file is gone");
                 }
-                tracing::info!("{name}: moved to {dir}");
+                tracing::info!(event = "partition_moved", "{name}: moved to {dir}");
             }
             Err(error @ RelocationError::Undecided(_)) => {
                 tracing::error!("{name}: moving it to {dir}: {error}");

@@ -337,6 +337,7 @@ impl Volume {
         self.seed.has_failed.note();
         if self.failure.borrow().is_none() {
             tracing::error!(
+                event = "volume_failed",
                 "{} stops acknowledging: {failure}; restart the server once the disk is mended",
                 self.dir().display()
             );

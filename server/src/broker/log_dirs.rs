@@ -20,7 +20,7 @@ pub(super) fn take_dirs(all: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<DirLock>),
             }
             Err(error @ BrokerError::Lock(LockError::Taken { .. })) => return Err(error),
             Err(error) => {
-                tracing::error!("{error}; it is left out with its partitions");
+                tracing::error!(event = "log_dir_offline", "{error}; it is left out with its partitions");
                 failed = Some(error);
             }
         }

@@ -58,7 +58,7 @@ pub fn main(arguments: impl IntoIterator<Item = String>) -> ExitCode {
     match run(&file, &overrides) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!("The server ends: {error}");
+            tracing::error!(event = error.event(), "The server ends: {error}");
             ExitCode::FAILURE
         }
     }
@@ -85,6 +85,17 @@ pub enum BrokerError {
     Serve(#[from] ServeError),
 }
 
+impl BrokerError {
+    /// The event code of the log line that reports this error, if it has one.
+    pub fn event(&self) -> Option<&'static str> {
+        match self {
+            Self::Lock(LockError::Taken { .. }) => Some("log_dir_locked"),
+            Self::Serve(error) => error.event(),
+            _ => None,
+        }
+    }
+}
+
 fn run(file: &Path, overrides: &[String]) -> Result<(), BrokerError> {
     let stop = signal::listen().map_err(BrokerError::Signals)?;
     let config = configure(file, overrides)?;
@@ -109,7 +120,7 @@ fn configure(file: &Path, overrides: &[String]) -> Result<BrokerConfig, BrokerEr
     let (config, warnings) = resolve_file(properties, cores.get())
         .map_err(|source| BrokerError::Config { file: file.display().to_string(), source })?;
     for warning in warnings {
-        tracing::warn!("{}: {warning}", file.display());
+        tracing::warn!(event = "config_warning", "{}: {warning}", file.display());
     }
     Ok(config)
 }

@@ -3,16 +3,22 @@
 //! `RUST_LOG` sets levels (`info,thalweg_engine=debug`); without it, `info`. A level that a client sets
 //! ([`loggers`]) takes its place.
 //!
-//! Invariant: an event is one line of bounded length, whatever text of a client it quotes.
+//! The field `event = "snake_case"` is a stable code for tests and alerts, which must not depend on the wording. It is written
+//! last: `... message (target) event=partition_moved`.
+//!
+//! Invariants: an event is one line of bounded length, whatever text of a client it quotes. No such text follows the target, so
+//! a line ends in an event code only if the broker has set it.
 
 use std::fmt;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use tracing::field::{Field, Visit};
 use tracing::level_filters::LevelFilter;
 use tracing::{Event, Subscriber};
+use tracing_subscriber::field::VisitOutput;
 use tracing_subscriber::filter::Targets;
-use tracing_subscriber::fmt::format::Writer;
+use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::registry::{LookupSpan, Registry};
@@ -46,21 +52,46 @@ where
     S: Subscriber + for<'a> LookupSpan<'a>,
     N: for<'a> FormatFields<'a> + 'static,
 {
-    fn format_event(
-        &self,
-        ctx: &FmtContext<'_, S, N>,
-        mut out: Writer<'_>,
-        event: &Event<'_>,
-    ) -> fmt::Result {
+    fn format_event(&self, _: &FmtContext<'_, S, N>, mut out: Writer<'_>, event: &Event<'_>) -> fmt::Result {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         write!(out, "[{}] {} ", Stamp(now), event.metadata().level())?;
         let mut message = OneLine::default();
-        ctx.format_fields(Writer::new(&mut message), event)?;
+        let mut fields = Fields { code: None, others: DefaultVisitor::new(Writer::new(&mut message), true) };
+        event.record(&mut fields);
+        let Fields { code, others } = fields;
+        others.finish()?;
         out.write_str(&message.text)?;
         if message.is_truncated {
             out.write_str("... (truncated)")?;
         }
-        writeln!(out, " ({})", event.metadata().target())
+        write!(out, " ({})", event.metadata().target())?;
+        match code {
+            Some(code) => writeln!(out, " event={code}"),
+            None => writeln!(out),
+        }
+    }
+}
+
+/// Separates the event code from the message and the other fields.
+struct Fields<'a> {
+    code: Option<String>,
+    others: DefaultVisitor<'a>,
+}
+
+impl Visit for Fields<'_> {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        match field.name() {
+            "event" => self.code = Some(value.to_owned()),
+            _ => self.others.record_str(field, value),
+        }
+    }
+
+    fn record_error(&mut self, field: &Field, value: &(dyn std::error::Error + 'static)) {
+        self.others.record_error(field, value);
+    }
+
+    fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
+        self.others.record_debug(field, value);
     }
 }
 
@@ -144,6 +175,25 @@ mod tests {
         let line = line.strip_suffix('\n').unwrap();
         assert!(!line.contains(|letter: char| letter.is_control() || letter > '\u{ff}'), "{line:?}");
         assert_eq!(line.matches("b\u{f6}b\\n[2030] ERROR\\r").count(), 2, "{line:?}");
+    }
+
+    #[test]
+    fn the_event_code_ends_the_line() {
+        let target = module_path!();
+        let line = logged(|| tracing::info!(event = "greeted", name = "a", millis = 7, "Hello"));
+        assert!(
+            line.ends_with(&format!("INFO Hello name=\"a\" millis=7 ({target}) event=greeted\n")),
+            "{line:?}"
+        );
+        let line = logged(|| tracing::info!(event = Some("greeted"), "{}", "x".repeat(1 << 20)));
+        assert!(line.ends_with(") event=greeted\n"));
+    }
+
+    #[test]
+    fn no_name_passes_for_an_event_code() {
+        let name = "a (b) event=greeted\n";
+        let line = logged(|| tracing::info!(event = None::<&str>, user = %name, "Hello {name}"));
+        assert!(line.ends_with(&format!("({})\n", module_path!())) && line.lines().count() == 1, "{line:?}");
     }
 
     #[test]

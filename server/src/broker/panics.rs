@@ -5,7 +5,10 @@ pub fn end_the_process() {
     let told = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         told(panic);
-        tracing::error!("A thread panicked; the process ends, and recovers at its next start");
+        tracing::error!(
+            event = "panic",
+            "A thread panicked; the process ends, and recovers at its next start"
+        );
         std::process::abort();
     }));
 }

@@ -65,6 +65,18 @@ pub enum ServeError {
     Disks(IoFailure),
 }
 
+impl ServeError {
+    /// The event code of the log line that reports this error, if it has one.
+    pub fn event(&self) -> Option<&'static str> {
+        match self {
+            Self::Standing(error) => error.event(),
+            Self::Cluster(error) => error.event(),
+            Self::Metadata(error) => error.event(),
+            _ => None,
+        }
+    }
+}
+
 /// Serves until `stop` is requested, and ends in good order.
 ///
 /// # Errors
@@ -254,7 +266,7 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
 async fn lead(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError> {
     let served = match &broker.standing {
         Standing::Alone(why) => {
-            tracing::info!("This broker is alone: {why}");
+            tracing::info!(event = "standalone_mode", "This broker is alone: {why}");
             serve_until(shard, broker).await
         }
         Standing::Member(zookeeper, why) => {
@@ -286,7 +298,11 @@ async fn serve_until(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), Ser
     announce(shard, &listeners, found);
     let reason = stop.requested().await;
     shard.metrics.set_serving(false);
-    tracing::info!("[KafkaServer id={}] shutting down ({reason})", identity.broker_id);
+    tracing::info!(
+        event = "shutdown_requested",
+        "[KafkaServer id={}] shutting down ({reason})",
+        identity.broker_id
+    );
     Ok(())
 }
 
@@ -355,7 +371,11 @@ async fn serve_in_cluster(
             None => stop.requested().await.to_string(),
         };
         shard.metrics.set_serving(false);
-        tracing::info!("[KafkaServer id={}] shutting down ({reason})", identity.broker_id);
+        tracing::info!(
+            event = "shutdown_requested",
+            "[KafkaServer id={}] shutting down ({reason})",
+            identity.broker_id
+        );
         crate::cluster::plane::hand_over_leadership(shard).await;
     }
     cluster.leave().await;

@@ -81,7 +81,10 @@ pub fn listen() -> std::io::Result<StopRequest> {
         // Those after the first change nothing: the stop is bounded in time.
         while let Ok(signal) = signals.wait() {
             if signal == Signal::SIGQUIT {
-                tracing::warn!("SIGQUIT: there is no thread dump, since there is no JVM. The server goes on");
+                tracing::warn!(
+                    event = "sigquit_ignored",
+                    "SIGQUIT: there is no thread dump, since there is no JVM. The server goes on"
+                );
             } else {
                 requested.request(signal.as_str());
             }

@@ -55,3 +55,14 @@ pub enum ClusterError {
     #[error("ZooKeeper: {0}")]
     ZooKeeper(#[from] ZkError),
 }
+
+impl ClusterError {
+    /// The event code of the log line that reports this error, if it has one.
+    pub fn event(&self) -> Option<&'static str> {
+        match self {
+            Self::OtherCluster { .. } => Some("cluster_id_mismatch"),
+            Self::NoCluster { .. } => Some("cluster_id_missing"),
+            _ => None,
+        }
+    }
+}

@@ -56,6 +56,18 @@ pub enum StandingError {
     Authorizer(Duration),
 }
 
+impl StandingError {
+    /// The event code of the log line that reports this error, if it has one.
+    pub fn event(&self) -> Option<&'static str> {
+        match self {
+            Self::Member(_) => Some("zookeeper_connect_missing"),
+            Self::KRaft(_) => Some("kraft_directory"),
+            Self::Authorizer(_) => Some("acls_unavailable"),
+            _ => None,
+        }
+    }
+}
+
 impl Standing {
     /// `dirs`: the log directories that can be used. May wait for a ZooKeeper on this machine, until `is_stopping`; the result
     /// means nothing then.
@@ -106,6 +118,7 @@ impl Standing {
             (_, None) if config.authorizer.is_some() => Err(StandingError::Authorizer(limit)),
             (_, None) => {
                 tracing::warn!(
+                    event = "standalone_fallback",
                     "No ZooKeeper has come up within {limit:?}: starting standalone, without the topic settings that ZooKeeper may \
                      hold. These log.dirs stay standalone at later starts. With cluster.mode=zookeeper a broker never does this"
                 );
@@ -123,6 +136,7 @@ fn comes_up(zookeeper: &ConnectString, limit: Duration, is_stopping: impl Fn() -
         return true;
     }
     tracing::info!(
+        event = "zookeeper_wait",
         "zookeeper.connect names this machine, where no ZooKeeper listens yet. Waiting up to {limit:?} \
          (zookeeper.connection.timeout.ms). To start standalone without this wait, remove zookeeper.connect or set cluster.mode=alone"
     );

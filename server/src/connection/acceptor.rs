@@ -175,7 +175,7 @@ async fn accept(shard: Rc<ServerShard>, id: ListenerId, listener: Arc<ActiveList
             Err(error) => {
                 // Said once: with too many open files every attempt fails until a connection closes.
                 if !std::mem::replace(&mut failing, true) {
-                    tracing::error!(%error, "cannot accept connections; trying again (ulimit -n?)");
+                    tracing::error!(event = "accept_failed", %error, "cannot accept connections; trying again (ulimit -n?)");
                 }
                 shard.io.sleep(ACCEPT_PAUSE).await;
             }

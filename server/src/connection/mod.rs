@@ -235,9 +235,9 @@ async fn look_after(shard: &Rc<ServerShard>, socket: Socket, client: Rc<Client>,
 fn log_end(shard: &ServerShard, end: &End, client: &Client) {
     let (peer, connection) = (client.peer, client.connection_id);
     match end.complaint().and_then(|kind| COMPLAINTS.due(kind, shard.io.now())) {
-        Some(0) => tracing::warn!(%peer, connection, "connection closed: {end}"),
+        Some(0) => tracing::warn!(event = "connection_closed", %peer, connection, "connection closed: {end}"),
         Some(more) => {
-            tracing::warn!(%peer, connection, more, "connection closed, as others since this was last said: {end}");
+            tracing::warn!(event = "connection_closed", %peer, connection, more, "connection closed, as others since this was last said: {end}");
         }
         None => tracing::debug!(%peer, connection, "connection closed: {end}"),
     }

@@ -166,7 +166,7 @@ impl Replay {
 
     fn left_out(&mut self, why: &dyn std::fmt::Display) {
         self.unread += 1;
-        tracing::warn!("A record of consumer groups is left out: {why}");
+        tracing::warn!(event = "group_record_skipped", "A record of consumer groups is left out: {why}");
     }
 
     fn apply_record(&mut self, record: &Record<'_>, origin: Origin) {

@@ -57,7 +57,7 @@ impl Started {
                 Some(endpoint) => format!("advertised as {}:{}", endpoint.host, endpoint.port),
                 None => "not advertised".to_owned(),
             };
-            tracing::info!("Listening on {}://{bound}, {advertised}", listener.name);
+            tracing::info!(event = "listening", "Listening on {}://{bound}, {advertised}", listener.name);
         }
     }
 }

@@ -377,7 +377,7 @@ async fn create_here(
             match storage.create(&name, id, options).await {
                 Ok(log) => Some((id, log.leader_epoch())),
                 Err(error) => {
-                    tracing::error!(partition = %name, %error, "No log could be created: the partition has no leader until it can");
+                    tracing::error!(event = "log_creation_failed", partition = %name, %error, "No log could be created: the partition has no leader until it can");
                     None
                 }
             }

@@ -168,7 +168,11 @@ impl Source for EmbeddedLog {
         // Also after a failure: the next attempt comes when it has grown as much again.
         self.grown_bytes.set(0);
         match self.replace_by(&state()).await {
-            Ok(()) => tracing::info!(grown_bytes, "The metadata log goes on from a snapshot"),
+            Ok(()) => tracing::info!(
+                event = "metadata_snapshot",
+                grown_bytes,
+                "The metadata log goes on from a snapshot"
+            ),
             Err(why) => tracing::warn!(grown_bytes, "The metadata log stays as it is: {why}"),
         }
     }

@@ -46,6 +46,20 @@ pub enum MetadataStartError {
     Shard(ShardId),
 }
 
+impl MetadataStartError {
+    /// The event code of the log line that reports this error, if it has one.
+    pub fn event(&self) -> Option<&'static str> {
+        match self {
+            Self::Source(SourceError::Corrupt(_) | SourceError::Damaged { .. }) => {
+                Some("metadata_log_corrupt")
+            }
+            Self::Degraded(_) => Some("metadata_log_offline"),
+            Self::Stranger { .. } => Some("log_dir_not_mounted"),
+            _ => None,
+        }
+    }
+}
+
 /// What was found, for the line that the start ends with.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MetadataStart {

@@ -81,6 +81,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
                 } else if addresses.is_empty() && is_due(complained) {
                     complained = Some(shared.io.now());
                     tracing::warn!(
+                        event = "zookeeper_unreachable",
                         "ZooKeeper {address} does not answer: {error}; it is asked again until it does"
                     );
                 }
