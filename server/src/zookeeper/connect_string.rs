@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, Ipv6Addr};
 
-/// The port of a server that names none.
+/// The default port.
 const PORT: u16 = 2181;
 
-/// Where ZooKeeper is, and below which node everything of ours lies.
+/// The ZooKeeper servers, and the chroot of the cluster's nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectString {
     /// Host and port of each server; at least one.
@@ -14,10 +14,10 @@ pub struct ConnectString {
     pub chroot: String,
 }
 
-/// Why it is none.
+/// A malformed `zookeeper.connect`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "zookeeper.connect={text}: {what}; it is HOST:PORT of each server, separated by commas, and /PATH if the cluster lies below one"
+    "zookeeper.connect={text}: {what}. Expected a comma-separated list of HOST:PORT, optionally followed by a chroot /PATH"
 )]
 pub struct InvalidConnectString {
     text: String,
@@ -33,18 +33,18 @@ impl ConnectString {
         let (servers, chroot) = text.find('/').map_or((text, ""), |at| text.split_at(at));
         let chroot = chroot.trim_end_matches('/');
         if chroot.split('/').skip(1).any(|part| matches!(part, "" | "." | "..")) {
-            return Err(wrong("its path has a part without a name"));
+            return Err(wrong("the chroot path has an empty or relative component"));
         }
         let servers = servers.split(',').map(str::trim).filter(|server| !server.is_empty());
         let servers: Option<Vec<_>> = servers.map(server).collect();
         match servers {
             Some(servers) if !servers.is_empty() => Ok(ConnectString { servers, chroot: chroot.to_owned() }),
-            Some(_) => Err(wrong("it names no server")),
-            None => Err(wrong("a port is no number")),
+            Some(_) => Err(wrong("a host name is missing")),
+            None => Err(wrong("a port is not a valid number")),
         }
     }
 
-    /// Whether every server is this machine by its loopback addresses.
+    /// Whether every server is a loopback address.
     pub fn is_local(&self) -> bool {
         self.servers.iter().all(|(host, _)| {
             host.eq_ignore_ascii_case("localhost")

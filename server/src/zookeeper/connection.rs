@@ -1,4 +1,4 @@
-//! From server to server with one session: connect, set the watches again, send, receive, and go on elsewhere.
+//! The connection task of a session: it connects, restores the watches, sends and receives, and fails over to the next server.
 
 use std::cell::Cell;
 use std::io;
@@ -17,21 +17,21 @@ use super::login::log_in;
 use super::reply::unrooted;
 use super::request::{kind, xid};
 use super::session::{Change, Credentials, Event, Shared};
-use super::transport::{Frames, request, shake_hands};
+use super::transport::{Frames, handshake, request};
 use crate::bounds::{ZOOKEEPER_COMPLAINT_EVERY, ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_PAUSE_MAX};
 use crate::lookup::look_up;
 use crate::security::{Transport, shake_hands_as_client};
 
 /// How a connection ended.
 pub(super) enum End {
-    /// It never was one, or it broke.
+    /// It could not be established, or it broke.
     Broken(io::Error),
     /// The server does not know the session any more.
     Expired,
     Closed,
-    /// The login was of no use; this says why.
+    /// SASL authentication failed for this reason.
     Refused(String),
-    /// The server does not hold the data that this client has worked with; this says why.
+    /// The server does not hold the data that this client has worked with, for this reason.
     Foreign(String),
 }
 
@@ -50,9 +50,9 @@ impl From<ZkError> for End {
 /// Keeps a connection to one of the servers until the session is closed.
 pub(super) async fn run(shared: Rc<Shared>) {
     let mut addresses = Vec::new();
-    let mut complained: Option<Monotonic> = None;
-    let mut complained_of_data: Option<Monotonic> = None;
-    // Since all addresses were asked for.
+    let mut last_warning: Option<Monotonic> = None;
+    let mut last_data_error: Option<Monotonic> = None;
+    // The last rejected login in this round over the addresses.
     let mut refused = None;
     let mut handshake_timeout = ZOOKEEPER_HANDSHAKE_TIMEOUT;
     while !shared.closed.get() {
@@ -61,10 +61,10 @@ pub(super) async fn run(shared: Rc<Shared>) {
             continue;
         };
         let connected = Cell::new(false);
-        let is_due = |complained: Option<Monotonic>| {
-            complained.is_none_or(|at| shared.io.now().since(at) >= ZOOKEEPER_COMPLAINT_EVERY)
+        let is_due = |last_warning: Option<Monotonic>| {
+            last_warning.is_none_or(|at| shared.io.now().since(at) >= ZOOKEEPER_COMPLAINT_EVERY)
         };
-        match attend(&shared, address, &host, &connected, &mut handshake_timeout).await {
+        match run_connection(&shared, address, &host, &connected, &mut handshake_timeout).await {
             End::Closed => shared.closed.set(true),
             End::Expired => {
                 tracing::warn!("The ZooKeeper session {:#x} has expired", shared.credentials.borrow().id);
@@ -75,46 +75,46 @@ pub(super) async fn run(shared: Rc<Shared>) {
                 shared.fail(ZkError::ConnectionLoss, false);
                 if connected.get() {
                     tracing::warn!(
-                        "ZooKeeper {address}: {error}; the session goes on with another connection"
+                        "Lost the connection to ZooKeeper server {address}: {error}. Reconnecting with the same session."
                     );
-                    shared.tell(Event::Disconnected);
-                } else if addresses.is_empty() && is_due(complained) {
-                    complained = Some(shared.io.now());
+                    shared.emit(Event::Disconnected);
+                } else if addresses.is_empty() && is_due(last_warning) {
+                    last_warning = Some(shared.io.now());
                     tracing::warn!(
                         event = "zookeeper_unreachable",
-                        "ZooKeeper {address} does not answer: {error}; it is asked again until it does"
+                        "Failed to connect to ZooKeeper server {address}: {error}. Retrying. Check zookeeper.connect, and that ZooKeeper is running."
                     );
                 }
             }
-            End::Foreign(why) => {
-                if is_due(complained_of_data) {
-                    complained_of_data = Some(shared.io.now());
-                    tracing::error!("ZooKeeper {address} is not used: {why}");
+            End::Foreign(reason) => {
+                if is_due(last_data_error) {
+                    last_data_error = Some(shared.io.now());
+                    tracing::error!("Refusing to use ZooKeeper server {address}: {reason}");
                 }
             }
-            End::Refused(why) => {
-                if is_due(complained) {
-                    complained = Some(shared.io.now());
-                    tracing::warn!("ZooKeeper {address} refuses this broker's login: {why}");
+            End::Refused(reason) => {
+                if is_due(last_warning) {
+                    last_warning = Some(shared.io.now());
+                    tracing::warn!("SASL authentication with ZooKeeper server {address} failed: {reason}");
                 }
-                refused = Some(why);
+                refused = Some(reason);
             }
         }
         if connected.get() {
             refused = None;
         }
         if addresses.is_empty() && !shared.closed.get() {
-            if let Some(why) = refused.take() {
-                shared.tell(Event::Refused(why));
+            if let Some(reason) = refused.take() {
+                shared.emit(Event::Refused(reason));
             }
-            pause(&shared.io).await;
+            back_off(&shared.io).await;
         }
     }
     shared.fail(ZkError::Closed, true);
 }
 
-/// So that the clients of a server that comes back do not all come at once.
-async fn pause(io: &Io) {
+/// The backoff is random, so that the clients of a restarted server do not all reconnect at once.
+async fn back_off(io: &Io) {
     io.sleep(ZOOKEEPER_PAUSE_MAX.mul_f64((io.random() % 1000) as f64 / 1000.0)).await;
 }
 
@@ -122,21 +122,22 @@ fn expire(shared: &Shared) {
     *shared.credentials.borrow_mut() = Credentials::default();
     *shared.watches.borrow_mut() = Default::default();
     shared.fail(ZkError::SessionExpired, true);
-    shared.tell(Event::Expired);
+    shared.emit(Event::Expired);
 }
 
-/// Every address of every server, in an order of its own for each client. Names are asked for each time: where servers
-/// are replaced, their addresses change.
+/// All addresses of all servers, shuffled. Names are resolved each time, because a replaced server has a new address.
 async fn all_addresses(shared: &Shared) -> Vec<(SocketAddr, String)> {
     let mut addresses = Vec::new();
     for (host, port) in &shared.options.servers.servers {
         match look_up(host, *port).await {
             Ok(found) => addresses.extend(found.into_iter().map(|address| (address, host.clone()))),
-            Err(error) => tracing::warn!("ZooKeeper's host {host} has no address: {error}"),
+            Err(error) => tracing::warn!(
+                "Unable to resolve the ZooKeeper host {host}: {error}. Check zookeeper.connect and DNS."
+            ),
         }
     }
     if addresses.is_empty() {
-        pause(&shared.io).await;
+        back_off(&shared.io).await;
     }
     for last in (1..addresses.len()).rev() {
         addresses.swap(last, (shared.io.random() % (last as u64 + 1)) as usize);
@@ -144,25 +145,25 @@ async fn all_addresses(shared: &Shared) -> Vec<(SocketAddr, String)> {
     addresses
 }
 
-async fn reach(shared: &Shared, address: SocketAddr, host: &str) -> io::Result<Transport> {
+async fn connect(shared: &Shared, address: SocketAddr, host: &str) -> io::Result<Transport> {
     let socket = shared.io.connect(address).await?;
     let Some(tls) = &shared.options.tls else { return Ok(Transport::Plain(socket)) };
-    let mut shaken = shake_hands_as_client(socket, Arc::clone(tls), host).await;
+    let mut outcome = shake_hands_as_client(socket, Arc::clone(tls), host).await;
     // Unlike Kafka's clients, ZooKeeper's also accepts a certificate for the address that the name resolves to.
     let ip = address.ip().to_string();
-    if ip != host && shaken.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
+    if ip != host && outcome.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied) {
         let socket = shared.io.connect(address).await?;
-        shaken = shake_hands_as_client(socket, Arc::clone(tls), &ip).await.or(shaken);
+        outcome = shake_hands_as_client(socket, Arc::clone(tls), &ip).await.or(outcome);
     }
-    // What is said of brokers has other names here.
+    // The error names brokers and their settings.
     let named = |error: io::Error| {
         error.to_string().replace("the broker", "ZooKeeper").replace("ssl.", "zookeeper.ssl.")
     };
-    shaken.map_err(|error| io::Error::new(error.kind(), named(error)))
+    outcome.map_err(|error| io::Error::new(error.kind(), named(error)))
 }
 
-/// One connection from its beginning to its end.
-async fn attend(
+/// Runs one connection until it ends.
+async fn run_connection(
     shared: &Rc<Shared>,
     address: SocketAddr,
     host: &str,
@@ -170,33 +171,34 @@ async fn attend(
     handshake_timeout: &mut Duration,
 ) -> End {
     let io = &shared.io;
-    let asked = shared.options.session_timeout;
-    let silent = |_elapsed| io::Error::from(io::ErrorKind::TimedOut);
-    let connect_max = asked / u32::try_from(shared.options.servers.servers.len()).unwrap_or(1).max(1);
-    let reached = reach(shared, address, host);
-    let socket = match io.timeout(connect_max, reached).await.map_err(silent).flatten() {
+    let requested_timeout = shared.options.session_timeout;
+    let timed_out = |_elapsed| io::Error::from(io::ErrorKind::TimedOut);
+    let connect_max =
+        requested_timeout / u32::try_from(shared.options.servers.servers.len()).unwrap_or(1).max(1);
+    let reached = connect(shared, address, host);
+    let socket = match io.timeout(connect_max, reached).await.map_err(timed_out).flatten() {
         Ok(socket) => Rc::new(socket),
         Err(error) => return End::Broken(error),
     };
     let mut frames = Frames::new(Rc::clone(&socket));
     let credentials = shared.credentials.borrow().clone();
-    let timeout_ms = i32::try_from(asked.as_millis()).unwrap_or(i32::MAX);
-    let shaken = shake_hands(&socket, &mut frames, &credentials, timeout_ms, shared.last_zxid.get());
+    let timeout_ms = i32::try_from(requested_timeout.as_millis()).unwrap_or(i32::MAX);
+    let outcome = handshake(&socket, &mut frames, &credentials, timeout_ms, shared.last_zxid.get());
     let timeout = connect_max.min(*handshake_timeout);
-    let shaken = io.timeout(timeout, shaken).await;
-    *handshake_timeout = match shaken {
+    let outcome = io.timeout(timeout, outcome).await;
+    *handshake_timeout = match outcome {
         Ok(Ok(_)) => ZOOKEEPER_HANDSHAKE_TIMEOUT,
         Ok(Err(_)) => timeout,
         Err(_) => timeout * 2,
     };
-    let welcome = match shaken.map_err(silent).flatten() {
-        Ok(welcome) if welcome.timeout_ms <= 0 => return End::Expired,
-        Ok(welcome) => welcome,
-        // All that a server says to a client that is ahead of it (ZOOKEEPER-832).
+    let session = match outcome.map_err(timed_out).flatten() {
+        Ok(session) if session.timeout_ms <= 0 => return End::Expired,
+        Ok(session) => session,
+        // A server just closes the connection of a client that is ahead of it (ZOOKEEPER-832).
         Err(error) if shared.last_zxid.get() > 0 && error.kind() != io::ErrorKind::TimedOut => {
             return End::Broken(io::Error::other(format!(
-                "{error}. It may be starting or have no quorum. If it has lost its data, restore that: it refuses a client that \
-                 has seen later transactions (zxid {:#x})",
+                "{error}. The server may be starting or have no quorum. If it has lost its data, restore the data: it refuses \
+                 a client that has seen later transactions (zxid {:#x})",
                 shared.last_zxid.get()
             )));
         }
@@ -204,26 +206,26 @@ async fn attend(
     };
     if let Some(login) = &shared.options.login {
         let logged_in = io.timeout(connect_max, log_in(&socket, &mut frames, login)).await;
-        if let Err(end) = logged_in.map_err(|elapsed| End::Broken(silent(elapsed))).flatten() {
+        if let Err(end) = logged_in.map_err(|elapsed| End::Broken(timed_out(elapsed))).flatten() {
             return end;
         }
     }
-    let is_new = welcome.credentials.id != credentials.id;
+    let is_new = session.credentials.id != credentials.id;
     let requirement = shared.requirement.borrow().clone();
     if let Some(requirement) = requirement.filter(|_| is_new) {
         let verified = requirement.verify(&socket, &mut frames, &shared.options.servers.chroot);
         let verified = io.timeout(connect_max, verified).await;
-        if let Err(end) = verified.map_err(|elapsed| End::Broken(silent(elapsed))).flatten() {
+        if let Err(end) = verified.map_err(|elapsed| End::Broken(timed_out(elapsed))).flatten() {
             return end;
         }
     }
     connected.set(true);
-    let agreed = Duration::from_millis(welcome.timeout_ms.unsigned_abs().into());
-    shared.agreed_timeout.set(agreed);
-    *shared.credentials.borrow_mut() = welcome.credentials.clone();
+    let negotiated = Duration::from_millis(session.timeout_ms.unsigned_abs().into());
+    shared.negotiated_timeout.set(negotiated);
+    *shared.credentials.borrow_mut() = session.credentials.clone();
     tracing::info!(
-        "ZooKeeper {address}: session {:#x}, which may be silent for {agreed:?}",
-        welcome.credentials.id
+        "Session establishment complete on ZooKeeper server {address}: session id {:#x}, negotiated timeout {negotiated:?}",
+        session.credentials.id
     );
     let again = shared.watches.borrow().requests(shared.last_zxid.get(), &shared.options.servers.chroot);
     for body in again {
@@ -235,14 +237,14 @@ async fn attend(
             return End::Broken(error);
         }
     }
-    shared.tell(Event::Connected { credentials: welcome.credentials, is_new });
-    let sender = io.spawn("zookeeper sender", send(Rc::clone(shared), socket, agreed / 3));
-    let end = receive(shared, &mut frames, agreed * 2 / 3).await;
+    shared.emit(Event::Connected { credentials: session.credentials, is_new });
+    let sender = io.spawn("zookeeper sender", send(Rc::clone(shared), socket, negotiated / 3));
+    let end = receive(shared, &mut frames, negotiated * 2 / 3).await;
     drop(sender);
     end
 }
 
-/// Sends calls as there is room, and a ping after each silence of `ping_after`.
+/// Sends queued calls up to the in-flight limit, and a ping after `ping_after` without traffic.
 async fn send(shared: Rc<Shared>, socket: Rc<Transport>, ping_after: Duration) {
     let mut next_xid = 1;
     loop {
@@ -254,7 +256,7 @@ async fn send(shared: Rc<Shared>, socket: Rc<Transport>, ping_after: Duration) {
             }
             frames.extend(request(xid::PING, kind::PING, &[]));
         }
-        // The receiver learns the end of the connection as well, and says why.
+        // The receiver sees the end of the connection too, and reports it.
         if socket.send_counting(frames, |_| ()).await.is_err() {
             return;
         }
@@ -273,19 +275,23 @@ fn take(shared: &Shared, next_xid: &mut i32) -> Vec<Bytes> {
                 in_flight.push_back((*next_xid, call));
                 *next_xid = next_xid.checked_add(1).unwrap_or(1);
             }
-            Err(error) => call.answer.send(Err(error)),
+            Err(error) => call.response.send(Err(error)),
         }
     }
     frames
 }
 
-/// Hands out answers and events until the connection ends.
-async fn receive(shared: &Shared, frames: &mut Frames, silence_max: Duration) -> End {
+/// Delivers responses and events until the connection ends.
+async fn receive(shared: &Shared, frames: &mut Frames, read_timeout: Duration) -> End {
     loop {
-        let frame = match shared.io.timeout(silence_max, frames.next()).await {
+        let frame = match shared.io.timeout(read_timeout, frames.next()).await {
             Ok(Ok(frame)) => frame,
             Ok(Err(error)) => return End::Broken(error),
-            Err(_elapsed) => return End::Broken(io::Error::other(format!("silent for {silence_max:?}"))),
+            Err(_elapsed) => {
+                return End::Broken(io::Error::other(format!(
+                    "no response from the server in {read_timeout:?}"
+                )));
+            }
         };
         match deliver(shared, &frame) {
             Ok(kind::CLOSE) => return End::Closed,
@@ -295,7 +301,7 @@ async fn receive(shared: &Shared, frames: &mut Frames, silence_max: Duration) ->
     }
 }
 
-/// Hands one frame on; returns the kind of the request that it answers, 0 for none.
+/// Delivers one frame. Returns the opcode of the request that it responds to, or 0.
 fn deliver(shared: &Shared, frame: &Bytes) -> Result<i32, ZkError> {
     let from = &mut Reader::new(frame);
     let (number, zxid, code) = (from.int()?, from.long()?, from.int()?);
@@ -316,13 +322,13 @@ fn deliver(shared: &Shared, frame: &Bytes) -> Result<i32, ZkError> {
         return Err(ZkError::Malformed);
     }
     shared.work.notify_all();
-    let answer = if code == 0 { Ok(frame.slice_ref(from.rest())) } else { Err(ZkError::from_code(code)) };
+    let response = if code == 0 { Ok(frame.slice_ref(from.rest())) } else { Err(ZkError::from_code(code)) };
     if let Some((watched, path)) = call.watch
-        && matches!(answer, Ok(_) | Err(ZkError::NoNode))
+        && matches!(response, Ok(_) | Err(ZkError::NoNode))
     {
-        shared.watches.borrow_mut().add(watched, path, answer.is_ok());
+        shared.watches.borrow_mut().add(watched, path, response.is_ok());
     }
-    call.answer.send(answer);
+    call.response.send(response);
     Ok(call.kind)
 }
 
@@ -332,12 +338,12 @@ fn changed(shared: &Shared, from: &mut Reader<'_>) -> Result<(), ZkError> {
         2 => Change::Deleted,
         3 => Change::Data,
         4 => Change::Children,
-        // Of the session, which the connection itself tells.
+        // A session state event. The connection task derives these itself.
         _ => return Ok(()),
     };
     let _state = from.int()?;
     let path = unrooted(&shared.options.servers.chroot, &from.text()?);
     shared.watches.borrow_mut().fired(&path, change);
-    shared.tell(Event::Changed { path, change });
+    shared.emit(Event::Changed { path, change });
     Ok(())
 }

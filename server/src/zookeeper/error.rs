@@ -1,44 +1,45 @@
-//! What ZooKeeper refuses, and what its client cannot know.
+//! The errors of the ZooKeeper client.
 
-/// Why a call did not do what it was to do. Numbers are those of `KeeperException.Code`.
+/// Why a call failed. The numeric codes are those of `KeeperException.Code`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ZkError {
-    /// It was sent and not answered: it may have happened.
-    #[error("the connection to ZooKeeper broke")]
+    /// The request was sent and got no response: it may have been applied.
+    #[error("the connection to ZooKeeper was lost (ConnectionLoss)")]
     ConnectionLoss,
     /// The session's ephemeral nodes and watches are gone.
     #[error("the ZooKeeper session has expired")]
     SessionExpired,
-    #[error("there is no such node in ZooKeeper")]
+    #[error("the ZooKeeper node does not exist (NoNode)")]
     NoNode,
-    #[error("the node in ZooKeeper is there already")]
+    #[error("the ZooKeeper node already exists (NodeExists)")]
     NodeExists,
-    #[error("the node in ZooKeeper has another version")]
+    #[error("the ZooKeeper node was changed concurrently (BadVersion)")]
     BadVersion,
-    #[error("the node in ZooKeeper has children")]
+    #[error("the ZooKeeper node has children (NotEmpty)")]
     NotEmpty,
     #[error(
-        "ZooKeeper allows it to others only. This broker has to be known to it as theirs are: by a login (section Client of the file \
-         that KAFKA_OPTS names) or a certificate (zookeeper.ssl.keystore.location)"
+        "ZooKeeper denied access (NoAuth). This broker must authenticate with the same identity as the other brokers: with SASL (the \
+         Client section of the JAAS file in KAFKA_OPTS) or with a certificate (zookeeper.ssl.keystore.location)"
     )]
     NoAuth,
-    /// The creator of a node was to be the only one to alter it.
+    /// The node was to be writable only by its creator, who is not authenticated.
     #[error(
-        "ZooKeeper does not know who this broker is, and cannot protect nodes for it (zookeeper.set.acl=true). Its configuration needs \
-         authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider for logins, or \
+        "ZooKeeper has not authenticated this broker, so it cannot set the ACLs that zookeeper.set.acl=true requires (InvalidACL). \
+         ZooKeeper's configuration needs \
+         authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider for SASL, or \
          authProvider.x509=org.apache.zookeeper.server.auth.X509AuthenticationProvider for certificates"
     )]
     InvalidAcl,
     /// Another operation of the same multi failed.
-    #[error("another part of the change failed")]
+    #[error("another operation of the ZooKeeper transaction failed")]
     Inconsistent,
-    #[error("the request is larger than ZooKeeper takes ({0} bytes)")]
+    #[error("the request of {0} bytes exceeds ZooKeeper's limit (jute.maxbuffer)")]
     TooLarge(usize),
-    #[error("ZooKeeper's answer cannot be read")]
+    #[error("the response from ZooKeeper is malformed")]
     Malformed,
     #[error("the ZooKeeper session was closed")]
     Closed,
-    #[error("ZooKeeper answers with error {0}")]
+    #[error("ZooKeeper responded with error code {0}")]
     Other(i32),
 }
 
@@ -52,7 +53,7 @@ const CODES: [(i32, ZkError); 10] = [
     (-111, ZkError::NotEmpty),
     (-112, ZkError::SessionExpired),
     (-114, ZkError::InvalidAcl),
-    // With `sessionRequireClientSASLAuth`, whatever was asked.
+    // With `sessionRequireClientSASLAuth`, for any request.
     (-124, ZkError::NoAuth),
 ];
 
@@ -62,13 +63,13 @@ impl ZkError {
         CODES.iter().find(|(known, _)| *known == code).map_or(ZkError::Other(code), |(_, error)| *error)
     }
 
-    /// As a server says it.
+    /// The code on the wire.
     pub(super) fn code(self) -> i32 {
         CODES.iter().find(|(_, error)| *error == self).map_or(-1, |(code, _)| *code)
     }
 }
 
-/// A multi of which nothing was done.
+/// A failed multi. None of its operations was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
 pub struct MultiFailure {

@@ -1,4 +1,4 @@
-//! Jute, ZooKeeper's encoding: big-endian numbers, texts and buffers behind their length, -1 for none.
+//! Jute, ZooKeeper's encoding: big-endian numbers, and length-prefixed strings and buffers with -1 for null.
 
 use super::error::ZkError;
 
@@ -33,7 +33,7 @@ impl Writer {
         self
     }
 
-    /// A node's content. One without any is none, which Kafka tells from an empty one.
+    /// A node's data. Empty data is written as null, which Kafka distinguishes from an empty buffer.
     pub(super) fn content(&mut self, value: &[u8]) -> &mut Writer {
         if value.is_empty() { self.int(-1) } else { self.buffer(value) }
     }
@@ -79,7 +79,7 @@ impl<'a> Reader<'a> {
         self.array().map(i64::from_be_bytes)
     }
 
-    /// None is read as empty.
+    /// Null is read as empty.
     pub(super) fn buffer(&mut self) -> Result<&'a [u8], ZkError> {
         let len = usize::try_from(self.int()?).unwrap_or(0);
         self.take(len)
@@ -90,7 +90,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(bytes).map(str::to_owned).map_err(|_not_utf8| ZkError::Malformed)
     }
 
-    /// Texts behind their number, which is believed only as far as there are bytes.
+    /// A vector of strings. The count is trusted only as far as there are bytes.
     pub(super) fn texts(&mut self) -> Result<Vec<String>, ZkError> {
         let count = self.int()?.max(0);
         (0..count).map(|_| self.text()).collect()

@@ -1,18 +1,18 @@
-//! A client of ZooKeeper, on a shard's reactor.
+//! A ZooKeeper client that runs on a shard's reactor.
 //!
 //! ```text
-//! ZooKeeper (ZooKeeper's words: create, get, set, children, multi) -> session (one connection at a time) -> wire (jute)
-//!                                                        events <- session
+//! ZooKeeper (znode operations: create, get, set, children, multi) -> session (one connection at a time) -> wire (jute)
+//!                                                         events <- session
 //! ```
-//! A session outlives its connections: when one breaks, the next server of the list is asked with the session's id and
-//! password, and the watches are set again. Whoever has both may also take a session over that a killed process left behind,
-//! and close it, so that its ephemeral nodes are gone at once.
+//! A session outlives its connections: when one breaks, the client connects to the next server with the session's id and password,
+//! and sets the watches again. With both it can also resume a session that a killed process has left behind, and close it, so that
+//! its ephemeral nodes disappear at once.
 //!
-//! Invariants: requests leave in the order of the calls, and answers come in that order. A call whose connection broke after
-//! it was sent ends with [`ZkError::ConnectionLoss`]: the write may have happened. An expired session fails every call that
-//! waits, and a new one is made. Nothing but the login itself is sent on a connection that has to log in and has not.
+//! Invariants: requests are sent in the order of the calls, and responses arrive in that order. A call whose connection broke after
+//! it was sent fails with [`ZkError::ConnectionLoss`]: the write may have happened. An expired session fails every pending call,
+//! and a new session is created. Where SASL is configured, nothing else is sent on a connection before it has authenticated.
 //!
-//! Deliberately absent: logins with Kerberos, persistent watches, read-only servers.
+//! Deliberately absent: Kerberos authentication, persistent watches, read-only servers.
 
 mod connect_string;
 mod connection;

@@ -1,4 +1,4 @@
-//! Answers as ZooKeeper writes them (`zookeeper.jute`).
+//! Decodes ZooKeeper's responses (`zookeeper.jute`).
 
 use super::error::{MultiFailure, ZkError};
 use super::jute::Reader;
@@ -15,18 +15,18 @@ pub struct Stat {
     pub created_ms: i64,
     /// Counts changes of its data.
     pub version: i32,
-    /// The session that it goes with; 0 if with none.
+    /// The session that owns an ephemeral node; 0 for a persistent one.
     pub owner: i64,
 }
 
 /// A node that was created.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Created {
-    /// With the number that the server added, if it was to.
+    /// With the sequence number, if the node is sequential.
     pub path: String,
 }
 
-/// The answer to one part of a multi.
+/// The result of one operation of a multi.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpReply {
     Created(Created),
@@ -70,12 +70,12 @@ pub(super) fn multi(bytes: &[u8], chroot: &str) -> Result<Vec<OpReply>, MultiFai
             kind::CREATE => replies.push(OpReply::Created(created(from, chroot)?)),
             kind::SET => replies.push(OpReply::Set(stat(from)?)),
             kind::DELETE | kind::CHECK => replies.push(OpReply::Done),
-            // 0: would have gone well.
+            // 0: this operation would have succeeded.
             kind::ERROR => match from.int()? {
                 0 => {}
                 code => {
                     let error = ZkError::from_code(code);
-                    // Those behind the one that failed say only that another did.
+                    // The operations after the failed one report only `Inconsistent`.
                     if failure.is_none()
                         || matches!(failure, Some(MultiFailure { error: ZkError::Inconsistent, .. }))
                     {

@@ -1,8 +1,8 @@
-//! Requests as ZooKeeper reads them (`zookeeper.jute`, `ZooDefs.OpCode`).
+//! Encodes ZooKeeper's requests (`zookeeper.jute`, `ZooDefs.OpCode`).
 
 use super::jute::Writer;
 
-/// Kinds of requests.
+/// Opcodes.
 pub(super) mod kind {
     pub const CREATE: i32 = 1;
     pub const DELETE: i32 = 2;
@@ -21,7 +21,7 @@ pub(super) mod kind {
     pub const ERROR: i32 = -1;
 }
 
-/// Numbers of requests and answers that belong to no call.
+/// Reserved xids, which belong to no call.
 pub(super) mod xid {
     /// Calls are counted from 1.
     pub const LOGIN: i32 = 0;
@@ -39,19 +39,19 @@ pub enum CreateMode {
     PersistentSequential = 2,
 }
 
-/// Who may do what with a node.
+/// The ACL of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Access {
     /// Everybody may do everything.
     Everybody,
-    /// Everybody may read, and whoever has created it may do everything: all connections with the same login or certificate.
+    /// Everybody may read. The creator, meaning every connection with the same login or certificate, may do everything.
     CreatorAndReaders,
-    /// Nobody else may even read.
+    /// Only the creator has access.
     Creator,
 }
 
 impl Access {
-    /// Rights, scheme and name of each entry (`ZooDefs.Ids`).
+    /// Permissions, scheme and id of each ACL entry (`ZooDefs.Ids`).
     pub(super) fn entries(self) -> &'static [(i32, &'static str, &'static str)] {
         const CREATOR: (i32, &str, &str) = (31, "auth", "");
         match self {
@@ -62,7 +62,7 @@ impl Access {
     }
 }
 
-/// A write, alone or as a part of a multi. Paths are without the chroot.
+/// A write, by itself or as part of a multi. Paths are relative to the chroot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     Create {

@@ -24,17 +24,17 @@ impl Requirement {
     pub async fn verify(&self, socket: &Transport, frames: &mut Frames, chroot: &str) -> Result<(), End> {
         let frame = request(1, kind::GET, &request::read(&self.path, false, chroot))?;
         socket.send_counting(vec![frame], |_| ()).await?;
-        let answer = frames.next().await?;
-        let from = &mut Reader::new(&answer);
+        let response = frames.next().await?;
+        let from = &mut Reader::new(&response);
         let (_number, _zxid, code) = (from.int()?, from.long()?, from.int()?);
         let data = match code {
             0 => Some(from.buffer()?),
             code if ZkError::from_code(code) == ZkError::NoNode => None,
             code => return Err(ZkError::from_code(code).into()),
         };
-        let Err(why) = (self.check)(data) else { return Ok(()) };
+        let Err(reason) = (self.check)(data) else { return Ok(()) };
         // If this fails the session expires: it has no nodes.
         let _closed = socket.send_counting(vec![request(2, kind::CLOSE, &[])?], |_| ()).await;
-        Err(End::Foreign(why))
+        Err(End::Foreign(reason))
     }
 }

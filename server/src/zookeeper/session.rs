@@ -1,4 +1,4 @@
-//! The session, as its users see it: calls, events, and an orderly end.
+//! The public side of a session: calls, events, and closing.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -23,25 +23,25 @@ use super::requirement::Requirement;
 use super::watches::{Watched, Watches};
 use crate::bounds::ZOOKEEPER_REPEAT_PAUSE;
 
-/// What a session is made with.
+/// The settings of a session.
 #[derive(Clone, Debug)]
 pub struct Options {
     pub servers: ConnectString,
-    /// How long the servers keep the session without a word from here; they bound it to 2 to 20 of their ticks.
+    /// The requested session timeout. The servers limit it to between 2 and 20 ticks.
     pub session_timeout: Duration,
-    /// None speaks plainly.
+    /// None: plaintext.
     pub tls: Option<Arc<ClientConfig>>,
-    /// None says nothing of who this is.
+    /// None: no SASL authentication.
     pub login: Option<Login>,
-    /// What nodes are created with, by their paths.
+    /// The ACL for a new node, by its path.
     pub access: fn(&str) -> Access,
     /// `zookeeper.max.in.flight.requests`
     pub in_flight_max: usize,
-    /// A session that is there already, to be taken over.
+    /// An existing session to resume.
     pub resume: Option<Credentials>,
 }
 
-/// What a session is known by. Who has them may act as the session.
+/// A session's id and password, which are enough to resume it.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Credentials {
     pub id: i64,
@@ -54,7 +54,7 @@ impl std::fmt::Debug for Credentials {
     }
 }
 
-/// What a watch tells of, once.
+/// The kind of change that triggers a watch. A watch fires once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Change {
     Created,
@@ -63,19 +63,19 @@ pub enum Change {
     Children,
 }
 
-/// What happens without a call.
+/// A change of the session's state, or a watch that has fired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// `is_new`: a session begins; nothing of an earlier one is left, neither nodes nor watches.
+    /// `is_new`: a new session has begun, without the ephemeral nodes and watches of an earlier one.
     Connected {
         credentials: Credentials,
         is_new: bool,
     },
-    /// The session may go on elsewhere.
+    /// The session may continue on another connection.
     Disconnected,
-    /// No server lets this client in, and one refuses its login; this says why. They are asked again.
+    /// No server has accepted the connection, and one has rejected the SASL login for this reason. The client keeps trying.
     Refused(String),
-    /// The session has ended, with its ephemeral nodes. A new one is being made.
+    /// The session has expired, with its ephemeral nodes. A new one is being created.
     Expired,
     Changed {
         path: String,
@@ -83,55 +83,55 @@ pub enum Event {
     },
 }
 
-/// A request and who waits for its answer.
+/// A request, and the channel for its response.
 pub(super) struct Call {
     pub(super) kind: i32,
     pub(super) body: Vec<u8>,
-    /// The watch that its answer sets.
+    /// The watch that its response sets.
     pub(super) watch: Option<(Watched, String)>,
-    pub(super) answer: OneshotSender<Result<Bytes, ZkError>>,
+    pub(super) response: OneshotSender<Result<Bytes, ZkError>>,
 }
 
-/// What calls and connection share.
+/// The state that callers and the connection task share.
 pub(super) struct Shared {
     pub(super) io: Io,
     pub(super) options: Options,
     /// Not sent yet.
     pub(super) waiting: RefCell<VecDeque<Call>>,
-    /// Sent under these numbers, answered in this order.
+    /// Sent with these xids. Responses arrive in this order.
     pub(super) in_flight: RefCell<VecDeque<(i32, Call)>>,
     /// There is something to send, or room for it.
     pub(super) work: Notify,
     pub(super) watches: RefCell<Watches>,
     pub(super) credentials: RefCell<Credentials>,
-    /// The newest state that this client has seen: no server behind it will do.
+    /// The latest transaction that this client has seen. A server that is behind it refuses the client.
     pub(super) last_zxid: Cell<i64>,
-    /// The session timeout as the last server has bounded it.
-    pub(super) agreed_timeout: Cell<Duration>,
+    /// The session timeout that the last server has granted.
+    pub(super) negotiated_timeout: Cell<Duration>,
     pub(super) requirement: RefCell<Option<Rc<Requirement>>>,
     pub(super) closed: Cell<bool>,
     events: RefCell<VecDeque<Event>>,
-    news: Notify,
+    event_added: Notify,
 }
 
 impl Shared {
-    pub(super) fn tell(&self, event: Event) {
+    pub(super) fn emit(&self, event: Event) {
         self.events.borrow_mut().push_back(event);
-        self.news.notify_all();
+        self.event_added.notify_all();
     }
 
-    /// Ends every call that was sent, and with `all` those that wait too.
+    /// Fails every call that was sent, and with `all` also the queued ones.
     pub(super) fn fail(&self, error: ZkError, all: bool) {
         let sent = std::mem::take(&mut *self.in_flight.borrow_mut());
-        sent.into_iter().for_each(|(_, call)| call.answer.send(Err(error)));
+        sent.into_iter().for_each(|(_, call)| call.response.send(Err(error)));
         if all {
             let waiting = std::mem::take(&mut *self.waiting.borrow_mut());
-            waiting.into_iter().for_each(|call| call.answer.send(Err(error)));
+            waiting.into_iter().for_each(|call| call.response.send(Err(error)));
         }
     }
 }
 
-/// A session with ZooKeeper. Dropping it leaves the session to run out; [`close`](Self::close) ends it.
+/// A ZooKeeper session. Dropping it leaves the session to expire; [`close`](Self::close) ends it at once.
 pub struct ZooKeeper {
     shared: Rc<Shared>,
     _connection: Task<()>,
@@ -143,7 +143,7 @@ impl ZooKeeper {
         let shared = Rc::new(Shared {
             io: io.clone(),
             credentials: RefCell::new(options.resume.clone().unwrap_or_default()),
-            agreed_timeout: Cell::new(options.session_timeout),
+            negotiated_timeout: Cell::new(options.session_timeout),
             options,
             waiting: RefCell::default(),
             in_flight: RefCell::default(),
@@ -153,7 +153,7 @@ impl ZooKeeper {
             requirement: RefCell::default(),
             closed: Cell::new(false),
             events: RefCell::default(),
-            news: Notify::new(),
+            event_added: Notify::new(),
         });
         let connection = io.spawn("zookeeper", connection::run(Rc::clone(&shared)));
         ZooKeeper { shared, _connection: connection }
@@ -169,22 +169,22 @@ impl ZooKeeper {
     /// The next event; for one task.
     pub async fn next_event(&self) -> Event {
         loop {
-            let news = self.shared.news.notified();
+            let event_added = self.shared.event_added.notified();
             let event = self.shared.events.borrow_mut().pop_front();
             match event {
                 Some(event) => return event,
-                None => news.await,
+                None => event_added.await,
             }
         }
     }
 
-    fn call(&self, kind: i32, body: Vec<u8>, watch: Option<(Watched, &str)>) -> Answer {
+    fn call(&self, kind: i32, body: Vec<u8>, watch: Option<(Watched, &str)>) -> Response {
         let (sender, receiver) = oneshot();
         if self.shared.closed.get() {
             sender.send(Err(ZkError::Closed));
         } else {
             let watch = watch.map(|(watched, path)| (watched, path.to_owned()));
-            self.shared.waiting.borrow_mut().push_back(Call { kind, body, watch, answer: sender });
+            self.shared.waiting.borrow_mut().push_back(Call { kind, body, watch, response: sender });
             self.shared.work.notify_all();
         }
         receiver
@@ -201,9 +201,9 @@ impl ZooKeeper {
     /// Creates a node. Its parent must be there.
     pub fn create(&self, op: Op) -> impl Future<Output = Result<Created, ZkError>> + use<> {
         debug_assert!(matches!(op, Op::Create { .. }));
-        let answer = self.call(op.kind(), self.body(&op), None);
+        let response = self.call(op.kind(), self.body(&op), None);
         let chroot = self.chroot().to_owned();
-        async move { reply::created(&mut Reader::new(&received(answer).await?), &chroot) }
+        async move { reply::created(&mut Reader::new(&received(response).await?), &chroot) }
     }
 
     /// Changes the data of a node that has this version; -1 is any.
@@ -214,27 +214,27 @@ impl ZooKeeper {
         version: i32,
     ) -> impl Future<Output = Result<Stat, ZkError>> + use<> {
         let op = Op::set(path, data, version);
-        let answer = self.call(op.kind(), self.body(&op), None);
-        async move { reply::stat(&mut Reader::new(&received(answer).await?)) }
+        let response = self.call(op.kind(), self.body(&op), None);
+        async move { reply::stat(&mut Reader::new(&received(response).await?)) }
     }
 
     /// Deletes a node without children that has this version; -1 is any.
     pub fn delete(&self, path: &str, version: i32) -> impl Future<Output = Result<(), ZkError>> + use<> {
         let op = Op::Delete { path: path.to_owned(), version };
-        let answer = self.call(op.kind(), self.body(&op), None);
-        async move { received(answer).await.map(drop) }
+        let response = self.call(op.kind(), self.body(&op), None);
+        async move { received(response).await.map(drop) }
     }
 
-    /// Whether there is a node. With `watch` the next change is an event: its creation, its data or its end.
+    /// The node's stat, if it exists. With `watch`, its next creation, data change or deletion is an event.
     pub fn exists(
         &self,
         path: &str,
         watch: bool,
     ) -> impl Future<Output = Result<Option<Stat>, ZkError>> + use<> {
         let body = request::read(path, watch, self.chroot());
-        let answer = self.call(kind::EXISTS, body, watch.then_some((Watched::Existence, path)));
+        let response = self.call(kind::EXISTS, body, watch.then_some((Watched::Existence, path)));
         async move {
-            match received(answer).await {
+            match received(response).await {
                 Ok(bytes) => reply::stat(&mut Reader::new(&bytes)).map(Some),
                 Err(ZkError::NoNode) => Ok(None),
                 Err(error) => Err(error),
@@ -242,16 +242,16 @@ impl ZooKeeper {
         }
     }
 
-    /// Data of a node; None if there is none, and then nothing is watched.
+    /// A node's data. None if it does not exist; no watch is set then.
     pub fn get(
         &self,
         path: &str,
         watch: bool,
     ) -> impl Future<Output = Result<Option<(Vec<u8>, Stat)>, ZkError>> + use<> {
         let body = request::read(path, watch, self.chroot());
-        let answer = self.call(kind::GET, body, watch.then_some((Watched::Data, path)));
+        let response = self.call(kind::GET, body, watch.then_some((Watched::Data, path)));
         async move {
-            match received(answer).await {
+            match received(response).await {
                 Ok(bytes) => {
                     let from = &mut Reader::new(&bytes);
                     Ok(Some((from.buffer()?.to_vec(), reply::stat(from)?)))
@@ -269,31 +269,31 @@ impl ZooKeeper {
         watch: bool,
     ) -> impl Future<Output = Result<Vec<String>, ZkError>> + use<> {
         let body = request::read(path, watch, self.chroot());
-        let answer = self.call(kind::CHILDREN, body, watch.then_some((Watched::Children, path)));
-        async move { Reader::new(&received(answer).await?).texts() }
+        let response = self.call(kind::CHILDREN, body, watch.then_some((Watched::Children, path)));
+        async move { Reader::new(&received(response).await?).texts() }
     }
 
-    /// All of it or nothing.
+    /// Applies all operations atomically.
     pub fn multi(&self, ops: &[Op]) -> impl Future<Output = Result<Vec<OpReply>, MultiFailure>> + use<> {
-        let answer =
+        let response =
             self.call(kind::MULTI, request::multi(ops, self.chroot(), self.shared.options.access), None);
         let chroot = self.chroot().to_owned();
-        async move { reply::multi(&received(answer).await?, &chroot) }
+        async move { reply::multi(&received(response).await?, &chroot) }
     }
 
     /// Ready when the server has caught up with what was written elsewhere before the call.
     pub fn sync(&self) -> impl Future<Output = Result<(), ZkError>> + use<> {
-        let answer = self.call(kind::SYNC, request::sync("/", self.chroot()), None);
-        async move { received(answer).await.map(drop) }
+        let response = self.call(kind::SYNC, request::sync("/", self.chroot()), None);
+        async move { received(response).await.map(drop) }
     }
 
     /// Ends the session: its ephemeral nodes are gone when this is ready. Calls after it fail.
     pub fn close(&self) -> impl Future<Output = Result<(), ZkError>> + use<> {
-        let answer = self.call(kind::CLOSE, Vec::new(), None);
-        async move { received(answer).await.map(drop) }
+        let response = self.call(kind::CLOSE, Vec::new(), None);
+        async move { received(response).await.map(drop) }
     }
 
-    /// Makes `call` until ZooKeeper has answered it: for reads, and for writes that may be done twice.
+    /// Retries `call` after a connection loss or session expiry. For reads and idempotent writes.
     pub async fn patiently<T, F>(&self, mut call: impl FnMut(&ZooKeeper) -> F) -> Result<T, ZkError>
     where
         F: Future<Output = Result<T, ZkError>>,
@@ -303,25 +303,25 @@ impl ZooKeeper {
                 Err(ZkError::ConnectionLoss | ZkError::SessionExpired) => {
                     self.shared.io.sleep(ZOOKEEPER_REPEAT_PAUSE).await;
                 }
-                answer => return answer,
+                response => return response,
             }
         }
     }
 
-    /// Creates nodes without data, and those above them, where they are missing; all side by side.
+    /// Creates the missing ones of these nodes and their ancestors, without data. The requests are pipelined.
     ///
     /// # Errors
-    /// Those of [`ZkError`] that do not go away by waiting.
+    /// Any [`ZkError`] that is not transient.
     pub async fn ensure(&self, paths: &[&str]) -> Result<(), ZkError> {
         let with_parents = |path: &&str| {
             let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
             ends.map(|end| path[..end].to_owned()).collect::<Vec<_>>()
         };
         let paths: Vec<String> = paths.iter().flat_map(with_parents).collect();
-        let under_way: Vec<_> = paths.iter().map(|path| self.create(Op::create(path, ""))).collect();
-        for (path, created) in paths.iter().zip(under_way) {
+        let in_flight: Vec<_> = paths.iter().map(|path| self.create(Op::create(path, ""))).collect();
+        for (path, created) in paths.iter().zip(in_flight) {
             let created = match created.await {
-                // Also one whose parent met with that.
+                // `NoNode`: the creation of the parent has failed that way.
                 Err(ZkError::ConnectionLoss | ZkError::SessionExpired | ZkError::NoNode) => {
                     self.patiently(|zk| zk.create(Op::create(path, ""))).await
                 }
@@ -335,7 +335,7 @@ impl ZooKeeper {
         Ok(())
     }
 
-    /// Makes sure of the node that everything lies below. Where it is there, nothing above it is touched, which may be others'.
+    /// Creates the chroot if it is missing. If it exists, its ancestors are not touched: they may belong to others.
     ///
     /// # Errors
     /// As [`ensure`](Self::ensure).
@@ -348,8 +348,8 @@ impl ZooKeeper {
         for end in ends.filter(|end| *end > 0) {
             let op = Op::create(&chroot[..end], "");
             let create = |zk: &ZooKeeper| {
-                let answer = zk.call(op.kind(), request::single(&op, "", zk.shared.options.access), None);
-                async move { received(answer).await.map(drop) }
+                let response = zk.call(op.kind(), request::single(&op, "", zk.shared.options.access), None);
+                async move { received(response).await.map(drop) }
             };
             match self.patiently(create).await {
                 Ok(()) | Err(ZkError::NodeExists) => {}
@@ -359,19 +359,19 @@ impl ZooKeeper {
         Ok(())
     }
 
-    /// How long the servers keep the session without a word from here.
+    /// The negotiated session timeout.
     pub fn session_timeout(&self) -> Duration {
-        self.shared.agreed_timeout.get()
+        self.shared.negotiated_timeout.get()
     }
 
-    /// The session as it is now; an id of 0 if there is none.
+    /// The current session. Its id is 0 if there is none.
     pub fn credentials(&self) -> Credentials {
         self.shared.credentials.borrow().clone()
     }
 }
 
-type Answer = OneshotReceiver<Result<Bytes, ZkError>>;
+type Response = OneshotReceiver<Result<Bytes, ZkError>>;
 
-async fn received(answer: Answer) -> Result<Bytes, ZkError> {
-    answer.await.unwrap_or(Err(ZkError::Closed))
+async fn received(response: Response) -> Result<Bytes, ZkError> {
+    response.await.unwrap_or(Err(ZkError::Closed))
 }

@@ -1,7 +1,7 @@
-//! A ZooKeeper server on a simulated network, so that what runs against it is the client itself.
+//! A ZooKeeper server on a simulated network, so that tests run the real client.
 //!
-//! It speaks the protocol, keeps sessions with their timeouts, and tells watches. On request it loses connections, before or
-//! after it has done what was asked, and has clients log in on each connection before all else.
+//! It implements the protocol, session timeouts and watches. On request it drops connections, before or after it applies a request,
+//! and requires SASL authentication on each connection.
 
 #![expect(clippy::unwrap_used, reason = "a test fixture: a mistake in it ends the test")]
 
@@ -34,7 +34,7 @@ struct Session {
     connection: u64,
     /// What is to be sent to it.
     outbox: Vec<Bytes>,
-    /// It goes when its last answer has gone.
+    /// The session is closed once its last response has been sent.
     closed: bool,
     data: BTreeSet<String>,
     children: BTreeSet<String>,
@@ -48,15 +48,15 @@ pub struct SimulatedZooKeeper {
     pub tree: RefCell<Tree>,
     sessions: RefCell<BTreeMap<i64, Session>>,
     next: Cell<i64>,
-    /// How likely a request costs its connection.
+    /// The probability that a request drops its connection.
     pub loss: Cell<f64>,
-    /// Whether anybody is let in.
+    /// Whether the server accepts connections.
     pub open: Cell<bool>,
-    /// How long a session request that arrives now waits for its answer.
+    /// The delay of the response to a handshake that arrives now.
     pub handshake_delay: Cell<Duration>,
-    /// Who may say anything but who he is; None for everybody.
+    /// The required login. None: no authentication is required.
     pub login: RefCell<Option<Login>>,
-    /// What nodes were to be created with.
+    /// The ACLs with which nodes were created.
     pub access: RefCell<BTreeMap<String, Access>>,
     news: Notify,
 }
@@ -108,13 +108,13 @@ impl SimulatedZooKeeper {
         self.sessions.borrow().keys().copied().collect()
     }
 
-    /// A write of somebody else.
+    /// Applies a write of another client.
     pub fn change(&self, ops: &[Op]) {
         self.tree.borrow_mut().multi(i64::MAX, ops).unwrap();
         self.publish();
     }
 
-    /// Ends a session as if it had been silent.
+    /// Expires a session.
     pub fn end_session(&self, session: i64) {
         self.sessions.borrow_mut().remove(&session);
         self.tree.borrow_mut().end_session(session);
@@ -135,7 +135,7 @@ impl SimulatedZooKeeper {
         self.news.notify_all();
     }
 
-    /// Tells the watches what has changed.
+    /// Fires the watches of the nodes that have changed.
     fn publish(&self) {
         let changes = std::mem::take(&mut self.tree.borrow_mut().changes);
         let zxid = self.tree.borrow().zxid;
@@ -334,7 +334,7 @@ impl SimulatedZooKeeper {
         self.sessions.borrow().get(&id).is_some_and(|session| session.is_known)
     }
 
-    /// A challenge for an empty message, and a proof for the right answer to it.
+    /// Responds to an empty token with a challenge, and to the correct digest with a proof.
     fn log_in(&self, id: i64, message: &[u8]) -> Result<Vec<u8>, ZkError> {
         let nonce = format!("of session {id}");
         let Some(login) = self.login.borrow().clone() else { return Ok(Vec::new()) };
@@ -439,7 +439,7 @@ impl SimulatedZooKeeper {
                 session.data.insert(path);
             }
         }
-        // The tree does not keep when children changed: told once too often is allowed.
+        // The tree does not record when children changed. A spurious event is allowed.
         for path in children {
             session.outbox.push(event(tree.zxid, &path, Change::Children));
         }

@@ -276,7 +276,8 @@ fn a_refused_login_is_told_and_tried_again() {
     let (server, zk, nobody) = (Rc::clone(&rig.server), rig.client_with(login("hidden")), rig.client());
     rig.run(async move {
         // Where nobody can log in, it helps nobody that he wants to.
-        let refusals = [(None, "ZooKeeper knows no users"), (login("right"), "does not take this user")];
+        let refusals =
+            [(None, "ZooKeeper has no SASL users"), (login("right"), "rejected the user name or password")];
         for (known, reason) in refusals {
             server.login.replace(known);
             let told = |event: &Event| matches!(event, Event::Refused(why) if why.contains(reason));

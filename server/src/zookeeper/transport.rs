@@ -1,4 +1,4 @@
-//! One connection: frames behind their length, and the handshake that binds it to a session.
+//! One connection: length-prefixed frames, and the handshake that binds it to a session.
 
 use std::io;
 use std::rc::Rc;
@@ -13,7 +13,7 @@ use crate::security::Transport;
 
 const RECEIVE_BYTES: usize = 4 << 10;
 
-/// `body` behind its length and the header of a request.
+/// Frames `body` with its length and a request header.
 pub(super) fn request(xid: i32, kind: i32, body: &[u8]) -> Result<Bytes, ZkError> {
     let len = body.len() + 8;
     if len > ZOOKEEPER_REQUEST_BYTES_MAX {
@@ -26,7 +26,7 @@ pub(super) fn request(xid: i32, kind: i32, body: &[u8]) -> Result<Bytes, ZkError
     Ok(bytes.into())
 }
 
-/// Takes frames from a connection. Memory follows what has arrived.
+/// Reads frames from a connection. The buffer grows with the bytes that arrive, not with the announced length.
 pub(super) struct Frames {
     socket: Rc<Transport>,
     buffer: BytesMut,
@@ -40,14 +40,14 @@ impl Frames {
     /// The next frame, without its length.
     ///
     /// # Errors
-    /// When the connection ends, also between two frames, or says something else.
+    /// When the connection ends, even between two frames, or a length is invalid.
     pub(super) async fn next(&mut self) -> io::Result<Bytes> {
         loop {
             if let Some(length) = self.buffer.first_chunk::<4>().map(|length| i32::from_be_bytes(*length)) {
                 let length =
                     usize::try_from(length).ok().filter(|length| *length <= ZOOKEEPER_REPLY_BYTES_MAX);
                 let Some(length) = length else {
-                    return Err(io::Error::other("it does not speak ZooKeeper's protocol"));
+                    return Err(io::Error::other("the server does not use the ZooKeeper protocol"));
                 };
                 if self.buffer.len() >= 4 + length {
                     self.buffer.advance(4);
@@ -65,29 +65,29 @@ impl Frames {
         let (received, buffer) = self.socket.recv(buffer, room).await;
         self.buffer = buffer;
         match received? {
-            0 => Err(io::Error::other("it closed the connection")),
+            0 => Err(io::Error::other("the server closed the connection")),
             _ => Ok(()),
         }
     }
 }
 
-/// The server's answer to a handshake.
-pub(super) struct Welcome {
-    /// What was agreed on; 0 or less: the session has expired.
+/// The server's response to the handshake.
+pub(super) struct ConnectResponse {
+    /// The negotiated timeout. 0 or less: the session has expired.
     pub(super) timeout_ms: i32,
     pub(super) credentials: Credentials,
 }
 
 /// Binds the connection to a session, or to a new one if the id is 0.
-pub(super) async fn shake_hands(
+pub(super) async fn handshake(
     socket: &Transport,
     frames: &mut Frames,
     credentials: &Credentials,
     timeout_ms: i32,
     last_zxid: i64,
-) -> io::Result<Welcome> {
-    let mut hello = Writer::default();
-    hello
+) -> io::Result<ConnectResponse> {
+    let mut connect_request = Writer::default();
+    connect_request
         .int(0)
         .long(last_zxid)
         .int(timeout_ms)
@@ -95,15 +95,15 @@ pub(super) async fn shake_hands(
         .buffer(&credentials.password)
         .bool(false);
     let mut frame = Writer::default();
-    frame.buffer(&hello.into_bytes());
+    frame.buffer(&connect_request.into_bytes());
     socket.send_counting(vec![frame.into_bytes().into()], |_| ()).await?;
-    let answer = frames.next().await?;
-    welcome(&answer).map_err(io::Error::other)
+    let response = frames.next().await?;
+    decode_connect_response(&response).map_err(io::Error::other)
 }
 
-fn welcome(answer: &[u8]) -> Result<Welcome, ZkError> {
-    let from = &mut Reader::new(answer);
+fn decode_connect_response(response: &[u8]) -> Result<ConnectResponse, ZkError> {
+    let from = &mut Reader::new(response);
     let (_protocol, timeout_ms) = (from.int()?, from.int()?);
     let credentials = Credentials { id: from.long()?, password: from.buffer()?.to_vec() };
-    Ok(Welcome { timeout_ms, credentials })
+    Ok(ConnectResponse { timeout_ms, credentials })
 }

@@ -1,5 +1,5 @@
-//! What ZooKeeper does with its tree, for simulations: nodes with versions, owners and numbers, and multis that are done whole
-//! or not at all. Pure; who watches what is [`super::simulated`]'s business.
+//! ZooKeeper's data tree, for simulations: nodes with versions, owners and sequence numbers, and atomic multis. It is pure; watches
+//! are in [`super::simulated`].
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub struct Tree {
     pub zxid: i64,
     /// By the servers' clock.
     pub now_ms: i64,
-    /// What has changed since somebody looked.
+    /// The changes that have not been taken yet.
     pub changes: Vec<(String, Change)>,
 }
 

@@ -1,4 +1,4 @@
-//! The watches that the server holds for us. They end with their connection, so the next one is told of them.
+//! The client's active watches. A server drops them with the connection, so they are set again on the next one.
 
 use std::collections::BTreeSet;
 
@@ -6,15 +6,15 @@ use super::jute::Writer;
 use super::request::rooted;
 use super::session::Change;
 
-/// Bytes of paths in one request: the server takes no large ones.
+/// The bytes of paths in one request. The server limits the size of requests.
 const PATHS_BYTES: usize = 128 << 10;
 
-/// What a read with a watch watches, by its outcome.
+/// The kind of watch that a read requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Watched {
-    /// Data of a node that is there, and its end.
+    /// Data changes and the deletion of an existing node.
     Data,
-    /// As `Data`; the creation of a node that is not there.
+    /// As `Data`, or the creation of a node that does not exist.
     Existence,
     Children,
 }
@@ -28,9 +28,9 @@ pub(super) struct Watches {
 }
 
 impl Watches {
-    /// A read with a watch was answered.
-    pub(super) fn add(&mut self, watched: Watched, path: String, is_there: bool) {
-        match (watched, is_there) {
+    /// Registers the watch of a read that has completed.
+    pub(super) fn add(&mut self, watched: Watched, path: String, exists: bool) {
+        match (watched, exists) {
             (Watched::Data | Watched::Existence, true) => self.data.insert(path),
             (Watched::Children, true) => self.children.insert(path),
             (Watched::Existence, false) => self.missing.insert(path),
@@ -38,7 +38,7 @@ impl Watches {
         };
     }
 
-    /// A watch tells of one change.
+    /// A watch fires only once.
     pub(super) fn fired(&mut self, path: &str, change: Change) {
         match change {
             Change::Created | Change::Data => {
@@ -54,7 +54,7 @@ impl Watches {
         }
     }
 
-    /// Bodies of the requests that set all again; the server tells at once what has changed since `zxid`.
+    /// The bodies of the SetWatches requests that restore all watches. The server reports at once what has changed since `zxid`.
     pub(super) fn requests(&self, zxid: i64, chroot: &str) -> Vec<Vec<u8>> {
         let kinds = [&self.data, &self.missing, &self.children];
         let all =

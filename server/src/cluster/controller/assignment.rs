@@ -1,10 +1,10 @@
-//! Which brokers have a partition, and which are to have it. Pure, with the rules of Kafka's `ReplicaAssignment`.
+//! A partition's replica assignment and its ongoing reassignment. Pure, with the rules of Kafka's `ReplicaAssignment`.
 
 use std::collections::BTreeMap;
 
 use super::super::node::TopicNode;
 
-/// Replicas of one partition. While it moves, these are both those that it had and those that it gets.
+/// The replicas of one partition. During a reassignment they include both the original and the target replicas.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Assignment {
     /// The preferred leader first.
@@ -14,12 +14,12 @@ pub struct Assignment {
 }
 
 impl Assignment {
-    /// One that stays as it is.
+    /// An assignment without a reassignment.
     pub fn of(replicas: Vec<i32>) -> Assignment {
         Assignment { replicas, ..Assignment::default() }
     }
 
-    /// What a topic's node says of a partition.
+    /// Reads a partition's assignment from its topic's node.
     pub fn read(topic: &TopicNode, index: i32) -> Assignment {
         let index = index.to_string();
         let of = |replicas: &BTreeMap<String, Vec<i32>>| replicas.get(&index).cloned().unwrap_or_default();
@@ -30,13 +30,13 @@ impl Assignment {
         }
     }
 
-    /// Puts it into the topic's node.
+    /// Writes the assignment into the topic's node.
     pub fn write(&self, topic: &mut TopicNode, index: i32) {
         let index = index.to_string();
         topic.partitions.insert(index.clone(), self.replicas.clone());
-        let on_the_way =
+        let in_progress =
             [(&mut topic.adding_replicas, &self.adding), (&mut topic.removing_replicas, &self.removing)];
-        for (node, replicas) in on_the_way {
+        for (node, replicas) in in_progress {
             match replicas.is_empty() {
                 true => drop(node.remove(&index)),
                 false => drop(node.insert(index.clone(), replicas.clone())),
@@ -44,21 +44,21 @@ impl Assignment {
         }
     }
 
-    pub fn is_moving(&self) -> bool {
+    pub fn is_reassigning(&self) -> bool {
         !(self.adding.is_empty() && self.removing.is_empty())
     }
 
-    /// The replicas at the end of the move.
+    /// The replicas after the reassignment.
     pub fn target(&self) -> Vec<i32> {
         without(&self.replicas, &self.removing)
     }
 
-    /// The replicas before the move.
+    /// The replicas before the reassignment.
     pub fn origin(&self) -> Vec<i32> {
         without(&self.replicas, &self.adding)
     }
 
-    /// On the way to `target`, whatever it was on its way to before.
+    /// A reassignment to `target`, which replaces an ongoing one.
     pub fn toward(&self, target: &[i32]) -> Assignment {
         let origin = self.origin();
         let (adding, removing) = (without(target, &origin), without(&origin, target));
@@ -91,7 +91,10 @@ mod tests {
         Assignment::of(vec![1, 2, 3]).write(&mut node, 1);
         assert_eq!(node, before);
         let back = moving.toward(&moving.origin());
-        assert!(!back.is_moving());
-        assert!(!Assignment::of(vec![1, 2]).toward(&[2, 1]).is_moving(), "only another preferred leader");
+        assert!(!back.is_reassigning());
+        assert!(
+            !Assignment::of(vec![1, 2]).toward(&[2, 1]).is_reassigning(),
+            "only another preferred leader"
+        );
     }
 }

@@ -1,4 +1,4 @@
-//! Stands for election whenever there is no controller, and reigns once elected.
+//! Runs for controller whenever there is none, and runs the active controller once it is elected.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -31,12 +31,12 @@ impl Candidate {
         Candidate { config, vacant: Stale::default(), may_lose: Rc::default(), reign: RefCell::default() }
     }
 
-    /// This broker's reign, while it is the controller.
+    /// The active controller, while this broker is it.
     pub fn reign(&self) -> Option<Rc<Reign>> {
         self.reign.borrow().clone()
     }
 
-    /// Serves as long as the session may be renewed. `is_member`: whether the broker is registered.
+    /// Runs until the ZooKeeper client is closed. `is_member`: whether the broker is registered.
     pub(in super::super) async fn run(
         &self,
         io: &Io,
@@ -53,7 +53,10 @@ impl Candidate {
             match Fence::elect(zk, id, io.wall_clock_ms()).await {
                 Ok(None) => {}
                 Ok(Some(fence)) => {
-                    tracing::info!("[Controller id={id}] elected, epoch {}", fence.epoch);
+                    tracing::info!(
+                        "[Controller id={id}] Broker {id} successfully elected as the controller. The controller epoch is now {}.",
+                        fence.epoch
+                    );
                     let (connector, may_lose) = (Arc::clone(connector), Rc::clone(&self.may_lose));
                     let reign = Reign::new(io, zk, id, self.config, fence, connector, may_lose);
                     self.reign.replace(Some(Rc::clone(&reign)));
@@ -65,12 +68,15 @@ impl Candidate {
                     };
                     first_of(reign.run(), watch).await;
                     self.reign.replace(None);
-                    tracing::info!("[Controller id={id}] epoch {}: {Resigned}", fence.epoch);
+                    tracing::info!(
+                        "[Controller id={id}] Resigned in controller epoch {}: {Resigned}",
+                        fence.epoch
+                    );
                     self.vacant.mark();
                 }
                 Err(ZkError::Closed) => return,
                 Err(error) => {
-                    tracing::debug!("The election is not decided: {error}");
+                    tracing::debug!("Error while electing the controller: {error}. Retrying.");
                     io.sleep(CONTROLLER_PAUSE).await;
                     self.vacant.mark();
                 }

@@ -3,7 +3,7 @@
 
 use uuid::Uuid;
 
-use super::placement::{Beginning, Place, place};
+use super::placement::{Origin, Place, place};
 use super::state::State;
 use crate::config::BrokerConfig;
 use crate::metadata::{Catalog, ReplicaLayout, TopicSummary};
@@ -34,7 +34,7 @@ impl Catalog for ClusterCatalog<'_> {
             id: topic.id,
             partitions: topic.partitions.len(),
             replication_factor: assignments.clone().next().map_or(0, |first| first.replicas.len()),
-            is_reassigning: assignments.any(|assigned| assigned.is_moving()),
+            is_reassigning: assignments.any(|assigned| assigned.is_reassigning()),
             is_deleting: topic.deletion.is_some(),
         })
     }
@@ -54,17 +54,17 @@ impl ClusterCatalog<'_> {
         let brokers: Vec<Place<'_>> =
             self.state.brokers().iter().map(|(id, broker)| (*id, broker.node.rack.as_deref())).collect();
         let random = || usize::try_from(random() % brokers.len().max(1) as u64).unwrap_or(0);
-        let beginning = match self.state.topic(topic) {
-            None => Beginning { broker: random(), shift: random(), partition: 0 },
-            // Goes on where the first partition began.
+        let origin = match self.state.topic(topic) {
+            None => Origin { broker: random(), shift: random(), partition: 0 },
+            // Continues from the first replica of the first partition.
             Some(topic) => {
                 let first =
                     topic.partitions.values().next().and_then(|first| first.assigned.replicas.first());
                 let broker = brokers.iter().position(|(id, _)| first == Some(id)).unwrap_or(0);
-                Beginning { broker, shift: broker, partition: topic.partitions.len() }
+                Origin { broker, shift: broker, partition: topic.partitions.len() }
             }
         };
-        let placed = place(&brokers, partitions, replicas, beginning);
+        let placed = place(&brokers, partitions, replicas, origin);
         placed.unwrap_or_else(|| unreachable!("validation has checked the replication factor"))
     }
 }

@@ -1,5 +1,5 @@
-//! What makes sure that only the controller that was elected last changes anything: every write of it is a multi that begins
-//! with the version of `/controller_epoch` that its own election made.
+//! Fences deposed controllers. Every write of a controller is a multi that first checks that `/controller_epoch` still has the
+//! version from its own election.
 
 use std::rc::Rc;
 
@@ -13,14 +13,14 @@ pub struct Fence {
     version: i32,
 }
 
-/// Why a write of the controller was not done.
+/// Why a write of the controller failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Unwritten {
+pub enum WriteError {
     /// Another broker is controller, or this one's session has ended.
     Fenced,
-    /// This operation of it, counted without the fence, cannot be done.
+    /// The operation at this index, not counting the fence, has failed.
     At(usize, ZkError),
-    /// Nobody knows whether it was done.
+    /// The write may or may not have been applied.
     Unknown,
 }
 
@@ -28,7 +28,7 @@ impl Fence {
     /// Tries to become the controller. None: somebody else is.
     ///
     /// # Errors
-    /// As [`ZkError`]; whether it was elected then shows the next attempt.
+    /// As [`ZkError`]. The next attempt shows whether this one has succeeded.
     pub async fn elect(zk: &ZooKeeper, id: i32, now_ms: i64) -> Result<Option<Fence>, ZkError> {
         let found = zk.get(path::CONTROLLER_EPOCH, false).await?;
         let Some((data, stat)) = found else {
@@ -40,7 +40,7 @@ impl Fence {
         let text = std::str::from_utf8(&data).ok();
         let epoch: i32 = text.and_then(|text| text.trim().parse().ok()).ok_or(ZkError::Malformed)?;
         if let Some(there) = zk.exists(path::CONTROLLER, false).await? {
-            // An election whose answer got lost.
+            // The response to this broker's own election may have been lost.
             let is_own = there.owner == zk.credentials().id;
             return Ok(is_own.then_some(Fence { epoch, version: stat.version }));
         }
@@ -59,35 +59,35 @@ impl Fence {
         }
     }
 
-    /// Whether this election still stands. A later one is an event for `/controller_epoch`.
+    /// Whether this is still the latest election. Sets a watch on `/controller_epoch`.
     ///
     /// # Errors
     /// As [`ZkError`].
-    pub async fn stands(self, zk: &ZooKeeper) -> Result<bool, ZkError> {
+    pub async fn is_current(self, zk: &ZooKeeper) -> Result<bool, ZkError> {
         let epoch = zk.patiently(|zk| zk.exists(path::CONTROLLER_EPOCH, true)).await?;
         let controller = zk.patiently(|zk| zk.exists(path::CONTROLLER, false)).await?;
         Ok(epoch.is_some_and(|stat| stat.version == self.version)
             && controller.is_some_and(|stat| stat.owner == zk.credentials().id))
     }
 
-    /// Writes behind the fence; leaves at once, so that several can be under way.
+    /// A fenced write. The request is queued at once, so several can be in flight.
     pub fn write(
         self,
         zk: &Rc<ZooKeeper>,
         ops: Vec<Op>,
-    ) -> impl Future<Output = Result<Vec<OpReply>, Unwritten>> + use<> {
+    ) -> impl Future<Output = Result<Vec<OpReply>, WriteError>> + use<> {
         let fenced: Vec<Op> =
             std::iter::once(Op::check(path::CONTROLLER_EPOCH, self.version)).chain(ops).collect();
-        let answer = zk.multi(&fenced);
+        let response = zk.multi(&fenced);
         async move {
-            match answer.await {
+            match response.await {
                 Ok(replies) => Ok(replies.into_iter().skip(1).collect()),
                 Err(failure) => Err(match (failure.at, failure.error) {
-                    (Some(0), _) | (None, ZkError::SessionExpired | ZkError::Closed) => Unwritten::Fenced,
-                    (Some(at), error) => Unwritten::At(at - 1, error),
+                    (Some(0), _) | (None, ZkError::SessionExpired | ZkError::Closed) => WriteError::Fenced,
+                    (Some(at), error) => WriteError::At(at - 1, error),
                     // It was never sent.
-                    (None, error @ ZkError::TooLarge(_)) => Unwritten::At(0, error),
-                    (None, _) => Unwritten::Unknown,
+                    (None, error @ ZkError::TooLarge(_)) => WriteError::At(0, error),
+                    (None, _) => WriteError::Unknown,
                 }),
             }
         }

@@ -1,8 +1,8 @@
-//! What one broker has yet to be told. Pure.
+//! The pending updates for one broker. Pure.
 //!
-//! It is told in Kafka's order: who is live, since it follows nobody else; its roles; what clients should know; what to stop. What
-//! was sent and not answered is to be told again. The first UpdateMetadata has all partitions, however many: a broker takes it
-//! as the complete picture.
+//! They are sent in Kafka's order: the live brokers, since a broker follows no others; its roles; the metadata for clients; the
+//! replicas to stop. A failed request is queued again. The first UpdateMetadata has all partitions, however many, because a broker
+//! takes it as the complete picture.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -12,8 +12,8 @@ use thalweg_protocol::control::{LeaderAndIsrRequest, StopReplicaRequest, UpdateM
 /// Name of the topic and index of the partition.
 pub type Name = (Rc<str>, i32);
 
-/// Partitions of one request; a broker answers when it has applied all of them.
-const NAMED_MAX: usize = 10_000;
+/// A broker responds only when it has applied all partitions of a request.
+const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
 /// A request to a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,13 +23,13 @@ pub enum Message {
     StopReplica(StopReplicaRequest),
 }
 
-/// What a message is about.
+/// The partitions that a request is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Topic {
-    /// With whether the broker cannot have the replica yet.
+pub enum Subject {
+    /// Each with whether the replica is new.
     Roles(Vec<(Name, bool)>),
     Metadata(Vec<Name>),
-    /// With whether the log goes too.
+    /// Each with whether the log is deleted.
     Stops(Vec<(Name, bool)>),
 }
 
@@ -38,13 +38,13 @@ pub enum Topic {
 pub struct Outbox {
     roles: BTreeMap<Name, bool>,
     metadata: BTreeSet<Name>,
-    /// What the broker is being told of those.
-    being_told: BTreeSet<Rc<str>>,
+    /// The topics of the UpdateMetadata that is in flight.
+    in_flight_topics: BTreeSet<Rc<str>>,
     /// The live brokers have changed: a message of its own, without any partition.
     brokers: bool,
     stops: BTreeMap<Name, bool>,
-    /// The broker has answered the first UpdateMetadata.
-    is_informed: bool,
+    /// The first UpdateMetadata has succeeded.
+    has_full_metadata: bool,
 }
 
 impl Outbox {
@@ -66,65 +66,65 @@ impl Outbox {
         self.roles.remove(name);
     }
 
-    /// What is to be said next.
-    pub fn take(&mut self) -> Option<Topic> {
-        if !self.is_informed {
+    /// Takes the subject of the next request.
+    pub fn take(&mut self) -> Option<Subject> {
+        if !self.has_full_metadata {
             self.brokers = false;
             return Some(self.take_metadata(BTreeSet::new()));
         }
         if std::mem::take(&mut self.brokers) {
-            return Some(Topic::Metadata(Vec::new()));
+            return Some(Subject::Metadata(Vec::new()));
         }
         if !self.roles.is_empty() {
-            let rest = self.roles.keys().nth(NAMED_MAX).cloned();
+            let rest = self.roles.keys().nth(PARTITIONS_PER_REQUEST_MAX).cloned();
             let rest = rest.map(|first| self.roles.split_off(&first)).unwrap_or_default();
-            return Some(Topic::Roles(std::mem::replace(&mut self.roles, rest).into_iter().collect()));
+            return Some(Subject::Roles(std::mem::replace(&mut self.roles, rest).into_iter().collect()));
         }
         if !self.metadata.is_empty() {
-            let rest = self.metadata.iter().nth(NAMED_MAX).cloned();
+            let rest = self.metadata.iter().nth(PARTITIONS_PER_REQUEST_MAX).cloned();
             let rest = rest.map(|first| self.metadata.split_off(&first)).unwrap_or_default();
             return Some(self.take_metadata(rest));
         }
         let stops = std::mem::take(&mut self.stops);
-        (!stops.is_empty()).then(|| Topic::Stops(stops.into_iter().collect()))
+        (!stops.is_empty()).then(|| Subject::Stops(stops.into_iter().collect()))
     }
 
-    fn take_metadata(&mut self, rest: BTreeSet<Name>) -> Topic {
+    fn take_metadata(&mut self, rest: BTreeSet<Name>) -> Subject {
         let now = std::mem::replace(&mut self.metadata, rest);
-        self.being_told = now.iter().map(|(topic, _)| Rc::clone(topic)).collect();
-        Topic::Metadata(now.into_iter().collect())
+        self.in_flight_topics = now.iter().map(|(topic, _)| Rc::clone(topic)).collect();
+        Subject::Metadata(now.into_iter().collect())
     }
 
-    /// The last message was answered.
+    /// Notes that the last request has succeeded.
     pub fn answered(&mut self) {
-        self.is_informed = true;
-        self.being_told.clear();
+        self.has_full_metadata = true;
+        self.in_flight_topics.clear();
     }
 
-    /// Whether the broker has been told everything that clients should know of a topic.
-    pub fn is_told(&self, topic: &Rc<str>) -> bool {
+    /// Whether the broker has the latest metadata of a topic.
+    pub fn is_propagated(&self, topic: &Rc<str>) -> bool {
         let first = (Rc::clone(topic), i32::MIN);
         let is_waiting = self.metadata.range(first..).next().is_some_and(|(next, _)| next == topic);
-        !is_waiting && !self.being_told.contains(topic)
+        !is_waiting && !self.in_flight_topics.contains(topic)
     }
 
-    /// It was not answered.
-    pub fn put_back(&mut self, topic: Topic) {
-        self.being_told.clear();
-        match topic {
-            Topic::Roles(roles) => {
+    /// Queues the subject of a failed request again.
+    pub fn requeue(&mut self, subject: Subject) {
+        self.in_flight_topics.clear();
+        match subject {
+            Subject::Roles(roles) => {
                 for (name, is_new) in roles {
-                    // What was decided since counts.
+                    // A later decision takes precedence.
                     if !self.stops.contains_key(&name) {
                         self.role(&name, is_new);
                     }
                 }
             }
-            Topic::Metadata(names) => {
+            Subject::Metadata(names) => {
                 self.brokers |= names.is_empty();
                 self.metadata.extend(names);
             }
-            Topic::Stops(stops) => {
+            Subject::Stops(stops) => {
                 for (name, delete) in stops {
                     if !self.roles.contains_key(&name) {
                         self.stop(&name, delete);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     fn informed() -> Outbox {
-        Outbox { is_informed: true, ..Outbox::default() }
+        Outbox { has_full_metadata: true, ..Outbox::default() }
     }
 
     #[test]
@@ -152,14 +152,14 @@ mod tests {
         let mut outbox = Outbox::default();
         outbox.brokers();
         outbox.role(&name(0), false);
-        let all: Vec<Name> = (0..=NAMED_MAX as i32).map(name).collect();
+        let all: Vec<Name> = (0..=PARTITIONS_PER_REQUEST_MAX as i32).map(name).collect();
         all.iter().for_each(|name| outbox.metadata(name));
         let first = outbox.take().unwrap();
-        assert!(first == Topic::Metadata(all));
-        outbox.put_back(first.clone());
+        assert!(first == Subject::Metadata(all));
+        outbox.requeue(first.clone());
         assert!(outbox.take() == Some(first));
         outbox.answered();
-        assert_eq!(outbox.take(), Some(Topic::Roles(vec![(name(0), false)])));
+        assert_eq!(outbox.take(), Some(Subject::Roles(vec![(name(0), false)])));
     }
 
     #[test]
@@ -170,19 +170,19 @@ mod tests {
         outbox.role(&name(1), true);
         outbox.role(&name(1), false);
         let roles = outbox.take().unwrap();
-        assert_eq!(roles, Topic::Roles(vec![(name(1), true)]));
-        outbox.put_back(roles.clone());
+        assert_eq!(roles, Subject::Roles(vec![(name(1), true)]));
+        outbox.requeue(roles.clone());
         assert_eq!(outbox.take(), Some(roles));
-        assert!(!outbox.is_told(&Rc::from("t")) && outbox.is_told(&Rc::from("s")));
-        assert_eq!(outbox.take(), Some(Topic::Metadata(vec![name(1)])));
-        assert!(!outbox.is_told(&Rc::from("t")), "nobody knows whether it has arrived");
+        assert!(!outbox.is_propagated(&Rc::from("t")) && outbox.is_propagated(&Rc::from("s")));
+        assert_eq!(outbox.take(), Some(Subject::Metadata(vec![name(1)])));
+        assert!(!outbox.is_propagated(&Rc::from("t")), "nobody knows whether it has arrived");
         outbox.answered();
-        assert!(outbox.is_told(&Rc::from("t")));
+        assert!(outbox.is_propagated(&Rc::from("t")));
         let stops = outbox.take().unwrap();
         // It is to come back before the stop has arrived.
         outbox.role(&name(3), false);
-        outbox.put_back(stops);
-        assert_eq!(outbox.take(), Some(Topic::Roles(vec![(name(3), false)])));
+        outbox.requeue(stops);
+        assert_eq!(outbox.take(), Some(Subject::Roles(vec![(name(3), false)])));
         assert_eq!(outbox.take(), None);
     }
 
@@ -193,18 +193,18 @@ mod tests {
         outbox.role(&name(1), false);
         outbox.brokers();
         let live = outbox.take().unwrap();
-        assert_eq!(live, Topic::Metadata(Vec::new()));
-        outbox.put_back(live.clone());
+        assert_eq!(live, Subject::Metadata(Vec::new()));
+        outbox.requeue(live.clone());
         assert_eq!(outbox.take(), Some(live));
-        assert_eq!(outbox.take(), Some(Topic::Roles(vec![(name(1), false)])));
+        assert_eq!(outbox.take(), Some(Subject::Roles(vec![(name(1), false)])));
     }
 
     #[test]
     fn a_message_has_a_bound() {
         let mut outbox = informed();
-        (0..NAMED_MAX as i32 + 1).for_each(|index| outbox.role(&name(index), false));
-        let Some(Topic::Roles(first)) = outbox.take() else { panic!("roles") };
-        let Some(Topic::Roles(rest)) = outbox.take() else { panic!("more roles") };
-        assert_eq!((first.len(), rest.len()), (NAMED_MAX, 1));
+        (0..PARTITIONS_PER_REQUEST_MAX as i32 + 1).for_each(|index| outbox.role(&name(index), false));
+        let Some(Subject::Roles(first)) = outbox.take() else { panic!("roles") };
+        let Some(Subject::Roles(rest)) = outbox.take() else { panic!("more roles") };
+        assert_eq!((first.len(), rest.len()), (PARTITIONS_PER_REQUEST_MAX, 1));
     }
 }

@@ -1,4 +1,4 @@
-//! Who leads one partition, and who is in sync with it. Pure.
+//! The leader and the ISR of one partition, and the rules of elections. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ pub struct Broker {
     /// The transaction that registered it: higher after each start.
     pub epoch: i64,
     pub node: BrokerNode,
-    /// It has said that it is going to stop: it leads and follows only what nobody else can.
+    /// The broker is in controlled shutdown: it keeps only the partitions that no other broker can take over.
     pub stopping: bool,
 }
 
@@ -24,11 +24,11 @@ pub struct Leadership {
     pub leader: i32,
     pub leader_epoch: i32,
     pub isr: Vec<i32>,
-    /// 1 after an unclean election, until the leader says otherwise.
+    /// The leader recovery state (KIP-704): 1 after an unclean election, until the leader clears it.
     pub recovery: i8,
     /// Of the controller that wrote it.
     pub controller_epoch: i32,
-    /// The node's: the partition epoch of requests.
+    /// The node's version, which requests call the partition epoch.
     pub version: i32,
     /// The leader epoch accounts for the broker registrations up to this ZooKeeper transaction.
     pub as_of: i64,
@@ -77,7 +77,7 @@ pub struct Partition {
     pub leadership: Option<Leadership>,
     /// Its `state` node cannot be parsed, so nobody knows its ISR: it is offline, and nothing is written.
     pub is_unreadable: bool,
-    /// Brokers that run, and whose disk with this replica does not.
+    /// Live brokers whose replica is offline.
     pub failed: BTreeSet<i32>,
     /// Brokers that have told this controller, since they registered, that they have the log.
     pub confirmed: BTreeSet<i32>,
@@ -89,12 +89,12 @@ impl Partition {
         self.leadership.is_some() || self.is_unreadable
     }
 
-    /// Whether a broker can lead and follow it, and is to go on doing so.
-    pub fn is_steady(&self, id: i32, brokers: &Brokers) -> bool {
+    /// Whether a broker's replica is online, and the broker is not in controlled shutdown.
+    pub fn is_available(&self, id: i32, brokers: &Brokers) -> bool {
         brokers.get(&id).is_some_and(|broker| !broker.stopping) && !self.failed.contains(&id)
     }
 
-    /// Whether a broker has it, and can serve it as long as it runs.
+    /// Whether a broker's replica is online.
     pub fn is_live(&self, id: i32, brokers: &Brokers) -> bool {
         brokers.contains_key(&id) && !self.failed.contains(&id)
     }
@@ -111,7 +111,8 @@ impl Partition {
         self.assigned.replicas.iter().any(|id| self.has_restarted(*id, brokers))
     }
 
-    /// What its leadership has to become with these brokers, if something else. `version` is that of the node to change.
+    /// The leadership that these live brokers require, if it differs from the current one. Its `version` is that of the node to
+    /// change.
     pub fn settled(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let Some(now) = &self.leadership else { return self.first(brokers, controller_epoch) };
         let (leader, isr) = self.elected(now, brokers)?;
@@ -121,7 +122,7 @@ impl Partition {
 
     fn first(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let replicas = self.assigned.replicas.iter().copied();
-        let isr: Vec<i32> = replicas.filter(|id| self.is_steady(*id, brokers)).collect();
+        let isr: Vec<i32> = replicas.filter(|id| self.is_available(*id, brokers)).collect();
         let (leader, as_of) = (*isr.first().filter(|_| !self.is_unreadable)?, latest_registration(brokers));
         Some(Leadership { leader, leader_epoch: 0, isr, recovery: 0, controller_epoch, version: 0, as_of })
     }
@@ -154,7 +155,7 @@ impl Partition {
                 .collect()
         };
         let is_intact = |id: i32| self.is_live(id, brokers) && !self.has_restarted(id, brokers);
-        let best = members(&|id| is_intact(id) && self.is_steady(id, brokers));
+        let best = members(&|id| is_intact(id) && self.is_available(id, brokers));
         if !best.is_empty() {
             best
         } else if is_intact(now.leader) {
@@ -162,40 +163,40 @@ impl Partition {
             members(&is_intact)
         } else {
             // A restarted broker may lack what it had not synced. If all have restarted, all are alike.
-            members(&|id| self.is_steady(id, brokers))
+            members(&|id| self.is_available(id, brokers))
         }
     }
 
-    /// The preferred leader, if it is to lead and does not.
+    /// A preferred leader election, if the preferred replica can lead and does not.
     pub fn preferred(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let (now, first) = (self.leadership.as_ref()?, *self.assigned.replicas.first()?);
         let may_lead =
-            now.isr.contains(&first) && self.is_steady(first, brokers) && !self.needs_fencing(brokers);
+            now.isr.contains(&first) && self.is_available(first, brokers) && !self.needs_fencing(brokers);
         (may_lead && now.leader != first && now.leader != -1)
             .then(|| Leadership { leader: first, ..now.next(brokers, controller_epoch) })
     }
 
     /// An unclean election, where no member of the ISR can lead. What only the other replicas have is lost.
-    pub fn rescued(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
+    pub fn unclean_election(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let now = self.leadership.as_ref()?;
-        let steady = |id: &&i32| self.is_steady(**id, brokers);
-        if self.is_live(now.leader, brokers) || now.isr.iter().any(|id| steady(&id)) {
+        let available = |id: &&i32| self.is_available(**id, brokers);
+        if self.is_live(now.leader, brokers) || now.isr.iter().any(|id| available(&id)) {
             return None;
         }
         // A broker that has lost its log reports a storage error only while the ISR has other members.
         let is_running = |id: &&i32| brokers.get(id).is_some_and(|broker| !broker.stopping);
         let without_log = || now.isr.iter().find(is_running).filter(|_| now.isr.len() > 1);
-        let leader = *self.assigned.replicas.iter().find(steady).or_else(without_log)?;
+        let leader = *self.assigned.replicas.iter().find(available).or_else(without_log)?;
         Some(Leadership { leader, isr: vec![leader], recovery: 1, ..now.next(brokers, controller_epoch) })
     }
 
-    /// Its leadership once `members` alone are its replicas, with a new epoch. None as long as nobody of them could lead.
+    /// The leadership in a new epoch once `members` are the only replicas. None while none of them can lead.
     pub fn among(&self, members: &[i32], brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let now = self.leadership.as_ref()?;
         let isr: Vec<i32> = now.isr.iter().copied().filter(|id| members.contains(id)).collect();
         let stays = members.contains(&now.leader) || now.leader == -1 && !isr.is_empty();
         let can_lead = |id: &&i32| {
-            isr.contains(id) && self.is_steady(**id, brokers) && !self.has_restarted(**id, brokers)
+            isr.contains(id) && self.is_available(**id, brokers) && !self.has_restarted(**id, brokers)
         };
         let leader = if stays { now.leader } else { *members.iter().find(can_lead)? };
         let next = now.next(brokers, controller_epoch);
@@ -300,11 +301,14 @@ mod tests {
     #[test]
     fn one_that_was_not_in_sync_leads_only_where_nobody_else_can() {
         let led = partition(&[1, 2, 3], 1, &[1]);
-        assert_eq!(led.rescued(&brokers(&[(1, 1), (2, 2)]), 2), None);
-        assert_eq!(led.rescued(&brokers(&[]), 2), None);
-        let rescued = led.rescued(&brokers(&[(2, 12), (3, 3)]), 2).unwrap();
-        assert_eq!((rescued.leader, rescued.leader_epoch, rescued.recovery), (2, 6, 1));
-        assert_eq!((&rescued.isr[..], rescued.as_of), (&[2][..], 12));
+        assert_eq!(led.unclean_election(&brokers(&[(1, 1), (2, 2)]), 2), None);
+        assert_eq!(led.unclean_election(&brokers(&[]), 2), None);
+        let unclean_election = led.unclean_election(&brokers(&[(2, 12), (3, 3)]), 2).unwrap();
+        assert_eq!(
+            (unclean_election.leader, unclean_election.leader_epoch, unclean_election.recovery),
+            (2, 6, 1)
+        );
+        assert_eq!((&unclean_election.isr[..], unclean_election.as_of), (&[2][..], 12));
     }
 
     #[test]

@@ -6,9 +6,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// A live broker and its rack.
 pub type Place<'a> = (i32, Option<&'a str>);
 
-/// Where to begin. Random for a topic that is new.
+/// Where the round-robin begins. It is random for a new topic.
 #[derive(Clone, Copy, Debug)]
-pub struct Beginning {
+pub struct Origin {
     pub broker: usize,
     pub shift: usize,
     /// The first new partition's index.
@@ -20,7 +20,7 @@ pub fn place(
     brokers: &[Place<'_>],
     partitions: usize,
     replicas: usize,
-    beginning: Beginning,
+    origin: Origin,
 ) -> Option<Vec<Vec<i32>>> {
     if replicas == 0 || replicas > brokers.len() {
         return None;
@@ -31,12 +31,12 @@ pub fn place(
     let order = if by_rack { alternated(&racks) } else { brokers.iter().map(|(id, _)| *id).collect() };
     let racks_count = racks.values().collect::<BTreeSet<_>>().len();
     let count = order.len();
-    let mut shift = beginning.shift;
-    let placed = (beginning.partition..beginning.partition + partitions).map(|partition| {
+    let mut shift = origin.shift;
+    let placed = (origin.partition..origin.partition + partitions).map(|partition| {
         if partition > 0 && partition.is_multiple_of(count) {
             shift += 1;
         }
-        let first = (partition + beginning.broker) % count;
+        let first = (partition + origin.broker) % count;
         let step = if by_rack { shift * racks_count } else { shift };
         let others = (0..).map(|n| order[(first + 1 + (step + n) % (count - 1).max(1)) % count]);
         let mut chosen = vec![order[first]];
@@ -67,7 +67,7 @@ fn alternated(racks: &BTreeMap<i32, &str>) -> Vec<i32> {
 mod tests {
     use super::*;
 
-    const START: Beginning = Beginning { broker: 0, shift: 0, partition: 0 };
+    const START: Origin = Origin { broker: 0, shift: 0, partition: 0 };
 
     /// The example in the comments of `AdminUtils`.
     #[test]
@@ -95,8 +95,8 @@ mod tests {
     fn replicas_are_in_different_racks() {
         let racks = ["a", "a", "b", "b", "c", "c"];
         let brokers: Vec<Place<'_>> = (0..).zip(racks).map(|(id, rack)| (id, Some(rack))).collect();
-        for beginning in 0..6 {
-            let start = Beginning { broker: beginning, shift: beginning, partition: 0 };
+        for origin in 0..6 {
+            let start = Origin { broker: origin, shift: origin, partition: 0 };
             for replicas in place(&brokers, 12, 3, start).unwrap() {
                 let used: BTreeSet<&str> = replicas.iter().map(|id| racks[*id as usize]).collect();
                 assert_eq!(used.len(), 3, "{replicas:?}");

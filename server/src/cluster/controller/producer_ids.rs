@@ -1,22 +1,25 @@
-//! Blocks of producer ids, which the controller takes from ZooKeeper for brokers.
+//! Allocates blocks of producer ids in ZooKeeper, for brokers.
 
 use super::super::node::{self, ProducerIdsNode, path};
-use super::fence::Unwritten;
+use super::fence::WriteError;
 use super::reign::Reign;
 use super::topics::TopicError;
 use crate::bounds::PRODUCER_ID_BLOCK;
 use crate::zookeeper::{Op, ZkError};
 
 impl Reign {
-    /// Producer ids that nobody has had: the first, and how many.
+    /// Allocates an unused block. Returns its first id and its length.
     ///
     /// # Errors
     /// [`TopicError`].
     pub async fn next_producer_ids(&self, broker: i32) -> Result<(i64, i32), TopicError> {
         loop {
             let found = self.zk.patiently(|zk| zk.get(path::PRODUCER_IDS, false)).await?;
-            let (data, stat) =
-                found.ok_or_else(|| TopicError::Trouble("there is no node for producer ids".to_owned()))?;
+            let (data, stat) = found.ok_or_else(|| {
+                TopicError::Transient(
+                    "the ZooKeeper node /latest_producer_id_block does not exist".to_owned(),
+                )
+            })?;
             let first = if data.is_empty() {
                 0
             } else {
@@ -25,7 +28,7 @@ impl Reign {
                 let next = last
                     .and_then(|last| last.checked_add(1))
                     .filter(|next| *next <= i64::MAX - PRODUCER_ID_BLOCK);
-                next.ok_or_else(|| TopicError::Trouble("there are no producer ids left".to_owned()))?
+                next.ok_or_else(|| TopicError::Transient("all producer ids are exhausted".to_owned()))?
             };
             let end = first + PRODUCER_ID_BLOCK - 1;
             let block = ProducerIdsNode {
@@ -37,10 +40,10 @@ impl Reign {
             let taken = Op::set(path::PRODUCER_IDS, node::write(&block), stat.version);
             match self.fence.write(&self.zk, vec![taken]).await {
                 Ok(_) => return Ok((first, PRODUCER_ID_BLOCK as i32)),
-                Err(Unwritten::Fenced) => return Err(TopicError::NotController),
-                // Somebody else took them, or nobody knows: the next ones are certainly free.
-                Err(Unwritten::Unknown | Unwritten::At(_, ZkError::BadVersion)) => {}
-                Err(Unwritten::At(_, error)) => return Err(error.into()),
+                Err(WriteError::Fenced) => return Err(TopicError::NotController),
+                // Another writer has taken the block, or the outcome is unknown. The next block is certainly unused.
+                Err(WriteError::Unknown | WriteError::At(_, ZkError::BadVersion)) => {}
+                Err(WriteError::At(_, error)) => return Err(error.into()),
             }
         }
     }

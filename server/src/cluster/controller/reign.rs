@@ -1,8 +1,8 @@
-//! A controller from its election until another one is elected: it reads what has changed in ZooKeeper, writes what [`State`]
-//! wants, and sends each broker what it has to know.
+//! The active controller, from its election until it resigns. It reads changes from ZooKeeper, writes the changes that [`State`]
+//! computes, and sends each broker its updates.
 //!
-//! One task does all of it in turn, so a decision is never made on half of a change. Every watch is set before the reading that
-//! it is for.
+//! One task does all of this in rounds, so no decision rests on half of a change. Every watch is set before the read that it
+//! covers.
 
 mod channel;
 mod deletion;
@@ -23,7 +23,7 @@ use thalweg_engine::reactor::{Io, Task};
 
 use super::super::error::ClusterError;
 use super::super::node::path;
-use super::fence::{Fence, Unwritten};
+use super::fence::{Fence, WriteError};
 use super::state::State;
 use crate::bounds::{CONTROLLER_PAUSE, FIRST_REBALANCE_AFTER, OFFLINE_REPLICA_RETRY_INTERVAL};
 use crate::config::ControllerConfig;
@@ -31,16 +31,16 @@ use crate::security::Connector;
 use crate::zookeeper::{Op, ZkError, ZooKeeper};
 
 use plan::ReassignmentPlan;
-use request::Ask;
+use request::Command;
 
 /// Another broker is controller, or may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this broker is not the controller any more")]
+#[error("this broker is no longer the active controller")]
 pub struct Resigned;
 
 /// What has to be read again.
 #[derive(Default)]
-struct Unread {
+struct PendingReads {
     brokers: Cell<bool>,
     topics: Cell<bool>,
     deletions: Cell<bool>,
@@ -55,7 +55,7 @@ struct Unread {
     changed: RefCell<BTreeSet<String>>,
 }
 
-impl Unread {
+impl PendingReads {
     fn mark_all(&self) {
         let nodes = [&self.election, &self.reassignment_plan, &self.election_plan];
         let folders = [&self.brokers, &self.topics, &self.deletions, &self.failures];
@@ -69,22 +69,22 @@ pub struct Reign {
     pub(super) zk: Rc<ZooKeeper>,
     id: i32,
     config: ControllerConfig,
-    /// The way to brokers.
+    /// Opens connections to brokers.
     connector: Arc<Connector>,
     pub(super) fence: Fence,
     pub(super) state: RefCell<State>,
     /// `unclean.leader.election.enable` of topics that do not set it.
     may_lose: Rc<Cell<bool>>,
-    unread: Unread,
-    asks: RefCell<Vec<Ask>>,
+    unread: PendingReads,
+    commands: RefCell<Vec<Command>>,
     /// Held by the request that creates, expands or deletes topics.
     pub(super) admin_lock: Semaphore,
     plan: RefCell<ReassignmentPlan>,
-    /// There is something to read, to write or to answer.
+    /// Notified when there is something to read, to write or to respond to.
     work: Notify,
-    /// There is something to send.
-    mail: Notify,
-    over: Cell<bool>,
+    /// Notified when an outbox may have something to send, and after each round.
+    outbox_changed: Notify,
+    has_resigned: Cell<bool>,
 }
 
 impl Reign {
@@ -97,7 +97,7 @@ impl Reign {
         connector: Arc<Connector>,
         may_lose: Rc<Cell<bool>>,
     ) -> Rc<Reign> {
-        let unread = Unread::default();
+        let unread = PendingReads::default();
         unread.mark_all();
         Rc::new(Reign {
             io: io.clone(),
@@ -109,16 +109,16 @@ impl Reign {
             fence,
             may_lose,
             unread,
-            asks: RefCell::default(),
+            commands: RefCell::default(),
             admin_lock: Semaphore::new(1),
             plan: RefCell::default(),
             work: Notify::new(),
-            mail: Notify::new(),
-            over: Cell::new(false),
+            outbox_changed: Notify::new(),
+            has_resigned: Cell::new(false),
         })
     }
 
-    /// A watch has told of a change.
+    /// Handles a watch event for `path`.
     pub(in super::super) fn changed(&self, path: &str) {
         match path {
             path::BROKERS => self.unread.brokers.set(true),
@@ -139,12 +139,12 @@ impl Reign {
 
     /// The session has ended, and the election with it.
     pub(in super::super) fn end(&self) {
-        self.over.set(true);
+        self.has_resigned.set(true);
         self.work.notify_all();
     }
 
-    /// Reads what may have changed, and acts on it, before anything else is done.
-    pub(super) fn look(&self) {
+    /// Makes the next round read the topics and the deletion marks.
+    pub(super) fn reread_topics(&self) {
         self.unread.topics.set(true);
         self.unread.deletions.set(true);
         self.work.notify_all();
@@ -154,24 +154,24 @@ impl Reign {
         self.io.random()
     }
 
-    /// Whether `is_so` becomes true within `limit`; it is asked after each turn.
-    pub(super) async fn wait_until(&self, is_so: impl Fn() -> bool, limit: Duration) -> bool {
+    /// Whether `condition` becomes true within `limit`. It is evaluated after each round.
+    pub(super) async fn wait_until(&self, condition: impl Fn() -> bool, limit: Duration) -> bool {
         let waiting = async {
             loop {
-                let turned = self.mail.notified();
-                if is_so() {
+                let round_ended = self.outbox_changed.notified();
+                if condition() {
                     return true;
                 }
-                if self.over.get() {
+                if self.has_resigned.get() {
                     return false;
                 }
-                turned.await;
+                round_ended.await;
             }
         };
         self.io.timeout(limit, waiting).await.unwrap_or(false)
     }
 
-    /// Whether a request is of the broker that is registered.
+    /// Whether `epoch` is that of the broker's current registration.
     pub fn is_current(&self, broker: i32, epoch: i64) -> bool {
         self.state.borrow().is_current(broker, epoch)
     }
@@ -184,7 +184,7 @@ impl Reign {
         let mut next_rebalance =
             self.config.rebalance_interval.map(|interval| self.io.now().after(first_wait(interval)));
         let mut next_retry = self.io.now().after(OFFLINE_REPLICA_RETRY_INTERVAL);
-        while !self.over.get() {
+        while !self.has_resigned.get() {
             let (work, now) = (self.work.notified(), self.io.now());
             let rebalances = next_rebalance.is_some_and(|at| at <= now);
             if rebalances {
@@ -192,43 +192,46 @@ impl Reign {
             }
             if next_retry <= now {
                 next_retry = now.after(OFFLINE_REPLICA_RETRY_INTERVAL);
-                self.state.borrow_mut().ask_again();
+                self.state.borrow_mut().retry_failed_replicas();
             }
-            match self.turn(rebalances).await {
+            match self.run_round(rebalances).await {
                 Ok(()) => {}
                 Err(Failure::Resigned) => break,
-                Err(Failure::Trouble(error)) => {
-                    tracing::warn!("The controller tries again: {error}");
+                Err(Failure::Transient(error)) => {
+                    tracing::warn!(
+                        "[Controller id={}] Error while processing changes in ZooKeeper: {error}. Retrying.",
+                        self.id
+                    );
                     self.io.sleep(CONTROLLER_PAUSE).await;
                     self.unread.mark_all();
                     self.work.notify_all();
                 }
             }
             self.connect(&mut channels);
-            self.mail.notify_all();
+            self.outbox_changed.notify_all();
             let next = next_rebalance.map_or(next_retry, |at| at.min(next_retry));
             let _elapsed = self.io.timeout(next.since(self.io.now()), work).await;
         }
-        self.over.set(true);
-        self.mail.notify_all();
-        self.refuse_asks();
+        self.has_resigned.set(true);
+        self.outbox_changed.notify_all();
+        self.reject_commands();
     }
 
-    async fn turn(&self, rebalances: bool) -> Result<(), Failure> {
+    async fn run_round(&self, rebalances: bool) -> Result<(), Failure> {
         self.read_changes().await?;
-        // Before anybody asks: what is judged below relies on it.
+        // Before the commands, whose validation relies on a settled state.
         self.settle().await?;
-        let asks = std::mem::take(&mut *self.asks.borrow_mut());
-        for ask in asks {
-            self.answer(ask).await?;
+        let commands = std::mem::take(&mut *self.commands.borrow_mut());
+        for command in commands {
+            self.execute(command).await?;
         }
         if rebalances {
             let changes = self.state.borrow().rebalance(self.config.imbalance_percent_max);
             self.write(changes).await?;
         }
         self.settle().await?;
-        let arrived = self.state.borrow().arrived();
-        self.write_moves(arrived).await?;
+        let completed_reassignments = self.state.borrow().completed_reassignments();
+        self.write_reassignments(completed_reassignments).await?;
         self.follow_plans().await?;
         self.settle().await?;
         let deleted = self.state.borrow().deleted();
@@ -239,7 +242,7 @@ impl Reign {
     }
 
     async fn read_changes(&self) -> Result<(), Failure> {
-        if self.unread.election.replace(false) && !self.fence.stands(&self.zk).await? {
+        if self.unread.election.replace(false) && !self.fence.is_current(&self.zk).await? {
             return Err(Failure::Resigned);
         }
         if self.unread.brokers.replace(false) {
@@ -254,40 +257,40 @@ impl Reign {
             self.read_deletion_marks().await?;
         }
         if self.unread.failures.replace(false) {
-            self.read_failures().await?;
+            self.read_log_dir_events().await?;
         }
         self.state.borrow_mut().set_loaded();
         Ok(())
     }
 
-    /// Deletes nodes behind the fence, in this order. One that is gone already is no error.
+    /// Deletes nodes in this order, with fenced writes. A missing node is not an error.
     async fn delete_nodes(&self, paths: impl IntoIterator<Item = String>) -> Result<(), Failure> {
         let delete = |path: String| (self.fence.write(&self.zk, vec![Op::delete(&path)]), path);
         for (deleted, path) in paths.into_iter().map(delete).collect::<Vec<_>>() {
             match deleted.await {
-                Ok(_) | Err(Unwritten::At(_, ZkError::NoNode)) => {}
-                Err(why) => return Err(Failure::unwritten(&path, why)),
+                Ok(_) | Err(WriteError::At(_, ZkError::NoNode)) => {}
+                Err(cause) => return Err(Failure::write_failed(&path, cause)),
             }
         }
         Ok(())
     }
 }
 
-/// What ended a turn.
+/// Why a round ended early.
 enum Failure {
     Resigned,
-    /// What may be better next time.
-    Trouble(String),
+    /// An error after which the round is retried.
+    Transient(String),
 }
 
 impl Failure {
-    fn unwritten(path: &str, why: Unwritten) -> Failure {
-        let error = match why {
-            Unwritten::Fenced => return Failure::Resigned,
-            Unwritten::At(_, error) => error,
-            Unwritten::Unknown => ZkError::ConnectionLoss,
+    fn write_failed(path: &str, cause: WriteError) -> Failure {
+        let error = match cause {
+            WriteError::Fenced => return Failure::Resigned,
+            WriteError::At(_, error) => error,
+            WriteError::Unknown => ZkError::ConnectionLoss,
         };
-        Failure::Trouble(format!("failed to change {path}: {error}"))
+        Failure::Transient(format!("failed to change {path}: {error}"))
     }
 }
 
@@ -295,13 +298,13 @@ impl From<ZkError> for Failure {
     fn from(error: ZkError) -> Failure {
         match error {
             ZkError::Closed | ZkError::SessionExpired => Failure::Resigned,
-            error => Failure::Trouble(error.to_string()),
+            error => Failure::Transient(error.to_string()),
         }
     }
 }
 
 impl From<ClusterError> for Failure {
     fn from(error: ClusterError) -> Failure {
-        Failure::Trouble(error.to_string())
+        Failure::Transient(error.to_string())
     }
 }

@@ -15,7 +15,7 @@ use super::super::node::{self, BrokerNode, StateNode, TopicNode, path};
 use super::assignment::Assignment;
 use super::outbox::{Message, Name};
 use super::partition::{Leadership, Partition};
-use super::state::{Change, Move, State};
+use super::state::{Change, ReassignmentStep, State};
 use crate::zookeeper::tree::Tree;
 use crate::zookeeper::{Op, OpReply};
 
@@ -200,8 +200,8 @@ impl World {
             self.stand(candidate);
         }
         if self.write(at, due) {
-            let arrived = self.rulers[at].state.arrived();
-            arrived.into_iter().all(|step| self.write_move(at, step));
+            let completed_reassignments = self.rulers[at].state.completed_reassignments();
+            completed_reassignments.into_iter().all(|step| self.write_move(at, step));
         }
     }
 
@@ -219,7 +219,7 @@ impl World {
     }
 
     /// False: somebody else rules.
-    fn write_move(&mut self, at: usize, step: Move) -> bool {
+    fn write_move(&mut self, at: usize, step: ReassignmentStep) -> bool {
         let index = step.name.1;
         let (mut topic, version) = self.topic();
         if Assignment::read(&topic, index) != step.before {
@@ -433,8 +433,8 @@ impl World {
         if !self.rulers[at].state.is_current(id, request.broker_epoch) {
             return;
         }
-        let judged = self.rulers[at].state.judge(&request, TOPIC, &asked);
-        let answer = match judged {
+        let validated = self.rulers[at].state.validate_alteration(&request, TOPIC, &asked);
+        let answer = match validated {
             Err(answer) => answer,
             Ok(change) => {
                 let name = change.name.clone();
@@ -508,7 +508,7 @@ impl World {
             let there = self.leadership(index).unwrap();
             let assigned = Assignment::read(&topic, index as i32);
             assert!(there.isr.contains(&there.leader), "seed {}: {there:?}", self.seed);
-            assert!(!assigned.is_moving(), "seed {}: {assigned:?} {there:?}", self.seed);
+            assert!(!assigned.is_reassigning(), "seed {}: {assigned:?} {there:?}", self.seed);
             for id in assigned.replicas {
                 let role = self.nodes[&id].replicas[index].role.as_ref().unwrap();
                 assert_eq!(

@@ -1,5 +1,5 @@
-//! All that the controller knows, and what follows from it. Pure: whoever holds it reads ZooKeeper, writes the changes that it
-//! wants, and carries its messages.
+//! The controller's state machine. It is pure: its owner reads ZooKeeper, writes the changes that it computes, and sends its
+//! requests.
 
 mod deletion;
 mod message;
@@ -18,7 +18,7 @@ use super::assignment::Assignment;
 use super::outbox::{Name, Outbox};
 use super::partition::{Broker, Brokers, Leadership, Partition};
 
-pub use moving::{Move, MoveRefusal};
+pub use moving::{MoveRefusal, ReassignmentStep};
 pub use request::{Election, alteration_response, refused_alteration};
 
 /// One topic.
@@ -26,10 +26,9 @@ pub use request::{Election, alteration_response, refused_alteration};
 pub struct Topic {
     pub id: Uuid,
     pub partitions: BTreeMap<i32, Partition>,
-    /// Replicas that have not said yet that their log is gone; None for a topic that is to stay.
+    /// The replicas (partition index, broker) that have not confirmed their deletion yet. None unless the topic is being deleted.
     pub deletion: Option<BTreeSet<(i32, i32)>>,
-    /// Whether one that is not in sync may lead where nobody else can (`unclean.leader.election.enable`); None as long as
-    /// nobody had to know.
+    /// The topic's `unclean.leader.election.enable`. None until an election depends on it.
     pub may_lose: Option<bool>,
 }
 
@@ -40,7 +39,7 @@ pub struct Change {
     pub new: Leadership,
     /// There is no node yet.
     pub is_first: bool,
-    /// The leader itself asked for another ISR: the epoch stays, and no role changes.
+    /// The leader has proposed the ISR: the leader epoch stays, and no role changes.
     pub by_leader: bool,
 }
 
@@ -49,16 +48,16 @@ pub struct Change {
 pub struct State {
     id: i32,
     epoch: i32,
-    /// The listener on which brokers speak with each other.
+    /// The name of the inter-broker listener.
     listener: String,
     brokers: Brokers,
     topics: BTreeMap<Rc<str>, Topic>,
     outboxes: BTreeMap<i32, Outbox>,
     /// Partitions whose leadership may have to change.
     unsettled: BTreeSet<Name>,
-    /// Partitions on their way to other brokers.
+    /// Partitions that are being reassigned.
     moving: BTreeSet<Name>,
-    /// All topics have been read. Until then no broker hears anything.
+    /// All topics have been read. Until then no request is sent to any broker.
     is_loaded: bool,
 }
 
@@ -99,12 +98,12 @@ impl State {
         self.topics.iter()
     }
 
-    /// Who leads a partition.
+    /// A partition's leader.
     pub fn leader(&self, name: &Name) -> Option<i32> {
         self.partition(name)?.leadership.as_ref().map(|there| there.leader)
     }
 
-    /// Which brokers have a partition.
+    /// A partition's replica assignment.
     pub fn assigned(&self, name: &Name) -> Option<&Assignment> {
         self.partition(name).map(|partition| &partition.assigned)
     }
@@ -126,13 +125,13 @@ impl State {
         names.into_iter().filter_map(|name| self.partition(&name).map(|partition| (name, partition)))
     }
 
-    /// The brokers that are registered now, each with the transaction that did it.
+    /// Sets the registered brokers, each with its broker epoch: the transaction that registered it.
     pub fn set_brokers(&mut self, found: BTreeMap<i32, (i64, BrokerNode)>) {
         let is_same = |id: &i32, epoch: i64| self.brokers.get(id).is_some_and(|known| known.epoch == epoch);
-        let begun: BTreeSet<i32> =
+        let started: BTreeSet<i32> =
             found.iter().filter(|(id, (epoch, _))| !is_same(id, *epoch)).map(|(id, _)| *id).collect();
         let gone = self.brokers.keys().filter(|id| !found.contains_key(id));
-        let changed: BTreeSet<i32> = begun.iter().chain(gone).copied().collect();
+        let changed: BTreeSet<i32> = started.iter().chain(gone).copied().collect();
         let is_renamed = |(id, (_, node)): (&i32, &(i64, BrokerNode))| {
             self.brokers.get(id).is_some_and(|known| known.node != *node)
         };
@@ -153,7 +152,7 @@ impl State {
             .map(|(name, there)| (name, there.assigned.replicas.clone(), there.has_state()))
             .collect();
         for (name, replicas, has_had_leader) in names {
-            let registered = replicas.iter().filter(|id| begun.contains(id));
+            let registered = replicas.iter().filter(|id| started.contains(id));
             let registered = registered.filter_map(|id| Some(self.brokers.get(id)?.epoch)).min();
             if let Some(partition) = self.partition_mut(&name) {
                 partition.failed.retain(|id| !changed.contains(id));
@@ -163,7 +162,7 @@ impl State {
                     now.as_of = now.as_of.min(epoch - 1);
                 }
             }
-            for id in &begun {
+            for id in &started {
                 let Some(outbox) = self.outboxes.get_mut(id).filter(|_| has_had_leader) else { continue };
                 outbox.metadata(&name);
                 if replicas.contains(id) {
@@ -171,11 +170,11 @@ impl State {
                 }
             }
             if replicas.iter().any(|replica| changed.contains(replica)) {
-                self.tell_metadata(&name);
+                self.queue_metadata(&name);
                 self.unsettled.insert(name);
             }
         }
-        self.go_on_deleting(&begun);
+        self.resume_deletions(&started);
     }
 
     /// A topic as ZooKeeper has it, new or with other partitions than before. Leaderships that are known already stay.
@@ -198,15 +197,15 @@ impl State {
                 moved.push(((Rc::clone(&name), index), before));
             }
             self.moving.remove(&(Rc::clone(&name), index));
-            if known.assigned.is_moving() {
+            if known.assigned.is_reassigning() {
                 self.moving.insert((Rc::clone(&name), index));
             }
         }
         for name in new {
-            self.tell(&name, None, false);
+            self.queue_roles(&name, None, false);
             self.unsettled.insert(name);
         }
-        moved.iter().for_each(|(name, before)| self.tell_move(name, before, None));
+        moved.iter().for_each(|(name, before)| self.queue_reassignment(name, before, None));
     }
 
     /// The nodes of the topic are gone.
@@ -216,26 +215,26 @@ impl State {
         self.moving.retain(|(topic, _)| **topic != *name);
     }
 
-    /// Topics of which has to be known whether they may lose records, before anything of them is [due](Self::due).
-    pub fn undecided(&self) -> BTreeSet<Rc<str>> {
+    /// The topics whose `unclean.leader.election.enable` has to be read before [`due`](Self::due) is called.
+    pub fn unknown_unclean_settings(&self) -> BTreeSet<Rc<str>> {
         let is_undecided = |(topic, index): &&Name| {
             let Some(there) = self.topics.get(topic).filter(|there| there.may_lose.is_none()) else {
                 return false;
             };
             let partition = there.partitions.get(index);
-            partition.is_some_and(|partition| partition.rescued(&self.brokers, self.epoch).is_some())
+            partition.is_some_and(|partition| partition.unclean_election(&self.brokers, self.epoch).is_some())
         };
         self.unsettled.iter().filter(is_undecided).map(|(topic, _)| Rc::clone(topic)).collect()
     }
 
-    /// Whether a topic may lose records rather than be without a leader.
-    pub fn decide(&mut self, topic: &str, may_lose: bool) {
+    /// Sets a topic's `unclean.leader.election.enable`.
+    pub fn set_unclean_allowed(&mut self, topic: &str, may_lose: bool) {
         if let Some(there) = self.topics.get_mut(topic) {
             there.may_lose = Some(may_lose);
         }
     }
 
-    /// The settings of a topic may be others, or those that all topics inherit.
+    /// Forgets the cached setting of a topic, or with None of all topics.
     pub fn forget_settings(&mut self, of: Option<&str>) {
         for (name, topic) in self.topics.iter_mut().filter(|(name, _)| of.is_none_or(|of| *of == ***name)) {
             topic.may_lose = None;
@@ -247,21 +246,21 @@ impl State {
         }
     }
 
-    /// What has to be written. A change that is not written is wanted again after [`State::reread`].
+    /// The changes to write. One whose write fails is returned again after [`State::reread`].
     pub fn due(&mut self) -> Vec<Change> {
         let unsettled = std::mem::take(&mut self.unsettled);
         let change = |name: Name| {
             let partition = self.partition(&name).filter(|_| self.topics[&name.0].deletion.is_none())?;
-            let rescued = (self.topics[&name.0].may_lose == Some(true))
-                .then(|| partition.rescued(&self.brokers, self.epoch))
+            let unclean_election = (self.topics[&name.0].may_lose == Some(true))
+                .then(|| partition.unclean_election(&self.brokers, self.epoch))
                 .flatten();
-            let new = rescued.or_else(|| partition.settled(&self.brokers, self.epoch))?;
+            let new = unclean_election.or_else(|| partition.settled(&self.brokers, self.epoch))?;
             Some(Change { name, new, is_first: partition.leadership.is_none(), by_leader: false })
         };
         unsettled.into_iter().filter_map(change).collect()
     }
 
-    /// The change is in ZooKeeper, where its node has this version now.
+    /// Applies a change that was written to ZooKeeper, where its node now has `version`.
     pub fn written(&mut self, change: Change, version: i32) {
         let Change { name, new, is_first, by_leader } = change;
         let Some(partition) = self.partition_mut(&name) else { return };
@@ -271,16 +270,16 @@ impl State {
         }
         let before = partition.leadership.replace(Leadership { version, ..new });
         if by_leader {
-            self.tell_metadata(&name);
-            self.ask_failed(&name);
+            self.queue_metadata(&name);
+            self.retry_failed(&name);
         } else {
-            self.tell(&name, before.map(|before| before.leader), is_first);
+            self.queue_roles(&name, before.map(|before| before.leader), is_first);
         }
         // Brokers may have come and gone meanwhile.
         self.unsettled.insert(name);
     }
 
-    /// The node says something else than was known, or may do so.
+    /// Applies a `state` node that was read again, and may differ from the known state.
     pub fn reread(&mut self, name: &Name, mut found: Option<Leadership>) {
         let Some(partition) = self.partition_mut(name) else { return };
         if let Some((found, known)) = found.as_mut().zip(partition.leadership.as_ref()) {
@@ -290,7 +289,7 @@ impl State {
         let is_known = partition.leadership == found;
         (partition.leadership, partition.is_unreadable) = (found, false);
         if !is_known {
-            self.tell(name, None, false);
+            self.queue_roles(name, None, false);
         }
         self.unsettled.insert(name.clone());
     }
@@ -299,17 +298,17 @@ impl State {
     pub fn set_unreadable(&mut self, name: &Name) {
         let Some(partition) = self.partition_mut(name) else { return };
         (partition.leadership, partition.is_unreadable) = (None, true);
-        self.tell_metadata(name);
+        self.queue_metadata(name);
     }
 
     fn partition_mut(&mut self, name: &Name) -> Option<&mut Partition> {
         self.topics.get_mut(&name.0)?.partitions.get_mut(&name.1)
     }
 
-    /// Every replica hears its role, and every broker what clients should know. One that is going to stop leaves off to follow,
-    /// unless it has just led: then it has to know who does now.
-    fn tell(&mut self, name: &Name, leader_before: Option<i32>, is_new: bool) {
-        self.tell_metadata(name);
+    /// Queues the role for every replica, and the metadata for every broker. A broker in controlled shutdown is told to stop
+    /// following instead, unless it was the leader: then it has to learn of its successor.
+    fn queue_roles(&mut self, name: &Name, leader_before: Option<i32>, is_new: bool) {
+        self.queue_metadata(name);
         // A role would cancel the StopReplica that deletes the log.
         let Some(partition) = self.partition(name).filter(|_| !self.is_deleting(&name.0)) else { return };
         let Some(leader) = partition.leadership.as_ref().map(|there| there.leader) else { return };
@@ -324,7 +323,7 @@ impl State {
         }
     }
 
-    fn tell_metadata(&mut self, name: &Name) {
+    fn queue_metadata(&mut self, name: &Name) {
         if self.partition(name).is_some_and(Partition::has_state) {
             self.outboxes.values_mut().for_each(|outbox| outbox.metadata(name));
         }

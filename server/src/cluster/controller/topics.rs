@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::super::error::ClusterError;
 use super::super::node::{self, ConfigNode, TopicNode, path};
 use super::catalog::ClusterCatalog;
-use super::fence::Unwritten;
+use super::fence::WriteError;
 use super::reign::Reign;
 use super::state::State;
 use crate::bounds::{CONTROLLER_PATIENCE, PARTITIONS_PER_CREATION_MAX, TELLING_MAX, TOPIC_NODES_BYTES_MAX};
@@ -24,27 +24,27 @@ use crate::metadata::{
 };
 use crate::zookeeper::{Op, ZkError};
 
-/// Why ZooKeeper does not have the change.
+/// Why a change was not written to ZooKeeper.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TopicError {
     #[error("This is not the correct controller for this cluster.")]
     NotController,
     #[error("{0}")]
-    Trouble(String),
+    Transient(String),
 }
 
 impl From<ZkError> for TopicError {
     fn from(error: ZkError) -> TopicError {
         match error {
             ZkError::Closed | ZkError::SessionExpired => TopicError::NotController,
-            error => TopicError::Trouble(error.to_string()),
+            error => TopicError::Transient(error.to_string()),
         }
     }
 }
 
 impl From<ClusterError> for TopicError {
     fn from(error: ClusterError) -> TopicError {
-        TopicError::Trouble(error.to_string())
+        TopicError::Transient(error.to_string())
     }
 }
 
@@ -52,7 +52,7 @@ impl From<TopicError> for ChangeError {
     fn from(error: TopicError) -> ChangeError {
         match error {
             TopicError::NotController => ChangeError::Closing,
-            TopicError::Trouble(what) => ChangeError::Storage(what),
+            TopicError::Transient(what) => ChangeError::Storage(what),
         }
     }
 }
@@ -64,8 +64,8 @@ impl From<TopicError> for CreationError {
 }
 
 impl Reign {
-    /// Creates topics, or only validates them. One answer for each, with its replication factor. Their leaders come a little
-    /// later: [`settles`](Self::settles).
+    /// Creates topics, or only validates them. Returns one outcome for each, with its replication factor. Leaders are elected a
+    /// little later: see [`settles`](Self::settles).
     pub async fn create_topics(
         &self,
         specs: &[TopicSpec],
@@ -75,21 +75,21 @@ impl Reign {
         let _lock = self.admin_lock.acquire(1).await;
         let (mut names, mut budget) = (MetricNames::default(), PartitionBudget::default());
         self.state.borrow().topics().for_each(|(name, _)| names.insert(name));
-        let mut answers = Vec::with_capacity(specs.len());
+        let mut responses = Vec::with_capacity(specs.len());
         let mut created = Vec::new();
         for spec in specs {
-            let answer = match budget.spend(spec, config) {
+            let response = match budget.spend(spec, config) {
                 Ok(()) => self.create_topic(spec, config, &names, validate_only).await,
                 Err(error) => Err(error),
             };
-            if answer.is_ok() {
+            if response.is_ok() {
                 names.insert(&spec.name);
                 created.extend((!validate_only).then_some(&spec.name));
             }
-            answers.push(answer);
+            responses.push(response);
         }
         self.has_read(|state| created.iter().all(|name| state.topic(name).is_some())).await;
-        answers
+        responses
     }
 
     async fn create_topic(
@@ -134,14 +134,14 @@ impl Reign {
         };
         match self.fence.write(&self.zk, vec![Op::create(path::topic(name), assignment), settings]).await {
             Ok(_) => {}
-            Err(Unwritten::At(0, ZkError::NodeExists)) => return Ok(false),
-            Err(why) => self.confirm(name, why, |found| found.id() == Some(id)).await?,
+            Err(WriteError::At(0, ZkError::NodeExists)) => return Ok(false),
+            Err(cause) => self.confirm(name, cause, |found| found.id() == Some(id)).await?,
         }
-        self.look();
+        self.reread_topics();
         Ok(true)
     }
 
-    /// Gives topics more partitions, or only validates that. One answer for each.
+    /// Adds partitions to topics, or only validates that. Returns one outcome for each.
     pub async fn create_partitions(
         &self,
         expansions: &[Expansion],
@@ -149,12 +149,12 @@ impl Reign {
         validate_only: bool,
     ) -> Vec<Result<(), ExpansionError>> {
         let _lock = self.admin_lock.acquire(1).await;
-        let (mut answers, mut room) = (Vec::with_capacity(expansions.len()), PARTITIONS_PER_CREATION_MAX);
+        let (mut responses, mut room) = (Vec::with_capacity(expansions.len()), PARTITIONS_PER_CREATION_MAX);
         for expansion in expansions {
             let added = self.add_partitions(expansion, config, room, validate_only).await;
-            answers.push(added.map(|count| room -= count));
+            responses.push(added.map(|count| room -= count));
         }
-        answers
+        responses
     }
 
     /// Returns the number of new partitions.
@@ -177,8 +177,7 @@ impl Reign {
         if i32::try_from(topic.partitions.len()) != Ok(expansion.count)
             || topic.partitions.len() != there + added
         {
-            let what =
-                format!("the partitions in {} are not those that the controller knows", path::topic(name));
+            let what = format!("the partitions in {} differ from the controller's state", path::topic(name));
             return Err(ChangeError::Storage(what).into());
         }
         let data = node::write(&topic);
@@ -186,8 +185,9 @@ impl Reign {
         if validate_only {
             return Ok(added);
         }
-        if let Err(why) = self.fence.write(&self.zk, vec![Op::set(path::topic(name), data, version)]).await {
-            self.confirm(name, why, |found| *found == topic).await.map_err(ChangeError::from)?;
+        if let Err(cause) = self.fence.write(&self.zk, vec![Op::set(path::topic(name), data, version)]).await
+        {
+            self.confirm(name, cause, |found| *found == topic).await.map_err(ChangeError::from)?;
         }
         self.changed(&path::topic(name));
         self.has_read(|state| state.topic(name).is_none_or(|topic| topic.partitions.len() >= there + added))
@@ -195,34 +195,35 @@ impl Reign {
         Ok(added)
     }
 
-    /// Marks topics for deletion; each goes as its replicas do. Returns their names and ids.
+    /// Marks topics for deletion. Each is removed once its replicas are. Returns their names and ids.
     pub async fn delete_topics(
         &self,
         topics: &[TopicRef],
         config: &BrokerConfig,
     ) -> Vec<Result<(String, Uuid), DeletionError>> {
         let _lock = self.admin_lock.acquire(1).await;
-        let mut answers = validate_deletion(topics, &ClusterCatalog { state: &self.state.borrow(), config });
-        for answer in &mut answers {
-            if let Ok((name, _)) = answer
+        let mut responses =
+            validate_deletion(topics, &ClusterCatalog { state: &self.state.borrow(), config });
+        for response in &mut responses {
+            if let Ok((name, _)) = response
                 && let Err(error) = self.mark_for_deletion(name).await
             {
-                *answer = Err(ChangeError::from(error).into());
+                *response = Err(ChangeError::from(error).into());
             }
         }
-        self.look();
+        self.reread_topics();
         let is_marked = |state: &State, name: &str| state.topic(name).is_none() || state.is_deleting(name);
-        self.has_read(|state| answers.iter().flatten().all(|(name, _)| is_marked(state, name))).await;
-        answers
+        self.has_read(|state| responses.iter().flatten().all(|(name, _)| is_marked(state, name))).await;
+        responses
     }
 
     async fn mark_for_deletion(&self, name: &str) -> Result<(), TopicError> {
         loop {
             match self.fence.write(&self.zk, vec![Op::create(path::delete_topic(name), "")]).await {
-                Ok(_) | Err(Unwritten::At(_, ZkError::NodeExists)) => return Ok(()),
-                Err(Unwritten::At(_, error)) => return Err(error.into()),
-                Err(Unwritten::Fenced) => return Err(TopicError::NotController),
-                Err(Unwritten::Unknown) => {}
+                Ok(_) | Err(WriteError::At(_, ZkError::NodeExists)) => return Ok(()),
+                Err(WriteError::At(_, error)) => return Err(error.into()),
+                Err(WriteError::Fenced) => return Err(TopicError::NotController),
+                Err(WriteError::Unknown) => {}
             }
         }
     }
@@ -245,19 +246,19 @@ impl Reign {
         }
     }
 
-    /// After a write of a topic's node that was not answered: whether it was done.
+    /// Finds out whether a failed write of a topic's node was applied after all.
     async fn confirm(
         &self,
         name: &str,
-        why: Unwritten,
+        cause: WriteError,
         is_done: impl Fn(&TopicNode) -> bool,
     ) -> Result<(), TopicError> {
-        match why {
-            Unwritten::Fenced => Err(TopicError::NotController),
-            Unwritten::At(_, error) => Err(error.into()),
-            Unwritten::Unknown => match self.topic_node(name).await? {
+        match cause {
+            WriteError::Fenced => Err(TopicError::NotController),
+            WriteError::At(_, error) => Err(error.into()),
+            WriteError::Unknown => match self.topic_node(name).await? {
                 Some((found, _)) if is_done(&found) => Ok(()),
-                _ => Err(TopicError::Trouble("the connection to ZooKeeper broke".to_owned())),
+                _ => Err(TopicError::Transient(ZkError::ConnectionLoss.to_string())),
             },
         }
     }
@@ -270,12 +271,13 @@ impl Reign {
             .transpose()?)
     }
 
-    /// Waits until clients can use a topic of so many partitions, whomever they ask: each has a leader, and every live broker knows
-    /// of it. At most until `deadline`, and for the brokers [`TELLING_MAX`], since one that is dead may count as live for a while.
+    /// Waits until clients can use a topic with this many partitions through any broker: each partition has a leader, and every
+    /// live broker has the metadata. It waits until `deadline` at most, and for the brokers no longer than [`TELLING_MAX`], since a
+    /// dead one may count as live for a while.
     pub async fn settles(&self, name: &str, partitions: usize, deadline: Monotonic) {
         let left = || deadline.since(self.io.now());
         self.has_leaders(name, partitions, left()).await;
-        self.wait_until(|| self.state.borrow().is_told(name), left().min(TELLING_MAX)).await;
+        self.wait_until(|| self.state.borrow().is_propagated(name), left().min(TELLING_MAX)).await;
     }
 
     async fn has_leaders(&self, name: &str, partitions: usize, limit: Duration) -> bool {

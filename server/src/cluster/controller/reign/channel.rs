@@ -1,4 +1,4 @@
-//! Telling brokers what they have to know, each over a channel of its own.
+//! The controller's channels: one task and connection for each live broker, which sends what its outbox holds.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::rc::Rc;
@@ -15,7 +15,7 @@ use crate::metadata::Endpoint;
 use crate::peer::Peer;
 
 impl Reign {
-    /// A channel for each live broker, and none to an earlier one.
+    /// Opens a channel for each live broker, and closes those to earlier incarnations.
     pub(super) fn connect(self: &Rc<Self>, channels: &mut BTreeMap<i32, (i64, Task<()>)>) {
         let live: BTreeMap<i32, i64> =
             self.state.borrow().brokers().iter().map(|(id, broker)| (*id, broker.epoch)).collect();
@@ -28,14 +28,14 @@ impl Reign {
         }
     }
 
-    /// Tells one incarnation of a broker everything that it has to know, as it comes up.
+    /// Sends the updates for one incarnation of a broker, and retries until each succeeds.
     async fn deliver(&self, id: i32, epoch: i64) {
         let mut channel: Option<Peer> = None;
         while self.is_current(id, epoch) {
-            let mail = self.mail.notified();
+            let outbox_changed = self.outbox_changed.notified();
             let next = self.state.borrow_mut().next_message(id);
             let Some((_, about, message)) = next else {
-                mail.await;
+                outbox_changed.await;
                 continue;
             };
             match self.exchange(id, epoch, &mut channel, &message).await {
@@ -43,17 +43,17 @@ impl Reign {
                 Ok(true) => {
                     self.state.borrow_mut().answered(id);
                     if matches!(message, Message::UpdateMetadata(_)) {
-                        // What waits for everybody to know it may go on.
+                        // A topic deletion may be waiting for this update.
                         self.work.notify_all();
                     }
                 }
-                // It has understood, and cannot do it yet.
+                // The broker has responded with an error.
                 Ok(false) => {
                     self.state.borrow_mut().failed(id, epoch, about);
                     self.io.sleep(CONTROLLER_PAUSE).await;
                 }
                 Err(error) => {
-                    tracing::debug!("Broker {id} has not answered and is told again: {error}");
+                    tracing::debug!("The controller's request to broker {id} failed: {error}. Retrying.");
                     channel = None;
                     self.state.borrow_mut().failed(id, epoch, about);
                     self.io.sleep(CONTROLLER_PAUSE).await;
@@ -62,7 +62,7 @@ impl Reign {
         }
     }
 
-    /// Whether the broker did all of it.
+    /// Sends one request. Returns whether the broker has applied all of it.
     async fn exchange(
         &self,
         id: i32,
@@ -74,8 +74,8 @@ impl Reign {
             Some(open) => open,
             None => {
                 let address = self.state.borrow().address(id);
-                let (host, port) =
-                    address.ok_or_else(|| std::io::Error::other("it has no inter-broker listener"))?;
+                let (host, port) = address
+                    .ok_or_else(|| std::io::Error::other("the broker has no inter-broker listener"))?;
                 let at = Endpoint { host, port };
                 let name = self.id.to_string();
                 let opened = Peer::connect(&self.io, &self.connector, &at, &name, BROKER_CALL_MAX).await?;
@@ -84,17 +84,17 @@ impl Reign {
         };
         let (code, is_done) = match message {
             Message::LeaderAndIsr(request) => {
-                let answer = open.ask(request).await?;
+                let response = open.ask(request).await?;
                 // What an earlier incarnation had says nothing about the disk of this one.
-                if answer.error_code == 0 && self.is_current(id, epoch) {
-                    self.note_served(id, served(request, &answer));
-                    self.state.borrow_mut().ask_if_outdated(request);
+                if response.error_code == 0 && self.is_current(id, epoch) {
+                    self.note_served(id, served(request, &response));
+                    self.state.borrow_mut().retry_if_outdated(request);
                 }
-                (answer.error_code, true)
+                (response.error_code, true)
             }
             Message::UpdateMetadata(request) => (open.ask(request).await?.error_code, true),
             Message::StopReplica(request) => {
-                let answer = open.ask(request).await?;
+                let response = open.ask(request).await?;
                 let deleted: BTreeSet<(&str, i32)> = request
                     .topics
                     .iter()
@@ -103,7 +103,7 @@ impl Reign {
                     .collect();
                 let mut is_done = true;
                 for there in
-                    answer.partitions.iter().filter(|there| deleted.contains(&(&*there.topic, there.index)))
+                    response.partitions.iter().filter(|there| deleted.contains(&(&*there.topic, there.index)))
                 {
                     if there.error_code == 0 {
                         self.state.borrow_mut().removed(id, &(Rc::from(&*there.topic), there.index));
@@ -112,11 +112,11 @@ impl Reign {
                     }
                 }
                 self.work.notify_all();
-                (answer.error_code, is_done)
+                (response.error_code, is_done)
             }
         };
         if code != 0 {
-            tracing::debug!("Broker {id} refuses a request of the controller with error {code}");
+            tracing::debug!("Broker {id} rejected the controller's request with error code {code}");
         }
         Ok(code == 0 && is_done)
     }
@@ -129,11 +129,11 @@ impl Reign {
             let (controller, (topic, index)) = (self.id, name);
             match error {
                 Some(error) => tracing::warn!(
-                    "[Controller id={controller}] {topic}-{index}: the replica on broker {id} is offline ({error:?}). That \
-                     broker's log says why"
+                    "[Controller id={controller}] The replica of {topic}-{index} on broker {id} is offline ({error:?}). See that \
+                     broker's log for the cause."
                 ),
                 None => tracing::info!(
-                    "[Controller id={controller}] {topic}-{index}: the replica on broker {id} is online again"
+                    "[Controller id={controller}] The replica of {topic}-{index} on broker {id} is online again"
                 ),
             }
         }
@@ -144,12 +144,12 @@ impl Reign {
 /// The replicas in a response, each with the reason why the broker cannot serve it, if there is one.
 fn served(
     request: &LeaderAndIsrRequest,
-    answer: &LeaderAndIsrResponse,
+    response: &LeaderAndIsrResponse,
 ) -> Vec<(Name, Option<ResponseError>)> {
     let names: HashMap<Uuid, Rc<str>> =
         request.topics.iter().map(|topic| (topic.id, Rc::from(&*topic.name))).collect();
     let mut served = Vec::new();
-    for topic in &answer.topics {
+    for topic in &response.topics {
         let Some(name) = names.get(&topic.id) else { continue };
         for there in &topic.partitions {
             // For a partition, STALE_CONTROLLER_EPOCH means that the broker has this role already.

@@ -41,7 +41,7 @@ impl Reign {
         let config = path::topic_config(name);
         self.delete_nodes(std::iter::once(config).chain(tree.into_iter().rev())).await?;
         self.state.borrow_mut().forget_topic(name);
-        tracing::info!("[Controller id={}] topic {name} is deleted", self.id);
+        tracing::info!("[Controller id={}] Deletion of topic {name} successfully completed", self.id);
         self.delete_nodes([path::delete_topic(name)]).await
     }
 

@@ -1,44 +1,49 @@
-//! Writing where partitions go: a topic's node and the leaderships that go with it, in one piece.
+//! Writes reassignments to ZooKeeper: a topic's node and its partitions' state nodes, in one transaction.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use super::super::super::node::{self, TopicNode, path};
 use super::super::assignment::Assignment;
-use super::super::fence::Unwritten;
-use super::super::state::Move;
+use super::super::fence::WriteError;
+use super::super::state::ReassignmentStep;
 use super::{Failure, Reign};
 use crate::bounds::{CHANGES_LOGGED_MAX, MOVES_WRITTEN_AT_ONCE};
 use crate::zookeeper::{Op, OpReply};
 
 impl Reign {
-    /// Writes steps of moves. What was not written is read again, and judged anew.
-    pub(super) async fn write_moves(&self, steps: Vec<Move>) -> Result<(), Failure> {
-        let mut by_topic: BTreeMap<Rc<str>, Vec<Move>> = BTreeMap::new();
+    /// Writes reassignment steps. After a failed write the nodes are read again, and the step is recomputed.
+    pub(super) async fn write_reassignments(&self, steps: Vec<ReassignmentStep>) -> Result<(), Failure> {
+        let mut by_topic: BTreeMap<Rc<str>, Vec<ReassignmentStep>> = BTreeMap::new();
         for step in steps {
             by_topic.entry(Rc::clone(&step.name.0)).or_default().push(step);
         }
-        let mut told = 0;
+        let mut logged = 0;
         for (topic, steps) in by_topic {
             for steps in steps.chunks(MOVES_WRITTEN_AT_ONCE) {
-                if !self.write_steps(&topic, steps, &mut told).await? {
+                if !self.write_steps(&topic, steps, &mut logged).await? {
                     self.read_again(&topic, steps).await?;
                 }
-                self.mail.notify_all();
+                self.outbox_changed.notify_all();
             }
         }
-        if told > CHANGES_LOGGED_MAX {
+        if logged > CHANGES_LOGGED_MAX {
             tracing::info!(
-                "[Controller id={}] and {} other partitions that move",
+                "[Controller id={}] Updated the reassignments of {} more partitions",
                 self.id,
-                told - CHANGES_LOGGED_MAX
+                logged - CHANGES_LOGGED_MAX
             );
         }
         Ok(())
     }
 
-    /// Whether they are written.
-    async fn write_steps(&self, topic: &str, steps: &[Move], told: &mut usize) -> Result<bool, Failure> {
+    /// Returns whether the write has succeeded.
+    async fn write_steps(
+        &self,
+        topic: &str,
+        steps: &[ReassignmentStep],
+        logged: &mut usize,
+    ) -> Result<bool, Failure> {
         let path = path::topic(topic);
         let Some((data, stat)) = self.zk.patiently(|zk| zk.get(&path, false)).await? else {
             return Ok(false);
@@ -49,32 +54,34 @@ impl Reign {
             return Ok(false);
         }
         steps.iter().for_each(|step| step.assigned.write(&mut topic_node, step.name.1));
-        let leadership = |step: &Move| {
+        let leadership = |step: &ReassignmentStep| {
             Op::set(path::state(topic, step.name.1), node::write(&step.new.node()), step.new.version)
         };
         let mut ops = vec![Op::set(path, node::write(&topic_node), stat.version)];
         ops.extend(steps.iter().map(leadership));
         let replies = match self.fence.write(&self.zk, ops).await {
             Ok(replies) => replies,
-            Err(Unwritten::Fenced) => return Err(Failure::Resigned),
-            Err(why) => {
-                if why == Unwritten::Unknown {
+            Err(WriteError::Fenced) => return Err(Failure::Resigned),
+            Err(cause) => {
+                if cause == WriteError::Unknown {
                     // No event may come that would make the controller try again.
                     self.work.notify_all();
                 }
-                tracing::debug!("Where partitions of {topic} go was not written, and is read again: {why:?}");
+                tracing::debug!(
+                    "Failed to write reassignments of topic {topic} to ZooKeeper: {cause:?}. Reading them again."
+                );
                 return Ok(false);
             }
         };
         for (step, reply) in steps.iter().zip(replies.iter().skip(1)) {
             let version = if let OpReply::Set(stat) = reply { stat.version } else { step.new.version + 1 };
-            *told += 1;
-            if *told <= CHANGES_LOGGED_MAX {
-                let Move { name, before, assigned, new } = step;
+            *logged += 1;
+            if *logged <= CHANGES_LOGGED_MAX {
+                let ReassignmentStep { name, before, assigned, new } = step;
                 let (from, to) = (before.origin(), assigned.target());
-                let what = if assigned.is_moving() { "moves" } else { "has moved" };
+                let what = if assigned.is_reassigning() { "Started" } else { "Completed" };
                 tracing::info!(
-                    "[Controller id={}] {topic}-{}: {what} from {from:?} to {to:?}; leader {}, epoch {}, in sync {:?}",
+                    "[Controller id={}] {what} reassignment of {topic}-{} from {from:?} to {to:?}: leader {}, leader epoch {}, ISR {:?}",
                     self.id,
                     name.1,
                     new.leader,
@@ -87,7 +94,7 @@ impl Reign {
         Ok(true)
     }
 
-    async fn read_again(&self, topic: &str, steps: &[Move]) -> Result<(), Failure> {
+    async fn read_again(&self, topic: &str, steps: &[ReassignmentStep]) -> Result<(), Failure> {
         for step in steps {
             self.read_state(&step.name).await?;
         }

@@ -48,7 +48,9 @@ impl Reign {
         let plan = match node::read::<PlanNode>(path, &data) {
             Ok(plan) => plan,
             Err(error) => {
-                tracing::error!("Ignoring a plan: {error}. Correct or delete the node");
+                tracing::error!(
+                    "Ignoring a reassignment or election request in ZooKeeper: {error}. Correct or delete the node."
+                );
                 return Ok(None);
             }
         };
@@ -64,8 +66,8 @@ impl Reign {
     }
 
     async fn elect_preferred(&self, partitions: &Targets) -> Result<(), Failure> {
-        let asked: Vec<_> = partitions.keys().map(|(topic, index)| (topic.to_string(), *index)).collect();
-        for ((topic, index), elected) in self.run_election(Election::Preferred, Some(&asked)).await? {
+        let requested: Vec<_> = partitions.keys().map(|(topic, index)| (topic.to_string(), *index)).collect();
+        for ((topic, index), elected) in self.run_election(Election::Preferred, Some(&requested)).await? {
             if let Err(error) = elected {
                 tracing::info!("Skipping the preferred leader election for {topic}-{index}: {error:?}");
             }
@@ -78,18 +80,18 @@ impl Reign {
         for (name, target) in &self.plan.borrow().targets {
             match self.state.borrow().planned(name, target) {
                 Ok(step) => steps.extend(step),
-                Err(why) => {
+                Err(cause) => {
                     let ((topic, index), plan) = (name, path::REASSIGN_PARTITIONS);
                     tracing::warn!(
-                        "Dropping the reassignment of {topic}-{index} to {target:?} from {plan}: {why}"
+                        "Dropping the reassignment of {topic}-{index} to {target:?} from {plan}: {cause}"
                     );
                     refused.push(name.clone());
                 }
             }
         }
-        self.write_moves(steps).await?;
+        self.write_reassignments(steps).await?;
         self.drop_from_plan(|name, target| {
-            let is_done = |assigned: &Assignment| !assigned.is_moving() && assigned.replicas == target;
+            let is_done = |assigned: &Assignment| !assigned.is_reassigning() && assigned.replicas == target;
             refused.binary_search(name).is_ok() || self.state.borrow().assigned(name).is_some_and(is_done)
         })
         .await
@@ -128,6 +130,10 @@ impl Reign {
             true => Op::Delete { path: path.to_owned(), version },
             false => Op::set(path, node::write(&plan), version),
         };
-        self.fence.write(&self.zk, vec![op]).await.map(drop).map_err(|why| Failure::unwritten(path, why))
+        self.fence
+            .write(&self.zk, vec![op])
+            .await
+            .map(drop)
+            .map_err(|cause| Failure::write_failed(path, cause))
     }
 }

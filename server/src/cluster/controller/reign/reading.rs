@@ -1,4 +1,4 @@
-//! What has changed in ZooKeeper, read into the state.
+//! Reads changes from ZooKeeper into the controller's state.
 //!
 //! A node that cannot be parsed is left untouched, and affects only its own broker, topic or partition.
 
@@ -9,13 +9,13 @@ use uuid::Uuid;
 
 use super::super::super::node::{self, BrokerNode, ConfigNode, LogDirEventNode, StateNode, TopicNode, path};
 use super::super::assignment::Assignment;
-use super::super::fence::Unwritten;
+use super::super::fence::WriteError;
 use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
 use super::{Failure, Reign};
 use crate::zookeeper::{Op, Stat, ZkError, ZooKeeper};
 
-/// Whether one that is not in sync may lead a topic's partition where nobody else can.
+/// Whether an out-of-sync replica may be elected when no in-sync one is available.
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
 impl Reign {
@@ -25,17 +25,19 @@ impl Reign {
         let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();
         let mut found = BTreeMap::new();
         for ((id, path), there) in ids.into_iter().zip(&paths).zip(get_all(&self.zk, &paths, true).await?) {
-            // One that is empty is being registered, and tells of its data.
+            // An empty node is being registered. Its watch fires when it gets its data.
             let Some((data, stat)) = there.filter(|(data, _)| !data.is_empty()) else { continue };
             match node::read::<BrokerNode>(path, &data) {
                 Ok(node) => drop(found.insert(id, (stat.czxid, node))),
-                Err(error) => tracing::error!("Broker {id} is left out: {error}"),
+                Err(error) => tracing::error!(
+                    "Ignoring broker {id} until its registration in ZooKeeper is corrected: {error}"
+                ),
             }
         }
         let live: Vec<i32> = found.keys().copied().collect();
         let known: Vec<i32> = self.state.borrow().brokers().keys().copied().collect();
         if live != known {
-            tracing::info!("[Controller id={}] live brokers: {live:?}, before: {known:?}", self.id);
+            tracing::info!("[Controller id={}] Live brokers changed from {known:?} to {live:?}", self.id);
         }
         self.state.borrow_mut().set_brokers(found);
         Ok(())
@@ -88,7 +90,10 @@ impl Reign {
                 );
                 None
             }
-            _ => self.give_id(name, topic, version, partitions.values().any(Partition::has_state)).await?,
+            _ => {
+                self.assign_topic_id(name, topic, version, partitions.values().any(Partition::has_state))
+                    .await?
+            }
         };
         if let Some(id) = id {
             self.state.borrow_mut().set_topic(name, id, partitions);
@@ -96,8 +101,8 @@ impl Reign {
         Ok(())
     }
 
-    /// Writes an id into the node of a topic from before Kafka 2.8, or from a tool. None: ZooKeeper refuses.
-    async fn give_id(
+    /// Writes an id into the node of a topic from before Kafka 2.8, or from a tool. None: ZooKeeper has rejected the write.
+    async fn assign_topic_id(
         &self,
         name: &str,
         topic: TopicNode,
@@ -114,11 +119,11 @@ impl Reign {
         let path = path::topic(name);
         match self.fence.write(&self.zk, vec![Op::set(&path, node::write(&topic), version)]).await {
             Ok(_) => Ok(Some(id)),
-            Err(Unwritten::At(_, error)) if error != ZkError::BadVersion => {
+            Err(WriteError::At(_, error)) if error != ZkError::BadVersion => {
                 tracing::error!("Ignoring topic {name}: failed to write its id to {path}: {error}");
                 Ok(None)
             }
-            Err(why) => Err(Failure::unwritten(&path, why)),
+            Err(cause) => Err(Failure::write_failed(&path, cause)),
         }
     }
 
@@ -144,7 +149,9 @@ impl Reign {
                 Ok(Partition { leadership, ..Partition::default() })
             }
             Err(error) => {
-                tracing::error!("A partition is offline until its state node is corrected: {error}");
+                tracing::error!(
+                    "A partition is offline until its state node in ZooKeeper is corrected: {error}"
+                );
                 if self.zk.patiently(|zk| zk.exists(path, true)).await? != Some(stat) {
                     self.changed(path);
                 }
@@ -153,8 +160,8 @@ impl Reign {
         }
     }
 
-    /// A broker whose replicas have failed or recovered says which they are when it is told its roles once more.
-    pub(super) async fn read_failures(&self) -> Result<(), Failure> {
+    /// Handles log directory events. The broker's response to a full LeaderAndIsr tells which replicas have failed or recovered.
+    pub(super) async fn read_log_dir_events(&self) -> Result<(), Failure> {
         let names = self.zk.patiently(|zk| zk.children(path::LOG_DIR_EVENTS, true)).await?;
         let paths: Vec<String> =
             names.iter().map(|name| format!("{}/{name}", path::LOG_DIR_EVENTS)).collect();
@@ -166,15 +173,18 @@ impl Reign {
             }
         }
         for broker in brokers {
-            tracing::info!("[Controller id={}] broker {broker} reports a log directory event", self.id);
-            self.state.borrow_mut().tell_roles(broker);
+            tracing::info!(
+                "[Controller id={}] Broker {broker} reported a log directory event. Resending its partitions' roles.",
+                self.id
+            );
+            self.state.borrow_mut().queue_all_roles(broker);
         }
         self.delete_nodes(paths).await
     }
 
-    /// Finds out whether topics may lose records, where that decides who leads.
-    pub(super) async fn decide(&self) -> Result<(), Failure> {
-        let topics: Vec<_> = self.state.borrow().undecided().into_iter().collect();
+    /// Reads `unclean.leader.election.enable` of the topics whose elections depend on it.
+    pub(super) async fn read_unclean_settings(&self) -> Result<(), Failure> {
+        let topics: Vec<_> = self.state.borrow().unknown_unclean_settings().into_iter().collect();
         let paths: Vec<String> = topics.iter().map(|topic| path::topic_config(topic)).collect();
         for ((topic, path), there) in topics.iter().zip(&paths).zip(get_all(&self.zk, &paths, false).await?) {
             let data = there.map(|(data, _)| data).filter(|data| !data.is_empty());
@@ -182,29 +192,29 @@ impl Reign {
                 Ok(node) => node.config.get(UNCLEAN).map(|value| value.trim().eq_ignore_ascii_case("true")),
                 Err(error) => {
                     tracing::error!(
-                        "Topic {topic} gets no unclean election until its settings are corrected: {error}"
+                        "Unclean leader election is disabled for topic {topic} until its configuration in ZooKeeper is corrected: {error}"
                     );
                     Some(false)
                 }
             });
-            self.state.borrow_mut().decide(topic, own.unwrap_or(self.may_lose.get()));
+            self.state.borrow_mut().set_unclean_allowed(topic, own.unwrap_or(self.may_lose.get()));
         }
         Ok(())
     }
 }
 
-/// Reads many nodes side by side.
+/// Reads many nodes with pipelined requests.
 async fn get_all(
     zk: &ZooKeeper,
     paths: &[String],
     watch: bool,
 ) -> Result<Vec<Option<(Vec<u8>, Stat)>>, ZkError> {
-    let asked: Vec<_> = paths.iter().map(|path| zk.get(path, watch)).collect();
+    let requested: Vec<_> = paths.iter().map(|path| zk.get(path, watch)).collect();
     let mut found = Vec::with_capacity(paths.len());
-    for (path, answer) in paths.iter().zip(asked) {
-        found.push(match answer.await {
+    for (path, response) in paths.iter().zip(requested) {
+        found.push(match response.await {
             Err(ZkError::ConnectionLoss) => zk.patiently(|zk| zk.get(path, watch)).await?,
-            answer => answer?,
+            response => response?,
         });
     }
     Ok(found)

@@ -1,4 +1,4 @@
-//! Deletion: the logs go first, then the nodes, so that whoever is not there now hears of it later.
+//! Topic deletion. The logs are deleted before the nodes, so that a broker that is down learns of the deletion later.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -23,11 +23,11 @@ impl State {
             self.outboxes.values_mut().for_each(|outbox| outbox.metadata(&(Rc::clone(&name), index)));
         }
         let all = self.brokers.keys().copied().collect();
-        self.go_on_deleting(&all);
+        self.resume_deletions(&all);
     }
 
     /// Asks these brokers to remove their logs of topics that are being deleted.
-    pub(super) fn go_on_deleting(&mut self, brokers: &BTreeSet<i32>) {
+    pub(super) fn resume_deletions(&mut self, brokers: &BTreeSet<i32>) {
         for (name, topic) in &self.topics {
             for (index, id) in topic.deletion.iter().flatten().filter(|(_, id)| brokers.contains(id)) {
                 if let Some(outbox) = self.outboxes.get_mut(id) {
@@ -37,10 +37,10 @@ impl State {
         }
     }
 
-    /// Topics that no broker has anything of any more, and that every live one knows to be gone: their nodes can go.
+    /// The topics whose nodes can be removed: all their logs are deleted, and every live broker knows of the deletion.
     pub fn deleted(&self) -> Vec<Rc<str>> {
         let is_deleted = |topic: &Topic| topic.deletion.as_ref().is_some_and(BTreeSet::is_empty);
-        let gone = self.topics.iter().filter(|(name, topic)| is_deleted(topic) && self.is_told(name));
+        let gone = self.topics.iter().filter(|(name, topic)| is_deleted(topic) && self.is_propagated(name));
         gone.map(|(name, _)| Rc::clone(name)).collect()
     }
 }

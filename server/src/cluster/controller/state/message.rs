@@ -1,4 +1,4 @@
-//! Messages to brokers, made when they are sent: they say what is true then.
+//! Builds the requests to brokers when they are sent, so that they carry the latest state.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -10,29 +10,29 @@ use thalweg_protocol::control::{
 };
 use uuid::Uuid;
 
-use super::super::outbox::{Message, Name, Outbox, Topic as About};
+use super::super::outbox::{Message, Name, Outbox, Subject};
 use super::super::partition::{Broker, Partition};
 use super::{State, Topic};
 
-/// Leader that says: the topic is being deleted (`LeaderAndIsr.LeaderDuringDelete`).
+/// The leader id of a topic that is being deleted (`LeaderAndIsr.LeaderDuringDelete`).
 const BEING_DELETED: i32 = -2;
 
 impl State {
-    /// The next message to a broker, what it is about, and the epoch of the broker that it is for.
-    pub fn next_message(&mut self, id: i32) -> Option<(i64, About, Message)> {
+    /// The next request to a broker, with the broker's epoch and the request's subject.
+    pub fn next_message(&mut self, id: i32) -> Option<(i64, Subject, Message)> {
         let broker_epoch = self.brokers.get(&id).filter(|_| self.is_loaded)?.epoch;
         loop {
             let about = self.outboxes.get_mut(&id)?.take()?;
             let (message, is_empty) = match &about {
-                About::Roles(roles) => {
+                Subject::Roles(roles) => {
                     let request = self.leader_and_isr(broker_epoch, roles);
                     let is_empty = request.topics.is_empty();
                     (Message::LeaderAndIsr(request), is_empty)
                 }
-                About::Metadata(names) => {
+                Subject::Metadata(names) => {
                     (Message::UpdateMetadata(self.update_metadata(broker_epoch, names)), false)
                 }
-                About::Stops(stops) => {
+                Subject::Stops(stops) => {
                     let request = self.stop_replica(broker_epoch, stops);
                     let is_empty = request.topics.is_empty();
                     (Message::StopReplica(request), is_empty)
@@ -45,24 +45,24 @@ impl State {
         }
     }
 
-    /// The message was not answered; it is dropped if the broker has started anew.
-    pub fn failed(&mut self, id: i32, broker_epoch: i64, about: About) {
+    /// Queues a failed request again, unless the broker has restarted.
+    pub fn failed(&mut self, id: i32, broker_epoch: i64, about: Subject) {
         if self.is_current(id, broker_epoch)
             && let Some(outbox) = self.outboxes.get_mut(&id)
         {
-            outbox.put_back(about);
+            outbox.requeue(about);
         }
     }
 
-    /// The last message to the broker was answered.
+    /// Notes that the last request to the broker has succeeded.
     pub fn answered(&mut self, id: i32) {
         self.outboxes.get_mut(&id).into_iter().for_each(Outbox::answered);
     }
 
-    /// Whether every live broker knows of a topic what there is to know.
-    pub fn is_told(&self, topic: &str) -> bool {
+    /// Whether every live broker has the latest metadata of a topic.
+    pub fn is_propagated(&self, topic: &str) -> bool {
         let topic = Rc::from(topic);
-        self.outboxes.values().all(|outbox| outbox.is_told(&topic))
+        self.outboxes.values().all(|outbox| outbox.is_propagated(&topic))
     }
 
     /// The broker has removed the log of a replica.
@@ -72,8 +72,8 @@ impl State {
         }
     }
 
-    /// The broker hears all its roles once more.
-    pub fn tell_roles(&mut self, id: i32) {
+    /// Queues all of a broker's roles again.
+    pub fn queue_all_roles(&mut self, id: i32) {
         let mine = self.names().filter(|(_, there)| there.assigned.replicas.contains(&id));
         let mine: Vec<Name> =
             mine.filter(|(_, there)| there.leadership.is_some()).map(|(name, _)| name).collect();
@@ -93,42 +93,42 @@ impl State {
         let Some(partition) = partition.filter(|there| there.assigned.replicas.contains(&id)) else {
             return false;
         };
-        let is_news = if is_served { partition.failed.remove(&id) } else { partition.failed.insert(id) };
+        let has_changed = if is_served { partition.failed.remove(&id) } else { partition.failed.insert(id) };
         if !is_served {
             partition.confirmed.remove(&id);
         } else if partition.confirmed.insert(id) && partition.settled(&self.brokers, self.epoch).is_some() {
             self.unsettled.insert(name.clone());
         }
-        if is_news {
-            self.tell_metadata(name);
+        if has_changed {
+            self.queue_metadata(name);
             self.unsettled.insert(name.clone());
         }
-        is_news
+        has_changed
     }
 
-    /// Brokers that could not serve a replica hear once more that they have it: what was missing may be there again.
-    pub fn ask_again(&mut self) {
+    /// Queues the roles of offline replicas again, because they may have recovered.
+    pub fn retry_failed_replicas(&mut self) {
         let failed = self.names().filter(|(_, there)| !there.failed.is_empty());
         let failed: Vec<Name> = failed.map(|(name, _)| name).collect();
-        failed.iter().for_each(|name| self.ask_failed(name));
+        failed.iter().for_each(|name| self.retry_failed(name));
     }
 
     /// A replica that has lost its log recovers when it hears that it has left the ISR.
-    pub(super) fn ask_failed(&mut self, name: &Name) {
+    pub(super) fn retry_failed(&mut self, name: &Name) {
         for id in self.partition(name).map(|there| there.failed.clone()).unwrap_or_default() {
             self.repeat_role(id, name);
         }
     }
 
-    /// Asks failed replicas again where the ISR has changed while `request` was in flight.
-    pub fn ask_if_outdated(&mut self, request: &LeaderAndIsrRequest) {
+    /// Queues the roles of offline replicas again where the ISR has changed while `request` was in flight.
+    pub fn retry_if_outdated(&mut self, request: &LeaderAndIsrRequest) {
         for topic in &request.topics {
             let topic_name: Rc<str> = Rc::from(&*topic.name);
             for role in &topic.partitions {
                 let name = (Rc::clone(&topic_name), role.index);
                 let now = self.partition(&name).and_then(|there| there.leadership.as_ref());
                 if now.is_some_and(|now| now.version != role.partition_epoch) {
-                    self.ask_failed(&name);
+                    self.retry_failed(&name);
                 }
             }
         }
@@ -264,7 +264,7 @@ impl State {
         }
     }
 
-    /// Where brokers reach a broker.
+    /// A broker's inter-broker endpoint.
     pub fn address(&self, id: i32) -> Option<(String, u16)> {
         let endpoints = self.brokers.get(&id)?.node.endpoints();
         let endpoint = endpoints.into_iter().find(|endpoint| endpoint.listener == self.listener)?;

@@ -1,4 +1,4 @@
-//! What clients and brokers ask for, judged.
+//! Validates the requests of clients and brokers against the controller's state.
 
 use std::rc::Rc;
 
@@ -11,16 +11,16 @@ use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
 use super::{Change, State};
 
-/// Whom a client wants to lead.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Election {
     Preferred,
-    /// Any replica, where nobody that is in sync can: records may be lost.
+    /// Elects any replica if no in-sync one can lead. Records may be lost.
     Unclean,
 }
 
 impl Election {
-    /// What a client is told where nobody can be elected.
+    /// The error if no replica can be elected.
     pub fn refusal(self) -> ResponseError {
         match self {
             Election::Preferred => ResponseError::PreferredLeaderNotAvailable,
@@ -30,18 +30,20 @@ impl Election {
 }
 
 impl State {
-    /// What gives partitions other leaders, or why that is not to be; all that need one, if none are named.
+    /// The change or the error for each of the given partitions, or for all that need an election.
     pub fn elect(
         &self,
         election: Election,
-        asked: Option<&[(String, i32)]>,
+        requested: Option<&[(String, i32)]>,
     ) -> Vec<(Name, Result<Change, ResponseError>)> {
-        let Some(asked) = asked else {
+        let Some(requested) = requested else {
             let staying = self.names().filter(|((topic, _), _)| !self.is_deleting(topic));
             let all = staying.map(|(name, partition)| self.elect_one(election, name, Some(partition)));
-            return all.filter(|(_, judged)| *judged != Err(ResponseError::ElectionNotNeeded)).collect();
+            return all
+                .filter(|(_, validated)| *validated != Err(ResponseError::ElectionNotNeeded))
+                .collect();
         };
-        let names = asked.iter().map(|(topic, index)| (Rc::from(topic.as_str()), *index));
+        let names = requested.iter().map(|(topic, index)| (Rc::from(topic.as_str()), *index));
         names
             .map(|name| (self.partition(&name), name))
             .map(|(there, name)| self.elect_one(election, name, there))
@@ -65,22 +67,22 @@ impl State {
                 leader == partition.assigned.replicas.first().copied(),
             ),
             Election::Unclean => (
-                partition.rescued(&self.brokers, self.epoch),
+                partition.unclean_election(&self.brokers, self.epoch),
                 leader.is_some_and(|leader| partition.is_live(leader, &self.brokers)),
             ),
         };
-        let judged = match elected {
+        let validated = match elected {
             Some(new) => Ok(Change { name: name.clone(), new, is_first: false, by_leader: false }),
             None if is_led => Err(ResponseError::ElectionNotNeeded),
             None => Err(election.refusal()),
         };
-        (name, judged)
+        (name, validated)
     }
 
-    /// A broker wants to stop; from now on others take over.
+    /// Begins a broker's controlled shutdown.
     ///
     /// # Errors
-    /// If it is not the one that is registered.
+    /// If the broker is not registered, or `epoch` is stale.
     pub fn stop_broker(&mut self, id: i32, epoch: i64) -> Result<(), ResponseError> {
         let broker = self.brokers.get_mut(&id).ok_or(ResponseError::BrokerNotAvailable)?;
         if epoch != -1 && epoch < broker.epoch {
@@ -96,7 +98,7 @@ impl State {
         Ok(())
     }
 
-    /// What a broker leads although there are other replicas.
+    /// The replicated partitions that a broker still leads.
     pub fn remaining(&self, id: i32) -> Vec<Name> {
         let leads =
             |partition: &Partition| partition.leadership.as_ref().is_some_and(|there| there.leader == id);
@@ -105,65 +107,67 @@ impl State {
         led.map(|(name, _)| name).filter(|(topic, _)| !self.is_deleting(topic)).collect()
     }
 
-    /// Judges what a leader wants with one partition: a change to write, or the answer.
-    pub fn judge(
+    /// Validates one partition of an AlterPartition request. Returns the change to write, or the response.
+    pub fn validate_alteration(
         &self,
         request: &AlterPartitionRequest,
         topic: &str,
-        asked: &PartitionAlteration,
+        requested: &PartitionAlteration,
     ) -> Result<Change, AlteredPartition> {
-        let refused = |error: ResponseError| AlteredPartition {
-            index: asked.index,
+        let rejected = |error: ResponseError| AlteredPartition {
+            index: requested.index,
             error_code: error.code(),
             ..AlteredPartition::default()
         };
-        let name: Name = (Rc::from(topic), asked.index);
+        let name: Name = (Rc::from(topic), requested.index);
         let is_there = self.topics.get(topic).is_some_and(|topic| topic.deletion.is_none());
         let partition = self.partition(&name).filter(|_| is_there);
         let Some((partition, now)) = partition.and_then(|there| Some((there, there.leadership.as_ref()?)))
         else {
-            return Err(refused(ResponseError::UnknownTopicOrPartition));
+            return Err(rejected(ResponseError::UnknownTopicOrPartition));
         };
-        if asked.leader_epoch != now.leader_epoch || request.broker_id != now.leader {
-            return Err(refused(ResponseError::FencedLeaderEpoch));
+        if requested.leader_epoch != now.leader_epoch || request.broker_id != now.leader {
+            return Err(rejected(ResponseError::FencedLeaderEpoch));
         }
-        // Also when the answer to it got lost.
-        if asked.new_isr == now.isr && asked.leader_recovery_state == now.recovery {
-            return Err(altered(asked.index, now));
+        // This also covers a retry whose first response was lost.
+        if requested.new_isr == now.isr && requested.leader_recovery_state == now.recovery {
+            return Err(altered(requested.index, now));
         }
-        if asked.partition_epoch != now.version {
-            return Err(refused(ResponseError::InvalidUpdateVersion));
+        if requested.partition_epoch != now.version {
+            return Err(rejected(ResponseError::InvalidUpdateVersion));
         }
-        let recovers = asked.leader_recovery_state != 0;
-        if !asked.new_isr.contains(&now.leader) || recovers && (now.recovery == 0 || asked.new_isr.len() > 1)
+        let recovers = requested.leader_recovery_state != 0;
+        if !requested.new_isr.contains(&now.leader)
+            || recovers && (now.recovery == 0 || requested.new_isr.len() > 1)
         {
-            return Err(refused(ResponseError::InvalidRequest));
+            return Err(rejected(ResponseError::InvalidRequest));
         }
         let may_join = |id: &i32| {
             let is_new =
-                || partition.assigned.replicas.contains(id) && partition.is_steady(*id, &self.brokers);
+                || partition.assigned.replicas.contains(id) && partition.is_available(*id, &self.brokers);
             now.isr.contains(id) || is_new()
         };
         // After a replica's restart the request may rest on fetches of its earlier incarnation.
-        if !asked.new_isr.iter().all(may_join) || partition.needs_fencing(&self.brokers) {
-            // KIP-841. A leader of 3.2 would repeat at once what it gets an unknown error for; told what is, it goes on from there.
-            return Err(altered(asked.index, now));
+        if !requested.new_isr.iter().all(may_join) || partition.needs_fencing(&self.brokers) {
+            // KIP-841. A 3.2 leader would retry at once after an unknown error code. Given the current state, it continues from
+            // there.
+            return Err(altered(requested.index, now));
         }
         let new = Leadership {
-            isr: asked.new_isr.clone(),
-            recovery: asked.leader_recovery_state,
+            isr: requested.new_isr.clone(),
+            recovery: requested.leader_recovery_state,
             controller_epoch: self.epoch,
             ..now.clone()
         };
         Ok(Change { name, new, is_first: false, by_leader: true })
     }
 
-    /// Whether the request is of the broker that is registered.
+    /// Whether `epoch` is that of the broker's current registration.
     pub fn is_current(&self, broker: i32, epoch: i64) -> bool {
         self.brokers.get(&broker).is_some_and(|known| known.epoch == epoch)
     }
 
-    /// The answer to a leader about a partition as it is now.
+    /// The AlterPartition response with a partition's current state.
     pub fn altered(&self, name: &Name) -> AlteredPartition {
         match self.partition(name).and_then(|partition| partition.leadership.as_ref()) {
             Some(now) => altered(name.1, now),
@@ -188,12 +192,12 @@ fn altered(index: i32, now: &Leadership) -> AlteredPartition {
     }
 }
 
-/// An answer whose error is for the whole request.
+/// A response with a top-level error.
 pub fn refused_alteration(error: ResponseError) -> AlterPartitionResponse {
     AlterPartitionResponse { throttle_time_ms: 0, error_code: error.code(), topics: Vec::new() }
 }
 
-/// An answer from its parts, in the order of the request.
+/// A response from its topics, in the order of the request.
 pub fn alteration_response(parts: Vec<(String, Vec<AlteredPartition>)>) -> AlterPartitionResponse {
     let topics = parts.into_iter().map(|(name, partitions)| AlteredTopic { name, partitions });
     AlterPartitionResponse { throttle_time_ms: 0, error_code: 0, topics: topics.collect() }

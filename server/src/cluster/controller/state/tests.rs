@@ -99,10 +99,10 @@ impl Rig {
     fn settle(&mut self) -> usize {
         let mut writes = 0;
         loop {
-            let (due, arrived) = (self.state.due(), self.state.arrived());
-            let count = if due.is_empty() { arrived.len() } else { due.len() };
+            let (due, completed_reassignments) = (self.state.due(), self.state.completed_reassignments());
+            let count = if due.is_empty() { completed_reassignments.len() } else { due.len() };
             if due.is_empty() {
-                arrived.into_iter().for_each(|step| self.write_move(step));
+                completed_reassignments.into_iter().for_each(|step| self.write_move(step));
             }
             due.into_iter().for_each(|change| self.write(change));
             writes += count;
@@ -113,7 +113,7 @@ impl Rig {
         }
     }
 
-    fn write_move(&mut self, step: Move) {
+    fn write_move(&mut self, step: ReassignmentStep) {
         let version = step.new.version + 1;
         self.state.moved(step, version);
     }
@@ -141,7 +141,7 @@ impl Rig {
                         self.state.set_served(id, &(Rc::from(&*topic.name), role.index), is_served);
                     }
                 }
-                self.state.ask_if_outdated(request);
+                self.state.retry_if_outdated(request);
             }
             Message::StopReplica(request) => {
                 for topic in &request.topics {
@@ -192,7 +192,7 @@ impl Rig {
     /// The response to an AlterPartition of the leader of `t-0`.
     fn send(&mut self, asked: &PartitionAlteration) -> AlteredPartition {
         let request = AlterPartitionRequest { broker_id: self.led().0, broker_epoch: 0, topics: Vec::new() };
-        match self.state.judge(&request, "t", asked) {
+        match self.state.validate_alteration(&request, "t", asked) {
             Ok(change) => self.write(change),
             Err(answer) => return answer,
         }
@@ -204,8 +204,8 @@ impl Rig {
     }
 
     fn elect(&mut self, election: Election) -> Result<(), ResponseError> {
-        let (_, judged) = self.state.elect(election, Some(&[("t".to_owned(), 0)])).remove(0);
-        judged.map(|change| self.write(change))
+        let (_, validated) = self.state.elect(election, Some(&[("t".to_owned(), 0)])).remove(0);
+        validated.map(|change| self.write(change))
     }
 }
 

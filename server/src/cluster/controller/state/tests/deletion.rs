@@ -70,8 +70,8 @@ fn a_topic_with_another_id_inherits_nothing() {
 #[test]
 fn nothing_that_repeats_a_role_cancels_a_deletion() {
     let causes: [fn(&mut Rig); 4] = [
-        |rig| rig.state.tell_roles(2),
-        |rig| rig.state.ask_again(),
+        |rig| rig.state.queue_all_roles(2),
+        |rig| rig.state.retry_failed_replicas(),
         |rig| rig.create("t", &[&[2, 1]]),
         |rig| {
             let known = rig.state.partition(&name()).unwrap().leadership.clone().unwrap();

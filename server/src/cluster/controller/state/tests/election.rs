@@ -78,12 +78,12 @@ fn clients_hear_of_offline_replicas_outside_the_isr() {
 fn a_topic_that_allows_it_gets_an_unclean_election_when_its_isr_is_down() {
     let mut rig = Rig::new(&[1, 2]);
     rig.alter(&[1]);
-    rig.state.decide("t", false);
+    rig.state.set_unclean_allowed("t", false);
     rig.kill(&[1]);
     assert_eq!(rig.led(), (-1, vec![1]));
     rig.state.forget_settings(Some("t"));
-    assert_eq!(rig.state.undecided(), [Rc::from("t")].into());
-    rig.state.decide("t", true);
+    assert_eq!(rig.state.unknown_unclean_settings(), [Rc::from("t")].into());
+    rig.state.set_unclean_allowed("t", true);
     rig.run();
     assert_eq!((rig.led(), rig.state.altered(&name()).leader_recovery_state), ((2, vec![2]), 1));
 }

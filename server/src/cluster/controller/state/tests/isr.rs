@@ -36,7 +36,10 @@ fn invalid_requests_change_nothing() {
         assert_eq!((rig.send(&asked).error_code, rig.led()), (error.code(), (1, vec![1, 2])), "{asked:?}");
     }
     let follower = AlterPartitionRequest { broker_id: 2, broker_epoch: 0, topics: Vec::new() };
-    assert_eq!(rig.state.judge(&follower, "t", &valid()).unwrap_err().error_code, FencedLeaderEpoch.code());
+    assert_eq!(
+        rig.state.validate_alteration(&follower, "t", &valid()).unwrap_err().error_code,
+        FencedLeaderEpoch.code()
+    );
 }
 
 #[test]

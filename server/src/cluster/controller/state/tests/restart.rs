@@ -104,7 +104,7 @@ fn a_leader_without_a_log_hands_over_to_a_replica_that_it_adds() {
     rig.start(&[1, 2]);
     rig.run();
     assert_eq!(rig.alter(&[1, 2]), [1, 2]);
-    rig.state.tell_roles(1);
+    rig.state.queue_all_roles(1);
     rig.run();
     assert_eq!(rig.led(), (2, vec![2]));
     assert_eq!(rig.alter(&[2, 1]), [2, 1]);
@@ -117,7 +117,7 @@ fn a_failed_replica_is_asked_again_after_a_log_dir_event() {
     rig.settle();
     while rig.state.next_message(1).is_some() {}
     assert_eq!((rig.run(), rig.led()), (0, (-1, vec![1])));
-    rig.state.tell_roles(1);
+    rig.state.queue_all_roles(1);
     assert_eq!((rig.run(), rig.led()), (1, (1, vec![1])));
 }
 
@@ -153,7 +153,7 @@ fn a_replica_without_a_log_recovers_when_the_leader_takes_it_out_of_the_isr() {
     for is_in_flight in [false, true] {
         let mut rig = Rig::new(&[1, 2]);
         rig.wiped.insert(2);
-        rig.state.tell_roles(2);
+        rig.state.queue_all_roles(2);
         let (_, _, role) = rig.state.next_message(2).unwrap();
         if !is_in_flight {
             rig.answer(2, &role);
