@@ -145,7 +145,7 @@ def survives_restarts(broker: Broker) -> None:
         raise HarnessError("the metadata log should have the password encoded, and only so")
     (home / "new.pem").rename(home / "away.pem")
     code, said = run(*broker.node.command)
-    if code != 1 or OUTER + TRUSTSTORE not in said or "Listening on" in said:
+    if code != 1 or OUTER + TRUSTSTORE not in said or " event=listening\n" in said:
         raise HarnessError(f"a stored truststore that is gone should stop the start: {said.strip()[-600:]}")
     (home / "away.pem").rename(home / "new.pem")
     # No listener uses the keystore of server.properties any more.
