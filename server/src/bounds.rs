@@ -63,14 +63,7 @@ pub const REQUEST_ELEMENTS_MAX: usize = 100_000;
 pub const REPEATED_NAME_BYTES_MAX: usize = 32 << 20;
 const _: () = assert!(REQUEST_ELEMENTS_MAX * USUAL_NAME_BYTES_MAX < REPEATED_NAME_BYTES_MAX);
 
-/// Names up to this size are bounded by their number in the tables that keep them.
-pub const USUAL_NAME_BYTES_MAX: usize = 255;
-
-/// Bytes of all longer names in one table.
-pub const LONG_NAMES_BYTES_MAX: usize = 16 << 20;
-
-/// ACLs, entities with quotas, and users with credentials that clients may create, each.
-pub const METADATA_ENTRIES_MAX: usize = 1_000_000;
+pub use thalweg_runtime::bounds::{LONG_NAMES_BYTES_MAX, USUAL_NAME_BYTES_MAX};
 
 /// Filters of one DeleteAcls that have a name and the pattern type MATCH: each is compared with every ACL.
 pub const ACL_MATCH_FILTERS_MAX: usize = 100;

@@ -15,11 +15,11 @@ use ring::hmac;
 use thalweg_engine::format::metadata_record::{
     DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord,
 };
+use thalweg_runtime::occupancy::Occupancy;
 
 use crate::bounds::{DELEGATION_TOKENS_MAX, TOKEN_RENEWERS_MAX};
 use crate::config::{DelegationConfig, Mechanism, Secret};
 use crate::metadata::{self, ChangeError, Tokens};
-use crate::occupancy::Occupancy;
 use crate::security::scram::{Credential, salted_password};
 use crate::shard::ServerShard;
 

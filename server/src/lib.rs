@@ -11,7 +11,6 @@
 #![forbid(unsafe_code)]
 
 pub mod api;
-mod aside;
 pub mod authorizer;
 pub mod bounds;
 pub mod broker;
@@ -22,22 +21,17 @@ pub mod conversion;
 mod coordinator_log;
 mod delegation;
 pub mod dispatch;
-pub mod errand;
 pub mod errors;
 pub mod group;
 pub mod listener;
 pub mod lookup;
 pub mod metadata;
 pub mod metrics;
-mod occupancy;
 mod peer;
 mod peers;
 pub mod quota;
 pub mod replica;
-pub mod scatter;
 pub mod security;
-#[cfg(test)]
-mod seeds;
 pub mod shard;
 pub mod transaction;
 pub mod zookeeper;

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
 
-use crate::aside::aside;
+use thalweg_runtime::run_blocking;
 
 /// The addresses of `host`, which may be one itself; at least one, IPv4 first as Java prefers it.
 ///
@@ -15,7 +15,7 @@ pub async fn look_up(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
     }
     let host = host.to_owned();
     let ask = move || (host.as_str(), port).to_socket_addrs().map(Iterator::collect);
-    let mut found: Vec<SocketAddr> = aside("lookup", ask).await??;
+    let mut found: Vec<SocketAddr> = run_blocking("lookup", ask).await??;
     found.sort_by_key(SocketAddr::is_ipv6);
     if found.is_empty() { Err(io::ErrorKind::AddrNotAvailable.into()) } else { Ok(found) }
 }

@@ -5,24 +5,21 @@
 //! (ring, storage) is owned through `ShardContext`.
 
 use std::cell::{Cell, OnceCell};
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::reactor::sync::{Latch, Semaphore};
-use thalweg_engine::reactor::{Io, Mesh};
-use thalweg_engine::runtime::ShardContext;
-use thalweg_engine::storage::Storage;
+use thalweg_runtime::BlockingWorker;
+use thalweg_runtime::Shard;
 
 use crate::api::k01_fetch::{FetchSessions, FetchWatches};
-use crate::aside::Worker;
 use crate::bounds::LOG_CHANGES_MAX;
 use crate::cluster::Cluster;
 use crate::cluster::plane::ProducerIds;
 use crate::config::BrokerConfig;
 use crate::connection::Connections;
 use crate::conversion::Conversions;
-use crate::errand::Errands;
 use crate::group::Coordinator;
 use crate::listener::Listeners;
 use crate::metadata::{ControllerSlot, Metadata};
@@ -34,10 +31,7 @@ use crate::transaction::{Joined, Transactions};
 
 /// Per-shard context of the server.
 pub struct ServerShard {
-    pub id: ShardId,
-    pub shards: u16,
-    pub io: Io,
-    pub storage: Rc<Storage>,
+    shard: Rc<Shard>,
     /// The resolved broker configuration.
     pub config: Arc<BrokerConfig>,
     /// `metadata.image()` is the current immutable image.
@@ -70,7 +64,7 @@ pub struct ServerShard {
     /// The running listeners, on shard 0.
     pub listeners: Listeners,
     /// What reckons the handshakes of its clients.
-    pub handshakes: Worker,
+    pub handshakes: BlockingWorker,
     /// The way to other brokers.
     pub connector: Arc<Connector>,
     /// Held while settings of the cluster are brought into force.
@@ -79,35 +73,37 @@ pub struct ServerShard {
     pub metadata_turn: Semaphore,
     /// The same for its ACLs.
     pub acls_turn: Semaphore,
-    pub errands: Errands,
     /// What operators see of this shard.
     pub metrics: Arc<ShardMetrics>,
     /// Set when this shard has nothing more to do.
     pub ended: Latch,
-    /// Set once by [`attach`](Self::attach), before the first task runs.
-    mesh: OnceCell<Mesh<ServerShard>>,
     connection_ids: Cell<u64>,
+}
+
+impl Deref for ServerShard {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
 }
 
 impl ServerShard {
     /// Called once per shard thread, inside `engine::runtime::run`'s `start`.
     pub fn new(
-        context: ShardContext,
+        shard: &Rc<Shard>,
         config: Arc<BrokerConfig>,
         metadata: Arc<Metadata>,
         membership: Option<Arc<Membership>>,
         connector: Arc<Connector>,
         metrics: Arc<ShardMetrics>,
         meters: Arc<Meters>,
-    ) -> ServerShard {
-        ServerShard {
-            id: context.id,
-            shards: context.shards,
-            io: context.io,
-            connections: Connections::new(&config, context.shards, context.storage.connections_max()),
-            storage: context.storage,
+    ) -> Rc<ServerShard> {
+        shard.register(ServerShard {
+            shard: Rc::clone(shard),
+            connections: Connections::new(&config, shard.shards, shard.storage.connections_max()),
             conversions: Conversions::default(),
-            fetch_sessions: FetchSessions::new(&config, context.shards),
+            fetch_sessions: FetchSessions::new(&config, shard.shards),
             fetch_watches: FetchWatches::default(),
             groups: Coordinator::default(),
             transactions: Transactions::default(),
@@ -117,12 +113,11 @@ impl ServerShard {
             alterations: Alterations::default(),
             producer_ids: ProducerIds::default(),
             listeners: Listeners::default(),
-            handshakes: Worker::new("TLS handshake"),
+            handshakes: BlockingWorker::new("TLS handshake"),
             connector,
             settings_turn: Semaphore::new(1),
             metadata_turn: Semaphore::new(1),
             acls_turn: Semaphore::new(1),
-            errands: Errands::default(),
             metrics,
             controller: ControllerSlot::default(),
             cluster: OnceCell::new(),
@@ -130,33 +125,14 @@ impl ServerShard {
             config,
             metadata,
             ended: Latch::new(),
-            mesh: OnceCell::new(),
             connection_ids: Cell::new(0),
-        }
-    }
-
-    /// Gives the shard its way to the others: the mesh needs the shard first, as the target of calls.
-    pub fn attach(&self, mesh: Mesh<ServerShard>) {
-        assert!(self.mesh.set(mesh).is_ok(), "a shard is attached once");
-    }
-
-    /// The way to the other shards.
-    pub fn mesh(&self) -> &Mesh<ServerShard> {
-        match self.mesh.get() {
-            Some(mesh) => mesh,
-            None => unreachable!("attached before the first task runs"),
-        }
+        })
     }
 
     /// Whether clients may ask this broker for what only the controller does. Alone, it is the controller.
     pub fn controls(&self) -> bool {
         let image = self.metadata.image();
         self.replicas.membership().is_none() || image.controller() == Some(image.broker.id)
-    }
-
-    /// The shard that owns `partition`.
-    pub fn home(&self, partition: PartitionId) -> ShardId {
-        partition.home(self.shards)
     }
 
     /// A number that no other connection of this process has (connections are

@@ -23,6 +23,7 @@ use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
 use thalweg_protocol::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, RecordRefusal, TopicProduceResponse,
 };
+use thalweg_runtime::{join_all, long_call_on, scatter};
 
 use super::{Api, Frame, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
@@ -31,7 +32,6 @@ use crate::conversion::ConversionError;
 use crate::errors;
 use crate::metadata::{MetadataImage, Topic};
 use crate::replica::{self, Awaited, Until};
-use crate::scatter::{join_all, scatter, work_at};
 use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
 
@@ -235,7 +235,7 @@ fn plan(
             };
             results.push(match checked {
                 Ok(append) => {
-                    appends.push((shard.home(append.partition), append));
+                    appends.push((shard.owning_shard(append.partition), append));
                     PartitionResult::Waiting
                 }
                 Err(refusal) => PartitionResult::Refused(refusal),
@@ -321,7 +321,9 @@ async fn append(
     let mut appended_places = Vec::new();
     let outcomes = match appends.pop() {
         // The common request has one partition.
-        Some((home, append)) if appends.is_empty() => vec![work_at(shard, home, append, append_one).await],
+        Some((home, append)) if appends.is_empty() => {
+            vec![long_call_on(shard, home, append, append_one).await]
+        }
         Some(last) => {
             appends.push(last);
             scatter(shard, appends, append_all).await

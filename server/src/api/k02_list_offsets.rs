@@ -22,6 +22,7 @@ use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Isolation, Log};
 use thalweg_protocol::wire::{Reader, WireError};
+use thalweg_runtime::{join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
 use super::shape::{Shape, array, fixed, string};
@@ -30,7 +31,6 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
 use crate::replica::DEBUGGING_REPLICA;
-use crate::scatter::{join_some, scatter};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -171,7 +171,7 @@ fn plan(
             });
             results.push(match question {
                 Ok(question) => {
-                    questions.push((shard.home(question.partition), question));
+                    questions.push((shard.owning_shard(question.partition), question));
                     None
                 }
                 Err(error) => Some(Err(error)),
@@ -194,7 +194,8 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), ResponseError> {
 }
 
 async fn answer_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Result<Answer, ResponseError>> {
-    join_some(questions.into_iter().map(|question| answer(Rc::clone(&shard), question)), LOOKUPS_MAX).await
+    join_in_batches(questions.into_iter().map(|question| answer(Rc::clone(&shard), question)), LOOKUPS_MAX)
+        .await
 }
 
 async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, ResponseError> {

@@ -12,12 +12,12 @@ use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrPartitionError, LeaderAndIsrRequest, LeaderAndIsrResponse,
     LeaderAndIsrTopic, LeaderAndIsrTopicErrors,
 };
+use thalweg_runtime::{join_in_batches, scatter};
 
 use super::{Api, Reply, Request, RequestError, control};
 use crate::bounds::LOG_CHANGES_MAX;
 use crate::metadata::Endpoint;
 use crate::replica::{self, Assignment, Order};
-use crate::scatter::{join_some, scatter};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -62,7 +62,7 @@ async fn log_options(
     replica::check(shard, asked.controller_epoch, asked.broker_epoch).await?;
     let options =
         asked.topics.iter().map(|topic| crate::cluster::plane::log_options(shard, &topic.name, topic.id));
-    let options = join_some(options, LOG_CHANGES_MAX).await;
+    let options = join_in_batches(options, LOG_CHANGES_MAX).await;
     // ZooKeeper may have taken so long that this broker has registered again, and a topic of the request has been deleted.
     replica::check(shard, asked.controller_epoch, asked.broker_epoch).await?;
     Ok(options)
@@ -99,7 +99,7 @@ fn orders(
                 leader_at: leader_at(partition.leader),
                 log_options: Arc::clone(options),
             };
-            (shard.home(id), order)
+            (shard.owning_shard(id), order)
         };
     partitions.map(order).collect()
 }
@@ -109,5 +109,5 @@ async fn take_on_all(shard: Rc<ServerShard>, orders: Vec<Order>) -> Vec<Result<(
         let shard = Rc::clone(&shard);
         async move { replica::take_on(&shard, order).await }
     });
-    join_some(taken, LOG_CHANGES_MAX).await
+    join_in_batches(taken, LOG_CHANGES_MAX).await
 }

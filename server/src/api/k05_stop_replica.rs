@@ -5,11 +5,11 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_protocol::control::{StopReplicaPartitionError, StopReplicaRequest, StopReplicaResponse};
+use thalweg_runtime::{join_in_batches, scatter};
 
 use super::{Api, Reply, Request, RequestError, control};
 use crate::bounds::LOG_CHANGES_MAX;
 use crate::replica;
-use crate::scatter::{join_some, scatter};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -53,7 +53,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             // One that is not here is given up already.
             let Some(id) = id else { continue };
             let stop = Stop { id, leader_epoch: partition.leader_epoch, deletes: partition.delete };
-            stops.push((shard.home(id), stop));
+            stops.push((shard.owning_shard(id), stop));
         }
     }
     let mut outcomes = scatter(&shard, stops, stop_all).await.into_iter();
@@ -73,5 +73,5 @@ async fn stop_all(shard: Rc<ServerShard>, stops: Vec<Stop>) -> Vec<Result<(), Re
         let shard = Rc::clone(&shard);
         async move { replica::give_up(&shard, id, leader_epoch, deletes).await }
     });
-    join_some(stopped, LOG_CHANGES_MAX).await
+    join_in_batches(stopped, LOG_CHANGES_MAX).await
 }

@@ -15,13 +15,14 @@ use thalweg_protocol::control::{
     UpdateMetadataBroker, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataResponse,
     UpdateMetadataTopic,
 };
+use thalweg_runtime::detached_call_on;
 use uuid::Uuid;
 
 use super::{Api, Reply, Request, RequestError, control};
 use crate::cluster::Epochs;
 use crate::metadata::{self, CONTROLLER_SHARD, Change, MetadataImage, Topic};
 use crate::shard::ServerShard;
-use crate::{errand, group, replica};
+use crate::{group, replica};
 
 pub const API: Api = Api {
     key: 6,
@@ -46,7 +47,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 }
 
 async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result<(), ResponseError> {
-    let updated = errand::send(shard, CONTROLLER_SHARD, |there| async move {
+    let updated = detached_call_on(shard, CONTROLLER_SHARD, |there| async move {
         // What the controller said first is in force first.
         let _turn = there.metadata_turn.acquire(1).await;
         // What came first from another shard may be of a later controller.

@@ -16,6 +16,7 @@ use kafka_protocol::messages::delete_records_response::{
 use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::volume::Volume;
+use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
@@ -23,7 +24,6 @@ use crate::authorizer::{Access, Operation};
 use crate::errors;
 use crate::metadata::MetadataImage;
 use crate::replica::{self, Awaited, Until};
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -59,7 +59,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             };
             match known {
                 Ok(id) => {
-                    questions.push((shard.home(id), (id, partition.offset)));
+                    questions.push((shard.owning_shard(id), (id, partition.offset)));
                     answers.push(None);
                 }
                 Err(error) => answers.push(Some(Err(error))),

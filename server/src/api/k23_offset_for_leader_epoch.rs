@@ -18,12 +18,12 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::EpochEnd;
 use thalweg_protocol::wire::{Reader, WireError};
+use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::errors;
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -127,7 +127,7 @@ fn plan(
                 current_leader_epoch: asked.current_leader_epoch,
                 leader_epoch: asked.leader_epoch,
             };
-            questions.push((shard.home(partition), question));
+            questions.push((shard.owning_shard(partition), question));
             results.push(None);
         }
     }

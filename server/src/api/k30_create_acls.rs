@@ -8,13 +8,13 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::Reader;
+use thalweg_runtime::occupancy::Occupancy;
 
 use super::acl::{ACL, Fields, refusal};
 use super::shape::{Shape, array};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Binding};
 use crate::metadata;
-use crate::occupancy::Occupancy;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {

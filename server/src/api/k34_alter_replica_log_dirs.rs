@@ -16,12 +16,12 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
 use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::errors;
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -84,7 +84,7 @@ fn checked(
     let is_path = |dir: &&PathBuf| std::path::absolute(dir).is_ok_and(|dir| dir == path);
     let dir = shard.config.log_dirs.iter().find(is_path).ok_or(ResponseError::LogDirNotFound)?;
     let id = shard.metadata.image().partition(topic, index).ok_or(ResponseError::UnknownTopicOrPartition)?;
-    Ok((shard.home(id), (id, dir.clone())))
+    Ok((shard.owning_shard(id), (id, dir.clone())))
 }
 
 async fn answer_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Option<ResponseError>> {

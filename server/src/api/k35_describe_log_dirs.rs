@@ -18,11 +18,11 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{METADATA_TOPIC_ID, ShardId};
+use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::errors;
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {

@@ -11,11 +11,11 @@ use kafka_protocol::messages::alter_client_quotas_response::{
     AlterClientQuotasResponse, EntityData, EntryData,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_runtime::occupancy::Occupancy;
 
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::metadata::{self, QuotaChange};
-use crate::occupancy::Occupancy;
 use crate::quota::{Entity, Misfit, check_address, value_of};
 use crate::shard::ServerShard;
 

@@ -15,6 +15,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_runtime::occupancy::Occupancy;
 
 use super::shape::{Shape, array, bytes, fixed, string};
 use super::{Api, Reply, Request, RequestError};
@@ -23,7 +24,6 @@ use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
 use crate::config::Mechanism;
 use crate::errors;
 use crate::metadata::{self, MetadataImage};
-use crate::occupancy::Occupancy;
 use crate::security::scram::{Credential, mechanism_of_type};
 use crate::shard::ServerShard;
 

@@ -14,11 +14,11 @@ use kafka_protocol::messages::{DescribeProducersRequest, ProducerId};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::ProducerEntry;
+use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -50,7 +50,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             let is_allowed = access.allows_topic(Operation::Read, &topic.name);
             for index in &topic.partition_indexes {
                 let id = image.partition(&topic.name, *index).filter(|_| is_allowed);
-                questions.extend(id.map(|id| (shard.home(id), id)));
+                questions.extend(id.map(|id| (shard.owning_shard(id), id)));
                 known.push(match id {
                     Some(_) => Ok(()),
                     None if is_allowed => Err(ResponseError::UnknownTopicOrPartition),

@@ -11,13 +11,13 @@ use kafka_protocol::messages::describe_transactions_response::{
 };
 use kafka_protocol::messages::{DescribeTransactionsRequest, ProducerId, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_runtime::join_in_batches;
 
 use super::shape::{Shape, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
-use crate::scatter::join_some;
 use crate::shard::ServerShard;
 use crate::transaction::{self, Transaction};
 
@@ -47,7 +47,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             Err(error) => TransactionState::default().with_transactional_id(id).with_error_code(error.code()),
         }
     };
-    let states = join_some(asked.transactional_ids.into_iter().map(describe), LOOKUPS_MAX).await;
+    let states = join_in_batches(asked.transactional_ids.into_iter().map(describe), LOOKUPS_MAX).await;
     request.reply(&DescribeTransactionsResponse::default().with_transaction_states(states))
 }
 

@@ -6,12 +6,12 @@
 use std::rc::Rc;
 
 use thalweg_engine::io::Monotonic;
+use thalweg_runtime::{first_of, on_all_shards};
 
 use crate::bounds::{METADATA_SILENCE_MAX, NOT_READY_WARNING_AFTER};
 use crate::cluster::{Cluster, Contact};
 use crate::metadata::MetadataImage;
 use crate::metrics::NotReady;
-use crate::scatter::{first_of, on_all_shards};
 use crate::shard::ServerShard;
 use crate::zookeeper::ZkError;
 

@@ -15,6 +15,7 @@ use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LeaderAndIsrTopic, UpdateMetadataBroker,
     UpdateMetadataEndpoint, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
 };
+use thalweg_runtime::Shard;
 use uuid::Uuid;
 
 use super::{Broker, StopRequest, identity};
@@ -74,8 +75,8 @@ pub fn run_on(
     let broker = Rc::new(Broker::new(config, identity, standing, store, StopRequest::default()).unwrap());
     let io = runner.io(0).clone();
     let tested = runner.run(0, LIMIT, async move {
-        let shard = Rc::new(broker.shard(open_shard(&io, &broker.engine_options()).await));
-        shard.attach(MeshEnd::wire(1).remove(0).attach(&io, Rc::clone(&shard)));
+        let context = open_shard(&io, &broker.engine_options()).await;
+        let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
         let (running, on) = (Rc::clone(&broker), Rc::clone(&shard));
         io.spawn("broker", async move { running.run(on).await }).detach();
         let rig = Rig { broker, shard, zookeeper };

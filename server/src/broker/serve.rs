@@ -15,9 +15,10 @@ use bytes::Bytes;
 use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::error::{IoFailure, StartError};
 use thalweg_engine::format::meta_properties;
-use thalweg_engine::runtime::{self, EngineOptions, ShardContext};
+use thalweg_engine::runtime::{self, EngineOptions};
 use thalweg_engine::small_file::replace_file;
 use thalweg_engine::volume::SharedSyncs;
+use thalweg_runtime::{Shard, on_all_shards};
 use thalweg_security::client::zookeeper_login;
 
 use super::identity::Identity;
@@ -34,7 +35,6 @@ use crate::metadata::{
 use crate::metrics::{self, ShardMetrics, Source};
 use crate::quota::Meters;
 use crate::replica::{self, Membership};
-use crate::scatter::on_all_shards;
 use crate::security::Connector;
 use crate::shard::ServerShard;
 use crate::transaction;
@@ -115,13 +115,12 @@ pub(super) fn check(
 
 /// Recovers the directories and serves.
 pub(super) fn run(broker: Arc<Broker>) -> Result<(), ServeError> {
-    let (for_shards, for_main) = (Arc::clone(&broker), Arc::clone(&broker));
-    runtime::run(
-        broker.engine_options(),
-        move |context| for_shards.shard(context),
-        |shard, mesh| shard.attach(mesh),
-        async move |shard| for_main.run(shard).await,
-    )?;
+    let shared = Arc::clone(&broker);
+    runtime::run(broker.engine_options(), Shard::new, Shard::attach, move |shard: Rc<Shard>| {
+        // The services are registered before the reactor runs, and so before the first call from another shard.
+        let (broker, services) = (Arc::clone(&shared), shared.shard(&shard));
+        async move { broker.run(services).await }
+    })?;
     broker.outcome()
 }
 
@@ -216,12 +215,12 @@ impl Broker {
     }
 
     /// The server's half of one shard.
-    pub fn shard(&self, context: ShardContext) -> ServerShard {
+    pub fn shard(&self, shard: &Rc<Shard>) -> Rc<ServerShard> {
         let (config, metadata) = (Arc::clone(&self.config), Arc::clone(&self.metadata));
-        let metrics = Arc::clone(&self.metrics[usize::from(context.id.0)]);
+        let metrics = Arc::clone(&self.metrics[usize::from(shard.id.0)]);
         let connector = Arc::clone(&self.connector);
         let (membership, meters) = (self.membership.clone(), Arc::clone(&self.meters));
-        ServerShard::new(context, config, metadata, membership, connector, metrics, meters)
+        ServerShard::new(shard, config, metadata, membership, connector, metrics, meters)
     }
 
     /// The main task of each shard. It returns when the broker has shut down.

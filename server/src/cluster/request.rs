@@ -26,7 +26,7 @@ where
     Fut: Future<Output = R> + 'static,
 {
     let _long = shard.mesh().long_call(CONTROLLER_SHARD).await;
-    let call = shard.mesh().call(CONTROLLER_SHARD, move |there| async move {
+    let call = shard.call_service(CONTROLLER_SHARD, move |there: Rc<ServerShard>| async move {
         let cluster = there.cluster.get().map(Rc::clone)?;
         Some(work(there, cluster).await)
     });

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use thalweg_engine::reactor::Io;
+use thalweg_runtime::run_blocking;
 
-use crate::aside::aside;
 use crate::bounds::SESSION_STORE_MAX;
 use crate::zookeeper::Credentials;
 
@@ -75,7 +75,7 @@ impl SessionStore {
             #[cfg(test)]
             SessionStore::Frozen => return None,
         };
-        aside("session file", move || read(&path)).await.ok()?
+        run_blocking("session file", move || read(&path)).await.ok()?
     }
 
     /// Waits for a bounded time: a log directory that hangs must not keep the broker from registering. A
@@ -99,7 +99,7 @@ impl SessionStore {
             SessionStore::Frozen => std::future::pending().await,
         };
         let shown = path.display().to_string();
-        let written = aside("session file", move || replace(&path, credentials)).await.flatten();
+        let written = run_blocking("session file", move || replace(&path, credentials)).await.flatten();
         if let Err(error) = written {
             tracing::warn!(
                 "{shown} cannot be written: {error}; after a crash the next start waits until the session has run out"

@@ -258,7 +258,7 @@ fn concurrent_edits_of_one_entity_are_all_kept() {
                     (if key % 2 == 0 { &one } else { &two }, (key.to_string(), Some(String::new())));
                 async move { cluster.edit_settings("users/u/clients/c", &[edit]).await.unwrap() }
             });
-            crate::scatter::join_all(edits.collect()).await;
+            thalweg_runtime::join_all(edits.collect()).await;
             assert_eq!(one.settings("users/u/clients/c").await.unwrap().len(), 20);
         });
     }

@@ -7,12 +7,12 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine::io::Monotonic;
+use thalweg_runtime::on_all_shards;
 
 use super::{COMPLAINTS, acceptor};
 use crate::api::Client;
 use crate::bounds::{ACCEPT_PAUSE, DRAIN_MAX};
 use crate::listener::ActiveListener;
-use crate::scatter::on_all_shards;
 use crate::shard::ServerShard;
 
 /// When a connection last received something, and its id. The lowest is closed first.

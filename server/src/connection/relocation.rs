@@ -13,6 +13,7 @@ use std::sync::Arc;
 
 use thalweg_engine::id::ShardId;
 use thalweg_engine::reactor::Socket;
+use thalweg_runtime::call_on;
 
 use super::admission::Ticket;
 use super::inbox::Inbox;
@@ -113,9 +114,9 @@ pub fn depart(
 
 /// Has another shard take over a connection.
 pub fn hand_over(shard: &Rc<ServerShard>, to: ShardId, arrival: Arrival) {
-    let (mesh, peer) = (shard.mesh().clone(), arrival.peer);
+    let (caller, peer) = (Rc::clone(shard), arrival.peer);
     let carry = async move {
-        let adopted = mesh.call(to, move |there| async move { adopt(&there, arrival) }).await;
+        let adopted = call_on(&caller, to, move |there| async move { adopt(&there, arrival) }).await;
         if adopted.is_err() {
             tracing::debug!(%peer, "a connection ended with its shard");
         }

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::reactor::sync::{Latch, OneshotReceiver, oneshot};
+use thalweg_runtime::{call_on, scatter};
 
 use super::action::{GroupError, Identity, Join, Joined, StoreError, Sync, Synced, Ticket};
 use super::coordinator::{self, Coordinator, Missing, happen};
@@ -21,7 +22,6 @@ use super::state::Group;
 use super::waits::{Answer, deliver};
 use super::{OFFSETS_TOPIC, STRING_BYTES_MAX, expiry, partition_of};
 use crate::bounds::OFFSETS_PER_SHARD_MAX;
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 /// One offset to commit.
@@ -73,8 +73,8 @@ where
     R: Send + 'static,
     Fut: Future<Output = Result<R, GroupError>> + 'static,
 {
-    let target = shard.home(partition);
-    let call = shard.mesh().call(target, move |there| async move {
+    let target = shard.owning_shard(partition);
+    let call = call_on(shard, target, move |there| async move {
         let home = there.groups.home(&there, partition)?;
         work(there, home).await
     });
@@ -93,11 +93,11 @@ pub async fn join(shard: &Rc<ServerShard>, group: StrBytes, join: Join, gone: &L
     if !timeouts.contains(&join.session_timeout_ms) {
         return refused(GroupError::InvalidSessionTimeout);
     }
-    let target = shard.home(partition);
+    let target = shard.owning_shard(partition);
     let start = |ticket: Ticket| async move {
         let call =
             move |there: Rc<ServerShard>| async move { join_here(&there, partition, &group, ticket, join) };
-        shard.mesh().call(target, call).await.is_ok()
+        call_on(shard, target, call).await.is_ok()
     };
     match shard.groups.waits.answered(shard, gone, start).await {
         Some(Answer::Joined(joined)) => joined,
@@ -139,11 +139,11 @@ pub async fn sync(shard: &Rc<ServerShard>, group: StrBytes, sync: Sync, gone: &L
         Ok(partition) => partition,
         Err(error) => return Synced::refused(error),
     };
-    let target = shard.home(partition);
+    let target = shard.owning_shard(partition);
     let start = |ticket: Ticket| async move {
         let call =
             move |there: Rc<ServerShard>| async move { sync_here(&there, partition, &group, ticket, sync) };
-        shard.mesh().call(target, call).await.is_ok()
+        call_on(shard, target, call).await.is_ok()
     };
     match shard.groups.waits.answered(shard, gone, start).await {
         Some(Answer::Synced(synced)) => synced,
@@ -231,7 +231,7 @@ pub async fn commit(
     offsets: Vec<Commit>,
 ) -> Result<(), GroupError> {
     let partition = locate(shard, &group, Naming::Any)?;
-    let _long = shard.mesh().long_call(shard.home(partition)).await;
+    let _long = shard.mesh().long_call(shard.owning_shard(partition)).await;
     let work = async move |there: Rc<ServerShard>, home: Rc<Home>| match commit_here(
         &there, &home, &group, &who, offsets,
     )? {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::sync::Notify;
+use thalweg_runtime::occupancy;
 
 use super::action::{Action, Clock, GroupError, StoreError};
 use super::home::{Effect, Entry, Home, Readiness, Slot};
@@ -23,7 +24,6 @@ use crate::bounds::{
     GROUP_MEMBER_BYTES_MAX, GROUP_MEMBER_BYTES_PER_SHARD_MAX, GROUP_MEMBERS_MAX, GROUPS_PER_SHARD_MAX,
     GROUPS_PER_TURN, LOGGED_BYTES_MAX, LOST_MEMBERS_LOGGED_MAX, USUAL_NAME_BYTES_MAX,
 };
-use crate::occupancy;
 use crate::shard::ServerShard;
 
 /// See the module.
@@ -386,7 +386,7 @@ pub fn start(shard: &Rc<ServerShard>) {
         let topic = image.topic(OFFSETS_TOPIC);
         topic.map(|topic| topic.partition_ids().collect()).unwrap_or_default()
     };
-    for partition in partitions.into_iter().filter(|partition| shard.home(*partition) == shard.id) {
+    for partition in partitions.into_iter().filter(|partition| shard.owning_shard(*partition) == shard.id) {
         // Asking is what starts it.
         let _loading = shard.groups.home(shard, partition);
     }

@@ -19,6 +19,7 @@ use thalweg_engine::recovery::{RecoveryOptions, recover};
 use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_engine::volume::SharedSyncs;
+use thalweg_runtime::Shard;
 use uuid::Uuid;
 
 use super::*;
@@ -100,9 +101,8 @@ impl Rig {
         let metadata = Arc::new(Metadata::new(MetadataImage::new(broker, Arc::clone(&config))));
         let (metrics, meters) = (Arc::default(), Arc::default());
         let connector = Arc::new(Connector::plain("PLAINTEXT"));
-        let shard = Rc::new(ServerShard::new(context, config, metadata, None, connector, metrics, meters));
-        let end = MeshEnd::wire(1).remove(0);
-        shard.attach(end.attach(runner.io(0), Rc::clone(&shard)));
+        let shard = Shard::attached(context, MeshEnd::wire(1).remove(0));
+        let shard = ServerShard::new(&shard, config, metadata, None, connector, metrics, meters);
         let rig = Rig { runner, shard };
         rig.run(async |shard| {
             metadata::start(&shard, &[], None).await.unwrap();

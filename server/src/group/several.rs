@@ -8,13 +8,13 @@ use std::rc::Rc;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::reactor::sync::oneshot;
+use thalweg_runtime::scatter;
 
 use super::action::GroupError;
 use super::call::{Fetched, Naming, Wanted, fetch_here, locate, settled};
 use super::describe::Described;
 use super::expiry;
 use crate::bounds::GROUPS_ANSWER_BYTES_MAX;
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 /// What is asked about one group, where it lives.
@@ -37,7 +37,7 @@ async fn on_groups<Q: Send + 'static, R: Send + 'static>(
     for (group, question) in groups {
         let place = locate(shard, &group, Naming::Any);
         places.push(place.map(|partition| {
-            questions.push((shard.home(partition), (partition, group, question)));
+            questions.push((shard.owning_shard(partition), (partition, group, question)));
         }));
     }
     let mut answers = scatter(shard, questions, work).await.into_iter();

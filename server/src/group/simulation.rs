@@ -344,7 +344,12 @@ impl World {
 
 #[test]
 fn a_group_holds_its_invariants_and_is_never_stuck() {
-    let seeds = crate::seeds::Seeds { test: "group::simulation", variable: "GROUP_SEED", count: SEEDS };
+    let seeds = thalweg_runtime::testing::Seeds {
+        package: env!("CARGO_PKG_NAME"),
+        test: "group::simulation",
+        variable: "GROUP_SEED",
+        count: SEEDS,
+    };
     seeds.run(|seed| {
         let mut world = World::new(seed);
         (0..STEPS).for_each(|_| world.step());

@@ -140,7 +140,7 @@ pub async fn commit_in_transaction(
     } else {
         transaction::join(shard, id, producer, &[home], false).await?.pop().flatten()
     };
-    let _long = shard.mesh().long_call(shard.home(home)).await;
+    let _long = shard.mesh().long_call(shard.owning_shard(home)).await;
     let work = async move |there: Rc<ServerShard>, home: Rc<Home>| {
         let writer = Writer { producer, pass };
         match commit_here(&there, &home, &group, &who, writer, offsets)? {

@@ -12,6 +12,7 @@ use std::rc::Rc;
 use std::task::Poll;
 
 use thalweg_engine::reactor::sync::{Latch, OneshotSender, oneshot};
+use thalweg_runtime::call_on;
 
 use super::action::{Joined, Synced, Ticket};
 use crate::shard::ServerShard;
@@ -79,14 +80,16 @@ pub(super) fn deliver(shard: &Rc<ServerShard>, ticket: Ticket, answer: Answer) {
     if ticket.shard == shard.id {
         return shard.groups.waits.deliver(ticket.number, answer);
     }
-    let mesh = shard.mesh().clone();
-    let told = async move {
-        let number = ticket.number;
-        let call =
-            mesh.call(ticket.shard, move |there| async move { there.groups.waits.deliver(number, answer) });
-        if call.await.is_err() {
-            tracing::debug!(?ticket, "a group's answer ended with its shard");
-        }
-    };
+    let caller = Rc::clone(shard);
+    let told =
+        async move {
+            let number = ticket.number;
+            let call = call_on(&caller, ticket.shard, move |there| async move {
+                there.groups.waits.deliver(number, answer)
+            });
+            if call.await.is_err() {
+                tracing::debug!(?ticket, "a group's answer ended with its shard");
+            }
+        };
     shard.io.spawn("group answer", told).detach();
 }

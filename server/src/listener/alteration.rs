@@ -5,17 +5,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine::reactor::sync::oneshot;
+use thalweg_runtime::detached_call_on;
 use thalweg_security::placeholder;
 
 use super::reconfiguration::{apply, endpoints};
 use super::setup::Setup;
 use super::{SetupError, validation};
 use crate::config::{BrokerConfig, DynamicConfig, StoredListeners, is_listener_setting, is_password};
+use crate::connection;
 use crate::metadata::{
     self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigEdit, ConfigResource, EditKind,
 };
 use crate::shard::ServerShard;
-use crate::{connection, errand};
 
 /// Alters configurations, or checks whether they could be (`validate_only`). One answer per alteration, in their order.
 pub async fn alter_configs(
@@ -52,7 +53,7 @@ async fn alter_on_first_shard(
         io.spawn("listener change", task).detach();
         answered.await.ok()
     };
-    let answered = errand::send(shard, CONTROLLER_SHARD, run).await;
+    let answered = detached_call_on(shard, CONTROLLER_SHARD, run).await;
     answered.ok().flatten().unwrap_or(Err(ChangeError::Closing.into()))
 }
 

@@ -22,8 +22,8 @@ use arc_swap::ArcSwap;
 pub use reconfiguration::{StartError, Started, Startup, start};
 pub use setup::{Setup, SetupError, name_listeners};
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
+use thalweg_runtime::run_blocking;
 
-use crate::aside::aside;
 use crate::config::{Listener, Protocol};
 use crate::security::{Acceptor, KeyRing};
 
@@ -128,7 +128,7 @@ impl Blocking {
     ) -> Result<T, SetupError> {
         match self {
             Blocking::Inline => work(),
-            Blocking::OnThread => aside("listeners", work).await.map_err(SetupError::Thread)?,
+            Blocking::OnThread => run_blocking("listeners", work).await.map_err(SetupError::Thread)?,
         }
     }
 }

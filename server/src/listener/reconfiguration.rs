@@ -6,6 +6,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use thalweg_runtime::first_of;
+
 use super::alteration::reencode_passwords;
 use super::setup::{Setup, SetupError};
 use super::{ActiveListener, Applied, Blocking};
@@ -14,7 +16,6 @@ use crate::cluster::{BrokerEndpoint, BrokerNode};
 use crate::config::{Listener, StoredListeners, split_prefix};
 use crate::connection::{self, Complaints};
 use crate::metadata::{self, Endpoint};
-use crate::scatter::first_of;
 use crate::shard::ServerShard;
 
 /// What the checks before a start leave for the listeners.

@@ -16,6 +16,7 @@ use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine::log::LogOptions;
 use thalweg_engine::reactor::ShardGone;
 use thalweg_engine::reactor::sync::{SenderGone, oneshot};
+use thalweg_runtime::{call_on, detached_call_on, on_all_shards};
 use uuid::Uuid;
 
 use super::alteration::{Alteration, AlterationError};
@@ -32,13 +33,10 @@ use super::users;
 use crate::authorizer::{Binding, Filter};
 use crate::bounds::{TOPICS_PER_TURN, UNFINISHED_CREATIONS_EVERY};
 use crate::delegation::TokenError;
-use crate::errand;
 use crate::group;
-use crate::scatter::on_all_shards;
 use crate::shard::ServerShard;
 
-/// The shard that the controller and its log live on.
-pub const CONTROLLER_SHARD: ShardId = ShardId(0);
+pub use thalweg_runtime::CONTROLLER_SHARD;
 
 type EmbeddedController = Controller<EmbeddedLog, MeshShards>;
 
@@ -62,7 +60,7 @@ pub async fn create_topics(
     let count = specs.len();
     if shard.replicas.membership().is_some() {
         let creating = move |there| async move { crate::cluster::plane::create_topics(&there, &specs).await };
-        let created = shard.mesh().call(CONTROLLER_SHARD, creating).await;
+        let created = shard.call_service(CONTROLLER_SHARD, creating).await;
         return created.unwrap_or_else(|ShardGone| vec![Err(ChangeError::Closing.into()); count]);
     }
     let change =
@@ -113,7 +111,7 @@ pub async fn alter_configs(
         let altering = move |there| async move {
             crate::cluster::plane::alter_settings(&there, alterations, validate_only).await
         };
-        let altered = shard.mesh().call(CONTROLLER_SHARD, altering).await;
+        let altered = shard.call_service(CONTROLLER_SHARD, altering).await;
         return altered.unwrap_or_else(|ShardGone| vec![Err(ChangeError::Closing.into()); count]);
     }
     let change = on_controller(shard, move |controller| async move {
@@ -144,7 +142,7 @@ pub async fn set_users(
 ) -> Result<(), ChangeError> {
     if shard.replicas.membership().is_some() {
         let setting = move |there| async move { crate::cluster::plane::set_users(&there, settings).await };
-        return shard.mesh().call(CONTROLLER_SHARD, setting).await.unwrap_or(Err(ChangeError::Closing));
+        return shard.call_service(CONTROLLER_SHARD, setting).await.unwrap_or(Err(ChangeError::Closing));
     }
     let records = settings.into_iter().map(|(user, name, value)| users::record(&user, name, value)).collect();
     on_controller(shard, move |controller| async move { controller.set_clients(records).await }).await?
@@ -157,7 +155,7 @@ pub async fn set_users(
 pub async fn set_quotas(shard: &ServerShard, changes: Vec<QuotaChange>) -> Result<(), ChangeError> {
     if shard.replicas.membership().is_some() {
         let setting = move |there| async move { crate::cluster::plane::set_quotas(&there, changes).await };
-        return shard.mesh().call(CONTROLLER_SHARD, setting).await.unwrap_or(Err(ChangeError::Closing));
+        return shard.call_service(CONTROLLER_SHARD, setting).await.unwrap_or(Err(ChangeError::Closing));
     }
     let records = changes.iter().flat_map(QuotaChange::records).collect();
     on_controller(shard, move |controller| async move { controller.set_clients(records).await }).await??;
@@ -174,7 +172,9 @@ pub async fn set_quotas(shard: &ServerShard, changes: Vec<QuotaChange>) -> Resul
 pub async fn create_acls(shard: &Rc<ServerShard>, bindings: Vec<Binding>) -> Result<(), ChangeError> {
     if shard.replicas.membership().is_some() {
         let creating = move |there| async move { crate::cluster::plane::create_acls(&there, bindings).await };
-        return errand::send(shard, CONTROLLER_SHARD, creating).await.unwrap_or(Err(ChangeError::Closing));
+        return detached_call_on(shard, CONTROLLER_SHARD, creating)
+            .await
+            .unwrap_or(Err(ChangeError::Closing));
     }
     on_controller(shard, move |controller| async move { controller.create_acls(bindings).await }).await?
 }
@@ -189,7 +189,9 @@ pub async fn delete_acls(
 ) -> Result<Vec<Vec<Binding>>, ChangeError> {
     if shard.replicas.membership().is_some() {
         let deleting = move |there| async move { crate::cluster::plane::delete_acls(&there, filters).await };
-        return errand::send(shard, CONTROLLER_SHARD, deleting).await.unwrap_or(Err(ChangeError::Closing));
+        return detached_call_on(shard, CONTROLLER_SHARD, deleting)
+            .await
+            .unwrap_or(Err(ChangeError::Closing));
     }
     on_controller(shard, move |controller| async move { controller.delete_acls(filters).await }).await?
 }
@@ -204,7 +206,7 @@ pub async fn change_tokens<R: Send + 'static>(
 ) -> Result<R, TokenError> {
     if shard.replicas.membership().is_some() {
         let changing = move |there| async move { crate::cluster::plane::change_tokens(&there, decide).await };
-        let changed = errand::send(shard, CONTROLLER_SHARD, changing).await;
+        let changed = detached_call_on(shard, CONTROLLER_SHARD, changing).await;
         return changed.unwrap_or(Err(ChangeError::Closing.into()));
     }
     on_controller(shard, move |controller| async move { controller.change_tokens(decide).await }).await?
@@ -237,7 +239,7 @@ pub async fn bring_into_force(shard: &Rc<ServerShard>, change: &Change) {
 /// [`ChangeError`] when a block of ids could not be made durable.
 pub async fn next_producer_id(shard: &ServerShard) -> Result<i64, ChangeError> {
     if shard.replicas.membership().is_some() {
-        let asked = shard.mesh().call(CONTROLLER_SHARD, |there| async move {
+        let asked = shard.call_service(CONTROLLER_SHARD, |there: Rc<ServerShard>| async move {
             crate::cluster::plane::next_producer_id(&there).await
         });
         return asked.await.ok().flatten().ok_or(ChangeError::Closing);
@@ -260,7 +262,7 @@ where
         there.io.spawn("metadata change", task).detach();
         answered.await.map_err(|SenderGone| ChangeError::Closing)
     };
-    match shard.mesh().call(CONTROLLER_SHARD, run).await {
+    match shard.call_service(CONTROLLER_SHARD, run).await {
         Ok(outcome) => outcome,
         Err(ShardGone) => Err(ChangeError::Closing),
     }
@@ -288,12 +290,12 @@ impl MeshShards {
     {
         let mut homes: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
         for id in ids {
-            homes.entry(self.shard.home(id)).or_default().push(id);
+            homes.entry(self.shard.owning_shard(id)).or_default().push(id);
         }
         let mut calls = Vec::new();
         for (home, ids) in homes {
-            let (mesh, work) = (self.shard.mesh().clone(), work.clone());
-            let call = async move { mesh.call(home, move |there| work(there, ids)).await };
+            let (caller, work) = (Rc::clone(&self.shard), work.clone());
+            let call = async move { call_on(&caller, home, move |there| work(there, ids)).await };
             calls.push(self.shard.io.spawn("logs of a topic", call));
         }
         let mut results = Vec::new();

@@ -23,6 +23,7 @@ use thalweg_engine::format::metadata_record::{MetadataRecord, ProducerIdsRecord,
 use thalweg_engine::format::topic_id;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_runtime::join_in_batches;
 use uuid::Uuid;
 
 use super::Metadata;
@@ -35,7 +36,6 @@ use super::image::{MetadataImage, Topic};
 use super::producer_id::block_start;
 use super::{deletion, remains, snapshot};
 use crate::bounds::{PRODUCER_ID_BLOCK, TOPIC_CREATIONS_MAX, TOPICS_PER_TURN};
-use crate::scatter::join_some;
 
 /// Where changes become durable.
 pub(super) trait Source {
@@ -229,7 +229,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
     ) -> Vec<Result<Creation, CreationError>> {
         let topics = planned.iter().flatten();
         let creations = topics.map(|topic| self.create_logs(topic, 0, topic.partition_ids().collect()));
-        for leaders in join_some(creations, TOPIC_CREATIONS_MAX).await {
+        for leaders in join_in_batches(creations, TOPIC_CREATIONS_MAX).await {
             election::apply(&mut fold, &leaders);
         }
         self.show(fold.finish().0).await;

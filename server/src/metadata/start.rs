@@ -11,6 +11,7 @@ use thalweg_engine::format::metadata_record::MetadataRecord;
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, ShardId};
 use thalweg_engine::log::LogOptions;
 use thalweg_engine::reactor::ShardGone;
+use thalweg_runtime::call_on;
 use uuid::Uuid;
 
 use super::adoption::{FoundLog, Surroundings, judge, withheld_names};
@@ -214,8 +215,7 @@ async fn found_logs(shard: &Rc<ServerShard>) -> Result<Vec<FoundLog>, MetadataSt
             });
             described.collect::<Vec<_>>()
         };
-        let logs =
-            shard.mesh().call(home, look).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+        let logs = call_on(shard, home, look).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
         found.extend(logs);
     }
     found.retain(|log| log.id.topic != METADATA_TOPIC_ID);
@@ -231,7 +231,7 @@ async fn unusable_dirs(shard: &Rc<ServerShard>) -> Result<usize, MetadataStartEr
             there.config.log_dirs.len().saturating_sub(working)
         };
         let unusable =
-            shard.mesh().call(home, count).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+            call_on(shard, home, count).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
         most = most.max(unusable);
     }
     Ok(most)
@@ -244,7 +244,7 @@ async fn remove(shard: &Rc<ServerShard>, remains: Vec<FoundLog>) -> Result<Vec<U
         tracing::warn!(topic = log.topic, partition = %log.id, "Removing a log whose topic was deleted");
         let id = log.id;
         let remove = move |there: Rc<ServerShard>| async move { there.storage.remove(id).await };
-        match shard.mesh().call(log.shard, remove).await {
+        match call_on(shard, log.shard, remove).await {
             Ok(Ok(())) => (),
             Ok(Err(error)) => {
                 tracing::error!(partition = %id, %error, "It could not be removed");
@@ -274,7 +274,7 @@ async fn apply_options(shard: &Rc<ServerShard>, topics: &[Arc<Topic>]) -> Result
     for topic in topics {
         let of_logs = group::log_options(&topic.name, &topic.config.log);
         for id in topic.partition_ids() {
-            options.entry(shard.home(id)).or_default().push((id, Arc::clone(&of_logs)));
+            options.entry(shard.owning_shard(id)).or_default().push((id, Arc::clone(&of_logs)));
         }
     }
     set_options(shard, options).await
@@ -292,7 +292,7 @@ async fn set_options(
                 }
             }
         };
-        shard.mesh().call(home, apply).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+        call_on(shard, home, apply).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
     }
     Ok(())
 }

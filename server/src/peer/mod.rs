@@ -12,10 +12,10 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::{Io, Socket};
 use thalweg_protocol::control::{Message, Request};
 use thalweg_protocol::wire::Reader;
+use thalweg_runtime::run_blocking;
 use thalweg_security::client::{Refusal, Step};
 
 use self::receiver::Receiver;
-use crate::aside::aside;
 use crate::bounds::{LOGIN_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use crate::connection::Complaints;
 use crate::lookup::look_up;
@@ -85,7 +85,7 @@ impl Peer {
                 (login, step)
             };
             let step;
-            (login, step) = aside("login", reckon).await?;
+            (login, step) = run_blocking("login", reckon).await?;
             match step? {
                 Step::Send(next) => frame = next,
                 Step::Done(lifetime) => {

@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
 use thalweg_engine::io::Monotonic;
+use thalweg_runtime::occupancy;
 
 use super::bucket::Bucket;
 use super::limit::Owner;
 use super::rate::{Rate, Windows};
 use crate::bounds::METERS_MAX;
-use crate::occupancy;
 
 /// What one owner of a quota has used.
 #[derive(Debug, Default)]

@@ -10,11 +10,10 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::Isolation;
+use thalweg_runtime::{detached_call_on, first_of, join_all};
 
 use super::{Replica, Role};
 use crate::bounds::{DISK_CHECK_INTERVAL, OWN_APPEND_PATIENCE};
-use crate::errand;
-use crate::scatter::{first_of, join_all};
 use crate::shard::ServerShard;
 
 /// What is waited for.
@@ -43,13 +42,14 @@ pub async fn wait_for_all(
     let deadline = shard.io.now().after(patience);
     let mut outcomes = vec![Ok(()); awaited.len()];
     let places = |home: ShardId| {
-        let here = awaited.iter().enumerate().filter(move |(_, one)| shard.home(one.partition) == home);
+        let here =
+            awaited.iter().enumerate().filter(move |(_, one)| shard.owning_shard(one.partition) == home);
         here.map(|(place, one)| (place, *one)).unzip::<_, _, Vec<usize>, Vec<Awaited>>()
     };
     let homes = (0..shard.shards).map(ShardId).map(|home| (home, places(home)));
     let errands =
         homes.filter(|(_, (places, _))| !places.is_empty()).map(|(home, (places, awaited))| async move {
-            let done = errand::send(shard, home, move |there| wait_here(there, awaited, deadline)).await;
+            let done = detached_call_on(shard, home, move |there| wait_here(there, awaited, deadline)).await;
             (places, done)
         });
     for (places, done) in join_all(errands.collect()).await {

@@ -10,11 +10,11 @@ use thalweg_engine::reactor::sync::{Notify, OneshotSender, oneshot};
 use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, AlteredPartition, PartitionAlteration, TopicAlteration,
 };
+use thalweg_runtime::detached_call_on;
 
 use super::{Alteration, Replica, Role, broker_epoch_on, eligibility};
 use crate::bounds::{CONTROLLER_PAUSE, STALE_PROPOSAL_PAUSE};
 use crate::cluster::plane::ToController;
-use crate::errand;
 use crate::errors;
 use crate::metadata::CONTROLLER_SHARD;
 use crate::shard::ServerShard;
@@ -59,7 +59,7 @@ pub(super) async fn propose(
     partition: TopicPartition,
     alteration: Alteration,
 ) -> Answer {
-    let asked = errand::send(shard, CONTROLLER_SHARD, |there| async move {
+    let asked = detached_call_on(shard, CONTROLLER_SHARD, |there| async move {
         let (answer, answered) = oneshot();
         there.alterations.waiting.borrow_mut().push(Wanted { partition, alteration, answer });
         there.alterations.added.notify_one();

@@ -4,11 +4,11 @@
 use std::rc::Rc;
 
 use thalweg_engine::error::IoFailure;
+use thalweg_runtime::on_all_shards;
 
 use super::eligibility;
 use crate::bounds::DISK_CHECK_INTERVAL;
 use crate::cluster::Cluster;
-use crate::scatter::on_all_shards;
 use crate::shard::ServerShard;
 
 /// Tells the controller when a directory fails, so that others lead what is there. Resolves when a shard has none left that takes

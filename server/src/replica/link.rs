@@ -25,6 +25,7 @@ use thalweg_engine::error::AppendError;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::sync::Notify;
+use thalweg_runtime::join_all;
 
 use super::divergence::{EpochReach, cut_at};
 use super::pace::Pace;
@@ -33,7 +34,6 @@ use crate::bounds::{BUSY_FOR, CATCH_UP_BYTES, HELD_BACK_PAUSE, LINK_IDLE_MAX};
 use crate::errors;
 use crate::metadata::Endpoint;
 use crate::peer::Peer;
-use crate::scatter::join_all;
 use crate::shard::ServerShard;
 
 /// Of Kafka 3.2.0, with topics by id.

@@ -118,7 +118,7 @@ async fn survey(
     // The next round sees in the metadata whether the controller has agreed.
     let proposals =
         handovers.into_iter().map(|(name, alteration)| alteration::propose(shard, name, alteration));
-    crate::scatter::join_all(proposals.collect()).await;
+    thalweg_runtime::join_all(proposals.collect()).await;
 }
 
 /// The lost logs that no other broker leads. For all others there is nothing to do but wait.

@@ -1,5 +1,6 @@
 //! What a member of a cluster knows of its own place there, the same on all shards.
 
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -69,7 +70,7 @@ impl Membership {
 /// Notes that a LeaderAndIsr with these epochs has been applied: a broker with replicas is not ready before.
 pub async fn note_roles(shard: &ServerShard, controller_epoch: i32, broker_epoch: i64) {
     let epochs = Epochs { controller: controller_epoch, broker: broker_epoch };
-    let noted = shard.mesh().call(CONTROLLER_SHARD, move |there| async move {
+    let noted = shard.call_service(CONTROLLER_SHARD, move |there: Rc<ServerShard>| async move {
         if let Some(cluster) = there.cluster.get() {
             cluster.note_roles(epochs);
         }

@@ -41,10 +41,9 @@ use thalweg_engine::reactor::sync::{Notify, Semaphore};
 use uuid::Uuid;
 
 use crate::bounds::IN_SYNC_CHECKS_PER_LAG;
+use crate::errors;
 use crate::metadata::CONTROLLER_SHARD;
-use crate::scatter::on_all_shards;
 use crate::shard::ServerShard;
-use crate::{errand, errors};
 
 pub use acknowledgement::{Awaited, Until, has_enough_in_sync, wait_for_all, wait_for_followers};
 pub use alteration::{Alterations, run as ask_controller};
@@ -56,6 +55,7 @@ pub use role::{Order, give_up, take_on};
 use eligibility::Offline;
 use leadership::Leadership;
 use link::Link;
+use thalweg_runtime::{detached_call_on, on_all_shards};
 
 /// The replica id with which ListOffsets asks any replica, leader or not, about its own log.
 pub const DEBUGGING_REPLICA: i32 = -2;
@@ -408,7 +408,7 @@ pub async fn check(
     };
     // Without a registration there is no telling a request for the next one, which may overtake ZooKeeper's answer, from one
     // for a previous process, which may have had another disk.
-    let ours = errand::send(shard, CONTROLLER_SHARD, move |there| async move {
+    let ours = detached_call_on(shard, CONTROLLER_SHARD, move |there| async move {
         match there.cluster.get() {
             Some(cluster) if broker_epoch >= 0 => cluster.await_registration().await.unwrap_or(i64::MAX),
             _ => -1,

@@ -429,8 +429,13 @@ fn live(seed: u64, is_hasty: bool) -> (usize, i32) {
 
 #[test]
 fn what_was_seen_stays_whoever_leads() {
-    use crate::seeds::{Seeds, assert_coverage};
-    let seeds = Seeds { test: "replica::simulation", variable: "REPLICA_SEED", count: 1_000 };
+    use thalweg_runtime::testing::{Seeds, assert_coverage};
+    let seeds = Seeds {
+        package: env!("CARGO_PKG_NAME"),
+        test: "replica::simulation",
+        variable: "REPLICA_SEED",
+        count: 1_000,
+    };
     let runs = seeds.run(|seed| live(seed, false));
     assert_coverage("records seen", 4.0, runs.iter().map(|(records, _)| *records));
     assert_coverage("leader epochs", 0.7, runs.iter().map(|(_, epochs)| *epochs as usize));

@@ -7,11 +7,11 @@ use std::io;
 use bytes::BytesMut;
 use rustls::Connection;
 use thalweg_engine::reactor::Socket;
+use thalweg_runtime::{BlockingWorker, run_blocking};
 use thalweg_security::records::Progress;
 use thalweg_security::trust::Untrusted;
 
 use super::stream::{feed, pending};
-use crate::aside::{Worker, aside};
 use crate::bounds::{HANDSHAKE_BYTES_MAX, TLS_RECEIVE_BYTES};
 
 /// Why two sides do not shake hands.
@@ -51,7 +51,7 @@ pub(super) async fn agree(
     socket: Socket,
     mut session: Connection,
     mut heard: BytesMut,
-    worker: Option<&Worker>,
+    worker: Option<&BlockingWorker>,
 ) -> Result<Agreed, HandshakeError> {
     session.set_buffer_limit(None);
     let (mut kept, mut received, mut is_over) = (BytesMut::new(), heard.len(), false);
@@ -66,7 +66,7 @@ pub(super) async fn agree(
         let (fed, answer);
         (session, kept, fed, answer) = match worker {
             Some(worker) => worker.run(reckon).await?,
-            None => aside("TLS handshake", reckon).await?,
+            None => run_blocking("TLS handshake", reckon).await?,
         };
         if !answer.is_empty() {
             socket.send_all(vec![answer], false).await?;

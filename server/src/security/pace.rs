@@ -44,7 +44,7 @@ mod tests {
     use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 
     use super::*;
-    use crate::scatter::join_all;
+    use thalweg_runtime::join_all;
 
     #[test]
     fn logins_that_arrive_together_are_spread_over_many_turns() {

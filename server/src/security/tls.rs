@@ -6,13 +6,13 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{Connection, ServerConfig, ServerConnection, SupportedProtocolVersion};
 use thalweg_engine::io::KernelTls;
 use thalweg_engine::reactor::Socket;
+use thalweg_runtime::BlockingWorker;
 use thalweg_security::keystore::{Keys, StoreError};
 use thalweg_security::trust::TrustStore;
 
 use super::handshake::{self, HandshakeError};
 use super::renewal::Renewed;
 use super::{Transport, subject};
-use crate::aside::Worker;
 use crate::config::{BrokerConfig, ClientCertificate, Listener, TlsSettings};
 
 /// Why a listener cannot speak TLS.
@@ -73,7 +73,7 @@ impl Acceptor {
     ///
     /// # Errors
     /// What is wrong with it, as a sentence; the client is told by an alert.
-    pub async fn accept(&self, socket: Socket, worker: &Worker) -> Result<Transport, String> {
+    pub async fn accept(&self, socket: Socket, worker: &BlockingWorker) -> Result<Transport, String> {
         let session = ServerConnection::new(self.config.current()).map_err(|error| error.to_string())?;
         let said = |error: HandshakeError| error.to_string();
         let heard = handshake::listen(&socket).await.map_err(said)?;

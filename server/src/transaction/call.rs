@@ -9,13 +9,13 @@ use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_runtime::{call_on, scatter};
 
 use super::home::{Home, Readiness, Slot};
 use super::state::{End, Initialization};
 use super::{Phase, Producer, TRANSACTIONS_TOPIC, Transaction, TransactionError, finish};
 use crate::group::{OFFSETS_TOPIC, STRING_BYTES_MAX, partition_of};
 use crate::metadata;
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 type Result<T> = std::result::Result<T, TransactionError>;
@@ -41,9 +41,9 @@ where
     Fut: Future<Output = Result<R>> + 'static,
 {
     let partition = locate(shard, id)?;
-    let target = shard.home(partition);
+    let target = shard.owning_shard(partition);
     let _long = shard.mesh().long_call(target).await;
-    let call = shard.mesh().call(target, move |there| async move {
+    let call = call_on(shard, target, move |there| async move {
         let home = there.transactions.home(&there, partition)?;
         work(there, home).await
     });

@@ -15,12 +15,11 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::log::TransactionMarker;
+use thalweg_runtime::{detached_call_on, join_all};
 
 use super::finish::{MarkerError, write_markers};
 use crate::bounds::DELETION_CHECK_MAX;
-use crate::errand;
 use crate::metadata::{CONTROLLER_SHARD, MetadataImage};
-use crate::scatter::join_all;
 use crate::shard::ServerShard;
 
 /// Topic and index.
@@ -56,7 +55,7 @@ async fn without_deleted(shard: &Rc<ServerShard>, mut places: Vec<Place>) -> Vec
     let topics: BTreeSet<StrBytes> = places.iter().map(|(topic, _)| topic.clone()).collect();
     for topic in topics {
         let name = topic.to_string();
-        let asked = errand::send(shard, CONTROLLER_SHARD, |there| async move {
+        let asked = detached_call_on(shard, CONTROLLER_SHARD, |there| async move {
             let read = there.cluster.get()?.existing_partitions(&name);
             there.io.timeout(DELETION_CHECK_MAX, read).await.ok()
         });

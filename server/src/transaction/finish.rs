@@ -11,6 +11,7 @@ use thalweg_engine::error::AppendError;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::TransactionMarker;
 use thalweg_engine::reactor::sync::OwnedPermit;
+use thalweg_runtime::{join_all, scatter};
 
 use super::delivery::deliver;
 use super::home::{Home, Slot};
@@ -18,7 +19,6 @@ use super::{Phase, Transaction};
 use crate::bounds::{GROUP_READ_PAUSE_MIN, MARKER_PAUSE_MAX};
 use crate::group::{self, OFFSETS_TOPIC};
 use crate::replica;
-use crate::scatter::{join_all, scatter};
 use crate::shard::ServerShard;
 
 /// Ends what `slot` is prepared for, in the background. Its turn lasts until then.
@@ -97,7 +97,9 @@ pub async fn write_markers(
             let partition = image.partition(topic, *index);
             known.push(partition.is_some());
             let is_of_groups = **topic == *OFFSETS_TOPIC;
-            tasks.extend(partition.map(|id| (shard.home(id), Task { partition: id, marker, is_of_groups })));
+            tasks.extend(
+                partition.map(|id| (shard.owning_shard(id), Task { partition: id, marker, is_of_groups })),
+            );
         }
     }
     let mut written = scatter(shard, tasks, write_here).await.into_iter();

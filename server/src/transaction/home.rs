@@ -12,13 +12,13 @@ use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::Log;
 use thalweg_engine::reactor::sync::{OneshotReceiver, OneshotSender, OwnedPermit, Semaphore, oneshot};
 use thalweg_protocol::batch::BatchBuilder;
+use thalweg_runtime::occupancy;
 
 use super::{TRANSACTIONS_TOPIC, Transaction, TransactionError, load, overdue, record};
 use crate::bounds::{
     GROUP_BATCH_BYTES, LOGGED_BYTES_MAX, TRANSACTION_WAIT_MAX, TRANSACTIONAL_IDS_PER_SHARD_MAX,
     USUAL_NAME_BYTES_MAX,
 };
-use crate::occupancy;
 use crate::peers::Peers;
 use crate::replica;
 use crate::shard::ServerShard;
@@ -285,7 +285,7 @@ pub fn start(shard: &Rc<ServerShard>) {
         let topic = image.topic(TRANSACTIONS_TOPIC);
         topic.map(|topic| topic.partition_ids().collect()).unwrap_or_default()
     };
-    for partition in partitions.into_iter().filter(|partition| shard.home(*partition) == shard.id) {
+    for partition in partitions.into_iter().filter(|partition| shard.owning_shard(*partition) == shard.id) {
         // Asking is what starts it.
         let _loading = shard.transactions.home(shard, partition);
     }

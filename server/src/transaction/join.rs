@@ -11,12 +11,12 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::TransactionPass;
 use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_runtime::scatter;
 
 use super::coordinator::{add_partitions, verify};
 use super::{Producer, TransactionError};
 use crate::bounds::JOINED_TRANSACTIONS_MAX;
 use crate::peers::Peers;
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 /// Partitions that producers have taken up into their transactions, by producer id. An epoch is one transaction: only those of
@@ -100,8 +100,10 @@ pub async fn join(
         }
         return Ok(vec![Some(TransactionPass::BY_EPOCH); partitions.len()]);
     }
-    let questions: Vec<(ShardId, (PartitionId, i64))> =
-        partitions.iter().map(|partition| (shard.home(*partition), (*partition, producer.id))).collect();
+    let questions: Vec<(ShardId, (PartitionId, i64))> = partitions
+        .iter()
+        .map(|partition| (shard.owning_shard(*partition), (*partition, producer.id)))
+        .collect();
     let passes = scatter(shard, questions, |there, asked| async move {
         let pass = |(partition, producer_id)| {
             there.replicas.led(&there, partition).ok()?.transaction_pass(producer_id)
@@ -133,7 +135,7 @@ mod tests {
     use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 
     use super::*;
-    use crate::scatter::join_all;
+    use thalweg_runtime::join_all;
 
     /// Kafka's producer has five in flight, and its second batch needs no answer once the first has begun the transaction.
     #[test]

@@ -11,9 +11,9 @@ use std::rc::Rc;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::TransactionMarker;
+use thalweg_runtime::scatter;
 
 use super::{Phase, Producer, Transaction};
-use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
 /// How the last transaction of each producer in each partition ended, by what its coordinator has stored.
@@ -45,7 +45,7 @@ impl Decisions {
             let Some(partition) = image.partition(&topic, index) else { continue };
             questions.extend(decided.into_values().map(|(Producer { id, epoch }, commits)| {
                 let marker = TransactionMarker { producer_id: id, epoch, coordinator_epoch, commits };
-                (shard.home(partition), (partition, marker))
+                (shard.owning_shard(partition), (partition, marker))
             }));
         }
         scatter(shard, questions, |there, asked| async move {

@@ -264,8 +264,13 @@ impl World {
 
 #[test]
 fn a_transaction_is_seen_whole_or_not_at_all() {
-    use crate::seeds::{Seeds, assert_coverage};
-    let seeds = Seeds { test: "transaction::simulation", variable: "TRANSACTION_SEED", count: 400 };
+    use thalweg_runtime::testing::{Seeds, assert_coverage};
+    let seeds = Seeds {
+        package: env!("CARGO_PKG_NAME"),
+        test: "transaction::simulation",
+        variable: "TRANSACTION_SEED",
+        count: 400,
+    };
     let committed = seeds.run(|seed| {
         let mut world = World::new(seed);
         (0..400).for_each(|_| world.step());

@@ -16,6 +16,7 @@ use thalweg_engine::reactor::{Io, MeshEnd, Task};
 use thalweg_engine::recovery::{Recovered, RecoveryOptions, recover};
 use thalweg_engine::runtime::{self, CleanStop, ShardContext};
 use thalweg_engine::storage::{Storage, StorageSeed};
+use thalweg_runtime::Shard;
 use thalweg_server::broker::{Broker, StopRequest, read_identity_with};
 use thalweg_server::cluster::{SessionStore, Standing};
 use thalweg_server::config::resolve;
@@ -149,13 +150,12 @@ async fn run_shard(
     broker: Rc<Broker>,
     shards: Shards,
     seed: StorageSeed,
-    end: MeshEnd<ServerShard>,
+    end: MeshEnd<Shard>,
 ) -> ShardExit {
     let (id, count) = (seed.shard, seed.shards);
     let storage = Storage::open(&io, seed).await.map_err(text)?;
     let context = ShardContext { id, shards: count, io: io.clone(), storage: Rc::clone(&storage) };
-    let shard = Rc::new(broker.shard(context));
-    shard.attach(end.attach(&io, Rc::clone(&shard)));
+    let shard = broker.shard(&Shard::attached(context, end));
     shards.borrow_mut().push(Rc::clone(&shard));
     broker.run(shard).await;
     Ok(storage.clean_stop())

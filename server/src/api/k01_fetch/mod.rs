@@ -35,6 +35,7 @@ pub use respond::isolation;
 use session::{Context, Visible};
 pub use session::{FetchSessions, OpenSession};
 use thalweg_engine::log::Isolation;
+use thalweg_runtime::first_of;
 pub use watch::FetchWatches;
 use watch::Watch;
 
@@ -44,7 +45,6 @@ use crate::bounds::{
     COLD_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
 };
 use crate::connection::Reservation;
-use crate::scatter::first_of;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -123,7 +123,10 @@ async fn find(
         // Metadata may change while we wait: a topic deleted meanwhile is an error to tell.
         let places = resolve(&shard.metadata.image(), entries, request.version, may_read);
         if seen.is_none() {
-            request.client.trips.note(shard.id, places.iter().flatten().map(|place| shard.home(*place)));
+            request
+                .client
+                .trips
+                .note(shard.id, places.iter().flatten().map(|place| shard.owning_shard(*place)));
         }
         let mut found = probe_all(shard, entries, &places, &reader).await;
         let bounds: Vec<Bounds> = found.iter().filter_map(|found| found.bounds.ok()).collect();

@@ -15,11 +15,11 @@ use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Isolation, Log, LogRole, ReadRequest};
 use thalweg_protocol::fetch::EpochEndOffset;
+use thalweg_runtime::{join_in_batches, scatter};
 
 use super::entry::{Entry, Place};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
-use crate::scatter::{join_some, scatter};
 use crate::shard::ServerShard;
 
 /// Bounds of a log when it was looked at.
@@ -122,7 +122,7 @@ pub async fn probe_all(
             log_start: entry.log_start,
             reader: reader.clone(),
         };
-        Some((shard.home(partition), look))
+        Some((shard.owning_shard(partition), look))
     });
     let mut answers = scatter(shard, looks.collect(), look_all).await.into_iter();
     let mut probed = |place: &Place| match place {
@@ -245,7 +245,7 @@ pub async fn read_all(
             let current_leader_epoch = entries[*at].current_leader_epoch;
             let read =
                 Read { partition, request: *request, isolation, from_any, follower, current_leader_epoch };
-            Some((shard.home(partition), read))
+            Some((shard.owning_shard(partition), read))
         });
         let brought = scatter(shard, reads.collect(), bring_all).await;
         for ((at, _), brought) in leased.iter().zip(brought) {
@@ -299,7 +299,7 @@ fn settle(found: &mut Found, brought: Result<Brought, ResponseError>) {
 }
 
 async fn bring_all(shard: Rc<ServerShard>, reads: Vec<Read>) -> Vec<Result<Brought, ResponseError>> {
-    join_some(reads.into_iter().map(|read| bring(Rc::clone(&shard), read)), LOOKUPS_MAX).await
+    join_in_batches(reads.into_iter().map(|read| bring(Rc::clone(&shard), read)), LOOKUPS_MAX).await
 }
 
 async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseError> {
@@ -338,7 +338,7 @@ async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseEr
 /// The home of a place, for those who wait there.
 pub fn home(shard: &ServerShard, place: &Place) -> Option<(ShardId, PartitionId)> {
     let partition = place.ok()?;
-    Some((shard.home(partition), partition))
+    Some((shard.owning_shard(partition), partition))
 }
 
 #[cfg(test)]

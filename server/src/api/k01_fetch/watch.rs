@@ -15,6 +15,7 @@ use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Isolation, LogRole};
 use thalweg_engine::reactor::Task;
 use thalweg_engine::reactor::sync::Latch;
+use thalweg_runtime::call_on;
 
 use super::entry::Place;
 use super::read::{Found, home};
@@ -72,16 +73,18 @@ impl Watch {
         }
         self.elsewhere.push(target);
         let (origin, number) = (self.shard.id, self.number);
-        let mesh = self.shard.mesh().clone();
+        let caller = Rc::clone(&self.shard);
         let grown = self.grown.clone();
-        let call = async move {
-            let registered =
-                mesh.call(target, move |there| async move { wait_there(&there, origin, number, marks) });
-            if registered.await.is_err() {
-                // The shard has ended: looking again tells what that means.
-                grown.set();
-            }
-        };
+        let call =
+            async move {
+                let registered = call_on(&caller, target, move |there| async move {
+                    wait_there(&there, origin, number, marks)
+                });
+                if registered.await.is_err() {
+                    // The shard has ended: looking again tells what that means.
+                    grown.set();
+                }
+            };
         self.shard.io.spawn("fetch watch", call).detach();
     }
 
@@ -104,9 +107,9 @@ impl Drop for Watch {
         }
         self.shard.fetch_watches.own.borrow_mut().remove(&self.number);
         for target in self.elsewhere.drain(..) {
-            let (origin, number, mesh) = (self.shard.id, self.number, self.shard.mesh().clone());
+            let (origin, number, caller) = (self.shard.id, self.number, Rc::clone(&self.shard));
             let call = async move {
-                let forgotten = mesh.call(target, move |there| async move {
+                let forgotten = call_on(&caller, target, move |there| async move {
                     let task = there.fetch_watches.foreign.borrow_mut().remove(&(origin, number));
                     drop(task);
                 });
@@ -125,7 +128,7 @@ fn wait_there(shard: &Rc<ServerShard>, origin: ShardId, number: u64, marks: Vec<
     let here = Rc::clone(shard);
     let task = shard.io.spawn("fetch watch", async move {
         any_of(waits(&here, &marks)).await;
-        let told = here.mesh().call(origin, move |there| async move {
+        let told = call_on(&here, origin, move |there| async move {
             if let Some(grown) = there.fetch_watches.own.borrow().get(&number) {
                 grown.set();
             }

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine::reactor::Io;
+use thalweg_runtime::first_of;
 
 use super::fence::Fence;
 use super::reign::{Reign, Resigned};
@@ -12,7 +13,6 @@ use crate::bounds::CONTROLLER_PAUSE;
 use crate::cluster::node::path;
 use crate::cluster::stale::Stale;
 use crate::config::ControllerConfig;
-use crate::scatter::first_of;
 use crate::security::Connector;
 use crate::zookeeper::{ZkError, ZooKeeper};
 

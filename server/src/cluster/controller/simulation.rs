@@ -524,8 +524,13 @@ impl World {
 
 #[test]
 fn no_leader_lacks_what_was_acknowledged_and_all_agree_in_the_end() {
-    use crate::seeds::{Seeds, assert_coverage};
-    let seeds = Seeds { test: "controller::simulation", variable: "CONTROLLER_SEED", count: 150 };
+    use thalweg_runtime::testing::{Seeds, assert_coverage};
+    let seeds = Seeds {
+        package: env!("CARGO_PKG_NAME"),
+        test: "controller::simulation",
+        variable: "CONTROLLER_SEED",
+        count: 150,
+    };
     let runs = seeds.run(|seed| {
         let mut world = World::new(seed);
         (1..=BROKERS).for_each(|id| world.register(id));

@@ -19,6 +19,7 @@ use thalweg_engine::reactor::MeshEnd;
 use thalweg_engine::recovery::{RecoveryOptions, recover};
 use thalweg_engine::runtime::{ShardContext, seeds};
 use thalweg_engine::storage::Storage;
+use thalweg_runtime::Shard;
 
 use crate::broker::{Broker, StopRequest, read_identity_with};
 use crate::cluster::{SessionStore, Standing};
@@ -103,8 +104,8 @@ impl Rig {
             let storage = Storage::open(&io, seeds(&options, &recovered).remove(0)).await.unwrap();
             ShardContext { id: ShardId(0), shards: 1, io, storage }
         };
-        let shard = Rc::new(broker.shard(self.runner.run(id, LIMIT, opening).unwrap()));
-        shard.attach(MeshEnd::wire(1).remove(0).attach(&shard.io, Rc::clone(&shard)));
+        let context = self.runner.run(id, LIMIT, opening).unwrap();
+        let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
         self.brokers.push(Rc::clone(&shard));
         self.runner.io(id).spawn("broker", async move { broker.run(shard).await }).detach();
         self.settle();

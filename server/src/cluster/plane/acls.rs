@@ -7,12 +7,12 @@ use std::rc::Rc;
 
 use thalweg_engine::format::metadata_record::MetadataRecord;
 use thalweg_engine::reactor::sync::Latch;
+use thalweg_runtime::detached_call_on;
 use uuid::Uuid;
 
 use crate::authorizer::{Binding, Entry, Filter, Resource};
 use crate::bounds::{REFRESH_MAX, ZOOKEEPER_COMPLAINT_EVERY};
 use crate::cluster::{ChangedAcls, Cluster, ClusterError};
-use crate::errand;
 use crate::metadata::{CONTROLLER_SHARD, ChangeError, acl_entry, acl_removal};
 use crate::shard::ServerShard;
 use crate::zookeeper::ZkError;
@@ -158,5 +158,5 @@ pub async fn refresh(shard: &Rc<ServerShard>) {
         let _late = there.io.timeout(REFRESH_MAX, known.wait()).await;
     };
     // Without an answer the broker is ending.
-    let _ended = errand::send(shard, CONTROLLER_SHARD, refresh).await;
+    let _ended = detached_call_on(shard, CONTROLLER_SHARD, refresh).await;
 }

@@ -12,17 +12,16 @@ use std::sync::Arc;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 use thalweg_engine::log::LogOptions;
+use thalweg_runtime::{detached_call_on, join_in_batches};
 use uuid::Uuid;
 
 use super::quotas;
 use crate::bounds::REFRESH_MAX;
 use crate::cluster::{Cluster, ClusterError, Settings, SettingsError};
-use crate::errand;
 use crate::metadata::{
     self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigResource, MetadataImage,
 };
 use crate::quota::is_quota;
-use crate::scatter::join_some;
 use crate::shard::ServerShard;
 use crate::zookeeper::ZkError;
 
@@ -296,7 +295,7 @@ pub async fn refresh(shard: &Rc<ServerShard>) {
         }
     };
     // Without an answer the broker is ending.
-    let _ended = errand::send(shard, CONTROLLER_SHARD, refresh).await;
+    let _ended = detached_call_on(shard, CONTROLLER_SHARD, refresh).await;
 }
 
 /// What is set for topics that the metadata does not have yet, by name and id. Waits for ZooKeeper; None if the broker stops.
@@ -304,7 +303,7 @@ pub async fn of_topics(shard: &Rc<ServerShard>, topics: Vec<(String, Uuid)>) -> 
     let read = topics.iter().map(|(name, id)| async move {
         Some(Entity::Topic(name).records(&Settings::new(), &of_topic(shard, name, *id).await?))
     });
-    let read: Option<Vec<_>> = join_some(read, READ_AT_ONCE).await.into_iter().collect();
+    let read: Option<Vec<_>> = join_in_batches(read, READ_AT_ONCE).await.into_iter().collect();
     Some(read?.concat())
 }
 
@@ -335,7 +334,11 @@ pub async fn log_options(shard: &Rc<ServerShard>, name: &str, id: Uuid) -> Arc<L
     }
     let topic = name.to_owned();
     let read =
-        errand::send(shard, CONTROLLER_SHARD, move |there| async move { of_topic(&there, &topic, id).await });
+        detached_call_on(
+            shard,
+            CONTROLLER_SHARD,
+            move |there| async move { of_topic(&there, &topic, id).await },
+        );
     let settings = read.await.ok().flatten();
     let settings = match &settings {
         Some(settings) => settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect(),

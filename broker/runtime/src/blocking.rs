@@ -1,4 +1,4 @@
-//! Work that blocks or takes long, on other threads than the shards': one of its own for as long as it takes, or one that stays.
+//! Blocking tasks: work that blocks or computes for long runs outside the shard threads, on a new thread or on a long-lived worker.
 
 use std::cell::OnceCell;
 use std::future::Future;
@@ -8,50 +8,50 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 use std::thread;
 
-/// Runs `work` on another thread and waits for it without holding this one.
+/// Runs `work` on a new thread and waits for it without blocking the shard.
 ///
 /// # Errors
-/// If there can be no thread.
-pub(crate) async fn aside<T: Send + 'static>(
+/// If the thread cannot be started.
+pub async fn run_blocking<T: Send + 'static>(
     name: &str,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> io::Result<T> {
-    let (promise, kept) = promise();
-    thread::Builder::new().name(name.to_owned()).spawn(move || promise.keep(work()))?;
-    Ok(kept.await)
+    let (promise, result) = promise();
+    thread::Builder::new().name(name.to_owned()).spawn(move || promise.fulfill(work()))?;
+    Ok(result.await)
 }
 
 type Work = Box<dyn FnOnce() + Send>;
 
-/// A thread for work that is too short and too frequent to start one each time. Everything else on its core goes first. It starts with
-/// the first work, and ends with this.
-pub struct Worker {
+/// A thread for work that is too short and too frequent to start one each time. It runs at the lowest priority, starts
+/// with the first task and exits when this value is dropped.
+pub struct BlockingWorker {
     name: &'static str,
     queue: OnceCell<Sender<Work>>,
 }
 
-/// Of a thread.
+/// The highest nice value.
 const LOWEST_PRIORITY: i32 = 19;
 
-impl Worker {
-    pub fn new(name: &'static str) -> Worker {
-        Worker { name, queue: OnceCell::new() }
+impl BlockingWorker {
+    pub fn new(name: &'static str) -> BlockingWorker {
+        BlockingWorker { name, queue: OnceCell::new() }
     }
 
-    /// Runs `work` in its turn, and waits for it without holding this thread. What nobody waits for any more is left out.
+    /// Queues `work` and waits for it without blocking the shard. Work whose caller has been dropped is skipped.
     ///
     /// # Errors
-    /// If there can be no thread.
+    /// If the thread cannot be started.
     pub async fn run<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
-        let (promise, kept) = promise();
+        let (promise, result) = promise();
         let work = move || {
             if promise.is_awaited() {
-                promise.keep(work());
+                promise.fulfill(work());
             }
         };
         let sent = self.queue()?.send(Box::new(work));
-        sent.map_err(|_ended| io::Error::other(format!("the thread for a {} has ended", self.name)))?;
-        Ok(kept.await)
+        sent.map_err(|_ended| io::Error::other(format!("the {} thread has exited", self.name)))?;
+        Ok(result.await)
     }
 
     fn queue(&self) -> io::Result<&Sender<Work>> {
@@ -60,7 +60,7 @@ impl Worker {
         }
         let (queue, works) = channel::<Work>();
         thread::Builder::new().name(self.name.to_owned()).spawn(move || {
-            // Without it the thread is only in others' way.
+            // A failure is harmless: the thread then competes with the shards.
             let _priority = rustix::process::setpriority_process(None, LOWEST_PRIORITY);
             works.into_iter().for_each(|work| work());
         })?;
@@ -73,13 +73,13 @@ struct Outcome<T> {
     waker: Option<Waker>,
 }
 
-/// Of a value, to somebody on another thread.
+/// Delivers a value to a future on another thread.
 struct Promise<T>(Arc<Mutex<Outcome<T>>>);
 
 fn promise<T>() -> (Promise<T>, impl Future<Output = T>) {
     let outcome = Arc::new(Mutex::new(Outcome { value: None, waker: None }));
     let promise = Promise(Arc::clone(&outcome));
-    let kept = std::future::poll_fn(move |cx| {
+    let result = std::future::poll_fn(move |cx| {
         let mut outcome = outcome.lock().unwrap_or_else(PoisonError::into_inner);
         match outcome.value.take() {
             Some(value) => Poll::Ready(value),
@@ -89,7 +89,7 @@ fn promise<T>() -> (Promise<T>, impl Future<Output = T>) {
             }
         }
     });
-    (promise, kept)
+    (promise, result)
 }
 
 impl<T> Promise<T> {
@@ -97,7 +97,7 @@ impl<T> Promise<T> {
         Arc::strong_count(&self.0) > 1
     }
 
-    fn keep(self, value: T) {
+    fn fulfill(self, value: T) {
         let mut outcome = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         outcome.value = Some(value);
         outcome.waker.take().into_iter().for_each(Waker::wake);
@@ -139,7 +139,7 @@ mod tests {
 
     #[test]
     fn one_thread_does_all_of_the_work() {
-        let worker = Worker::new("test");
+        let worker = BlockingWorker::new("test");
         let mut threads: HashSet<ThreadId> = HashSet::new();
         for number in 0..100 {
             let (thread, answer) = wait(worker.run(move || (thread::current().id(), number + 1))).unwrap();
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn what_nobody_waits_for_any_more_is_left_out() {
-        let worker = Worker::new("test");
+        let worker = BlockingWorker::new("test");
         let (open, gate) = channel::<()>();
         let was_done = Arc::new(AtomicBool::new(false));
         let done = Arc::clone(&was_done);

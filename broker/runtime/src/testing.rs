@@ -1,4 +1,4 @@
-//! Runs a simulation over many seeds, prints which ones, and says how to replay the one that fails.
+//! Test support: runs a simulation over many seeds, prints which ones, and says how to replay the one that fails.
 //!
 //! The variables are those of the engine's simulations. `THALWEG_FIRST_SEED=N` begins at N instead of 0; `scripts/check` picks
 //! another N each time. `THALWEG_SEEDS=N` runs N seeds, and `THALWEG_SEEDS=20x` twenty times the default. `THALWEG_SEED=N` runs
@@ -13,6 +13,8 @@ const SAMPLE_MIN: usize = 50;
 
 /// The seeds of one simulation.
 pub struct Seeds {
+    /// The package that holds the simulation: `env!("CARGO_PKG_NAME")`.
+    pub package: &'static str,
     /// The filter that selects the simulation in `cargo test`.
     pub test: &'static str,
     /// The variable that replays one seed of this simulation alone.
@@ -30,7 +32,7 @@ impl Seeds {
         let seeds = self.chosen(|name| std::env::var(name).ok());
         // The test harness hides what `eprintln!` prints in a test that passes.
         let line = format!("seeds of {}: {} to {}\n", self.test, seeds.start, seeds.end - 1);
-        std::io::stderr().write_all(line.as_bytes()).unwrap();
+        let _printed = std::io::stderr().write_all(line.as_bytes());
         seeds.map(|seed| self.run_one(seed, &body)).collect()
     }
 
@@ -41,8 +43,8 @@ impl Seeds {
                 resume_unwind(panic)
             };
             panic!(
-                "seed {seed}: {message}\nreplay: {}={seed} cargo test -p thalweg-server {}",
-                self.variable, self.test
+                "seed {seed}: {message}\nreplay: {}={seed} cargo test -p {} {}",
+                self.variable, self.package, self.test
             )
         })
     }
@@ -77,10 +79,12 @@ pub fn assert_coverage(what: &str, mean_min: f64, counts: impl ExactSizeIterator
     );
 }
 
+#[cfg(test)]
 mod tests {
     use super::*;
 
-    const SEEDS: Seeds = Seeds { test: "some::simulation", variable: "SOME_SEED", count: 400 };
+    const SEEDS: Seeds =
+        Seeds { package: "thalweg-server", test: "some::simulation", variable: "SOME_SEED", count: 400 };
 
     fn chosen(variables: &[(&str, &str)]) -> Range<u64> {
         SEEDS.chosen(|name| variables.iter().find(|(key, _)| *key == name).map(|(_, text)| text.to_string()))

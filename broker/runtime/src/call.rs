@@ -1,0 +1,121 @@
+//! Cross-shard calls that hold a mesh credit until they return.
+//!
+//! Calls from one shard to another start in the order in which they get their credit. A call to the caller's own shard runs in
+//! place. A call that has been sent runs to its end even if the caller is dropped.
+
+use std::future::Future;
+use std::rc::Rc;
+
+use thalweg_engine::id::ShardId;
+use thalweg_engine::reactor::ShardGone;
+
+use crate::join::join_all;
+use crate::shard::Sharded;
+
+/// Runs `work` with the instance of `service` on `target` and returns its output.
+///
+/// # Errors
+/// [`ShardGone`].
+pub async fn call_on<S: Sharded, R: Send + 'static, Fut: Future<Output = R> + 'static>(
+    service: &Rc<S>,
+    target: ShardId,
+    work: impl FnOnce(Rc<S>) -> Fut + Send + 'static,
+) -> Result<R, ShardGone> {
+    if target == service.id {
+        return Ok(work(Rc::clone(service)).await);
+    }
+    service.call_service(target, work).await
+}
+
+/// Like [`call_on`], for work that may wait for a disk: such calls leave a part of the credits to the quick ones.
+/// `None`: the target has shut down.
+pub async fn long_call_on<
+    S: Sharded,
+    Q: Send + 'static,
+    R: Send + 'static,
+    Fut: Future<Output = R> + 'static,
+>(
+    service: &Rc<S>,
+    target: ShardId,
+    request: Q,
+    work: fn(Rc<S>, Q) -> Fut,
+) -> Option<R> {
+    let _long = service.mesh().long_call(target).await;
+    call_on(service, target, move |there| work(there, request)).await.ok()
+}
+
+/// Runs each request on its shard and returns the responses in the order of the requests. `None`: that shard has shut down.
+///
+/// There is one concurrent call per shard involved. `work` gets that shard's requests in their original order, so the batches of
+/// one producer stay in order, and returns exactly one response per request. Both are moved, never copied.
+pub async fn scatter<
+    S: Sharded,
+    Q: Send + 'static,
+    R: Send + 'static,
+    Fut: Future<Output = Vec<R>> + 'static,
+>(
+    service: &Rc<S>,
+    requests: Vec<(ShardId, Q)>,
+    work: fn(Rc<S>, Vec<Q>) -> Fut,
+) -> Vec<Option<R>> {
+    if requests.iter().all(|(owner, _)| *owner == service.id) {
+        let local = requests.into_iter().map(|(_, request)| request).collect();
+        return work(Rc::clone(service), local).await.into_iter().map(Some).collect();
+    }
+    let mut responses: Vec<Option<R>> = requests.iter().map(|_| None).collect();
+    let calls =
+        by_shard(requests, service.shards).into_iter().map(|(target, indexes, requests)| async move {
+            (indexes, long_call_on(service, target, requests, work).await)
+        });
+    for (indexes, returned) in join_all(calls.collect()).await {
+        let Some(returned) = returned else { continue };
+        for (index, response) in indexes.into_iter().zip(returned) {
+            responses[index] = Some(response);
+        }
+    }
+    responses
+}
+
+/// The requests for one shard, with their indexes among all requests.
+type Group<Q> = (ShardId, Vec<usize>, Vec<Q>);
+
+fn by_shard<Q>(requests: Vec<(ShardId, Q)>, shards: u16) -> Vec<Group<Q>> {
+    let mut groups: Vec<Group<Q>> =
+        (0..shards).map(|shard| (ShardId(shard), Vec::new(), Vec::new())).collect();
+    for (index, (owner, request)) in requests.into_iter().enumerate() {
+        let (_, indexes, grouped) = &mut groups[usize::from(owner.0)];
+        indexes.push(index);
+        grouped.push(request);
+    }
+    groups.retain(|(_, indexes, _)| !indexes.is_empty());
+    groups
+}
+
+/// Runs `work` on every shard concurrently and returns the outputs in shard order. A shard that has shut down is left out.
+pub async fn on_all_shards<S: Sharded, R: Send + 'static, Fut: Future<Output = R> + 'static>(
+    service: &Rc<S>,
+    work: impl Fn(Rc<S>) -> Fut + Clone + Send + 'static,
+) -> Vec<R> {
+    let call = |target| {
+        let (caller, work) = (Rc::clone(service), work.clone());
+        service.io.spawn("all shards", async move { call_on(&caller, target, work).await })
+    };
+    let calls: Vec<_> = (0..service.shards).map(ShardId).map(call).collect();
+    let mut results = Vec::new();
+    for call in calls {
+        results.extend(call.await.ok());
+    }
+    results
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_keep_places_and_order() {
+        let requests = vec![(ShardId(2), 'a'), (ShardId(0), 'b'), (ShardId(2), 'c')];
+        let groups = by_shard(requests, 3);
+        assert_eq!(groups, [(ShardId(0), vec![1], vec!['b']), (ShardId(2), vec![0, 2], vec!['a', 'c'])]);
+    }
+}

@@ -1,0 +1,32 @@
+//! What every part of the broker runs on: shards, per-shard services, cross-shard calls and blocking tasks.
+//!
+//! A service is a struct of which each shard has one instance. It dereferences to its [`Shard`] and is registered with it
+//! ([`Shard::register`]). A cross-shard call runs a closure on another shard and hands it that shard's instance of the same service.
+//!
+//! | call | use it for |
+//! |---|---|
+//! | [`call_on`] | work that returns quickly |
+//! | [`long_call_on`] | work that may wait for a disk |
+//! | [`detached_call_on`] | work that may wait for another broker or a timeout |
+//! | [`scatter`] | one item per partition, each on its owning shard |
+//! | [`on_all_shards`] | the same work on every shard |
+//!
+//! Invariants: a service never leaves its thread; a shard holds its services weakly, so whoever builds them keeps them alive; this
+//! crate knows nothing of Kafka's protocol or of any particular service.
+
+#![forbid(unsafe_code)]
+
+mod blocking;
+pub mod bounds;
+mod call;
+mod detached;
+mod join;
+pub mod occupancy;
+mod shard;
+pub mod testing;
+
+pub use blocking::{BlockingWorker, run_blocking};
+pub use call::{call_on, long_call_on, on_all_shards, scatter};
+pub use detached::detached_call_on;
+pub use join::{first_of, join_all, join_in_batches};
+pub use shard::{CONTROLLER_SHARD, Shard, Sharded};
