@@ -1,12 +1,14 @@
 //! Records of the offsets topic: no bytes panic, and what is read and written again is read the same.
 
-use thalweg_server::group::{record, subscribed_topics};
+use thalweg_protocol::coordinator::consumer::subscribed_topics;
+use thalweg_protocol::coordinator::group::Key;
+use thalweg_server::group::record;
 
 pub fn run(data: &[u8]) {
     let mut written = Vec::new();
-    if let Ok(record::Key::Offset { group, topic, partition }) = record::decode_key(data) {
-        record::encode_offset_key(&mut written, group, topic, partition);
-        assert_eq!(record::decode_key(&written), Ok(record::Key::Offset { group, topic, partition }));
+    if let Ok(key) = Key::decode(data) {
+        key.encode(&mut written);
+        assert_eq!(Key::decode(&written), Ok(key));
     }
     if let Ok(offset) = record::decode_offset(data) {
         written.clear();

@@ -7,6 +7,7 @@
 //! - [`wire`]: primitive types, classic and flexible.
 //! - [`produce`], [`fetch`]: the two hot APIs, all versions, records as slices.
 //! - [`control`]: what controllers and brokers say to each other, as owned values.
+//! - [`coordinator`]: the records of `__consumer_offsets` and `__transaction_state`.
 //!
 //! Invariants: nothing here does I/O, blocks, or panics on bytes from outside; no allocation follows a length
 //! or count field before the bytes behind it are there; record payloads are never copied, only sliced.
@@ -19,6 +20,7 @@
 pub mod batch;
 pub mod checksum;
 pub mod control;
+pub mod coordinator;
 pub mod fetch;
 pub mod frame;
 pub mod message_set;

@@ -370,7 +370,7 @@ const _: () = assert!(GROUP_READ_PAUSE_MIN.as_millis() <= GROUP_READ_PAUSE_MAX.a
 /// into an int16 of a record.
 pub const CLIENT_TEXT_BYTES_MAX: usize = 16 << 10;
 
-const _: () = assert!(CLIENT_TEXT_BYTES_MAX + 64 <= crate::group::STRING_BYTES_MAX);
+const _: () = assert!(CLIENT_TEXT_BYTES_MAX + 64 <= thalweg_protocol::coordinator::STRING_BYTES_MAX);
 
 /// A request that ZooKeeper takes, bytes without their length (`jute.maxbuffer`); a longer one closes its connection.
 pub const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 0xf_ffff;

@@ -1,111 +1,28 @@
 //! `__consumer_offsets`: committed offsets and the members of groups.
 
-use thalweg_protocol::wire::Reader;
+use thalweg_protocol::coordinator::consumer::Assignment;
+use thalweg_protocol::coordinator::group::{GroupValue, Key, MemberValue, OffsetValue};
 
 use super::scala::{java_hash, sort_by_hash};
 use super::{CoordinatorRecordError, topic_partition};
 
-/// What a record is about.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Key {
-    Offset { group: String, topic: String, partition: i32 },
-    Group(String),
+const UNKNOWN_GROUP_VERSION: &str = "Unknown group metadata message version";
+
+fn decode_key(bytes: &[u8]) -> Result<Key<'_>, CoordinatorRecordError> {
+    Key::decode(bytes).map_err(|error| CoordinatorRecordError::new(error, UNKNOWN_GROUP_VERSION))
 }
 
-struct Offset<'a> {
-    offset: i64,
-    leader_epoch: i32,
-    metadata: &'a str,
-    commit_timestamp: i64,
-    expire_timestamp: i64,
+fn decode_offset(bytes: &[u8]) -> Result<OffsetValue<'_>, CoordinatorRecordError> {
+    OffsetValue::decode(bytes)
+        .map_err(|error| CoordinatorRecordError::new(error, "Unknown offset message version"))
 }
 
-struct Group<'a> {
-    protocol_type: &'a str,
-    generation: i32,
-    protocol: Option<&'a str>,
-    members: Vec<Member<'a>>,
-}
-
-struct Member<'a> {
-    id: &'a str,
-    instance: Option<&'a str>,
-    client_id: &'a str,
-    client_host: &'a str,
-    rebalance_timeout: i32,
-    session_timeout: i32,
-    assignment: &'a [u8],
-}
-
-/// The first version with compact strings and tags, of both kinds of values.
-const FLEXIBLE_SINCE: i16 = 4;
-
-impl Key {
-    /// # Errors
-    /// When it is of a later version, or malformed.
-    pub fn decode(bytes: &[u8]) -> Result<Key, CoordinatorRecordError> {
-        let mut reader = Reader::new(bytes, false);
-        match reader.i16()? {
-            0 | 1 => Ok(Key::Offset {
-                group: reader.string()?.to_owned(),
-                topic: reader.string()?.to_owned(),
-                partition: reader.i32()?,
-            }),
-            2 => Ok(Key::Group(reader.string()?.to_owned())),
-            other => Err(CoordinatorRecordError::Version("Unknown group metadata message version", other)),
-        }
-    }
-}
-
-fn decode_offset(bytes: &[u8]) -> Result<Offset<'_>, CoordinatorRecordError> {
-    let mut reader = Reader::new(bytes, false);
-    let version = reader.i16()?;
-    if !(0..=FLEXIBLE_SINCE).contains(&version) {
-        return Err(CoordinatorRecordError::Version("Unknown offset message version", version));
-    }
-    reader.set_flexible(version >= FLEXIBLE_SINCE);
-    Ok(Offset {
-        offset: reader.i64()?,
-        leader_epoch: if version >= 3 { reader.i32()? } else { -1 },
-        metadata: reader.string()?,
-        commit_timestamp: reader.i64()?,
-        expire_timestamp: if version == 1 { reader.i64()? } else { -1 },
-    })
-}
-
-fn decode_group(bytes: &[u8]) -> Result<Group<'_>, CoordinatorRecordError> {
-    let mut reader = Reader::new(bytes, false);
-    let version = reader.i16()?;
-    if !(0..=FLEXIBLE_SINCE).contains(&version) {
-        return Err(CoordinatorRecordError::Version("Unknown group metadata message version", version));
-    }
-    reader.set_flexible(version >= FLEXIBLE_SINCE);
-    let (protocol_type, generation) = (reader.string()?, reader.i32()?);
-    let (protocol, _leader) = (reader.nullable_string()?, reader.nullable_string()?);
-    if version >= 2 {
-        reader.i64()?;
-    }
-    let mut members = Vec::new();
-    for _ in 0..reader.count()? {
-        members.push(decode_member(&mut reader, version)?);
-    }
-    sort_by_hash(&mut members, |member| java_hash(member.id));
-    Ok(Group { protocol_type, generation, protocol, members })
-}
-
-fn decode_member<'a>(reader: &mut Reader<'a>, version: i16) -> Result<Member<'a>, CoordinatorRecordError> {
-    let id = reader.string()?;
-    let instance = if version >= 3 { reader.nullable_string()? } else { None };
-    let (client_id, client_host) = (reader.string()?, reader.string()?);
-    let rebalance_timeout = if version >= 1 { Some(reader.i32()?) } else { None };
-    let session_timeout = reader.i32()?;
-    let _subscription = reader.bytes()?;
-    let assignment = reader.bytes()?;
-    if version >= FLEXIBLE_SINCE {
-        reader.skip_tags()?;
-    }
-    let rebalance_timeout = rebalance_timeout.unwrap_or(session_timeout);
-    Ok(Member { id, instance, client_id, client_host, rebalance_timeout, session_timeout, assignment })
+/// With the members in the order in which Kafka prints them.
+fn decode_group(bytes: &[u8]) -> Result<GroupValue<'_>, CoordinatorRecordError> {
+    let mut group = GroupValue::decode(bytes)
+        .map_err(|error| CoordinatorRecordError::new(error, UNKNOWN_GROUP_VERSION))?;
+    sort_by_hash(&mut group.members, |member| java_hash(member.member_id));
+    Ok(group)
 }
 
 /// The line of `OffsetsMessageFormatter`; nothing for a record that is no committed offset.
@@ -113,21 +30,20 @@ fn decode_member<'a>(reader: &mut Reader<'a>, version: i16) -> Result<Member<'a>
 /// # Errors
 /// When the record is none that is known.
 pub fn format_offset(key: &[u8], value: Option<&[u8]>) -> Result<Option<String>, CoordinatorRecordError> {
-    let Key::Offset { group, topic, partition } = Key::decode(key)? else { return Ok(None) };
+    let Key::Offset { group, topic, partition } = decode_key(key)? else { return Ok(None) };
     let text = match value {
         None => "NULL".to_owned(),
         Some(value) => {
-            let Offset { offset, leader_epoch, metadata, commit_timestamp, expire_timestamp } =
-                decode_offset(value)?;
+            let OffsetValue { offset, leader_epoch, metadata, commit_ms, expire_ms } = decode_offset(value)?;
             let leader_epoch = match leader_epoch {
                 -1 => "Optional.empty".to_owned(),
                 epoch => format!("Optional[{epoch}]"),
             };
             let expire =
-                if expire_timestamp == -1 { "None".to_owned() } else { format!("Some({expire_timestamp})") };
+                expire_ms.filter(|at| *at != -1).map_or("None".to_owned(), |at| format!("Some({at})"));
             format!(
                 "OffsetAndMetadata(offset={offset}, leaderEpoch={leader_epoch}, metadata={metadata}, \
-                 commitTimestamp={commit_timestamp}, expireTimestamp={expire})"
+                 commitTimestamp={commit_ms}, expireTimestamp={expire})"
             )
         }
     };
@@ -139,20 +55,20 @@ pub fn format_offset(key: &[u8], value: Option<&[u8]>) -> Result<Option<String>,
 /// # Errors
 /// When the record is none that is known.
 pub fn format_group(key: &[u8], value: Option<&[u8]>) -> Result<Option<String>, CoordinatorRecordError> {
-    let Key::Group(id) = Key::decode(key)? else { return Ok(None) };
+    let Key::Group { group: id } = decode_key(key)? else { return Ok(None) };
     let text = match value {
         None => "NULL".to_owned(),
-        Some(value) => group_text(&id, &decode_group(value)?),
+        Some(value) => group_text(id, &decode_group(value)?),
     };
     Ok(Some(format!("{id}::{text}\n")))
 }
 
-fn group_text(id: &str, group: &Group<'_>) -> String {
+fn group_text(id: &str, group: &GroupValue<'_>) -> String {
     let state = if group.members.is_empty() { "Empty" } else { "Stable" };
     let members: Vec<String> = group
         .members
         .iter()
-        .map(|member| format!("{} -> {}", member.id, member_text(member, group.protocol)))
+        .map(|member| format!("{} -> {}", member.member_id, member_text(member, group.protocol)))
         .collect();
     format!(
         "GroupMetadata(groupId={id}, generation={}, protocolType=Some({}), currentState={state}, members=HashMap({}))",
@@ -162,16 +78,16 @@ fn group_text(id: &str, group: &Group<'_>) -> String {
     )
 }
 
-fn member_text(member: &Member<'_>, protocol: Option<&str>) -> String {
-    let instance = member.instance.map_or("None".to_owned(), |instance| format!("Some({instance})"));
+fn member_text(member: &MemberValue<'_>, protocol: Option<&str>) -> String {
+    let instance = member.instance_id.map_or("None".to_owned(), |instance| format!("Some({instance})"));
     format!(
         "MemberMetadata(memberId={}, groupInstanceId={instance}, clientId={}, clientHost={}, sessionTimeoutMs={}, \
          rebalanceTimeoutMs={}, supportedProtocols=List({}))",
-        member.id,
+        member.member_id,
         member.client_id,
         member.client_host,
-        member.session_timeout,
-        member.rebalance_timeout,
+        member.session_timeout_ms,
+        member.rebalance_timeout_ms,
         protocol.unwrap_or("null")
     )
 }
@@ -184,18 +100,17 @@ pub fn dump(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(String, String)
     let key = key.ok_or(CoordinatorRecordError::Missing(
         "Failed to decode message using offset topic decoder (message had a missing key)",
     ))?;
-    match Key::decode(key)? {
+    match decode_key(key)? {
         Key::Offset { group, topic, partition } => {
-            let key =
-                format!("offset_commit::group={group},partition={}", topic_partition(&topic, partition));
+            let key = format!("offset_commit::group={group},partition={}", topic_partition(topic, partition));
             let value = match value.map(decode_offset).transpose()? {
                 None => "<DELETE>".to_owned(),
-                Some(Offset { offset, metadata: "", .. }) => format!("offset={offset}"),
-                Some(Offset { offset, metadata, .. }) => format!("offset={offset},metadata={metadata}"),
+                Some(OffsetValue { offset, metadata: "", .. }) => format!("offset={offset}"),
+                Some(OffsetValue { offset, metadata, .. }) => format!("offset={offset},metadata={metadata}"),
             };
             Ok((key, value))
         }
-        Key::Group(group) => {
+        Key::Group { group } => {
             let key = format!("group_metadata::group={group}");
             let value = match value.map(decode_group).transpose()? {
                 None => "<DELETE>".to_owned(),
@@ -206,14 +121,14 @@ pub fn dump(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(String, String)
     }
 }
 
-fn dump_group(group: &Group<'_>) -> Result<String, CoordinatorRecordError> {
+fn dump_group(group: &GroupValue<'_>) -> Result<String, CoordinatorRecordError> {
     let mut assignments = Vec::new();
     for member in &group.members {
         let assignment = match group.protocol_type {
             "consumer" => consumer_assignment(member.assignment)?,
             _ => hex(member.assignment),
         };
-        assignments.push(format!("{}={assignment}", member.id));
+        assignments.push(format!("{}={assignment}", member.member_id));
     }
     let text = serde_json::json!({
         "protocolType": group.protocol_type,
@@ -230,16 +145,10 @@ fn dump_group(group: &Group<'_>) -> Result<String, CoordinatorRecordError> {
 
 /// `[topic-0, topic-1]`, with the assignor's own data behind a colon.
 fn consumer_assignment(bytes: &[u8]) -> Result<String, CoordinatorRecordError> {
-    let mut reader = Reader::new(bytes, false);
-    let _version = reader.i16()?;
-    let mut partitions = Vec::new();
-    for _ in 0..reader.count()? {
-        let topic = reader.string()?;
-        for _ in 0..reader.count()? {
-            partitions.push(topic_partition(topic, reader.i32()?));
-        }
-    }
-    let data = reader.nullable_bytes()?.map(hex).unwrap_or_default();
+    let Assignment { partitions, user_data } = Assignment::decode(bytes)?;
+    let partitions: Vec<_> =
+        partitions.into_iter().map(|(topic, index)| topic_partition(topic, index)).collect();
+    let data = user_data.map(hex).unwrap_or_default();
     let partitions = format!("[{}]", partitions.join(", "));
     Ok(if data.is_empty() { partitions } else { format!("{partitions}:{data}") })
 }
@@ -290,8 +199,8 @@ mod tests {
 
     #[test]
     fn records_of_later_kinds_are_errors() {
-        assert!(matches!(Key::decode(&[0, 9]), Err(CoordinatorRecordError::Version(_, 9))));
-        assert!(matches!(Key::decode(&[0]), Err(CoordinatorRecordError::Malformed(_))));
+        assert!(matches!(decode_key(&[0, 9]), Err(CoordinatorRecordError::Version(_, 9))));
+        assert!(matches!(decode_key(&[0]), Err(CoordinatorRecordError::Malformed(_))));
         assert!(matches!(dump(None, None), Err(CoordinatorRecordError::Missing(_))));
     }
 

@@ -1,20 +1,17 @@
-//! The records that coordinators keep in `__consumer_offsets` and `__transaction_state`, and the texts in
-//! which Kafka's tools show them.
+//! Formats the records of `__consumer_offsets` and `__transaction_state` as Kafka's tools do. The codecs are in
+//! [`thalweg_protocol::coordinator`].
 //!
-//! Each is a version as i16 and a body; the layouts are those of Kafka 3.2.0, and of later releases where
-//! they went on. Two texts exist of each: that of the console consumer's formatters, which is the `toString`
-//! of Scala's classes down to the order of a hash map, and that of `kafka-dump-log.sh`.
-//!
-//! Invariant: any bytes give a text or an error, nothing is allocated for a count
-//! before its elements are there.
+//! Each record has two texts: that of the console consumer's formatters, which is the `toString` of Scala's classes
+//! down to the order of a hash map, and that of `kafka-dump-log.sh`. Any input gives a text or an error.
 
 mod group;
 mod scala;
 mod transaction;
 
-pub use group::{Key, dump, format_group, format_offset};
+pub use group::{dump, format_group, format_offset};
 pub use transaction::{dump as dump_transaction, format as format_transaction};
 
+use thalweg_protocol::coordinator::RecordError;
 use thalweg_protocol::wire::WireError;
 
 /// Why a record is none of these.
@@ -26,6 +23,21 @@ pub enum CoordinatorRecordError {
     Missing(&'static str),
     #[error("the record is malformed: {0}")]
     Malformed(#[from] WireError),
+}
+
+impl CoordinatorRecordError {
+    /// `unknown_version` is Kafka's message for an unknown version of what was decoded.
+    fn new(error: RecordError, unknown_version: &'static str) -> CoordinatorRecordError {
+        match error {
+            RecordError::Wire(error) => CoordinatorRecordError::Malformed(error),
+            RecordError::KeyVersion(version) | RecordError::ValueVersion(version) => {
+                CoordinatorRecordError::Version(unknown_version, version)
+            }
+            RecordError::Status(code) => {
+                CoordinatorRecordError::Version("Unknown transaction status", code.into())
+            }
+        }
+    }
 }
 
 /// A topic's partition as Kafka writes it, `topic-0`.

@@ -1,77 +1,29 @@
 //! `__transaction_state`: what a transaction coordinator knows of each transactional id.
 
-use thalweg_protocol::wire::Reader;
+use thalweg_protocol::coordinator::transaction::{self, TransactionValue};
 
 use super::scala::{sort_by_hash, topic_partition_hash};
 use super::{CoordinatorRecordError, topic_partition};
 
-struct Transaction<'a> {
-    producer_id: i64,
-    producer_epoch: i16,
-    timeout_ms: i32,
-    state: &'static str,
-    partitions: Vec<(&'a str, i32)>,
-    last_update: i64,
-    start: i64,
-}
-
-const STATES: [&str; 8] = [
-    "Empty",
-    "Ongoing",
-    "PrepareCommit",
-    "PrepareAbort",
-    "CompleteCommit",
-    "CompleteAbort",
-    "Dead",
-    "PrepareEpochFence",
-];
-
 fn decode_key(bytes: &[u8]) -> Result<&str, CoordinatorRecordError> {
-    let mut reader = Reader::new(bytes, false);
-    match reader.i16()? {
-        0 => Ok(reader.string()?),
-        other => {
-            Err(CoordinatorRecordError::Version("Unknown version from the transaction log message", other))
-        }
-    }
+    transaction::decode_key(bytes).map_err(|error| {
+        CoordinatorRecordError::new(error, "Unknown version from the transaction log message")
+    })
 }
 
-fn decode_value(bytes: &[u8]) -> Result<Transaction<'_>, CoordinatorRecordError> {
-    let mut reader = Reader::new(bytes, false);
-    let version = reader.i16()?;
-    if !(0..=1).contains(&version) {
-        return Err(CoordinatorRecordError::Version(
-            "Unknown version from the transaction log message value",
-            version,
-        ));
-    }
-    let flexible = version >= 1;
-    reader.set_flexible(flexible);
-    let (producer_id, producer_epoch, timeout_ms) = (reader.i64()?, reader.i16()?, reader.i32()?);
-    let status = reader.i8()?;
-    let state = usize::try_from(status).ok().and_then(|status| STATES.get(status).copied());
-    let state = state.ok_or(CoordinatorRecordError::Version("Unknown transaction status", status.into()))?;
-    let mut partitions = Vec::new();
-    for _ in 0..reader.nullable_count()?.unwrap_or(0) {
-        let topic = reader.string()?;
-        for _ in 0..reader.count()? {
-            partitions.push((topic, reader.i32()?));
-        }
-        if flexible {
-            reader.skip_tags()?;
-        }
-    }
-    sort_by_hash(&mut partitions, |(topic, partition)| topic_partition_hash(topic, *partition));
-    let (last_update, start) = (reader.i64()?, reader.i64()?);
-    Ok(Transaction { producer_id, producer_epoch, timeout_ms, state, partitions, last_update, start })
+/// With the partitions in the order in which Kafka prints them.
+fn decode_value(bytes: &[u8]) -> Result<TransactionValue<'_>, CoordinatorRecordError> {
+    let mut value = TransactionValue::decode(bytes).map_err(|error| {
+        CoordinatorRecordError::new(error, "Unknown version from the transaction log message value")
+    })?;
+    sort_by_hash(&mut value.partitions, |(topic, partition)| topic_partition_hash(topic, *partition));
+    Ok(value)
 }
 
-impl Transaction<'_> {
-    fn partitions(&self, separator: &str) -> String {
-        let texts: Vec<String> =
-            self.partitions.iter().map(|(topic, partition)| topic_partition(topic, *partition)).collect();
-        texts.join(separator)
-    }
+fn partitions(transaction: &TransactionValue<'_>, separator: &str) -> String {
+    let texts: Vec<String> =
+        transaction.partitions.iter().map(|(topic, partition)| topic_partition(topic, *partition)).collect();
+    texts.join(separator)
 }
 
 /// The line of `TransactionLogMessageFormatter`.
@@ -88,10 +40,10 @@ pub fn format(key: &[u8], value: Option<&[u8]>) -> Result<String, CoordinatorRec
             transaction.producer_id,
             transaction.producer_epoch,
             transaction.timeout_ms,
-            transaction.state,
-            transaction.partitions(", "),
-            transaction.start,
-            transaction.last_update
+            transaction.status.name(),
+            partitions(&transaction, ", "),
+            transaction.started_ms,
+            transaction.updated_ms
         ),
     };
     Ok(format!("{id}::{text}\n"))
@@ -110,9 +62,9 @@ pub fn dump(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<(String, String)
             "producerId:{},producerEpoch:{},state={},partitions=[{}],txnLastUpdateTimestamp={},txnTimeoutMs={}",
             transaction.producer_id,
             transaction.producer_epoch,
-            transaction.state,
-            transaction.partitions(","),
-            transaction.last_update,
+            transaction.status.name(),
+            partitions(&transaction, ","),
+            transaction.updated_ms,
             transaction.timeout_ms
         ),
     };

@@ -16,6 +16,7 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::{Log, Origin, TransactionPass};
 use thalweg_engine::reactor::sync::OneshotSender;
 use thalweg_protocol::batch::BatchBuilder;
+use thalweg_protocol::coordinator::group::Key;
 
 use super::action::{StoreError, StoreId};
 use super::offsets::CommittedOffset;
@@ -118,26 +119,26 @@ pub(super) struct Entry {
 
 impl Entry {
     pub fn offset(&mut self, group: &str, topic: &str, partition: i32, committed: &CommittedOffset) {
-        record::encode_offset_key(&mut self.bytes, group, topic, partition);
+        Key::Offset { group, topic, partition }.encode(&mut self.bytes);
         let key_end = self.bytes.len();
         record::encode_offset(&mut self.bytes, committed);
         self.ends.push((key_end, Some(self.bytes.len())));
     }
 
     pub fn offset_gone(&mut self, group: &str, topic: &str, partition: i32) {
-        record::encode_offset_key(&mut self.bytes, group, topic, partition);
+        Key::Offset { group, topic, partition }.encode(&mut self.bytes);
         self.ends.push((self.bytes.len(), None));
     }
 
     pub fn group(&mut self, group: &str, metadata: &GroupMetadata) {
-        record::encode_group_key(&mut self.bytes, group);
+        Key::Group { group }.encode(&mut self.bytes);
         let key_end = self.bytes.len();
         record::encode_group(&mut self.bytes, metadata);
         self.ends.push((key_end, Some(self.bytes.len())));
     }
 
     pub fn group_gone(&mut self, group: &str) {
-        record::encode_group_key(&mut self.bytes, group);
+        Key::Group { group }.encode(&mut self.bytes);
         self.ends.push((self.bytes.len(), None));
     }
 

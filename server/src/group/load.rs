@@ -9,12 +9,14 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use thalweg_protocol::batch::{BatchView, Record, Records};
+use thalweg_protocol::coordinator::RecordError;
+use thalweg_protocol::coordinator::group::Key;
 
 use super::coordinator::{clock, limits};
 use super::expiry;
 use super::home::{Home, Readiness};
 use super::offsets::{CommittedOffset, Offsets};
-use super::record::{GroupMetadata, Key, RecordFault, decode_group, decode_key, decode_offset};
+use super::record::{GroupMetadata, decode_group, decode_offset};
 use super::state::Group;
 use super::transactional;
 use crate::bounds::GROUPS_PER_TURN;
@@ -172,12 +174,11 @@ impl Replay {
     fn apply_record(&mut self, record: &Record<'_>, origin: Origin) {
         self.records += 1;
         let Some(key) = record.key else { return self.left_out(&"it has no key") };
-        let applied = match decode_key(key) {
+        let applied = match Key::decode(key) {
             Ok(Key::Offset { group, topic, partition }) => {
                 self.apply_offset((group, topic, partition), record.value, origin)
             }
             Ok(Key::Group { group }) => self.apply_group(group, record.value),
-            Ok(Key::Other { version }) => return self.left_out(&format!("its key has version {version}")),
             Err(error) => Err(error),
         };
         if let Err(error) = applied {
@@ -190,7 +191,7 @@ impl Replay {
         (group, topic, partition): (&str, &str, i32),
         value: Option<&[u8]>,
         Origin { base_offset, transaction }: Origin,
-    ) -> Result<(), RecordFault> {
+    ) -> Result<(), RecordError> {
         let key = || (group.to_owned(), topic.to_owned(), partition);
         let Some(value) = value else {
             if let Some(stored) = self.groups.get_mut(group) {
@@ -216,7 +217,7 @@ impl Replay {
         Ok(())
     }
 
-    fn apply_group(&mut self, group: &str, value: Option<&[u8]>) -> Result<(), RecordFault> {
+    fn apply_group(&mut self, group: &str, value: Option<&[u8]>) -> Result<(), RecordError> {
         let metadata = value.map(decode_group).transpose()?;
         self.stored(group).metadata = metadata;
         Ok(())
@@ -256,7 +257,7 @@ mod tests {
     use kafka_protocol::protocol::StrBytes;
     use thalweg_protocol::batch::BatchBuilder;
 
-    use super::super::record::{encode_offset, encode_offset_key};
+    use super::super::record::encode_offset;
     use super::*;
 
     /// What a log says, batch by batch.
@@ -272,7 +273,7 @@ mod tests {
 
     fn batch(said: &Said) -> BatchBuilder {
         let mut key = Vec::new();
-        encode_offset_key(&mut key, "g", "t", 0);
+        Key::Offset { group: "g", topic: "t", partition: 0 }.encode(&mut key);
         let mut value = Vec::new();
         let batch = BatchBuilder::new();
         match said {

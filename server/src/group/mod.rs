@@ -37,7 +37,6 @@ mod several;
 mod simulation;
 mod state;
 mod statics;
-mod subscription;
 mod sync;
 #[cfg(test)]
 mod tests;
@@ -59,9 +58,8 @@ pub use load::Replay;
 pub use offsets::{CommittedOffset, Offsets};
 pub use placement::{OFFSETS_TOPIC, partition_of};
 pub use positions::{Position, Positions, positions};
-pub use record::STRING_BYTES_MAX;
 pub use several::{delete, describe, fetch_several};
 pub use state::{Group, Limits, Phase};
-pub use subscription::subscribed_topics;
+pub use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 pub use topic::{ensure_topic, log_options, topic_settings};
 pub use transactional::{Transactional, TransactionalFault, commit_in_transaction, end_transaction};

@@ -22,6 +22,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::io::Monotonic;
+use thalweg_protocol::coordinator::consumer::subscribed_topics;
 use thalweg_runtime::occupancy;
 
 use super::action::{Action, Clock, GroupError, Identity, StoreId};
@@ -29,7 +30,6 @@ use super::member::Member;
 use super::offsets::Offsets;
 use super::pending::Pending;
 use super::record::{GroupMetadata, MemberMetadata};
-use super::subscription::subscribed_topics;
 use crate::bounds::{GROUP_MEMBER_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 
 /// Protocol type of Kafka's own consumers, whose subscriptions the coordinator can read.

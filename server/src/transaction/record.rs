@@ -1,186 +1,83 @@
-//! Records of `__transaction_state`, in Kafka's own format, so that either server reads what the other wrote.
-//!
-//! ```text
-//! key    version int16 0 | transactional id string
-//! value  version int16 0 | producer id int64 | epoch int16 | timeout int32 | status int8 | topics nullable
-//!          | last update int64 | start int64          none: the id has expired
-//!   topic  name string | partitions int32 array
-//!        version 1 (Kafka 3.5 and above): the same in flexible encoding, tags: 0 previous id int64, 1 next id int64,
-//!          2 transaction version int16
-//! ```
-//! Version 0 is written, which Kafka 3.2.0 reads; it does not look at what lies behind the last field. There, at the end, are
-//! what version 1 has in tags, and the epoch before: previous id int64 | next id int64 | last epoch int16 | version int8.
-//! Source: `TransactionLogKey.json` and `TransactionLogValue.json` in Kafka's `core/src/main/resources/common/message`.
-//!
-//! Invariants: nothing from the bytes sizes an allocation before it is there; no input panics (fuzz target
-//! `transaction_record`).
+//! Converts a [`Transaction`] to and from its record in `__transaction_state`. The codec is
+//! [`thalweg_protocol::coordinator::transaction`].
 
 use std::collections::BTreeSet;
 
-use bytes::BufMut;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_protocol::wire::{Reader, WireError};
+use thalweg_protocol::coordinator::RecordError;
+pub use thalweg_protocol::coordinator::transaction::decode_key;
+use thalweg_protocol::coordinator::transaction::{self, Extension, Status, TransactionValue};
 
-use super::state::{NONE, Phase, Producer, Transaction};
-
-const KEY: i16 = 0;
-const VALUE: i16 = 0;
-const FLEXIBLE_VALUE: i16 = 1;
-/// Of what lies behind the last field.
-const EXTENSION_BYTES: usize = 19;
-
-/// Why a record is not one of these.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum RecordFault {
-    #[error(transparent)]
-    Wire(#[from] WireError),
-    #[error("{what} {value} is not known")]
-    Unknown { what: &'static str, value: i16 },
-}
+use super::state::{Phase, Producer, Transaction};
 
 pub fn encode_key(id: &str) -> Vec<u8> {
     let mut out = Vec::with_capacity(4 + id.len());
-    out.put_i16(KEY);
-    put_string(&mut out, id);
+    transaction::encode_key(&mut out, id);
     out
 }
 
-fn put_string(out: &mut Vec<u8>, text: &str) {
-    // Ids and names of topics are far shorter: whoever asks is refused otherwise.
-    out.put_i16(i16::try_from(text.len()).unwrap_or(i16::MAX));
-    out.put_slice(text.as_bytes());
-}
-
-fn status(phase: Phase) -> i8 {
+fn status(phase: Phase) -> Status {
     match phase {
-        Phase::Empty => 0,
-        Phase::Ongoing => 1,
-        Phase::PrepareCommit => 2,
-        Phase::PrepareAbort => 3,
-        Phase::CompleteCommit => 4,
-        Phase::CompleteAbort => 5,
+        Phase::Empty => Status::Empty,
+        Phase::Ongoing => Status::Ongoing,
+        Phase::PrepareCommit => Status::PrepareCommit,
+        Phase::PrepareAbort => Status::PrepareAbort,
+        Phase::CompleteCommit => Status::CompleteCommit,
+        Phase::CompleteAbort => Status::CompleteAbort,
     }
 }
 
 pub fn encode_value(transaction: &Transaction) -> Vec<u8> {
+    let value = TransactionValue {
+        producer_id: transaction.producer.id,
+        producer_epoch: transaction.producer.epoch,
+        timeout_ms: transaction.timeout_ms,
+        status: status(transaction.phase),
+        partitions: transaction.partitions.iter().map(|(topic, index)| (&**topic, *index)).collect(),
+        updated_ms: transaction.updated_ms,
+        started_ms: transaction.started_ms,
+    };
+    let extension = Extension {
+        previous_id: transaction.previous_id,
+        next_id: transaction.next_id,
+        last_epoch: transaction.last_epoch,
+        bumps_epoch: transaction.raises_epoch,
+    };
     let mut out = Vec::with_capacity(64 + transaction.partitions.len() * 32);
-    out.put_i16(VALUE);
-    out.put_i64(transaction.producer.id);
-    out.put_i16(transaction.producer.epoch);
-    out.put_i32(transaction.timeout_ms);
-    out.put_i8(status(transaction.phase));
-    if transaction.phase == Phase::Empty {
-        out.put_i32(-1);
-    } else {
-        put_partitions(&mut out, &transaction.partitions);
-    }
-    out.put_i64(transaction.updated_ms);
-    out.put_i64(transaction.started_ms);
-    out.put_i64(transaction.previous_id);
-    out.put_i64(transaction.next_id);
-    out.put_i16(transaction.last_epoch);
-    out.put_i8(if transaction.raises_epoch { 2 } else { 0 });
+    value.encode(extension, &mut out);
     out
 }
 
-fn put_partitions(out: &mut Vec<u8>, partitions: &BTreeSet<(StrBytes, i32)>) {
-    let (topics_at, mut topics) = (out.len(), 0_i32);
-    out.put_i32(0);
-    let mut partitions = partitions.iter().peekable();
-    while let Some((topic, first)) = partitions.next() {
-        topics += 1;
-        put_string(out, topic);
-        let (count_at, mut count) = (out.len(), 1_i32);
-        out.put_i32(0);
-        out.put_i32(*first);
-        while let Some((_, index)) = partitions.next_if(|(next, _)| next == topic) {
-            count += 1;
-            out.put_i32(*index);
-        }
-        out[count_at..count_at + 4].copy_from_slice(&count.to_be_bytes());
-    }
-    out[topics_at..topics_at + 4].copy_from_slice(&topics.to_be_bytes());
-}
-
-/// The transactional id that a record is about.
-///
 /// # Errors
-/// When it is about something else.
-pub fn decode_key(bytes: &[u8]) -> Result<&str, RecordFault> {
-    let mut reader = Reader::new(bytes, false);
-    match reader.i16()? {
-        KEY => Ok(reader.string()?),
-        value => Err(RecordFault::Unknown { what: "key version", value }),
-    }
-}
-
-/// What a record says.
-///
-/// # Errors
-/// When it is none that is known.
-pub fn decode_value(bytes: &[u8]) -> Result<Transaction, RecordFault> {
-    let mut reader = Reader::new(bytes, false);
-    let version = reader.i16()?;
-    if !(VALUE..=FLEXIBLE_VALUE).contains(&version) {
-        return Err(RecordFault::Unknown { what: "value version", value: version });
-    }
-    let is_flexible = version >= FLEXIBLE_VALUE;
-    reader.set_flexible(is_flexible);
-    let producer = Producer { id: reader.i64()?, epoch: reader.i16()? };
-    let timeout_ms = reader.i32()?;
-    let code = reader.i8()?;
-    let phase = Phase::ALL.into_iter().find(|phase| status(*phase) == code);
-    let phase = phase.ok_or(RecordFault::Unknown { what: "status", value: code.into() })?;
+/// An unknown version, a malformed value, or a status that Kafka only uses in memory.
+pub fn decode_value(bytes: &[u8]) -> Result<Transaction, RecordError> {
+    let (value, extension) = TransactionValue::decode_extended(bytes)?;
+    let phase = Phase::ALL.into_iter().find(|phase| status(*phase) == value.status);
+    let phase = phase.ok_or(RecordError::Status(value.status as i8))?;
     let mut partitions = BTreeSet::new();
-    for _ in 0..reader.nullable_count()?.unwrap_or(0) {
-        let topic = StrBytes::from_string(reader.string()?.to_owned());
-        for _ in 0..reader.count()? {
-            partitions.insert((topic.clone(), reader.i32()?));
-        }
-        if is_flexible {
-            reader.skip_tags()?;
-        }
+    for of_topic in value.partitions.chunk_by(|one, next| one.0 == next.0) {
+        let topic = StrBytes::from_string(of_topic[0].0.to_owned());
+        partitions.extend(of_topic.iter().map(|(_, index)| (topic.clone(), *index)));
     }
-    let (updated_ms, started_ms) = (reader.i64()?, reader.i64()?);
-    let mut transaction = Transaction {
-        timeout_ms,
+    Ok(Transaction {
+        producer: Producer { id: value.producer_id, epoch: value.producer_epoch },
+        previous_id: extension.previous_id,
+        next_id: extension.next_id,
+        last_epoch: extension.last_epoch,
+        timeout_ms: value.timeout_ms,
         phase,
         partitions,
-        started_ms,
-        producer,
-        ..Transaction::new(producer.id, updated_ms)
-    };
-    if is_flexible {
-        read_tags(&mut reader, &mut transaction)?;
-    } else if reader.left() >= EXTENSION_BYTES {
-        (transaction.previous_id, transaction.next_id) = (reader.i64()?, reader.i64()?);
-        transaction.last_epoch = reader.i16()?;
-        transaction.raises_epoch = reader.i8()? >= 2;
-    }
-    Ok(transaction)
-}
-
-fn read_tags(reader: &mut Reader<'_>, transaction: &mut Transaction) -> Result<(), WireError> {
-    for _ in 0..reader.unsigned_varint()? {
-        let tag = reader.unsigned_varint()?;
-        let length = reader.unsigned_varint()?;
-        let value = reader.take(usize::try_from(length).unwrap_or(usize::MAX))?;
-        let long = || value.first_chunk().map_or(NONE, |bytes| i64::from_be_bytes(*bytes));
-        match tag {
-            0 => transaction.previous_id = long(),
-            1 => transaction.next_id = long(),
-            2 => {
-                let version = value.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
-                transaction.raises_epoch = version >= 2;
-            }
-            _ => (),
-        }
-    }
-    Ok(())
+        started_ms: value.started_ms,
+        updated_ms: value.updated_ms,
+        raises_epoch: extension.bumps_epoch,
+    })
 }
 
 #[cfg(test)]
 mod tests {
+    use bytes::BufMut;
+    use thalweg_protocol::coordinator::transaction::EXTENSION_BYTES;
+
     use super::*;
 
     fn transaction() -> Transaction {

@@ -1,0 +1,223 @@
+//! Records of `__transaction_state`.
+//!
+//! ```text
+//! key    version int16 0 | transactional id string
+//! value  version int16 0 | producer id int64 | epoch int16 | timeout int32 | status int8 | topics nullable
+//!          | last update int64 | start int64          a tombstone: the id has expired
+//!   topic  name string | partitions int32 array
+//!        version 1 (Kafka 3.5 and later): the same in flexible encoding, tags: 0 previous id int64, 1 next id int64,
+//!          2 transaction version int16
+//! ```
+//! The encoder writes version 0, which Kafka 3.2.0 reads. Kafka ignores bytes after the last field, so Thalweg appends the
+//! [`Extension`] there: previous id int64 | next id int64 | last epoch int16 | transaction version int8.
+//! Source: `TransactionLogKey.json` and `TransactionLogValue.json` in Kafka's `core/src/main/resources/common/message`.
+
+use bytes::BufMut;
+
+use super::{RecordError, put_length, put_string};
+use crate::wire::{Reader, WireError};
+
+const KEY: i16 = 0;
+const VALUE: i16 = 0;
+const FLEXIBLE_VALUE: i16 = 1;
+
+/// The size of the [`Extension`] after a value of version 0.
+pub const EXTENSION_BYTES: usize = 19;
+
+/// The state of a transaction. The discriminant is the stored code.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Status {
+    Empty = 0,
+    Ongoing = 1,
+    PrepareCommit = 2,
+    PrepareAbort = 3,
+    CompleteCommit = 4,
+    CompleteAbort = 5,
+    Dead = 6,
+    PrepareEpochFence = 7,
+}
+
+/// The fields that every version of the value has.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct TransactionValue<'a> {
+    pub producer_id: i64,
+    pub producer_epoch: i16,
+    pub timeout_ms: i32,
+    pub status: Status,
+    /// Topic and partition index, in stored order.
+    pub partitions: Vec<(&'a str, i32)>,
+    /// Milliseconds since the epoch.
+    pub updated_ms: i64,
+    /// Milliseconds since the epoch; -1 before the first transaction.
+    pub started_ms: i64,
+}
+
+/// The fields that Kafka 3.2.0 does not store (KIP-360, KIP-890). A number that is absent is -1.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Extension {
+    pub previous_id: i64,
+    pub next_id: i64,
+    pub last_epoch: i16,
+    /// The transaction version is 2 or higher: every commit or abort bumps the epoch.
+    pub bumps_epoch: bool,
+}
+
+/// Appends the key of a transactional id to `out`.
+pub fn encode_key(out: &mut Vec<u8>, transactional_id: &str) {
+    out.put_i16(KEY);
+    put_string(out, transactional_id);
+}
+
+/// The transactional id in a key.
+///
+/// # Errors
+/// An unknown version, or a malformed key.
+pub fn decode_key(bytes: &[u8]) -> Result<&str, RecordError> {
+    let mut fields = Reader::new(bytes, false);
+    match fields.i16()? {
+        KEY => Ok(fields.string()?),
+        version => Err(RecordError::KeyVersion(version)),
+    }
+}
+
+impl Status {
+    /// Indexed by code.
+    const NAMED: [(Status, &str); 8] = [
+        (Status::Empty, "Empty"),
+        (Status::Ongoing, "Ongoing"),
+        (Status::PrepareCommit, "PrepareCommit"),
+        (Status::PrepareAbort, "PrepareAbort"),
+        (Status::CompleteCommit, "CompleteCommit"),
+        (Status::CompleteAbort, "CompleteAbort"),
+        (Status::Dead, "Dead"),
+        (Status::PrepareEpochFence, "PrepareEpochFence"),
+    ];
+
+    /// Kafka's name for the state.
+    pub fn name(self) -> &'static str {
+        Status::NAMED[self as usize].1
+    }
+
+    fn decode(code: i8) -> Result<Status, RecordError> {
+        let named = usize::try_from(code).ok().and_then(|index| Status::NAMED.get(index));
+        named.map(|(status, _)| *status).ok_or(RecordError::Status(code))
+    }
+}
+
+impl<'a> TransactionValue<'a> {
+    /// Decodes the common fields and ignores what follows them.
+    ///
+    /// # Errors
+    /// An unknown version or status, or a malformed value.
+    pub fn decode(bytes: &'a [u8]) -> Result<TransactionValue<'a>, RecordError> {
+        Ok(TransactionValue::read(&mut Reader::new(bytes, false))?.0)
+    }
+
+    /// Decodes the whole value.
+    ///
+    /// # Errors
+    /// An unknown version or status, or a malformed value.
+    pub fn decode_extended(bytes: &'a [u8]) -> Result<(TransactionValue<'a>, Extension), RecordError> {
+        let mut fields = Reader::new(bytes, false);
+        let (value, version) = TransactionValue::read(&mut fields)?;
+        Ok((value, Extension::read(&mut fields, version)?))
+    }
+
+    /// The value and its version.
+    fn read(fields: &mut Reader<'a>) -> Result<(TransactionValue<'a>, i16), RecordError> {
+        let version = fields.i16()?;
+        if !(VALUE..=FLEXIBLE_VALUE).contains(&version) {
+            return Err(RecordError::ValueVersion(version));
+        }
+        fields.set_flexible(version >= FLEXIBLE_VALUE);
+        let (producer_id, producer_epoch, timeout_ms) = (fields.i64()?, fields.i16()?, fields.i32()?);
+        let status = Status::decode(fields.i8()?)?;
+        let mut partitions = Vec::new();
+        for _ in 0..fields.nullable_count()?.unwrap_or(0) {
+            let topic = fields.string()?;
+            for _ in 0..fields.count()? {
+                partitions.push((topic, fields.i32()?));
+            }
+            fields.skip_tags()?;
+        }
+        let (updated_ms, started_ms) = (fields.i64()?, fields.i64()?);
+        let value = TransactionValue {
+            producer_id,
+            producer_epoch,
+            timeout_ms,
+            status,
+            partitions,
+            updated_ms,
+            started_ms,
+        };
+        Ok((value, version))
+    }
+
+    /// Appends the value and its extension to `out`. Like Kafka, it writes no partitions for [`Status::Empty`].
+    pub fn encode(&self, extension: Extension, out: &mut Vec<u8>) {
+        out.put_i16(VALUE);
+        out.put_i64(self.producer_id);
+        out.put_i16(self.producer_epoch);
+        out.put_i32(self.timeout_ms);
+        out.put_i8(self.status as i8);
+        if self.status == Status::Empty {
+            out.put_i32(-1);
+        } else {
+            self.put_partitions(out);
+        }
+        out.put_i64(self.updated_ms);
+        out.put_i64(self.started_ms);
+        out.put_i64(extension.previous_id);
+        out.put_i64(extension.next_id);
+        out.put_i16(extension.last_epoch);
+        out.put_i8(if extension.bumps_epoch { 2 } else { 0 });
+    }
+
+    fn put_partitions(&self, out: &mut Vec<u8>) {
+        let topics = || self.partitions.chunk_by(|one, next| one.0 == next.0);
+        put_length(out, topics().count());
+        for partitions in topics() {
+            put_string(out, partitions[0].0);
+            put_length(out, partitions.len());
+            partitions.iter().for_each(|(_, index)| out.put_i32(*index));
+        }
+    }
+}
+
+impl Extension {
+    fn read(fields: &mut Reader<'_>, version: i16) -> Result<Extension, WireError> {
+        if version < FLEXIBLE_VALUE && fields.left() >= EXTENSION_BYTES {
+            return Ok(Extension {
+                previous_id: fields.i64()?,
+                next_id: fields.i64()?,
+                last_epoch: fields.i16()?,
+                bumps_epoch: fields.i8()? >= 2,
+            });
+        }
+        let mut extension = Extension { previous_id: -1, next_id: -1, last_epoch: -1, bumps_epoch: false };
+        // A tagged field that is too short counts as absent.
+        fields.tags(|tag, field| {
+            match tag {
+                0 => extension.previous_id = field.i64().unwrap_or(-1),
+                1 => extension.next_id = field.i64().unwrap_or(-1),
+                2 => extension.bumps_epoch = field.i16().is_ok_and(|version| version >= 2),
+                _ => (),
+            }
+            Ok(())
+        })?;
+        Ok(extension)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_status_has_the_code_that_decodes_to_it() {
+        for code in 0..8 {
+            assert_eq!(Status::decode(code).map(|status| status as i8), Ok(code));
+        }
+        assert_eq!([-1, 8].map(Status::decode), [Err(RecordError::Status(-1)), Err(RecordError::Status(8))]);
+    }
+}
