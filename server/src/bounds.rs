@@ -6,8 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-/// First receive buffer of a connection, bytes; what an idle connection keeps.
-pub const RECEIVE_BYTES_MIN: usize = 4 << 10;
+pub use thalweg_net::bounds::{LOG_REPEAT_INTERVAL, RECEIVE_BYTES_MIN};
 
 /// Largest receive buffer of a connection that is between requests, bytes: it holds a request with a batch of 16 KiB, as producers
 /// are shipped.
@@ -138,9 +137,6 @@ pub const ADDRESSES_KEPT_MAX: usize = 4096;
 
 /// Bytes of a client id or an address that reach a log line.
 pub const LOGGED_BYTES_MAX: usize = 120;
-
-/// Pause between two log lines of one kind about clients that send something wrong.
-pub const COMPLAINT_EVERY: Duration = Duration::from_secs(60);
 
 /// Members of a group that are named in the log when they are lost at once; of the
 /// others there is the number.
@@ -280,31 +276,8 @@ pub const MARKER_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 const _: () = assert!(GROUP_READ_PAUSE_MIN.as_millis() <= MARKER_PAUSE_MAX.as_millis());
 
-/// What one shard asks another broker at the same time about transactions; a connection each.
-pub const QUESTIONS_PER_PEER: usize = 8;
-
-/// An answer of another broker: what a fetch may bring, with the first batch whole.
-pub const PEER_FRAME_BYTES_MAX: usize = 128 << 20;
-
-/// The largest receive buffer that a connection to another broker keeps between responses.
-pub const PEER_BUFFER_BYTES_MAX: usize = 16 << 20;
-
-/// That buffer is freed after a response that is this many times smaller.
-pub const PEER_BUFFER_SHRINK_RATIO: usize = 256;
-
-/// An answer of a broker that does not know yet who asks.
-pub const LOGIN_BYTES_MAX: usize = 64 << 10;
-
-/// What a follower asks for at a time, whatever `replica.fetch.response.max.bytes` says.
-pub const FOLLOW_BYTES_MAX: i32 = 64 << 20;
-
-const _: () = assert!((FOLLOW_BYTES_MAX as usize) < PEER_FRAME_BYTES_MAX);
-
 /// What a follower that has to catch up asks for at a time. With 10 MiB at a time the leader's producers waited for twice as long.
 pub const CATCH_UP_BYTES: i32 = 1 << 20;
-
-/// Shortest pause before a leader is asked again that does not answer, whatever `replica.fetch.backoff.ms` says.
-pub const FOLLOW_PAUSE_MIN: Duration = Duration::from_millis(10);
 
 /// A connection to a leader that was silent for longer is made anew: the leader may have closed it
 /// (`connections.max.idle.ms`).
@@ -386,7 +359,7 @@ pub const ZOOKEEPER_PAUSE_MAX: Duration = Duration::from_secs(1);
 pub const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Pause between two log lines about a ZooKeeper that does not answer.
-pub const ZOOKEEPER_COMPLAINT_EVERY: Duration = Duration::from_secs(10);
+pub const ZOOKEEPER_LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Pause before a call that ZooKeeper did not answer is made again.
 pub const ZOOKEEPER_REPEAT_PAUSE: Duration = Duration::from_millis(100);
@@ -455,23 +428,15 @@ pub const CERTIFICATES_LOOKED_AT_EVERY: Duration = Duration::from_secs(10);
 pub const TOKEN_KEYS_MAX: usize = 64;
 pub const TOKEN_KEYS_READ_EVERY_MIN: Duration = Duration::from_secs(10);
 
-/// How long this broker keeps a token that it logs in to others with, however soon that ends.
-pub const LOGIN_TOKENS_ASKED_EVERY_MIN: Duration = Duration::from_secs(1);
-
 /// Delegation tokens that there are at the same time, and who may renew one.
 pub const DELEGATION_TOKENS_MAX: usize = 10_000;
 pub const TOKEN_RENEWERS_MAX: usize = 100;
 
-/// A TLS handshake: how long it may take, and what a client may send for it.
+/// How long a client's TLS handshake may take.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
-pub const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
 /// How long a client may take to hear that its TLS connection ends.
 pub const FAREWELL_MAX: Duration = Duration::from_millis(100);
-
-/// Bytes that are decrypted, and encrypted, at a time; a record has 16 KiB at most.
-pub const TLS_RECEIVE_BYTES: usize = 64 << 10;
-pub const TLS_SEND_BYTES: usize = 64 << 10;
 
 /// Names that a connection is known to have a right to, for each right, without a look at the ACLs.
 pub const REMEMBERED_NAMES_MAX: usize = 100;
@@ -496,7 +461,7 @@ pub const LOGIN_STEP_COST_MIN: Duration = Duration::from_micros(20);
 pub const LOGIN_PAUSE_FACTOR: u32 = 3;
 pub const LOGIN_PAUSE_MAX: Duration = Duration::from_millis(20);
 
-/// Different failed logins that are logged within [`COMPLAINT_EVERY`].
+/// Different failed logins that are logged within [`LOG_REPEAT_INTERVAL`].
 pub const LOGIN_FAILURES_LOGGED_MAX: usize = 20;
 
 /// Bytes of a log line's message; the rest is left out.

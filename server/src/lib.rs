@@ -10,12 +10,14 @@
 
 #![forbid(unsafe_code)]
 
+pub use thalweg_config as config;
+use thalweg_net::{lookup, peer, peers};
+
 pub mod api;
 pub mod authorizer;
 pub mod bounds;
 pub mod broker;
 pub mod cluster;
-pub mod config;
 pub mod connection;
 pub mod conversion;
 mod coordinator_log;
@@ -24,11 +26,8 @@ pub mod dispatch;
 pub mod errors;
 pub mod group;
 pub mod listener;
-pub mod lookup;
 pub mod metadata;
 pub mod metrics;
-mod peer;
-mod peers;
 pub mod quota;
 pub mod replica;
 pub mod security;

@@ -9,7 +9,9 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{Latch, Semaphore};
+use thalweg_net::{BrokerDirectory, Endpoint};
 use thalweg_runtime::BlockingWorker;
 use thalweg_runtime::Shard;
 
@@ -85,6 +87,24 @@ impl Deref for ServerShard {
 
     fn deref(&self) -> &Shard {
         &self.shard
+    }
+}
+
+impl BrokerDirectory for ServerShard {
+    fn io(&self) -> &Io {
+        &self.io
+    }
+
+    fn connector(&self) -> &Arc<Connector> {
+        &self.connector
+    }
+
+    fn local_id(&self) -> i32 {
+        self.metadata.image().broker.id
+    }
+
+    fn endpoint(&self, broker: i32) -> Option<Endpoint> {
+        self.metadata.image().endpoint(broker, self.config.inter_broker_listener).cloned()
     }
 }
 

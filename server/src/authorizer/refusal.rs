@@ -8,7 +8,7 @@ use thalweg_engine::io::Monotonic;
 
 use super::acls::Who;
 use super::binding::{Operation, ResourceKind};
-use crate::bounds::{COMPLAINT_EVERY, LOGGED_BYTES_MAX};
+use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX};
 
 /// By what was asked for: when it last had its line, and how many had none since. There are few kinds, whatever clients ask.
 static TOLD: Mutex<Option<HashMap<Kind, (Monotonic, u32)>>> = Mutex::new(None);
@@ -40,7 +40,7 @@ pub fn tell(
 fn due(kind: Kind, now: Monotonic) -> Option<u32> {
     let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
     match told.get_or_insert_default().get_mut(&kind) {
-        Some((at, untold)) if now.since(*at) < COMPLAINT_EVERY => {
+        Some((at, untold)) if now.since(*at) < LOG_REPEAT_INTERVAL => {
             *untold = untold.saturating_add(1);
             None
         }

@@ -14,7 +14,7 @@ use super::node;
 use super::notice::Board;
 use super::stale::Stale;
 use crate::authorizer::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
-use crate::bounds::{ZOOKEEPER_COMPLAINT_EVERY, ZOOKEEPER_REPEAT_PAUSE};
+use crate::bounds::{ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_REPEAT_PAUSE};
 use crate::zookeeper::{Op, ZkError};
 
 /// Where the resources are, by the pattern of their names, and where the notices.
@@ -307,7 +307,7 @@ impl Cluster {
         if self.acls.unreadable.borrow().is_empty() {
             return self.acls.stale.marked().await;
         }
-        let _poll_is_due = self.io.timeout(ZOOKEEPER_COMPLAINT_EVERY, self.acls.stale.marked()).await;
+        let _poll_is_due = self.io.timeout(ZOOKEEPER_LOG_REPEAT_INTERVAL, self.acls.stale.marked()).await;
     }
 
     /// Finds out which were changed until now, and watches for more.

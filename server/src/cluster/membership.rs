@@ -20,7 +20,7 @@ use super::node::{self, BrokerNode, ControllerNode, LogDirEventNode, path};
 use super::session_store::SessionStore;
 use super::stale::Stale;
 use super::tokens::TokenNotices;
-use crate::bounds::{REGISTRATION_PAUSE, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_COMPLAINT_EVERY};
+use crate::bounds::{REGISTRATION_PAUSE, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 use crate::config::ClusterConfig;
 use crate::security::Connector;
 use crate::zookeeper::{CreateMode, Event, Op, OpReply, ZkError, ZooKeeper};
@@ -334,7 +334,7 @@ impl Cluster {
                 }
                 Ok(Registration::Others(owner)) => {
                     let now = self.io.now();
-                    if complained.is_none_or(|at| now.since(at) >= ZOOKEEPER_COMPLAINT_EVERY) {
+                    if complained.is_none_or(|at| now.since(at) >= ZOOKEEPER_LOG_REPEAT_INTERVAL) {
                         complained = Some(now);
                         tracing::warn!(
                             "Broker {} is registered by another session ({owner:#x}): this one waits until that has run out. \

@@ -92,7 +92,7 @@ impl Standing {
         if let Some(log) = logs.find(|log| log.join(QUORUM_STATE).exists()) {
             return Err(StandingError::KRaft(log));
         }
-        if config.cluster.mode == ClusterMode::Alone {
+        if config.cluster.mode == ClusterMode::Standalone {
             return alone("cluster.mode=alone");
         }
         let embedded = dirs.iter().find(|dir| dir.join(METADATA_LOG).is_dir());

@@ -12,7 +12,7 @@ use thalweg_engine::io::{ListenOptions, ListenerId};
 use thalweg_engine::reactor::{Socket, Task};
 
 use super::admission::Gate;
-use super::{Arrival, COMPLAINTS, adopt, relocation};
+use super::{Arrival, LOG_LIMITER, adopt, relocation};
 use crate::bounds::ACCEPT_PAUSE;
 use crate::config::Listener;
 use crate::listener::ActiveListener;
@@ -198,7 +198,7 @@ async fn wait_for_room(shard: &ServerShard, gate: &Gate) {
         };
         let name = &gate.name;
         if !std::mem::replace(&mut is_logged, true)
-            && COMPLAINTS.due(format!("{limit} {name}"), shard.io.now()).is_some()
+            && LOG_LIMITER.due(format!("{limit} {name}"), shard.io.now()).is_some()
         {
             tracing::warn!(open = admission.open(), "{limit} is reached: not accepting on listener {name}");
         }
@@ -253,7 +253,7 @@ fn hand_over(
 
 /// One line a minute per `kind`: refused clients retry at once.
 fn log_refusal(shard: &ServerShard, kind: &str, peer: SocketAddr, why: &dyn std::fmt::Display) {
-    match COMPLAINTS.due(kind.to_owned(), shard.io.now()) {
+    match LOG_LIMITER.due(kind.to_owned(), shard.io.now()) {
         Some(0) => tracing::info!(%peer, "connection refused: {why}"),
         Some(more) => {
             tracing::info!(%peer, "connection refused: {why} ({more} more since the last such line)")

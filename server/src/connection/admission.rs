@@ -12,12 +12,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use thalweg_config::Windows;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::Monotonic;
 
 use crate::bounds::{ADDRESSES_KEPT_MAX, CONNECTIONS_HELD_MAX};
 use crate::config::BrokerConfig;
-use crate::quota::{Rate, Windows};
+use crate::quota::Rate;
 
 /// Counts of open connections.
 pub struct Admission {

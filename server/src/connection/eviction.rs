@@ -9,7 +9,7 @@ use std::sync::Arc;
 use thalweg_engine::io::Monotonic;
 use thalweg_runtime::on_all_shards;
 
-use super::{COMPLAINTS, acceptor};
+use super::{LOG_LIMITER, acceptor};
 use crate::api::Client;
 use crate::bounds::{ACCEPT_PAUSE, DRAIN_MAX};
 use crate::listener::ActiveListener;
@@ -44,7 +44,7 @@ async fn close_least_recently_used(shard: &Rc<ServerShard>, count: usize) -> boo
     if ids.is_empty() {
         return false;
     }
-    if COMPLAINTS.due("excess connections".to_owned(), shard.io.now()).is_some() {
+    if LOG_LIMITER.due("excess connections".to_owned(), shard.io.now()).is_some() {
         tracing::warn!(
             "Closing the {} least recently used client connections to stay within max.connections",
             ids.len()

@@ -10,7 +10,6 @@ mod acceptor;
 mod admission;
 mod budget;
 mod company;
-mod complaint;
 mod eviction;
 mod inbox;
 mod login;
@@ -34,15 +33,16 @@ use acceptor::Acceptor;
 pub use acceptor::{ListenError, bound_addresses, listen, probe};
 use admission::{Admission, Ticket};
 use budget::RequestBudget;
-pub(crate) use complaint::Complaints;
 pub use eviction::{close_excess, close_removed};
 pub use relocation::Trips;
 use relocation::{Luggage, Mail};
 use serve::{End, Outcome};
+use thalweg_net::LogLimiter;
 use unsent::ReplyMemory;
 pub use unsent::Reservation;
 
 use crate::api::Client;
+use crate::bounds::HANDSHAKE_MAX;
 use crate::bounds::{DRAIN_MAX, FAREWELL_MAX, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES};
 use crate::config::BrokerConfig;
 use crate::listener::ActiveListener;
@@ -51,7 +51,7 @@ use crate::security::{Encryption, LoginPace, Transport};
 use crate::shard::ServerShard;
 
 /// Those of all shards, as they have one log.
-static COMPLAINTS: Complaints = Complaints::new();
+static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
 /// What one shard knows of its connections.
 pub struct Connections {
@@ -208,7 +208,7 @@ fn adopt(shard: &Rc<ServerShard>, arrival: Arrival) {
 
 /// Serves a connection until it ends, or sends it on to the shard where it goes on.
 async fn look_after(shard: &Rc<ServerShard>, socket: Socket, client: Rc<Client>, mail: Mail, ticket: Ticket) {
-    let transport = match Transport::open(shard, socket, &client.listener).await {
+    let transport = match open_transport(shard, socket, &client.listener).await {
         Ok(transport) => transport,
         Err(why) => return log_end(shard, &End::Handshake(why), &client),
     };
@@ -234,11 +234,30 @@ async fn look_after(shard: &Rc<ServerShard>, socket: Socket, client: Rc<Client>,
 
 fn log_end(shard: &ServerShard, end: &End, client: &Client) {
     let (peer, connection) = (client.peer, client.connection_id);
-    match end.complaint().and_then(|kind| COMPLAINTS.due(kind, shard.io.now())) {
+    match end.complaint().and_then(|kind| LOG_LIMITER.due(kind, shard.io.now())) {
         Some(0) => tracing::warn!(event = "connection_closed", %peer, connection, "connection closed: {end}"),
         Some(more) => {
             tracing::warn!(event = "connection_closed", %peer, connection, more, "connection closed, as others since this was last said: {end}");
         }
         None => tracing::debug!(%peer, connection, "connection closed: {end}"),
     }
+}
+
+/// Completes the TLS handshake if the listener has TLS.
+///
+/// # Errors
+/// Why the handshake failed.
+async fn open_transport(
+    shard: &ServerShard,
+    socket: Socket,
+    listener: &ActiveListener,
+) -> Result<Transport, String> {
+    let security = listener.security();
+    let Some(acceptor) = &security.tls else {
+        return Ok(Transport::Plain(socket));
+    };
+    // A handshake needs several times the memory of a connection. The box frees it afterwards.
+    let handshake = Box::pin(acceptor.accept(socket, &shard.handshakes));
+    let accepted = shard.io.timeout(HANDSHAKE_MAX, handshake).await;
+    accepted.map_err(|_elapsed| format!("no TLS handshake within {} s", HANDSHAKE_MAX.as_secs()))?
 }

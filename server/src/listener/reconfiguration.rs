@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use thalweg_net::LogLimiter;
 use thalweg_runtime::first_of;
 
 use super::alteration::reencode_passwords;
@@ -14,7 +15,7 @@ use super::{ActiveListener, Applied, Blocking};
 use crate::bounds::{CERTIFICATES_LOOKED_AT_EVERY, LISTENER_RETRY_EVERY};
 use crate::cluster::{BrokerEndpoint, BrokerNode};
 use crate::config::{Listener, StoredListeners, split_prefix};
-use crate::connection::{self, Complaints};
+use crate::connection;
 use crate::metadata::{self, Endpoint};
 use crate::shard::ServerShard;
 
@@ -215,7 +216,7 @@ pub(super) fn endpoints<'a>(bound: impl Iterator<Item = (&'a Listener, SocketAdd
 /// Applies stored settings that no request to this broker has applied: those that were written to ZooKeeper directly, and those
 /// that failed before. For as long as the shard runs.
 async fn follow(shard: Rc<ServerShard>) {
-    let (complaints, mut has_failed) = (Complaints::new(), false);
+    let (complaints, mut has_failed) = (LogLimiter::new(), false);
     loop {
         let changed = shard.listeners.stored_changed.notified();
         shard.connections.limits_changed();

@@ -3,14 +3,8 @@
 use std::collections::BTreeMap;
 
 use thalweg_engine::format::metadata_record::{BrokerEndpoint, RegisterBrokerRecord};
+pub use thalweg_net::Endpoint;
 use uuid::Uuid;
-
-/// An address that clients are told.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Endpoint {
-    pub host: String,
-    pub port: u16,
-}
 
 /// Who this broker is.
 #[derive(Debug, Clone, PartialEq, Eq)]

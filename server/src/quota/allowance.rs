@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use thalweg_config::Windows;
 use thalweg_engine::io::Monotonic;
 
 use super::entity::Entity;
@@ -14,7 +15,6 @@ use super::field;
 use super::key::Kind;
 use super::limit::{Owner, limit};
 use super::meter::{Forgettable, Meter, Purse, Shelf};
-use super::rate::Windows;
 use crate::api::{HandlerFuture, Reply, Request, RequestError, k00_produce, k01_fetch};
 use crate::security::ANONYMOUS;
 use crate::shard::ServerShard;

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use super::rate::{Windows, as_millis};
+use thalweg_config::Windows;
+
+use super::rate::as_millis;
 
 /// What is left for one client. It begins full.
 #[derive(Debug, Default)]

@@ -9,12 +9,13 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, TryLockError};
 use std::time::Duration;
 
+use thalweg_config::Windows;
 use thalweg_engine::io::Monotonic;
 use thalweg_runtime::occupancy;
 
 use super::bucket::Bucket;
 use super::limit::Owner;
-use super::rate::{Rate, Windows};
+use super::rate::Rate;
 use crate::bounds::METERS_MAX;
 
 /// What one owner of a quota has used.

@@ -23,4 +23,4 @@ pub use change::change;
 pub use entity::{Entity, EntityError, Name};
 pub use key::{CONNECTION_RATE, Kind, Misfit, check_address, is_quota, text_of, value_of};
 pub use meter::Meters;
-pub use rate::{Rate, Windows};
+pub use rate::Rate;

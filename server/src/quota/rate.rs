@@ -1,25 +1,6 @@
 //! How fast something was used lately, and for how long it must rest (Kafka's `Rate` over a `SampledStat`). Pure.
 
-/// The time that a rate is taken over: so many samples, each of this length.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Windows {
-    /// `quota.window.num`, at least 1.
-    pub samples: u32,
-    /// `quota.window.size.seconds`, in ms.
-    pub size_ms: u64,
-}
-
-impl Windows {
-    /// After so long a sample counts no more.
-    pub fn span_ms(self) -> u64 {
-        u64::from(self.samples) * self.size_ms
-    }
-
-    /// What a rate of `limit` a second lets through at once, where nothing has been used.
-    pub fn burst(self, limit: f64) -> f64 {
-        limit * f64::from(self.samples.saturating_sub(1).max(1)) * millis(self.size_ms) / 1000.0
-    }
-}
+use thalweg_config::Windows;
 
 #[derive(Debug, Clone, Copy)]
 struct Sample {

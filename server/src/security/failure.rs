@@ -6,7 +6,7 @@ use std::sync::{Mutex, PoisonError};
 
 use thalweg_engine::io::Monotonic;
 
-use crate::bounds::{COMPLAINT_EVERY, LOGGED_BYTES_MAX, LOGIN_FAILURES_LOGGED_MAX};
+use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX, LOGIN_FAILURES_LOGGED_MAX};
 
 /// Of all shards, as they have one log.
 static RECENT: Mutex<Recent> = Mutex::new(Recent { logged: Vec::new(), suppressed: 0 });
@@ -60,7 +60,7 @@ struct Recent {
 impl Recent {
     /// Whether a failure is logged now: the number of those since the last line that were not.
     fn due(&mut self, key: Key, now: Monotonic) -> Option<u64> {
-        self.logged.retain(|(at, _)| now.since(*at) < COMPLAINT_EVERY);
+        self.logged.retain(|(at, _)| now.since(*at) < LOG_REPEAT_INTERVAL);
         if self.logged.len() >= LOGIN_FAILURES_LOGGED_MAX
             || self.logged.iter().any(|(_, logged)| *logged == key)
         {
@@ -84,7 +84,7 @@ mod tests {
     fn a_client_that_retries_is_logged_once_a_minute_and_hides_nobody_else() {
         let (mut recent, now) = (Recent::default(), Monotonic(0));
         assert_eq!([0, 0, 0, 1].map(|user| recent.due(key(user), now)), [Some(0), None, None, Some(2)]);
-        assert_eq!(recent.due(key(0), now.after(COMPLAINT_EVERY)), Some(0));
+        assert_eq!(recent.due(key(0), now.after(LOG_REPEAT_INTERVAL)), Some(0));
     }
 
     #[test]
@@ -95,7 +95,7 @@ mod tests {
             LOGIN_FAILURES_LOGGED_MAX
         );
         assert_eq!(
-            recent.due(key(0), now.after(COMPLAINT_EVERY)),
+            recent.due(key(0), now.after(LOG_REPEAT_INTERVAL)),
             Some(1000 - LOGIN_FAILURES_LOGGED_MAX as u64)
         );
     }

@@ -7,34 +7,20 @@
 //! or a description. What a client may do is not decided here, but by the [authorizer](crate::authorizer).
 
 mod bearer;
-mod connector;
 mod failure;
-mod handshake;
-mod kernel;
 mod pace;
 mod plain;
-mod renewal;
-#[cfg(test)]
-mod rig;
 mod session;
-mod stream;
-mod subject;
-mod tls;
-mod traffic_key;
-mod transport;
-mod trial;
 
 pub use bearer::{KeyRing, KeyRingError, Refusal, Vouched, judge as judge_token};
-pub use connector::{Connector, ConnectorError, shake_hands_as_client};
 pub use failure::LoginFailure;
-use kernel::KernelStream;
 pub use pace::LoginPace;
 pub use session::{ANONYMOUS, Judge, Proved, Session, Step};
-use stream::TlsStream;
+pub use thalweg_net::{
+    Acceptor, Connector, ConnectorError, Encryption, TlsError, Transport, TrialClient,
+    connect_tls as shake_hands_as_client,
+};
 pub use thalweg_security::{Denied, scram};
-pub use tls::{Acceptor, TlsError};
-pub use transport::{Encryption, Transport};
-pub use trial::TrialClient;
 
 /// Who a client has proved to be.
 pub type User = String;
@@ -44,5 +30,5 @@ pub fn parse(bytes: &[u8]) {
     let _plain = plain::judge(bytes, &std::collections::BTreeMap::new());
     bearer::parse(bytes);
     thalweg_security::parse(bytes);
-    let _subject = subject::of(bytes);
+    let _subject = thalweg_net::certificate_subject(bytes);
 }

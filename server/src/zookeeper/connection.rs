@@ -18,7 +18,7 @@ use super::reply::unrooted;
 use super::request::{kind, xid};
 use super::session::{Change, Credentials, Event, Shared};
 use super::transport::{Frames, handshake, request};
-use crate::bounds::{ZOOKEEPER_COMPLAINT_EVERY, ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_PAUSE_MAX};
+use crate::bounds::{ZOOKEEPER_HANDSHAKE_TIMEOUT, ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_PAUSE_MAX};
 use crate::lookup::look_up;
 use crate::security::{Transport, shake_hands_as_client};
 
@@ -62,7 +62,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
         };
         let connected = Cell::new(false);
         let is_due = |last_warning: Option<Monotonic>| {
-            last_warning.is_none_or(|at| shared.io.now().since(at) >= ZOOKEEPER_COMPLAINT_EVERY)
+            last_warning.is_none_or(|at| shared.io.now().since(at) >= ZOOKEEPER_LOG_REPEAT_INTERVAL)
         };
         match run_connection(&shared, address, &host, &connected, &mut handshake_timeout).await {
             End::Closed => shared.closed.set(true),

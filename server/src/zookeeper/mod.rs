@@ -14,7 +14,6 @@
 //!
 //! Deliberately absent: Kerberos authentication, persistent watches, read-only servers.
 
-mod connect_string;
 mod connection;
 mod error;
 mod jute;
@@ -30,8 +29,8 @@ mod transport;
 pub mod tree;
 mod watches;
 
-pub use connect_string::{ConnectString, InvalidConnectString};
 pub use error::{MultiFailure, ZkError};
 pub use reply::{Created, OpReply, Stat};
 pub use request::{Access, CreateMode, Op};
 pub use session::{Change, Credentials, Event, Options, ZooKeeper};
+pub use thalweg_config::ConnectString;

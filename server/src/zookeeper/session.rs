@@ -13,7 +13,7 @@ use thalweg_engine::reactor::sync::{Notify, OneshotReceiver, OneshotSender, ones
 use thalweg_engine::reactor::{Io, Task};
 use thalweg_security::digest_md5::Login;
 
-use super::connect_string::ConnectString;
+use super::ConnectString;
 use super::connection;
 use super::error::{MultiFailure, ZkError};
 use super::jute::Reader;

@@ -11,7 +11,7 @@ use thalweg_runtime::detached_call_on;
 use uuid::Uuid;
 
 use crate::authorizer::{Binding, Entry, Filter, Resource};
-use crate::bounds::{REFRESH_MAX, ZOOKEEPER_COMPLAINT_EVERY};
+use crate::bounds::{REFRESH_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 use crate::cluster::{ChangedAcls, Cluster, ClusterError};
 use crate::metadata::{CONTROLLER_SHARD, ChangeError, acl_entry, acl_removal};
 use crate::shard::ServerShard;
@@ -38,7 +38,7 @@ pub async fn follow(shard: Rc<ServerShard>) {
             Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
             Err(error) => {
                 tracing::error!("Changed ACLs are not known, and those before stay in force: {error}");
-                shard.io.sleep(ZOOKEEPER_COMPLAINT_EVERY).await;
+                shard.io.sleep(ZOOKEEPER_LOG_REPEAT_INTERVAL).await;
             }
         }
     }

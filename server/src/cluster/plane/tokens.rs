@@ -10,7 +10,7 @@ use thalweg_engine::format::metadata_record::{
 };
 
 use super::settings::{plain, sanitized};
-use crate::bounds::ZOOKEEPER_COMPLAINT_EVERY;
+use crate::bounds::ZOOKEEPER_LOG_REPEAT_INTERVAL;
 use crate::cluster::{Cluster, ClusterError, TokenNode};
 use crate::delegation::TokenError;
 use crate::metadata::{ChangeError, Tokens};
@@ -61,7 +61,7 @@ pub async fn follow(shard: Rc<ServerShard>) {
             Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
             Err(error) => {
                 tracing::error!("Changed delegation tokens are not known, and those before count: {error}");
-                shard.io.sleep(ZOOKEEPER_COMPLAINT_EVERY).await;
+                shard.io.sleep(ZOOKEEPER_LOG_REPEAT_INTERVAL).await;
             }
         }
     }

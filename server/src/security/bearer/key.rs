@@ -8,8 +8,8 @@ use ring::signature::{
     self, EcdsaVerificationAlgorithm, RsaParameters, RsaPublicKeyComponents, UnparsedPublicKey,
 };
 use serde_json::{Map, Value};
+use thalweg_net::token::{BASE64, Token};
 
-use super::token::{BASE64, Token};
 use crate::bounds::TOKEN_KEYS_MAX;
 
 pub struct Key {
@@ -127,8 +127,8 @@ mod tests {
     use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
     use serde_json::json;
 
-    use super::super::token::written;
     use super::*;
+    use thalweg_net::token::written;
 
     fn pair() -> EcdsaKeyPair {
         let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());

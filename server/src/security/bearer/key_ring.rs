@@ -7,13 +7,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use thalweg_net::token::Token;
 use thalweg_security::client;
 use thalweg_security::place::Patience;
 use thalweg_security::trust::TrustStore;
 
 use super::Refusal;
 use super::key::{self, Key};
-use super::token::Token;
 use crate::bounds::TOKEN_KEYS_READ_EVERY_MIN;
 use crate::config::{KeySource, Listener, TokenRules};
 
@@ -160,7 +160,7 @@ mod tests {
         };
         let ring = KeyRing::open("A", source.clone()).unwrap();
         std::fs::write(&file, KEY.replace("ID", "new")).unwrap();
-        let token = super::super::token::written(
+        let token = thalweg_net::token::written(
             &serde_json::json!({"alg": "RS256", "kid": "new"}),
             &serde_json::json!({}),
         );

@@ -3,27 +3,23 @@
 //! ```text
 //! message -> token -> unsecured, or signed with a key of the ring -> who, and until when
 //! ```
-//! This broker is itself such a client of others, with its [`LoginToken`].
 //!
 //! What is wrong with a token is told to operators; its client is told only that it is, as Kafka does. A token is a secret for as long
 //! as it is valid, and is in no log line.
 
 mod key;
 mod key_ring;
-mod login_token;
 mod message;
 mod signed;
-mod token;
 mod unsecured;
 
 pub use key_ring::{KeyRing, KeyRingError};
-pub use login_token::LoginToken;
 
 use super::User;
 use crate::config::TokenRules;
 use message::Message;
+use thalweg_net::token::Token;
 use thalweg_security::Denied;
-use token::Token;
 
 /// Whom a token vouches for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +73,7 @@ pub fn judge(
     now_ms: i64,
 ) -> Result<Result<Vouched, Refusal>, Denied> {
     let message = Message::parse(message).ok_or(Denied::Credentials("OAUTHBEARER"))?;
-    let proved = Token::parse(message.token).and_then(|token| {
+    let proved = Token::parse(message.token).map_err(Refusal::from).and_then(|token| {
         let (claim, proved) = match (rules, keys) {
             (TokenRules::Unsecured(rules), _) => (&rules.principal, unsecured::judge(&token, rules, now_ms)),
             (TokenRules::Signed(rules), Some(keys)) => {

@@ -1,6 +1,7 @@
 //! Tokens whose signature is right, by the rules of Kafka's `OAuthBearerValidatorCallbackHandler` and the library that it uses.
 
-use super::token::Token;
+use thalweg_net::token::Token;
+
 use super::{Refusal, Vouched};
 use crate::config::SignedRules;
 
@@ -74,9 +75,9 @@ mod tests {
     use serde_json::{Value, json};
     use thalweg_security::place::Place;
 
-    use super::super::token::written;
     use super::*;
     use crate::config::KeySource;
+    use thalweg_net::token::written;
 
     fn rules(audiences: &[&str], issuer: Option<&str>) -> SignedRules {
         let keys = KeySource {

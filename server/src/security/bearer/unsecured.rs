@@ -1,7 +1,8 @@
 //! Tokens that nobody has signed, by the rules of Kafka's `OAuthBearerUnsecuredValidatorCallbackHandler`. They are for trying things
 //! out: whoever can write one may be anybody.
 
-use super::token::Token;
+use thalweg_net::token::Token;
+
 use super::{Refusal, Vouched};
 use crate::config::UnsecuredRules;
 
@@ -44,8 +45,8 @@ mod tests {
 
     use serde_json::{Value, json};
 
-    use super::super::token::written;
     use super::*;
+    use thalweg_net::token::written;
 
     const NOW_MS: i64 = 1_000_000;
 

@@ -1,0 +1,92 @@
+//! Who decides what clients may do: `authorizer.class.name`, and what Kafka's authorizers read.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use super::resolve::{ConfigError, Reader, all_keys};
+
+/// Kafka's authorizers. Both decide here as the first does.
+const KNOWN: [&str; 2] =
+    ["kafka.security.authorizer.AclAuthorizer", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"];
+
+/// Kafka's keys for ACLs in another ZooKeeper than the cluster's, or for other security there, each with the cluster's own key.
+fn overrides() -> impl Iterator<Item = (String, &'static str)> {
+    let tls = all_keys().map(|key| key.name).filter(|name| name.starts_with("zookeeper.ssl."));
+    let tls = tls.chain(["zookeeper.clientCnxnSocket"]).map(|name| (format!("authorizer.{name}"), name));
+    tls.chain([("authorizer.zookeeper.url".to_owned(), "zookeeper.connect")])
+}
+
+/// What an authorizer needs to know besides the ACLs.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct AuthorizerConfig {
+    /// `super.users`, as `User:NAME`: they may do everything.
+    pub super_users: BTreeSet<String>,
+    /// `allow.everyone.if.no.acl.found`
+    pub allows_without_acl: bool,
+}
+
+/// None: everybody may do everything.
+pub(super) fn resolve(reader: &Reader<'_>) -> Result<Option<Arc<AuthorizerConfig>>, ConfigError> {
+    let Some(class) = reader.text("authorizer.class.name")? else { return Ok(None) };
+    let conflict = |what: String| Err(ConfigError::Conflict(what));
+    if !KNOWN.contains(&class.as_str()) {
+        return conflict(format!(
+            "authorizer.class.name={class}: Java classes cannot be loaded. {} is there; without this key everybody may do \
+             everything",
+            KNOWN.join(", or ")
+        ));
+    }
+    for (key, clusters) in overrides() {
+        let Some(value) = reader.raw(&key) else { continue };
+        if value.trim() != reader.text(clusters)?.unwrap_or_default() {
+            return conflict(format!(
+                "{key} differs from {clusters}: ACLs are kept where the cluster's other metadata is; remove this key"
+            ));
+        }
+    }
+    let mut super_users = BTreeSet::new();
+    for user in reader.text("super.users")?.iter().flat_map(|users| users.split(';')).map(str::trim) {
+        match user.split_once(':') {
+            Some(_) => drop(super_users.insert(user.to_owned())),
+            None if user.is_empty() => {}
+            None => {
+                return conflict(format!(
+                    "super.users: expected a string in format principalType:principalName but got {user}; several are separated \
+                     by semicolons"
+                ));
+            }
+        }
+    }
+    let allows_without_acl = reader.flag("allow.everyone.if.no.acl.found")?;
+    Ok(Some(Arc::new(AuthorizerConfig { super_users, allows_without_acl })))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resolve;
+
+    #[test]
+    fn an_authorizer_is_kafkas_or_refused() {
+        let resolved = |settings: &[(&str, &str)]| {
+            let config = resolve(settings.iter().copied().collect(), 1);
+            config.map(|(config, _)| config.authorizer).map_err(|error| error.to_string())
+        };
+        assert_eq!(resolved(&[("super.users", "User:a")]), Ok(None));
+        for class in KNOWN {
+            let users = ("super.users", "User:CN=a,O=b; User:b;");
+            let config = resolved(&[("authorizer.class.name", class), users]).unwrap().unwrap();
+            assert!(config.super_users.iter().eq(["User:CN=a,O=b", "User:b"]) && !config.allows_without_acl);
+        }
+        let refusal = |settings: &[(&str, &str)]| resolved(settings).unwrap_err();
+        assert!(refusal(&[("authorizer.class.name", "a.B")]).contains("a.B"));
+        let own = ("authorizer.class.name", KNOWN[0]);
+        assert!(refusal(&[own, ("super.users", "al")]).contains("principalType:principalName"));
+        let elsewhere = ("authorizer.zookeeper.url", "h:1");
+        assert!(refusal(&[own, elsewhere]).contains(elsewhere.0));
+        assert!(resolved(&[own, elsewhere, ("zookeeper.connect", "h:1")]).is_ok());
+        assert!(
+            refusal(&[own, ("authorizer.zookeeper.ssl.truststore.location", "/t")]).contains("truststore")
+        );
+    }
+}

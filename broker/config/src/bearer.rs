@@ -1,0 +1,283 @@
+//! What a token of SASL/OAUTHBEARER must be like: `sasl.oauthbearer.*`, or the options of Kafka's validator of unsecured ones.
+
+use std::time::Duration;
+
+use thalweg_security::Mechanism;
+use thalweg_security::jaas::{self, LoginOptions};
+use thalweg_security::keystore::Store;
+use thalweg_security::place::Place;
+
+use super::resolve::ConfigError;
+use super::security::{OfListener, conflict};
+use super::value::{Value, items};
+
+const ME: Mechanism = Mechanism::OAuthBearer;
+const HANDLER: &str = "sasl.server.callback.handler.class";
+/// Kafka's handler for signed tokens.
+const SIGNED: &str =
+    "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler";
+/// Where Kafka 3.4 and later have it.
+const SIGNED_LATER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
+
+/// Which tokens are taken.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TokenRules {
+    Unsecured(UnsecuredRules),
+    Signed(SignedRules),
+}
+
+/// For tokens that nobody has signed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct UnsecuredRules {
+    /// Names of claims.
+    pub principal: String,
+    pub scope: String,
+    pub scopes_required: Vec<String>,
+    pub clock_skew: Duration,
+}
+
+/// For tokens with a signature.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SignedRules {
+    pub keys: KeySource,
+    /// One of them must be the token's; none if it must not be for anybody in particular.
+    pub audiences: Vec<String>,
+    /// `sasl.oauthbearer.allow.unverified.audience`: without `audiences`, the claim is not checked.
+    pub allows_any_audience: bool,
+    pub issuer: Option<String>,
+    /// Names of claims.
+    pub principal: String,
+    pub scope: String,
+    pub clock_skew: Duration,
+}
+
+/// Where the keys are that tokens are signed with, and how often they are read.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct KeySource {
+    pub place: Place,
+    /// Who certifies a server with TLS; None for the authorities of the system.
+    pub truststore: Option<Store>,
+    pub refresh: Duration,
+    pub retry_backoff: Duration,
+    pub retry_backoff_max: Duration,
+}
+
+impl OfListener<'_> {
+    /// Refuses one of Kafka's handlers that is set for a mechanism which it cannot serve.
+    pub(super) fn check_handler(&self, mechanism: Mechanism) -> Result<(), ConfigError> {
+        let key = format!("{}.{HANDLER}", mechanism.name().to_lowercase());
+        let package = match mechanism {
+            Mechanism::Plain => ".plain.",
+            Mechanism::OAuthBearer => ".oauthbearer.",
+            _ => ".scram.",
+        };
+        match self.own(&key).filter(|class| !class.is_empty() && !class.contains(package)) {
+            None => Ok(()),
+            Some(class) => Err(conflict(format!(
+                "{}{key}={class} is not a handler for {}; remove the setting",
+                self.prefix,
+                mechanism.name()
+            ))),
+        }
+    }
+
+    pub(super) fn token_rules(&self, listener: &str) -> Result<TokenRules, ConfigError> {
+        let class = self.of_mechanism(ME, HANDLER)?;
+        let options = self.bearer_options(listener)?;
+        match class.filter(|class| [SIGNED, SIGNED_LATER].contains(&class.as_str())) {
+            Some(_signed) => {
+                self.signed_rules(listener, &options.unwrap_or_default()).map(TokenRules::Signed)
+            }
+            None => {
+                let options = options.ok_or_else(|| {
+                    conflict(format!(
+                        "listener {listener}: OAUTHBEARER without {HANDLER} takes tokens that nobody has signed, so that whoever \
+                         connects may be anybody. Set listener.name.{}.oauthbearer.{HANDLER}={SIGNED} with \
+                         sasl.oauthbearer.jwks.endpoint.url; or, to try it out, listener.name.{0}.oauthbearer.sasl.jaas.config=\
+                         org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
+                        listener.to_lowercase()
+                    ))
+                })?;
+                unsecured_rules(&options)
+                    .map(TokenRules::Unsecured)
+                    .map_err(|why| conflict(format!("listener {listener}, sasl.jaas.config: {why}")))
+            }
+        }
+    }
+
+    /// Of the login module for this mechanism, if there is one. A setting for all mechanisms may be for another.
+    pub(super) fn bearer_options(&self, listener: &str) -> Result<Option<LoginOptions>, ConfigError> {
+        let own =
+            self.login_modules(listener, ME)?.into_iter().find(|module| module.class == jaas::OAUTHBEARER);
+        Ok(own.map(|module| module.options))
+    }
+
+    fn signed_rules(&self, listener: &str, options: &LoginOptions) -> Result<SignedRules, ConfigError> {
+        const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+        let url = self.of_mechanism(ME, URL)?.ok_or_else(|| {
+            conflict(format!(
+                "listener {listener}: {URL} is not set; it names the keys that tokens are signed with"
+            ))
+        })?;
+        let place =
+            Place::parse(&url).map_err(|why| conflict(format!("listener {listener}: {URL}: {why}")))?;
+        let truststore = thalweg_security::client::truststore(options)
+            .map_err(|why| conflict(format!("listener {listener}, sasl.jaas.config: {why}")))?;
+        let millis = |name| Ok::<_, ConfigError>(Duration::from_millis(self.number_of_mechanism(ME, name)?));
+        let claim = |name: &str| Ok::<_, ConfigError>(self.of_mechanism(ME, name)?.unwrap_or_default());
+        Ok(SignedRules {
+            keys: KeySource {
+                place,
+                truststore,
+                refresh: millis("sasl.oauthbearer.jwks.endpoint.refresh.ms")?,
+                retry_backoff: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms")?,
+                retry_backoff_max: millis("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms")?,
+            },
+            audiences: items(&self.expected(listener, "audience")?.unwrap_or_default()),
+            allows_any_audience: self.allows_unverified("audience")? == Some(true),
+            issuer: self.expected(listener, "issuer")?,
+            principal: claim("sasl.oauthbearer.sub.claim.name")?,
+            scope: claim("sasl.oauthbearer.scope.claim.name")?,
+            clock_skew: Duration::from_secs(
+                self.number_of_mechanism(ME, "sasl.oauthbearer.clock.skew.seconds")?,
+            ),
+        })
+    }
+
+    /// `sasl.oauthbearer.allow.unverified.CLAIM`; None if it is not set.
+    fn allows_unverified(&self, claim: &str) -> Result<Option<bool>, ConfigError> {
+        let allowed = self.of_mechanism(ME, &format!("sasl.oauthbearer.allow.unverified.{claim}"))?;
+        Ok(allowed.map(|text| text.eq_ignore_ascii_case("true")))
+    }
+
+    /// `sasl.oauthbearer.expected.CLAIM`. It is optional, as in Kafka 3.2, unless a setting of Kafka 4.4 demands it.
+    fn expected(&self, listener: &str, claim: &str) -> Result<Option<String>, ConfigError> {
+        let key = format!("sasl.oauthbearer.expected.{claim}");
+        let expected = self.of_mechanism(ME, &key)?;
+        if expected.is_none() && self.allows_unverified(claim)? == Some(false) {
+            return Err(conflict(format!(
+                "listener {listener}: sasl.oauthbearer.allow.unverified.{claim}=false needs {key}; set it"
+            )));
+        }
+        Ok(expected)
+    }
+
+    /// A setting of one mechanism: `listener.name.NAME.MECHANISM.` before it, or the listener's, or that of all.
+    pub(super) fn of_mechanism(
+        &self,
+        mechanism: Mechanism,
+        name: &str,
+    ) -> Result<Option<String>, ConfigError> {
+        let own = format!("{}{}.{name}", self.prefix, mechanism.name().to_lowercase());
+        match self.reader.raw(&own).map(str::trim).filter(|own| !own.is_empty()) {
+            Some(own) => Ok(Some(own.to_owned())),
+            None => self.text(name),
+        }
+    }
+
+    /// The same as its type has it, for one with a default.
+    pub(super) fn value_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Result<Value, ConfigError> {
+        let text = self.of_mechanism(mechanism, name)?.unwrap_or_default();
+        let Some(key) = super::broker_key(name) else { unreachable!("{name} is not in the table of keys") };
+        Ok(key.parse(&text)?)
+    }
+
+    /// The same for one that is a number, at least 0.
+    pub(super) fn number_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Result<u64, ConfigError> {
+        match self.value_of_mechanism(mechanism, name)? {
+            Value::Number(number) => Ok(u64::try_from(number).unwrap_or(0)),
+            other => unreachable!("{name} is a number, not {other:?}"),
+        }
+    }
+}
+
+/// As `OAuthBearerUnsecuredValidatorCallbackHandler` reads them.
+fn unsecured_rules(options: &LoginOptions) -> Result<UnsecuredRules, String> {
+    let option = |name: &str| options.get(&format!("unsecuredValidator{name}")).map(|value| value.trim());
+    let given = |name: &str| option(name).filter(|value| !value.is_empty());
+    let skew_ms = given("AllowableClockSkewMs").unwrap_or("0");
+    let is_scope =
+        |scope: &&str| !scope.contains(['"', '\\']) && scope.bytes().all(|byte| byte.is_ascii_graphic());
+    let scopes: Vec<&str> =
+        given("RequiredScope").unwrap_or_default().split(' ').filter(|scope| !scope.is_empty()).collect();
+    if let Some(wrong) = scopes.iter().find(|scope| !is_scope(scope)) {
+        return Err(format!(
+            "unsecuredValidatorRequiredScope has {}, which is no scope",
+            wrong.escape_debug()
+        ));
+    }
+    Ok(UnsecuredRules {
+        principal: given("PrincipalClaimName").unwrap_or("sub").to_owned(),
+        scope: given("ScopeClaimName").unwrap_or("scope").to_owned(),
+        scopes_required: scopes.into_iter().map(str::to_owned).collect(),
+        clock_skew: skew_ms.parse::<u32>().map(|ms| Duration::from_millis(ms.into())).map_err(|error| {
+            format!("unsecuredValidatorAllowableClockSkewMs={}: {error}", skew_ms.escape_debug())
+        })?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::resolve;
+
+    const LOGIN: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
+
+    fn rules(settings: &[(&str, &str)]) -> Result<TokenRules, String> {
+        let listener = [
+            ("listeners", "A://127.0.0.1:9092"),
+            ("listener.security.protocol.map", "A:SASL_PLAINTEXT"),
+            ("inter.broker.listener.name", "A"),
+            ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+        ];
+        let settings = listener.into_iter().chain(settings.iter().copied()).collect();
+        let (config, warnings) = resolve(settings, 1).map_err(|error| error.to_string())?;
+        assert!(warnings.is_empty(), "{warnings:?}");
+        Ok(config.listeners[0].sasl.clone().unwrap().tokens.unwrap())
+    }
+
+    #[test]
+    fn unsecured_tokens_have_to_be_asked_for() {
+        let error = rules(&[]).unwrap_err();
+        assert!(error.contains(SIGNED) && error.contains("listener.name.a.oauthbearer"), "{error}");
+        let login = format!(
+            "{LOGIN} unsecuredValidatorRequiredScope=\"a b\" unsecuredValidatorAllowableClockSkewMs=5;"
+        );
+        let given = rules(&[("listener.name.a.oauthbearer.sasl.jaas.config", &login)]);
+        let Ok(TokenRules::Unsecured(given)) = given else { panic!("{given:?}") };
+        assert_eq!(
+            (given.principal.as_str(), given.scopes_required),
+            ("sub", vec!["a".to_owned(), "b".to_owned()])
+        );
+        assert_eq!(given.clock_skew, Duration::from_millis(5));
+        let wrong = format!("{LOGIN} unsecuredValidatorAllowableClockSkewMs=-1;");
+        assert!(rules(&[("sasl.jaas.config", &wrong)]).unwrap_err().contains("ClockSkewMs"));
+    }
+
+    #[test]
+    fn a_listener_has_its_own_rules_for_signed_tokens() {
+        let handler = ("listener.name.a.oauthbearer.sasl.server.callback.handler.class", SIGNED);
+        let url = ("sasl.oauthbearer.jwks.endpoint.url", "http://login.example/keys");
+        assert!(rules(&[handler]).unwrap_err().contains(url.0));
+        let given = rules(&[
+            handler,
+            url,
+            ("sasl.oauthbearer.expected.audience", "x"),
+            ("listener.name.a.sasl.oauthbearer.expected.audience", "a, b,"),
+            ("listener.name.a.oauthbearer.sasl.oauthbearer.clock.skew.seconds", "7"),
+        ]);
+        let Ok(TokenRules::Signed(given)) = given else { panic!("{given:?}") };
+        assert_eq!(
+            (given.audiences, given.clock_skew),
+            (vec!["a".to_owned(), "b".to_owned()], Duration::from_secs(7))
+        );
+        assert_eq!((given.principal.as_str(), given.scope.as_str(), given.issuer), ("sub", "scope", None));
+        assert_eq!(given.keys.refresh, Duration::from_secs(3600));
+    }
+
+    #[test]
+    fn classes_of_others_are_refused() {
+        let error = rules(&[("sasl.server.callback.handler.class", "com.example.Handler")]).unwrap_err();
+        assert!(error.contains("com.example.Handler") && error.contains("no JVM"), "{error}");
+    }
+}

@@ -1,0 +1,9 @@
+//! Limits that override what a setting asks for.
+
+use std::time::Duration;
+
+/// The most that a replica fetcher asks for in one request, whatever `replica.fetch.response.max.bytes` says.
+pub const REPLICA_FETCH_BYTES_MAX: i32 = 64 << 20;
+
+/// The shortest backoff after a failed replica fetch, whatever `replica.fetch.backoff.ms` says.
+pub(crate) const REPLICA_FETCH_BACKOFF_MIN: Duration = Duration::from_millis(10);

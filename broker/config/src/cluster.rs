@@ -1,0 +1,107 @@
+//! What is configured of the cluster: whether there is one, and where its ZooKeeper is.
+
+use std::time::Duration;
+
+use thalweg_security::client::TlsOptions;
+use thalweg_security::java_options::JavaOptions;
+
+use super::resolve::{ConfigError, Reader};
+use crate::connect_string::ConnectString;
+
+/// `cluster.mode`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClusterMode {
+    /// What directories and `zookeeper.connect` say.
+    Auto,
+    /// Also spelled `alone`.
+    Standalone,
+    ZooKeeper,
+}
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ClusterConfig {
+    pub mode: ClusterMode,
+    /// `zookeeper.connect`.
+    pub zookeeper: Option<ConnectString>,
+    /// `zookeeper.session.timeout.ms`.
+    pub session_timeout: Duration,
+    /// `zookeeper.connection.timeout.ms`; None waits for ever.
+    pub connection_timeout: Option<Duration>,
+    /// `zookeeper.max.in.flight.requests`.
+    pub in_flight_max: usize,
+    /// `zookeeper.ssl.*`; None speaks plainly.
+    pub zookeeper_tls: Option<TlsOptions>,
+    /// `zookeeper.set.acl`.
+    pub protects_nodes: bool,
+    /// `cluster.controller.enable`.
+    pub may_control: bool,
+    pub controller: ControllerConfig,
+}
+
+/// What this broker does while it is the active controller.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct ControllerConfig {
+    /// `leader.imbalance.check.interval.seconds`; None with `auto.leader.rebalance.enable=false`.
+    pub rebalance_interval: Option<Duration>,
+    /// `leader.imbalance.per.broker.percentage`.
+    pub imbalance_percent_max: usize,
+    /// `delete.topic.enable`.
+    pub deletes_topics: bool,
+}
+
+pub(super) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError> {
+    let mode = match reader.text("cluster.mode")?.as_deref() {
+        Some("standalone" | "alone") => ClusterMode::Standalone,
+        Some("zookeeper") => ClusterMode::ZooKeeper,
+        _ => ClusterMode::Auto,
+    };
+    let zookeeper = match (mode, reader.text("zookeeper.connect")?) {
+        (ClusterMode::ZooKeeper, None) => {
+            let what = "cluster.mode=zookeeper needs zookeeper.connect=HOST:PORT of the cluster's ZooKeeper";
+            return Err(ConfigError::Conflict(what.to_owned()));
+        }
+        // What is not used need not be right.
+        (ClusterMode::Standalone, _) | (_, None) => None,
+        (_, Some(text)) => {
+            Some(ConnectString::parse(&text).map_err(|wrong| ConfigError::Conflict(wrong.to_string()))?)
+        }
+    };
+    let connection_timeout = reader.optional_number("zookeeper.connection.timeout.ms")?;
+    Ok(ClusterConfig {
+        mode,
+        zookeeper,
+        session_timeout: Duration::from_millis(reader.unsigned("zookeeper.session.timeout.ms")?),
+        connection_timeout: connection_timeout
+            .and_then(|ms| u64::try_from(ms).ok())
+            .map(Duration::from_millis),
+        in_flight_max: reader.size("zookeeper.max.in.flight.requests")?,
+        zookeeper_tls: super::zookeeper_tls::resolve(reader, &JavaOptions::of_process())?,
+        protects_nodes: reader.flag("zookeeper.set.acl")?,
+        may_control: reader.flag("cluster.controller.enable")?,
+        controller: controller(reader)?,
+    })
+}
+
+fn controller(reader: &Reader<'_>) -> Result<ControllerConfig, ConfigError> {
+    let interval = Duration::from_secs(reader.unsigned("leader.imbalance.check.interval.seconds")?);
+    let percent = reader.int("leader.imbalance.per.broker.percentage")?;
+    Ok(ControllerConfig {
+        rebalance_interval: reader.flag("auto.leader.rebalance.enable")?.then_some(interval),
+        // Kafka takes a negative value, which tolerates as little as 0.
+        imbalance_percent_max: usize::try_from(percent).unwrap_or(0),
+        deletes_topics: reader.flag("delete.topic.enable")?,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::resolve;
+
+    /// Otherwise a leader that is cut off could shrink the ISR to itself before it is replaced, and leave nobody to elect.
+    #[test]
+    fn by_default_a_session_expires_long_before_a_follower_leaves_the_isr() {
+        let config = resolve(std::iter::empty::<(&str, &str)>().collect(), 1).unwrap().0;
+        assert!(config.cluster.session_timeout * 3 <= config.replica_lag_max);
+    }
+}

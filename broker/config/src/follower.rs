@@ -1,0 +1,57 @@
+//! What a replica asks its leader for, and how patiently.
+
+use std::time::Duration;
+
+use super::resolve::{ConfigError, Reader};
+use crate::bounds::{REPLICA_FETCH_BACKOFF_MIN, REPLICA_FETCH_BYTES_MAX};
+
+/// See the module.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FollowerConfig {
+    /// `replica.fetch.response.max.bytes`: of all partitions together; a first batch is whole however large.
+    pub response_bytes_max: i32,
+    /// `replica.fetch.max.bytes`: of one partition.
+    pub partition_bytes_max: i32,
+    /// `replica.fetch.min.bytes`.
+    pub bytes_min: i32,
+    /// `replica.fetch.wait.max.ms`: how long the leader may wait for something new.
+    pub wait_max: Duration,
+    /// `replica.socket.timeout.ms`: how long it may take to answer at all.
+    pub patience: Duration,
+    /// `replica.fetch.backoff.ms`: before a leader that does not answer is asked again.
+    pub pause: Duration,
+}
+
+pub(super) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError> {
+    let millis = |name| reader.unsigned(name).map(Duration::from_millis);
+    let config = FollowerConfig {
+        response_bytes_max: reader.int("replica.fetch.response.max.bytes")?.min(REPLICA_FETCH_BYTES_MAX),
+        partition_bytes_max: reader.int("replica.fetch.max.bytes")?,
+        bytes_min: reader.int("replica.fetch.min.bytes")?,
+        wait_max: millis("replica.fetch.wait.max.ms")?,
+        patience: millis("replica.socket.timeout.ms")?,
+        pause: millis("replica.fetch.backoff.ms")?.max(REPLICA_FETCH_BACKOFF_MIN),
+    };
+    for limit in ["replica.socket.timeout.ms", "replica.lag.time.max.ms"] {
+        if config.wait_max > millis(limit)? {
+            return Err(ConfigError::Conflict(format!(
+                "replica.fetch.wait.max.ms may not be longer than {limit}: a leader with nothing new would look dead, or its follower"
+            )));
+        }
+    }
+    Ok(config)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::resolve;
+    use super::*;
+
+    #[test]
+    fn a_leader_may_not_wait_for_longer_than_its_follower_does() {
+        let resolved = |ms: &str| resolve([("replica.fetch.wait.max.ms", ms)].into_iter().collect(), 1);
+        assert_eq!(resolved("30000").unwrap().0.follower.wait_max, Duration::from_secs(30));
+        let refusal = resolved("30001").unwrap_err().to_string();
+        assert!(refusal.contains("replica.socket.timeout.ms"), "{refusal}");
+    }
+}

@@ -1,0 +1,174 @@
+//! The stored settings of this broker's listeners, and the configuration that they make of the file's.
+//!
+//! Invariant: a stored security setting is applied or is an error; it is never skipped.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use thalweg_security::placeholder;
+
+use super::BrokerConfig;
+use super::dynamic::DynamicConfig;
+use super::listener_keys::{is_listener_setting, is_password, is_security_setting, is_store_key};
+use super::password_encoder::EncoderError;
+use super::resolve::{ConfigError, resolve};
+
+/// See the module. Passwords are encoded.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct StoredListeners {
+    settings: BTreeMap<String, String>,
+    /// Security settings that cannot be set this way, and differ from the file's.
+    misplaced: BTreeSet<String>,
+}
+
+/// Why stored settings give no configuration.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum StoredListenersError {
+    #[error(
+        "{0} cannot be set dynamically in this form: a store needs a listener's prefix, a listener's setting needs a broker id, \
+         and the rest belongs in server.properties. Delete the stored value, or put the same one into server.properties"
+    )]
+    Misplaced(String),
+    #[error("{name}: {source}")]
+    Password { name: String, source: EncoderError },
+    #[error(transparent)]
+    Config(#[from] ConfigError),
+}
+
+impl StoredListeners {
+    /// The part of all that is `stored` which concerns the listeners of a broker with this `file`.
+    pub fn of(file: &BrokerConfig, stored: &DynamicConfig) -> StoredListeners {
+        let mut listeners = StoredListeners::default();
+        let own = stored.broker.iter().map(|setting| (true, setting));
+        for (is_own, (name, value)) in own.chain(stored.cluster.iter().map(|setting| (false, setting))) {
+            if is_own && is_listener_setting(name) && !is_store_key(name) {
+                listeners.settings.insert(name.clone(), value.clone());
+            } else if is_security_setting(name)
+                && file.properties.get(name).map(str::trim) != Some(value.trim())
+            {
+                listeners.misplaced.insert(name.clone());
+            }
+        }
+        if !listeners.settings.is_empty() {
+            let providers =
+                stored.cluster.iter().chain(&stored.broker).filter(|(name, _)| placeholder::is_key(name));
+            listeners.settings.extend(providers.map(|(name, value)| (name.clone(), value.clone())));
+        }
+        listeners
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.settings.is_empty() && self.misplaced.is_empty()
+    }
+
+    /// The value of a setting, as it is stored.
+    pub fn get(&self, name: &str) -> Option<&str> {
+        self.settings.get(name).map(String::as_str)
+    }
+
+    /// All of them, misplaced ones included.
+    pub fn names(&self) -> impl Iterator<Item = &str> {
+        self.settings.keys().chain(&self.misplaced).map(String::as_str)
+    }
+
+    /// The names of those that are not the same in `other`.
+    pub fn differences<'a>(&'a self, other: &'a StoredListeners) -> BTreeSet<&'a str> {
+        let differs = |name: &&str| {
+            self.get(name) != other.get(name)
+                || self.misplaced.contains(*name) != other.misplaced.contains(*name)
+        };
+        self.names().chain(other.names()).filter(differs).collect()
+    }
+
+    /// The configuration of `file` with these settings over it. It blocks: it resolves host names and reads files.
+    ///
+    /// # Errors
+    /// [`StoredListenersError`].
+    pub fn resolve(&self, file: &BrokerConfig) -> Result<BrokerConfig, StoredListenersError> {
+        if let Some(name) = self.misplaced.first() {
+            return Err(StoredListenersError::Misplaced(name.escape_debug().to_string()));
+        }
+        if self.settings.is_empty() {
+            return file.listener_error.clone().map_or_else(|| Ok(file.clone()), |error| Err(error.into()));
+        }
+        let mut merged = file.properties.clone();
+        for (name, stored) in &self.settings {
+            let failed =
+                |source| StoredListenersError::Password { name: name.escape_debug().to_string(), source };
+            let value = match is_password(name) {
+                true => file.password_encoder.decode(stored).map_err(failed)?.0,
+                false => stored.clone(),
+            };
+            merged.set(name.clone(), value);
+        }
+        Ok(resolve(merged, file.shards.into())?.0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ClientCertificate, resolve_file};
+
+    fn file() -> BrokerConfig {
+        let settings = [
+            ("listeners", "PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:2"),
+            ("ssl.keystore.location", "/old"),
+            ("ssl.truststore.location", "/trust"),
+            ("password.encoder.secret", "secret"),
+            ("super.users", "User:a"),
+        ];
+        resolve(settings.into_iter().collect(), 1).unwrap().0
+    }
+
+    fn resolved(
+        broker: &[(&str, &str)],
+        cluster: &[(&str, &str)],
+    ) -> Result<BrokerConfig, StoredListenersError> {
+        let owned = |settings: &[(&str, &str)]| {
+            settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
+        };
+        let file = file();
+        StoredListeners::of(&file, &DynamicConfig { broker: owned(broker), cluster: owned(cluster) })
+            .resolve(&file)
+    }
+
+    #[test]
+    fn stored_settings_override_the_file_with_their_passwords_decoded() {
+        let encoded = file().password_encoder.encode("hidden").unwrap();
+        let stored =
+            [("listener.name.ssl.ssl.keystore.password", &*encoded), ("ssl.client.auth", "required")];
+        let tls = resolved(&stored, &[]).unwrap().listeners.remove(1).tls.unwrap();
+        assert_eq!(tls.keystore.password.unwrap().0, "hidden");
+        assert_eq!(tls.client_certificate, ClientCertificate::Required);
+    }
+
+    #[test]
+    fn a_keystore_may_be_a_stored_setting_alone_but_not_missing() {
+        let settings =
+            [("listeners", "PLAINTEXT://127.0.0.1:1,SSL://127.0.0.1:2"), ("password.encoder.secret", "s")];
+        assert!(resolve_file(settings[..1].iter().copied().collect(), 1).is_err());
+        let file = resolve_file(settings.into_iter().collect(), 1).unwrap().0;
+        let with = |name: &str| {
+            let broker = BTreeMap::from([(name.to_owned(), "/k".to_owned())]);
+            StoredListeners::of(&file, &DynamicConfig { broker, ..DynamicConfig::default() }).resolve(&file)
+        };
+        assert!(with("listener.name.ssl.ssl.keystore.location").unwrap().listeners[1].tls.is_some());
+        assert!(with("listener.name.other.ssl.keystore.location").is_err() && with("my.key").is_err());
+    }
+
+    #[test]
+    fn a_stored_security_setting_is_never_skipped() {
+        let refusals = [
+            resolved(&[("ssl.truststore.location", "/other")], &[]),
+            resolved(&[], &[("listener.name.ssl.ssl.client.auth", "required")]),
+            resolved(&[("allow.everyone.if.no.acl.found", "false")], &[]),
+            resolved(&[], &[("super.users", "User:b")]),
+            resolved(&[("ssl.client.auth", "true")], &[]),
+            resolved(&[("listener.name.ssl.ssl.key.password", "encryptedPassword:AA==")], &[]),
+        ];
+        for (index, refusal) in refusals.iter().enumerate() {
+            assert!(refusal.is_err(), "{index}");
+        }
+        assert!(resolved(&[("num.partitions", "x")], &[("super.users", "User:a")]).is_ok());
+    }
+}

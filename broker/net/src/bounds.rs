@@ -1,0 +1,41 @@
+//! Bounds of connections, their buffers and their log lines.
+
+use std::time::Duration;
+
+use thalweg_config::bounds::REPLICA_FETCH_BYTES_MAX;
+
+/// The initial receive buffer of a connection, which is also what an idle connection keeps.
+pub const RECEIVE_BYTES_MIN: usize = 4 << 10;
+
+/// The minimum time between two log lines of the same kind.
+pub const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// The most that the other side may send during a TLS handshake.
+pub(crate) const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
+
+/// Bytes that are decrypted, and encrypted, in one step. A TLS record holds at most 16 KiB.
+pub(crate) const TLS_RECEIVE_BYTES: usize = 64 << 10;
+pub(crate) const TLS_SEND_BYTES: usize = 64 << 10;
+
+/// The largest response of another broker before this broker has authenticated.
+pub(crate) const LOGIN_BYTES_MAX: usize = 64 << 10;
+
+/// The largest response of another broker. It fits a full fetch whose first batch exceeds the fetch's limit.
+pub(crate) const PEER_FRAME_BYTES_MAX: usize = 128 << 20;
+
+const _: () = assert!((REPLICA_FETCH_BYTES_MAX as usize) < PEER_FRAME_BYTES_MAX);
+
+/// The largest receive buffer that a connection to another broker keeps between responses.
+pub(crate) const PEER_BUFFER_BYTES_MAX: usize = 16 << 20;
+
+/// That buffer is freed after a response that is this many times smaller.
+pub(crate) const PEER_BUFFER_SHRINK_RATIO: usize = 256;
+
+/// Concurrent requests of one pool to one broker. Each takes a connection.
+pub(crate) const POOL_REQUESTS_PER_BROKER: usize = 8;
+
+/// The timeout of a pooled connection, for connecting and for each request.
+pub(crate) const POOL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The minimum time between two refreshes of this broker's OAUTHBEARER token, however soon it expires.
+pub(crate) const TOKEN_REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);

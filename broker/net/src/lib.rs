@@ -1,0 +1,31 @@
+//! Connections: plaintext and TLS transports, and the client side of requests to other brokers.
+//!
+//! ```text
+//! Peers (pool) -> Peer (one request at a time) -> Connector (inter-broker TLS and SASL) -> Transport -> socket
+//! Acceptor (a listener's TLS) -> Transport
+//! ```
+//!
+//! Invariants: whatever blocks or computes for long (DNS, handshakes, SCRAM) runs outside the shard threads; no secret appears in a
+//! log line or an error; this crate does not know the cluster's metadata, so callers say where a broker is.
+
+#![forbid(unsafe_code)]
+
+pub mod bounds;
+mod connector;
+mod endpoint;
+mod log_limiter;
+pub mod lookup;
+pub mod peer;
+pub mod peers;
+pub mod token;
+mod transport;
+
+pub use connector::{Connector, ConnectorError};
+pub use endpoint::Endpoint;
+pub use log_limiter::LogLimiter;
+pub use lookup::look_up;
+pub use peer::Peer;
+pub use peers::{BrokerDirectory, Peers};
+pub use transport::{
+    Acceptor, Encryption, TlsError, Transport, TrialClient, certificate_subject, connect_tls,
+};

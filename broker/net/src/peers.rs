@@ -1,0 +1,139 @@
+//! Connections to other brokers, shared by whoever has something to ask them.
+//!
+//! Each carries one question at a time. So there are several to a broker, made as they are needed.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use kafka_protocol::protocol::{Decodable, Encodable, StrBytes};
+use thalweg_engine::reactor::Io;
+use thalweg_engine::reactor::sync::Semaphore;
+
+use crate::bounds::{POOL_REQUESTS_PER_BROKER, POOL_TIMEOUT};
+use crate::connector::Connector;
+use crate::endpoint::Endpoint;
+use crate::peer::Peer;
+
+/// What a pool needs to open connections. It is consulted for each new connection, because brokers move.
+pub trait BrokerDirectory {
+    fn io(&self) -> &Io;
+
+    fn connector(&self) -> &Arc<Connector>;
+
+    /// The id of this broker.
+    fn local_id(&self) -> i32;
+
+    /// The inter-broker endpoint of `broker`, if it is alive.
+    fn endpoint(&self, broker: i32) -> Option<Endpoint>;
+}
+
+impl<D: BrokerDirectory> BrokerDirectory for Rc<D> {
+    fn io(&self) -> &Io {
+        D::io(self)
+    }
+
+    fn connector(&self) -> &Arc<Connector> {
+        D::connector(self)
+    }
+
+    fn local_id(&self) -> i32 {
+        D::local_id(self)
+    }
+
+    fn endpoint(&self, broker: i32) -> Option<Endpoint> {
+        D::endpoint(self, broker)
+    }
+}
+
+/// See the module. One per shard and purpose, so that what takes long is in nobody's way.
+#[derive(Default)]
+pub struct Peers(RefCell<HashMap<i32, Rc<Line>>>);
+
+struct Line {
+    turns: Semaphore,
+    idle: RefCell<Vec<Peer>>,
+    /// The last version that it knows of the API that was asked about.
+    latest: Cell<Option<(i16, i16)>>,
+}
+
+impl Peers {
+    /// Asks `broker` as a client would, in a version with tagged fields. A question whose connection breaks may be asked twice.
+    ///
+    /// # Errors
+    /// When the broker is not known, or does not answer in time.
+    pub async fn ask<A: Decodable>(
+        &self,
+        directory: &impl BrokerDirectory,
+        broker: i32,
+        (api_key, version): (i16, i16),
+        request: &impl Encodable,
+    ) -> io::Result<A> {
+        let line = self.line(broker);
+        let _turn = line.turns.acquire(1).await;
+        loop {
+            let idle = line.idle.borrow_mut().pop();
+            let was_idle = idle.is_some();
+            let mut peer = match idle {
+                Some(peer) => peer,
+                None => connect(directory, broker).await?,
+            };
+            match peer.ask_as_client(api_key, version, request).await {
+                Ok(answer) => {
+                    line.idle.borrow_mut().push(peer);
+                    return Ok(answer);
+                }
+                // The other side has closed it since, or has been started again.
+                Err(error) if was_idle && error.kind() != io::ErrorKind::TimedOut => line.latest.set(None),
+                Err(error) => {
+                    line.latest.set(None);
+                    return Err(error);
+                }
+            }
+        }
+    }
+
+    /// The last version of an API that `broker` knows; -1 if it does not have it.
+    ///
+    /// # Errors
+    /// As [`ask`](Self::ask).
+    pub async fn latest_version(
+        &self,
+        directory: &impl BrokerDirectory,
+        broker: i32,
+        api_key: i16,
+    ) -> io::Result<i16> {
+        let line = self.line(broker);
+        if let Some((_, latest)) = line.latest.get().filter(|(key, _)| *key == api_key) {
+            return Ok(latest);
+        }
+        let request = ApiVersionsRequest::default()
+            .with_client_software_name(StrBytes::from_static_str("thalweg"))
+            .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
+        let answer: ApiVersionsResponse = self.ask(directory, broker, API_VERSIONS, &request).await?;
+        let known = answer.api_keys.iter().find(|known| known.api_key == api_key);
+        let latest = known.map_or(-1, |known| known.max_version);
+        line.latest.set(Some((api_key, latest)));
+        Ok(latest)
+    }
+
+    fn line(&self, broker: i32) -> Rc<Line> {
+        let new = || {
+            let turns = Semaphore::new(POOL_REQUESTS_PER_BROKER);
+            Rc::new(Line { turns, idle: RefCell::default(), latest: Cell::new(None) })
+        };
+        Rc::clone(self.0.borrow_mut().entry(broker).or_insert_with(new))
+    }
+}
+
+const API_VERSIONS: (i16, i16) = (18, 3);
+
+async fn connect(directory: &impl BrokerDirectory, broker: i32) -> io::Result<Peer> {
+    let at = directory.endpoint(broker);
+    let at = at.ok_or_else(|| io::Error::other(format!("broker {broker} is not known to live")))?;
+    let client_id = format!("broker-{}", directory.local_id());
+    Peer::connect(directory.io(), directory.connector(), &at, &client_id, POOL_TIMEOUT).await
+}

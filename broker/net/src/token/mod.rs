@@ -1,0 +1,125 @@
+//! A token as it travels: header, claims and signature in base64, with points between them (RFC 7515, RFC 7519).
+
+mod login;
+
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
+use serde_json::{Map, Value};
+
+pub(crate) use login::LoginToken;
+
+/// Keys and tokens are written without padding, and some with it.
+pub const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &URL_SAFE,
+    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
+);
+
+pub struct Token<'a> {
+    pub header: Map<String, Value>,
+    claims: Map<String, Value>,
+    /// What the signature is made of.
+    pub signed: &'a str,
+    pub signature: Vec<u8>,
+}
+
+impl Token<'_> {
+    /// # Errors
+    /// What is wrong with it, without showing it.
+    pub fn parse(text: &str) -> Result<Token<'_>, String> {
+        let malformed = || String::from("it is no token: HEADER.CLAIMS.SIGNATURE in base64");
+        let (signed, signature) = text.rsplit_once('.').ok_or_else(malformed)?;
+        let (header, claims) =
+            signed.split_once('.').filter(|(_, claims)| !claims.contains('.')).ok_or_else(malformed)?;
+        let object = |part: &str| {
+            let json = BASE64.decode(part).ok()?;
+            serde_json::from_slice::<Map<String, Value>>(&json).ok()
+        };
+        Ok(Token {
+            header: object(header).ok_or_else(malformed)?,
+            claims: object(claims).ok_or_else(malformed)?,
+            signed,
+            signature: BASE64.decode(signature).map_err(|_not_base64| malformed())?,
+        })
+    }
+
+    /// The algorithm of its signature.
+    pub fn algorithm(&self) -> &str {
+        self.header.get("alg").and_then(Value::as_str).unwrap_or_default()
+    }
+
+    pub fn claim(&self, name: &str) -> Option<&Value> {
+        self.claims.get(name).filter(|claim| !claim.is_null())
+    }
+
+    /// None if it does not have the claim.
+    ///
+    /// # Errors
+    /// If that is no text.
+    pub fn text(&self, name: &str) -> Result<Option<&str>, String> {
+        match self.claim(name) {
+            Some(claim) if !claim.is_string() => Err(format!("its claim {name} is no text")),
+            claim => Ok(claim.and_then(Value::as_str)),
+        }
+    }
+
+    /// The same for seconds since 1970.
+    ///
+    /// # Errors
+    /// If it is no number.
+    pub fn seconds(&self, name: &str) -> Result<Option<f64>, String> {
+        match self.claim(name) {
+            Some(claim) if !claim.is_number() => Err(format!("its claim {name} is no number")),
+            claim => Ok(claim.and_then(Value::as_f64)),
+        }
+    }
+
+    /// Texts of a claim that has one or several. None if it is something else.
+    pub fn texts(&self, name: &str) -> Option<Vec<&str>> {
+        match self.claim(name) {
+            None => Some(Vec::new()),
+            Some(Value::String(one)) => Some(vec![one]),
+            Some(Value::Array(several)) => several.iter().map(Value::as_str).collect(),
+            Some(_) => None,
+        }
+    }
+}
+
+/// For tests of those that judge tokens.
+pub fn written(header: &Value, claims: &Value) -> String {
+    [header, claims].map(|part| BASE64.encode(part.to_string())).join(".")
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn claims_are_read_by_their_types() {
+        let text = written(
+            &json!({"alg": "none"}),
+            &json!({"sub": "al", "exp": 1.5, "scope": ["a", "b"], "no": null}),
+        ) + ".";
+        let token = Token::parse(&text).ok().unwrap();
+        assert!(token.algorithm() == "none" && token.signature.is_empty() && text.starts_with(token.signed));
+        assert_eq!(
+            (token.text("sub"), token.text("no"), token.seconds("exp")),
+            (Ok(Some("al")), Ok(None), Ok(Some(1.5)))
+        );
+        assert!(token.text("exp").is_err() && token.seconds("sub").is_err());
+        assert_eq!((token.texts("scope"), token.texts("sub")), (Some(vec!["a", "b"]), Some(vec!["al"])));
+        assert_eq!((token.texts("exp"), token.texts("no")), (None, Some(vec![])));
+    }
+
+    #[test]
+    fn what_is_no_token_is_not_shown() {
+        for wrong in
+            ["", ".", "..", "secret", "secret.secret", "e30.e30", "e30.e30.e30.", "e30.W10.", "e30.e30.%"]
+        {
+            let why = Token::parse(wrong).err().unwrap();
+            assert!(!why.contains("secret"), "{wrong}: {why}");
+        }
+    }
+}

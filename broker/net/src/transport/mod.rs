@@ -1,0 +1,130 @@
+//! What carries a connection's bytes: the socket itself, or TLS on it, by the kernel or here.
+
+mod acceptor;
+mod client;
+mod handshake;
+mod kernel;
+mod renewal;
+#[cfg(test)]
+mod rig;
+mod stream;
+mod subject;
+mod traffic_key;
+mod trial;
+
+use std::io;
+
+use bytes::{Bytes, BytesMut};
+use thalweg_engine::io::KernelTls;
+use thalweg_engine::reactor::Socket;
+
+pub use acceptor::{Acceptor, TlsError};
+pub(crate) use client::client_config;
+pub use client::connect_tls;
+use handshake::Agreed;
+use kernel::KernelStream;
+pub(crate) use renewal::Renewed;
+use stream::TlsStream;
+pub use subject::of as certificate_subject;
+pub use trial::TrialClient;
+
+/// See the module.
+pub enum Transport {
+    Plain(Socket),
+    Tls(Box<TlsStream>),
+    Kernel(Box<KernelStream>),
+}
+
+/// Who encrypts a connection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Encryption {
+    Kernel,
+    Server,
+}
+
+impl Encryption {
+    pub const ALL: [Encryption; 2] = [Encryption::Kernel, Encryption::Server];
+
+    /// As operators read it.
+    pub fn name(self) -> &'static str {
+        match self {
+            Encryption::Kernel => "kernel",
+            Encryption::Server => "server",
+        }
+    }
+}
+
+impl Transport {
+    /// With a client that has shaken hands, and that its certificate names so. The kernel encrypts where it can.
+    ///
+    /// # Errors
+    /// If the kernel lost the connection.
+    fn encrypted(agreed: Agreed, client_name: Option<String>, kernel: &KernelTls) -> io::Result<Transport> {
+        Ok(match kernel::suite(&agreed, kernel) {
+            Some(suite) => Transport::Kernel(Box::new(KernelStream::new(agreed, suite, client_name)?)),
+            None => Transport::Tls(Box::new(TlsStream::new(agreed, client_name))),
+        })
+    }
+
+    /// Who encrypts; nobody without TLS.
+    pub fn encryption(&self) -> Option<Encryption> {
+        match self {
+            Transport::Plain(_) => None,
+            Transport::Tls(_) => Some(Encryption::Server),
+            Transport::Kernel(_) => Some(Encryption::Kernel),
+        }
+    }
+
+    /// Whom the client's certificate names, if it has shown one.
+    pub fn client_name(&self) -> Option<&String> {
+        match self {
+            Transport::Plain(_) => None,
+            Transport::Tls(stream) => stream.client_name(),
+            Transport::Kernel(stream) => stream.client_name(),
+        }
+    }
+
+    /// Whether another shard can go on with the connection.
+    #[inline]
+    pub fn may_move(&self) -> bool {
+        matches!(self, Transport::Plain(_))
+    }
+
+    /// The socket, if it [may move](Self::may_move).
+    pub fn into_plain(self) -> Option<Socket> {
+        match self {
+            Transport::Plain(socket) => Some(socket),
+            Transport::Tls(_) | Transport::Kernel(_) => None,
+        }
+    }
+
+    /// As [`Socket::recv`].
+    pub async fn recv(&self, buf: BytesMut, max: usize) -> (io::Result<usize>, BytesMut) {
+        match self {
+            Transport::Plain(socket) => socket.recv(buf, max).await,
+            Transport::Tls(stream) => stream.recv(buf, max).await,
+            Transport::Kernel(stream) => stream.recv(buf, max).await,
+        }
+    }
+
+    /// As [`Socket::send_counting`].
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn send_counting(&self, data: Vec<Bytes>, sent_bytes: impl FnMut(usize)) -> io::Result<()> {
+        match self {
+            Transport::Plain(socket) => socket.send_counting(data, false, sent_bytes).await,
+            Transport::Tls(stream) => stream.send_counting(data, sent_bytes).await,
+            Transport::Kernel(stream) => stream.send_counting(data, sent_bytes).await,
+        }
+    }
+
+    /// Tells the other side that nothing more comes, where that is customary.
+    pub async fn close(&self) {
+        match self {
+            Transport::Plain(_) => {}
+            Transport::Tls(stream) => stream.close().await,
+            Transport::Kernel(stream) => stream.close().await,
+        }
+    }
+}

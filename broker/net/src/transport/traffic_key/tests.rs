@@ -1,0 +1,134 @@
+//! A kernel in miniature: what it makes of the keys (Linux, net/tls/tls_sw.c) is held against the TLS library.
+
+use std::collections::HashSet;
+use std::io::{Read, Write};
+
+use ring::aead::{
+    AES_128_GCM, AES_256_GCM, Aad, Algorithm, CHACHA20_POLY1305, LessSafeKey, Nonce, UnboundKey,
+};
+use rustls::ClientConnection;
+use thalweg_security::records::{decrypt, pending};
+
+use super::*;
+use crate::transport::rig::{sides, suites};
+
+const DATA: u8 = 23;
+const TAG_BYTES: usize = 16;
+
+fn algorithm(cipher: TlsCipher) -> &'static Algorithm {
+    match cipher {
+        TlsCipher::Aes128Gcm => &AES_128_GCM,
+        TlsCipher::Aes256Gcm => &AES_256_GCM,
+        TlsCipher::Chacha20Poly1305 => &CHACHA20_POLY1305,
+    }
+}
+
+/// Whether records carry a part of their nonce.
+fn tells_nonce(key: &TlsKey) -> bool {
+    key.version == TlsVersion::Tls12 && key.cipher != TlsCipher::Chacha20Poly1305
+}
+
+/// The nonce of the next record, and what is signed along with `length` bytes of it.
+fn next(key: &TlsKey, length: usize) -> ([u8; 12], Vec<u8>) {
+    let mut nonce = key.nonce;
+    if !tells_nonce(key) {
+        nonce[4..].iter_mut().zip(key.sequence.to_be_bytes()).for_each(|(byte, other)| *byte ^= other);
+    }
+    let [high, low] = (length as u16).to_be_bytes();
+    let header = [DATA, 3, 3, high, low];
+    let signed = match key.version {
+        TlsVersion::Tls12 => [&key.sequence.to_be_bytes()[..], &header].concat(),
+        TlsVersion::Tls13 => header.to_vec(),
+    };
+    (nonce, signed)
+}
+
+fn count_on(key: &mut TlsKey) {
+    key.sequence += 1;
+    if tells_nonce(key) {
+        let [_, _, _, _, explicit @ ..] = key.nonce;
+        key.nonce[4..].copy_from_slice(&(u64::from_be_bytes(explicit) + 1).to_be_bytes());
+    }
+}
+
+fn seal(key: &mut TlsKey, text: &[u8]) -> Vec<u8> {
+    let is_12 = key.version == TlsVersion::Tls12;
+    let mut body = if is_12 { text.to_vec() } else { [text, &[DATA]].concat() };
+    let (nonce, signed) = next(key, if is_12 { body.len() } else { body.len() + TAG_BYTES });
+    let cipher = LessSafeKey::new(UnboundKey::new(algorithm(key.cipher), &key.key).unwrap());
+    cipher
+        .seal_in_place_append_tag(Nonce::assume_unique_for_key(nonce), Aad::from(signed), &mut body)
+        .unwrap();
+    let told = if tells_nonce(key) { &nonce[4..] } else { &[] };
+    count_on(key);
+    let length = (told.len() + body.len()) as u16;
+    [&[DATA, 3, 3][..], &length.to_be_bytes(), told, &body].concat()
+}
+
+fn open(key: &mut TlsKey, record: &[u8]) -> Vec<u8> {
+    let mut body = record[5..].to_vec();
+    if tells_nonce(key) {
+        key.nonce[4..].copy_from_slice(&body[..8]);
+        body.drain(..8);
+    }
+    let is_12 = key.version == TlsVersion::Tls12;
+    let (nonce, signed) = next(key, if is_12 { body.len() - TAG_BYTES } else { body.len() });
+    let cipher = LessSafeKey::new(UnboundKey::new(algorithm(key.cipher), &key.key).unwrap());
+    let text =
+        cipher.open_in_place(Nonce::assume_unique_for_key(nonce), Aad::from(signed), &mut body).unwrap();
+    count_on(key);
+    if is_12 { text.to_vec() } else { text.strip_suffix(&[DATA]).unwrap().to_vec() }
+}
+
+fn hear(client: &mut ClientConnection, record: &[u8]) -> Vec<u8> {
+    let mut text = Vec::new();
+    decrypt(client, record, |some| text.extend_from_slice(some)).unwrap();
+    text
+}
+
+#[test]
+fn the_kernel_goes_on_where_the_library_ended_with_every_cipher() {
+    let mut seen = Vec::new();
+    for suite in suites() {
+        let (mut client, mut server) = sides(suite);
+        while client.is_handshaking() || server.is_handshaking() {
+            decrypt(&mut server, &pending(&mut client), |_| ()).unwrap();
+            decrypt(&mut client, &pending(&mut server), |_| ()).unwrap();
+        }
+        // Some records more, so that both directions are at numbers of their own.
+        for text in ["a", "b", "c"] {
+            server.writer().write_all(text.as_bytes()).unwrap();
+            assert_eq!(hear(&mut client, &pending(&mut server)), text.as_bytes());
+        }
+        let server = server.into();
+        let known = Suite::of(&server).unwrap();
+        let (mut sends, mut receives) = known.keys(server).unwrap();
+        for text in [&b"one"[..], &[7; 5000], b""] {
+            assert_eq!(hear(&mut client, &seal(&mut sends, text)), text, "{suite:?}");
+            client.writer().write_all(b"answer").unwrap();
+            assert_eq!(open(&mut receives, &pending(&mut client)), b"answer", "{suite:?}");
+        }
+        assert!(client.reader().read(&mut [0; 9]).is_err(), "nothing is left over");
+        seen.push((known.version, known.cipher));
+    }
+    assert_eq!(seen.iter().map(|seen| format!("{seen:?}")).collect::<HashSet<_>>().len(), 6, "{seen:?}");
+}
+
+/// With AES-GCM whoever sees two records with one nonce can forge others. The library combines its first nonce with the numbers of
+/// records, and the kernel counts on from what it is given.
+#[test]
+fn no_nonce_comes_twice() {
+    for low in [0_u64, 1, 2, 5, 0xfe, 0xff, u64::MAX - 3, u64::MAX] {
+        let mut first = [9; 12];
+        first[4..].copy_from_slice(&low.to_be_bytes());
+        for used in 0..40 {
+            let before: HashSet<u64> = (0..used).map(|number| low ^ number).collect();
+            let [salt @ .., _, _, _, _, _, _, _, _] = unused_nonce(first, used);
+            let [_, _, _, _, explicit @ ..] = unused_nonce(first, used);
+            let next = u64::from_be_bytes(explicit);
+            assert_eq!(salt, [9; 4]);
+            let comes_again = (0..1000).any(|count| before.contains(&next.wrapping_add(count)));
+            assert!(!comes_again, "{used} records from {low:x}, then {next:x}");
+        }
+    }
+}
