@@ -7,63 +7,8 @@ use thalweg_engine::error::ReadError;
 use thalweg_engine::log::{Isolation, Log, ReadRequest, first_batch, unpack};
 use thalweg_protocol::batch::{BatchView, Codec};
 
-use crate::bounds::{
-    COORDINATOR_REPLICAS, COORDINATOR_REPLICAS_IN_SYNC, GROUP_READ_BYTES, GROUP_READ_PAUSE_MAX,
-    GROUP_READ_PAUSE_MIN,
-};
-use crate::metadata::{self, CreationFault, TopicSpec};
+use crate::bounds::{GROUP_READ_BYTES, GROUP_READ_PAUSE_MAX, GROUP_READ_PAUSE_MIN};
 use crate::shard::ServerShard;
-
-/// The keys of `server.properties` that say how such a topic is replicated.
-pub struct ReplicationKeys {
-    pub factor: &'static str,
-    /// Replicas that must be in sync; None leaves it to the topic's own default.
-    pub in_sync_min: Option<&'static str>,
-}
-
-/// Creates such a topic. False if it cannot be; a line says why.
-pub async fn create(
-    shard: &ServerShard,
-    name: &str,
-    partitions: i32,
-    keys: ReplicationKeys,
-    settings: impl IntoIterator<Item = (&'static str, String)>,
-) -> bool {
-    let is_alone = shard.replicas.membership().is_none();
-    // A controller of Kafka does not know it, and logs of these topics are durable whatever it says.
-    let settings = settings.into_iter().filter(|(key, _)| is_alone || *key != "durability");
-    let replicas = if is_alone { 1 } else { replicas(shard, keys.factor) };
-    let in_sync_min = keys.in_sync_min.filter(|_| !is_alone).map(|key| {
-        let configured = shard.config.properties.get(key).and_then(|text| text.parse().ok());
-        let chosen = if replicas > COORDINATOR_REPLICAS_IN_SYNC { COORDINATOR_REPLICAS_IN_SYNC } else { 1 };
-        ("min.insync.replicas", configured.unwrap_or(chosen).to_string())
-    });
-    let configs = settings.chain(in_sync_min).map(|(key, value)| (key.to_owned(), Some(value)));
-    let spec = TopicSpec {
-        name: name.to_owned(),
-        partitions,
-        replication_factor: replicas,
-        configs: configs.collect(),
-        ..TopicSpec::default()
-    };
-    match metadata::create_topics(shard, vec![spec], false).await.pop() {
-        Some(Ok(_)) => true,
-        // Somebody else was quicker.
-        Some(Err(error)) if error.fault == CreationFault::Exists => true,
-        Some(Err(error)) => {
-            tracing::error!("{name} cannot be created: {error}");
-            false
-        }
-        None => false,
-    }
-}
-
-/// As configured; otherwise three, or as many as there are brokers, so that a coordinator's state outlives one of them.
-fn replicas(shard: &ServerShard, key: &str) -> i16 {
-    let configured = shard.config.properties.get(key).and_then(|text| text.parse().ok());
-    let live = shard.metadata.image().brokers().len();
-    configured.unwrap_or_else(|| i16::try_from(live.clamp(1, COORDINATOR_REPLICAS)).unwrap_or(1))
-}
 
 /// Records between two turns for others.
 const RECORDS_PER_TURN: u64 = 2000;

@@ -19,7 +19,7 @@ use thalweg_runtime::occupancy::Occupancy;
 
 use crate::bounds::{DELEGATION_TOKENS_MAX, TOKEN_RENEWERS_MAX};
 use crate::config::{DelegationConfig, Mechanism, Secret};
-use crate::metadata::{self, ChangeError, Tokens};
+use crate::metadata::{ChangeError, Tokens};
 use crate::security::scram::{Credential, salted_password};
 use crate::shard::ServerShard;
 
@@ -189,7 +189,7 @@ pub async fn sweep(shard: Rc<ServerShard>) {
     let Some(config) = &shard.config.delegation else { return };
     loop {
         shard.io.sleep(config.check_every).await;
-        if !shard.controls() {
+        if !shard.control_plane.is_controller() {
             continue;
         }
         let now_ms = shard.io.wall_clock_ms();
@@ -198,7 +198,7 @@ pub async fn sweep(shard: Rc<ServerShard>) {
             let ids: Vec<String> = expired.map(|token| token.record.token_id.clone()).collect();
             Ok((ids.iter().map(|id| removal(id)).collect(), ids))
         };
-        match metadata::change_tokens(&shard, expired).await {
+        match shard.control_plane.change_tokens(expired).await {
             Ok(ids) => ids.iter().for_each(|id| tracing::info!(id, "A delegation token has expired")),
             Err(error) => tracing::warn!("Expired delegation tokens are still there: {error}"),
         }

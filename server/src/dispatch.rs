@@ -96,7 +96,10 @@ pub fn start(
         return Err(DispatchError::Unauthenticated { name: api.name, client_id: client_id_of(&frame) });
     }
     // A controller's requests have no bound of their own, since they grow with the cluster.
-    if frame.len() > COLD_REQUEST_BYTES_MAX && !needs_metadata(api) && shard.replicas.membership().is_none() {
+    if frame.len() > COLD_REQUEST_BYTES_MAX
+        && !needs_metadata(api)
+        && !shard.control_plane.receives_controller_requests()
+    {
         return Err(DispatchError::Size { name: api.name, bytes: frame.len() });
     }
     let header = RequestHeader::parse(&frame)?;

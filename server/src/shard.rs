@@ -6,7 +6,7 @@
 
 use std::cell::{Cell, OnceCell};
 use std::ops::Deref;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use thalweg_engine::reactor::Io;
@@ -18,16 +18,16 @@ use thalweg_runtime::Shard;
 use crate::api::k01_fetch::{FetchSessions, FetchWatches};
 use crate::bounds::LOG_CHANGES_MAX;
 use crate::cluster::Cluster;
-use crate::cluster::plane::ProducerIds;
+use crate::cluster::plane::{Alterations, ProducerIds, ZooKeeperPlane};
 use crate::config::BrokerConfig;
 use crate::connection::Connections;
 use crate::conversion::Conversions;
 use crate::group::Coordinator;
 use crate::listener::Listeners;
-use crate::metadata::{ControllerSlot, Metadata};
+use crate::metadata::{ControlPlane, ControllerSlot, Metadata, StandalonePlane};
 use crate::metrics::ShardMetrics;
 use crate::quota::Meters;
-use crate::replica::{Alterations, Membership, Replicas};
+use crate::replica::{Membership, Replicas};
 use crate::security::Connector;
 use crate::transaction::{Joined, Transactions};
 
@@ -38,6 +38,7 @@ pub struct ServerShard {
     pub config: Arc<BrokerConfig>,
     /// `metadata.image()` is the current immutable image.
     pub metadata: Arc<Metadata>,
+    pub control_plane: Rc<dyn ControlPlane>,
     /// Filled on shard 0 when the metadata has been read.
     pub controller: ControllerSlot,
     /// Filled on shard 0 before anybody can connect, if this broker is a member of a cluster.
@@ -82,6 +83,19 @@ pub struct ServerShard {
     connection_ids: Cell<u64>,
 }
 
+/// A control plane's weak reference to the server, which holds it.
+#[derive(Clone, Default)]
+pub struct ServerSlot(Rc<OnceCell<Weak<ServerShard>>>);
+
+impl ServerSlot {
+    pub fn get(&self) -> Rc<ServerShard> {
+        match self.0.get().and_then(Weak::upgrade) {
+            Some(server) => server,
+            None => unreachable!("the server outlives the calls to its control plane"),
+        }
+    }
+}
+
 impl Deref for ServerShard {
     type Target = Shard;
 
@@ -119,7 +133,13 @@ impl ServerShard {
         metrics: Arc<ShardMetrics>,
         meters: Arc<Meters>,
     ) -> Rc<ServerShard> {
-        shard.register(ServerShard {
+        let slot = ServerSlot::default();
+        let control_plane: Rc<dyn ControlPlane> = match membership {
+            Some(_) => Rc::new(ZooKeeperPlane(slot.clone())),
+            None => Rc::new(StandalonePlane(slot.clone())),
+        };
+        let server = shard.register(ServerShard {
+            control_plane,
             shard: Rc::clone(shard),
             connections: Connections::new(&config, shard.shards, shard.storage.connections_max()),
             conversions: Conversions::default(),
@@ -146,13 +166,9 @@ impl ServerShard {
             metadata,
             ended: Latch::new(),
             connection_ids: Cell::new(0),
-        })
-    }
-
-    /// Whether clients may ask this broker for what only the controller does. Alone, it is the controller.
-    pub fn controls(&self) -> bool {
-        let image = self.metadata.image();
-        self.replicas.membership().is_none() || image.controller() == Some(image.broker.id)
+        });
+        slot.0.get_or_init(|| Rc::downgrade(&server));
+        server
     }
 
     /// A number that no other connection of this process has (connections are

@@ -199,7 +199,7 @@ async fn create_missing(
         return refusals;
     }
     let names: Vec<String> = specs.iter().map(|spec| spec.name.clone()).collect();
-    let answers = metadata::create_topics(shard, specs, false).await;
+    let answers = shard.control_plane.auto_create_topics(specs).await;
     let refusal = |(name, answer): (String, Result<_, metadata::CreationError>)| match answer {
         Ok(_) => None,
         // Somebody else was quicker.

@@ -9,7 +9,6 @@ use kafka_protocol::error::ResponseError;
 use thalweg_protocol::control::{ControlledShutdownRequest, ControlledShutdownResponse, RemainingPartition};
 
 use super::{Api, Reply, Request, RequestError, control};
-use crate::cluster;
 use crate::errors;
 use crate::shard::ServerShard;
 
@@ -24,7 +23,7 @@ pub const API: Api = Api {
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: ControlledShutdownRequest = control::decode(&request)?;
-    let stopped = cluster::stop_broker(&shard, asked.broker_id, asked.broker_epoch).await;
+    let stopped = shard.control_plane.handle_controlled_shutdown(asked.broker_id, asked.broker_epoch).await;
     let (error_code, remaining) = match stopped {
         Ok(remaining) => (errors::NONE, remaining),
         Err(ResponseError::NotController) => (ResponseError::StaleControllerEpoch.code(), Vec::new()),

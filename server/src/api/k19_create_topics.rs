@@ -18,9 +18,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
-use crate::cluster;
 use crate::config::{BrokerConfig, TopicConfig, describe_topic};
-use crate::metadata::{self, Creation, CreationError, TopicSpec};
+use crate::metadata::{Creation, CreationError, TopicSpec};
 use crate::quota;
 use crate::shard::ServerShard;
 
@@ -59,8 +58,9 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let (once, refused): (Vec<&CreatableTopic>, Vec<&CreatableTopic>) =
         asked.topics.iter().filter(unique).partition(may_create);
     let specs: Vec<TopicSpec> = once.iter().map(|topic| spec(topic)).collect();
+    let timeout = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
     let create = async |specs: Vec<TopicSpec>, dry: bool| {
-        create(&shard, specs, asked.timeout_ms, dry || asked.validate_only).await
+        shard.control_plane.create_topics(specs, dry || asked.validate_only, timeout).await
     };
     let answers = if asked.validate_only {
         create(specs, true).await
@@ -106,23 +106,6 @@ const STRICT_FROM: i16 = 6;
 
 /// The oldest version of the codec.
 const OLDEST: i16 = 2;
-
-/// Topics with the number of their replicas: those of the cluster, or of this broker alone.
-async fn create(
-    shard: &Rc<ServerShard>,
-    specs: Vec<TopicSpec>,
-    timeout_ms: i32,
-    validate_only: bool,
-) -> Vec<Result<(Creation, i16), CreationError>> {
-    let limit = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    match cluster::create_topics(shard, specs.clone(), validate_only, limit).await {
-        Some(answers) => answers,
-        None => {
-            let answers = metadata::create_topics(shard, specs, validate_only).await;
-            answers.into_iter().map(|answer| answer.map(|creation| (creation, 1))).collect()
-        }
-    }
-}
 
 fn spec(topic: &CreatableTopic) -> TopicSpec {
     let brokers = |ids: &[kafka_protocol::messages::BrokerId]| ids.iter().map(|id| id.0).collect();

@@ -19,8 +19,7 @@ use uuid::Uuid;
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
-use crate::cluster;
-use crate::metadata::{self, ChangeError, DeletionError, TopicRef};
+use crate::metadata::{ChangeError, DeletionError, TopicRef};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -61,7 +60,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         refusals.push(checked.map(|topic| wanted.push(topic)).err());
     }
     let limit = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
-    let mut answers = delete(&shard, wanted, limit).await.into_iter();
+    let mut answers = shard.control_plane.delete_topics(wanted, limit).await.into_iter();
     let results = topics.into_iter().zip(refusals).map(|(topic, refusal)| match refusal {
         Some((error, message)) => refused(topic, error, message.to_owned()),
         None => result(topic, answers.next().unwrap_or(Err(ChangeError::Closing.into()))),
@@ -89,19 +88,6 @@ fn may_delete(shard: &ServerShard, access: &Access, topic: &TopicRef) -> bool {
     }
 }
 
-/// Deletes topics of the cluster, or of this broker alone; returns their names and ids.
-async fn delete(
-    shard: &Rc<ServerShard>,
-    topics: Vec<TopicRef>,
-    limit: Duration,
-) -> Vec<Result<(String, Uuid), DeletionError>> {
-    if let Some(answers) = cluster::delete_topics(shard, topics.clone(), limit).await {
-        return answers;
-    }
-    let answers = metadata::delete_topics(shard, topics).await;
-    answers.into_iter().map(|answer| answer.map(|topic| (topic.name.clone(), topic.id))).collect()
-}
-
 /// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
 const STRICT_FROM: i16 = 5;
 
@@ -112,7 +98,7 @@ fn partitions(shard: &ServerShard, topic: &TopicRef) -> usize {
         TopicRef::Name(name) => image.topic(name),
         TopicRef::Id(id) => image.topic_by_id(*id),
     };
-    topic.filter(|_| shard.controls()).map_or(0, |topic| topic.partitions.len())
+    topic.filter(|_| shard.control_plane.is_controller()).map_or(0, |topic| topic.partitions.len())
 }
 
 /// The oldest version of the codec.

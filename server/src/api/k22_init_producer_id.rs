@@ -13,9 +13,9 @@ use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, Pr
 use super::shape::{Shape, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
+use crate::errors;
 use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
-use crate::{errors, metadata};
 
 pub const API: Api = Api {
     key: 22,
@@ -62,7 +62,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
                 }
             }
         }
-        None => match metadata::next_producer_id(&shard).await {
+        None => match shard.control_plane.next_producer_id().await {
             Ok(id) => {
                 InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(0)
             }

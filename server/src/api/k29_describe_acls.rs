@@ -40,7 +40,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     } else if !access.allows_cluster(Operation::Describe) {
         refused(ResponseError::ClusterAuthorizationFailed, cluster_right::message())
     } else {
-        crate::cluster::plane::refresh_acls(&shard).await;
+        shard.control_plane.refresh_acls().await;
         let flexible = API.is_flexible(request.version);
         let filter =
             Fields::read(&mut Reader::new(&body, flexible), request.version)?.filter(request.version);

@@ -14,7 +14,6 @@ use super::acl::{ACL, Fields, refusal};
 use super::shape::{Shape, array};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Binding};
-use crate::metadata;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -54,7 +53,7 @@ async fn create(shard: &Rc<ServerShard>, asked: &[Fields<'_>], version: i16) -> 
         if occupancy.admit(bytes(&binding)) { Ok(binding) } else { Err(Occupancy::FULL.to_owned()) }
     };
     let judged: Vec<_> = asked.iter().map(|fields| fields.binding(version).and_then(&mut admitted)).collect();
-    let created = metadata::create_acls(shard, judged.iter().flatten().cloned().collect()).await;
+    let created = shard.control_plane.create_acls(judged.iter().flatten().cloned().collect()).await;
     let result = |judged: Result<_, String>| match (judged, &created) {
         (Err(message), _) => refused(ResponseError::InvalidRequest, StrBytes::from_string(message)),
         (Ok(_), Ok(())) => AclCreationResult::default(),

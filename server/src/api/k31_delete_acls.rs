@@ -16,7 +16,6 @@ use super::shape::{Shape, array};
 use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Binding};
 use crate::bounds::ACL_MATCH_FILTERS_MAX;
-use crate::metadata;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -52,7 +51,7 @@ async fn delete(shard: &Rc<ServerShard>, asked: &[Fields<'_>], version: i16) -> 
             format!("More than {ACL_MATCH_FILTERS_MAX} filters with the pattern type MATCH in one request");
         return vec![refused(ResponseError::InvalidRequest, StrBytes::from_string(message)); asked.len()];
     }
-    let deleted = metadata::delete_acls(shard, filters.iter().flatten().cloned().collect()).await;
+    let deleted = shard.control_plane.delete_acls(filters.iter().flatten().cloned().collect()).await;
     let mut deleted = match deleted {
         Ok(deleted) => deleted.into_iter(),
         Err(error) => {

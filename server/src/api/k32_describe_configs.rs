@@ -52,7 +52,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         0 => request.decode_extended(SHAPE, OLDEST, NO_SYNONYMS)?,
         _ => request.decode(SHAPE)?,
     };
-    crate::cluster::plane::refresh_settings(&shard).await;
+    shard.control_plane.refresh_settings().await;
     let documented = asked.include_documentation && request.version >= KINDS_FROM;
     let shown = Shown {
         synonyms: asked.include_synonyms,

@@ -19,8 +19,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::cluster;
-use crate::metadata::{self, Expansion};
+use crate::metadata::Expansion;
 use crate::quota;
 use crate::shard::ServerShard;
 
@@ -50,16 +49,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let expansions: Vec<Expansion> = once.iter().map(|topic| expansion(topic)).collect();
     let limit = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
     let validate_only = asked.validate_only;
-    let create = async |expansions: Vec<Expansion>, dry: bool| match cluster::create_partitions(
-        &shard,
-        expansions.clone(),
-        dry,
-        limit,
-    )
-    .await
-    {
-        Some(answers) => answers,
-        None => metadata::create_partitions(&shard, expansions, dry).await,
+    let create = async |expansions: Vec<Expansion>, dry: bool| {
+        shard.control_plane.create_partitions(expansions, dry, limit).await
     };
     let answers = if validate_only {
         create(expansions, true).await

@@ -14,7 +14,6 @@ use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError, token};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::delegation::{self, Wish};
-use crate::metadata;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -93,7 +92,7 @@ async fn create(
     let random = (u128::from(shard.io.random()) << 64 | u128::from(shard.io.random())).to_be_bytes();
     let token = delegation::create(wish, config, random, shard.io.wall_clock_ms());
     let record = token.clone();
-    let adding = metadata::change_tokens(shard, move |tokens| {
+    let adding = shard.control_plane.change_tokens(move |tokens| {
         delegation::check_room(tokens, &record)?;
         Ok((vec![record.into()], ()))
     });

@@ -18,8 +18,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::cluster::{self, Election};
-use crate::metadata::{MetadataImage, Partition};
+use crate::cluster::Election;
+use crate::metadata::{ElectionResult, MetadataImage, Partition};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -55,10 +55,10 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     }
     let election = election(asked.election_type);
     let unknown_kind = election.is_none();
-    let mut controls = shard.controls();
+    let mut controls = shard.control_plane.is_controller();
     if let Some(election) = election.filter(|_| controls) {
         let partitions = asked.topic_partitions.as_deref().map(named);
-        match cluster::elect_leaders(&shard, election, partitions).await {
+        match shard.control_plane.elect_leaders(election, partitions).await {
             Some(Ok(elected)) => return request.reply(&told(elected)),
             // Another broker is the controller since.
             Some(Err(_)) => controls = false,
@@ -117,7 +117,7 @@ fn named(topics: &[TopicPartitions]) -> Vec<(String, i32)> {
 }
 
 /// What the controller made of it, by topic.
-fn told(elected: Vec<cluster::Elected>) -> ElectLeadersResponse {
+fn told(elected: Vec<ElectionResult>) -> ElectLeadersResponse {
     let mut results: Vec<ReplicaElectionResult> = Vec::new();
     for ((topic, index), done) in elected {
         let result = PartitionResult::default().with_partition_id(index);

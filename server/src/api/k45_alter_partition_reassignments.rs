@@ -18,9 +18,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
-use crate::cluster::{self, MoveRefusal, Wanted};
+use crate::cluster::MoveRefusal;
 use crate::errors;
-use crate::metadata::MetadataImage;
+use crate::metadata::{MetadataImage, ReassignmentTarget};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -41,7 +41,7 @@ type Refusal = (ResponseError, String);
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: AlterPartitionReassignmentsRequest = request.decode(SHAPE)?;
-    let judged = if shard.controls() { judge(&shard, &asked).await } else { None };
+    let judged = if shard.control_plane.is_controller() { judge(&shard, &asked).await } else { None };
     let Some(judged) = judged else {
         let refused = AlterPartitionReassignmentsResponse::default()
             .with_error_code(ResponseError::NotController.code())
@@ -82,9 +82,9 @@ async fn judge(
         let name = (topic.name.to_string(), partition.partition_index);
         checked(partition).map(|target| (name, target))
     });
-    let wanted: Vec<Result<Wanted, Refusal>> = wanted.collect();
-    let valid: Vec<Wanted> = wanted.iter().flatten().cloned().collect();
-    let moved = match cluster::reassign(shard, valid.clone()).await {
+    let wanted: Vec<Result<ReassignmentTarget, Refusal>> = wanted.collect();
+    let valid: Vec<ReassignmentTarget> = wanted.iter().flatten().cloned().collect();
+    let moved = match shard.control_plane.reassign(valid.clone()).await {
         Some(moved) => moved.ok()?,
         None => {
             let image = shard.metadata.image();
@@ -92,7 +92,7 @@ async fn judge(
         }
     };
     let mut moved = moved.into_iter();
-    let verdict = |wanted: Result<Wanted, Refusal>| {
+    let verdict = |wanted: Result<ReassignmentTarget, Refusal>| {
         let target = wanted?;
         let moved = moved.next().unwrap_or(Err(MoveRefusal::Unwritten));
         moved.map_err(|refusal| told(refusal, &target))
@@ -120,7 +120,7 @@ fn checked(asked: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusal> {
 }
 
 /// A broker that is alone: a partition stays where it is.
-fn stay(image: &MetadataImage, ((topic, index), target): &Wanted) -> Result<(), MoveRefusal> {
+fn stay(image: &MetadataImage, ((topic, index), target): &ReassignmentTarget) -> Result<(), MoveRefusal> {
     let target = target.as_ref().ok_or(MoveRefusal::Rests)?;
     let partition = image.topic(topic).and_then(|topic| topic.state(*index));
     let there = partition.map_or(&[][..], |partition| &partition.placement.replicas);
@@ -135,7 +135,7 @@ fn stay(image: &MetadataImage, ((topic, index), target): &Wanted) -> Result<(), 
 }
 
 /// Kafka's sentence for it.
-fn told(refusal: MoveRefusal, ((topic, index), target): &Wanted) -> Refusal {
+fn told(refusal: MoveRefusal, ((topic, index), target): &ReassignmentTarget) -> Refusal {
     match refusal {
         MoveRefusal::Unknown => {
             (ResponseError::UnknownTopicOrPartition, "The partition does not exist.".to_owned())

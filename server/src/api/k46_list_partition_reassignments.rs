@@ -19,9 +19,8 @@ use kafka_protocol::protocol::StrBytes;
 use super::k03_metadata::broker_ids;
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
-use crate::cluster::{self, Assignment};
 use crate::errors;
-use crate::metadata::{MetadataImage, Topic};
+use crate::metadata::{MetadataImage, Reassignment, Topic};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -38,11 +37,11 @@ pub const SHAPE: &Shape = &[fixed(4), array(TOPIC)];
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: ListPartitionReassignmentsRequest = request.decode(SHAPE)?;
-    if !shard.controls() {
+    if !shard.control_plane.is_controller() {
         return request.reply(&not_controller());
     }
     let partitions = asked.topics.as_deref().map(named);
-    let topics = match cluster::moving(&shard, partitions).await {
+    let topics = match shard.control_plane.reassignments(partitions).await {
         None => ongoing(&shard.metadata.image(), &asked),
         Some(Ok(moving)) => by_topic(moving),
         // Another broker is the controller since.
@@ -69,9 +68,9 @@ fn named(topics: &[ListPartitionReassignmentsTopics]) -> Vec<(String, i32)> {
     topics.iter().flat_map(of).collect()
 }
 
-fn by_topic(moving: Vec<((String, i32), Assignment)>) -> Vec<OngoingTopicReassignment> {
+fn by_topic(moving: Vec<Reassignment>) -> Vec<OngoingTopicReassignment> {
     let mut topics: Vec<OngoingTopicReassignment> = Vec::new();
-    for ((topic, index), Assignment { replicas, adding, removing }) in moving {
+    for Reassignment { partition: (topic, index), replicas, adding, removing } in moving {
         let partition = told(index, &replicas, &adding, &removing);
         match topics.last_mut().filter(|last| last.name.as_str() == topic) {
             Some(last) => last.partitions.push(partition),

@@ -42,7 +42,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let response = DescribeClientQuotasResponse::default();
     let response = match filter(&asked.components) {
         Ok(filter) => {
-            crate::cluster::plane::refresh_settings(&shard).await;
+            shard.control_plane.refresh_settings().await;
             let image = shard.metadata.image();
             let all = image.quotas().iter().filter(|(entity, _)| matches(entity, &filter, asked.strict));
             let entries = all.map(|(entity, quotas)| {

@@ -15,7 +15,7 @@ use thalweg_runtime::occupancy::Occupancy;
 
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
-use crate::metadata::{self, QuotaChange};
+use crate::metadata::QuotaChange;
 use crate::quota::{Entity, Misfit, check_address, value_of};
 use crate::shard::ServerShard;
 
@@ -52,7 +52,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     };
     let changes: Vec<QuotaChange> = judged.iter().flatten().cloned().collect();
     let idle = asked.validate_only || changes.is_empty();
-    let stored = if idle { Ok(()) } else { metadata::set_quotas(&shard, changes).await };
+    let stored = if idle { Ok(()) } else { shard.control_plane.set_quotas(changes).await };
     let answer = |(asked, judged): (Asked, Result<QuotaChange, String>)| {
         let outcome = judged.map_err(|message| (ResponseError::InvalidRequest, message));
         let outcome = outcome.and_then(|_| match &stored {

@@ -31,7 +31,7 @@ pub const SHAPE: &Shape = &[array(USER)];
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: DescribeUserScramCredentialsRequest = request.decode(SHAPE)?;
-    crate::cluster::plane::refresh_settings(&shard).await;
+    shard.control_plane.refresh_settings().await;
     let image = shard.metadata.image();
     let names: Vec<String> =
         asked.users.unwrap_or_default().iter().map(|user| user.name.to_string()).collect();

@@ -23,7 +23,7 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
 use crate::config::Mechanism;
 use crate::errors;
-use crate::metadata::{self, MetadataImage};
+use crate::metadata::MetadataImage;
 use crate::security::scram::{Credential, mechanism_of_type};
 use crate::shard::ServerShard;
 
@@ -55,13 +55,13 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let asked: AlterUserScramCredentialsRequest = request.decode(SHAPE)?;
     let plan = if !Access::of(&shard, &request).allows_cluster(Operation::Alter) {
         refuse_all(&asked, (ResponseError::ClusterAuthorizationFailed, "Cluster authorization failed."))
-    } else if shard.controls() {
+    } else if shard.control_plane.is_controller() {
         plan(&asked, &shard.metadata.image())
     } else {
         refuse_all(&asked, (ResponseError::NotController, errors::NOT_CONTROLLER))
     };
-    // The metadata log takes all users in one batch. ZooKeeper has a node for each, and may fail between two.
-    let together = if shard.replicas.membership().is_some() { 1 } else { plan.len().max(1) };
+    // Each user gets a result of its own, so users are stored together only if that is atomic.
+    let together = if shard.control_plane.sets_users_atomically() { plan.len().max(1) } else { 1 };
     let mut results = Vec::with_capacity(plan.len());
     for users in plan.chunks(together) {
         let settings: Vec<_> = users
@@ -72,7 +72,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
                 })
             })
             .collect();
-        let stored = if settings.is_empty() { Ok(()) } else { metadata::set_users(&shard, settings).await };
+        let stored = if settings.is_empty() { Ok(()) } else { shard.control_plane.set_users(settings).await };
         results.extend(users.iter().map(|(user, changes)| {
             let (code, message) = match (changes, &stored) {
                 (Err((error, message)), _) => (error.code(), Some(StrBytes::from_static_str(message))),

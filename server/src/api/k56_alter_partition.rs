@@ -5,10 +5,9 @@
 
 use std::rc::Rc;
 
-use thalweg_protocol::control::AlterPartitionRequest;
+use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
 
 use super::{Api, Reply, Request, RequestError, control};
-use crate::cluster;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -22,6 +21,8 @@ pub const API: Api = Api {
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: AlterPartitionRequest = control::decode(&request)?;
-    let altered = cluster::alter_partition(&shard, asked).await;
+    let altered = shard.control_plane.handle_alter_partition(asked).await.unwrap_or_else(|error| {
+        AlterPartitionResponse { throttle_time_ms: 0, error_code: error.code(), topics: Vec::new() }
+    });
     control::reply(&request, &altered)
 }

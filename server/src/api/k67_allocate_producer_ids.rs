@@ -6,7 +6,6 @@ use kafka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsRe
 
 use super::shape::{Shape, fixed};
 use super::{Api, Reply, Request, RequestError};
-use crate::cluster;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -22,11 +21,12 @@ pub const SHAPE: &Shape = &[fixed(4), fixed(8)];
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let asked: AllocateProducerIdsRequest = request.decode(SHAPE)?;
-    let response = match cluster::next_producer_ids(&shard, asked.broker_id.0, asked.broker_epoch).await {
-        Ok((first, count)) => AllocateProducerIdsResponse::default()
-            .with_producer_id_start(ProducerId(first))
-            .with_producer_id_len(count),
-        Err(error) => AllocateProducerIdsResponse::default().with_error_code(error.code()),
-    };
+    let response =
+        match shard.control_plane.handle_allocate_producer_ids(asked.broker_id.0, asked.broker_epoch).await {
+            Ok((first, count)) => AllocateProducerIdsResponse::default()
+                .with_producer_id_start(ProducerId(first))
+                .with_producer_id_len(count),
+            Err(error) => AllocateProducerIdsResponse::default().with_error_code(error.code()),
+        };
     request.reply(&response)
 }

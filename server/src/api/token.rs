@@ -9,7 +9,6 @@ use kafka_protocol::protocol::StrBytes;
 use super::Request;
 use crate::config::{DelegationConfig, Protocol};
 use crate::delegation::{self, TokenError, Turn};
-use crate::metadata;
 use crate::security::ANONYMOUS;
 use crate::shard::ServerShard;
 
@@ -68,7 +67,7 @@ pub async fn turn(
     let asks = principal.clone();
     let (config, now_ms) = (shard.config.delegation.clone(), shard.io.wall_clock_ms());
     let config = config.ok_or(ResponseError::DelegationTokenAuthDisabled)?;
-    let turning = metadata::change_tokens(shard, move |tokens| {
+    let turning = shard.control_plane.change_tokens(move |tokens| {
         let (record, ends_ms) = delegation::turn(tokens, &config, &principal, &shown, wanted, now_ms)?;
         Ok((vec![record], ends_ms))
     });

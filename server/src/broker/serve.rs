@@ -335,7 +335,7 @@ async fn serve_in_cluster(
         there.io.spawn("in-sync replicas", replica::watch(Rc::clone(&there))).detach();
     })
     .await;
-    shard.io.spawn("in-sync replicas", replica::ask_controller(Rc::clone(shard))).detach();
+    shard.io.spawn("in-sync replicas", crate::cluster::plane::send_isr_proposals(Rc::clone(shard))).detach();
     shard.io.spawn("configurations", crate::cluster::plane::follow_settings(Rc::clone(shard))).detach();
     shard.io.spawn("delegation tokens", crate::cluster::plane::follow_tokens(Rc::clone(shard))).detach();
     shard.io.spawn("expired tokens", delegation::sweep(Rc::clone(shard))).detach();
@@ -364,7 +364,7 @@ async fn serve_in_cluster(
     let mut failure = None;
     if stop.unless_requested(cluster.register(node)).await.is_some() {
         announce(shard, &listeners, MetadataStart { topics: 0, partitions: 0, created: 0, removed: 0 });
-        failure = stop.unless_requested(replica::watch_disks(shard, &cluster)).await;
+        failure = stop.unless_requested(replica::watch_disks(shard)).await;
         let reason = match &failure {
             Some(failure) => failure.to_string(),
             None => stop.requested().await.to_string(),

@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::rig::{Rig, Topic, run};
 use crate::cluster::node::path;
-use crate::metadata::{self, Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
+use crate::metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
 use crate::metrics::NotReady;
 use crate::transaction::delivery::deliver;
 use crate::zookeeper::Op;
@@ -91,7 +91,7 @@ fn an_alteration_applies_to_what_zookeeper_has() {
             let edit =
                 ConfigEdit { name: name.to_owned(), kind: EditKind::Set, value: Some("1000000".to_owned()) };
             let alteration = Alteration { resource, edits: vec![edit], replaces: false };
-            metadata::alter_configs(&rig.shard, vec![alteration], false).await.remove(0)
+            rig.shard.control_plane.alter_configs(vec![alteration], false).await.remove(0)
         };
         let topic = ConfigResource::Topic("orders".to_owned());
         for (entity, resource, earlier, later) in [

@@ -22,7 +22,6 @@ mod membership;
 pub mod node;
 mod notice;
 pub mod plane;
-mod request;
 mod session_store;
 mod stale;
 mod standing;
@@ -37,11 +36,7 @@ pub use controller::{Assignment, Election, MoveRefusal};
 pub use error::ClusterError;
 pub use joining::Member;
 pub use membership::Cluster;
-pub use node::{BrokerEndpoint, BrokerNode};
-pub use request::{
-    Elected, Wanted, alter_partition, create_partitions, create_topics, delete_topics, elect_leaders, moving,
-    next_producer_ids, reassign, stop_broker,
-};
+pub use node::BrokerNode;
 pub use session_store::SessionStore;
 pub use standing::{METADATA_LOG, Standing, StandingError};
 pub use tokens::TokenNode;

@@ -11,6 +11,7 @@ use uuid::Uuid;
 
 use super::error::ClusterError;
 use crate::config::Protocol;
+use crate::metadata::AdvertisedListener;
 
 /// Paths of the nodes.
 pub mod path {
@@ -133,20 +134,11 @@ fn unknown_port() -> i32 {
     -1
 }
 
-/// A listener of a broker.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct BrokerEndpoint {
-    pub listener: String,
-    pub protocol: Protocol,
-    pub host: String,
-    pub port: u16,
-}
-
 impl BrokerNode {
     /// A registration with these endpoints.
-    pub fn new(endpoints: &[BrokerEndpoint], rack: Option<String>, now_ms: i64) -> BrokerNode {
+    pub fn new(endpoints: &[AdvertisedListener], rack: Option<String>, now_ms: i64) -> BrokerNode {
         let plain = endpoints.iter().find(|endpoint| endpoint.protocol == Protocol::Plaintext);
-        let uri = |endpoint: &BrokerEndpoint| {
+        let uri = |endpoint: &AdvertisedListener| {
             let host = if endpoint.host.contains(':') {
                 format!("[{}]", endpoint.host)
             } else {
@@ -155,7 +147,7 @@ impl BrokerNode {
             format!("{}://{host}:{}", endpoint.listener, endpoint.port)
         };
         let protocol =
-            |endpoint: &BrokerEndpoint| (endpoint.listener.clone(), endpoint.protocol.name().to_owned());
+            |endpoint: &AdvertisedListener| (endpoint.listener.clone(), endpoint.protocol.name().to_owned());
         BrokerNode {
             version: 5,
             host: plain.map(|endpoint| endpoint.host.clone()),
@@ -170,11 +162,11 @@ impl BrokerNode {
     }
 
     /// Its listeners; those that cannot be read are left out.
-    pub fn endpoints(&self) -> Vec<BrokerEndpoint> {
+    pub fn endpoints(&self) -> Vec<AdvertisedListener> {
         if self.endpoints.is_empty() {
             let old = self.host.clone().zip(u16::try_from(self.port).ok());
             let protocol = Protocol::Plaintext;
-            let old = old.map(|(host, port)| BrokerEndpoint {
+            let old = old.map(|(host, port)| AdvertisedListener {
                 listener: protocol.name().to_owned(),
                 protocol,
                 host,
@@ -189,7 +181,7 @@ impl BrokerNode {
             let protocol = self.listener_security_protocol_map.get(listener);
             let protocol = Protocol::parse(protocol.map_or(listener, String::as_str))?;
             let (listener, host) = (listener.to_owned(), host.to_owned());
-            Some(BrokerEndpoint { listener, protocol, host, port: port.parse().ok()? })
+            Some(AdvertisedListener { listener, protocol, host, port: port.parse().ok()? })
         };
         self.endpoints.iter().filter_map(endpoint).collect()
     }
@@ -311,9 +303,9 @@ pub struct ProducerIdsNode {
 mod tests {
     use super::*;
 
-    fn plain(listener: &str, host: &str, port: u16) -> BrokerEndpoint {
+    fn plain(listener: &str, host: &str, port: u16) -> AdvertisedListener {
         let (listener, host) = (listener.to_owned(), host.to_owned());
-        BrokerEndpoint { listener, protocol: Protocol::Plaintext, host, port }
+        AdvertisedListener { listener, protocol: Protocol::Plaintext, host, port }
     }
 
     /// As Kafka 3.2.0 wrote them.
@@ -348,7 +340,7 @@ mod tests {
     /// Kafka 3.2.0 has no `host` and `port` there either.
     #[test]
     fn old_clients_are_told_only_of_a_plaintext_listener() {
-        let secured = BrokerEndpoint { protocol: Protocol::SaslSsl, ..plain("B", "b", 2) };
+        let secured = AdvertisedListener { protocol: Protocol::SaslSsl, ..plain("B", "b", 2) };
         let node = BrokerNode::new(std::slice::from_ref(&secured), None, 0);
         assert_eq!((node.host.as_deref(), node.port, node.endpoints()), (None, -1, vec![secured.clone()]));
         let node = BrokerNode::new(&[secured, plain("A", "a", 1)], None, 0);

@@ -8,11 +8,12 @@ use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_security::Secret;
 use thalweg_security::digest_md5::Login;
 
-use super::node::{BrokerEndpoint, BrokerNode, ConfigNode, path};
+use super::node::{BrokerNode, ConfigNode, path};
 use super::session_store::SessionStore;
 use super::*;
 use crate::authorizer::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 use crate::config::{ClusterConfig, Protocol, resolve};
+use crate::metadata::AdvertisedListener;
 use crate::security::Connector;
 use crate::zookeeper::simulated::SimulatedZooKeeper;
 use crate::zookeeper::{Access, ConnectString, Credentials, Op};
@@ -60,7 +61,7 @@ fn member(broker_id: Option<i32>, cluster_id: Option<&str>, left: Option<Credent
 }
 
 fn broker() -> BrokerNode {
-    let endpoint = BrokerEndpoint {
+    let endpoint = AdvertisedListener {
         listener: "PLAINTEXT".into(),
         protocol: Protocol::Plaintext,
         host: "127.0.0.1".into(),

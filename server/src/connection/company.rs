@@ -44,7 +44,7 @@ mod tests {
 
     use super::*;
     use crate::group::rig::Rig;
-    use crate::metadata::{TopicSpec, create_topics};
+    use crate::metadata::TopicSpec;
 
     const STEP: Duration = Duration::from_micros(10);
 
@@ -78,7 +78,7 @@ mod tests {
             for durability in ["memory", "disk"] {
                 let configs = vec![("durability".to_owned(), Some(durability.to_owned()))];
                 let spec = TopicSpec { configs, ..TopicSpec::with_defaults(durability.to_owned()) };
-                create_topics(&shard, vec![spec], false).await.remove(0).unwrap();
+                shard.control_plane.auto_create_topics(vec![spec]).await.remove(0).unwrap();
             }
             crate::listener::start(&shard, Default::default()).await.unwrap();
             super::super::bound_addresses(&shard)[0]

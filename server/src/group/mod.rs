@@ -61,5 +61,5 @@ pub use positions::{Position, Positions, positions};
 pub use several::{delete, describe, fetch_several};
 pub use state::{Group, Limits, Phase};
 pub use thalweg_protocol::coordinator::STRING_BYTES_MAX;
-pub use topic::{ensure_topic, log_options, topic_settings};
+pub use topic::ensure_topic;
 pub use transactional::{Transactional, TransactionalFault, commit_in_transaction, end_transaction};

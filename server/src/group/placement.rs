@@ -1,8 +1,7 @@
 //! Which partition of the offsets topic a group belongs to: Kafka's hash, so that both
 //! find what the other wrote.
 
-/// The topic that holds all groups and their offsets.
-pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
+pub use crate::metadata::OFFSETS_TOPIC;
 
 /// Index of the group's partition among `partitions`.
 pub fn partition_of(group: &str, partitions: usize) -> i32 {

@@ -136,7 +136,7 @@ impl Rig {
     fn create_long_topic(&self) {
         let spec = metadata::TopicSpec::with_defaults(long_topic().to_string());
         let created =
-            self.run(async |shard| metadata::create_topics(&shard, vec![spec], false).await.remove(0));
+            self.run(async |shard| shard.control_plane.auto_create_topics(vec![spec]).await.remove(0));
         created.unwrap();
     }
 
@@ -188,7 +188,9 @@ fn offsets_go_with_their_topic() {
     rig.create_long_topic();
     rig.commit("g", 60);
     let long = TopicRef::Name(long_topic().to_string());
-    rig.run(async |shard| metadata::delete_topics(&shard, vec![long]).await.remove(0).unwrap());
+    rig.run(async |shard| {
+        shard.control_plane.delete_topics(vec![long], Duration::ZERO).await.remove(0).unwrap()
+    });
     assert_eq!(rig.fetch("g").unwrap().len(), 0);
     // As a crash leaves it between the removal of a topic and the tombstones.
     rig.commit("g", 60);
@@ -310,7 +312,7 @@ fn groups_end_with_their_topic_and_whoever_waits_is_told() {
     rig.runner.run_for(Duration::from_millis(100)).unwrap();
     rig.run(async |shard| {
         let offsets_topic = TopicRef::Name(OFFSETS_TOPIC.to_owned());
-        metadata::delete_topics(&shard, vec![offsets_topic]).await.remove(0).unwrap();
+        shard.control_plane.delete_topics(vec![offsets_topic], Duration::ZERO).await.remove(0).unwrap();
     });
     assert_eq!((rig.shard.groups.groups.get(), rig.shard.groups.offsets.get()), (0, 0));
     assert_eq!(rig.run(async |_| waits.await).error, Some(GroupError::NotCoordinator));
@@ -328,7 +330,7 @@ fn what_groups_store_is_durable_whatever_the_topic_is_set_to() {
         edits: vec![edit],
         replaces: false,
     };
-    let altered = rig.run(async |shard| metadata::alter_configs(&shard, vec![alteration], false).await);
+    let altered = rig.run(async |shard| shard.control_plane.alter_configs(vec![alteration], false).await);
     assert_eq!(altered, [Ok(())]);
     assert_eq!(durability(&rig), Durability::Disk);
     rig.stop();

@@ -37,7 +37,7 @@ pub async fn alter_configs(
             others.push(alteration);
         }
     }
-    let mut stored = metadata::alter_configs(shard, others, validate_only).await.into_iter();
+    let mut stored = shard.control_plane.alter_configs(others, validate_only).await.into_iter();
     answers.into_iter().filter_map(|answer| answer.or_else(|| stored.next())).collect()
 }
 
@@ -162,7 +162,7 @@ async fn store(
     alteration: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
-    let mut answers = metadata::alter_configs(shard, vec![alteration], validate_only).await;
+    let mut answers = shard.control_plane.alter_configs(vec![alteration], validate_only).await;
     answers.pop().unwrap_or(Err(ChangeError::Closing.into()))
 }
 

@@ -13,10 +13,10 @@ use super::alteration::reencode_passwords;
 use super::setup::{Setup, SetupError};
 use super::{ActiveListener, Applied, Blocking};
 use crate::bounds::{CERTIFICATES_LOOKED_AT_EVERY, LISTENER_RETRY_EVERY};
-use crate::cluster::{BrokerEndpoint, BrokerNode};
+use crate::cluster::BrokerNode;
 use crate::config::{Listener, StoredListeners, split_prefix};
 use crate::connection;
-use crate::metadata::{self, Endpoint};
+use crate::metadata::AdvertisedListener;
 use crate::shard::ServerShard;
 
 /// What the checks before a start leave for the listeners.
@@ -48,7 +48,7 @@ impl Started {
         BrokerNode::new(&self.endpoints(), shard.config.rack.clone(), shard.io.wall_clock_ms())
     }
 
-    fn endpoints(&self) -> Vec<BrokerEndpoint> {
+    fn endpoints(&self) -> Vec<AdvertisedListener> {
         endpoints(self.0.iter().map(|(listener, bound)| (listener, *bound)))
     }
 
@@ -187,23 +187,20 @@ fn activate(old: &[Arc<ActiveListener>], setup: &Setup) -> Vec<Arc<ActiveListene
 }
 
 async fn advertise(shard: &ServerShard, started: &Started, is_running: bool) {
-    let named = |at: BrokerEndpoint| (at.listener, Endpoint { host: at.host, port: at.port });
-    let endpoints = started.endpoints().into_iter().map(named).collect();
-    if !is_running {
-        return shard.metadata.advertise(endpoints);
-    }
-    metadata::advertise(shard, endpoints).await;
-    if let Some(cluster) = shard.cluster.get() {
-        cluster.update_registration(started.registration(shard));
+    match is_running {
+        true => shard.control_plane.advertise(started.endpoints()).await,
+        false => shard.metadata.advertise(&started.endpoints()),
     }
 }
 
 /// What clients are told for each advertised listener, given its bound address.
-pub(super) fn endpoints<'a>(bound: impl Iterator<Item = (&'a Listener, SocketAddr)>) -> Vec<BrokerEndpoint> {
+pub(super) fn endpoints<'a>(
+    bound: impl Iterator<Item = (&'a Listener, SocketAddr)>,
+) -> Vec<AdvertisedListener> {
     let endpoint = |(listener, bound): (&Listener, SocketAddr)| {
         let (host, port) = listener.advertised.clone()?;
         let port = if port == 0 { bound.port() } else { port };
-        Some(BrokerEndpoint {
+        Some(AdvertisedListener {
             listener: listener.name.clone(),
             protocol: listener.protocol,
             host: host?,

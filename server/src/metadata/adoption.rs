@@ -24,9 +24,9 @@ use uuid::Uuid;
 
 use super::creation;
 use super::image::MetadataImage;
+use super::internal_topic::InternalTopic;
 use super::remains;
 use crate::bounds::PARTITIONS_PER_CREATION_MAX;
-use crate::{group, transaction};
 
 /// What adopted topics are told: their configuration is not in the directory, and what
 /// is deleted wrongly is gone.
@@ -175,11 +175,7 @@ fn withhold(name: &str, holder: Option<Uuid>, by_id: &ById<'_>) {
 
 fn adopt(name: &str, id: Uuid, count: usize, image: &MetadataImage) -> Vec<MetadataRecord> {
     let config = &image.config;
-    let settings = match name {
-        group::OFFSETS_TOPIC => Some(group::topic_settings(&config.groups)),
-        transaction::TRANSACTIONS_TOPIC => Some(transaction::topic_settings(&config.transactions)),
-        _ => None,
-    };
+    let settings = InternalTopic::named(name).map(|topic| topic.settings(config));
     let keep = match settings {
         Some(settings) => {
             let settings = settings.iter().map(|(key, value)| (*key, value.as_str()));

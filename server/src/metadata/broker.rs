@@ -6,6 +6,17 @@ use thalweg_engine::format::metadata_record::{BrokerEndpoint, RegisterBrokerReco
 pub use thalweg_net::Endpoint;
 use uuid::Uuid;
 
+use crate::config::Protocol;
+
+/// A listener of a broker, with the address that clients are given for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdvertisedListener {
+    pub listener: String,
+    pub protocol: Protocol,
+    pub host: String,
+    pub port: u16,
+}
+
 /// Who this broker is.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerInfo {

@@ -9,18 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thalweg_engine::clean::CleanerOptions;
-use thalweg_engine::format::metadata_record::MetadataRecord;
 use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
 use thalweg_engine::log::LogOptions;
-use thalweg_engine::reactor::ShardGone;
 use thalweg_engine::reactor::sync::{SenderGone, oneshot};
-use thalweg_runtime::{call_on, detached_call_on, on_all_shards};
+use thalweg_runtime::{call_on, on_all_shards};
 use uuid::Uuid;
 
 use super::alteration::{Alteration, AlterationError};
-use super::broker::Endpoint;
 use super::controller::{ChangeError, Controller, DeletionError, Shards, TopicRef};
 use super::creation::{Creation, CreationError, TopicSpec};
 use super::expansion::{Expansion, ExpansionError};
@@ -28,13 +26,16 @@ use super::fold::Change;
 use super::image::Topic;
 use super::quotas::QuotaChange;
 use super::source::EmbeddedLog;
-use super::tokens::Tokens;
 use super::users;
+use super::{
+    Admin, AdvertisedListener, ControlPlane, InterBroker, InternalTopic, IsrOutcome, IsrProposal,
+    LookupError, Pending, TokenUpdate, UserSetting,
+};
 use crate::authorizer::{Binding, Filter};
 use crate::bounds::{TOPICS_PER_TURN, UNFINISHED_CREATIONS_EVERY};
 use crate::delegation::TokenError;
 use crate::group;
-use crate::shard::ServerShard;
+use crate::shard::{ServerShard, ServerSlot};
 
 pub use thalweg_runtime::CONTROLLER_SHARD;
 
@@ -51,165 +52,185 @@ impl ControllerSlot {
     }
 }
 
-/// Creates topics, or checks whether they could be (`validate_only`). One answer per spec, in their order.
-pub async fn create_topics(
-    shard: &ServerShard,
-    specs: Vec<TopicSpec>,
-    validate_only: bool,
-) -> Vec<Result<Creation, CreationError>> {
-    let count = specs.len();
-    if shard.replicas.membership().is_some() {
-        let creating = move |there| async move { crate::cluster::plane::create_topics(&there, &specs).await };
-        let created = shard.call_service(CONTROLLER_SHARD, creating).await;
-        return created.unwrap_or_else(|ShardGone| vec![Err(ChangeError::Closing.into()); count]);
+/// The control plane of a standalone broker.
+pub struct StandalonePlane(pub ServerSlot);
+
+impl ControlPlane for StandalonePlane {
+    fn is_controller(&self) -> bool {
+        true
     }
-    let change =
-        on_controller(shard, move |controller| async move { controller.create(specs, validate_only).await });
-    match change.await {
-        Ok(answers) => answers,
-        Err(error) => vec![Err(error.into()); count],
+
+    fn image_is_authoritative(&self) -> bool {
+        true
+    }
+
+    fn existing_partitions(&self, topic: String) -> Pending<'_, Result<BTreeSet<i32>, LookupError>> {
+        Box::pin(async move {
+            let image = self.0.get().metadata.snapshot();
+            Ok(image
+                .topic(&topic)
+                .iter()
+                .flat_map(|topic| topic.partition_ids())
+                .map(|id| id.index)
+                .collect())
+        })
+    }
+
+    /// Every partition has one replica, so no ISR ever changes.
+    fn alter_isr(&self, _partition: TopicPartition, _proposal: IsrProposal) -> Pending<'_, IsrOutcome> {
+        Box::pin(async { IsrOutcome::NotAttempted })
+    }
+
+    /// No other broker could take over.
+    fn report_offline_replicas(&self) -> Pending<'_, Result<(), String>> {
+        Box::pin(async { Ok(()) })
+    }
+
+    fn next_producer_id(&self) -> Pending<'_, Result<i64, ChangeError>> {
+        Box::pin(async { self.submit(async |controller| controller.next_producer_id().await).await? })
+    }
+
+    fn auto_create_topics(&self, specs: Vec<TopicSpec>) -> Pending<'_, Vec<Result<Creation, CreationError>>> {
+        Box::pin(self.submit_each(specs.len(), async |controller| controller.create(specs, false).await))
+    }
+
+    fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec {
+        let config = &self.0.get().config;
+        let configured = config.groups.topic_replication_factor;
+        if topic == InternalTopic::Offsets && configured > 1 {
+            tracing::warn!("offsets.topic.replication.factor={configured} counts as 1: there is one broker");
+        }
+        TopicSpec {
+            name: topic.name().to_owned(),
+            partitions: topic.partitions(config),
+            replication_factor: 1,
+            configs: topic.settings(config).map(|(key, value)| (key.to_owned(), Some(value))).into(),
+            ..TopicSpec::default()
+        }
+    }
+
+    fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let shard = self.0.get();
+            // A change in progress would publish its image without them.
+            let _lock = match shard.controller.0.get() {
+                Some(controller) => Some(controller.turn.acquire(1).await),
+                None => None,
+            };
+            shard.metadata.advertise(&listeners);
+        })
     }
 }
 
-/// Deletes topics; when it returns, their directories have been renamed away durably. One answer
-/// per topic, in their order.
-pub async fn delete_topics(
-    shard: &ServerShard,
-    topics: Vec<TopicRef>,
-) -> Vec<Result<Arc<Topic>, DeletionError>> {
-    let count = topics.len();
-    let change = on_controller(shard, move |controller| async move { controller.delete(topics).await });
-    change.await.unwrap_or_else(|error| vec![Err(error.into()); count])
+/// The timeouts do not apply: all logs are created or removed before a change returns.
+impl Admin for StandalonePlane {
+    fn create_topics(
+        &self,
+        specs: Vec<TopicSpec>,
+        validate_only: bool,
+        _timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(Creation, i16), CreationError>>> {
+        Box::pin(self.submit_each(specs.len(), async move |controller| {
+            let results = controller.create(specs, validate_only).await;
+            results.into_iter().map(|result| result.map(|creation| (creation, 1))).collect()
+        }))
+    }
+
+    fn delete_topics(
+        &self,
+        topics: Vec<TopicRef>,
+        _timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(String, Uuid), DeletionError>>> {
+        Box::pin(self.submit_each(topics.len(), async move |controller| {
+            let results = controller.delete(topics).await;
+            results.into_iter().map(|result| result.map(|topic| (topic.name.clone(), topic.id))).collect()
+        }))
+    }
+
+    fn create_partitions(
+        &self,
+        expansions: Vec<Expansion>,
+        validate_only: bool,
+        _timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(), ExpansionError>>> {
+        Box::pin(self.submit_each(expansions.len(), async move |controller| {
+            controller.expand(expansions, validate_only).await
+        }))
+    }
+
+    fn alter_configs(
+        &self,
+        alterations: Vec<Alteration>,
+        validate_only: bool,
+    ) -> Pending<'_, Vec<Result<(), AlterationError>>> {
+        Box::pin(self.submit_each(alterations.len(), async move |controller| {
+            let results = controller.alter(alterations, validate_only).await;
+            controller.shards.shard.listeners.stored_settings_changed();
+            results
+        }))
+    }
+
+    fn set_users(&self, settings: Vec<UserSetting>) -> Pending<'_, Result<(), ChangeError>> {
+        let records =
+            settings.into_iter().map(|(user, name, value)| users::record(&user, name, value)).collect();
+        Box::pin(async { self.submit(async |controller| controller.set_clients(records).await).await? })
+    }
+
+    /// The metadata log takes all users in one batch.
+    fn sets_users_atomically(&self) -> bool {
+        true
+    }
+
+    fn set_quotas(&self, changes: Vec<QuotaChange>) -> Pending<'_, Result<(), ChangeError>> {
+        Box::pin(async move {
+            let records = changes.iter().flat_map(QuotaChange::records).collect();
+            self.submit(async |controller| controller.set_clients(records).await).await??;
+            for QuotaChange { entity, quotas } in &changes {
+                tracing::info!(?quotas, "Altered quotas of {entity:?}");
+            }
+            Ok(())
+        })
+    }
+
+    fn create_acls(&self, bindings: Vec<Binding>) -> Pending<'_, Result<(), ChangeError>> {
+        Box::pin(async { self.submit(async |controller| controller.create_acls(bindings).await).await? })
+    }
+
+    fn delete_acls(&self, filters: Vec<Filter>) -> Pending<'_, Result<Vec<Vec<Binding>>, ChangeError>> {
+        Box::pin(async { self.submit(async |controller| controller.delete_acls(filters).await).await? })
+    }
+
+    fn update_tokens(&self, update: TokenUpdate) -> Pending<'_, Result<(), TokenError>> {
+        Box::pin(async { self.submit(async |controller| controller.update_tokens(update).await).await? })
+    }
 }
 
-/// Adds partitions to topics, or checks whether they could be (`validate_only`). One answer per
-/// expansion, in their order.
-pub async fn create_partitions(
-    shard: &ServerShard,
-    expansions: Vec<Expansion>,
-    validate_only: bool,
-) -> Vec<Result<(), ExpansionError>> {
-    let count = expansions.len();
-    let change =
-        on_controller(
-            shard,
-            move |controller| async move { controller.expand(expansions, validate_only).await },
-        );
-    change.await.unwrap_or_else(|error| vec![Err(error.into()); count])
-}
+impl InterBroker for StandalonePlane {}
 
-/// Alters configurations, or checks whether they could be (`validate_only`). An accepted change
-/// is applied on every shard before it returns. Values are stored as they are: a client's request goes through
-/// [`crate::listener::alter_configs`], which encodes passwords.
-pub async fn alter_configs(
-    shard: &ServerShard,
-    alterations: Vec<Alteration>,
-    validate_only: bool,
-) -> Vec<Result<(), AlterationError>> {
-    let count = alterations.len();
-    if shard.replicas.membership().is_some() {
-        let altering = move |there| async move {
-            crate::cluster::plane::alter_settings(&there, alterations, validate_only).await
+impl StandalonePlane {
+    /// Runs `change` with the controller, as a task of its own: it completes even if its client disconnects.
+    async fn submit<R: Send + 'static>(
+        &self,
+        change: impl AsyncFnOnce(Rc<EmbeddedController>) -> R + Send + 'static,
+    ) -> Result<R, ChangeError> {
+        let run = move |there: Rc<ServerShard>| async move {
+            let controller = there.controller.0.get().map(Rc::clone).ok_or(ChangeError::Closing)?;
+            let (sender, result) = oneshot();
+            there.io.spawn("metadata change", async move { sender.send(change(controller).await) }).detach();
+            result.await.map_err(|SenderGone| ChangeError::Closing)
         };
-        let altered = shard.call_service(CONTROLLER_SHARD, altering).await;
-        return altered.unwrap_or_else(|ShardGone| vec![Err(ChangeError::Closing.into()); count]);
+        call_on(&self.0.get(), CONTROLLER_SHARD, run).await.unwrap_or(Err(ChangeError::Closing))
     }
-    let change = on_controller(shard, move |controller| async move {
-        let answers = controller.alter(alterations, validate_only).await;
-        controller.shards.shard.listeners.stored_settings_changed();
-        answers
-    });
-    change.await.unwrap_or_else(|error| vec![Err(error.into()); count])
-}
 
-/// Replaces the addresses that clients are told for this broker while it runs. On [`CONTROLLER_SHARD`].
-pub async fn advertise(shard: &ServerShard, endpoints: Vec<(String, Endpoint)>) {
-    // A change that is being made would publish its image without them.
-    let _turn = match shard.controller.0.get() {
-        Some(controller) => Some(controller.turn.acquire(1).await),
-        None => None,
-    };
-    shard.metadata.advertise(endpoints);
-}
-
-/// Sets what is kept of users, or removes it: user, name, value. When it returns, it is in force.
-///
-/// # Errors
-/// [`ChangeError`]; some of it may have changed in a cluster.
-pub async fn set_users(
-    shard: &ServerShard,
-    settings: Vec<(String, &'static str, Option<String>)>,
-) -> Result<(), ChangeError> {
-    if shard.replicas.membership().is_some() {
-        let setting = move |there| async move { crate::cluster::plane::set_users(&there, settings).await };
-        return shard.call_service(CONTROLLER_SHARD, setting).await.unwrap_or(Err(ChangeError::Closing));
+    /// As [`submit`](Self::submit), for a change with `count` results.
+    async fn submit_each<T: Send + 'static, E: From<ChangeError> + Send + 'static>(
+        &self,
+        count: usize,
+        change: impl AsyncFnOnce(Rc<EmbeddedController>) -> Vec<Result<T, E>> + Send + 'static,
+    ) -> Vec<Result<T, E>> {
+        let results = self.submit(change).await;
+        results.unwrap_or_else(|error| (0..count).map(|_| Err(error.clone().into())).collect())
     }
-    let records = settings.into_iter().map(|(user, name, value)| users::record(&user, name, value)).collect();
-    on_controller(shard, move |controller| async move { controller.set_clients(records).await }).await?
-}
-
-/// Sets what clients may use, or removes it. When it returns, it is in force.
-///
-/// # Errors
-/// [`ChangeError`]; some of it may have changed in a cluster.
-pub async fn set_quotas(shard: &ServerShard, changes: Vec<QuotaChange>) -> Result<(), ChangeError> {
-    if shard.replicas.membership().is_some() {
-        let setting = move |there| async move { crate::cluster::plane::set_quotas(&there, changes).await };
-        return shard.call_service(CONTROLLER_SHARD, setting).await.unwrap_or(Err(ChangeError::Closing));
-    }
-    let records = changes.iter().flat_map(QuotaChange::records).collect();
-    on_controller(shard, move |controller| async move { controller.set_clients(records).await }).await??;
-    for QuotaChange { entity, quotas } in &changes {
-        tracing::info!(?quotas, "Altered quotas of {entity:?}");
-    }
-    Ok(())
-}
-
-/// Adds ACLs; when it returns, they are in force.
-///
-/// # Errors
-/// [`ChangeError`]; some of them may have been added in a cluster.
-pub async fn create_acls(shard: &Rc<ServerShard>, bindings: Vec<Binding>) -> Result<(), ChangeError> {
-    if shard.replicas.membership().is_some() {
-        let creating = move |there| async move { crate::cluster::plane::create_acls(&there, bindings).await };
-        return detached_call_on(shard, CONTROLLER_SHARD, creating)
-            .await
-            .unwrap_or(Err(ChangeError::Closing));
-    }
-    on_controller(shard, move |controller| async move { controller.create_acls(bindings).await }).await?
-}
-
-/// Removes the ACLs that filters find; returns those of each.
-///
-/// # Errors
-/// As [`create_acls`].
-pub async fn delete_acls(
-    shard: &Rc<ServerShard>,
-    filters: Vec<Filter>,
-) -> Result<Vec<Vec<Binding>>, ChangeError> {
-    if shard.replicas.membership().is_some() {
-        let deleting = move |there| async move { crate::cluster::plane::delete_acls(&there, filters).await };
-        return detached_call_on(shard, CONTROLLER_SHARD, deleting)
-            .await
-            .unwrap_or(Err(ChangeError::Closing));
-    }
-    on_controller(shard, move |controller| async move { controller.delete_acls(filters).await }).await?
-}
-
-/// Changes delegation tokens as `decide` says. When it returns, it is in force.
-///
-/// # Errors
-/// [`TokenError`]; some of them may have changed in a cluster.
-pub async fn change_tokens<R: Send + 'static>(
-    shard: &Rc<ServerShard>,
-    decide: impl FnOnce(&Tokens) -> Result<(Vec<MetadataRecord>, R), TokenError> + Send + 'static,
-) -> Result<R, TokenError> {
-    if shard.replicas.membership().is_some() {
-        let changing = move |there| async move { crate::cluster::plane::change_tokens(&there, decide).await };
-        let changed = detached_call_on(shard, CONTROLLER_SHARD, changing).await;
-        return changed.unwrap_or(Err(ChangeError::Closing.into()));
-    }
-    on_controller(shard, move |controller| async move { controller.change_tokens(decide).await }).await?
 }
 
 /// Creates logs that could not be created with their topics, when that has become possible. For
@@ -231,41 +252,6 @@ pub async fn bring_into_force(shard: &Rc<ServerShard>, change: &Change) {
     let image = shard.metadata.snapshot();
     let topics = change.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned()).collect();
     MeshShards::new(shard).reconfigure(topics, image.config.cleaner.clone()).await;
-}
-
-/// A producer id that nobody has had, nor will have.
-///
-/// # Errors
-/// [`ChangeError`] when a block of ids could not be made durable.
-pub async fn next_producer_id(shard: &ServerShard) -> Result<i64, ChangeError> {
-    if shard.replicas.membership().is_some() {
-        let asked = shard.call_service(CONTROLLER_SHARD, |there: Rc<ServerShard>| async move {
-            crate::cluster::plane::next_producer_id(&there).await
-        });
-        return asked.await.ok().flatten().ok_or(ChangeError::Closing);
-    }
-    on_controller(shard, |controller| async move { controller.next_producer_id().await }).await?
-}
-
-async fn on_controller<R, Fut>(
-    shard: &ServerShard,
-    change: impl FnOnce(Rc<EmbeddedController>) -> Fut + Send + 'static,
-) -> Result<R, ChangeError>
-where
-    R: Send + 'static,
-    Fut: Future<Output = R> + 'static,
-{
-    let run = move |there: Rc<ServerShard>| async move {
-        let controller = there.controller.0.get().map(Rc::clone).ok_or(ChangeError::Closing)?;
-        let (answer, answered) = oneshot();
-        let task = async move { answer.send(change(controller).await) };
-        there.io.spawn("metadata change", task).detach();
-        answered.await.map_err(|SenderGone| ChangeError::Closing)
-    };
-    match shard.call_service(CONTROLLER_SHARD, run).await {
-        Ok(outcome) => outcome,
-        Err(ShardGone) => Err(ChangeError::Closing),
-    }
 }
 
 /// The logs of all shards, reached through the mesh.
@@ -352,7 +338,7 @@ async fn reconfigure_here(shard: Rc<ServerShard>, topics: Vec<Arc<Topic>>) {
             for id in topic.partition_ids().filter(|id| shard.storage.log(*id).is_some()) {
                 // In a cluster a later change may have overtaken this one.
                 let latest = shard.metadata.image().topic_by_id(topic.id).unwrap_or(topic).config.log.clone();
-                let options = group::log_options(&topic.name, &latest);
+                let options = super::log_options(&topic.name, &latest);
                 if let Err(error) = shard.storage.set_options(id, options).await {
                     tracing::error!(partition = %id, %error, "What was appended before is not as durable as asked for");
                 }
@@ -369,7 +355,7 @@ async fn create_here(
     ids: Vec<PartitionId>,
     options: Arc<LogOptions>,
 ) -> Vec<(PartitionId, i32)> {
-    let options = group::log_options(&topic, &options);
+    let options = super::log_options(&topic, &options);
     let create = |id: PartitionId| {
         let (storage, options, slots) =
             (Rc::clone(&shard.storage), Arc::clone(&options), Rc::clone(&shard.log_changes));

@@ -10,6 +10,7 @@ use thalweg_engine::id::PartitionId;
 use uuid::Uuid;
 
 use super::broker::{Broker, BrokerInfo, Endpoint};
+use super::internal_topic::InternalTopic;
 use super::partition::{Partition, Placements};
 use super::quotas::Quotas;
 use super::remains::Remains;
@@ -17,9 +18,6 @@ use super::tokens::Tokens;
 use super::users::Users;
 use crate::authorizer::Acls;
 use crate::config::{BrokerConfig, TopicConfig};
-
-/// Topics whose records are the broker's own (`isInternal` in Metadata).
-const INTERNAL_TOPICS: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
 
 /// One topic.
 #[derive(Debug, Clone)]
@@ -36,7 +34,7 @@ pub struct Topic {
 impl Topic {
     /// Whether the name is one that only the broker itself creates.
     pub fn is_internal_name(name: &str) -> bool {
-        INTERNAL_TOPICS.contains(&name)
+        InternalTopic::named(name).is_some()
     }
 
     pub fn is_internal(&self) -> bool {

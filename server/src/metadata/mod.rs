@@ -17,6 +17,7 @@ mod batch;
 mod broker;
 mod catalog;
 mod changes;
+mod control_plane;
 mod controller;
 mod creation;
 mod deletion;
@@ -24,6 +25,7 @@ mod election;
 mod expansion;
 mod fold;
 mod image;
+mod internal_topic;
 mod name;
 mod partition;
 pub mod preflight;
@@ -49,11 +51,12 @@ pub use access::{entry as acl_entry, removal as acl_removal};
 pub use alteration::{
     Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, settings_after,
 };
-pub use broker::{Broker, BrokerInfo, Endpoint};
+pub use broker::{AdvertisedListener, Broker, BrokerInfo, Endpoint};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary};
-pub use changes::{
-    CONTROLLER_SHARD, ControllerSlot, advertise, alter_configs, bring_into_force, change_tokens, create_acls,
-    create_partitions, create_topics, delete_acls, delete_topics, next_producer_id, set_quotas, set_users,
+pub use changes::{CONTROLLER_SHARD, ControllerSlot, StandalonePlane, bring_into_force};
+pub use control_plane::{
+    Admin, ControlPlane, ElectionResult, InterBroker, IsrOutcome, IsrProposal, LookupError, PartitionName,
+    Pending, Reassignment, ReassignmentTarget, TokenUpdate, UserSetting,
 };
 pub use controller::{ChangeError, DeletionError, TopicRef};
 pub use creation::{
@@ -64,6 +67,7 @@ pub use deletion::validate as validate_deletion;
 pub use expansion::{Expansion, ExpansionError, validate as validate_expansion};
 pub use fold::{Change, Contradiction, PartitionChange};
 pub use image::{MetadataImage, Topic};
+pub use internal_topic::{InternalTopic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, log_options};
 pub use name::check_topic_name;
 pub use partition::{Partition, Placement};
 pub use quotas::{QuotaChange, Quotas, quota_record};
@@ -108,7 +112,11 @@ impl Metadata {
 
     /// Registers this broker, which clients find under `endpoints`, by listener name. At start, before anybody is
     /// accepted and before any change.
-    pub fn advertise(&self, endpoints: Vec<(String, Endpoint)>) {
+    pub fn advertise(&self, listeners: &[AdvertisedListener]) {
+        let named = |at: &AdvertisedListener| {
+            (at.listener.clone(), Endpoint { host: at.host.clone(), port: at.port })
+        };
+        let endpoints = listeners.iter().map(named).collect();
         let registration = self.image().broker.registration(endpoints);
         let applied = self.apply(&[registration.into()]);
         assert!(applied.is_ok(), "a registration contradicts nothing: {applied:?}");

@@ -23,7 +23,6 @@ use super::image::{MetadataImage, Topic};
 use super::remains;
 use super::source::{EmbeddedLog, SourceError};
 use crate::bounds::TOPICS_PER_TURN;
-use crate::group;
 use crate::shard::ServerShard;
 
 /// Why the server cannot know its topics.
@@ -272,7 +271,7 @@ async fn leave_alone(shard: &Rc<ServerShard>, withheld: Vec<FoundLog>) -> Result
 async fn apply_options(shard: &Rc<ServerShard>, topics: &[Arc<Topic>]) -> Result<(), MetadataStartError> {
     let mut options: BTreeMap<ShardId, Vec<(PartitionId, Arc<LogOptions>)>> = BTreeMap::new();
     for topic in topics {
-        let of_logs = group::log_options(&topic.name, &topic.config.log);
+        let of_logs = super::log_options(&topic.name, &topic.config.log);
         for id in topic.partition_ids() {
             options.entry(shard.owning_shard(id)).or_default().push((id, Arc::clone(&of_logs)));
         }

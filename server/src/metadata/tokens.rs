@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use thalweg_engine::format::metadata_record::{DelegationTokenRecord, MetadataRecord};
 
+use super::TokenUpdate;
 use super::controller::{Controller, Shards, Source};
 use crate::delegation::{DelegationToken, TokenError};
 
@@ -40,15 +41,12 @@ impl<S: Source, H: Shards> Controller<S, H> {
     ///
     /// # Errors
     /// [`TokenError`]; nothing has changed then.
-    pub(super) async fn change_tokens<R>(
-        &self,
-        decide: impl FnOnce(&Tokens) -> Result<(Vec<MetadataRecord>, R), TokenError>,
-    ) -> Result<R, TokenError> {
+    pub(super) async fn update_tokens(&self, update: TokenUpdate) -> Result<(), TokenError> {
         let _turn = self.turn.acquire(1).await;
-        let (records, answer) = decide(self.metadata.image().tokens())?;
+        let records = update(self.metadata.image().tokens())?;
         if !records.is_empty() {
             self.make(records).await?;
         }
-        Ok(answer)
+        Ok(())
     }
 }

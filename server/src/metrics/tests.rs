@@ -15,7 +15,7 @@ use super::*;
 use crate::api::k00_produce;
 use crate::group::rig::Rig;
 use crate::group::{CommittedOffset, Identity, commit};
-use crate::metadata::{Metadata, MetadataImage, TopicSpec, create_topics};
+use crate::metadata::{Metadata, MetadataImage, TopicSpec};
 
 const GROUP: &str = "a \"group\"\\ of\n{users}";
 
@@ -89,7 +89,9 @@ fn source() -> (Rig, Source) {
     let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
     rig.run(async |shard| {
         for name in ["busy", "idle"] {
-            create_topics(&shard, vec![TopicSpec::with_defaults(name.to_owned())], false)
+            shard
+                .control_plane
+                .auto_create_topics(vec![TopicSpec::with_defaults(name.to_owned())])
                 .await
                 .remove(0)
                 .unwrap();

@@ -8,12 +8,11 @@ use thalweg_runtime::on_all_shards;
 
 use super::eligibility;
 use crate::bounds::DISK_CHECK_INTERVAL;
-use crate::cluster::Cluster;
 use crate::shard::ServerShard;
 
 /// Tells the controller when a directory fails, so that others lead what is there. Resolves when a shard has none left that takes
 /// anything.
-pub async fn watch_disks(shard: &Rc<ServerShard>, cluster: &Cluster) -> IoFailure {
+pub async fn watch_disks(shard: &Rc<ServerShard>) -> IoFailure {
     let (mut told, mut is_due) = (0, false);
     loop {
         shard.io.sleep(DISK_CHECK_INTERVAL).await;
@@ -31,7 +30,7 @@ pub async fn watch_disks(shard: &Rc<ServerShard>, cluster: &Cluster) -> IoFailur
         let changes = on_all_shards(shard, |there| async move { eligibility::has_changed(&there) }).await;
         is_due |= count > told || changes.contains(&true);
         if is_due {
-            match cluster.tell_failure().await {
+            match shard.control_plane.report_offline_replicas().await {
                 Ok(()) => (told, is_due) = (count, false),
                 Err(error) => {
                     tracing::warn!("The controller does not know of a failed directory yet: {error}")

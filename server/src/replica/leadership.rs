@@ -9,6 +9,8 @@ use std::time::Duration;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::io::Monotonic;
 
+use crate::metadata::IsrProposal as Alteration;
+
 /// What a controller says of a partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Assignment {
@@ -18,14 +20,6 @@ pub struct Assignment {
     pub partition_epoch: i32,
     pub isr: Vec<i32>,
     pub replicas: Vec<i32>,
-}
-
-/// Other in-sync replicas, which the controller has to confirm.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Alteration {
-    pub leader_epoch: i32,
-    pub partition_epoch: i32,
-    pub isr: Vec<i32>,
 }
 
 #[derive(Debug, Clone, Copy)]

@@ -20,7 +20,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, TopicPartition};
 
 use super::link::{LATEST, LIST_OFFSETS};
-use super::{Alteration, Assignment, DEBUGGING_REPLICA, alteration, eligibility};
+use super::{Alteration, Assignment, DEBUGGING_REPLICA, eligibility};
 use crate::bounds::{CONTROLLER_PATIENCE, DISK_CHECK_INTERVAL, LOST_LOG_ELECTION_ROUNDS};
 use crate::errors;
 use crate::peer::Peer;
@@ -117,7 +117,7 @@ async fn survey(
     }
     // The next round sees in the metadata whether the controller has agreed.
     let proposals =
-        handovers.into_iter().map(|(name, alteration)| alteration::propose(shard, name, alteration));
+        handovers.into_iter().map(|(name, alteration)| shard.control_plane.alter_isr(name, alteration));
     thalweg_runtime::join_all(proposals.collect()).await;
 }
 

@@ -1,6 +1,5 @@
 //! What a member of a cluster knows of its own place there, the same on all shards.
 
-use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
@@ -9,8 +8,6 @@ use kafka_protocol::error::ResponseError;
 
 use super::throttle::Throttle;
 use crate::cluster::Epochs;
-use crate::metadata::CONTROLLER_SHARD;
-use crate::shard::ServerShard;
 
 /// See the module.
 #[derive(Debug)]
@@ -65,16 +62,4 @@ impl Membership {
         let highest = self.controller_epoch.fetch_max(epoch, Ordering::Relaxed);
         if epoch < highest { Err(ResponseError::StaleControllerEpoch) } else { Ok(()) }
     }
-}
-
-/// Notes that a LeaderAndIsr with these epochs has been applied: a broker with replicas is not ready before.
-pub async fn note_roles(shard: &ServerShard, controller_epoch: i32, broker_epoch: i64) {
-    let epochs = Epochs { controller: controller_epoch, broker: broker_epoch };
-    let noted = shard.call_service(CONTROLLER_SHARD, move |there: Rc<ServerShard>| async move {
-        if let Some(cluster) = there.cluster.get() {
-            cluster.note_roles(epochs);
-        }
-    });
-    // Without an answer the broker is stopping.
-    let _stopped = noted.await;
 }

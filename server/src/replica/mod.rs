@@ -42,20 +42,19 @@ use uuid::Uuid;
 
 use crate::bounds::IN_SYNC_CHECKS_PER_LAG;
 use crate::errors;
-use crate::metadata::CONTROLLER_SHARD;
+use crate::metadata::IsrProposal as Alteration;
 use crate::shard::ServerShard;
 
 pub use acknowledgement::{Awaited, Until, has_enough_in_sync, wait_for_all, wait_for_followers};
-pub use alteration::{Alterations, run as ask_controller};
 pub use disk_watch::watch_disks;
-pub use leadership::{Alteration, Assignment};
-pub use membership::{Membership, note_roles};
+pub use leadership::Assignment;
+pub use membership::Membership;
 pub use role::{Order, give_up, take_on};
 
 use eligibility::Offline;
 use leadership::Leadership;
 use link::Link;
-use thalweg_runtime::{detached_call_on, on_all_shards};
+use thalweg_runtime::on_all_shards;
 
 /// The replica id with which ListOffsets asks any replica, leader or not, about its own log.
 pub const DEBUGGING_REPLICA: i32 = -2;
@@ -392,37 +391,6 @@ pub async fn watch(shard: Rc<ServerShard>) {
             replica.let_leave(&shard);
         }
     }
-}
-
-/// Whether a controller's request counts: it is the latest controller, and means this registration of the broker.
-///
-/// # Errors
-/// The code that the controller is told.
-pub async fn check(
-    shard: &Rc<ServerShard>,
-    controller_epoch: i32,
-    broker_epoch: i64,
-) -> Result<(), ResponseError> {
-    let Some(membership) = shard.replicas.membership().cloned() else {
-        return Err(ResponseError::NotController);
-    };
-    // Without a registration there is no telling a request for the next one, which may overtake ZooKeeper's answer, from one
-    // for a previous process, which may have had another disk.
-    let ours = detached_call_on(shard, CONTROLLER_SHARD, move |there| async move {
-        match there.cluster.get() {
-            Some(cluster) if broker_epoch >= 0 => cluster.await_registration().await.unwrap_or(i64::MAX),
-            _ => -1,
-        }
-    });
-    if broker_epoch >= 0 && ours.await.is_ok_and(|ours| broker_epoch < ours) {
-        return Err(ResponseError::StaleBrokerEpoch);
-    }
-    membership.check_controller(controller_epoch)
-}
-
-/// The epoch of this broker's registration; -1 while it has none. On the controller's shard.
-pub fn broker_epoch_on(shard: &ServerShard) -> i64 {
-    shard.cluster.get().and_then(|cluster| cluster.broker_epoch()).unwrap_or(-1)
 }
 
 /// The replicas that this broker has of these topics, with a log or offline. StopReplica has no topic ids, and Kafka's controller

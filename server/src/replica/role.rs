@@ -225,7 +225,7 @@ async fn create(shard: &Rc<ServerShard>, order: &Order) -> Result<Rc<Replica>, R
         shard.replicas.unreachable.borrow_mut().insert(order.id, order.name.clone());
         return Err(ResponseError::KafkaStorageError);
     }
-    let options = group::log_options(&order.name.topic, &order.log_options);
+    let options = crate::metadata::log_options(&order.name.topic, &order.log_options);
     let log = shard.storage.create(&order.name, order.id, options).await.map_err(|error| {
         let _refused = eligibility::take_offline(shard, order, &Obstacle::NotCreated(error.to_string()));
         ResponseError::KafkaStorageError

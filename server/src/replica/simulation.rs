@@ -11,8 +11,9 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::io::sim::Prng;
 use thalweg_engine::log::EpochHistory;
 
+use super::Alteration;
 use super::divergence::{EpochReach, cut_at};
-use super::leadership::{Alteration, Assignment, Leadership};
+use super::leadership::{Assignment, Leadership};
 
 const BROKERS: i32 = 3;
 const LAG_MAX: Duration = Duration::from_secs(30);

@@ -15,7 +15,6 @@ use super::home::{Home, Readiness, Slot};
 use super::state::{End, Initialization};
 use super::{Phase, Producer, TRANSACTIONS_TOPIC, Transaction, TransactionError, finish};
 use crate::group::{OFFSETS_TOPIC, STRING_BYTES_MAX, partition_of};
-use crate::metadata;
 use crate::shard::ServerShard;
 
 type Result<T> = std::result::Result<T, TransactionError>;
@@ -51,7 +50,7 @@ where
 }
 
 async fn fresh_id(shard: &ServerShard) -> Result<i64> {
-    metadata::next_producer_id(shard).await.map_err(|error| {
+    shard.control_plane.next_producer_id().await.map_err(|error| {
         tracing::error!("No producer id can be given out: {error}");
         TransactionError::NotAvailable
     })

@@ -15,11 +15,10 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::log::TransactionMarker;
-use thalweg_runtime::{detached_call_on, join_all};
+use thalweg_runtime::join_all;
 
 use super::finish::{MarkerError, write_markers};
-use crate::bounds::DELETION_CHECK_MAX;
-use crate::metadata::{CONTROLLER_SHARD, MetadataImage};
+use crate::metadata::{LookupError, MetadataImage};
 use crate::shard::ServerShard;
 
 /// Topic and index.
@@ -54,15 +53,12 @@ pub(crate) async fn deliver(
 async fn without_deleted(shard: &Rc<ServerShard>, mut places: Vec<Place>) -> Vec<Place> {
     let topics: BTreeSet<StrBytes> = places.iter().map(|(topic, _)| topic.clone()).collect();
     for topic in topics {
-        let name = topic.to_string();
-        let asked = detached_call_on(shard, CONTROLLER_SHARD, |there| async move {
-            let read = there.cluster.get()?.existing_partitions(&name);
-            there.io.timeout(DELETION_CHECK_MAX, read).await.ok()
-        });
-        match asked.await {
-            Ok(Some(Ok(existing))) => places.retain(|(of, index)| *of != topic || existing.contains(index)),
-            Ok(Some(Err(error))) => tracing::debug!("Cannot tell whether topic {topic} is deleted: {error}"),
-            Ok(None) | Err(_) => break,
+        match shard.control_plane.existing_partitions(topic.to_string()).await {
+            Ok(existing) => places.retain(|(of, index)| *of != topic || existing.contains(index)),
+            Err(LookupError::Unreadable(error)) => {
+                tracing::debug!("Cannot tell whether topic {topic} is deleted: {error}")
+            }
+            Err(LookupError::Unavailable) => break,
         }
     }
     places

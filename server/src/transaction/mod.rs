@@ -37,4 +37,4 @@ pub use finish::{MarkerError, write_markers};
 pub use home::{Transactions, coordinate, start};
 pub use join::{Joined, join};
 pub use state::{Phase, Producer, Transaction, TransactionError};
-pub use topic::{TRANSACTIONS_TOPIC, ensure_topic, topic_settings};
+pub use topic::{TRANSACTIONS_TOPIC, ensure_topic};

@@ -11,7 +11,7 @@ use thalweg_protocol::batch::BatchBuilder;
 
 use super::{Producer, add_partitions, end, ensure_topic, initialize, start};
 use crate::group::rig::Rig;
-use crate::metadata::{self, TopicSpec};
+use crate::metadata::TopicSpec;
 use crate::shard::ServerShard;
 
 const TOPIC: StrBytes = StrBytes::from_static_str("t");
@@ -37,7 +37,7 @@ async fn begin(shard: &Rc<ServerShard>, durability: &str) -> Producer {
     ensure_topic(shard).await.unwrap();
     let configs = vec![("durability".to_owned(), Some(durability.to_owned()))];
     let spec = TopicSpec { configs, ..TopicSpec::with_defaults(TOPIC.to_string()) };
-    metadata::create_topics(shard, vec![spec], false).await.remove(0).unwrap();
+    shard.control_plane.auto_create_topics(vec![spec]).await.remove(0).unwrap();
     start(shard);
     let producer = initialize(shard, ID, 600_000, None).await.unwrap();
     add_partitions(shard, ID, producer, vec![(TOPIC, 0)]).await.unwrap();

@@ -35,5 +35,5 @@ mod topics;
 pub use assignment::Assignment;
 pub use candidate::Candidate;
 pub use reign::{Reign, Resigned};
-pub use state::{Election, MoveRefusal, refused_alteration};
+pub use state::{Election, MoveRefusal};
 pub use topics::TopicError;

@@ -142,9 +142,6 @@ pub async fn delete(shard: &Rc<ServerShard>, filters: Vec<Filter>) -> Result<Vec
 /// Brings into force what was changed until now, wherever, as far as ZooKeeper answers: a client that asks this broker after another one
 /// has answered finds what it has changed.
 pub async fn refresh(shard: &Rc<ServerShard>) {
-    if shard.replicas.membership().is_none() {
-        return;
-    }
     let refresh = |there: Rc<ServerShard>| async move {
         let Some(cluster) = there.cluster.get().map(Rc::clone) else { return };
         let (known, here) = (Latch::new(), Rc::clone(&there));

@@ -284,9 +284,6 @@ async fn learn_changed(shard: &Rc<ServerShard>, cluster: &Cluster) {
 /// Brings into force what was altered until now, wherever: a client that asks this broker after another one has answered finds what
 /// it has altered. As far as ZooKeeper answers.
 pub async fn refresh(shard: &Rc<ServerShard>) {
-    if shard.replicas.membership().is_none() {
-        return;
-    }
     let refresh = |there: Rc<ServerShard>| async move {
         let Some(cluster) = there.cluster.get().map(Rc::clone) else { return };
         let read = there.io.timeout(REFRESH_MAX, cluster.read_changed_settings());

@@ -14,13 +14,13 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_protocol::control::ControlledShutdownRequest;
 
+use super::fencing::broker_epoch_on;
 use crate::bounds::{
     CONTROLLER_PATIENCE, CONTROLLER_PAUSE, HAND_OVER_PAUSE, HAND_OVER_TRIES, OWN_APPEND_PATIENCE,
 };
 use crate::errors;
 use crate::metadata::{Creation, CreationError, CreationFault, TopicSpec};
 use crate::peer::Peer;
-use crate::replica::broker_epoch_on;
 use crate::shard::ServerShard;
 
 /// A connection to the controller, made anew when another one rules.

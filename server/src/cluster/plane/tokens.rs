@@ -13,7 +13,7 @@ use super::settings::{plain, sanitized};
 use crate::bounds::ZOOKEEPER_LOG_REPEAT_INTERVAL;
 use crate::cluster::{Cluster, ClusterError, TokenNode};
 use crate::delegation::TokenError;
-use crate::metadata::{ChangeError, Tokens};
+use crate::metadata::{ChangeError, TokenUpdate};
 use crate::shard::ServerShard;
 use crate::zookeeper::ZkError;
 
@@ -107,15 +107,12 @@ fn apply(shard: &ServerShard, record: &MetadataRecord) {
 ///
 /// # Errors
 /// [`TokenError`]; some of them may have changed.
-pub async fn change<R>(
-    shard: &Rc<ServerShard>,
-    decide: impl FnOnce(&Tokens) -> Result<(Vec<MetadataRecord>, R), TokenError>,
-) -> Result<R, TokenError> {
+pub async fn update(shard: &Rc<ServerShard>, update: TokenUpdate) -> Result<(), TokenError> {
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
     let cluster = shard.cluster.get().ok_or(ChangeError::Closing)?;
     let _turn = cluster.tokens_turn().acquire(1).await;
     learn(shard, cluster).await.map_err(failed)?;
-    let (records, answer) = decide(shard.metadata.image().tokens())?;
+    let records = update(shard.metadata.image().tokens())?;
     for change in records {
         match &change {
             MetadataRecord::DelegationToken(token) => cluster.set_token(&node(token)).await,
@@ -125,5 +122,5 @@ pub async fn change<R>(
         .map_err(failed)?;
         apply(shard, &change);
     }
-    Ok(answer)
+    Ok(())
 }

@@ -8,11 +8,11 @@ use kafka_protocol::error::ResponseError;
 use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
 use uuid::Uuid;
 
-use super::Cluster;
-use super::controller::{Assignment, Election, MoveRefusal, Reign, TopicError, refused_alteration};
+use crate::cluster::Cluster;
+use crate::cluster::controller::{Assignment, Election, MoveRefusal, Reign, TopicError};
 use crate::metadata::{
-    CONTROLLER_SHARD, ChangeError, Creation, CreationError, DeletionError, Expansion, ExpansionError,
-    TopicRef, TopicSpec,
+    CONTROLLER_SHARD, ChangeError, Creation, CreationError, DeletionError, ElectionResult, Expansion,
+    ExpansionError, Reassignment, ReassignmentTarget, TopicRef, TopicSpec,
 };
 use crate::shard::ServerShard;
 
@@ -57,10 +57,12 @@ where
     in_cluster(shard, run).await.unwrap_or(Err(ResponseError::NotController))
 }
 
-/// A leader's wish for other ISRs.
-pub async fn alter_partition(shard: &ServerShard, request: AlterPartitionRequest) -> AlterPartitionResponse {
-    let answer = as_controller(shard, |reign| async move { reign.alter_partition(request).await }).await;
-    answer.unwrap_or_else(refused_alteration)
+/// AlterPartition, on the active controller.
+pub async fn alter_partition(
+    shard: &ServerShard,
+    request: AlterPartitionRequest,
+) -> Result<AlterPartitionResponse, ResponseError> {
+    as_controller(shard, |reign| async move { reign.alter_partition(request).await }).await
 }
 
 /// A broker's wish to stop; returns the partitions that it still leads.
@@ -127,16 +129,12 @@ pub async fn create_topics(
     in_cluster(shard, create).await
 }
 
-/// What came of the election of one partition's leader.
-pub type Elected = ((String, i32), Result<(), ResponseError>);
-
 /// Has others lead, of these partitions or of all; None if this broker is alone.
 pub async fn elect_leaders(
     shard: &ServerShard,
     election: Election,
     asked: Option<Vec<(String, i32)>>,
-) -> Option<Result<Vec<Elected>, ResponseError>> {
-    shard.replicas.membership()?;
+) -> Option<Result<Vec<ElectionResult>, ResponseError>> {
     let elect = move |reign: Rc<Reign>| async move {
         let elected = reign.elect(election, asked).await?;
         Ok(elected.into_iter().map(|((topic, index), done)| ((topic.to_string(), index), done)).collect())
@@ -144,17 +142,13 @@ pub async fn elect_leaders(
     Some(as_controller(shard, elect).await.and_then(|elected| elected))
 }
 
-/// A partition, and the replicas that it is to have; None: those from before it began to move.
-pub type Wanted = ((String, i32), Option<Vec<i32>>);
-
 /// Has partitions move to other brokers, or back; None if this broker is alone. One answer for each, in their order.
 pub async fn reassign(
     shard: &ServerShard,
-    asked: Vec<Wanted>,
+    asked: Vec<ReassignmentTarget>,
 ) -> Option<Result<Vec<Result<(), MoveRefusal>>, ResponseError>> {
-    shard.replicas.membership()?;
     let reassign = move |reign: Rc<Reign>| async move {
-        let named = |((topic, index), target): Wanted| ((Rc::from(topic), index), target);
+        let named = |((topic, index), target): ReassignmentTarget| ((Rc::from(topic), index), target);
         reign.reassign(asked.into_iter().map(named).collect()).await
     };
     Some(as_controller(shard, reassign).await.and_then(|answers| answers))
@@ -164,11 +158,14 @@ pub async fn reassign(
 pub async fn moving(
     shard: &ServerShard,
     asked: Option<Vec<(String, i32)>>,
-) -> Option<Result<Vec<((String, i32), Assignment)>, ResponseError>> {
-    shard.replicas.membership()?;
+) -> Option<Result<Vec<Reassignment>, ResponseError>> {
     let list = move |reign: Rc<Reign>| async move {
         let moving = reign.moving(asked.as_deref()).into_iter();
-        moving.map(|((topic, index), assigned)| ((topic.to_string(), index), assigned)).collect()
+        let described =
+            |((topic, index), Assignment { replicas, adding, removing }): ((Rc<str>, i32), Assignment)| {
+                Reassignment { partition: (topic.to_string(), index), replicas, adding, removing }
+            };
+        moving.map(described).collect()
     };
     Some(as_controller(shard, list).await)
 }

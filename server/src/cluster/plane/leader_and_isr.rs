@@ -1,0 +1,98 @@
+//! LeaderAndIsr (key 4), version 6: the controller says which partitions this broker leads, and which it follows.
+//!
+//! Answered when all of it is in force. Alone, a broker has no controller, and refuses.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine::log::LogOptions;
+use thalweg_protocol::control::{
+    LeaderAndIsrPartition, LeaderAndIsrPartitionError, LeaderAndIsrRequest, LeaderAndIsrTopic,
+    LeaderAndIsrTopicErrors,
+};
+use thalweg_runtime::{join_in_batches, scatter};
+
+use super::fencing;
+use crate::bounds::LOG_CHANGES_MAX;
+use crate::metadata::Endpoint;
+use crate::replica::{self, Assignment, Order};
+use crate::shard::ServerShard;
+
+/// Resolves when this broker has taken all roles of the request.
+pub(super) async fn handle(
+    shard: Rc<ServerShard>,
+    asked: LeaderAndIsrRequest,
+) -> Result<Vec<LeaderAndIsrTopicErrors>, ResponseError> {
+    let options = log_options(&shard, &asked).await?;
+    let orders = orders(&shard, &asked, &options);
+    let mut outcomes = scatter(&shard, orders, take_on_all).await.into_iter();
+    let topics = asked.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(outcomes.by_ref()).map(|(partition, outcome)| {
+            let error_code = replica::code(outcome.unwrap_or(Err(ResponseError::KafkaStorageError)));
+            LeaderAndIsrPartitionError { index: partition.index, error_code }
+        });
+        LeaderAndIsrTopicErrors { id: topic.id, partitions: partitions.collect() }
+    });
+    let topics = topics.collect();
+    fencing::note_roles(&shard, asked.controller_epoch, asked.broker_epoch).await;
+    Ok(topics)
+}
+
+/// The options of each topic's logs, if the request is current.
+async fn log_options(
+    shard: &Rc<ServerShard>,
+    asked: &LeaderAndIsrRequest,
+) -> Result<Vec<Arc<LogOptions>>, ResponseError> {
+    fencing::check(shard, asked.controller_epoch, asked.broker_epoch).await?;
+    let options = asked.topics.iter().map(|topic| super::settings::log_options(shard, &topic.name, topic.id));
+    let options = join_in_batches(options, LOG_CHANGES_MAX).await;
+    // ZooKeeper may have taken so long that this broker has registered again, and a topic of the request has been deleted.
+    fencing::check(shard, asked.controller_epoch, asked.broker_epoch).await?;
+    Ok(options)
+}
+
+/// `options`: of each topic's logs.
+fn orders(
+    shard: &ServerShard,
+    asked: &LeaderAndIsrRequest,
+    options: &[Arc<LogOptions>],
+) -> Vec<(ShardId, Order)> {
+    let leader_at = |leader: i32| {
+        let live = asked.live_leaders.iter().find(|live| live.broker_id == leader)?;
+        Some(Endpoint { host: live.host.clone(), port: u16::try_from(live.port).ok()? })
+    };
+    let topics = asked.topics.iter().zip(options);
+    let partitions =
+        topics.flat_map(|(topic, options)| topic.partitions.iter().map(move |p| (topic, options, p)));
+    let order =
+        |(topic, options, partition): (&LeaderAndIsrTopic, &Arc<LogOptions>, &LeaderAndIsrPartition)| {
+            let id = PartitionId { topic: topic.id, index: partition.index };
+            let order = Order {
+                id,
+                name: TopicPartition { topic: topic.name.clone(), partition: partition.index },
+                assignment: Assignment {
+                    leader: partition.leader,
+                    leader_epoch: partition.leader_epoch,
+                    partition_epoch: partition.partition_epoch,
+                    isr: partition.isr.clone(),
+                    replicas: partition.replicas.clone(),
+                },
+                is_new: partition.is_new,
+                is_unclean: partition.leader_recovery_state != 0,
+                leader_at: leader_at(partition.leader),
+                log_options: Arc::clone(options),
+            };
+            (shard.owning_shard(id), order)
+        };
+    partitions.map(order).collect()
+}
+
+async fn take_on_all(shard: Rc<ServerShard>, orders: Vec<Order>) -> Vec<Result<(), ResponseError>> {
+    let taken = orders.into_iter().map(|order| {
+        let shard = Rc::clone(&shard);
+        async move { replica::take_on(&shard, order).await }
+    });
+    join_in_batches(taken, LOG_CHANGES_MAX).await
+}
