@@ -276,19 +276,6 @@ pub const MARKER_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 const _: () = assert!(GROUP_READ_PAUSE_MIN.as_millis() <= MARKER_PAUSE_MAX.as_millis());
 
-/// What a follower that has to catch up asks for at a time. With 10 MiB at a time the leader's producers waited for twice as long.
-pub const CATCH_UP_BYTES: i32 = 1 << 20;
-
-/// A connection to a leader that was silent for longer is made anew: the leader may have closed it
-/// (`connections.max.idle.ms`).
-pub const LINK_IDLE_MAX: Duration = Duration::from_secs(30);
-
-/// How long a partition rests whose followers have had their bytes of this second.
-pub const HELD_BACK_PAUSE: Duration = Duration::from_millis(200);
-
-/// How long a partition is asked for together with the busy ones after it had something new; at least two of a leader's waits.
-pub const BUSY_FOR: Duration = Duration::from_secs(1);
-
 /// How often a broker that stops asks the controller to have others lead, and the pause between (`controlled.shutdown.max.retries`;
 /// Kafka pauses for 5 s).
 pub const HAND_OVER_TRIES: u32 = 4;
@@ -306,24 +293,6 @@ pub const OWN_APPEND_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The same for the controller.
 pub const CONTROLLER_PATIENCE: Duration = Duration::from_secs(10);
-
-/// How often it is looked who has not kept up, within the time that that may take.
-pub const IN_SYNC_CHECKS_PER_LAG: u32 = 2;
-
-/// How often a member of a cluster looks whether it still has a disk.
-pub const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-
-/// After so many of those intervals without an election, a replica that has lost its log asks the operator for one.
-pub const LOST_LOG_ELECTION_ROUNDS: u32 = 10;
-
-/// How long a deleted replica is remembered, so that a delayed LeaderAndIsr does not create it again.
-pub const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
-
-/// Before a replica whose log could not be created is tried again: the controller then sends all roles of the broker.
-pub const LOG_CREATION_PAUSE: Duration = Duration::from_secs(20);
-
-/// Before a leader repeats an ISR proposal that the controller has called stale. As a rule a LeaderAndIsr comes first.
-pub const STALE_PROPOSAL_PAUSE: Duration = Duration::from_secs(1);
 
 /// Transactions of which a shard remembers the partitions that they write to.
 pub const JOINED_TRANSACTIONS_MAX: usize = 10_000;

@@ -157,28 +157,3 @@ pub fn transaction_error(told: ResponseError) -> TransactionError {
 pub fn group_code(error: Option<GroupError>) -> i16 {
     error.map_or(NONE, |error| of_group(error).code())
 }
-
-/// What a client's idea of the leader epoch says about it (KIP-320). -1: it has none.
-///
-/// # Errors
-/// The code to answer with when the client is behind, or knows of an epoch that this broker does not.
-pub fn check_leader_epoch(theirs: i32, ours: i32) -> Result<(), ResponseError> {
-    match theirs {
-        _ if theirs < 0 || theirs == ours => Ok(()),
-        _ if theirs < ours => Err(ResponseError::FencedLeaderEpoch),
-        _ => Err(ResponseError::UnknownLeaderEpoch),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn leader_epochs_as_kip_320() {
-        assert_eq!(check_leader_epoch(-1, 5), Ok(()));
-        assert_eq!(check_leader_epoch(5, 5), Ok(()));
-        assert_eq!(check_leader_epoch(4, 5), Err(ResponseError::FencedLeaderEpoch));
-        assert_eq!(check_leader_epoch(6, 5), Err(ResponseError::UnknownLeaderEpoch));
-    }
-}

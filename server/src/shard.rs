@@ -24,10 +24,12 @@ use crate::connection::Connections;
 use crate::conversion::Conversions;
 use crate::group::Coordinator;
 use crate::listener::Listeners;
-use crate::metadata::{ControlPlane, ControllerSlot, Metadata, StandalonePlane};
+use crate::metadata::{
+    ControlPlane, ControllerSlot, Metadata, OFFSETS_TOPIC, StandalonePlane, TRANSACTIONS_TOPIC,
+};
 use crate::metrics::ShardMetrics;
 use crate::quota::Meters;
-use crate::replica::{Membership, Replicas};
+use crate::replica::{Dependencies, Membership, ReplicaManager};
 use crate::security::Connector;
 use crate::transaction::{Joined, Transactions};
 
@@ -59,7 +61,7 @@ pub struct ServerShard {
     /// What clients with a quota have used, of all shards.
     pub meters: Arc<Meters>,
     /// What this broker is for each partition of the shard.
-    pub replicas: Replicas,
+    pub replicas: Rc<ReplicaManager>,
     /// What leaders ask of the controller, on its shard.
     pub alterations: Alterations,
     /// What the controller gave this broker, on its shard.
@@ -138,6 +140,14 @@ impl ServerShard {
             Some(_) => Rc::new(ZooKeeperPlane(slot.clone())),
             None => Rc::new(StandalonePlane(slot.clone())),
         };
+        let dependencies = Dependencies {
+            config: Arc::clone(&config),
+            metadata: Arc::clone(&metadata),
+            connector: Arc::clone(&connector),
+            control_plane: Rc::clone(&control_plane),
+            membership,
+        };
+        let replicas = ReplicaManager::new(shard, dependencies);
         let server = shard.register(ServerShard {
             control_plane,
             shard: Rc::clone(shard),
@@ -149,7 +159,7 @@ impl ServerShard {
             transactions: Transactions::default(),
             joined: Joined::default(),
             meters,
-            replicas: Replicas::new(membership),
+            replicas,
             alterations: Alterations::default(),
             producer_ids: ProducerIds::default(),
             listeners: Listeners::default(),
@@ -168,6 +178,12 @@ impl ServerShard {
             connection_ids: Cell::new(0),
         });
         slot.0.get_or_init(|| Rc::downgrade(&server));
+        server.replicas.subscribe(OFFSETS_TOPIC, &server, |server, partition| async move {
+            crate::group::coordinate(&server, partition).await;
+        });
+        server.replicas.subscribe(TRANSACTIONS_TOPIC, &server, |server, partition| async move {
+            crate::transaction::coordinate(&server, partition);
+        });
         server
     }
 

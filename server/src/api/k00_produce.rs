@@ -31,7 +31,7 @@ use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::conversion::ConversionError;
 use crate::errors;
 use crate::metadata::{MetadataImage, Topic};
-use crate::replica::{self, Awaited, Until};
+use crate::replica::{Awaited, Until};
 use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
 
@@ -220,7 +220,7 @@ fn plan(
 ) -> (Vec<PartitionResult>, Vec<(ShardId, Append)>) {
     let partitions = produce.partition_count();
     let image = shard.metadata.image();
-    let is_alone = shard.replicas.membership().is_none();
+    let isr_size_max = shard.replicas.isr_size_max();
     let mut converted = converted.into_iter();
     let mut results = Vec::with_capacity(partitions);
     let mut appends = Vec::with_capacity(partitions);
@@ -230,7 +230,7 @@ fn plan(
             let records = partition.records.unwrap_or_default();
             let records = converted.next().unwrap_or(Ok(records));
             let checked = match known {
-                Ok(known) => check(request, produce, known, partition.index, records, is_alone),
+                Ok(known) => check(request, produce, known, partition.index, records, isr_size_max),
                 Err(unknown) => Err(unknown.into()),
             };
             results.push(match checked {
@@ -271,7 +271,7 @@ fn check(
     topic: &Topic,
     index: i32,
     records: Result<Bytes, Refusal>,
-    is_alone: bool,
+    isr_size_max: usize,
 ) -> Result<Append, Refusal> {
     let Some(id) = topic.partition(index) else {
         return Err(ResponseError::UnknownTopicOrPartition.into());
@@ -284,8 +284,8 @@ fn check(
     }
     let in_sync_min = usize::try_from(topic.config.min_insync_replicas).unwrap_or(1);
     let in_sync_min = (produce.acks() == -1).then_some(in_sync_min);
-    if let Some(minimum) = in_sync_min.filter(|minimum| is_alone && *minimum > 1) {
-        return Err(AppendFailure::TooFewInSync { minimum, in_sync: 1 }.into());
+    if let Some(minimum) = in_sync_min.filter(|minimum| *minimum > isr_size_max) {
+        return Err(AppendFailure::TooFewInSync { minimum, in_sync: isr_size_max }.into());
     }
     let batch = records?;
     let limits = limits(&topic.config.log, request.version);
@@ -315,9 +315,7 @@ async fn append(
     results: &mut [PartitionResult],
 ) -> Vec<(usize, Awaited)> {
     let awaits = |(_, append): &(ShardId, Append)| Some((append.partition, append.in_sync_min?));
-    let is_alone = shard.replicas.membership().is_none();
-    let awaiting: Vec<_> = if is_alone { Vec::new() } else { appends.iter().map(awaits).collect() };
-    let mut awaiting = awaiting.into_iter();
+    let mut awaiting = shard.replicas.collect_awaited(appends.iter().map(awaits)).into_iter();
     let mut appended_places = Vec::new();
     let outcomes = match appends.pop() {
         // The common request has one partition.
@@ -365,9 +363,9 @@ async fn append_all(
 
 /// Also returns the leader epoch in which the append began.
 async fn append_one(shard: Rc<ServerShard>, append: Append) -> Result<(Appended, i32), AppendFailure> {
-    let log = shard.replicas.led(&shard, append.partition).map_err(AppendFailure::NotLed)?;
+    let log = shard.replicas.leader_log(append.partition).map_err(AppendFailure::NotLed)?;
     if let Some(minimum) = append.in_sync_min.filter(|minimum| *minimum > 1) {
-        let in_sync = shard.replicas.in_sync(append.partition);
+        let in_sync = shard.replicas.isr_size(append.partition);
         if in_sync < minimum {
             return Err(AppendFailure::TooFewInSync { minimum, in_sync });
         }
@@ -423,7 +421,7 @@ async fn wait_for_replicas(
 ) {
     let (places, awaited): (Vec<usize>, Vec<Awaited>) = appended.into_iter().unzip();
     let patience = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let outcomes = replica::wait_for_all(shard, awaited, patience).await;
+    let outcomes = shard.replicas.wait_for_all(awaited, patience).await;
     for (place, outcome) in places.into_iter().zip(outcomes) {
         if let Err(error) = outcome {
             results[place] = PartitionResult::Refused(error.into());

@@ -141,9 +141,7 @@ fn plan(
     let image = shard.metadata.image();
     let (mut results, mut questions) = (Vec::new(), Vec::new());
     let is_debugging = body.replica_id.0 == DEBUGGING_REPLICA;
-    let is_replica = body.replica_id.0 >= 0 || is_debugging;
-    // A standalone broker has no replicas, whatever id a client sends.
-    let is_replica = is_replica && shard.replicas.membership().is_some();
+    let is_replica = shard.replicas.is_replica_id(body.replica_id.0);
     let isolation = if is_replica { Isolation::Replica } else { isolation(body.isolation_level) };
     let mut seen = HashSet::new();
     for topic in &body.topics {
@@ -199,11 +197,11 @@ async fn answer_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Res
 }
 
 async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, ResponseError> {
-    let is_led = !question.is_debugging || shard.replicas.leads(question.partition);
-    let refusal = |error| shard.replicas.refusal(question.partition, question.current_leader_epoch, error);
+    let is_led = !question.is_debugging || shard.replicas.is_leader(question.partition);
+    let refusal = |error| shard.replicas.role_error(question.partition, question.current_leader_epoch, error);
     let log = match is_led {
-        true => shard.replicas.led(&shard, question.partition).map_err(refusal)?,
-        false => match shard.replicas.stored(&shard, question.partition)? {
+        true => shard.replicas.leader_log(question.partition).map_err(refusal)?,
+        false => match shard.replicas.local_log(question.partition)? {
             Some(log) => log,
             None => return Ok(Answer { offset: 0, ..NOWHERE }),
         },
@@ -211,7 +209,7 @@ async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, Re
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }
-    errors::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
+    crate::replica::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
     let is_catching_up = question.is_monotonic
         && shard.replicas.is_catching_up(question.partition)
         && !Canary::LatestOffsetGoesBack.is_active();

@@ -23,7 +23,7 @@ use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::errors;
 use crate::metadata::MetadataImage;
-use crate::replica::{self, Awaited, Until};
+use crate::replica::{Awaited, Until};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -71,7 +71,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let deleted = scatter(&shard, questions, delete_all).await.into_iter();
     let mut deleted: Vec<Deleted> =
         deleted.map(|one| one.unwrap_or(Err(ResponseError::NotLeaderOrFollower))).collect();
-    if shard.replicas.membership().is_some() && !Canary::DeleteRecordsOnLeaderOnly.is_active() {
+    if !Canary::DeleteRecordsOnLeaderOnly.is_active() {
         wait_for_followers(&shard, &partitions, &mut deleted, body.timeout_ms).await;
     }
     let mut deleted = deleted.into_iter().map(|one| one.map(|(start, _)| start));
@@ -97,7 +97,7 @@ async fn wait_for_followers(
         Some(Awaited { partition: *partition, leader_epoch, until: Until::DeletedBelow(start) })
     });
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let outcomes = replica::wait_for_all(shard, awaited.collect(), timeout).await;
+    let outcomes = shard.replicas.wait_for_all(awaited.collect(), timeout).await;
     for (deleted, outcome) in deleted.iter_mut().filter(|deleted| deleted.is_ok()).zip(outcomes) {
         *deleted = outcome.and(*deleted);
     }
@@ -119,7 +119,7 @@ async fn delete_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Del
     let mut answers = Vec::with_capacity(questions.len());
     let mut touched: Vec<Rc<Volume>> = Vec::new();
     for (id, before) in questions {
-        let log = match shard.replicas.led(&shard, id) {
+        let log = match shard.replicas.leader_log(id) {
             Ok(log) => log,
             Err(error) => {
                 answers.push((None, Err(error)));

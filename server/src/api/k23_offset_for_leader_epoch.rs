@@ -23,7 +23,6 @@ use thalweg_runtime::scatter;
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
-use crate::errors;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -142,12 +141,12 @@ async fn answer_all(
 }
 
 fn answer(shard: &ServerShard, question: &Question) -> Result<EpochEnd, ResponseError> {
-    let refusal = |error| shard.replicas.refusal(question.partition, question.current_leader_epoch, error);
-    let log = shard.replicas.led(shard, question.partition).map_err(refusal)?;
+    let refusal = |error| shard.replicas.role_error(question.partition, question.current_leader_epoch, error);
+    let log = shard.replicas.leader_log(question.partition).map_err(refusal)?;
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }
-    errors::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
+    crate::replica::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
     Ok(log.epoch_end(question.leader_epoch))
 }
 

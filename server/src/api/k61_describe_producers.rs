@@ -75,7 +75,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 async fn look_all(shard: Rc<ServerShard>, questions: Vec<PartitionId>) -> Vec<Answer> {
     let look = |id| {
         // A follower knows them as well, and may be asked (`--broker-id`).
-        let log = shard.storage.log(id).map_or_else(|| shard.replicas.led(&shard, id), Ok)?;
+        let log = shard.storage.log(id).map_or_else(|| shard.replicas.leader_log(id), Ok)?;
         let with_transaction = |producer: ProducerEntry| {
             let open = log.transaction_of(producer.producer_id);
             (producer, open)

@@ -34,7 +34,7 @@ use crate::metadata::{
 };
 use crate::metrics::{self, ShardMetrics, Source};
 use crate::quota::Meters;
-use crate::replica::{self, Membership};
+use crate::replica::Membership;
 use crate::security::Connector;
 use crate::shard::ServerShard;
 use crate::transaction;
@@ -332,7 +332,7 @@ async fn serve_in_cluster(
         there.storage.maintain();
         group::start(&there);
         transaction::start(&there);
-        there.io.spawn("in-sync replicas", replica::watch(Rc::clone(&there))).detach();
+        there.replicas.start();
     })
     .await;
     shard.io.spawn("in-sync replicas", crate::cluster::plane::send_isr_proposals(Rc::clone(shard))).detach();
@@ -364,7 +364,7 @@ async fn serve_in_cluster(
     let mut failure = None;
     if stop.unless_requested(cluster.register(node)).await.is_some() {
         announce(shard, &listeners, MetadataStart { topics: 0, partitions: 0, created: 0, removed: 0 });
-        failure = stop.unless_requested(replica::watch_disks(shard)).await;
+        failure = stop.unless_requested(shard.replicas.watch_disks()).await;
         let reason = match &failure {
             Some(failure) => failure.to_string(),
             None => stop.requested().await.to_string(),

@@ -60,7 +60,7 @@ impl Coordinator {
             Some(home) => home,
             None => {
                 let log =
-                    shard.replicas.led(shard, partition).map_err(|_elsewhere| GroupError::NotCoordinator)?;
+                    shard.replicas.leader_log(partition).map_err(|_elsewhere| GroupError::NotCoordinator)?;
                 let home = Home::new(partition, log);
                 self.homes.borrow_mut().insert(partition, Rc::clone(&home));
                 load::begin(shard, &home);
@@ -227,7 +227,7 @@ impl Missing {
 /// Forgets the homes of an offsets topic that has been deleted, with all their groups.
 pub(super) async fn forget_stale_homes(shard: &Rc<ServerShard>) {
     let topic = shard.metadata.image().topic(OFFSETS_TOPIC).map(|topic| topic.id);
-    let is_stale = |id: &PartitionId| !shard.replicas.has_to_lead(*id, topic);
+    let is_stale = |id: &PartitionId| !shard.replicas.is_coordinator(*id, topic);
     let stale: Vec<_> =
         shard.groups.homes.borrow_mut().extract_if(|partition, _| is_stale(partition)).collect();
     for (_, home) in stale {
@@ -397,7 +397,7 @@ pub fn start(shard: &Rc<ServerShard>) {
 /// The leader of a partition of the offsets topic is another broker, or this one, since now.
 pub async fn coordinate(shard: &Rc<ServerShard>, partition: PartitionId) {
     forget_stale_homes(shard).await;
-    if shard.replicas.leads(partition) {
+    if shard.replicas.is_leader(partition) {
         // Asking is what starts it.
         let _loading = shard.groups.home(shard, partition);
     }

@@ -25,7 +25,6 @@ use super::removal::Removal;
 use super::state::Group;
 use super::transactional::{CommitNumber, OpenOffsets};
 use crate::bounds::{GROUP_BATCH_BYTES, GROUP_RECORD_OVERHEAD_BYTES};
-use crate::replica;
 use crate::shard::ServerShard;
 use crate::transaction::Producer;
 
@@ -266,7 +265,7 @@ async fn write_all(shard: Rc<ServerShard>, home: Rc<Home>) {
         });
         if let Ok(appended) = &result
             && let Err(error) =
-                replica::wait_for_followers(&shard, home.id.partition, appended.last_offset).await
+                shard.replicas.wait_for_followers(home.id.partition, appended.last_offset).await
         {
             tracing::warn!(partition = %home.log.name(), "Other brokers do not have what consumer groups stored: {error}");
             result = Err(StoreError::Storage);

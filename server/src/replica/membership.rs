@@ -1,4 +1,4 @@
-//! What a member of a cluster knows of its own place there, the same on all shards.
+//! The replication state of a cluster member that all of its shards share.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -13,9 +13,9 @@ use crate::cluster::Epochs;
 #[derive(Debug)]
 pub struct Membership {
     lag_max: Duration,
-    /// For followers of what this broker leads.
+    /// Limits what this broker sends to followers.
     pub(super) leader_throttle: Throttle,
-    /// For what it follows.
+    /// Limits what this broker fetches from leaders.
     pub(super) follower_throttle: Throttle,
     /// The highest seen.
     controller_epoch: AtomicI32,
@@ -51,7 +51,7 @@ impl Membership {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
-    /// `replica.lag.time.max.ms`: who has not caught up for so long is not in sync.
+    /// `replica.lag.time.max.ms`: a follower that has not caught up for this long leaves the ISR.
     pub fn lag_max(&self) -> Duration {
         self.lag_max
     }

@@ -1,8 +1,8 @@
-//! One partition with three replicas under everything that may happen to it: messages that are lost, late and doubled, brokers that
-//! crash with what was durable and come back, controllers that repeat themselves, leaders that do not know that they are none.
+//! A model test of one partition with three replicas: messages are lost, delayed and duplicated, brokers crash and restart with
+//! what was durable, the controller repeats requests, and leaders do not know that they have been replaced.
 //!
-//! Leadership and the place to cut are the real ones. Logs, the network and the controller are models: the controller does what a
-//! conditional write in ZooKeeper allows, and nothing else.
+//! `Leadership` and `truncation_offset` are the real code. Logs, the network and the controller are models: the controller does
+//! only what a conditional write in ZooKeeper allows.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,9 +11,9 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::io::sim::Prng;
 use thalweg_engine::log::EpochHistory;
 
-use super::Alteration;
-use super::divergence::{EpochReach, cut_at};
+use super::divergence::{EpochEnd, truncation_offset};
 use super::leadership::{Assignment, Leadership};
+use crate::metadata::IsrProposal;
 
 const BROKERS: i32 = 3;
 const LAG_MAX: Duration = Duration::from_secs(30);
@@ -55,11 +55,11 @@ enum Message {
         offset: i64,
         records: Vec<Record>,
         high_watermark: i64,
-        diverging: Option<EpochReach>,
+        diverging: Option<EpochEnd>,
     },
     Alter {
         from: i32,
-        alteration: Alteration,
+        alteration: IsrProposal,
     },
     Altered {
         to: i32,
@@ -169,7 +169,7 @@ impl World {
         self.tell_all();
     }
 
-    fn alter(&mut self, from: i32, alteration: &Alteration) {
+    fn alter(&mut self, from: i32, alteration: &IsrProposal) {
         let is_current = self.state.leader == from
             && self.state.leader_epoch == alteration.leader_epoch
             && self.state.partition_epoch == alteration.partition_epoch;
@@ -214,12 +214,12 @@ impl World {
         let theirs = broker.epochs.end_of(last_epoch, epoch, end);
         let parts = last_epoch >= 0 && (theirs.epoch < last_epoch || theirs.end_offset < asked);
         let mut records = Vec::new();
-        let diverging = parts.then_some(EpochReach { epoch: theirs.epoch, end_offset: theirs.end_offset });
+        let diverging = parts.then_some(EpochEnd { epoch: theirs.epoch, end_offset: theirs.end_offset });
         if !parts {
             if asked > offset(broker.log.len()) {
                 return;
             }
-            assert!(leadership.fetched(from, asked, end, now));
+            assert!(leadership.record_fetch(from, asked, end, now));
             let from = usize::try_from(asked).unwrap();
             let most = from + self.prng.below(4) as usize;
             records.extend_from_slice(broker.log.get(from..given.min(most)).unwrap_or_default());
@@ -243,9 +243,9 @@ impl World {
         let broker = self.brokers.get_mut(&id).unwrap();
         let (end, high_watermark) = (offset(broker.committed), broker.high_watermark);
         let Some(Role::Leads(leadership)) = &mut broker.role else { return };
-        let wanted = leadership.expansion(high_watermark).or_else(|| leadership.shrinkage(end, now));
+        let wanted = leadership.isr_expansion(high_watermark).or_else(|| leadership.isr_shrink(end, now));
         if let Some(alteration) = wanted {
-            leadership.ask(&alteration);
+            leadership.begin_proposal(&alteration);
             self.messages.push(Message::Alter { from: id, alteration });
         }
     }
@@ -283,7 +283,7 @@ impl World {
                 if let Some(Role::Leads(leadership)) = &mut broker.role
                     && leadership.assignment().leader_epoch == epoch
                 {
-                    leadership.answered(now_is);
+                    leadership.end_proposal(now_is);
                     broker.show(now);
                 }
             }
@@ -296,8 +296,8 @@ impl World {
                 }
                 if let Some(theirs) = diverging {
                     let ours = broker.epochs.end_of(theirs.epoch, i32::MAX, asked);
-                    let ours = EpochReach { epoch: ours.epoch, end_offset: ours.end_offset };
-                    broker.cut(cut_at(theirs, ours, asked));
+                    let ours = EpochEnd { epoch: ours.epoch, end_offset: ours.end_offset };
+                    broker.cut(truncation_offset(theirs, ours, asked));
                 } else {
                     records.into_iter().for_each(|record| broker.append(record));
                     broker.committed = broker.log.len();

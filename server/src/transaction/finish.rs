@@ -18,7 +18,6 @@ use super::home::{Home, Slot};
 use super::{Phase, Transaction};
 use crate::bounds::{GROUP_READ_PAUSE_MIN, MARKER_PAUSE_MAX};
 use crate::group::{self, OFFSETS_TOPIC};
-use crate::replica;
 use crate::shard::ServerShard;
 
 /// Ends what `slot` is prepared for, in the background. Its turn lasts until then.
@@ -115,13 +114,15 @@ async fn write_here(shard: Rc<ServerShard>, tasks: Vec<Task>) -> Vec<Result<(), 
 }
 
 async fn write(shard: Rc<ServerShard>, task: Task) -> Result<(), MarkerError> {
-    let log = shard.replicas.led(&shard, task.partition).map_err(MarkerError::NotLed)?;
+    let log = shard.replicas.leader_log(task.partition).map_err(MarkerError::NotLed)?;
     let written = log.end_transaction(task.marker).await;
     if let Err(error) = &written {
         tracing::warn!(partition = %log.name(), "The marker of a transaction cannot be written: {error}");
     }
     let appended = written?;
-    replica::wait_for_followers(&shard, task.partition, appended.last_offset)
+    shard
+        .replicas
+        .wait_for_followers(task.partition, appended.last_offset)
         .await
         .map_err(MarkerError::NotLed)?;
     if task.is_of_groups {

@@ -20,7 +20,6 @@ use crate::bounds::{
     USUAL_NAME_BYTES_MAX,
 };
 use crate::peers::Peers;
-use crate::replica;
 use crate::shard::ServerShard;
 
 /// What one shard knows of transactions.
@@ -120,7 +119,7 @@ impl Transactions {
             None => {
                 let log = shard
                     .replicas
-                    .led(shard, partition)
+                    .leader_log(partition)
                     .map_err(|_elsewhere| TransactionError::NotCoordinator)?;
                 let home = Rc::new(Home {
                     log,
@@ -154,7 +153,7 @@ impl Transactions {
     /// Forgets the homes of a state topic that has been deleted.
     pub(super) fn forget_stale(&self, shard: &ServerShard) {
         let topic = shard.metadata.image().topic(TRANSACTIONS_TOPIC).map(|topic| topic.id);
-        self.homes.borrow_mut().retain(|partition, _| shard.replicas.has_to_lead(*partition, topic));
+        self.homes.borrow_mut().retain(|partition, _| shard.replicas.is_coordinator(*partition, topic));
         let count = self.homes.borrow().values().map(|home| home.slots.borrow().len()).sum();
         self.count.set(count);
         let bytes = |home: &Rc<Home>| {
@@ -241,7 +240,7 @@ impl Home {
             let next = self.queue.borrow_mut().pop_front();
             self.writing.set(next.is_some());
             let Some(Batch { records, waiting }) = next else { return };
-            if let Err((in_sync, minimum)) = replica::has_enough_in_sync(&shard, self.log.id()) {
+            if let Err((in_sync, minimum)) = shard.replicas.check_min_isr(self.log.id()) {
                 tracing::warn!(
                     partition = %self.log.name(),
                     "No transaction goes on: {in_sync} replicas are in sync, and min.insync.replicas={minimum}"
@@ -255,7 +254,7 @@ impl Home {
             }
             let is_stored = match stored {
                 Ok(appended) => {
-                    let all = replica::wait_for_followers(&shard, self.log.id(), appended.last_offset).await;
+                    let all = shard.replicas.wait_for_followers(self.log.id(), appended.last_offset).await;
                     all.inspect_err(|error| {
                         let partition = self.log.name();
                         tracing::warn!(%partition, "Other brokers do not have what transactions stored: {error}");
@@ -272,7 +271,7 @@ impl Home {
 /// The leader of a partition of transactions' state is another broker, or this one, since now.
 pub fn coordinate(shard: &Rc<ServerShard>, partition: PartitionId) {
     shard.transactions.forget_stale(shard);
-    if shard.replicas.leads(partition) {
+    if shard.replicas.is_leader(partition) {
         // Asking is what starts it: transactions that are open have to end.
         let _loading = shard.transactions.home(shard, partition);
     }

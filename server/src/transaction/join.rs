@@ -106,7 +106,7 @@ pub async fn join(
         .collect();
     let passes = scatter(shard, questions, |there, asked| async move {
         let pass = |(partition, producer_id)| {
-            there.replicas.led(&there, partition).ok()?.transaction_pass(producer_id)
+            there.replicas.leader_log(partition).ok()?.transaction_pass(producer_id)
         };
         asked.into_iter().map(pass).collect()
     });

@@ -60,7 +60,7 @@ impl Decisions {
 }
 
 async fn remark_one(shard: &ServerShard, partition: PartitionId, marker: TransactionMarker) {
-    let Ok(log) = shard.replicas.led(shard, partition) else { return };
+    let Ok(log) = shard.replicas.leader_log(partition) else { return };
     if log.options().is_durable() || log.transaction_of(marker.producer_id).is_none() {
         return;
     }

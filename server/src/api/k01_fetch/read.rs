@@ -138,12 +138,12 @@ async fn look_all(shard: Rc<ServerShard>, looks: Vec<Look>) -> Vec<Result<Bounds
 
 fn look(shard: &Rc<ServerShard>, look: &Look) -> Result<Bounds, ResponseError> {
     let Reader { isolation, follower, from_any, near } = &look.reader;
-    let refusal = |error| shard.replicas.refusal(look.partition, look.current_leader_epoch, error);
-    let log = shard.replicas.readable(shard, look.partition, *from_any).map_err(refusal)?;
+    let refusal = |error| shard.replicas.role_error(look.partition, look.current_leader_epoch, error);
+    let log = shard.replicas.readable_log(look.partition, *from_any).map_err(refusal)?;
     if let Some(corruption) = log.corruption() {
         return Err(errors::of_read(&corruption.into()));
     }
-    errors::check_leader_epoch(look.current_leader_epoch, log.leader_epoch())?;
+    crate::replica::check_leader_epoch(look.current_leader_epoch, log.leader_epoch())?;
     let diverging = diverging(&log, look);
     // A broker that is no replica is not told to truncate (KAFKA-13837). Otherwise `fetched` refuses it.
     if diverging != Ok(None) && follower.is_some_and(|id| !shard.replicas.has_follower(look.partition, id)) {
@@ -153,11 +153,12 @@ fn look(shard: &Rc<ServerShard>, look: &Look) -> Result<Bounds, ResponseError> {
     let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
     let visible_end = log.visible_end(*isolation);
     let near = near.as_ref().filter(|_| diverging.is_none());
-    let nearest = near.and_then(|near| shard.replicas.nearest(look.partition, near, look.fetch_offset));
+    let nearest =
+        near.and_then(|near| shard.replicas.preferred_read_replica(look.partition, near, look.fetch_offset));
     let mut readable = diverging.is_none() && nearest.is_none() && look.fetch_offset < visible_end;
     if let Some(follower) = follower.filter(|_| diverging.is_none()) {
-        shard.replicas.fetched(shard, look.partition, follower, look.log_start..look.fetch_offset)?;
-        readable = readable && !shard.replicas.holds_back(shard, look.partition, follower);
+        shard.replicas.record_follower_fetch(look.partition, follower, look.log_start..look.fetch_offset)?;
+        readable = readable && !shard.replicas.is_follower_throttled(look.partition, follower);
     }
     let readable_bytes = if readable { log.readable_bytes(look.fetch_offset, *isolation) } else { Some(0) };
     let last_stable = log.last_stable();
@@ -303,14 +304,14 @@ async fn bring_all(shard: Rc<ServerShard>, reads: Vec<Read>) -> Vec<Result<Broug
 }
 
 async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseError> {
-    let log = shard.replicas.readable(&shard, read.partition, read.from_any)?;
+    let log = shard.replicas.readable_log(read.partition, read.from_any)?;
     match log.read_isolated(read.request, read.isolation).await {
         Ok(slice) => {
             // The log may have been truncated and written again since the fetch offset was validated.
-            errors::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
+            crate::replica::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
             if let Some(follower) = read.follower {
                 let bytes = slice.bytes.iter().map(Bytes::len).sum();
-                shard.replicas.sends(&shard, read.partition, follower, bytes);
+                shard.replicas.record_sent_bytes(read.partition, follower, bytes);
             }
             Ok(Brought {
                 aborted: match read.isolation {
@@ -328,7 +329,7 @@ async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseEr
         Err(error) => {
             tracing::warn!(partition = %log.name(), offset = read.request.offset, "fetch: {error}");
             if matches!(error, ReadError::Corrupt(_)) {
-                shard.replicas.note_damage(read.partition, error.to_string());
+                shard.replicas.report_corruption(read.partition, error.to_string());
             }
             Err(errors::of_read(&error))
         }

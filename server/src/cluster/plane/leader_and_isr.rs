@@ -6,18 +6,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_engine::log::LogOptions;
 use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrPartitionError, LeaderAndIsrRequest, LeaderAndIsrTopic,
     LeaderAndIsrTopicErrors,
 };
-use thalweg_runtime::{join_in_batches, scatter};
+use thalweg_runtime::join_in_batches;
 
 use super::fencing;
 use crate::bounds::LOG_CHANGES_MAX;
 use crate::metadata::Endpoint;
-use crate::replica::{self, Assignment, Order};
+use crate::replica::{Assignment, RoleAssignment, RoleChange};
 use crate::shard::ServerShard;
 
 /// Resolves when this broker has taken all roles of the request.
@@ -26,11 +26,11 @@ pub(super) async fn handle(
     asked: LeaderAndIsrRequest,
 ) -> Result<Vec<LeaderAndIsrTopicErrors>, ResponseError> {
     let options = log_options(&shard, &asked).await?;
-    let orders = orders(&shard, &asked, &options);
-    let mut outcomes = scatter(&shard, orders, take_on_all).await.into_iter();
+    let changes = role_changes(&asked, &options);
+    let mut outcomes = shard.replicas.apply_all(changes).await.into_iter();
     let topics = asked.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(outcomes.by_ref()).map(|(partition, outcome)| {
-            let error_code = replica::code(outcome.unwrap_or(Err(ResponseError::KafkaStorageError)));
+            let error_code = outcome.err().map_or(0, |error| error.code());
             LeaderAndIsrPartitionError { index: partition.index, error_code }
         });
         LeaderAndIsrTopicErrors { id: topic.id, partitions: partitions.collect() }
@@ -54,11 +54,7 @@ async fn log_options(
 }
 
 /// `options`: of each topic's logs.
-fn orders(
-    shard: &ServerShard,
-    asked: &LeaderAndIsrRequest,
-    options: &[Arc<LogOptions>],
-) -> Vec<(ShardId, Order)> {
+fn role_changes(asked: &LeaderAndIsrRequest, options: &[Arc<LogOptions>]) -> Vec<RoleChange> {
     let leader_at = |leader: i32| {
         let live = asked.live_leaders.iter().find(|live| live.broker_id == leader)?;
         Some(Endpoint { host: live.host.clone(), port: u16::try_from(live.port).ok()? })
@@ -69,7 +65,7 @@ fn orders(
     let order =
         |(topic, options, partition): (&LeaderAndIsrTopic, &Arc<LogOptions>, &LeaderAndIsrPartition)| {
             let id = PartitionId { topic: topic.id, index: partition.index };
-            let order = Order {
+            let role = RoleAssignment {
                 id,
                 name: TopicPartition { topic: topic.name.clone(), partition: partition.index },
                 assignment: Assignment {
@@ -81,18 +77,10 @@ fn orders(
                 },
                 is_new: partition.is_new,
                 is_unclean: partition.leader_recovery_state != 0,
-                leader_at: leader_at(partition.leader),
+                leader_endpoint: leader_at(partition.leader),
                 log_options: Arc::clone(options),
             };
-            (shard.owning_shard(id), order)
+            RoleChange::Assign(role)
         };
     partitions.map(order).collect()
-}
-
-async fn take_on_all(shard: Rc<ServerShard>, orders: Vec<Order>) -> Vec<Result<(), ResponseError>> {
-    let taken = orders.into_iter().map(|order| {
-        let shard = Rc::clone(&shard);
-        async move { replica::take_on(&shard, order).await }
-    });
-    join_in_batches(taken, LOG_CHANGES_MAX).await
 }

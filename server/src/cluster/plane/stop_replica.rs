@@ -3,21 +3,12 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine::id::TopicPartition;
 use thalweg_protocol::control::{StopReplicaPartitionError, StopReplicaRequest};
-use thalweg_runtime::{join_in_batches, scatter};
 
 use super::fencing;
-use crate::bounds::LOG_CHANGES_MAX;
-use crate::replica;
+use crate::replica::RoleChange;
 use crate::shard::ServerShard;
-
-/// A replica to give up.
-struct Stop {
-    id: PartitionId,
-    leader_epoch: i32,
-    deletes: bool,
-}
 
 /// Resolves when all replicas of the request are stopped.
 pub(super) async fn handle(
@@ -26,9 +17,9 @@ pub(super) async fn handle(
 ) -> Result<Vec<StopReplicaPartitionError>, ResponseError> {
     fencing::check(&shard, asked.controller_epoch, asked.broker_epoch).await?;
     let mut partitions = Vec::new();
-    let mut stops: Vec<(ShardId, Stop)> = Vec::new();
+    let mut stops = Vec::new();
     let named = asked.topics.iter().map(|topic| topic.name.clone()).collect();
-    let stored = replica::stored_partitions(&shard, named).await;
+    let stored = shard.replicas.stored_partitions(named).await;
     for topic in &asked.topics {
         for partition in &topic.partitions {
             let id = stored
@@ -42,25 +33,18 @@ pub(super) async fn handle(
             partitions.push((place, id.is_some()));
             // One that is not here is given up already.
             let Some(id) = id else { continue };
-            let stop = Stop { id, leader_epoch: partition.leader_epoch, deletes: partition.delete };
-            stops.push((shard.owning_shard(id), stop));
+            let stop =
+                RoleChange::Stop { id, leader_epoch: partition.leader_epoch, deletes: partition.delete };
+            stops.push(stop);
         }
     }
-    let mut outcomes = scatter(&shard, stops, stop_all).await.into_iter();
+    let mut outcomes = shard.replicas.apply_all(stops).await.into_iter();
     let partitions = partitions.into_iter().map(|(mut place, is_here)| {
         if is_here {
-            let outcome = outcomes.next().flatten().unwrap_or(Err(ResponseError::KafkaStorageError));
-            place.error_code = replica::code(outcome);
+            let outcome = outcomes.next().unwrap_or(Err(ResponseError::KafkaStorageError));
+            place.error_code = outcome.err().map_or(0, |error| error.code());
         }
         place
     });
     Ok(partitions.collect())
-}
-
-async fn stop_all(shard: Rc<ServerShard>, stops: Vec<Stop>) -> Vec<Result<(), ResponseError>> {
-    let stopped = stops.into_iter().map(|Stop { id, leader_epoch, deletes }| {
-        let shard = Rc::clone(&shard);
-        async move { replica::give_up(&shard, id, leader_epoch, deletes).await }
-    });
-    join_in_batches(stopped, LOG_CHANGES_MAX).await
 }

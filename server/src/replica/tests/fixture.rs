@@ -18,7 +18,6 @@ use uuid::Uuid;
 use super::mock::{MockController, MockLeader, port};
 use crate::broker::rig::{self, Rig, Topic};
 use crate::cluster::node::path;
-use crate::replica::Role;
 
 pub const TOPIC: Topic = ("orders", 5, 2);
 pub const TOPIC_ID: Uuid = Uuid::from_u128(TOPIC.1);
@@ -169,14 +168,13 @@ impl Fixture {
     }
 
     pub fn is_leader(&self) -> bool {
-        self.shard.replicas.leads(PARTITION)
+        self.shard.replicas.is_leader(PARTITION)
     }
 
     /// The ISR that the controller has confirmed to the leader, and its partition epoch.
     pub fn isr(&self) -> (Vec<i32>, i32) {
-        let replica = self.shard.replicas.get(PARTITION).unwrap();
-        let Role::Leads(leadership) = &*replica.role.borrow() else { panic!("broker 1 does not lead") };
-        (leadership.assignment().isr.clone(), leadership.assignment().partition_epoch)
+        let assignment = self.shard.replicas.assignment(PARTITION).expect("broker 1 leads");
+        (assignment.isr, assignment.partition_epoch)
     }
 
     /// How often the broker has made the controller send LeaderAndIsr again.

@@ -152,6 +152,6 @@ fn a_new_assignment_replaces_the_followers() {
         assert_eq!(broker.fetch(Fetch::by(2, 0)).await.err(), Some(NotLeaderOrFollower));
         assert_eq!(offsets(&broker.fetch(Fetch::by(4, 0)).await.unwrap()), [0, 1]);
         broker.replicate(3, 2).await;
-        assert_eq!((broker.log().high_watermark(), broker.shard.replicas.in_sync(PARTITION)), (2, 2));
+        assert_eq!((broker.log().high_watermark(), broker.shard.replicas.isr_size(PARTITION)), (2, 2));
     });
 }

@@ -7,8 +7,8 @@ use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::fixture::{PARTITION, follower, leader, run};
-use crate::bounds::LOG_CREATION_PAUSE;
 use crate::group::rig::Rig;
+use crate::replica::bounds::LOG_CREATION_BACKOFF;
 
 #[test]
 fn a_replica_whose_log_cannot_be_created_is_offline_until_it_can() {
@@ -22,7 +22,7 @@ fn a_replica_whose_log_cannot_be_created_is_offline_until_it_can() {
             broker.pause(3).await;
             let events = broker.log_dir_events();
             broker.world.lift(fault);
-            broker.pause(LOG_CREATION_PAUSE.as_secs()).await;
+            broker.pause(LOG_CREATION_BACKOFF.as_secs()).await;
             assert!(broker.log_dir_events() > events, "the controller is asked for the role again");
             assert_eq!(broker.try_assign(state).await, Ok(()), "the same epoch applies");
             assert!(broker.has_log());
@@ -104,7 +104,7 @@ fn a_missing_log_of_a_standalone_broker_is_a_storage_error_for_every_consumer() 
     let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
     rig.run(async |shard| {
         for from_any in [false, true] {
-            let found = shard.replicas.readable(&shard, PartitionId { index: 9, ..PARTITION }, from_any);
+            let found = shard.replicas.readable_log(PartitionId { index: 9, ..PARTITION }, from_any);
             assert_eq!(found.err(), Some(KafkaStorageError));
         }
     });

@@ -185,7 +185,6 @@ fn a_deleted_replica_that_had_no_log_is_forgotten() {
         assert_eq!(broker.try_assign(lost).await, Err(KafkaStorageError));
         broker.stop(TOPIC_DELETED, true).await.unwrap();
         broker.pause(2).await;
-        let replicas = &broker.shard.replicas;
-        assert!(replicas.offline.borrow().is_empty() && !replicas.is_recovering.get());
+        assert!(!broker.shard.replicas.tracks_offline_replicas());
     });
 }

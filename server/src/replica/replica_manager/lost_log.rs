@@ -1,4 +1,4 @@
-//! A member of the ISR that has no log, in a partition that has no other leader.
+//! Recovery of an ISR member that has lost its log, in a partition that has no other leader.
 //!
 //! If it led, all other replicas would truncate to nothing. So it asks every other replica where its log ends:
 //! - If all are empty, nothing is lost, and it creates its log. That is also the case of a new partition whose first
@@ -8,7 +8,7 @@
 //!   error, so that this replica leads (the unclean recovery of KIP-966). Kafka 3.2.0's controller holds that
 //!   election only when some broker starts or stops, or on request, so the log tells the operator when to ask.
 //!
-//! While a replica does not answer, the partition stays offline: that replica may be the one with the records.
+//! While a replica does not respond, the partition stays offline: that replica may be the one with the records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,12 +19,13 @@ use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, TopicPartition};
 
-use super::link::{LATEST, LIST_OFFSETS};
-use super::{Alteration, Assignment, DEBUGGING_REPLICA, eligibility};
-use crate::bounds::{CONTROLLER_PATIENCE, DISK_CHECK_INTERVAL, LOST_LOG_ELECTION_ROUNDS};
-use crate::errors;
+use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
+use crate::metadata::IsrProposal;
 use crate::peer::Peer;
-use crate::shard::ServerShard;
+use crate::replica::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
+use crate::replica::fetcher::{LATEST_TIMESTAMP, LIST_OFFSETS};
+use crate::replica::leadership::Assignment;
+use thalweg_runtime::join_all;
 
 /// What a replica without its log does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,97 +39,101 @@ pub(super) enum Remedy {
 /// The last leader epoch of a replica's log, and its end offset. The greater is the more complete.
 type LogEnd = (i32, i64);
 
-/// Looks after the shard's lost logs until there is none.
-pub(super) fn start(shard: &Rc<ServerShard>) {
-    if shard.replicas.is_recovering.replace(true) {
+/// Starts the task that recovers the shard's lost logs, unless it is running. It ends when none is left.
+pub(super) fn start(replicas: &Rc<ReplicaManager>) {
+    if replicas.is_recovering.replace(true) {
         return;
     }
-    let (io, shard) = (&shard.io, Rc::clone(shard));
+    let (io, replicas) = (&replicas.io, Rc::clone(replicas));
     let recover = async move {
         let (mut reported, mut unelected) = (BTreeSet::new(), BTreeMap::new());
-        while shard.replicas.offline.borrow().keys().any(|id| shard.storage.log(*id).is_none()) {
-            shard.io.sleep(DISK_CHECK_INTERVAL).await;
-            survey(&shard, &mut reported, &mut unelected).await;
+        while replicas.offline.borrow().keys().any(|id| replicas.storage.log(*id).is_none()) {
+            replicas.io.sleep(DISK_CHECK_INTERVAL).await;
+            survey(&replicas, &mut reported, &mut unelected).await;
         }
-        shard.replicas.is_recovering.set(false);
+        replicas.is_recovering.set(false);
     };
-    io.spawn("lost logs", recover).detach();
+    io.spawn("lost log recovery", recover).detach();
 }
 
-/// `reported`: partitions of which the log has said whom they wait for. `unelected`: for how many rounds in a row this broker
-/// has been ready to hand a partition over, and has not been elected.
+/// One round. `reported`: partitions whose unreachable replica has been logged. `unelected`: for how many rounds in a row this
+/// broker has been ready to hand a partition over, and has not been elected.
 async fn survey(
-    shard: &Rc<ServerShard>,
+    replicas: &Rc<ReplicaManager>,
     reported: &mut BTreeSet<PartitionId>,
     unelected: &mut BTreeMap<PartitionId, u32>,
 ) {
     let rounds_before = std::mem::take(unelected);
-    let me = shard.metadata.image().broker.id;
-    let lost = leaderless(shard, me);
+    let broker_id = replicas.metadata.image().broker.id;
+    let lost = leaderless(replicas, broker_id);
     let others: BTreeSet<i32> =
-        lost.iter().flat_map(|(.., now)| &now.replicas).copied().filter(|id| *id != me).collect();
+        lost.iter().flat_map(|(.., now)| &now.replicas).copied().filter(|id| *id != broker_id).collect();
     let mut ends = BTreeMap::new();
     for broker in others {
         let names = lost.iter().filter(|(.., now)| now.replicas.contains(&broker)).map(|(_, name, _)| name);
-        match log_ends(shard, broker, names).await {
+        match log_ends(replicas, broker, names).await {
             Ok(found) => ends.extend(found.into_iter().map(|(name, end)| ((name, broker), end))),
-            Err(error) => tracing::debug!("Failed to ask broker {broker} for its log end offsets: {error}"),
+            Err(error) => tracing::debug!("Failed to fetch the log end offsets of broker {broker}: {error}"),
         }
     }
     let mut handovers = Vec::new();
     for (id, name, now) in lost {
-        let of_others = now.replicas.iter().filter(|id| **id != me);
+        let of_others = now.replicas.iter().filter(|id| **id != broker_id);
         let found: Result<Vec<_>, i32> =
             of_others.map(|id| ends.get(&(name.clone(), *id)).map(|end| (*id, *end)).ok_or(*id)).collect();
         let remedy = match found.map(|ends| most_complete(&ends, &now)) {
             Ok(None) => Remedy::Create,
             Ok(Some(best)) if now.isr.contains(&best) => Remedy::Wait,
             Ok(Some(best)) => {
-                if now.leader == me {
+                if now.leader == broker_id {
                     tracing::warn!(
-                        "{name}: no member of the ISR has the log. Broker {best} has the most complete one and becomes leader"
+                        "No ISR member of partition {name} has its log. Leadership moves to broker {best}, which has the most complete log. \
+                         Acknowledged records may be lost."
                     );
                     let (leader_epoch, partition_epoch) = (now.leader_epoch, now.partition_epoch);
-                    handovers.push((name, Alteration { leader_epoch, partition_epoch, isr: vec![me, best] }));
+                    handovers.push((
+                        name,
+                        IsrProposal { leader_epoch, partition_epoch, isr: vec![broker_id, best] },
+                    ));
                 } else {
                     let rounds = rounds_before.get(&id).map_or(1, |rounds| rounds.saturating_add(1));
                     unelected.insert(id, rounds);
                     if rounds == LOST_LOG_ELECTION_ROUNDS {
                         tracing::warn!(
-                            "Partition {name} is offline until the controller holds an election, which Kafka's does not do by \
-                             itself. Run kafka-leader-election.sh --election-type unclean for it: that elects this broker, which \
-                             hands over to broker {best} with the most complete log"
+                            "Partition {name} is offline until a leader election runs, and a Kafka controller does not start one by \
+                             itself. Run kafka-leader-election.sh --election-type unclean for the partition. That elects this broker, \
+                             which then moves leadership to broker {best}, the replica with the most complete log."
                         );
                     }
                 }
                 Remedy::HandOver
             }
-            Err(silent) => {
+            Err(unreachable) => {
                 if reported.insert(id) {
                     tracing::warn!(
-                        "Partition {name} is offline: this broker has lost its log, and broker {silent}, which may have the records, \
-                         does not answer. Start it. If it is lost too, run an unclean leader election"
+                        "Partition {name} is offline: this broker has lost its log, and broker {unreachable}, which may have the records, \
+                         does not respond. Start that broker. If its data is lost too, run an unclean leader election."
                     );
                 }
                 Remedy::Wait
             }
         };
-        shard.replicas.offline.borrow_mut().entry(id).and_modify(|offline| offline.remedy = remedy);
+        replicas.offline.borrow_mut().entry(id).and_modify(|offline| offline.remedy = remedy);
     }
     // The next round sees in the metadata whether the controller has agreed.
     let proposals =
-        handovers.into_iter().map(|(name, alteration)| shard.control_plane.alter_isr(name, alteration));
-    thalweg_runtime::join_all(proposals.collect()).await;
+        handovers.into_iter().map(|(name, proposal)| replicas.control_plane.alter_isr(name, proposal));
+    join_all(proposals.collect()).await;
 }
 
 /// The lost logs that no other broker leads. For all others there is nothing to do but wait.
-fn leaderless(shard: &ServerShard, me: i32) -> Vec<(PartitionId, TopicPartition, Assignment)> {
+fn leaderless(replicas: &ReplicaManager, broker_id: i32) -> Vec<(PartitionId, TopicPartition, Assignment)> {
     let mut lost = Vec::new();
     for (id, offline) in
-        shard.replicas.offline.borrow_mut().iter_mut().filter(|(id, _)| shard.storage.log(**id).is_none())
+        replicas.offline.borrow_mut().iter_mut().filter(|(id, _)| replicas.storage.log(**id).is_none())
     {
-        let now = eligibility::latest(shard, *id, &offline.assignment);
-        match now.filter(|now| now.isr.contains(&me) && [-1, me].contains(&now.leader)) {
+        let now = eligibility::latest_assignment(replicas, *id, &offline.assignment);
+        match now.filter(|now| now.isr.contains(&broker_id) && [-1, broker_id].contains(&now.leader)) {
             Some(now) => lost.push((*id, offline.name.clone(), now)),
             None => offline.remedy = Remedy::Wait,
         }
@@ -138,7 +143,7 @@ fn leaderless(shard: &ServerShard, me: i32) -> Vec<(PartitionId, TopicPartition,
 
 /// The replica that is to lead, a member of the ISR if one has records. None: all logs are empty.
 fn most_complete(ends: &[(i32, LogEnd)], now: &Assignment) -> Option<i32> {
-    // Kafka answers with the partition's current epoch, which says nothing about its log.
+    // Kafka responds with the partition's current epoch, which says nothing about its log.
     let has_epochs = ends.iter().all(|(_, (epoch, _))| *epoch < now.leader_epoch);
     // Retention takes the last epoch with the last record, and deletes only what was committed.
     let committed = ends.iter().filter(|(_, (epoch, _))| *epoch < 0).map(|(_, (_, end))| *end).max();
@@ -149,16 +154,17 @@ fn most_complete(ends: &[(i32, LogEnd)], now: &Assignment) -> Option<i32> {
 }
 
 async fn log_ends(
-    shard: &ServerShard,
+    replicas: &ReplicaManager,
     broker: i32,
     names: impl Iterator<Item = &TopicPartition>,
 ) -> io::Result<Vec<(TopicPartition, LogEnd)>> {
-    let at = shard.metadata.image().endpoint(broker, shard.config.inter_broker_listener).cloned();
-    let at = at.ok_or_else(|| io::Error::other("it is not registered"))?;
+    let endpoint = replicas.metadata.image().endpoint(broker, replicas.config.inter_broker_listener).cloned();
+    let endpoint = endpoint.ok_or_else(|| io::Error::other("the broker is not registered"))?;
     let mut by_topic: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
     for name in names {
-        let partition =
-            ListOffsetsPartition::default().with_partition_index(name.partition).with_timestamp(LATEST);
+        let partition = ListOffsetsPartition::default()
+            .with_partition_index(name.partition)
+            .with_timestamp(LATEST_TIMESTAMP);
         by_topic.entry(&name.topic).or_default().push(partition.with_current_leader_epoch(-1));
     }
     let topics = by_topic.into_iter().map(|(topic, partitions)| {
@@ -170,10 +176,11 @@ async fn log_ends(
         .with_replica_id(BrokerId(DEBUGGING_REPLICA))
         .with_topics(topics.collect());
     let mut peer =
-        Peer::connect(&shard.io, &shard.connector, &at, "log-recovery", CONTROLLER_PATIENCE).await?;
+        Peer::connect(&replicas.io, &replicas.connector, &endpoint, "log-recovery", LOG_RECOVERY_TIMEOUT)
+            .await?;
     let response: ListOffsetsResponse = peer.ask_as_client(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
     let ends = response.topics.iter().flat_map(|topic| {
-        topic.partitions.iter().filter(|found| found.error_code == errors::NONE).map(|found| {
+        topic.partitions.iter().filter(|found| found.error_code == 0).map(|found| {
             (
                 TopicPartition { topic: topic.name.to_string(), partition: found.partition_index },
                 (found.leader_epoch, found.offset),

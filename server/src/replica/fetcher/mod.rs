@@ -1,0 +1,113 @@
+//! Replica fetchers: on each shard, one for every broker that leads partitions which the shard follows.
+//!
+//! ```text
+//! schedule (which partitions) -> task (connection, backoff) -> request -> response (append or truncate) -> log
+//! ```
+//! A fetcher has three connections, one for each [`Class`] of partitions, with one request in flight on each. The records of one
+//! response go to the disk together, usually in one journal commit. The fetch offsets of the next request tell the leader that they
+//! are stored: a follower fetches from the end of the part of its log that survives a crash.
+
+mod out_of_range;
+mod pace;
+mod request;
+mod response;
+mod schedule;
+mod task;
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::reactor::Io;
+
+use self::schedule::{Class, Schedule};
+use super::membership::Membership;
+use super::replica::{Replica, ReplicaTable};
+use super::throttle::Throttle;
+use crate::config::BrokerConfig;
+use crate::metadata::{Endpoint, Metadata};
+use crate::security::Connector;
+
+pub(super) use request::{LATEST_TIMESTAMP, LIST_OFFSETS};
+
+/// What the fetchers of a shard share.
+pub(super) struct Context {
+    pub io: Io,
+    /// Part of the client id.
+    pub shard_id: u16,
+    pub config: Arc<BrokerConfig>,
+    pub metadata: Arc<Metadata>,
+    pub connector: Arc<Connector>,
+    pub membership: Option<Arc<Membership>>,
+    pub table: Rc<ReplicaTable>,
+}
+
+/// The replica fetchers of one shard.
+pub(super) struct Fetchers {
+    context: Rc<Context>,
+    by_leader: RefCell<HashMap<i32, Rc<Fetcher>>>,
+}
+
+/// Fetches from one leader. It runs as long as the shard does.
+struct Fetcher {
+    leader: i32,
+    endpoint: RefCell<Endpoint>,
+    schedule: Schedule,
+    /// The last request failed, and the failure has been logged.
+    is_failing: Cell<bool>,
+}
+
+impl Fetchers {
+    pub fn new(context: Context) -> Fetchers {
+        Fetchers { context: Rc::new(context), by_leader: RefCell::default() }
+    }
+
+    /// Starts or wakes the fetcher for `leader`, after a replica has become its follower.
+    pub fn follow(&self, leader: i32, endpoint: Endpoint) {
+        let mut by_leader = self.by_leader.borrow_mut();
+        if let Some(fetcher) = by_leader.get(&leader) {
+            fetcher.endpoint.replace(endpoint);
+            return fetcher.schedule.changed.notify_all();
+        }
+        let fetcher = Rc::new(Fetcher {
+            leader,
+            endpoint: RefCell::new(endpoint),
+            schedule: Schedule::default(),
+            is_failing: Cell::new(false),
+        });
+        by_leader.insert(leader, Rc::clone(&fetcher));
+        for class in [Class::Active, Class::Lagging, Class::Idle] {
+            let task = task::run(Rc::clone(&self.context), Rc::clone(&fetcher), class);
+            self.context.io.spawn("replica fetcher", task).detach();
+        }
+    }
+}
+
+impl Context {
+    fn broker_id(&self) -> i32 {
+        self.metadata.image().broker.id
+    }
+
+    /// Whether `follower.replication.throttled.rate` keeps this replica from fetching now.
+    fn is_throttled(&self, replica: &Replica) -> bool {
+        self.throttle_of(replica).is_some_and(|(throttle, rate)| throttle.is_exceeded(rate, self.io.recent()))
+    }
+
+    fn record_fetched_bytes(&self, replica: &Replica, bytes: usize) {
+        if let Some((throttle, rate)) = self.throttle_of(replica) {
+            throttle.record(bytes, rate, self.io.recent());
+        }
+    }
+
+    fn throttle_of(&self, replica: &Replica) -> Option<(&Throttle, u64)> {
+        if replica.lag.get() == 0 {
+            return None;
+        }
+        let image = self.metadata.image();
+        let rate = image.config.replication_rates.follower?;
+        let throttled = &image.topic_by_id(replica.id.topic)?.config.throttled_followers;
+        let is_throttled = throttled.contains(replica.id.index, image.broker.id);
+        is_throttled.then_some((&self.membership.as_ref()?.follower_throttle, rate))
+    }
+}

@@ -1,0 +1,91 @@
+//! The requests that a follower sends to its leader.
+
+use std::rc::Rc;
+
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
+use kafka_protocol::protocol::StrBytes;
+
+use super::Context;
+use super::schedule::Class;
+use crate::replica::bounds::CATCH_UP_BYTES;
+use crate::replica::replica::Replica;
+
+/// API key and version, as in Kafka 3.2.0. This version names topics by id.
+pub(super) const FETCH: (i16, i16) = (1, 13);
+pub const LIST_OFFSETS: (i16, i16) = (2, 7);
+/// Asks ListOffsets for the log end offset.
+pub const LATEST_TIMESTAMP: i64 = -1;
+/// Asks ListOffsets for the log start offset.
+pub(super) const EARLIEST_TIMESTAMP: i64 = -2;
+
+/// One partition of a Fetch request.
+pub(super) struct PartitionFetch {
+    pub replica: Rc<Replica>,
+    leader_epoch: i32,
+    /// The fetch offset, and the epoch of the log's last batch.
+    position: (i64, i32),
+}
+
+impl PartitionFetch {
+    pub fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
+        PartitionFetch { position: position(&replica), replica, leader_epoch }
+    }
+
+    /// Whether the role and the log are still as they were at the request. A stale response would truncate records that were
+    /// fetched since, and acknowledged.
+    pub fn is_current(&self) -> bool {
+        self.replica.follows_in(self.leader_epoch) && position(&self.replica) == self.position
+    }
+}
+
+fn position(replica: &Replica) -> (i64, i32) {
+    let end = replica.log.committed();
+    (replica.unverified_from.get().map_or(end, |from| from.min(end)), replica.log.last_epoch())
+}
+
+pub(super) fn fetch(context: &Context, fetches: &[PartitionFetch], class: Class) -> FetchRequest {
+    let config = &context.config.follower;
+    let (partition_bytes_max, bytes_max) = match class {
+        Class::Lagging => {
+            let bytes_max = config.response_bytes_max.min(CATCH_UP_BYTES);
+            (config.partition_bytes_max.min(CATCH_UP_BYTES / 4), bytes_max)
+        }
+        Class::Active | Class::Idle => (config.partition_bytes_max, config.response_bytes_max),
+    };
+    let mut topics: Vec<FetchTopic> = Vec::new();
+    for PartitionFetch { replica, leader_epoch, position } in fetches {
+        let partition = FetchPartition::default()
+            .with_partition(replica.id.index)
+            .with_current_leader_epoch(*leader_epoch)
+            .with_fetch_offset(position.0)
+            .with_last_fetched_epoch(position.1)
+            .with_log_start_offset(replica.log.durable_log_start())
+            .with_partition_max_bytes(partition_bytes_max);
+        match topics.last_mut().filter(|topic| topic.topic_id == replica.id.topic) {
+            Some(topic) => topic.partitions.push(partition),
+            None => {
+                let topic = FetchTopic::default().with_topic_id(replica.id.topic);
+                topics.push(topic.with_partitions(vec![partition]));
+            }
+        }
+    }
+    FetchRequest::default()
+        .with_replica_id(BrokerId(context.broker_id()))
+        .with_max_wait_ms(i32::try_from(config.wait_max.as_millis()).unwrap_or(i32::MAX))
+        .with_min_bytes(config.bytes_min)
+        .with_max_bytes(bytes_max)
+        .with_session_epoch(-1)
+        .with_topics(topics)
+}
+
+pub(super) fn list_offsets(context: &Context, fetch: &PartitionFetch, timestamp: i64) -> ListOffsetsRequest {
+    let name = TopicName(StrBytes::from_string(fetch.replica.name.topic.clone()));
+    let partition = ListOffsetsPartition::default()
+        .with_partition_index(fetch.replica.id.index)
+        .with_current_leader_epoch(fetch.leader_epoch)
+        .with_timestamp(timestamp);
+    let topic = ListOffsetsTopic::default().with_name(name).with_partitions(vec![partition]);
+    ListOffsetsRequest::default().with_replica_id(BrokerId(context.broker_id())).with_topics(vec![topic])
+}

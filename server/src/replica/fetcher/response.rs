@@ -1,0 +1,123 @@
+//! Applies one partition of a Fetch response to the follower's log: append or truncate, then the high watermark and the log start
+//! offset.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::fetch_response::PartitionData;
+use thalweg_engine::error::AppendError;
+
+use super::Context;
+use super::request::PartitionFetch;
+use crate::replica::divergence::{EpochEnd, truncation_offset};
+use crate::replica::replica::Replica;
+
+/// What the fetcher does with a partition after a response.
+pub(super) enum Next {
+    Continue,
+    /// Fetch again after a backoff: the error is transient, or the controller is about to change the role.
+    BackOff,
+    /// The fetch offset is out of the leader's range.
+    ResetOffset,
+}
+
+pub(super) async fn apply(context: &Context, fetch: &PartitionFetch, data: PartitionData) -> Next {
+    let replica = &fetch.replica;
+    let _lock = replica.lock.acquire(1).await;
+    if !fetch.is_current() {
+        return Next::Continue;
+    }
+    match ResponseError::try_from_code(data.error_code) {
+        None => (),
+        Some(ResponseError::OffsetOutOfRange) => return Next::ResetOffset,
+        Some(error) => {
+            tracing::debug!("Fetching {} from its leader failed with {error}. Retrying.", replica.name);
+            return Next::BackOff;
+        }
+    }
+    let log = &replica.log;
+    // The leader has checked the log only up to the fetch offset. Its batches for the offsets above would be skipped as duplicates.
+    if replica.is_new_follower.get() && log.committed() < log.end() {
+        return Next::BackOff;
+    }
+    replica.is_new_follower.set(false);
+    let diverging = data.diverging_epoch;
+    context.record_fetched_bytes(replica, data.records.as_ref().map_or(0, |records| records.len()));
+    let diverges = diverging.epoch >= 0 || diverging.end_offset >= 0;
+    let outcome = if diverges {
+        let leader = EpochEnd { epoch: diverging.epoch, end_offset: diverging.end_offset };
+        let local = log.epoch_reach(leader.epoch);
+        let local = EpochEnd { epoch: local.epoch, end_offset: local.end_offset };
+        // Rare steps are boxed: this future is moved for every partition of every response.
+        Box::pin(log.cut(truncation_offset(leader, local, log.end()))).await.map(drop)
+    } else {
+        append(replica, data.records.unwrap_or_default(), data.log_start_offset).await
+    };
+    if let Err(error) = outcome {
+        report_failure(replica, &error);
+        return Next::BackOff;
+    }
+    replica.is_append_failing.set(false);
+    replica.lag.set((data.high_watermark - log.end()).max(0));
+    if diverges {
+        // It may take further truncations until the log is a prefix of the leader's.
+        return Next::Continue;
+    }
+    let verified_end = replica.unverified_from.get().unwrap_or(i64::MAX);
+    log.tell_high_watermark(data.high_watermark.min(verified_end));
+    if data.log_start_offset > log.log_start() {
+        // The log start offset follows the leader's, but never passes the high watermark.
+        let _ = Box::pin(log.delete_records(data.log_start_offset.min(log.high_watermark()))).await;
+    }
+    persist_log_start(context, replica, data.log_start_offset);
+    Next::Continue
+}
+
+/// Logs the first of a series of failures.
+fn report_failure(replica: &Replica, error: &AppendError) {
+    let is_closed = matches!(error, AppendError::Closing | AppendError::Removed);
+    if !is_closed && !replica.is_append_failing.replace(true) {
+        tracing::error!(
+            "Failed to append records fetched from the leader to {}: {error}. Retrying.",
+            replica.name
+        );
+    }
+}
+
+/// Appends the batches that the leader has returned for the fetch offset.
+async fn append(replica: &Replica, batches: Bytes, leader_start: i64) -> Result<(), AppendError> {
+    let log = &replica.log;
+    // DeleteRecords has left the leader's start inside a batch, where this log ends with other records: all are deleted.
+    let base_offset = batches.first_chunk().map(|bytes| i64::from_be_bytes(*bytes));
+    if let Some(base_offset) = base_offset.filter(|base| *base < leader_start)
+        && log.end() == leader_start
+        && log.log_start() < leader_start
+        && replica.unverified_from.get().is_none()
+    {
+        Box::pin(log.begin_at(base_offset)).await?;
+    }
+    if let Some(from) = replica.unverified_from.get() {
+        let unverified_from = Box::pin(log.compare_copies(from, &batches)).await?;
+        replica.unverified_from.set(unverified_from);
+        if unverified_from.is_some() {
+            return Ok(());
+        }
+    }
+    log.append_copies(batches).await.map(drop)
+}
+
+/// The leader acknowledges DeleteRecords by the log start offsets that followers report, so they report what survives a restart.
+/// Fetching does not wait for the checkpoint.
+fn persist_log_start(context: &Context, replica: &Rc<Replica>, leader_start: i64) {
+    let is_durable = replica.log.durable_log_start() >= replica.log.log_start().min(leader_start);
+    if is_durable || replica.is_persisting_start.replace(true) {
+        return;
+    }
+    let replica = Rc::clone(replica);
+    let persist = async move {
+        let _retried_with_the_next_response = replica.log.volume().try_checkpointed().await;
+        replica.is_persisting_start.set(false);
+    };
+    context.io.spawn("log start offset", persist).detach();
+}

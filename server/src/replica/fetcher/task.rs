@@ -1,0 +1,174 @@
+//! The task behind one connection of a replica fetcher: it connects, fetches, applies the response, and backs off after errors.
+
+use std::collections::HashMap;
+use std::io;
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::FetchResponse;
+use kafka_protocol::messages::fetch_response::PartitionData;
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::io::Monotonic;
+
+use super::pace::Pace;
+use super::request::{self, FETCH, PartitionFetch};
+use super::response::{self, Next};
+use super::schedule::Class;
+use super::{Context, Fetcher, out_of_range};
+use crate::metadata::Endpoint;
+use crate::peer::Peer;
+use crate::replica::bounds::{FETCHER_IDLE_MAX, THROTTLED_BACKOFF};
+use crate::replica::replica::Replica;
+use thalweg_runtime::join_all;
+
+/// Partitions that are left out of requests, and until when.
+type Delayed = HashMap<PartitionId, Monotonic>;
+
+pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class) {
+    let (io, backoff) = (&context.io, context.config.follower.pause);
+    let mut peer: Option<Peer> = None;
+    let mut delayed = Delayed::new();
+    let mut pace = Pace::default();
+    loop {
+        let changed = fetcher.schedule.changed.notified();
+        let now = io.now();
+        let fetches = due_fetches(&context, &fetcher, class, &mut delayed, now);
+        if fetches.is_empty() {
+            match class {
+                Class::Active | Class::Lagging if delayed.is_empty() => {
+                    changed.await;
+                    if io.now().since(now) > FETCHER_IDLE_MAX {
+                        peer = None;
+                    }
+                }
+                // A delayed partition may be due by then.
+                _ => drop(io.timeout(backoff.min(THROTTLED_BACKOFF), changed).await),
+            }
+            continue;
+        }
+        let ends_before = (class == Class::Lagging).then(|| sum(&fetches, |replica| replica.log.end()));
+        match fetch(&context, &fetcher, &mut peer, &fetches, class).await {
+            Ok(nexts) => {
+                fetcher.report_success();
+                for (fetch, next) in fetches.iter().zip(nexts) {
+                    if matches!(next, Next::BackOff) {
+                        delayed.insert(fetch.replica.id, io.now().after(backoff));
+                    }
+                }
+                if let Some(ends_before) = ends_before {
+                    let copied = sum(&fetches, |replica| replica.log.end()) - ends_before;
+                    let lag = sum(&fetches, |replica| replica.lag.get());
+                    let finished = io.now();
+                    io.sleep(pace.pause(copied, lag, finished.since(now), finished)).await;
+                }
+            }
+            Err(error) => {
+                peer = None;
+                fetcher.report_failure(&error);
+                let changed = fetcher.schedule.changed.notified();
+                let _ = io.timeout(backoff, changed).await;
+            }
+        }
+    }
+}
+
+/// The partitions of `class` that are neither throttled nor backing off.
+fn due_fetches(
+    context: &Context,
+    fetcher: &Fetcher,
+    class: Class,
+    delayed: &mut Delayed,
+    now: Monotonic,
+) -> Vec<PartitionFetch> {
+    delayed.retain(|_, until| *until > now);
+    let replicas = fetcher.schedule.replicas(context, fetcher.leader, class);
+    for (replica, _) in replicas.iter().filter(|(replica, _)| context.is_throttled(replica)) {
+        delayed.entry(replica.id).or_insert(now.after(THROTTLED_BACKOFF));
+    }
+    let due = replicas.into_iter().filter(|(replica, _)| !delayed.contains_key(&replica.id));
+    due.map(|(replica, leader_epoch)| PartitionFetch::new(replica, leader_epoch)).collect()
+}
+
+fn sum(fetches: &[PartitionFetch], of: impl Fn(&Replica) -> i64) -> i64 {
+    fetches.iter().map(|fetch| of(&fetch.replica)).sum()
+}
+
+/// Sends one Fetch request and applies its response. Returns the next step for each of `fetches`.
+async fn fetch(
+    context: &Context,
+    fetcher: &Fetcher,
+    peer: &mut Option<Peer>,
+    fetches: &[PartitionFetch],
+    class: Class,
+) -> io::Result<Vec<Next>> {
+    let peer = match peer {
+        Some(peer) => peer,
+        None => peer.insert(connect(context, fetcher).await?),
+    };
+    let request = request::fetch(context, fetches, class);
+    let response: FetchResponse = peer.ask_as_client(FETCH.0, FETCH.1, &request).await?;
+    if let Some(error) = ResponseError::try_from_code(response.error_code) {
+        return Err(io::Error::other(format!("the leader responded with {error}")));
+    }
+    let mut by_partition: HashMap<PartitionId, PartitionData> = HashMap::new();
+    for topic in response.responses {
+        for data in topic.partitions {
+            by_partition.insert(PartitionId { topic: topic.topic_id, index: data.partition_index }, data);
+        }
+    }
+    let applied = fetches.iter().map(|fetch| {
+        let data = by_partition.remove(&fetch.replica.id);
+        async move {
+            let Some(data) = data else { return Next::Continue };
+            if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
+                fetcher.schedule.mark_active(fetch.replica.id, context.io.now());
+            }
+            let next = response::apply(context, fetch, data).await;
+            fetcher.schedule.set_lagging(fetch.replica.id, fetch.replica.lag.get() > 0);
+            next
+        }
+    });
+    let mut nexts = join_all(applied.collect()).await;
+    for (fetch, next) in fetches.iter().zip(&mut nexts) {
+        if matches!(next, Next::ResetOffset) {
+            *next = Box::pin(out_of_range::reset_offset(context, peer, fetch)).await?;
+        }
+    }
+    Ok(nexts)
+}
+
+async fn connect(context: &Context, fetcher: &Fetcher) -> io::Result<Peer> {
+    let endpoint = fetcher.endpoint.borrow().clone();
+    let client_id = format!("broker-{}-fetcher-{}", context.broker_id(), context.shard_id);
+    let timeout = context.config.follower.patience;
+    let connected = Peer::connect(&context.io, &context.connector, &endpoint, &client_id, timeout).await;
+    // No LeaderAndIsr announces a listener that was moved while the leader was running.
+    if connected.is_err()
+        && *fetcher.endpoint.borrow() == endpoint
+        && let Some(current) =
+            context.metadata.image().endpoint(fetcher.leader, context.config.inter_broker_listener)
+    {
+        fetcher.endpoint.replace(current.clone());
+    }
+    connected
+}
+
+impl Fetcher {
+    fn report_success(&self) {
+        if self.is_failing.replace(false) {
+            tracing::info!("Replica fetcher resumed fetching from leader {}", self.leader);
+        }
+    }
+
+    /// Logs the first of a series of failures.
+    fn report_failure(&self, error: &io::Error) {
+        if !self.is_failing.replace(true) {
+            let Endpoint { host, port } = self.endpoint.borrow().clone();
+            tracing::warn!(
+                "Error sending fetch request to leader {} ({host}:{port}): {error}. The replica fetcher retries until that broker \
+                 responds or another one is elected.",
+                self.leader
+            );
+        }
+    }
+}

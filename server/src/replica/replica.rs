@@ -1,0 +1,181 @@
+//! A replica: this broker's log of one partition, and its role as the leader or a follower. It lives on the partition's owning shard.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::log::Log;
+use thalweg_engine::reactor::sync::{Notify, Semaphore};
+
+use super::leadership::{Assignment, Leadership};
+
+/// The leader id of a partition without a leader.
+pub(super) const NO_LEADER: i32 = -1;
+
+/// This broker's copy of one partition.
+pub(super) struct Replica {
+    pub id: PartitionId,
+    pub name: TopicPartition,
+    pub log: Rc<Log>,
+    pub role: RefCell<Role>,
+    /// Notified when the role, the ISR or a follower's log start offset changes.
+    pub changed: Notify,
+    /// How many records a follower is behind the leader's high watermark. It counts as lagging until the first response.
+    pub lag: Cell<i64>,
+    /// From this offset on the log may differ from the leader's, and it has no leader epochs that would show it.
+    pub unverified_from: Cell<Option<i64>>,
+    /// The replica was stopped, or has refused its role. It stays in the table so that its epoch fences older requests.
+    pub is_stopped: Cell<bool>,
+    /// The replica has just begun to follow, so batches that are not committed yet may come from another leader.
+    pub is_new_follower: Cell<bool>,
+    /// The last append of fetched records failed, and the failure has been logged.
+    pub is_append_failing: Cell<bool>,
+    /// A checkpoint with a higher log start offset is in progress.
+    pub is_persisting_start: Cell<bool>,
+    /// Held while a leader's response is applied to the log. A role change waits for it.
+    pub lock: Semaphore,
+}
+
+pub(super) enum Role {
+    Leader(Leadership),
+    Follower { leader: i32, leader_epoch: i32 },
+}
+
+impl Replica {
+    pub fn new(log: Rc<Log>) -> Replica {
+        Replica {
+            id: log.id(),
+            name: log.name().clone(),
+            role: RefCell::new(Role::Follower { leader: NO_LEADER, leader_epoch: -1 }),
+            changed: Notify::new(),
+            lag: Cell::new(1),
+            unverified_from: Cell::new(None),
+            is_stopped: Cell::new(false),
+            is_new_follower: Cell::new(false),
+            is_append_failing: Cell::new(false),
+            is_persisting_start: Cell::new(false),
+            lock: Semaphore::new(1),
+            log,
+        }
+    }
+
+    pub fn become_leader(&self, broker_id: i32, assignment: Assignment, now: Monotonic, lag_max: Duration) {
+        let end = self.log.end();
+        let mut role = self.role.borrow_mut();
+        match &mut *role {
+            Role::Leader(leadership) => leadership.reassign(assignment, end, now),
+            Role::Follower { .. } => {
+                *role = Role::Leader(Leadership::begin(broker_id, assignment, end, now, lag_max));
+            }
+        }
+        if let Role::Leader(leadership) = &mut *role {
+            leadership.require_start(self.log.log_start());
+        }
+    }
+
+    pub fn become_follower(&self, leader: i32, leader_epoch: i32) {
+        self.log.let_tell(true);
+        // Every leader has the records below the high watermark.
+        let high_watermark = self.log.high_watermark();
+        let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end();
+        self.unverified_from.set(is_unverified.then_some(high_watermark));
+        self.is_new_follower.set(true);
+        *self.role.borrow_mut() = Role::Follower { leader, leader_epoch };
+    }
+
+    /// From now on the replica neither leads nor follows.
+    pub fn stop(&self, leader_epoch: i32) {
+        self.log.begin_epoch(leader_epoch, false);
+        self.become_follower(NO_LEADER, leader_epoch);
+        self.is_stopped.set(true);
+        self.changed.notify_all();
+    }
+
+    /// On the leader: advances the high watermark to the offset that every in-sync replica has reached.
+    pub fn update_high_watermark(&self, now: Monotonic) {
+        let role = self.role.borrow();
+        let Role::Leader(leadership) = &*role else { return };
+        self.log.let_tell(leadership.waits_for_followers(now));
+        self.log.tell_high_watermark(leadership.high_watermark(self.log.committed(), now));
+    }
+
+    #[inline]
+    pub fn is_leader(&self) -> bool {
+        matches!(&*self.role.borrow(), Role::Leader(_))
+    }
+
+    /// Reads the leader's state. None on a follower.
+    pub fn as_leader<R>(&self, read: impl FnOnce(&Leadership) -> R) -> Option<R> {
+        match &*self.role.borrow() {
+            Role::Leader(leadership) => Some(read(leadership)),
+            Role::Follower { .. } => None,
+        }
+    }
+
+    pub fn leader_epoch(&self) -> i32 {
+        match &*self.role.borrow() {
+            Role::Leader(leadership) => leadership.assignment().leader_epoch,
+            Role::Follower { leader_epoch, .. } => *leader_epoch,
+        }
+    }
+
+    /// Whether the replica is a running follower in `leader_epoch`.
+    pub fn follows_in(&self, leader_epoch: i32) -> bool {
+        !self.is_stopped.get()
+            && matches!(&*self.role.borrow(), Role::Follower { leader_epoch: epoch, .. } if *epoch == leader_epoch)
+    }
+
+    /// The epoch in which the replica follows `leader`, if it does.
+    fn epoch_under(&self, leader: i32) -> Option<i32> {
+        match &*self.role.borrow() {
+            Role::Follower { leader: followed, leader_epoch } if *followed == leader => Some(*leader_epoch),
+            _ => None,
+        }
+    }
+}
+
+/// The replicas of one shard. It is empty on a standalone broker.
+#[derive(Default)]
+pub(super) struct ReplicaTable(RefCell<ByPartition<Rc<Replica>>>);
+
+impl ReplicaTable {
+    #[inline]
+    pub fn get(&self, id: PartitionId) -> Option<Rc<Replica>> {
+        self.0.borrow().get(&id).cloned()
+    }
+
+    pub fn insert(&self, replica: Rc<Replica>) {
+        self.0.borrow_mut().insert(replica.id, replica);
+    }
+
+    pub fn remove(&self, id: PartitionId) -> Option<Rc<Replica>> {
+        self.0.borrow_mut().remove(&id)
+    }
+
+    pub fn any(&self, matches: impl FnMut(&Rc<Replica>) -> bool) -> bool {
+        self.0.borrow().values().any(matches)
+    }
+
+    pub fn leaders(&self) -> Vec<Rc<Replica>> {
+        self.0.borrow().values().filter(|replica| replica.is_leader()).cloned().collect()
+    }
+
+    /// The replica of a partition and its leader epoch, if it follows `leader`.
+    pub fn follower_of(&self, leader: i32, id: PartitionId) -> Option<(Rc<Replica>, i32)> {
+        let replica = self.get(id)?;
+        let leader_epoch = replica.epoch_under(leader)?;
+        Some((replica, leader_epoch))
+    }
+
+    /// All replicas that follow `leader`, with their leader epochs, ordered by partition.
+    pub fn followers_of(&self, leader: i32) -> Vec<(Rc<Replica>, i32)> {
+        let all = self.0.borrow();
+        let followers =
+            all.values().filter_map(|replica| Some((Rc::clone(replica), replica.epoch_under(leader)?)));
+        let mut found: Vec<_> = followers.collect();
+        found.sort_by_key(|(replica, _)| replica.id);
+        found
+    }
+}

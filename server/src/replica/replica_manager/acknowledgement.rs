@@ -1,0 +1,182 @@
+//! Waits for followers: until the ISR has what was appended (`acks=all`), or has deleted what the leader has (DeleteRecords).
+//!
+//! A wait outlasts a new leader epoch as long as this broker stays the leader, as in Kafka: failing it would make the producer
+//! send the batch again. On a standalone broker every wait succeeds at once.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::log::Isolation;
+use thalweg_runtime::{detached_call_on, first_of, join_all};
+
+use super::ReplicaManager;
+use crate::replica::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT};
+use crate::replica::replica::{Replica, Role};
+
+/// One partition's wait for its followers.
+#[derive(Debug, Clone, Copy)]
+pub struct Awaited {
+    pub partition: PartitionId,
+    /// The epoch in which the leader appended or deleted the records.
+    pub leader_epoch: i32,
+    pub until: Until,
+}
+
+/// The condition that ends a wait.
+#[derive(Debug, Clone, Copy)]
+pub enum Until {
+    /// The high watermark is past `last_offset`. `in_sync_min` is `min.insync.replicas`.
+    Replicated { last_offset: i64, in_sync_min: usize },
+    /// Followers' logs start at this offset or later.
+    DeletedBelow(i64),
+}
+
+impl ReplicaManager {
+    /// Collects what a caller has to keep of its appends in order to wait for them afterwards. Where no wait is needed the result
+    /// is empty, and nothing is allocated.
+    #[inline]
+    pub fn collect_awaited<T>(&self, appends: impl Iterator<Item = T>) -> Vec<T> {
+        if self.is_standalone() { Vec::new() } else { appends.collect() }
+    }
+
+    /// Waits for partitions of any shards concurrently, up to `timeout`. Returns one outcome for each, in their order.
+    pub async fn wait_for_all(
+        self: &Rc<Self>,
+        awaited: Vec<Awaited>,
+        timeout: Duration,
+    ) -> Vec<Result<(), ResponseError>> {
+        let mut outcomes = vec![Ok(()); awaited.len()];
+        if self.is_standalone() {
+            return outcomes;
+        }
+        let deadline = self.io.now().after(timeout);
+        let owned_by = |owner: ShardId| {
+            let owned =
+                awaited.iter().enumerate().filter(move |(_, one)| self.owning_shard(one.partition) == owner);
+            owned.map(|(place, one)| (place, *one)).unzip::<_, _, Vec<usize>, Vec<Awaited>>()
+        };
+        let owners = (0..self.shards).map(ShardId).map(|owner| (owner, owned_by(owner)));
+        let calls = owners.filter(|(_, (places, _))| !places.is_empty()).map(
+            |(owner, (places, awaited))| async move {
+                let done =
+                    detached_call_on(self, owner, move |there| there.wait_here(awaited, deadline)).await;
+                (places, done)
+            },
+        );
+        for (places, done) in join_all(calls.collect()).await {
+            let done =
+                done.unwrap_or_else(|_gone| vec![Err(ResponseError::NotLeaderOrFollower); places.len()]);
+            places.into_iter().zip(done).for_each(|(place, outcome)| outcomes[place] = outcome);
+        }
+        outcomes
+    }
+
+    /// Waits until the ISR has a batch that the broker has appended itself, such as a coordinator's record or a transaction marker.
+    ///
+    /// # Errors
+    /// When the followers may not have the batch. It stays in the log.
+    pub async fn wait_for_followers(
+        &self,
+        partition: PartitionId,
+        last_offset: i64,
+    ) -> Result<(), ResponseError> {
+        if self.is_standalone() {
+            return Ok(());
+        }
+        let replica = self.table.get(partition).ok_or(ResponseError::NotLeaderOrFollower)?;
+        let until = Until::Replicated { last_offset, in_sync_min: self.min_isr(partition) };
+        let awaited = Awaited { partition, leader_epoch: replica.leader_epoch(), until };
+        self.wait(&replica, awaited, self.io.now().after(INTERNAL_APPEND_TIMEOUT)).await
+    }
+
+    /// Checks that the topic's `min.insync.replicas` allows the broker to append a batch of its own.
+    ///
+    /// # Errors
+    /// The size of the ISR, and the required size.
+    pub fn check_min_isr(&self, partition: PartitionId) -> Result<(), (usize, usize)> {
+        let (in_sync, minimum) = (self.isr_size(partition), self.min_isr(partition));
+        if in_sync >= minimum { Ok(()) } else { Err((in_sync, minimum)) }
+    }
+
+    fn min_isr(&self, partition: PartitionId) -> usize {
+        let image = self.metadata.image();
+        let topic = image.topic_by_id(partition.topic).filter(|_| !self.is_standalone());
+        topic.map_or(1, |topic| usize::try_from(topic.config.min_insync_replicas).unwrap_or(1))
+    }
+
+    async fn wait_here(
+        self: Rc<Self>,
+        awaited: Vec<Awaited>,
+        deadline: Monotonic,
+    ) -> Vec<Result<(), ResponseError>> {
+        let replicas = &*self;
+        let waits = awaited.into_iter().map(|one| async move {
+            match replicas.table.get(one.partition) {
+                Some(replica) => replicas.wait(&replica, one, deadline).await,
+                None => Err(ResponseError::NotLeaderOrFollower),
+            }
+        });
+        join_all(waits.collect()).await
+    }
+
+    async fn wait(
+        &self,
+        replica: &Replica,
+        awaited: Awaited,
+        deadline: Monotonic,
+    ) -> Result<(), ResponseError> {
+        loop {
+            let changed = replica.changed.notified();
+            if let Some(outcome) = self.outcome(replica, awaited) {
+                return outcome;
+            }
+            let now = self.io.now();
+            if now >= deadline {
+                return Err(ResponseError::RequestTimedOut);
+            }
+            match awaited.until {
+                Until::Replicated { last_offset, .. } => {
+                    let mut is_closed = false;
+                    let replicated = async {
+                        replica.log.wait_past(last_offset, Isolation::Uncommitted).await;
+                        is_closed = replica.log.high_watermark() <= last_offset;
+                    };
+                    first_of(replicated, first_of(changed, self.io.sleep_until(deadline))).await;
+                    // A closed log ends every wait at once, and this loop would hold the shard until the deadline.
+                    if is_closed {
+                        return Err(ResponseError::NotLeaderOrFollower);
+                    }
+                }
+                // Nothing tells a replica that a follower outside its ISR has died.
+                Until::DeletedBelow(_) => {
+                    first_of(changed, self.io.sleep_until(deadline.min(now.after(DISK_CHECK_INTERVAL)))).await
+                }
+            }
+        }
+    }
+
+    /// None if the wait continues.
+    fn outcome(&self, replica: &Replica, awaited: Awaited) -> Option<Result<(), ResponseError>> {
+        let mut role = replica.role.borrow_mut();
+        let leadership = match &mut *role {
+            Role::Leader(leadership) if leadership.has_led_since(awaited.leader_epoch) => leadership,
+            _ => return Some(Err(ResponseError::NotLeaderOrFollower)),
+        };
+        match awaited.until {
+            Until::Replicated { last_offset, in_sync_min } => {
+                let is_enough = leadership.assignment().isr.len() >= in_sync_min;
+                let outcome =
+                    if is_enough { Ok(()) } else { Err(ResponseError::NotEnoughReplicasAfterAppend) };
+                (replica.log.high_watermark() > last_offset).then_some(outcome)
+            }
+            Until::DeletedBelow(offset) => {
+                leadership.require_start(offset);
+                let image = self.metadata.image();
+                leadership.has_deleted_below(offset, |id| image.live_broker(id).is_some()).then_some(Ok(()))
+            }
+        }
+    }
+}

@@ -1,0 +1,44 @@
+//! Makes the controller send LeaderAndIsr again when a log directory has failed, or when a replica would respond to it differently
+//! than it did (see `eligibility`). It uses Kafka's notification of a failed log directory.
+
+use std::rc::Rc;
+
+use thalweg_engine::error::IoFailure;
+use thalweg_runtime::on_all_shards;
+
+use super::{ReplicaManager, eligibility};
+use crate::replica::bounds::DISK_CHECK_INTERVAL;
+
+impl ReplicaManager {
+    /// Reports failed log directories to the controller, so that other brokers lead their partitions. Returns when all log
+    /// directories of some shard have failed. Runs on the controller shard.
+    pub async fn watch_disks(self: &Rc<Self>) -> IoFailure {
+        let (mut reported, mut is_due) = (0, false);
+        loop {
+            self.io.sleep(DISK_CHECK_INTERVAL).await;
+            let failures = on_all_shards(self, |there| async move {
+                let volumes = there.storage.volumes();
+                let failures: Vec<IoFailure> = volumes.iter().filter_map(|volume| volume.failure()).collect();
+                (failures.len() == volumes.len(), failures)
+            });
+            let failures: Vec<(bool, Vec<IoFailure>)> = failures.await;
+            let count = failures.iter().map(|(_, failures)| failures.len()).sum();
+            let of_last = failures.into_iter().filter(|(is_last, _)| *is_last);
+            if let Some(failure) = of_last.flat_map(|(_, failures)| failures).next() {
+                return failure;
+            }
+            let changes = on_all_shards(self, |there| async move { eligibility::has_changed(&there) }).await;
+            is_due |= count > reported || changes.contains(&true);
+            if is_due {
+                match self.control_plane.report_offline_replicas().await {
+                    Ok(()) => (reported, is_due) = (count, false),
+                    Err(error) => {
+                        tracing::warn!(
+                            "Failed to report a log directory event to the controller: {error}. Retrying."
+                        )
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,196 @@
+//! Whether this broker's copy of a partition is fit for the role that the controller gives it.
+//!
+//! A replica that is not fit responds to LeaderAndIsr with KAFKA_STORAGE_ERROR. The controller, Kafka's or ours, then removes it
+//! from the ISR and elects another leader. When the response would be different, `disk_watch` makes the controller send the request
+//! again.
+
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::canary::Canary;
+use thalweg_engine::id::{PartitionId, TopicPartition};
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::volume::Volume;
+
+use super::lost_log::Remedy;
+use super::{ReplicaManager, RoleAssignment};
+use crate::replica::bounds::LOG_CREATION_BACKOFF;
+use crate::replica::leadership::Assignment;
+use crate::replica::replica::Replica;
+
+/// Why a replica does not take its role.
+pub(super) enum Obstacle {
+    DirectoryFailed(String),
+    Damaged(String),
+    /// Applies to a leader while another ISR member is alive, and to a truncation that waits for disk space.
+    DiskFull,
+    /// It is in the ISR and has no log.
+    LogLost,
+    NotCreated(String),
+}
+
+/// A replica that has not taken its last role.
+pub(super) struct Offline {
+    pub name: TopicPartition,
+    pub assignment: Assignment,
+    /// The response to the controller was an error.
+    is_refused: bool,
+    /// The earliest time at which the controller is asked to send the role again.
+    retry_at: Monotonic,
+    /// For a lost log.
+    pub remedy: Remedy,
+}
+
+/// `may_be_empty`: the partition is new, or its leader was elected uncleanly.
+pub(super) fn obstacle(
+    replicas: &ReplicaManager,
+    id: PartitionId,
+    assignment: &Assignment,
+    may_be_empty: bool,
+) -> Option<Obstacle> {
+    let image = replicas.metadata.image();
+    let broker_id = image.broker.id;
+    let (is_replicated, is_in_isr) = (assignment.replicas.len() > 1, assignment.isr.contains(&broker_id));
+    let Some(log) = replicas.storage.log(id) else {
+        let is_lost = is_replicated && is_in_isr && !may_be_empty && remedy(replicas, id) != Remedy::Create;
+        let is_known_lost = is_lost && !may_be_on_offline_directory(replicas, id);
+        return (is_known_lost && !Canary::EmptyReplicaLeads.is_active()).then_some(Obstacle::LogLost);
+    };
+    if let Some(failure) = log.volume().failure() {
+        return Some(Obstacle::DirectoryFailed(failure.to_string()));
+    }
+    if let Some(corruption) =
+        log.corruption().filter(|_| is_replicated && !Canary::DamagedReplicaLeads.is_active())
+    {
+        return Some(Obstacle::Damaged(corruption.to_string()));
+    }
+    let is_truncating = replicas.table.get(id).is_some_and(|replica| replica.lock.available() == 0);
+    if is_truncating && !log.has_room() {
+        return Some(Obstacle::DiskFull);
+    }
+    let is_successor = |id: &i32| *id != broker_id && image.live_broker(*id).is_some();
+    let can_hand_over = assignment.leader == broker_id && assignment.isr.iter().any(is_successor);
+    // The last member of the ISR serves what it can read.
+    let damage = replicas.damage.borrow().get(&id).cloned();
+    if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr) {
+        return Some(Obstacle::Damaged(damage));
+    }
+    (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active()).then_some(Obstacle::DiskFull)
+}
+
+/// Whether a log that is not open may exist all the same.
+pub(super) fn may_be_on_offline_directory(replicas: &ReplicaManager, id: PartitionId) -> bool {
+    replicas.storage.log(id).is_none() && replicas.storage.volumes().len() < replicas.config.log_dirs.len()
+}
+
+fn remedy(replicas: &ReplicaManager, id: PartitionId) -> Remedy {
+    replicas.offline.borrow().get(&id).map_or(Remedy::Wait, |offline| offline.remedy)
+}
+
+fn refuses(obstacle: &Obstacle, remedy: Remedy) -> bool {
+    !matches!((obstacle, remedy), (Obstacle::LogLost, Remedy::HandOver))
+}
+
+/// Notes that the replica has not taken its role. Returns the response for the controller.
+pub(super) fn take_offline(
+    replicas: &ReplicaManager,
+    role: &RoleAssignment,
+    obstacle: &Obstacle,
+) -> Result<(), ResponseError> {
+    let remedy = remedy(replicas, role.id);
+    let is_refused = refuses(obstacle, remedy);
+    let backoff =
+        if matches!(obstacle, Obstacle::NotCreated(_)) { LOG_CREATION_BACKOFF } else { Duration::ZERO };
+    let retry_at = replicas.io.now().after(backoff);
+    let offline = Offline {
+        retry_at,
+        name: role.name.clone(),
+        assignment: role.assignment.clone(),
+        is_refused,
+        remedy,
+    };
+    let before = replicas.offline.borrow_mut().insert(role.id, offline);
+    if before.as_ref().is_none_or(|before| before.is_refused != is_refused) {
+        replicas.has_eligibility_changed.set(true);
+    }
+    if before.is_none() {
+        tracing::warn!("The replica of {} on this broker is offline: {obstacle}.", role.name);
+    }
+    if is_refused { Err(ResponseError::KafkaStorageError) } else { Ok(()) }
+}
+
+/// The partition's state as LeaderAndIsr or UpdateMetadata has it, whichever is newer. None: the metadata lacks it.
+pub(super) fn latest_assignment(
+    replicas: &ReplicaManager,
+    id: PartitionId,
+    assigned: &Assignment,
+) -> Option<Assignment> {
+    let image = replicas.metadata.image();
+    let state = image.topic_by_id(id.topic)?.state(id.index)?;
+    if (state.leader_epoch, state.partition_epoch) < (assigned.leader_epoch, assigned.partition_epoch) {
+        return Some(assigned.clone());
+    }
+    Some(Assignment {
+        leader: state.leader,
+        leader_epoch: state.leader_epoch,
+        partition_epoch: state.partition_epoch,
+        isr: state.placement.isr.clone(),
+        replicas: state.placement.replicas.clone(),
+    })
+}
+
+/// Whether a replica of this shard would now respond differently to LeaderAndIsr than the controller may have heard.
+pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
+    let broker_id = replicas.metadata.image().broker.id;
+    let has_room = |volume: &Rc<Volume>| volume.room.check().is_ok();
+    let can_create =
+        replicas.storage.volumes().iter().any(|volume| volume.takes_new_logs() && has_room(volume));
+    let is_different = |(id, offline): (&PartitionId, &Offline)| {
+        let Some(now) = latest_assignment(replicas, *id, &offline.assignment)
+            .filter(|now| now.replicas.contains(&broker_id))
+        else {
+            return false;
+        };
+        let would_refuse = match obstacle(replicas, *id, &now, false) {
+            Some(obstacle) => refuses(&obstacle, offline.remedy),
+            None => replicas.storage.log(*id).is_none() && !can_create,
+        };
+        let is_due = replicas.io.now() >= offline.retry_at;
+        is_due && (would_refuse != offline.is_refused || offline.remedy == Remedy::Create && can_create)
+    };
+    let is_unfit = |replica: &Rc<Replica>| {
+        replica
+            .as_leader(|leadership| obstacle(replicas, replica.id, leadership.assignment(), false))
+            .flatten()
+            .is_some()
+    };
+    // This avoids checking thousands of healthy leaders every second.
+    let may_be_unfit =
+        !replicas.damage.borrow().is_empty() || !replicas.storage.volumes().iter().all(has_room);
+    replicas.has_eligibility_changed.take()
+        || replicas.offline.borrow().iter().any(is_different)
+        || may_be_unfit && replicas.table.any(is_unfit)
+}
+
+impl fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Obstacle::DirectoryFailed(cause) => write!(f, "its log directory has failed: {cause}"),
+            Obstacle::Damaged(cause) => write!(
+                f,
+                "its log is damaged: {cause}. Stop the broker, move the partition's directory out of log.dirs and restart the broker. \
+                 It then fetches the log from the leader"
+            ),
+            Obstacle::DiskFull => {
+                write!(f, "its disk is full, so leadership moves to another in-sync replica. Free disk space")
+            }
+            Obstacle::LogLost => write!(
+                f,
+                "it is in the ISR but has no log, for example after a disk replacement. It rejoins as a follower once another replica is elected"
+            ),
+            Obstacle::NotCreated(cause) => write!(f, "its log cannot be created: {cause}"),
+        }
+    }
+}

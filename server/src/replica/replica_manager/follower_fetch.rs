@@ -1,0 +1,68 @@
+//! The leader's side of a follower's Fetch request: its progress, and `leader.replication.throttled.rate`.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::PartitionId;
+
+use super::{ReplicaManager, isr};
+use crate::replica::replica::Role;
+use crate::replica::throttle::Throttle;
+
+impl ReplicaManager {
+    /// Whether this broker leads a partition of which `broker` is a replica.
+    pub fn has_follower(&self, id: PartitionId, broker: i32) -> bool {
+        self.with_leadership(id, |leadership| leadership.assignment().replicas.contains(&broker))
+            .unwrap_or(false)
+    }
+
+    /// Records a follower's fetch. `held` runs from its log start offset to its fetch offset.
+    ///
+    /// # Errors
+    /// NOT_LEADER_OR_FOLLOWER if this broker does not lead the partition, or `follower` is not one of its replicas.
+    pub fn record_follower_fetch(
+        self: &Rc<Self>,
+        id: PartitionId,
+        follower: i32,
+        held: Range<i64>,
+    ) -> Result<(), ResponseError> {
+        let replica = self.table.get(id).ok_or(ResponseError::NotLeaderOrFollower)?;
+        {
+            let mut role = replica.role.borrow_mut();
+            let Role::Leader(leadership) = &mut *role else { return Err(ResponseError::NotLeaderOrFollower) };
+            if !leadership.record_fetch(follower, held.end, replica.log.committed(), self.io.recent()) {
+                return Err(ResponseError::NotLeaderOrFollower);
+            }
+            if leadership.record_log_start(follower, held.start) {
+                replica.changed.notify_all();
+            }
+        }
+        replica.update_high_watermark(self.io.recent());
+        isr::maybe_expand(self, &replica);
+        Ok(())
+    }
+
+    /// Whether the replication throttle keeps `follower` from getting records of this partition now.
+    pub fn is_follower_throttled(&self, id: PartitionId, follower: i32) -> bool {
+        let throttle = self.leader_throttle(id, follower);
+        throttle.is_some_and(|(throttle, rate)| throttle.is_exceeded(rate, self.io.recent()))
+    }
+
+    /// Counts `bytes` that are sent to `follower` against the replication throttle.
+    pub fn record_sent_bytes(&self, id: PartitionId, follower: i32, bytes: usize) {
+        if let Some((throttle, rate)) = self.leader_throttle(id, follower) {
+            throttle.record(bytes, rate, self.io.recent());
+        }
+    }
+
+    fn leader_throttle(&self, id: PartitionId, follower: i32) -> Option<(&Throttle, u64)> {
+        let image = self.metadata.image();
+        let rate = image.config.replication_rates.leader?;
+        let throttled = &image.topic_by_id(id.topic)?.config.throttled_leaders;
+        let is_in_sync =
+            self.with_leadership(id, |leadership| leadership.assignment().isr.contains(&follower))?;
+        let is_throttled = !is_in_sync && throttled.contains(id.index, image.broker.id);
+        is_throttled.then_some((&self.membership.as_ref()?.leader_throttle, rate))
+    }
+}

@@ -1,0 +1,105 @@
+//! Expands and shrinks the ISR. A leader proposes the change, and the controller confirms it (AlterPartition).
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_engine::io::Monotonic;
+
+use super::{ReplicaManager, eligibility};
+use crate::metadata::{IsrOutcome, IsrProposal};
+use crate::replica::bounds::{ISR_CHECKS_PER_LAG, PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};
+use crate::replica::leadership::Leadership;
+use crate::replica::replica::{Replica, Role};
+
+/// Proposes to add the followers that have caught up.
+pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
+    let expansion = replica.as_leader(|leadership| leadership.isr_expansion(replica.log.high_watermark()));
+    // Two brokers with full disks would hand leadership back and forth.
+    if let Some(proposal) = expansion.flatten().filter(|_| replica.log.has_room()) {
+        propose(replicas, replica, proposal);
+    }
+}
+
+/// Periodically proposes to remove the followers that have lagged for longer than `lag_max`.
+pub(super) async fn expire_followers(replicas: Rc<ReplicaManager>, lag_max: Duration) {
+    loop {
+        replicas.io.sleep(lag_max / ISR_CHECKS_PER_LAG).await;
+        for replica in replicas.table.leaders() {
+            // A follower outside the ISR that has stopped fetching no longer holds the high watermark.
+            replica.update_high_watermark(replicas.io.now());
+            maybe_shrink(&replicas, &replica);
+        }
+    }
+}
+
+fn maybe_shrink(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
+    let (now, end) = (replicas.io.now(), replica.log.committed());
+    let shrink = replica.as_leader(|leadership| {
+        leadership.isr_shrink(end, now).inspect(|proposal| log_shrink(replica, leadership, proposal, now))
+    });
+    if let Some(proposal) = shrink.flatten() {
+        propose(replicas, replica, proposal);
+    }
+}
+
+fn log_shrink(replica: &Replica, leadership: &Leadership, proposal: &IsrProposal, now: Monotonic) {
+    let isr = &leadership.assignment().isr;
+    for id in isr.iter().filter(|id| !proposal.isr.contains(id)) {
+        let (lag, since) = leadership.lag(*id, replica.log.committed(), now).unwrap_or_default();
+        tracing::warn!(
+            "Shrinking ISR of {} from {isr:?} to {:?}: broker {id} lags by {lag} records and has not caught up for {since:.0?}. \
+             Check that it is running, that it can reach this broker, and that its disk keeps up.",
+            replica.name,
+            proposal.isr
+        );
+    }
+}
+
+/// Starts a proposal. Until the controller responds, both the joining and the leaving replicas hold the high watermark.
+pub(super) fn propose(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>, proposal: IsrProposal) {
+    if let Role::Leader(leadership) = &mut *replica.role.borrow_mut() {
+        leadership.begin_proposal(&proposal);
+    }
+    replica.update_high_watermark(replicas.io.recent());
+    let task = complete_proposal(Rc::clone(replicas), Rc::clone(replica), proposal);
+    replicas.io.spawn("ISR proposal", task).detach();
+}
+
+/// Repeats a proposal until its result is known or the leader epoch has ended.
+async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, proposal: IsrProposal) {
+    let assignment = || {
+        let current = replica.as_leader(|leadership| leadership.assignment().clone());
+        current.filter(|current| current.leader_epoch == proposal.leader_epoch)
+    };
+    let confirmed = loop {
+        match replicas.control_plane.alter_isr(replica.name.clone(), proposal.clone()).await {
+            IsrOutcome::Current(isr, partition_epoch) => break Some((isr, partition_epoch)),
+            IsrOutcome::NotAttempted => break None,
+            // An earlier attempt may have succeeded, and the new member may lead by now: it goes on counting until the
+            // controller says what is true (KAFKA-14144). Or the controller is the one that is behind (KAFKA-14154).
+            IsrOutcome::Stale => replicas.io.sleep(STALE_PROPOSAL_BACKOFF).await,
+            IsrOutcome::Failed => replicas.io.sleep(PROPOSAL_BACKOFF).await,
+        }
+        let Some(assigned) = assignment() else { return };
+        let latest = eligibility::latest_assignment(&replicas, replica.id, &assigned)
+            .filter(|latest| latest.leader_epoch == assigned.leader_epoch);
+        if let Some(latest) = latest.filter(|latest| latest.partition_epoch > assigned.partition_epoch) {
+            break Some((latest.isr, latest.partition_epoch));
+        }
+    };
+    if confirmed.as_ref().is_none_or(|(isr, _)| *isr != proposal.isr) {
+        // A broker that is shutting down does not join, however often it is proposed.
+        replicas.io.sleep(PROPOSAL_BACKOFF).await;
+    }
+    let Some(before) = assignment() else { return };
+    if let Role::Leader(leadership) = &mut *replica.role.borrow_mut() {
+        leadership.end_proposal(confirmed);
+        let isr = &leadership.assignment().isr;
+        if isr.len() > before.isr.len() {
+            tracing::info!("ISR updated to {isr:?} for {}: expanded from {:?}", replica.name, before.isr);
+        }
+    }
+    replica.changed.notify_all();
+    replica.update_high_watermark(replicas.io.recent());
+    maybe_expand(&replicas, &replica);
+}

@@ -1,0 +1,149 @@
+//! What request handlers and coordinators ask about a partition: its log, and this broker's role.
+
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::log::Log;
+use uuid::Uuid;
+
+use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
+use crate::replica::leadership::{Assignment, Leadership};
+
+impl ReplicaManager {
+    /// The log of a partition that this broker leads, for appends and for clients' reads.
+    ///
+    /// # Errors
+    /// NOT_LEADER_OR_FOLLOWER, or KAFKA_STORAGE_ERROR if a standalone broker has no such log.
+    #[inline]
+    pub fn leader_log(&self, id: PartitionId) -> Result<Rc<Log>, ResponseError> {
+        if self.is_standalone() {
+            return self.storage.log(id).ok_or(ResponseError::KafkaStorageError);
+        }
+        let replica = self.table.get(id).filter(|replica| replica.is_leader());
+        replica.map(|replica| Rc::clone(&replica.log)).ok_or(ResponseError::NotLeaderOrFollower)
+    }
+
+    /// The log of a partition for a fetch. A follower serves only consumers that may read `from_any` replica.
+    ///
+    /// # Errors
+    /// As [`leader_log`](Self::leader_log).
+    #[inline]
+    pub fn readable_log(&self, id: PartitionId, from_any: bool) -> Result<Rc<Log>, ResponseError> {
+        match self.table.get(id).filter(|replica| from_any && !replica.is_stopped.get()) {
+            Some(replica) => Ok(Rc::clone(&replica.log)),
+            None => self.leader_log(id),
+        }
+    }
+
+    /// This broker's log of a partition, whatever its role. None if it has none.
+    ///
+    /// # Errors
+    /// KAFKA_STORAGE_ERROR if the log may be in an offline directory.
+    pub fn local_log(&self, id: PartitionId) -> Result<Option<Rc<Log>>, ResponseError> {
+        let is_unknown = eligibility::may_be_on_offline_directory(self, id);
+        if is_unknown { Err(ResponseError::KafkaStorageError) } else { Ok(self.storage.log(id)) }
+    }
+
+    /// The error for a request that this broker's role does not allow. A leader epoch mismatch takes precedence over `error`,
+    /// because it tells which side is behind (KIP-320).
+    pub fn role_error(
+        &self,
+        id: PartitionId,
+        current_leader_epoch: i32,
+        error: ResponseError,
+    ) -> ResponseError {
+        let replica = self.table.get(id);
+        replica
+            .and_then(|replica| check_leader_epoch(current_leader_epoch, replica.leader_epoch()).err())
+            .unwrap_or(error)
+    }
+
+    /// Whether this broker leads a partition, provided that the partition exists.
+    pub fn is_leader(&self, id: PartitionId) -> bool {
+        self.is_standalone() || self.table.get(id).is_some_and(|replica| replica.is_leader())
+    }
+
+    /// Whether this broker is the coordinator for a partition of an internal topic, whose id in the metadata is `topic`. In a
+    /// cluster the role decides, which may arrive before the metadata has the topic.
+    pub fn is_coordinator(&self, id: PartitionId, topic: Option<Uuid>) -> bool {
+        if self.is_standalone() { Some(id.topic) == topic } else { self.is_leader(id) }
+    }
+
+    /// Whether this broker leads the partition and its high watermark may still be below the previous leader's (KIP-207).
+    pub fn is_catching_up(&self, id: PartitionId) -> bool {
+        let Some(replica) = self.table.get(id) else { return false };
+        replica.as_leader(Leadership::epoch_start).is_some_and(|start| replica.log.high_watermark() < start)
+    }
+
+    /// Whether a request with this `replica_id` counts as a replica's. A standalone broker has no other replicas.
+    pub fn is_replica_id(&self, replica_id: i32) -> bool {
+        (replica_id >= 0 || replica_id == DEBUGGING_REPLICA) && !self.is_standalone()
+    }
+
+    /// The replica to which the leader redirects a consumer at `offset` (KIP-392). `same_rack`: the brokers in the consumer's rack.
+    pub fn preferred_read_replica(&self, id: PartitionId, same_rack: &[i32], offset: i64) -> Option<i32> {
+        self.with_leadership(id, |leadership| leadership.preferred_read_replica(same_rack, offset))?
+    }
+
+    /// The size of the ISR; 1 unless this broker leads the partition in a cluster.
+    #[inline]
+    pub fn isr_size(&self, id: PartitionId) -> usize {
+        self.with_leadership(id, |leadership| leadership.assignment().isr.len()).unwrap_or(1)
+    }
+
+    /// An upper bound of [`isr_size`](Self::isr_size) for the partitions of all shards.
+    #[inline]
+    pub fn isr_size_max(&self) -> usize {
+        if self.is_standalone() { 1 } else { usize::MAX }
+    }
+
+    /// The state that the controller has confirmed for a partition that this broker leads in a cluster.
+    pub fn assignment(&self, id: PartitionId) -> Option<Assignment> {
+        self.with_leadership(id, |leadership| leadership.assignment().clone())
+    }
+
+    /// Whether a replica of this shard is offline, or the recovery of lost logs is still running.
+    pub fn tracks_offline_replicas(&self) -> bool {
+        !self.offline.borrow().is_empty() || self.is_recovering.get()
+    }
+
+    /// Notes that a read has found a corrupt batch. Leadership then moves to another in-sync replica, if there is one.
+    pub fn report_corruption(&self, id: PartitionId, description: String) {
+        self.damage.borrow_mut().entry(id).or_insert(description);
+    }
+
+    pub(super) fn with_leadership<R>(
+        &self,
+        id: PartitionId,
+        read: impl FnOnce(&Leadership) -> R,
+    ) -> Option<R> {
+        self.table.get(id)?.as_leader(read)
+    }
+}
+
+/// Compares a request's `current_leader_epoch` with the broker's. A negative one is not checked.
+///
+/// # Errors
+/// FENCED_LEADER_EPOCH if the request's epoch is older, UNKNOWN_LEADER_EPOCH if it is newer.
+#[inline]
+pub fn check_leader_epoch(requested: i32, current: i32) -> Result<(), ResponseError> {
+    match requested {
+        _ if requested < 0 || requested == current => Ok(()),
+        _ if requested < current => Err(ResponseError::FencedLeaderEpoch),
+        _ => Err(ResponseError::UnknownLeaderEpoch),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn leader_epochs_as_kip_320() {
+        assert_eq!(check_leader_epoch(-1, 5), Ok(()));
+        assert_eq!(check_leader_epoch(5, 5), Ok(()));
+        assert_eq!(check_leader_epoch(4, 5), Err(ResponseError::FencedLeaderEpoch));
+        assert_eq!(check_leader_epoch(6, 5), Err(ResponseError::UnknownLeaderEpoch));
+    }
+}

@@ -1,0 +1,142 @@
+//! The replication service of one shard. Its methods are grouped by caller in the submodules.
+
+mod acknowledgement;
+mod disk_watch;
+mod eligibility;
+mod follower_fetch;
+mod isr;
+mod lookup;
+mod lost_log;
+mod role;
+mod subscription;
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashSet;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_runtime::Shard;
+
+use self::eligibility::Offline;
+use self::role::{RoleLocks, Tombstones};
+use self::subscription::Subscriptions;
+use super::fetcher::{self, Fetchers};
+use super::membership::Membership;
+use super::replica::ReplicaTable;
+use crate::config::BrokerConfig;
+use crate::metadata::{ControlPlane, Metadata};
+use crate::security::Connector;
+
+pub use acknowledgement::{Awaited, Until};
+pub use lookup::check_leader_epoch;
+pub use role::{RoleAssignment, RoleChange};
+
+/// The replica id with which ListOffsets asks any replica, leader or not, about its own log.
+pub const DEBUGGING_REPLICA: i32 = -2;
+
+/// What a [`ReplicaManager`] is built from.
+pub struct Dependencies {
+    pub config: Arc<BrokerConfig>,
+    pub metadata: Arc<Metadata>,
+    /// Opens connections to other brokers.
+    pub connector: Arc<Connector>,
+    pub control_plane: Rc<dyn ControlPlane>,
+    /// None on a standalone broker.
+    pub membership: Option<Arc<Membership>>,
+}
+
+/// The replicas of the partitions that one shard owns. A method that takes one partition is called on its owning shard.
+pub struct ReplicaManager {
+    shard: Rc<Shard>,
+    config: Arc<BrokerConfig>,
+    metadata: Arc<Metadata>,
+    connector: Arc<Connector>,
+    control_plane: Rc<dyn ControlPlane>,
+    /// None on a standalone broker.
+    membership: Option<Arc<Membership>>,
+    table: Rc<ReplicaTable>,
+    fetchers: Fetchers,
+    subscriptions: Subscriptions,
+    role_locks: RoleLocks,
+    deleted: RefCell<Tombstones>,
+    /// Logs whose deletion has failed. The controller keeps asking; the failure is logged once.
+    undeleted: RefCell<HashSet<PartitionId>>,
+    /// Replicas whose logs may be in a directory that was offline at startup, and would come back with it.
+    unreachable: RefCell<ByPartition<TopicPartition>>,
+    offline: RefCell<ByPartition<Offline>>,
+    /// A replica has gone offline or come back. The response that said so may have gone to a request that timed out.
+    has_eligibility_changed: Cell<bool>,
+    /// The task that recovers lost logs is running.
+    is_recovering: Cell<bool>,
+    /// The corruption that reads have found in logs. An entry outlasts a StopReplica that keeps the log.
+    damage: RefCell<ByPartition<String>>,
+}
+
+impl Deref for ReplicaManager {
+    type Target = Shard;
+
+    #[inline]
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
+}
+
+impl ReplicaManager {
+    /// Builds the service and registers it with `shard`.
+    pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<ReplicaManager> {
+        let Dependencies { config, metadata, connector, control_plane, membership } = dependencies;
+        let table = Rc::<ReplicaTable>::default();
+        let fetchers = Fetchers::new(fetcher::Context {
+            io: shard.io.clone(),
+            shard_id: shard.id.0,
+            config: Arc::clone(&config),
+            metadata: Arc::clone(&metadata),
+            connector: Arc::clone(&connector),
+            membership: membership.clone(),
+            table: Rc::clone(&table),
+        });
+        shard.register(ReplicaManager {
+            shard: Rc::clone(shard),
+            config,
+            metadata,
+            connector,
+            control_plane,
+            membership,
+            table,
+            fetchers,
+            subscriptions: Subscriptions::default(),
+            role_locks: RoleLocks::default(),
+            deleted: RefCell::default(),
+            undeleted: RefCell::default(),
+            unreachable: RefCell::default(),
+            offline: RefCell::default(),
+            has_eligibility_changed: Cell::new(false),
+            is_recovering: Cell::new(false),
+            damage: RefCell::default(),
+        })
+    }
+
+    /// Starts this shard's periodic ISR check. A standalone broker has none.
+    pub fn start(self: &Rc<Self>) {
+        let Some(membership) = &self.membership else { return };
+        self.io
+            .spawn("ISR expiration", isr::expire_followers(Rc::clone(self), membership.lag_max()))
+            .detach();
+    }
+
+    /// None on a standalone broker.
+    pub fn membership(&self) -> Option<&Arc<Membership>> {
+        self.membership.as_ref()
+    }
+
+    #[inline]
+    fn is_standalone(&self) -> bool {
+        self.membership.is_none()
+    }
+
+    fn broker_id(&self) -> i32 {
+        self.metadata.image().broker.id
+    }
+}

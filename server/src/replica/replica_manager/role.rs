@@ -1,0 +1,300 @@
+//! Applies the controller's role changes (LeaderAndIsr and StopReplica), each on the partition's owning shard.
+
+use std::cell::RefCell;
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::log::LogOptions;
+use thalweg_engine::reactor::sync::Notify;
+use thalweg_runtime::{join_in_batches, on_all_shards, scatter};
+
+use super::eligibility::{self, Obstacle};
+use super::{ReplicaManager, isr, lost_log};
+use crate::bounds::LOG_CHANGES_MAX;
+use crate::metadata::{self, Endpoint, IsrProposal};
+use crate::replica::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
+use crate::replica::leadership::Assignment;
+use crate::replica::replica::{NO_LEADER, Replica};
+
+/// Stands in place of StopReplica's leader epoch when the topic is being deleted.
+const TOPIC_DELETED: i32 = -2;
+
+/// What the controller orders for one partition.
+#[derive(Debug, Clone)]
+pub enum RoleChange {
+    /// Become the leader or a follower.
+    Assign(RoleAssignment),
+    /// Stop the replica, and delete its log if `deletes`. A negative `leader_epoch` is not checked.
+    Stop { id: PartitionId, leader_epoch: i32, deletes: bool },
+}
+
+/// One partition of a LeaderAndIsr request.
+#[derive(Debug, Clone)]
+pub struct RoleAssignment {
+    pub id: PartitionId,
+    pub name: TopicPartition,
+    pub assignment: Assignment,
+    /// No replica has any records yet.
+    pub is_new: bool,
+    /// The leader was elected uncleanly: losing records is accepted.
+    pub is_unclean: bool,
+    /// None if the leader is not alive.
+    pub leader_endpoint: Option<Endpoint>,
+    /// Used if the log has to be created.
+    pub log_options: Arc<LogOptions>,
+}
+
+impl RoleChange {
+    fn partition(&self) -> PartitionId {
+        match self {
+            RoleChange::Assign(role) => role.id,
+            RoleChange::Stop { id, .. } => *id,
+        }
+    }
+}
+
+impl ReplicaManager {
+    /// Applies one change on the partition's owning shard. When it returns, the role is in effect and the subscriber has handled it.
+    ///
+    /// # Errors
+    /// The partition's error code for the controller. KAFKA_STORAGE_ERROR makes it take the replica offline.
+    pub async fn apply(self: &Rc<Self>, change: RoleChange) -> Result<(), ResponseError> {
+        match change {
+            RoleChange::Assign(role) => self.assign(role).await,
+            RoleChange::Stop { id, leader_epoch, deletes } => self.stop(id, leader_epoch, deletes).await,
+        }
+    }
+
+    /// [Applies](Self::apply) changes of any shards' partitions concurrently. Returns one outcome for each, in their order.
+    pub async fn apply_all(self: &Rc<Self>, changes: Vec<RoleChange>) -> Vec<Result<(), ResponseError>> {
+        let routed = changes.into_iter().map(|change| (self.owning_shard(change.partition()), change));
+        let outcomes = scatter(self, routed.collect(), |there, changes| async move {
+            join_in_batches(changes.into_iter().map(|change| there.apply(change)), LOG_CHANGES_MAX).await
+        });
+        let outcomes = outcomes.await.into_iter();
+        outcomes.map(|outcome| outcome.unwrap_or(Err(ResponseError::KafkaStorageError))).collect()
+    }
+
+    /// The replicas of these topics on all shards, with a log or offline. StopReplica has no topic ids, and Kafka's controller
+    /// removes a topic from the metadata before it has the logs deleted.
+    pub async fn stored_partitions(
+        self: &Rc<Self>,
+        topics: HashSet<String>,
+    ) -> HashMap<TopicPartition, PartitionId> {
+        let topics = Arc::new(topics);
+        let found = on_all_shards(self, move |there| {
+            let topics = Arc::clone(&topics);
+            async move {
+                let (offline, logs) = (there.offline.borrow(), there.storage.logs());
+                let offline = offline.iter().map(|(id, offline)| (&offline.name, *id, false));
+                let unremoved = there.storage.unremoved();
+                let closed = unremoved.iter().map(|(name, id)| (name, *id, true));
+                let unreachable = there.unreachable.borrow();
+                let offline = offline.chain(unreachable.iter().map(|(id, name)| (name, *id, false)));
+                let all = offline.chain(closed).chain(logs.iter().map(|log| (log.name(), log.id(), true)));
+                let wanted = all.filter(|(name, ..)| topics.contains(&name.topic));
+                wanted.map(|(name, id, has_log)| (has_log, name.clone(), id)).collect::<Vec<_>>()
+            }
+        });
+        let mut found: Vec<_> = found.await.into_iter().flatten().collect();
+        // Of two replicas with one name, the one that has the directory counts.
+        found.sort_by_key(|(has_log, ..)| *has_log);
+        found.into_iter().map(|(_, name, id)| (name, id)).collect()
+    }
+
+    async fn assign(self: &Rc<Self>, role: RoleAssignment) -> Result<(), ResponseError> {
+        let Some(membership) = &self.membership else { return Err(ResponseError::NotController) };
+        let _role_lock = self.role_locks.lock(role.id).await;
+        let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
+        let known = self.table.get(role.id);
+        let known_epoch = known.as_ref().map(|replica| replica.leader_epoch());
+        let offline_epoch = self.offline_epoch(role.id);
+        let is_deleted = self.deleted.borrow().covers(role.id, leader_epoch, self.io.now());
+        if is_deleted || known_epoch.max(offline_epoch) > Some(leader_epoch) {
+            return Err(ResponseError::StaleControllerEpoch);
+        }
+        let broker_id = self.broker_id();
+        if !role.assignment.replicas.contains(&broker_id) {
+            return Err(ResponseError::UnknownTopicOrPartition);
+        }
+        let may_be_empty = role.is_new || role.is_unclean && leader == broker_id;
+        // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
+        let log_lock = loop {
+            if let Some(obstacle) = eligibility::obstacle(self, role.id, &role.assignment, may_be_empty) {
+                return self.refuse(&role, &obstacle).await;
+            }
+            let Some(replica) = &known else { break None };
+            if let Ok(lock) = self.io.timeout(DISK_CHECK_INTERVAL, replica.lock.acquire(1)).await {
+                break Some(lock);
+            }
+        };
+        if known_epoch == Some(leader_epoch) && offline_epoch.is_none() {
+            // The controller repeats partitions that have not changed.
+            return Err(ResponseError::StaleControllerEpoch);
+        }
+        let replica = match known {
+            Some(replica) => replica,
+            None => self.create(&role).await?,
+        };
+        if self.offline.borrow_mut().remove(&role.id).is_some() {
+            self.has_eligibility_changed.set(true);
+        }
+        let now = self.io.now();
+        replica.is_stopped.set(false);
+        replica.log.begin_epoch(leader_epoch, leader == broker_id);
+        if leader == broker_id {
+            let Assignment { partition_epoch, isr, .. } = role.assignment.clone();
+            replica.become_leader(broker_id, role.assignment, now, membership.lag_max());
+            if role.is_unclean {
+                // Clears the recovery state (KIP-704), which would otherwise excuse a later loss of the log.
+                isr::propose(self, &replica, IsrProposal { leader_epoch, partition_epoch, isr });
+            }
+        } else if membership.is_stopping() {
+            // A fetch in the new epoch would bring it back into the ISR, which Kafka 3.2.0's controller allows (KAFKA-14140).
+            replica.become_follower(NO_LEADER, leader_epoch);
+        } else {
+            replica.become_follower(leader, leader_epoch);
+            role.leader_endpoint.into_iter().for_each(|endpoint| self.fetchers.follow(leader, endpoint));
+        }
+        replica.changed.notify_all();
+        replica.update_high_watermark(now);
+        drop(log_lock);
+        self.subscriptions.notify(&replica).await;
+        Ok(())
+    }
+
+    async fn refuse(
+        self: &Rc<Self>,
+        role: &RoleAssignment,
+        obstacle: &Obstacle,
+    ) -> Result<(), ResponseError> {
+        if let Some(replica) = self.table.get(role.id) {
+            replica.stop(role.assignment.leader_epoch);
+            self.subscriptions.notify(&replica).await;
+        }
+        if matches!(obstacle, Obstacle::LogLost) {
+            lost_log::start(self);
+        }
+        eligibility::take_offline(self, role, obstacle)
+    }
+
+    /// Opens the replica on the existing log, or on a new one.
+    async fn create(&self, role: &RoleAssignment) -> Result<Rc<Replica>, ResponseError> {
+        if !role.is_new && eligibility::may_be_on_offline_directory(self, role.id) {
+            tracing::error!(
+                "The replica of {} on this broker is offline: its log may be in an offline log directory. Restore the directory, \
+                 or remove it from log.dirs.",
+                role.name
+            );
+            self.unreachable.borrow_mut().insert(role.id, role.name.clone());
+            return Err(ResponseError::KafkaStorageError);
+        }
+        let options = metadata::log_options(&role.name.topic, &role.log_options);
+        let log = self.storage.create(&role.name, role.id, options).await.map_err(|error| {
+            let _refused = eligibility::take_offline(self, role, &Obstacle::NotCreated(error.to_string()));
+            ResponseError::KafkaStorageError
+        })?;
+        let replica = Rc::new(Replica::new(log));
+        self.unreachable.borrow_mut().remove(&role.id);
+        self.table.insert(Rc::clone(&replica));
+        Ok(replica)
+    }
+
+    async fn stop(&self, id: PartitionId, leader_epoch: i32, deletes: bool) -> Result<(), ResponseError> {
+        let _role_lock = self.role_locks.lock(id).await;
+        if let Some(replica) = self.table.get(id) {
+            // Below 0: the controller does not know the epoch, or the topic is being deleted.
+            if (0..=replica.leader_epoch()).contains(&leader_epoch) {
+                return Err(ResponseError::FencedLeaderEpoch);
+            }
+            replica.stop(replica.leader_epoch());
+            self.subscriptions.notify(&replica).await;
+        }
+        if !deletes {
+            return Ok(());
+        }
+        let stopped = self.table.remove(id).map(|replica| replica.leader_epoch());
+        let refused = self.offline_epoch(id);
+        if let Some(last_epoch) =
+            stopped.max(refused).max((leader_epoch == TOPIC_DELETED).then_some(i32::MAX))
+        {
+            self.deleted.borrow_mut().insert(id, last_epoch, self.io.now());
+        }
+        let outcome = self.delete(id).await;
+        match &outcome {
+            Ok(()) => drop(self.undeleted.borrow_mut().remove(&id)),
+            Err(error) if self.undeleted.borrow_mut().insert(id) => {
+                tracing::error!(
+                    "Failed to delete the log of {id}: {error}. The deletion is retried until the log directory works again."
+                );
+            }
+            Err(_) => (),
+        }
+        outcome.map_err(|_logged| ResponseError::KafkaStorageError)
+    }
+
+    /// Succeeds only if no log is left, because one would block the next topic of that name.
+    async fn delete(&self, id: PartitionId) -> Result<(), String> {
+        self.offline.borrow_mut().remove(&id);
+        self.damage.borrow_mut().remove(&id);
+        if self.unreachable.borrow().contains_key(&id) {
+            return Err("it may be in an offline directory of log.dirs".to_owned());
+        }
+        self.storage.remove(id).await.map_err(|error| error.to_string())
+    }
+
+    /// The leader epoch of the role that an offline replica has not taken.
+    fn offline_epoch(&self, id: PartitionId) -> Option<i32> {
+        self.offline.borrow().get(&id).map(|offline| offline.assignment.leader_epoch)
+    }
+}
+
+/// Recently deleted replicas, with their last leader epochs. A LeaderAndIsr that has timed out at the controller may still arrive,
+/// and the log that it would create would block the next topic of that name.
+#[derive(Default)]
+pub(super) struct Tombstones(ByPartition<(i32, Monotonic)>);
+
+impl Tombstones {
+    fn insert(&mut self, id: PartitionId, last_epoch: i32, now: Monotonic) {
+        if self.0.len().is_power_of_two() {
+            self.0.retain(|_, (_, until)| *until > now);
+        }
+        self.0.insert(id, (last_epoch, now.after(REPLICA_TOMBSTONES_KEPT)));
+    }
+
+    fn covers(&self, id: PartitionId, leader_epoch: i32, now: Monotonic) -> bool {
+        self.0.get(&id).is_some_and(|(last_epoch, until)| leader_epoch <= *last_epoch && now < *until)
+    }
+}
+
+/// Serializes the role changes of each partition. A controller that has timed out sends its request again, on another connection.
+#[derive(Default)]
+pub(super) struct RoleLocks {
+    locked: RefCell<HashSet<PartitionId>>,
+    unlocked: Notify,
+}
+
+struct RoleLock<'a>(&'a RoleLocks, PartitionId);
+
+impl RoleLocks {
+    async fn lock(&self, id: PartitionId) -> RoleLock<'_> {
+        loop {
+            let unlocked = self.unlocked.notified();
+            if self.locked.borrow_mut().insert(id) {
+                return RoleLock(self, id);
+            }
+            unlocked.await;
+        }
+    }
+}
+
+impl Drop for RoleLock<'_> {
+    fn drop(&mut self) {
+        self.0.locked.borrow_mut().remove(&self.1);
+        self.0.unlocked.notify_all();
+    }
+}
