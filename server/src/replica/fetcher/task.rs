@@ -47,6 +47,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
             continue;
         }
         let ends_before = (class == Class::Lagging).then(|| sum(&fetches, |replica| replica.log.end()));
+        let is_reused = peer.is_some();
         match fetch(&context, &fetcher, &mut peer, &fetches, class).await {
             Ok(nexts) => {
                 fetcher.report_success();
@@ -62,6 +63,8 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
                     io.sleep(pace.pause(copied, lag, finished.since(now), finished)).await;
                 }
             }
+            // A healthy leader closes idle connections (`connections.max.idle.ms`), so only a new connection's failure counts.
+            Err(error) if is_reused && is_disconnect(&error) => peer = None,
             Err(error) => {
                 peer = None;
                 fetcher.report_failure(&error);
@@ -87,6 +90,11 @@ fn due_fetches(
     }
     let due = replicas.into_iter().filter(|(replica, _)| !delayed.contains_key(&replica.id));
     due.map(|(replica, leader_epoch)| PartitionFetch::new(replica, leader_epoch)).collect()
+}
+
+fn is_disconnect(error: &io::Error) -> bool {
+    use io::ErrorKind::{BrokenPipe, ConnectionAborted, ConnectionReset, UnexpectedEof};
+    matches!(error.kind(), UnexpectedEof | ConnectionReset | ConnectionAborted | BrokenPipe)
 }
 
 fn sum(fetches: &[PartitionFetch], of: impl Fn(&Replica) -> i64) -> i64 {

@@ -13,7 +13,7 @@ use thalweg_engine::log::{Isolation, ReadRequest};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::batches;
-use super::fixture::{Fixture, PARTITION, TOPIC_ID, follower, leader, run};
+use super::fixture::{Fixture, PARTITION, Setup, TOPIC_ID, follower, leader, run, run_with};
 
 /// The leader's log becomes one with these epochs, and the follower has time to react.
 async fn lead_with(broker: &Fixture, epochs: &[i32]) {
@@ -290,6 +290,21 @@ fn a_follower_reconnects_until_its_leader_answers() {
         assert_eq!(broker.log().end(), 1);
         broker.leader.disconnects.set(false);
         broker.pause(1).await;
+        assert_eq!(broker.log().end(), 2);
+    });
+}
+
+/// A healthy leader had closed an idle connection. The follower took that for a failure, warned, and backed off.
+#[test]
+fn a_follower_replaces_a_closed_connection_without_a_backoff() {
+    let setup = Setup { broker: &[("replica.fetch.backoff.ms", "60000")], ..Setup::default() };
+    run_with(setup, async |broker| {
+        follow_with(&broker, &[1]).await;
+        broker.pause(5).await;
+        broker.leader.disconnects_once.set(true);
+        broker.pause(1).await;
+        assert!(!broker.leader.disconnects_once.get(), "the leader has closed a connection");
+        lead_with(&broker, &[1, 1]).await;
         assert_eq!(broker.log().end(), 2);
     });
 }

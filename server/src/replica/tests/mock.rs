@@ -151,6 +151,8 @@ pub struct MockLeader {
     pub delay: Cell<Duration>,
     /// It closes the connection instead of answering.
     pub disconnects: Cell<bool>,
+    /// The same for the next request only.
+    pub disconnects_once: Cell<bool>,
     /// Only the first partition with records gets any, as when that one fills the response.
     pub serves_one_partition: Cell<bool>,
     /// Each partition gets another record with each fetch.
@@ -176,7 +178,7 @@ impl MockLeader {
                 mock.list_offsets(&request).encode(&mut body, version).unwrap();
             }
             timer.sleep(delay).await;
-            (!mock.disconnects.get()).then_some(body)
+            (!mock.disconnects.get() && !mock.disconnects_once.take()).then_some(body)
         });
         leader
     }
