@@ -382,7 +382,7 @@ pub const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
 pub const OFFLINE_REPLICA_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// How long the answer to a client that has created a topic waits for all brokers to know it.
-pub const TELLING_MAX: Duration = Duration::from_secs(1);
+pub const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(1);
 
 /// How long a description of settings waits to hear from ZooKeeper what was altered last.
 pub const REFRESH_MAX: Duration = Duration::from_secs(1);
@@ -440,7 +440,7 @@ pub const LOG_MESSAGE_BYTES_MAX: usize = 16 << 10;
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
 
 /// Partitions of a topic whose move is written in one piece: ZooKeeper takes 1 MiB.
-pub const MOVES_WRITTEN_AT_ONCE: usize = 1000;
+pub const REASSIGNMENTS_WRITTEN_AT_ONCE: usize = 1000;
 
 /// Partitions of one change of the controller that get a line of their own in the log.
 pub const CHANGES_LOGGED_MAX: usize = 10;

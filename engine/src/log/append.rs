@@ -126,7 +126,7 @@ impl Log {
         self.check_room(claim, batch.len())?;
         let turn = match self.placing.try_acquire(1) {
             Some(turn) => turn,
-            None => Box::pin(self.patiently(claim, self.placing.acquire(1))).await?,
+            None => Box::pin(self.with_retries(claim, self.placing.acquire(1))).await?,
         };
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
@@ -143,7 +143,7 @@ impl Log {
         let room = batch.len().min(UNCOMMITTED_BYTES_MAX);
         let admitted = match self.volume().admission.try_acquire(room) {
             Some(admitted) => admitted,
-            None => Box::pin(self.patiently(claim, self.volume().admission.acquire(room))).await?,
+            None => Box::pin(self.with_retries(claim, self.volume().admission.acquire(room))).await?,
         };
         if !self.is_tail_ready() {
             Box::pin(self.prepare_tail()).await?;
@@ -196,7 +196,7 @@ impl Log {
     }
 
     /// Waits for its turn, but not on a disk that has become full meanwhile.
-    pub(super) async fn patiently<T>(
+    pub(super) async fn with_retries<T>(
         &self,
         claim: Claim,
         turn: impl Future<Output = T>,

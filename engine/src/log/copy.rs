@@ -152,7 +152,7 @@ impl Log {
         {
             Box::pin(self.begin_at(first.header.base_offset)).await?;
         }
-        let turn = self.patiently(claim, self.placing.acquire(1)).await?;
+        let turn = self.with_retries(claim, self.placing.acquire(1)).await?;
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
         }
@@ -181,7 +181,7 @@ impl Log {
             }
             self.wait_for_memory(claim).await?;
             let room = self.volume().admission.acquire(batch.len().min(UNCOMMITTED_BYTES_MAX));
-            let admitted = self.patiently(claim, room).await?;
+            let admitted = self.with_retries(claim, room).await?;
             self.prepare_tail().await?;
             self.check_appendable()?;
             has_gaps |= base_offset > self.end();

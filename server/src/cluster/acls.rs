@@ -188,13 +188,13 @@ impl Cluster {
     pub async fn resources_with_acls(&self) -> Result<BTreeSet<Resource>, ClusterError> {
         let mut found = BTreeSet::new();
         for (pattern, resources, _) in PLACES {
-            for kind in self.zk.patiently(|zk| zk.children(resources, false)).await? {
+            for kind in self.zk.with_retries(|zk| zk.children(resources, false)).await? {
                 let Some(known) = ResourceKind::parse(&kind) else {
                     tracing::warn!("ACLs about resources of the unknown kind {kind} are passed over");
                     continue;
                 };
                 let path = format!("{resources}/{kind}");
-                let names = self.zk.patiently(|zk| zk.children(&path, false)).await?;
+                let names = self.zk.with_retries(|zk| zk.children(&path, false)).await?;
                 found.extend(names.into_iter().map(|name| Resource { kind: known, pattern, name }));
             }
         }
@@ -207,7 +207,7 @@ impl Cluster {
     /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
     pub async fn acls(&self, resource: &Resource) -> Result<BTreeSet<Entry>, ClusterError> {
         let path = path(resource);
-        match self.zk.patiently(|zk| zk.get(&path, false)).await? {
+        match self.zk.with_retries(|zk| zk.get(&path, false)).await? {
             Some((data, _)) => read_entries(&path, &data),
             None => Ok(BTreeSet::new()),
         }
@@ -264,7 +264,7 @@ impl Cluster {
         let path = path(resource);
         let mut is_tried = false;
         loop {
-            let found = self.zk.patiently(|zk| zk.get(&path, false)).await?;
+            let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
             let before = found.as_ref().map_or(Ok(BTreeSet::new()), |(data, _)| read_entries(&path, data))?;
             let mut after = before.clone();
             change(&mut after);

@@ -22,7 +22,7 @@ impl Cluster {
         let (config_path, topic_path) = (path::config(&format!("topics/{name}")), path::topic(name));
         // Settings are written before a topic's node and removed after it. So if the node still has this id after they were
         // read, they are this topic's.
-        let read = self.zk.patiently(|zk| {
+        let read = self.zk.with_retries(|zk| {
             let (synced, config, topic) =
                 (zk.sync(), zk.get(&config_path, false), zk.get(&topic_path, false));
             async move {
@@ -45,7 +45,7 @@ impl Cluster {
     /// As [`topic_settings`](Self::topic_settings).
     pub async fn existing_partitions(&self, name: &str) -> Result<BTreeSet<i32>, ClusterError> {
         let (mark_path, topic_path) = (path::delete_topic(name), path::topic(name));
-        let read = self.zk.patiently(|zk| {
+        let read = self.zk.with_retries(|zk| {
             let (synced, mark, topic) = (zk.sync(), zk.exists(&mark_path, false), zk.get(&topic_path, false));
             async move {
                 synced.await?;
@@ -65,10 +65,10 @@ impl Cluster {
     /// # Errors
     /// As [`ZkError`]; a broken connection is waited for.
     pub async fn topic_names(&self) -> Result<BTreeSet<String>, ZkError> {
-        self.zk.patiently(|zk| zk.sync()).await?;
-        let names = self.zk.patiently(|zk| zk.children(path::TOPICS, false)).await?;
+        self.zk.with_retries(|zk| zk.sync()).await?;
+        let names = self.zk.with_retries(|zk| zk.children(path::TOPICS, false)).await?;
         let mut names: BTreeSet<String> = names.into_iter().collect();
-        for deleted in self.zk.patiently(|zk| zk.children(path::DELETE_TOPICS, false)).await? {
+        for deleted in self.zk.with_retries(|zk| zk.children(path::DELETE_TOPICS, false)).await? {
             names.remove(&deleted);
         }
         Ok(names)
@@ -79,7 +79,7 @@ impl Cluster {
     /// # Errors
     /// As [`topic_names`](Self::topic_names).
     pub async fn is_announced(&self, topic: &str, index: i32) -> Result<bool, ZkError> {
-        let exists = async |path: String| self.zk.patiently(|zk| zk.exists(&path, false)).await;
+        let exists = async |path: String| self.zk.with_retries(|zk| zk.exists(&path, false)).await;
         Ok(exists(path::state(topic, index)).await?.is_some()
             && exists(path::delete_topic(topic)).await?.is_none())
     }

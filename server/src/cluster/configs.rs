@@ -108,7 +108,7 @@ impl Cluster {
     /// [`ClusterError`]; a broken connection is waited for.
     pub async fn settings(&self, entity: &str) -> Result<Settings, ClusterError> {
         let path = path::config(entity);
-        let found = self.zk.patiently(|zk| zk.get(&path, false)).await?;
+        let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
         parse(&path, &found.unwrap_or_default().0)
     }
 
@@ -136,8 +136,8 @@ impl Cluster {
         let notice =
             NOTICES.notice(node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() }));
         loop {
-            zk.patiently(|zk| zk.sync()).await?;
-            let found = zk.patiently(|zk| zk.get(&path, false)).await?;
+            zk.with_retries(|zk| zk.sync()).await?;
+            let found = zk.with_retries(|zk| zk.get(&path, false)).await?;
             let stored = parse(&path, found.as_ref().map_or(&[], |(data, _)| data));
             let Some(config) = edit(stored).map_err(SettingsError::Refused)? else { return Ok(()) };
             let data = node::write(&ConfigNode { version: 1, config });
@@ -195,7 +195,7 @@ pub(super) fn parse(path: &str, data: &[u8]) -> Result<Settings, ClusterError> {
 
 async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, ZkError> {
     let path = path::config(kind);
-    match zk.patiently(|zk| zk.children(&path, false)).await {
+    match zk.with_retries(|zk| zk.children(&path, false)).await {
         Err(ZkError::NoNode) => Ok(Vec::new()),
         names => names,
     }

@@ -64,7 +64,7 @@ impl Member {
         let Some(id) = self.broker_id else { return Ok(Settings::new()) };
         let (zk, _) = self.connect(io, config, None).await?;
         let path = path::config(&format!("brokers/{id}"));
-        let found = zk.patiently(|zk| zk.get(&path, false)).await;
+        let found = zk.with_retries(|zk| zk.get(&path, false)).await;
         close(io, &zk).await;
         configs::parse(&path, &found?.unwrap_or_default().0)
     }
@@ -99,8 +99,8 @@ impl Member {
             })??,
         };
         if let Some(stored) = &self.cluster_id {
-            zk.patiently(|zk| zk.sync()).await?;
-            let found = zk.patiently(|zk| zk.get(path::CLUSTER_ID, false)).await?;
+            zk.with_retries(|zk| zk.sync()).await?;
+            let found = zk.with_retries(|zk| zk.get(path::CLUSTER_ID, false)).await?;
             if let Err(error) = check_cluster_id(stored, found.as_ref().map(|(data, _)| &data[..])) {
                 close(io, &zk).await;
                 return Err(error);
@@ -166,10 +166,10 @@ fn check_cluster_id(stored: &str, found: Option<&[u8]>) -> Result<(), ClusterErr
 async fn propose_cluster_id(zk: &ZooKeeper, proposed: &str) -> Result<String, ClusterError> {
     let data = node::write(&ClusterIdNode { version: "1".to_owned(), id: proposed.to_owned() });
     loop {
-        if let Some((data, _)) = zk.patiently(|zk| zk.get(path::CLUSTER_ID, false)).await? {
+        if let Some((data, _)) = zk.with_retries(|zk| zk.get(path::CLUSTER_ID, false)).await? {
             return Ok(node::read::<ClusterIdNode>(path::CLUSTER_ID, &data)?.id);
         }
-        match zk.patiently(|zk| zk.create(Op::create(path::CLUSTER_ID, data.clone()))).await {
+        match zk.with_retries(|zk| zk.create(Op::create(path::CLUSTER_ID, data.clone()))).await {
             Ok(_) | Err(ZkError::NodeExists) => {}
             Err(error) => return Err(error.into()),
         }
@@ -209,13 +209,13 @@ async fn find_conflict(
     is_own: &impl Fn(i64) -> bool,
     addresses: &[(String, u16)],
 ) -> Result<Option<ClusterError>, ZkError> {
-    let names = match zk.patiently(|zk| zk.children(path::BROKERS, false)).await {
+    let names = match zk.with_retries(|zk| zk.children(path::BROKERS, false)).await {
         Err(ZkError::NoNode) => Vec::new(),
         names => names?,
     };
     for other in names.iter().filter_map(|name| name.parse::<i32>().ok()) {
         let path = path::broker(other);
-        let Some((data, stat)) = zk.patiently(|zk| zk.get(&path, false)).await? else { continue };
+        let Some((data, stat)) = zk.with_retries(|zk| zk.get(&path, false)).await? else { continue };
         let endpoints =
             node::read::<BrokerNode>(&path, &data).map(|node| node.endpoints()).unwrap_or_default();
         if Some(other) == id {

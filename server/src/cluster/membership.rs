@@ -13,7 +13,7 @@ use thalweg_engine::reactor::sync::{Notified, Notify};
 use super::acls::AclNotices;
 use super::configs::Notices;
 use super::contact::{Contact, Epochs};
-use super::controller::{Candidate, Reign};
+use super::controller::{ActiveController, Candidate};
 use super::error::ClusterError;
 use super::joining::{Member, await_vacancy};
 use super::node::{self, BrokerNode, ControllerNode, LogDirEventNode, path};
@@ -69,7 +69,7 @@ impl Cluster {
         let id = match member.broker_id {
             Some(id) => id,
             None => {
-                let stat = zk.patiently(|zk| zk.set(path::BROKER_SEQUENCE, b"", -1)).await?;
+                let stat = zk.with_retries(|zk| zk.set(path::BROKER_SEQUENCE, b"", -1)).await?;
                 member.reserved_broker_id_max.saturating_add(stat.version)
             }
         };
@@ -160,8 +160,8 @@ impl Cluster {
     }
 
     /// What this broker decides for the cluster, while it is the controller.
-    pub fn reign(&self) -> Option<Rc<Reign>> {
-        self.candidate.reign()
+    pub fn active(&self) -> Option<Rc<ActiveController>> {
+        self.candidate.active()
     }
 
     /// Waits until no other broker advertises one of the addresses of `node`.
@@ -217,11 +217,11 @@ impl Cluster {
         }
     }
 
-    /// The settings of a topic may be others, or those that all topics inherit: `may_lose` is whether one that is not in sync may
+    /// The settings of a topic may be others, or those that all topics inherit: `allows_unclean` is whether one that is not in sync may
     /// then lead where nobody else can. The controller counts on it.
-    pub fn settings_changed(&self, topic: Option<&str>, may_lose: bool) {
-        self.candidate.may_lose.set(may_lose);
-        self.reign().inspect(|reign| reign.settings_changed(topic));
+    pub fn settings_changed(&self, topic: Option<&str>, allows_unclean: bool) {
+        self.candidate.allows_unclean.set(allows_unclean);
+        self.active().inspect(|active| active.settings_changed(topic));
     }
 
     /// Tells the controller that a log directory of this broker has failed.
@@ -235,7 +235,7 @@ impl Cluster {
             data: event,
             mode: CreateMode::PersistentSequential,
         };
-        self.zk.patiently(|zk| zk.create(event.clone())).await.map(drop)
+        self.zk.with_retries(|zk| zk.create(event.clone())).await.map(drop)
     }
 
     /// Waits until there is an entity whose settings may have changed.
@@ -287,13 +287,13 @@ impl Cluster {
                     self.registered.set(None);
                     self.controller.set(None);
                     self.change_contact(|contact| contact.controller_epoch = None);
-                    self.candidate.reign().inspect(|reign| reign.end());
+                    self.candidate.active().inspect(|active| active.end());
                 }
                 Event::Changed { path, .. } if self.acls.changed(&path) || self.tokens.changed(&path) => {}
                 Event::Changed { path, .. } => match path.as_str() {
                     path::CONFIG_CHANGES => self.notices.stale.mark(),
                     path::CONTROLLER => self.election.mark(),
-                    path => drop(self.candidate.reign().inspect(|reign| reign.changed(path))),
+                    path => drop(self.candidate.active().inspect(|active| active.changed(path))),
                 },
             }
         }
@@ -382,9 +382,9 @@ impl Cluster {
 
     /// Finds out who the controller is, and resigns if that is no longer this broker.
     async fn read_controller(&self) -> Result<(), ClusterError> {
-        let active = self.reign();
-        let found = self.zk.patiently(|zk| zk.get(path::CONTROLLER, true)).await?;
-        if found.is_none() && self.zk.patiently(|zk| zk.exists(path::CONTROLLER, true)).await?.is_some() {
+        let active = self.active();
+        let found = self.zk.with_retries(|zk| zk.get(path::CONTROLLER, true)).await?;
+        if found.is_none() && self.zk.with_retries(|zk| zk.exists(path::CONTROLLER, true)).await?.is_some() {
             // It came between the two.
             self.election.mark();
             return Ok(());
@@ -395,12 +395,12 @@ impl Cluster {
             match active {
                 Some(active) => active.end(),
                 // It was elected during the read, which may be older than that.
-                None if self.reign().is_some() => self.election.mark(),
+                None if self.active().is_some() => self.election.mark(),
                 None => {}
             }
             // Somebody has overwritten this session's node. No broker can be elected while it is there.
             if let Some(stat) = own {
-                match self.zk.patiently(|zk| zk.delete(path::CONTROLLER, stat.version)).await {
+                match self.zk.with_retries(|zk| zk.delete(path::CONTROLLER, stat.version)).await {
                     Ok(()) | Err(ZkError::NoNode | ZkError::BadVersion) => return Ok(()),
                     Err(error) => return Err(error.into()),
                 }
@@ -409,7 +409,7 @@ impl Cluster {
         let controller = named.transpose()?.map(|node| node.brokerid);
         self.controller.set(controller);
         let epoch = match controller {
-            Some(_) => self.zk.patiently(|zk| zk.get(path::CONTROLLER_EPOCH, false)).await?,
+            Some(_) => self.zk.with_retries(|zk| zk.get(path::CONTROLLER_EPOCH, false)).await?,
             None => {
                 self.candidate.vacant.mark();
                 None
@@ -443,7 +443,7 @@ enum Registration {
 async fn update_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<(), ZkError> {
     let path = path::broker(id);
     let own =
-        zk.patiently(|zk| zk.exists(&path, false)).await?.filter(|stat| stat.owner == zk.credentials().id);
+        zk.with_retries(|zk| zk.exists(&path, false)).await?.filter(|stat| stat.owner == zk.credentials().id);
     zk.set(&path, &node::write(node), own.ok_or(ZkError::NoNode)?.version).await.map(drop)
 }
 

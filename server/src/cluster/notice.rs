@@ -26,7 +26,7 @@ impl Board {
     /// Tells every broker.
     pub async fn tell(self, zk: &ZooKeeper, data: Vec<u8>) -> Result<(), ZkError> {
         let notice = self.notice(data);
-        zk.patiently(|zk| zk.create(notice.clone())).await.map(drop)
+        zk.with_retries(|zk| zk.create(notice.clone())).await.map(drop)
     }
 
     /// Gives `take` path and text of each notice from the number `next` on, which follows, and watches for more. Returns whether
@@ -38,7 +38,7 @@ impl Board {
         next: &Cell<u64>,
         mut take: impl FnMut(&str, &[u8]),
     ) -> Result<bool, ZkError> {
-        let names = zk.patiently(|zk| zk.children(self.folder, true)).await?;
+        let names = zk.with_retries(|zk| zk.children(self.folder, true)).await?;
         let path = |name: &String| {
             let number = name.strip_prefix(self.prefix)?.parse::<u64>().ok()?;
             Some((number, format!("{}/{name}", self.folder)))
@@ -47,7 +47,7 @@ impl Board {
         let (first, mut has_missed) = (next.get(), false);
         for (number, path) in paths.range(first..) {
             has_missed |= *number != next.get();
-            match zk.patiently(|zk| zk.get(path, false)).await? {
+            match zk.with_retries(|zk| zk.get(path, false)).await? {
                 Some((data, _)) => take(path, &data),
                 None => has_missed = true,
             }

@@ -307,12 +307,12 @@ fn the_controller_resigns_when_its_node_is_replaced_or_names_another_broker() {
             let cluster = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
             cluster.register(broker()).await;
             io.sleep(Duration::from_secs(5)).await;
-            assert!(cluster.reign().is_some());
+            assert!(cluster.active().is_some());
             server.change(&change);
             io.sleep(Duration::from_secs(5)).await;
             // Where the place is vacant, it is elected again in a new epoch.
             let expected = if change.len() == 2 { (false, Some(1)) } else { (true, Some(2)) };
-            assert_eq!((cluster.reign().is_some(), cluster.contact().controller_epoch), expected);
+            assert_eq!((cluster.active().is_some(), cluster.contact().controller_epoch), expected);
         });
     }
 }

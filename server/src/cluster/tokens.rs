@@ -91,7 +91,7 @@ impl Cluster {
     /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
     pub async fn token(&self, id: &str) -> Result<Option<TokenNode>, ClusterError> {
         let path = path(id);
-        let found = self.zk.patiently(|zk| zk.get(&path, false)).await?;
+        let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
         found.map(|(data, _)| node::read::<TokenNode>(&path, &data)).transpose()
     }
 
@@ -102,12 +102,12 @@ impl Cluster {
     pub async fn set_token(&self, token: &TokenNode) -> Result<(), ClusterError> {
         let (path, data) = (path(&token.token_id), node::write(token));
         loop {
-            match self.zk.patiently(|zk| zk.set(&path, &data, -1)).await {
+            match self.zk.with_retries(|zk| zk.set(&path, &data, -1)).await {
                 Ok(_) => break,
                 Err(ZkError::NoNode) => {}
                 Err(error) => return Err(error.into()),
             }
-            match self.zk.patiently(|zk| zk.create(Op::create(&path, data.clone()))).await {
+            match self.zk.with_retries(|zk| zk.create(Op::create(&path, data.clone()))).await {
                 Ok(_) => break,
                 // By an attempt that was not answered.
                 Err(ZkError::NodeExists) => {}
@@ -123,7 +123,7 @@ impl Cluster {
     /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
     pub async fn remove_token(&self, id: &str) -> Result<(), ClusterError> {
         let path = path(id);
-        match self.zk.patiently(|zk| zk.delete(&path, -1)).await {
+        match self.zk.with_retries(|zk| zk.delete(&path, -1)).await {
             Ok(()) | Err(ZkError::NoNode) => {}
             Err(error) => return Err(error.into()),
         }
@@ -150,7 +150,7 @@ impl Cluster {
         let take = |_: &str, id: &[u8]| changed.extend([String::from_utf8_lossy(id).into_owned()]);
         NOTICES.read(&self.zk, &self.io, &self.tokens.next, take).await?;
         if are_lost {
-            changed.extend(self.zk.patiently(|zk| zk.children(TOKENS, false)).await?);
+            changed.extend(self.zk.with_retries(|zk| zk.children(TOKENS, false)).await?);
         }
         Ok((changed, are_lost))
     }

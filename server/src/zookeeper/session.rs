@@ -294,7 +294,7 @@ impl ZooKeeper {
     }
 
     /// Retries `call` after a connection loss or session expiry. For reads and idempotent writes.
-    pub async fn patiently<T, F>(&self, mut call: impl FnMut(&ZooKeeper) -> F) -> Result<T, ZkError>
+    pub async fn with_retries<T, F>(&self, mut call: impl FnMut(&ZooKeeper) -> F) -> Result<T, ZkError>
     where
         F: Future<Output = Result<T, ZkError>>,
     {
@@ -323,7 +323,7 @@ impl ZooKeeper {
             let created = match created.await {
                 // `NoNode`: the creation of the parent has failed that way.
                 Err(ZkError::ConnectionLoss | ZkError::SessionExpired | ZkError::NoNode) => {
-                    self.patiently(|zk| zk.create(Op::create(path, ""))).await
+                    self.with_retries(|zk| zk.create(Op::create(path, ""))).await
                 }
                 created => created,
             };
@@ -340,7 +340,7 @@ impl ZooKeeper {
     /// # Errors
     /// As [`ensure`](Self::ensure).
     pub async fn ensure_chroot(&self) -> Result<(), ZkError> {
-        if self.patiently(|zk| zk.exists("/", false)).await?.is_some() {
+        if self.with_retries(|zk| zk.exists("/", false)).await?.is_some() {
             return Ok(());
         }
         let chroot = self.chroot().to_owned();
@@ -351,7 +351,7 @@ impl ZooKeeper {
                 let response = zk.call(op.kind(), request::single(&op, "", zk.shared.options.access), None);
                 async move { received(response).await.map(drop) }
             };
-            match self.patiently(create).await {
+            match self.with_retries(create).await {
                 Ok(()) | Err(ZkError::NodeExists) => {}
                 Err(error) => return Err(error),
             }

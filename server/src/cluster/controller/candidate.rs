@@ -7,8 +7,8 @@ use std::sync::Arc;
 use thalweg_engine::reactor::Io;
 use thalweg_runtime::first_of;
 
+use super::active::{ActiveController, Resigned};
 use super::fence::Fence;
-use super::reign::{Reign, Resigned};
 use crate::bounds::CONTROLLER_PAUSE;
 use crate::cluster::node::path;
 use crate::cluster::stale::Stale;
@@ -22,18 +22,23 @@ pub struct Candidate {
     /// There may be no controller.
     pub(in super::super) vacant: Stale,
     /// `unclean.leader.election.enable` of topics that do not set it.
-    pub(in super::super) may_lose: Rc<Cell<bool>>,
-    reign: RefCell<Option<Rc<Reign>>>,
+    pub(in super::super) allows_unclean: Rc<Cell<bool>>,
+    active: RefCell<Option<Rc<ActiveController>>>,
 }
 
 impl Candidate {
     pub(in super::super) fn new(config: ControllerConfig) -> Candidate {
-        Candidate { config, vacant: Stale::default(), may_lose: Rc::default(), reign: RefCell::default() }
+        Candidate {
+            config,
+            vacant: Stale::default(),
+            allows_unclean: Rc::default(),
+            active: RefCell::default(),
+        }
     }
 
     /// The active controller, while this broker is it.
-    pub fn reign(&self) -> Option<Rc<Reign>> {
-        self.reign.borrow().clone()
+    pub fn active(&self) -> Option<Rc<ActiveController>> {
+        self.active.borrow().clone()
     }
 
     /// Runs until the ZooKeeper client is closed. `is_member`: whether the broker is registered.
@@ -57,17 +62,19 @@ impl Candidate {
                         "[Controller id={id}] Broker {id} successfully elected as the controller. The controller epoch is now {}.",
                         fence.epoch
                     );
-                    let (connector, may_lose) = (Arc::clone(connector), Rc::clone(&self.may_lose));
-                    let reign = Reign::new(io, zk, id, self.config, fence, connector, may_lose);
-                    self.reign.replace(Some(Rc::clone(&reign)));
+                    let (connector, allows_unclean) =
+                        (Arc::clone(connector), Rc::clone(&self.allows_unclean));
+                    let active =
+                        ActiveController::new(io, zk, id, self.config, fence, connector, allows_unclean);
+                    self.active.replace(Some(Rc::clone(&active)));
                     let watch = async {
                         loop {
                             self.vacant.marked().await;
-                            reign.changed(path::CONTROLLER);
+                            active.changed(path::CONTROLLER);
                         }
                     };
-                    first_of(reign.run(), watch).await;
-                    self.reign.replace(None);
+                    first_of(active.run(), watch).await;
+                    self.active.replace(None);
                     tracing::info!(
                         "[Controller id={id}] Resigned in controller epoch {}: {Resigned}",
                         fence.epoch

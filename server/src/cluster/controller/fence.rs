@@ -64,8 +64,8 @@ impl Fence {
     /// # Errors
     /// As [`ZkError`].
     pub async fn is_current(self, zk: &ZooKeeper) -> Result<bool, ZkError> {
-        let epoch = zk.patiently(|zk| zk.exists(path::CONTROLLER_EPOCH, true)).await?;
-        let controller = zk.patiently(|zk| zk.exists(path::CONTROLLER, false)).await?;
+        let epoch = zk.with_retries(|zk| zk.exists(path::CONTROLLER_EPOCH, true)).await?;
+        let controller = zk.with_retries(|zk| zk.exists(path::CONTROLLER, false)).await?;
         Ok(epoch.is_some_and(|stat| stat.version == self.version)
             && controller.is_some_and(|stat| stat.owner == zk.credentials().id))
     }

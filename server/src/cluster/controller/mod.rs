@@ -16,6 +16,7 @@
 //!
 //! Records are lost only in an unclean election, which an operator has to request or `unclean.leader.election.enable` has to allow.
 
+mod active;
 mod assignment;
 mod candidate;
 mod catalog;
@@ -24,7 +25,6 @@ mod outbox;
 mod partition;
 mod placement;
 mod producer_ids;
-mod reign;
 #[cfg(test)]
 mod simulation;
 mod state;
@@ -32,8 +32,8 @@ mod state;
 mod tests;
 mod topics;
 
+pub use active::{ActiveController, Resigned};
 pub use assignment::Assignment;
 pub use candidate::Candidate;
-pub use reign::{Reign, Resigned};
 pub use state::{Election, MoveRefusal};
 pub use topics::TopicError;

@@ -1,20 +1,20 @@
 //! Allocates blocks of producer ids in ZooKeeper, for brokers.
 
 use super::super::node::{self, ProducerIdsNode, path};
+use super::active::ActiveController;
 use super::fence::WriteError;
-use super::reign::Reign;
 use super::topics::TopicError;
 use crate::bounds::PRODUCER_ID_BLOCK;
 use crate::zookeeper::{Op, ZkError};
 
-impl Reign {
+impl ActiveController {
     /// Allocates an unused block. Returns its first id and its length.
     ///
     /// # Errors
     /// [`TopicError`].
     pub async fn next_producer_ids(&self, broker: i32) -> Result<(i64, i32), TopicError> {
         loop {
-            let found = self.zk.patiently(|zk| zk.get(path::PRODUCER_IDS, false)).await?;
+            let found = self.zk.with_retries(|zk| zk.get(path::PRODUCER_IDS, false)).await?;
             let (data, stat) = found.ok_or_else(|| {
                 TopicError::Transient(
                     "the ZooKeeper node /latest_producer_id_block does not exist".to_owned(),

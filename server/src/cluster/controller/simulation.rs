@@ -239,7 +239,7 @@ impl World {
             }
             Ok(replies) => {
                 let Some(OpReply::Set(stat)) = replies.last() else { unreachable!("the last was a set") };
-                self.rulers[at].state.moved(step, stat.version);
+                self.rulers[at].state.reassigned(step, stat.version);
                 self.moves += 1;
             }
             Err(_) => self.read_again(at, &step.name),

@@ -3,7 +3,7 @@
 
 mod deletion;
 mod message;
-mod moving;
+mod reassignment;
 mod request;
 #[cfg(test)]
 mod tests;
@@ -18,7 +18,7 @@ use super::assignment::Assignment;
 use super::outbox::{Name, Outbox};
 use super::partition::{Broker, Brokers, Leadership, Partition};
 
-pub use moving::{MoveRefusal, ReassignmentStep};
+pub use reassignment::{MoveRefusal, ReassignmentStep};
 pub use request::{Election, alteration_response, refused_alteration};
 
 /// One topic.
@@ -29,7 +29,7 @@ pub struct Topic {
     /// The replicas (partition index, broker) that have not confirmed their deletion yet. None unless the topic is being deleted.
     pub deletion: Option<BTreeSet<(i32, i32)>>,
     /// The topic's `unclean.leader.election.enable`. None until an election depends on it.
-    pub may_lose: Option<bool>,
+    pub allows_unclean: Option<bool>,
 }
 
 /// A leadership that is to be written to its node.
@@ -56,7 +56,7 @@ pub struct State {
     /// Partitions whose leadership may have to change.
     unsettled: BTreeSet<Name>,
     /// Partitions that are being reassigned.
-    moving: BTreeSet<Name>,
+    reassigning: BTreeSet<Name>,
     /// All topics have been read. Until then no request is sent to any broker.
     is_loaded: bool,
 }
@@ -72,7 +72,7 @@ impl State {
             topics: BTreeMap::new(),
             outboxes: BTreeMap::new(),
             unsettled: BTreeSet::new(),
-            moving: BTreeSet::new(),
+            reassigning: BTreeSet::new(),
             is_loaded: false,
         }
     }
@@ -196,9 +196,9 @@ impl State {
             } else if known.assigned != before {
                 moved.push(((Rc::clone(&name), index), before));
             }
-            self.moving.remove(&(Rc::clone(&name), index));
+            self.reassigning.remove(&(Rc::clone(&name), index));
             if known.assigned.is_reassigning() {
-                self.moving.insert((Rc::clone(&name), index));
+                self.reassigning.insert((Rc::clone(&name), index));
             }
         }
         for name in new {
@@ -212,13 +212,13 @@ impl State {
     pub fn forget_topic(&mut self, name: &str) {
         self.topics.remove(name);
         self.unsettled.retain(|(topic, _)| **topic != *name);
-        self.moving.retain(|(topic, _)| **topic != *name);
+        self.reassigning.retain(|(topic, _)| **topic != *name);
     }
 
     /// The topics whose `unclean.leader.election.enable` has to be read before [`due`](Self::due) is called.
     pub fn unknown_unclean_settings(&self) -> BTreeSet<Rc<str>> {
         let is_undecided = |(topic, index): &&Name| {
-            let Some(there) = self.topics.get(topic).filter(|there| there.may_lose.is_none()) else {
+            let Some(there) = self.topics.get(topic).filter(|there| there.allows_unclean.is_none()) else {
                 return false;
             };
             let partition = there.partitions.get(index);
@@ -228,16 +228,16 @@ impl State {
     }
 
     /// Sets a topic's `unclean.leader.election.enable`.
-    pub fn set_unclean_allowed(&mut self, topic: &str, may_lose: bool) {
+    pub fn set_unclean_allowed(&mut self, topic: &str, allows_unclean: bool) {
         if let Some(there) = self.topics.get_mut(topic) {
-            there.may_lose = Some(may_lose);
+            there.allows_unclean = Some(allows_unclean);
         }
     }
 
     /// Forgets the cached setting of a topic, or with None of all topics.
     pub fn forget_settings(&mut self, of: Option<&str>) {
         for (name, topic) in self.topics.iter_mut().filter(|(name, _)| of.is_none_or(|of| *of == ***name)) {
-            topic.may_lose = None;
+            topic.allows_unclean = None;
             let leaderless = topic
                 .partitions
                 .iter()
@@ -251,7 +251,7 @@ impl State {
         let unsettled = std::mem::take(&mut self.unsettled);
         let change = |name: Name| {
             let partition = self.partition(&name).filter(|_| self.topics[&name.0].deletion.is_none())?;
-            let unclean_election = (self.topics[&name.0].may_lose == Some(true))
+            let unclean_election = (self.topics[&name.0].allows_unclean == Some(true))
                 .then(|| partition.unclean_election(&self.brokers, self.epoch))
                 .flatten();
             let new = unclean_election.or_else(|| partition.settled(&self.brokers, self.epoch))?;
@@ -332,7 +332,7 @@ impl State {
     /// Gives partitions back to their preferred leaders, for each broker that has lost more than `percent_max` of those that
     /// prefer it. As in Kafka, not while any partition is being reassigned.
     pub fn rebalance(&self, percent_max: usize) -> Vec<Change> {
-        if self.moving.iter().any(|(topic, _)| !self.is_deleting(topic)) {
+        if self.reassigning.iter().any(|(topic, _)| !self.is_deleting(topic)) {
             return Vec::new();
         }
         let mut wanted: BTreeMap<i32, (usize, usize, Vec<Change>)> = BTreeMap::new();

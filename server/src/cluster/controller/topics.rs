@@ -11,11 +11,13 @@ use uuid::Uuid;
 
 use super::super::error::ClusterError;
 use super::super::node::{self, ConfigNode, TopicNode, path};
+use super::active::ActiveController;
 use super::catalog::ClusterCatalog;
 use super::fence::WriteError;
-use super::reign::Reign;
 use super::state::State;
-use crate::bounds::{CONTROLLER_PATIENCE, PARTITIONS_PER_CREATION_MAX, TELLING_MAX, TOPIC_NODES_BYTES_MAX};
+use crate::bounds::{
+    CONTROLLER_PATIENCE, METADATA_PROPAGATION_MAX, PARTITIONS_PER_CREATION_MAX, TOPIC_NODES_BYTES_MAX,
+};
 use crate::config::BrokerConfig;
 use crate::metadata::{
     ChangeError, Creation, CreationError, CreationFault, DeletionError, Expansion, ExpansionError,
@@ -63,9 +65,9 @@ impl From<TopicError> for CreationError {
     }
 }
 
-impl Reign {
+impl ActiveController {
     /// Creates topics, or only validates them. Returns one outcome for each, with its replication factor. Leaders are elected a
-    /// little later: see [`settles`](Self::settles).
+    /// little later: see [`wait_until_usable`](Self::wait_until_usable).
     pub async fn create_topics(
         &self,
         specs: &[TopicSpec],
@@ -234,7 +236,7 @@ impl Reign {
     }
 
     async fn has_node(&self, path: &str) -> Result<bool, TopicError> {
-        Ok(self.zk.patiently(|zk| zk.exists(path, false)).await?.is_some())
+        Ok(self.zk.with_retries(|zk| zk.exists(path, false)).await?.is_some())
     }
 
     pub(super) fn new_topic_id(&self) -> Uuid {
@@ -265,19 +267,20 @@ impl Reign {
 
     async fn topic_node(&self, name: &str) -> Result<Option<(TopicNode, i32)>, TopicError> {
         let path = path::topic(name);
-        let found = self.zk.patiently(|zk| zk.get(&path, false)).await?;
+        let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
         Ok(found
             .map(|(data, stat)| node::read(&path, &data).map(|topic| (topic, stat.version)))
             .transpose()?)
     }
 
     /// Waits until clients can use a topic with this many partitions through any broker: each partition has a leader, and every
-    /// live broker has the metadata. It waits until `deadline` at most, and for the brokers no longer than [`TELLING_MAX`], since a
+    /// live broker has the metadata. It waits until `deadline` at most, and for the brokers no longer than [`METADATA_PROPAGATION_MAX`], since a
     /// dead one may count as live for a while.
-    pub async fn settles(&self, name: &str, partitions: usize, deadline: Monotonic) {
+    pub async fn wait_until_usable(&self, name: &str, partitions: usize, deadline: Monotonic) {
         let left = || deadline.since(self.io.now());
         self.has_leaders(name, partitions, left()).await;
-        self.wait_until(|| self.state.borrow().is_propagated(name), left().min(TELLING_MAX)).await;
+        self.wait_until(|| self.state.borrow().is_propagated(name), left().min(METADATA_PROPAGATION_MAX))
+            .await;
     }
 
     async fn has_leaders(&self, name: &str, partitions: usize, limit: Duration) -> bool {

@@ -9,7 +9,7 @@ use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
 use uuid::Uuid;
 
 use crate::cluster::Cluster;
-use crate::cluster::controller::{Assignment, Election, MoveRefusal, Reign, TopicError};
+use crate::cluster::controller::{ActiveController, Assignment, Election, MoveRefusal, TopicError};
 use crate::metadata::{
     CONTROLLER_SHARD, ChangeError, Creation, CreationError, DeletionError, ElectionResult, Expansion,
     ExpansionError, Reassignment, ReassignmentTarget, TopicRef, TopicSpec,
@@ -34,15 +34,15 @@ where
 }
 
 /// The controller, if it is this broker, once it has read brokers and topics: it answers nothing from a partial picture.
-async fn active_controller(cluster: &Cluster) -> Option<Rc<Reign>> {
-    let reign = cluster.reign()?;
-    reign.wait_until_loaded().await.then_some(reign)
+async fn active_controller(cluster: &Cluster) -> Option<Rc<ActiveController>> {
+    let active = cluster.active()?;
+    active.wait_until_loaded().await.then_some(active)
 }
 
-/// As [`in_cluster`], with this broker's reign; NOT_CONTROLLER if it has none.
+/// As [`in_cluster`], with the active controller; NOT_CONTROLLER if this broker is not it.
 async fn as_controller<R, Fut>(
     shard: &ServerShard,
-    work: impl FnOnce(Rc<Reign>) -> Fut + Send + 'static,
+    work: impl FnOnce(Rc<ActiveController>) -> Fut + Send + 'static,
 ) -> Result<R, ResponseError>
 where
     R: Send + 'static,
@@ -50,7 +50,7 @@ where
 {
     let run = |_, cluster: Rc<Cluster>| async move {
         match active_controller(&cluster).await {
-            Some(reign) => Ok(work(reign).await),
+            Some(active) => Ok(work(active).await),
             None => Err(ResponseError::NotController),
         }
     };
@@ -62,7 +62,7 @@ pub async fn alter_partition(
     shard: &ServerShard,
     request: AlterPartitionRequest,
 ) -> Result<AlterPartitionResponse, ResponseError> {
-    as_controller(shard, |reign| async move { reign.alter_partition(request).await }).await
+    as_controller(shard, |active| async move { active.alter_partition(request).await }).await
 }
 
 /// A broker's wish to stop; returns the partitions that it still leads.
@@ -74,8 +74,8 @@ pub async fn stop_broker(
     id: i32,
     epoch: i64,
 ) -> Result<Vec<(String, i32)>, ResponseError> {
-    let stop = move |reign: Rc<Reign>| async move {
-        let remaining = reign.stop_broker(id, epoch).await?;
+    let stop = move |active: Rc<ActiveController>| async move {
+        let remaining = active.stop_broker(id, epoch).await?;
         Ok(remaining.into_iter().map(|(topic, index)| (topic.to_string(), index)).collect())
     };
     as_controller(shard, stop).await?
@@ -90,11 +90,11 @@ pub async fn next_producer_ids(
     id: i32,
     epoch: i64,
 ) -> Result<(i64, i32), ResponseError> {
-    let take = move |reign: Rc<Reign>| async move {
-        if !reign.is_current(id, epoch) {
+    let take = move |active: Rc<ActiveController>| async move {
+        if !active.is_current(id, epoch) {
             return Err(ResponseError::StaleBrokerEpoch);
         }
-        reign.next_producer_ids(id).await.map_err(|error| {
+        active.next_producer_ids(id).await.map_err(|error| {
             tracing::warn!("Broker {id} gets no producer ids: {error}");
             match error {
                 TopicError::NotController => ResponseError::NotController,
@@ -115,13 +115,13 @@ pub async fn create_topics(
 ) -> Option<Vec<Result<(Creation, i16), CreationError>>> {
     let create = move |there: Rc<ServerShard>, cluster: Rc<Cluster>| async move {
         let deadline = there.io.now().after(limit);
-        let Some(reign) = active_controller(&cluster).await else {
+        let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); specs.len()];
         };
-        let answers = reign.create_topics(&specs, &there.metadata.snapshot().config, validate_only).await;
+        let answers = active.create_topics(&specs, &there.metadata.snapshot().config, validate_only).await;
         for (spec, answer) in specs.iter().zip(&answers) {
             if let (Ok((created, _)), false) = (answer, validate_only) {
-                reign.settles(&spec.name, created.partitions, deadline).await;
+                active.wait_until_usable(&spec.name, created.partitions, deadline).await;
             }
         }
         answers
@@ -135,8 +135,8 @@ pub async fn elect_leaders(
     election: Election,
     asked: Option<Vec<(String, i32)>>,
 ) -> Option<Result<Vec<ElectionResult>, ResponseError>> {
-    let elect = move |reign: Rc<Reign>| async move {
-        let elected = reign.elect(election, asked).await?;
+    let elect = move |active: Rc<ActiveController>| async move {
+        let elected = active.elect(election, asked).await?;
         Ok(elected.into_iter().map(|((topic, index), done)| ((topic.to_string(), index), done)).collect())
     };
     Some(as_controller(shard, elect).await.and_then(|elected| elected))
@@ -147,9 +147,9 @@ pub async fn reassign(
     shard: &ServerShard,
     asked: Vec<ReassignmentTarget>,
 ) -> Option<Result<Vec<Result<(), MoveRefusal>>, ResponseError>> {
-    let reassign = move |reign: Rc<Reign>| async move {
+    let reassign = move |active: Rc<ActiveController>| async move {
         let named = |((topic, index), target): ReassignmentTarget| ((Rc::from(topic), index), target);
-        reign.reassign(asked.into_iter().map(named).collect()).await
+        active.reassign(asked.into_iter().map(named).collect()).await
     };
     Some(as_controller(shard, reassign).await.and_then(|answers| answers))
 }
@@ -159,8 +159,8 @@ pub async fn moving(
     shard: &ServerShard,
     asked: Option<Vec<(String, i32)>>,
 ) -> Option<Result<Vec<Reassignment>, ResponseError>> {
-    let list = move |reign: Rc<Reign>| async move {
-        let moving = reign.moving(asked.as_deref()).into_iter();
+    let list = move |active: Rc<ActiveController>| async move {
+        let moving = active.reassignments(asked.as_deref()).into_iter();
         let described =
             |((topic, index), Assignment { replicas, adding, removing }): ((Rc<str>, i32), Assignment)| {
                 Reassignment { partition: (topic.to_string(), index), replicas, adding, removing }
@@ -178,13 +178,13 @@ pub async fn delete_topics(
     limit: Duration,
 ) -> Option<Vec<Result<(String, Uuid), DeletionError>>> {
     let delete = move |there: Rc<ServerShard>, cluster: Rc<Cluster>| async move {
-        let Some(reign) = active_controller(&cluster).await else {
+        let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); topics.len()];
         };
-        let answers = reign.delete_topics(&topics, &there.metadata.snapshot().config).await;
+        let answers = active.delete_topics(&topics, &there.metadata.snapshot().config).await;
         let deadline = there.io.now().after(limit);
         for (name, _) in answers.iter().flatten() {
-            reign.is_gone(name, deadline.since(there.io.now())).await;
+            active.is_gone(name, deadline.since(there.io.now())).await;
         }
         answers
     };
@@ -200,14 +200,14 @@ pub async fn create_partitions(
 ) -> Option<Vec<Result<(), ExpansionError>>> {
     let expand = move |there: Rc<ServerShard>, cluster: Rc<Cluster>| async move {
         let deadline = there.io.now().after(limit);
-        let Some(reign) = active_controller(&cluster).await else {
+        let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); expansions.len()];
         };
         let config = &there.metadata.snapshot().config;
-        let answers = reign.create_partitions(&expansions, config, validate_only).await;
+        let answers = active.create_partitions(&expansions, config, validate_only).await;
         for (Expansion { topic, count, .. }, answer) in expansions.iter().zip(&answers) {
             if answer.is_ok() && !validate_only {
-                reign.settles(topic, usize::try_from(*count).unwrap_or(0), deadline).await;
+                active.wait_until_usable(topic, usize::try_from(*count).unwrap_or(0), deadline).await;
             }
         }
         answers

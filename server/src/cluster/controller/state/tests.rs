@@ -115,7 +115,7 @@ impl Rig {
 
     fn write_move(&mut self, step: ReassignmentStep) {
         let version = step.new.version + 1;
-        self.state.moved(step, version);
+        self.state.reassigned(step, version);
     }
 
     /// A broker answers all requests that wait for it. Returns them.

@@ -49,7 +49,7 @@ fn a_deposed_controller_changes_nothing() {
             rig.dump("/brokers").into_iter().chain(rig.dump("/admin")).chain(rig.dump(path::LOG_DIR_EVENTS));
         rig.settle();
         assert!(before.into_iter().all(|(path, data)| rig.data(&path) == Some(data)));
-        assert!(rig.brokers[0].cluster.get().unwrap().reign().is_none());
+        assert!(rig.brokers[0].cluster.get().unwrap().active().is_none());
     }
     let rig = deposed();
     let deleted = rig.ask(6, DeleteTopicsRequest::default().with_topics(vec![by_name("t")]));
@@ -114,7 +114,7 @@ fn the_controller_epoch_outlives_the_sessions_of_all_brokers() {
 #[test]
 fn requests_that_wait_when_the_controller_resigns_are_answered_with_not_controller() {
     let rig = Rig::new(Mode::Cluster);
-    let controller = rig.brokers[0].cluster.get().unwrap().reign().unwrap();
+    let controller = rig.brokers[0].cluster.get().unwrap().active().unwrap();
     let io = rig.runner.io(1).clone();
     let answers = rig.runner.run(1, LIMIT, async move {
         let resigning = Rc::clone(&controller);
@@ -128,7 +128,7 @@ fn requests_that_wait_when_the_controller_resigns_are_answered_with_not_controll
 #[test]
 fn blocks_of_producer_ids_never_overlap_and_a_deposed_controller_has_none() {
     let next = |rig: &Rig| {
-        let controller = rig.brokers[0].cluster.get().unwrap().reign().unwrap();
+        let controller = rig.brokers[0].cluster.get().unwrap().active().unwrap();
         rig.runner.run(1, LIMIT, async move { controller.next_producer_ids(1).await }).unwrap()
     };
     let rig = Rig::new(Mode::Cluster);

@@ -145,7 +145,7 @@ fn a_reassignment_does_not_delete_the_last_logs_in_favor_of_an_empty_disk() {
     rig.run();
     rig.alter(&[1, 2]);
     rig.run();
-    assert_eq!((rig.led(), rig.state.moving(None).len()), ((2, vec![2]), 0));
+    assert_eq!((rig.led(), rig.state.reassignments(None).len()), ((2, vec![2]), 0));
 }
 
 #[test]

@@ -7,11 +7,11 @@ use super::super::super::node::{self, TopicNode, path};
 use super::super::assignment::Assignment;
 use super::super::fence::WriteError;
 use super::super::state::ReassignmentStep;
-use super::{Failure, Reign};
-use crate::bounds::{CHANGES_LOGGED_MAX, MOVES_WRITTEN_AT_ONCE};
+use super::{ActiveController, Failure};
+use crate::bounds::{CHANGES_LOGGED_MAX, REASSIGNMENTS_WRITTEN_AT_ONCE};
 use crate::zookeeper::{Op, OpReply};
 
-impl Reign {
+impl ActiveController {
     /// Writes reassignment steps. After a failed write the nodes are read again, and the step is recomputed.
     pub(super) async fn write_reassignments(&self, steps: Vec<ReassignmentStep>) -> Result<(), Failure> {
         let mut by_topic: BTreeMap<Rc<str>, Vec<ReassignmentStep>> = BTreeMap::new();
@@ -20,7 +20,7 @@ impl Reign {
         }
         let mut logged = 0;
         for (topic, steps) in by_topic {
-            for steps in steps.chunks(MOVES_WRITTEN_AT_ONCE) {
+            for steps in steps.chunks(REASSIGNMENTS_WRITTEN_AT_ONCE) {
                 if !self.write_steps(&topic, steps, &mut logged).await? {
                     self.read_again(&topic, steps).await?;
                 }
@@ -45,7 +45,7 @@ impl Reign {
         logged: &mut usize,
     ) -> Result<bool, Failure> {
         let path = path::topic(topic);
-        let Some((data, stat)) = self.zk.patiently(|zk| zk.get(&path, false)).await? else {
+        let Some((data, stat)) = self.zk.with_retries(|zk| zk.get(&path, false)).await? else {
             return Ok(false);
         };
         // Reading it again logs the error.
@@ -89,7 +89,7 @@ impl Reign {
                     new.isr
                 );
             }
-            self.state.borrow_mut().moved(step.clone(), version);
+            self.state.borrow_mut().reassigned(step.clone(), version);
         }
         Ok(true)
     }

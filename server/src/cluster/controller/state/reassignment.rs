@@ -87,7 +87,7 @@ impl State {
             (!step.assigned.is_reassigning()).then_some(step)
         };
         let stays = |name: &&Name| self.topics.get(&name.0).is_some_and(|topic| topic.deletion.is_none());
-        self.moving.iter().filter(stays).filter_map(end).collect()
+        self.reassigning.iter().filter(stays).filter_map(end).collect()
     }
 
     /// The next step toward `wanted`. It is the final one if no replica has to catch up.
@@ -107,7 +107,7 @@ impl State {
     }
 
     /// Applies a step that was written to ZooKeeper, where the `state` node now has `version`.
-    pub fn moved(&mut self, step: ReassignmentStep, version: i32) {
+    pub fn reassigned(&mut self, step: ReassignmentStep, version: i32) {
         let ReassignmentStep { name, assigned, new, .. } = step;
         let is_reassigning = assigned.is_reassigning();
         let Some(partition) = self.partition_mut(&name) else { return };
@@ -116,9 +116,9 @@ impl State {
         partition.confirmed.retain(|id| partition.assigned.replicas.contains(id));
         let led = partition.leadership.replace(Leadership { version, ..new });
         if is_reassigning {
-            self.moving.insert(name.clone());
+            self.reassigning.insert(name.clone());
         } else {
-            self.moving.remove(&name);
+            self.reassigning.remove(&name);
         }
         self.queue_reassignment(&name, &before, led.map(|led| led.leader));
         self.unsettled.insert(name);
@@ -145,13 +145,13 @@ impl State {
     }
 
     /// The ongoing reassignments of these partitions, or of all.
-    pub fn moving(&self, requested: Option<&[(String, i32)]>) -> Vec<(Name, Assignment)> {
+    pub fn reassignments(&self, requested: Option<&[(String, i32)]>) -> Vec<(Name, Assignment)> {
         let current = |name: Name| {
             let assigned = self.partition(&name)?.assigned.clone();
             assigned.is_reassigning().then_some((name, assigned))
         };
         match requested {
-            None => self.moving.iter().cloned().filter_map(current).collect(),
+            None => self.reassigning.iter().cloned().filter_map(current).collect(),
             Some(requested) => requested
                 .iter()
                 .filter_map(|(topic, index)| current((Rc::from(topic.as_str()), *index)))

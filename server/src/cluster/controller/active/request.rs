@@ -12,7 +12,7 @@ use super::super::outbox::Name;
 use super::super::state::{
     Change, Election, MoveRefusal, ReassignmentStep, alteration_response, refused_alteration,
 };
-use super::{Failure, Reign};
+use super::{ActiveController, Failure};
 use crate::bounds::CONTROLLER_PATIENCE;
 
 /// The outcome of one partition's leader election.
@@ -29,7 +29,7 @@ pub(super) enum Command {
     Reassign(Vec<Wanted>, OneshotSender<Vec<Result<(), MoveRefusal>>>),
 }
 
-impl Reign {
+impl ActiveController {
     /// Handles a leader's AlterPartition request.
     pub async fn alter_partition(&self, request: AlterPartitionRequest) -> AlterPartitionResponse {
         let (sender, response) = oneshot();
@@ -75,8 +75,8 @@ impl Reign {
     }
 
     /// The ongoing reassignments of these partitions, or of all.
-    pub fn moving(&self, requested: Option<&[(String, i32)]>) -> Vec<(Name, Assignment)> {
-        self.state.borrow().moving(requested)
+    pub fn reassignments(&self, requested: Option<&[(String, i32)]>) -> Vec<(Name, Assignment)> {
+        self.state.borrow().reassignments(requested)
     }
 
     /// Notes that a topic's configuration may have changed, or with None the defaults of all topics.

@@ -9,12 +9,12 @@ use thalweg_protocol::control::{LeaderAndIsrRequest, LeaderAndIsrResponse};
 use uuid::Uuid;
 
 use super::super::outbox::{Message, Name};
-use super::Reign;
+use super::ActiveController;
 use crate::bounds::{BROKER_CALL_MAX, CONTROLLER_PAUSE};
 use crate::metadata::Endpoint;
 use crate::peer::Peer;
 
-impl Reign {
+impl ActiveController {
     /// Opens a channel for each live broker, and closes those to earlier incarnations.
     pub(super) fn connect(self: &Rc<Self>, channels: &mut BTreeMap<i32, (i64, Task<()>)>) {
         let live: BTreeMap<i32, i64> =
@@ -22,8 +22,8 @@ impl Reign {
         channels.retain(|id, (epoch, _)| live.get(id) == Some(epoch));
         for (id, epoch) in live {
             channels.entry(id).or_insert_with(|| {
-                let reign = Rc::clone(self);
-                (epoch, self.io.spawn("controller channel", async move { reign.deliver(id, epoch).await }))
+                let active = Rc::clone(self);
+                (epoch, self.io.spawn("controller channel", async move { active.deliver(id, epoch).await }))
             });
         }
     }

@@ -10,7 +10,7 @@ use super::super::super::node::{self, PlanNode, PlannedPartition, path};
 use super::super::assignment::Assignment;
 use super::super::outbox::Name;
 use super::super::state::Election;
-use super::{Failure, Reign};
+use super::{ActiveController, Failure};
 use crate::zookeeper::Op;
 
 type Targets = BTreeMap<Name, Vec<i32>>;
@@ -23,7 +23,7 @@ pub(super) struct ReassignmentPlan {
     targets: Targets,
 }
 
-impl Reign {
+impl ActiveController {
     pub(super) async fn follow_plans(&self) -> Result<(), Failure> {
         if self.unread.election_plan.replace(false)
             && let Some((version, partitions)) = self.read_plan(path::PREFERRED_ELECTION).await?
@@ -41,10 +41,12 @@ impl Reign {
 
     /// Version and entries of a plan, which is watched from now on. One that cannot be parsed is left as it is.
     async fn read_plan(&self, path: &str) -> Result<Option<(i32, Targets)>, Failure> {
-        if self.zk.patiently(|zk| zk.exists(path, true)).await?.is_none() {
+        if self.zk.with_retries(|zk| zk.exists(path, true)).await?.is_none() {
             return Ok(None);
         }
-        let Some((data, stat)) = self.zk.patiently(|zk| zk.get(path, false)).await? else { return Ok(None) };
+        let Some((data, stat)) = self.zk.with_retries(|zk| zk.get(path, false)).await? else {
+            return Ok(None);
+        };
         let plan = match node::read::<PlanNode>(path, &data) {
             Ok(plan) => plan,
             Err(error) => {

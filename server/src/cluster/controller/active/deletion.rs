@@ -3,14 +3,14 @@
 use thalweg_engine::canary::Canary;
 
 use super::super::super::node::path;
-use super::{Failure, Reign};
+use super::{ActiveController, Failure};
 use crate::zookeeper::ZkError;
 
-impl Reign {
+impl ActiveController {
     /// Begins to delete the marked topics. A mark that is older than its topic, or has none, is left over from an earlier
     /// topic of that name, and is removed. With `delete.topic.enable=false` every mark is removed, as in Kafka.
     pub(super) async fn read_deletion_marks(&self) -> Result<(), Failure> {
-        let mut names = self.zk.patiently(|zk| zk.children(path::DELETE_TOPICS, true)).await?;
+        let mut names = self.zk.with_retries(|zk| zk.children(path::DELETE_TOPICS, true)).await?;
         names.retain(|name| !self.state.borrow().is_deleting(name));
         for name in names {
             let (mark, topic) = (path::delete_topic(&name), path::topic(&name));
@@ -21,8 +21,8 @@ impl Reign {
                 self.delete_nodes([mark]).await?;
                 continue;
             }
-            let Some(marked) = self.zk.patiently(|zk| zk.exists(&mark, false)).await? else { continue };
-            let created = self.zk.patiently(|zk| zk.exists(&topic, false)).await?;
+            let Some(marked) = self.zk.with_retries(|zk| zk.exists(&mark, false)).await? else { continue };
+            let created = self.zk.with_retries(|zk| zk.exists(&topic, false)).await?;
             if created.is_some_and(|created| created.czxid <= marked.czxid)
                 || Canary::StaleDeletionMarkKept.is_active()
             {

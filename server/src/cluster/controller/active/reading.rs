@@ -12,15 +12,15 @@ use super::super::assignment::Assignment;
 use super::super::fence::WriteError;
 use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
-use super::{Failure, Reign};
+use super::{ActiveController, Failure};
 use crate::zookeeper::{Op, Stat, ZkError, ZooKeeper};
 
 /// Whether an out-of-sync replica may be elected when no in-sync one is available.
 const UNCLEAN: &str = "unclean.leader.election.enable";
 
-impl Reign {
+impl ActiveController {
     pub(super) async fn read_brokers(&self) -> Result<(), Failure> {
-        let names = self.zk.patiently(|zk| zk.children(path::BROKERS, true)).await?;
+        let names = self.zk.with_retries(|zk| zk.children(path::BROKERS, true)).await?;
         let ids: Vec<i32> = names.iter().filter_map(|name| name.parse().ok()).collect();
         let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();
         let mut found = BTreeMap::new();
@@ -55,7 +55,7 @@ impl Reign {
 
     async fn read_new_topics_and(&self, changed: &BTreeSet<String>) -> Result<(), Failure> {
         let names: BTreeSet<String> =
-            self.zk.patiently(|zk| zk.children(path::TOPICS, true)).await?.into_iter().collect();
+            self.zk.with_retries(|zk| zk.children(path::TOPICS, true)).await?.into_iter().collect();
         let known: BTreeSet<String> =
             self.state.borrow().topics().map(|(name, _)| name.to_string()).collect();
         known.difference(&names).for_each(|gone| self.state.borrow_mut().forget_topic(gone));
@@ -130,7 +130,7 @@ impl Reign {
     /// Reads a partition's `state` node again. Returns whether there is one.
     pub(super) async fn read_state(&self, name: &Name) -> Result<bool, Failure> {
         let path = path::state(&name.0, name.1);
-        let found = self.zk.patiently(|zk| zk.get(&path, false)).await?;
+        let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
         let stored = self.parse_state(&path, found).await?;
         let exists = stored.has_state();
         match stored.is_unreadable {
@@ -152,7 +152,7 @@ impl Reign {
                 tracing::error!(
                     "A partition is offline until its state node in ZooKeeper is corrected: {error}"
                 );
-                if self.zk.patiently(|zk| zk.exists(path, true)).await? != Some(stat) {
+                if self.zk.with_retries(|zk| zk.exists(path, true)).await? != Some(stat) {
                     self.changed(path);
                 }
                 Ok(Partition { is_unreadable: true, ..Partition::default() })
@@ -162,7 +162,7 @@ impl Reign {
 
     /// Handles log directory events. The broker's response to a full LeaderAndIsr tells which replicas have failed or recovered.
     pub(super) async fn read_log_dir_events(&self) -> Result<(), Failure> {
-        let names = self.zk.patiently(|zk| zk.children(path::LOG_DIR_EVENTS, true)).await?;
+        let names = self.zk.with_retries(|zk| zk.children(path::LOG_DIR_EVENTS, true)).await?;
         let paths: Vec<String> =
             names.iter().map(|name| format!("{}/{name}", path::LOG_DIR_EVENTS)).collect();
         let mut brokers = BTreeSet::new();
@@ -197,7 +197,7 @@ impl Reign {
                     Some(false)
                 }
             });
-            self.state.borrow_mut().set_unclean_allowed(topic, own.unwrap_or(self.may_lose.get()));
+            self.state.borrow_mut().set_unclean_allowed(topic, own.unwrap_or(self.allows_unclean.get()));
         }
         Ok(())
     }
@@ -213,7 +213,7 @@ async fn get_all(
     let mut found = Vec::with_capacity(paths.len());
     for (path, response) in paths.iter().zip(requested) {
         found.push(match response.await {
-            Err(ZkError::ConnectionLoss) => zk.patiently(|zk| zk.get(path, watch)).await?,
+            Err(ZkError::ConnectionLoss) => zk.with_retries(|zk| zk.get(path, watch)).await?,
             response => response?,
         });
     }

@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::super::super::node::{self, path};
 use super::super::fence::WriteError;
 use super::super::state::Change;
-use super::{Failure, Reign};
+use super::{ActiveController, Failure};
 use crate::bounds::{CHANGES_LOGGED_MAX, CHANGES_WRITTEN_AT_ONCE, CONTROLLER_PAUSE};
 use crate::zookeeper::{Op, OpReply, ZkError};
 
-impl Reign {
+impl ActiveController {
     /// Writes changes until the state needs no more.
     pub(super) async fn settle(&self) -> Result<(), Failure> {
         loop {
@@ -115,7 +115,7 @@ impl Reign {
         if exists {
             return Ok(());
         }
-        match self.zk.patiently(|zk| zk.exists(&path::topic(topic), false)).await? {
+        match self.zk.with_retries(|zk| zk.exists(&path::topic(topic), false)).await? {
             // Somebody has removed the topic by hand.
             None => self.state.borrow_mut().forget_topic(topic),
             Some(_) => self.io.sleep(CONTROLLER_PAUSE).await,

@@ -6,9 +6,9 @@
 
 mod channel;
 mod deletion;
-mod moving;
 mod plan;
 mod reading;
+mod reassignment;
 mod request;
 mod writing;
 
@@ -64,7 +64,7 @@ impl PendingReads {
 }
 
 /// See the module.
-pub struct Reign {
+pub struct ActiveController {
     pub(super) io: Io,
     pub(super) zk: Rc<ZooKeeper>,
     id: i32,
@@ -74,7 +74,7 @@ pub struct Reign {
     pub(super) fence: Fence,
     pub(super) state: RefCell<State>,
     /// `unclean.leader.election.enable` of topics that do not set it.
-    may_lose: Rc<Cell<bool>>,
+    allows_unclean: Rc<Cell<bool>>,
     unread: PendingReads,
     commands: RefCell<Vec<Command>>,
     /// Held by the request that creates, expands or deletes topics.
@@ -87,7 +87,7 @@ pub struct Reign {
     has_resigned: Cell<bool>,
 }
 
-impl Reign {
+impl ActiveController {
     pub(super) fn new(
         io: &Io,
         zk: &Rc<ZooKeeper>,
@@ -95,11 +95,11 @@ impl Reign {
         config: ControllerConfig,
         fence: Fence,
         connector: Arc<Connector>,
-        may_lose: Rc<Cell<bool>>,
-    ) -> Rc<Reign> {
+        allows_unclean: Rc<Cell<bool>>,
+    ) -> Rc<ActiveController> {
         let unread = PendingReads::default();
         unread.mark_all();
-        Rc::new(Reign {
+        Rc::new(ActiveController {
             io: io.clone(),
             zk: Rc::clone(zk),
             id,
@@ -107,7 +107,7 @@ impl Reign {
             state: RefCell::new(State::new(id, fence.epoch, connector.listener().to_owned())),
             connector,
             fence,
-            may_lose,
+            allows_unclean,
             unread,
             commands: RefCell::default(),
             admin_lock: Semaphore::new(1),
