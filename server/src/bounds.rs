@@ -6,6 +6,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+pub use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
 pub use thalweg_net::bounds::{LOG_REPEAT_INTERVAL, RECEIVE_BYTES_MIN};
 
 /// Largest receive buffer of a connection that is between requests, bytes: it holds a request with a batch of 16 KiB, as producers
@@ -154,25 +155,11 @@ const _: () = assert!(FETCH_RESPONSE_BYTES_MAX < SHARD_UNSENT_BYTES);
 // A response has one large batch at most: two could wait for each other.
 const _: () = assert!(FETCH_RESPONSE_BYTES_MAX <= thalweg_engine::bounds::LARGE_BATCH_BYTES);
 
-/// Partitions that one CreateTopics creates, over all its topics (KRaft has the same bound):
-/// their records are one batch.
-pub const PARTITIONS_PER_CREATION_MAX: usize = 10_000;
-
-/// Bytes of the name or value of a setting: a string in a metadata record, as in all
-/// of Kafka's older encodings.
-pub const CONFIG_TEXT_BYTES_MAX: usize = i16::MAX as usize;
-
-/// Settings that are kept for one broker, or for all: keys that nobody knows are kept too.
-pub const DYNAMIC_SETTINGS_MAX: usize = 1000;
-
 /// Partitions of one answer to DescribeTopicPartitions (Kafka's `max.request.partition.size.limit`).
 pub const DESCRIBED_PARTITIONS_MAX: usize = 2000;
 
 /// Topics whose configuration is resolved in one turn of the controller's shard.
 pub const TOPICS_PER_TURN: usize = 200;
-
-/// Different lists of brokers that the metadata remembers, so that partitions share them.
-pub const PLACEMENTS_MAX: usize = 4096;
 
 /// Bytes of a batch of metadata records.
 pub const METADATA_BATCH_BYTES_MAX: u32 = 16 << 20;
@@ -397,18 +384,11 @@ pub const CERTIFICATES_LOOKED_AT_EVERY: Duration = Duration::from_secs(10);
 pub const TOKEN_KEYS_MAX: usize = 64;
 pub const TOKEN_KEYS_READ_EVERY_MIN: Duration = Duration::from_secs(10);
 
-/// Delegation tokens that there are at the same time, and who may renew one.
-pub const DELEGATION_TOKENS_MAX: usize = 10_000;
-pub const TOKEN_RENEWERS_MAX: usize = 100;
-
 /// How long a client's TLS handshake may take.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// How long a client may take to hear that its TLS connection ends.
 pub const FAREWELL_MAX: Duration = Duration::from_millis(100);
-
-/// Names that a connection is known to have a right to, for each right, without a look at the ACLs.
-pub const REMEMBERED_NAMES_MAX: usize = 100;
 
 /// Bytes of a SCRAM credential's salt. Kafka's clients send about 26.
 pub const SCRAM_SALT_BYTES_MAX: usize = 1 << 10;

@@ -11,6 +11,8 @@
 #![forbid(unsafe_code)]
 
 pub use thalweg_config as config;
+pub use thalweg_metadata as metadata;
+use thalweg_metadata::delegation;
 use thalweg_net::{lookup, peer, peers};
 
 pub mod api;
@@ -21,16 +23,15 @@ pub mod cluster;
 pub mod connection;
 pub mod conversion;
 mod coordinator_log;
-mod delegation;
 pub mod dispatch;
 pub mod errors;
 pub mod group;
 pub mod listener;
-pub mod metadata;
 pub mod metrics;
 pub mod quota;
 pub mod replica;
 pub mod security;
 pub mod shard;
+pub mod standalone;
 pub mod transaction;
 pub mod zookeeper;

@@ -24,13 +24,12 @@ use crate::connection::Connections;
 use crate::conversion::Conversions;
 use crate::group::Coordinator;
 use crate::listener::Listeners;
-use crate::metadata::{
-    ControlPlane, ControllerSlot, Metadata, OFFSETS_TOPIC, StandalonePlane, TRANSACTIONS_TOPIC,
-};
+use crate::metadata::{ControlPlane, Metadata, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::metrics::ShardMetrics;
 use crate::quota::Meters;
 use crate::replica::{Dependencies, Membership, ReplicaManager};
 use crate::security::Connector;
+use crate::standalone::{ControllerSlot, StandalonePlane};
 use crate::transaction::{Joined, Transactions};
 
 /// Per-shard context of the server.

@@ -18,8 +18,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::cluster::Election;
-use crate::metadata::{ElectionResult, MetadataImage, Partition};
+use crate::metadata::{Election, ElectionResult, MetadataImage, Partition};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {

@@ -18,9 +18,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
-use crate::cluster::MoveRefusal;
 use crate::errors;
-use crate::metadata::{MetadataImage, ReassignmentTarget};
+use crate::metadata::{MetadataImage, MoveRefusal, ReassignmentTarget};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {

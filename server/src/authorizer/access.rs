@@ -4,9 +4,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine::io::Monotonic;
+use thalweg_metadata::acl::{Acls, CLUSTER, Operation, ResourceKind, Verdict, Who};
 
-use super::acls::{Acls, Verdict, Who};
-use super::binding::{CLUSTER, Operation, ResourceKind};
 use super::refusal;
 use crate::api::Request;
 use crate::config::AuthorizerConfig;

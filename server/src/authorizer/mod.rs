@@ -7,13 +7,10 @@
 //! which right a request needs is said where the request is answered.
 
 mod access;
-mod acls;
-mod binding;
-mod filter;
-mod memory;
 mod refusal;
 
 pub use access::Access;
-pub use acls::{Acls, Who};
-pub use binding::{Binding, CLUSTER, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
-pub use filter::{Filter, PatternFilter, any_or};
+pub use thalweg_metadata::acl::{
+    Acls, Binding, CLUSTER, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Resource,
+    ResourceKind, Who, any_or,
+};

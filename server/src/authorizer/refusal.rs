@@ -5,9 +5,8 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use thalweg_engine::io::Monotonic;
+use thalweg_metadata::acl::{Operation, ResourceKind, Who};
 
-use super::acls::Who;
-use super::binding::{Operation, ResourceKind};
 use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX};
 
 /// By what was asked for: when it last had its line, and how many had none since. There are few kinds, whatever clients ask.

@@ -24,6 +24,7 @@ mod serve;
 mod signal;
 #[cfg(test)]
 mod tests;
+mod token_expiry;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;

@@ -16,8 +16,9 @@ use super::signal::StopRequest;
 use crate::cluster::{METADATA_LOG, Member};
 use crate::config::{BrokerConfig, StoredListeners, is_listener_setting};
 use crate::listener::{self, Blocking, Setup, Startup};
-use crate::metadata::preflight::LogDirs;
-use crate::metadata::{self, MetadataImage, MetadataStartError};
+use crate::metadata::MetadataImage;
+use crate::standalone::MetadataStartError;
+use crate::standalone::preflight::LogDirs;
 
 /// For a standalone broker: refuses a damaged metadata log, and a start without data that may be on a disk that has failed or is
 /// not mounted. `empty`: an image without topics.
@@ -38,7 +39,7 @@ pub(super) fn check_standalone(identity: &Identity, empty: MetadataImage) -> Res
         preview::check_no_duplicates(io, &identity.dirs).await?;
         let Some(log) = log else { return Ok(()) };
         let dirs = LogDirs { usable: &identity.dirs, strangers: &strangers, others_ms: identity.others_ms };
-        Ok(metadata::preflight::check(io, &log, empty, dirs).await?)
+        Ok(crate::standalone::preflight::check(io, &log, empty, dirs).await?)
     })
 }
 

@@ -23,20 +23,18 @@ use thalweg_security::client::zookeeper_login;
 
 use super::identity::Identity;
 use super::signal::StopRequest;
-use super::{preflight, readiness};
+use super::{preflight, readiness, token_expiry};
 use crate::cluster::{Cluster, ClusterError, Member, SessionStore, Standing, StandingError};
 use crate::config::BrokerConfig;
-use crate::delegation;
 use crate::group;
 use crate::listener::{self, Started, Startup, name_listeners};
-use crate::metadata::{
-    self, BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage, MetadataStart, MetadataStartError,
-};
+use crate::metadata::{BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage};
 use crate::metrics::{self, ShardMetrics, Source};
 use crate::quota::Meters;
 use crate::replica::Membership;
 use crate::security::Connector;
 use crate::shard::ServerShard;
+use crate::standalone::{MetadataStart, MetadataStartError};
 use crate::transaction;
 use crate::zookeeper::ConnectString;
 
@@ -280,7 +278,7 @@ async fn lead(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError
 
 async fn serve_until(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError> {
     let (identity, stop) = (&broker.identity, &broker.stop);
-    let found = metadata::start(shard, &identity.strangers(), identity.others_ms).await?;
+    let found = crate::standalone::start(shard, &identity.strangers(), identity.others_ms).await?;
     // Not before: a disk that is not mounted must look like one at the next start, too.
     for (path, properties) in &identity.missing {
         replace_file(&shard.io, path, Bytes::from(meta_properties::encode(properties))).await?;
@@ -292,7 +290,7 @@ async fn serve_until(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), Ser
         transaction::start(&there);
     })
     .await;
-    shard.io.spawn("delegation tokens", delegation::sweep(Rc::clone(shard))).detach();
+    shard.io.spawn("delegation tokens", token_expiry::sweep(Rc::clone(shard))).detach();
     let listeners = broker.start_listeners(shard).await?;
     announce(shard, &listeners, found);
     let reason = stop.requested().await;
@@ -338,7 +336,7 @@ async fn serve_in_cluster(
     shard.io.spawn("in-sync replicas", crate::cluster::plane::send_isr_proposals(Rc::clone(shard))).detach();
     shard.io.spawn("configurations", crate::cluster::plane::follow_settings(Rc::clone(shard))).detach();
     shard.io.spawn("delegation tokens", crate::cluster::plane::follow_tokens(Rc::clone(shard))).detach();
-    shard.io.spawn("expired tokens", delegation::sweep(Rc::clone(shard))).detach();
+    shard.io.spawn("expired tokens", token_expiry::sweep(Rc::clone(shard))).detach();
     if shard.config.authorizer.is_some() {
         let loaded = stop.unless_requested(crate::cluster::plane::load_acls(shard)).await;
         if !matches!(loaded, Some(Ok(()))) {

@@ -105,7 +105,7 @@ impl Rig {
         let shard = ServerShard::new(&shard, config, metadata, None, connector, metrics, meters);
         let rig = Rig { runner, shard };
         rig.run(async |shard| {
-            metadata::start(&shard, &[], None).await.unwrap();
+            crate::standalone::start(&shard, &[], None).await.unwrap();
             ensure_topic(&shard).await.unwrap();
         });
         rig

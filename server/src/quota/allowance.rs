@@ -9,10 +9,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use thalweg_config::Windows;
 use thalweg_engine::io::Monotonic;
+use thalweg_metadata::quota::{Entity, Kind};
 
-use super::entity::Entity;
 use super::field;
-use super::key::Kind;
 use super::limit::{Owner, limit};
 use super::meter::{Forgettable, Meter, Purse, Shelf};
 use crate::api::{HandlerFuture, Reply, Request, RequestError, k00_produce, k01_fetch};

@@ -9,7 +9,7 @@
 //! A quota of users is shared by all client ids of the user; one of client ids by all users that have the id; those for any are
 //! for each by itself.
 
-use super::entity::{Entity, Name};
+use thalweg_metadata::quota::{Entity, Name};
 
 /// Who shares a quota.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

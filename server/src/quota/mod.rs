@@ -11,16 +11,15 @@
 mod allowance;
 mod bucket;
 mod change;
-mod entity;
 mod field;
-mod key;
 mod limit;
 mod meter;
 mod rate;
 
 pub use allowance::{Allowance, handle};
 pub use change::change;
-pub use entity::{Entity, EntityError, Name};
-pub use key::{CONNECTION_RATE, Kind, Misfit, check_address, is_quota, text_of, value_of};
 pub use meter::Meters;
 pub use rate::Rate;
+pub use thalweg_metadata::quota::{
+    CONNECTION_RATE, Entity, EntityError, Kind, Misfit, Name, check_address, is_quota, text_of, value_of,
+};

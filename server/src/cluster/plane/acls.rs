@@ -7,13 +7,14 @@ use std::rc::Rc;
 
 use thalweg_engine::format::metadata_record::MetadataRecord;
 use thalweg_engine::reactor::sync::Latch;
+use thalweg_metadata::acl::{acl_entry, acl_removal};
 use thalweg_runtime::detached_call_on;
 use uuid::Uuid;
 
 use crate::authorizer::{Binding, Entry, Filter, Resource};
 use crate::bounds::{REFRESH_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 use crate::cluster::{ChangedAcls, Cluster, ClusterError};
-use crate::metadata::{CONTROLLER_SHARD, ChangeError, acl_entry, acl_removal};
+use crate::metadata::{CONTROLLER_SHARD, ChangeError};
 use crate::shard::ServerShard;
 use crate::zookeeper::ZkError;
 

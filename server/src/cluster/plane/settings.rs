@@ -159,7 +159,7 @@ async fn bring_into_force(shard: &Rc<ServerShard>, entity: &str) -> Result<(), C
         return Ok(());
     }
     match shard.metadata.apply(&records) {
-        Ok(change) => metadata::bring_into_force(shard, &change).await,
+        Ok(change) => crate::standalone::bring_into_force(shard, &change).await,
         Err(error) => tracing::error!("What is set for {entity} cannot be used: {error}"),
     }
     Ok(())

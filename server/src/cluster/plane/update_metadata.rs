@@ -20,7 +20,7 @@ use uuid::Uuid;
 use super::fencing;
 use crate::cluster::Epochs;
 use crate::group;
-use crate::metadata::{self, CONTROLLER_SHARD, Change, MetadataImage, Topic};
+use crate::metadata::{CONTROLLER_SHARD, Change, MetadataImage, Topic};
 use crate::shard::ServerShard;
 
 /// In place of a leader: the topic is being deleted.
@@ -114,7 +114,7 @@ async fn follow_up(shard: &Rc<ServerShard>, change: Change) {
     // A log that was created before the image had its partition, or while the settings changed, may have older ones.
     let placed = change.partitions.iter().filter(|(_, what)| what.is_added || what.has_replicas);
     let configured = placed.map(|(id, _)| id.topic).chain(change.created).collect();
-    metadata::bring_into_force(shard, &Change { configured, ..Change::default() }).await;
+    crate::standalone::bring_into_force(shard, &Change { configured, ..Change::default() }).await;
     // Somebody may have altered them meanwhile.
     for topic in created {
         super::settings::learn(shard, &format!("topics/{topic}")).await;

@@ -10,6 +10,7 @@ use super::super::assignment::Assignment;
 use super::super::outbox::Name;
 use super::super::partition::Leadership;
 use super::State;
+pub use crate::metadata::MoveRefusal;
 
 /// A new assignment and the leadership that goes with it. Both are written in one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -18,23 +19,6 @@ pub struct ReassignmentStep {
     pub before: Assignment,
     pub assigned: Assignment,
     pub new: Leadership,
-}
-
-/// Why a reassignment is rejected.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MoveRefusal {
-    Unknown,
-    /// There is no reassignment to cancel.
-    Rests,
-    /// Some of the new replicas are not live brokers.
-    NotAlive {
-        adding: Vec<i32>,
-        live: Vec<i32>,
-    },
-    /// None of the resulting replicas has the partition's records.
-    NoLeader,
-    /// The write to ZooKeeper has failed. The request may be retried.
-    Unwritten,
 }
 
 impl State {

@@ -10,24 +10,7 @@ use thalweg_protocol::control::{
 use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
 use super::{Change, State};
-
-/// The type of a leader election.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Election {
-    Preferred,
-    /// Elects any replica if no in-sync one can lead. Records may be lost.
-    Unclean,
-}
-
-impl Election {
-    /// The error if no replica can be elected.
-    pub fn refusal(self) -> ResponseError {
-        match self {
-            Election::Preferred => ResponseError::PreferredLeaderNotAvailable,
-            Election::Unclean => ResponseError::EligibleLeadersNotAvailable,
-        }
-    }
-}
+pub use crate::metadata::Election;
 
 impl State {
     /// The change or the error for each of the given partitions, or for all that need an election.

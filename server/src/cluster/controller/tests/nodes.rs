@@ -9,12 +9,12 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, DeleteTopicsRequest,
 };
 use thalweg_engine::format::topic_id;
+use thalweg_metadata::bounds::{CONFIG_TEXT_BYTES_MAX, TOPIC_NODES_BYTES_MAX};
 use uuid::Uuid;
 
 use super::admin::{by_name, more};
 use super::zookeeper::{led_by, old_topic, plan};
 use super::*;
-use crate::bounds::{CONFIG_TEXT_BYTES_MAX, TOPIC_NODES_BYTES_MAX};
 use crate::cluster::node::{self, PlanNode, StateNode, TopicNode, path};
 use crate::zookeeper::Op;
 

@@ -1,0 +1,12 @@
+//! ACLs: what they say, how they are matched and stored as records, and what they authorize. No I/O.
+
+mod binding;
+mod cache;
+mod filter;
+pub(crate) mod record;
+mod set;
+
+pub use binding::{Binding, CLUSTER, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
+pub use filter::{Filter, PatternFilter, any_or};
+pub use record::{entry as acl_entry, removal as acl_removal};
+pub use set::{Acls, Verdict, Who};

@@ -1,0 +1,234 @@
+//! All ACLs, and what they decide: as Kafka 3.2.0's `AclAuthorizer` does. Pure.
+//!
+//! A DENY that fits counts before every ALLOW. The right to read, write, delete or alter something implies that to describe it, the
+//! right to alter its configuration that to see it; what is denied implies nothing.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::ops::Bound;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use super::binding::{
+    Binding, EVERYBODY, Entry, Operation, PatternKind, Permission, Resource, ResourceKind, WILDCARD,
+};
+use super::cache::Memory;
+use super::filter::{Filter, FilterIndex};
+
+/// An ACL with the id that records name it by.
+type Known = (Uuid, Arc<Binding>);
+
+/// By kind of resource and of pattern, then by name, then by the version that added them.
+type Resources = BTreeMap<(ResourceKind, PatternKind), BTreeMap<String, BTreeMap<u64, Known>>>;
+
+/// See the module. A change copies pointers only.
+#[derive(Debug, Clone, Default)]
+pub struct Acls {
+    resources: Resources,
+    ids: HashMap<Uuid, (u64, Arc<Binding>)>,
+    /// Changes so far.
+    version: u64,
+}
+
+/// Who asks.
+#[derive(Debug)]
+pub struct Who {
+    /// `User:alice`
+    pub principal: String,
+    /// The address, as Java prints it.
+    pub host: String,
+    pub memory: Memory,
+}
+
+impl Who {
+    pub fn new(principal: String, host: String) -> Who {
+        Who { principal, host, memory: Memory::default() }
+    }
+}
+
+/// What the ACLs of a resource say.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    Allowed,
+    Denied,
+    /// There is no ACL for the resource: the broker's configuration decides.
+    Silent,
+}
+
+impl Acls {
+    pub fn insert(&mut self, id: Uuid, binding: Binding) {
+        self.remove(id);
+        self.version += 1;
+        let binding = Arc::new(binding);
+        let Resource { kind, pattern, name } = &binding.resource;
+        let names = self.resources.entry((*kind, *pattern)).or_default();
+        names.entry(name.clone()).or_default().insert(self.version, (id, Arc::clone(&binding)));
+        self.ids.insert(id, (self.version, binding));
+    }
+
+    /// Whether there was one.
+    pub fn remove(&mut self, id: Uuid) -> bool {
+        let Some((added, binding)) = self.ids.remove(&id) else { return false };
+        self.version += 1;
+        let Resource { kind, pattern, name } = &binding.resource;
+        if let Some(names) = self.resources.get_mut(&(*kind, *pattern))
+            && let Some(known) = names.get_mut(name)
+        {
+            known.remove(&added);
+            if known.is_empty() {
+                names.remove(name);
+            }
+        }
+        true
+    }
+
+    /// Another number after each change.
+    pub fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// All of them, resource by resource.
+    pub fn iter(&self) -> impl Iterator<Item = (Uuid, &Binding)> {
+        let known = self.resources.values().flat_map(BTreeMap::values).flat_map(BTreeMap::values);
+        known.map(|(id, binding)| (*id, &**binding))
+    }
+
+    /// Those of exactly this resource.
+    pub fn of(&self, resource: &Resource) -> impl Iterator<Item = (Uuid, &Binding)> {
+        let names = self.resources.get(&(resource.kind, resource.pattern));
+        let known = names.and_then(|names| names.get(&resource.name));
+        known.into_iter().flat_map(BTreeMap::values).map(|(id, binding)| (*id, &**binding))
+    }
+
+    /// Of `bindings` those that there are not, each once.
+    pub fn missing(&self, bindings: Vec<Binding>) -> Vec<Binding> {
+        let resources: HashSet<&Resource> = bindings.iter().map(|binding| &binding.resource).collect();
+        let mut seen: HashSet<&Binding> =
+            resources.into_iter().flat_map(|resource| self.of(resource)).map(|(_, known)| known).collect();
+        bindings.iter().filter(|binding| seen.insert(binding)).cloned().collect()
+    }
+
+    /// The ACLs that each filter finds; one that several find belongs to the first.
+    pub fn found(&self, filters: &[Filter]) -> Vec<Vec<(Uuid, Binding)>> {
+        let (mut found, index) = (vec![Vec::new(); filters.len()], FilterIndex::new(filters));
+        for (id, binding) in self.iter() {
+            if let Some(first) = index.first(binding) {
+                found[first].push((id, binding.clone()));
+            }
+        }
+        found
+    }
+
+    /// Whether `who` may do this to the resource of that name.
+    pub fn judge(&self, who: &Who, operation: Operation, kind: ResourceKind, name: &str) -> Verdict {
+        let (mut is_any, mut is_allowed) = (false, false);
+        for (_, binding) in self.speaking_for(kind, name) {
+            is_any = true;
+            let entry = &binding.entry;
+            if !entry.is_about(who) {
+                continue;
+            }
+            match entry.permission {
+                Permission::Deny if entry.covers(operation) => return Verdict::Denied,
+                Permission::Allow => {
+                    is_allowed |= entry.covers(operation) || implies(entry.operation, operation)
+                }
+                Permission::Deny => {}
+            }
+        }
+        match (is_any, is_allowed) {
+            (false, _) => Verdict::Silent,
+            (true, true) => Verdict::Allowed,
+            (true, false) => Verdict::Denied,
+        }
+    }
+
+    /// What speaks for the resource of that name: its own ACLs, those for all, and those for what begins like it.
+    fn speaking_for<'a>(&'a self, kind: ResourceKind, name: &'a str) -> impl Iterator<Item = &'a Known> {
+        let literal = self.resources.get(&(kind, PatternKind::Literal));
+        let own = literal.and_then(|names| names.get(name));
+        let all = literal.filter(|_| name != WILDCARD).and_then(|names| names.get(WILDCARD));
+        let prefixed = self.resources.get(&(kind, PatternKind::Prefixed));
+        let prefixed = prefixed.into_iter().flat_map(move |names| prefixes(names, name));
+        own.into_iter().chain(all).chain(prefixed).flat_map(BTreeMap::values)
+    }
+
+    /// Whether there is any resource of a kind that `who` may do this to: what an idempotent producer has to show (KIP-679).
+    /// `by_default`: whether everybody may do everything to resources without ACLs.
+    pub fn judge_any(&self, who: &Who, operation: Operation, kind: ResourceKind, by_default: bool) -> bool {
+        let names = |pattern, permission| -> BTreeSet<&str> {
+            let fits = move |(_, binding): &&Known| {
+                let entry = &binding.entry;
+                entry.permission == permission && entry.is_about(who) && entry.covers(operation)
+            };
+            let known = self.resources.get(&(kind, pattern)).into_iter().flatten();
+            known
+                .filter(|(_, known)| known.values().any(|one| fits(&one)))
+                .map(|(name, _)| name.as_str())
+                .collect()
+        };
+        let denied = names(PatternKind::Literal, Permission::Deny);
+        if denied.contains(&WILDCARD) {
+            return false;
+        }
+        if by_default {
+            return true;
+        }
+        let denied_prefixes = names(PatternKind::Prefixed, Permission::Deny)
+            .into_iter()
+            .map(|prefix| (prefix.to_owned(), ()))
+            .collect();
+        let is_free = |name: &&str| prefixes(&denied_prefixes, name).next().is_none();
+        let is_open = |name: &&str| *name == WILDCARD || (!denied.contains(name) && is_free(name));
+        names(PatternKind::Prefixed, Permission::Allow).iter().any(is_free)
+            || names(PatternKind::Literal, Permission::Allow).iter().any(is_open)
+    }
+}
+
+/// What is kept of the names that `name` begins with.
+fn prefixes<'a, T>(names: &'a BTreeMap<String, T>, name: &'a str) -> impl Iterator<Item = &'a T> {
+    // Each step goes to the last name up to a bound. Where that is no prefix, none between it and what both begin with is one.
+    let mut up_to = Bound::Included(name);
+    std::iter::from_fn(move || {
+        loop {
+            let (found, value) = names.range::<str, _>((Bound::Unbounded, up_to)).next_back()?;
+            let common = common_bytes(found, name);
+            if common == found.len() {
+                up_to = Bound::Excluded(found.as_str());
+                return Some(value);
+            }
+            up_to = Bound::Included(name.get(..common)?);
+        }
+    })
+}
+
+/// Bytes that two texts begin with, up to a whole letter.
+fn common_bytes(one: &str, other: &str) -> usize {
+    let letters = one.chars().zip(other.chars()).take_while(|(a, b)| a == b);
+    letters.map(|(letter, _)| letter.len_utf8()).sum()
+}
+
+impl Entry {
+    fn is_about(&self, who: &Who) -> bool {
+        (self.principal == who.principal || self.principal == EVERYBODY)
+            && (self.host == who.host || self.host == WILDCARD)
+    }
+
+    fn covers(&self, operation: Operation) -> bool {
+        self.operation == operation || self.operation == Operation::All
+    }
+}
+
+/// Whether who may do `allowed` may do `operation` too.
+fn implies(allowed: Operation, operation: Operation) -> bool {
+    match operation {
+        Operation::Describe => {
+            matches!(allowed, Operation::Read | Operation::Write | Operation::Delete | Operation::Alter)
+        }
+        Operation::DescribeConfigs => allowed == Operation::AlterConfigs,
+        _ => false,
+    }
+}
+
+#[cfg(test)]
+mod tests;

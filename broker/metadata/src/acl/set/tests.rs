@@ -1,0 +1,113 @@
+//! What is decided, held against what Kafka 3.2.0 decides on the same ACLs.
+
+use super::*;
+
+const KAFKAS: &str = include_str!("../decisions.txt");
+
+fn binding(fields: &[&str]) -> Binding {
+    let [kind, pattern, name, principal, host, operation, permission] = fields else { panic!("{fields:?}") };
+    let resource = Resource {
+        kind: ResourceKind::parse(kind).unwrap(),
+        pattern: PatternKind::parse(pattern).unwrap(),
+        name: (*name).to_owned(),
+    };
+    let entry = Entry {
+        principal: (*principal).to_owned(),
+        host: (*host).to_owned(),
+        operation: Operation::parse(operation).unwrap(),
+        permission: Permission::parse(permission).unwrap(),
+    };
+    Binding { resource, entry }
+}
+
+#[test]
+fn decisions_are_those_of_kafka() {
+    let (mut acls, mut questions) = (Acls::default(), 0);
+    for (line, id) in KAFKAS.lines().zip(1..).filter(|(line, _)| !line.starts_with('#')) {
+        let fields: Vec<&str> = line.split(' ').collect();
+        let ["may", principal, host, operation, name, answers @ ..] = &fields[..] else {
+            match line {
+                "acls" => acls = Acls::default(),
+                _ => acls.insert(Uuid::from_u128(id), binding(&fields)),
+            }
+            continue;
+        };
+        let who = Who::new((*principal).to_owned(), (*host).to_owned());
+        let (operation, kind) = (Operation::parse(operation).unwrap(), ResourceKind::Topic);
+        let decided = [false, true].map(|by_default| match *name {
+            "any" => acls.judge_any(&who, operation, kind, by_default),
+            name => match acls.judge(&who, operation, kind, name) {
+                Verdict::Allowed => true,
+                Verdict::Denied => false,
+                Verdict::Silent => by_default,
+            },
+        });
+        assert_eq!(decided.map(|may| if may { "yes" } else { "no" }), answers, "line {id}: {line}");
+        questions += 1;
+    }
+    assert!(questions > 300, "{questions}");
+}
+
+#[test]
+fn all_names_that_a_name_begins_with_are_found() {
+    let names = ["", "a", "ab", "abc", "abd", "ac", "b", "\u{e9}"].map(|name| (name.to_owned(), name.len()));
+    let names = BTreeMap::from(names);
+    let found = |name: &str| prefixes(&names, name).copied().collect::<Vec<_>>();
+    assert_eq!(
+        (found("abca"), found("abb"), found("a\u{ea}")),
+        (vec![3, 2, 1, 0], vec![2, 1, 0], vec![1, 0])
+    );
+    assert_eq!((found("\u{ea}"), found("\u{e9}a"), found("")), (vec![0], vec![2, 0], vec![0]));
+}
+
+#[test]
+fn what_is_removed_counts_no_more_and_nothing_is_there_twice() {
+    let one = binding(&["Topic", "Literal", "t", "User:a", "*", "Read", "Allow"]);
+    let other = binding(&["Topic", "Prefixed", "t", "User:a", "*", "Read", "Allow"]);
+    let mut acls = Acls::default();
+    acls.insert(Uuid::from_u128(1), one.clone());
+    assert_eq!(acls.missing(vec![one.clone(), other.clone(), other.clone()]), std::slice::from_ref(&other));
+    let who = Who::new("User:a".to_owned(), "h".to_owned());
+    let judge = |acls: &Acls| acls.judge(&who, Operation::Describe, ResourceKind::Topic, "t");
+    assert_eq!(judge(&acls), Verdict::Allowed);
+    assert!(acls.remove(Uuid::from_u128(1)) && !acls.remove(Uuid::from_u128(1)));
+    assert_eq!((judge(&acls), acls.iter().count()), (Verdict::Silent, 0));
+}
+
+#[test]
+fn an_acl_belongs_to_the_first_filter_that_finds_it() {
+    use crate::acl::PatternFilter;
+
+    let bindings = [
+        ("Literal", "t", "User:a"),
+        ("Literal", "*", "User:b"),
+        ("Prefixed", "t", "User:a"),
+        ("Literal", "u", "User:b"),
+    ]
+    .map(|(pattern, name, principal)| binding(&["Topic", pattern, name, principal, "*", "Read", "Allow"]));
+    let mut filters = Vec::new();
+    for pattern in [PatternFilter::Only(PatternKind::Literal), PatternFilter::Match, PatternFilter::Any] {
+        for name in [Some("t"), Some("tt"), Some("u"), None] {
+            for (principal, host) in [(Some("User:a"), Some("h")), (Some("User:b"), Some("*")), (None, None)]
+            {
+                let [name, principal, host] = [name, principal, host].map(|text| text.map(str::to_owned));
+                filters.push(Filter {
+                    kind: None,
+                    name,
+                    pattern,
+                    principal,
+                    host,
+                    operation: None,
+                    permission: None,
+                });
+            }
+        }
+    }
+    for _ in 0..filters.len() {
+        filters.rotate_left(1);
+        let index = FilterIndex::new(&filters);
+        for binding in &bindings {
+            assert_eq!(index.first(binding), filters.iter().position(|filter| filter.matches(binding)));
+        }
+    }
+}

@@ -1,0 +1,77 @@
+//! The brokers of the cluster: this one, and what all of them say of themselves when they register.
+
+use std::collections::BTreeMap;
+
+use thalweg_config::Protocol;
+use thalweg_engine::format::metadata_record::{BrokerEndpoint, RegisterBrokerRecord};
+use thalweg_net::Endpoint;
+use uuid::Uuid;
+
+/// A listener of a broker, with the address that clients are given for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdvertisedListener {
+    pub listener: String,
+    pub protocol: Protocol,
+    pub host: String,
+    pub port: u16,
+}
+
+/// Who this broker is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct BrokerInfo {
+    pub id: i32,
+    pub cluster_id: String,
+    pub rack: Option<String>,
+}
+
+impl BrokerInfo {
+    /// The registration of this broker, which clients find under `endpoints`, by listener name.
+    pub(crate) fn registration(&self, endpoints: Vec<(String, Endpoint)>) -> RegisterBrokerRecord {
+        let end_point = |(name, Endpoint { host, port })| BrokerEndpoint {
+            name,
+            host,
+            port,
+            security_protocol: BrokerEndpoint::PLAINTEXT,
+        };
+        RegisterBrokerRecord {
+            broker_id: self.id,
+            is_migrating_zk_broker: false,
+            incarnation_id: Uuid::nil(),
+            broker_epoch: 0,
+            end_points: endpoints.into_iter().map(end_point).collect(),
+            features: Vec::new(),
+            rack: self.rack.clone(),
+            fenced: false,
+            in_controlled_shutdown: false,
+            log_dirs: Vec::new(),
+        }
+    }
+}
+
+/// A registered broker.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Broker {
+    pub id: i32,
+    /// Of this registration: each later one has a higher epoch (KIP-380).
+    pub epoch: i64,
+    /// What clients are told, by the name of the listener that they come through.
+    pub endpoints: BTreeMap<String, Endpoint>,
+    pub rack: Option<String>,
+    /// It leads nothing, and clients are not told of it.
+    pub is_fenced: bool,
+}
+
+impl From<&RegisterBrokerRecord> for Broker {
+    fn from(record: &RegisterBrokerRecord) -> Broker {
+        let endpoint = |point: &BrokerEndpoint| {
+            (point.name.clone(), Endpoint { host: point.host.clone(), port: point.port })
+        };
+        Broker {
+            id: record.broker_id,
+            epoch: record.broker_epoch,
+            endpoints: record.end_points.iter().map(endpoint).collect(),
+            rack: record.rack.clone(),
+            is_fenced: record.fenced,
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! The admin operations of a control plane. Results come one per item, in the order of the request.
+//!
+//! A change that has succeeded is durable and applied on this broker. One that has failed may be partly made in a cluster.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::format::metadata_record::MetadataRecord;
+use uuid::Uuid;
+
+use super::placement::{
+    Election, ElectionResult, MoveRefusal, PartitionName, Reassignment, ReassignmentTarget,
+};
+use super::{ControlPlane, Pending};
+use crate::acl::{Binding, Filter};
+use crate::alteration::{Alteration, AlterationError};
+use crate::creation::{Creation, CreationError, TopicSpec};
+use crate::delegation::{TokenError, Tokens};
+use crate::deletion::{DeletionError, TopicRef};
+use crate::error::ChangeError;
+use crate::expansion::{Expansion, ExpansionError};
+use crate::quota::QuotaChange;
+
+/// A user, the name of a setting, and its value. `None` removes the setting.
+pub type UserSetting = (String, &'static str, Option<String>);
+
+/// Computes the records of a change from the delegation tokens that exist.
+pub type TokenUpdate = Box<dyn FnOnce(&Tokens) -> Result<Vec<MetadataRecord>, TokenError> + Send>;
+
+/// The outcome of an operation that needs a choice of brokers. `None`: this control plane has only one broker, so the image
+/// answers the request. The error is NOT_CONTROLLER or another one for the whole request.
+type Placed<T> = Option<Result<Vec<T>, ResponseError>>;
+
+/// See the module.
+pub trait Admin {
+    /// Creates topics, and returns each with its replication factor. `timeout` bounds the wait for leaders on other brokers.
+    fn create_topics(
+        &self,
+        specs: Vec<TopicSpec>,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(Creation, i16), CreationError>>>;
+
+    /// Deletes topics, and returns their names and ids. `timeout` bounds the wait for replicas on other brokers.
+    fn delete_topics(
+        &self,
+        topics: Vec<TopicRef>,
+        timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(String, Uuid), DeletionError>>>;
+
+    /// Adds partitions to topics. `timeout` bounds the wait for leaders on other brokers.
+    fn create_partitions(
+        &self,
+        expansions: Vec<Expansion>,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(), ExpansionError>>>;
+
+    /// Alters topic and broker settings. Values are stored as given, so the caller encodes passwords.
+    fn alter_configs(
+        &self,
+        alterations: Vec<Alteration>,
+        validate_only: bool,
+    ) -> Pending<'_, Vec<Result<(), AlterationError>>>;
+
+    /// Sets or removes credentials. The settings of one user must be adjacent.
+    fn set_users(&self, settings: Vec<UserSetting>) -> Pending<'_, Result<(), ChangeError>>;
+
+    /// Whether [`set_users`](Self::set_users) changes several users atomically. If not, it may fail between two of them.
+    fn sets_users_atomically(&self) -> bool;
+
+    /// Sets or removes client quotas.
+    fn set_quotas(&self, changes: Vec<QuotaChange>) -> Pending<'_, Result<(), ChangeError>>;
+
+    fn create_acls(&self, bindings: Vec<Binding>) -> Pending<'_, Result<(), ChangeError>>;
+
+    /// Removes the ACLs that the filters match, and returns those of each filter.
+    fn delete_acls(&self, filters: Vec<Filter>) -> Pending<'_, Result<Vec<Vec<Binding>>, ChangeError>>;
+
+    /// Changes delegation tokens. No other change of tokens through this broker comes between `update` and its records.
+    fn update_tokens(&self, update: TokenUpdate) -> Pending<'_, Result<(), TokenError>>;
+
+    /// Applies the settings, credentials and quotas that were altered through other brokers, so that a client reads its own
+    /// writes. The wait is bounded.
+    fn refresh_settings(&self) -> Pending<'_, ()> {
+        Box::pin(async {})
+    }
+
+    /// As [`refresh_settings`](Self::refresh_settings), for ACLs.
+    fn refresh_acls(&self) -> Pending<'_, ()> {
+        Box::pin(async {})
+    }
+
+    /// Elects leaders for `partitions`, or for all that need one.
+    fn elect_leaders(
+        &self,
+        _election: Election,
+        _partitions: Option<Vec<PartitionName>>,
+    ) -> Pending<'_, Placed<ElectionResult>> {
+        Box::pin(async { None })
+    }
+
+    /// Starts or cancels reassignments.
+    fn reassign(&self, _targets: Vec<ReassignmentTarget>) -> Pending<'_, Placed<Result<(), MoveRefusal>>> {
+        Box::pin(async { None })
+    }
+
+    /// The reassignments in progress, of `partitions` or of all.
+    fn reassignments(&self, _partitions: Option<Vec<PartitionName>>) -> Pending<'_, Placed<Reassignment>> {
+        Box::pin(async { None })
+    }
+}
+
+impl dyn ControlPlane {
+    /// [`update_tokens`](Admin::update_tokens) for an update that also computes a result.
+    ///
+    /// # Errors
+    /// [`TokenError`].
+    pub async fn change_tokens<R: Send + 'static>(
+        &self,
+        update: impl FnOnce(&Tokens) -> Result<(Vec<MetadataRecord>, R), TokenError> + Send + 'static,
+    ) -> Result<R, TokenError> {
+        let result = Arc::new(Mutex::new(None));
+        let slot = Arc::clone(&result);
+        let update = move |tokens: &Tokens| {
+            let (records, result) = update(tokens)?;
+            *slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(result);
+            Ok(records)
+        };
+        self.update_tokens(Box::new(update)).await?;
+        let result = result.lock().unwrap_or_else(PoisonError::into_inner).take();
+        result.ok_or(ChangeError::Closing.into())
+    }
+}

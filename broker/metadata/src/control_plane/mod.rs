@@ -1,0 +1,114 @@
+//! The interface to whatever decides a broker's metadata: its own log, a ZooKeeper cluster, or another kind of cluster.
+//!
+//! | trait | called by |
+//! |---|---|
+//! | [`ControlPlane`] | replication, the coordinators and the listeners |
+//! | [`Admin`] | the handlers of admin requests |
+//! | [`InterBroker`] | the handlers of requests between brokers and their controller |
+//!
+//! Each shard has one instance, held as `Rc<dyn ControlPlane>`, and every method may be called on any shard unless it says
+//! otherwise. Invariants: no caller asks which control plane runs; a method says what differs. A control plane holds the services
+//! that hold it only weakly.
+
+mod admin;
+mod inter_broker;
+mod placement;
+
+use std::collections::BTreeSet;
+use std::future::Future;
+use std::pin::Pin;
+
+use thalweg_engine::id::TopicPartition;
+
+pub use admin::{Admin, TokenUpdate, UserSetting};
+pub use inter_broker::InterBroker;
+pub use placement::{Election, ElectionResult, MoveRefusal, PartitionName, Reassignment, ReassignmentTarget};
+
+use crate::broker::AdvertisedListener;
+use crate::creation::{Creation, CreationError, CreationFault, TopicSpec};
+use crate::error::ChangeError;
+use crate::internal_topic::InternalTopic;
+
+/// The result of a control plane's method. Nothing happens until it is awaited.
+pub type Pending<'a, T> = Pin<Box<dyn Future<Output = T> + 'a>>;
+
+/// What the rest of the broker needs from its control plane.
+pub trait ControlPlane: Admin + InterBroker {
+    /// Whether this broker is the controller, as far as it knows. A standalone broker always is.
+    fn is_controller(&self) -> bool;
+
+    /// Whether the image always has every topic and partition that exists. If not, it may lag behind the controller, and only
+    /// [`existing_partitions`](Self::existing_partitions) proves a deletion.
+    fn image_is_authoritative(&self) -> bool;
+
+    /// The partitions that `topic` has according to the source of truth: none if it does not exist or is being deleted. The wait
+    /// is bounded.
+    fn existing_partitions(&self, topic: String) -> Pending<'_, Result<BTreeSet<i32>, LookupError>>;
+
+    /// Proposes another ISR for a partition that this broker leads, and waits until a controller responds. A later proposal for
+    /// the same partition replaces one that is still waiting, which then ends as [`IsrOutcome::Stale`].
+    fn alter_isr(&self, partition: TopicPartition, proposal: IsrProposal) -> Pending<'_, IsrOutcome>;
+
+    /// Reports that a log directory has failed, or that a replica has gone offline or come back, so that the controller sends
+    /// this broker's roles again. On the controller shard.
+    fn report_offline_replicas(&self) -> Pending<'_, Result<(), String>>;
+
+    /// A producer id that no other producer has had or will have.
+    fn next_producer_id(&self) -> Pending<'_, Result<i64, ChangeError>>;
+
+    /// Creates topics that this broker needs now, through the controller wherever it runs. One result per topic, in order.
+    fn auto_create_topics(&self, specs: Vec<TopicSpec>) -> Pending<'_, Vec<Result<Creation, CreationError>>>;
+
+    /// The partitions, replicas and settings with which an internal topic is to be created now.
+    fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec;
+
+    /// Creates an internal topic that the image does not have. Returns whether it exists now; a failure is logged.
+    fn create_internal_topic(&self, topic: InternalTopic) -> Pending<'_, bool> {
+        Box::pin(async move {
+            match self.auto_create_topics(vec![self.internal_topic_spec(topic)]).await.pop() {
+                Some(Ok(_)) => true,
+                // A concurrent request has created it.
+                Some(Err(error)) if error.fault == CreationFault::Exists => true,
+                Some(Err(error)) => {
+                    tracing::error!("Failed to create the internal topic {}: {error}", topic.name());
+                    false
+                }
+                None => false,
+            }
+        })
+    }
+
+    /// Replaces the addresses that clients are given for this broker while it runs. On the controller shard.
+    fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()>;
+}
+
+/// The ISR that a leader proposes, and the epochs of the partition state that it is based on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct IsrProposal {
+    pub leader_epoch: i32,
+    pub partition_epoch: i32,
+    pub isr: Vec<i32>,
+}
+
+/// The controller's response to an [`IsrProposal`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum IsrOutcome {
+    /// The ISR as it is now, and its partition epoch.
+    Current(Vec<i32>, i32),
+    NotAttempted,
+    /// The leader and the controller disagree about the partition's state.
+    Stale,
+    /// A retriable error.
+    Failed,
+}
+
+/// Why [`ControlPlane::existing_partitions`] has no result.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum LookupError {
+    /// Lookups of other topics would fail too.
+    #[error("the metadata store did not respond in time")]
+    Unavailable,
+    /// This topic's metadata cannot be read.
+    #[error("{0}")]
+    Unreadable(String),
+}

@@ -1,0 +1,382 @@
+//! A topic about to be created: validated as Kafka does it, in both modes, and put into a standalone broker's records.
+//!
+//! Order and wording of the checks follow `ZkAdminManager.createTopics` and
+//! `AdminZkClient.validateTopicCreate` of Kafka 3.2.0, where several things are wrong at once. In a cluster an assignment may name
+//! brokers that are down. A partition without any live replica, for which Kafka times out, is refused as KRaft refuses it.
+//! Pure: nothing is written here.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_config::{BrokerConfig, TopicConfig};
+use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, PartitionRecord, TopicRecord};
+use uuid::Uuid;
+
+use crate::bounds::{CONFIG_TEXT_BYTES_MAX, PARTITIONS_PER_CREATION_MAX};
+use crate::catalog::{Catalog, ReplicaLayout, check_replication_factor};
+use crate::error::ChangeError;
+use crate::image::MetadataImage;
+use crate::name::{METADATA_TOPIC, check_topic_name};
+
+/// What a client asks for. -1 stands for the broker's default.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct TopicSpec {
+    pub name: String,
+    pub partitions: i32,
+    pub replication_factor: i16,
+    /// Brokers by partition; empty to let the server choose.
+    pub assignments: Vec<(i32, Vec<i32>)>,
+    pub configs: Vec<(String, Option<String>)>,
+}
+
+impl TopicSpec {
+    /// A topic with the broker's defaults, as automatic creation makes it.
+    pub fn with_defaults(name: String) -> TopicSpec {
+        TopicSpec { name, partitions: -1, replication_factor: -1, ..TopicSpec::default() }
+    }
+}
+
+/// A topic that has passed validation.
+#[derive(Debug, Clone)]
+pub struct NewTopic {
+    pub layout: ReplicaLayout,
+    /// The settings that the client gave.
+    pub overrides: BTreeMap<String, String>,
+    pub config: Arc<TopicConfig>,
+}
+
+/// A topic that was created, or would be.
+#[derive(Debug, Clone)]
+pub struct Creation {
+    /// Nil if it was only validated.
+    pub id: Uuid,
+    pub partitions: usize,
+    pub config: Arc<TopicConfig>,
+}
+
+/// Why a topic was not created: for the client.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CreationFault {
+    Exists,
+    Request,
+    Partitions,
+    ReplicationFactor,
+    Assignment,
+    Name,
+    Config,
+    Policy,
+    Storage,
+    Closing,
+    Throttled,
+}
+
+/// [`CreationFault`] with Kafka's sentence.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct CreationError {
+    pub fault: CreationFault,
+    pub message: String,
+}
+
+impl CreationError {
+    pub(crate) fn new(fault: CreationFault, message: impl Into<String>) -> CreationError {
+        CreationError { fault, message: message.into() }
+    }
+
+    pub fn exists(topic: &str) -> CreationError {
+        CreationError::new(CreationFault::Exists, format!("Topic '{topic}' already exists."))
+    }
+
+    /// Kafka's code.
+    pub fn code(&self) -> ResponseError {
+        match self.fault {
+            CreationFault::Exists => ResponseError::TopicAlreadyExists,
+            CreationFault::Request => ResponseError::InvalidRequest,
+            CreationFault::Partitions => ResponseError::InvalidPartitions,
+            CreationFault::ReplicationFactor => ResponseError::InvalidReplicationFactor,
+            CreationFault::Assignment => ResponseError::InvalidReplicaAssignment,
+            CreationFault::Name => ResponseError::InvalidTopicException,
+            CreationFault::Config => ResponseError::InvalidConfig,
+            CreationFault::Policy => ResponseError::PolicyViolation,
+            CreationFault::Storage => ResponseError::KafkaStorageError,
+            CreationFault::Closing => ResponseError::NotController,
+            CreationFault::Throttled => ResponseError::ThrottlingQuotaExceeded,
+        }
+    }
+}
+
+impl From<ChangeError> for CreationError {
+    fn from(error: ChangeError) -> CreationError {
+        let fault = match error {
+            ChangeError::Storage(_) | ChangeError::Contradiction(_) => CreationFault::Storage,
+            ChangeError::Closing => CreationFault::Closing,
+            ChangeError::Throttled => CreationFault::Throttled,
+        };
+        CreationError::new(fault, error.to_string())
+    }
+}
+
+fn refuse<T>(fault: CreationFault, message: impl Into<String>) -> Result<T, CreationError> {
+    Err(CreationError::new(fault, message))
+}
+
+/// Names of topics by what their metrics are called: `a.b` and `a_b` would have metrics of one name.
+#[derive(Default)]
+pub struct MetricNames(HashMap<String, Vec<String>>);
+
+impl MetricNames {
+    pub fn of(image: &MetadataImage) -> MetricNames {
+        let mut names = MetricNames::default();
+        image.topics().for_each(|topic| names.insert(&topic.name));
+        names
+    }
+
+    pub fn insert(&mut self, topic: &str) {
+        if let Some(metric) = MetricNames::metric(topic) {
+            self.0.entry(metric).or_default().push(topic.to_owned());
+        }
+    }
+
+    /// The topics that `name` would share its metrics' name with.
+    fn colliding(&self, name: &str) -> &[String] {
+        MetricNames::metric(name).and_then(|metric| self.0.get(&metric)).map_or(&[], Vec::as_slice)
+    }
+
+    /// None for a name that no other one can collide with.
+    fn metric(topic: &str) -> Option<String> {
+        topic.contains(['.', '_']).then(|| topic.replace('.', "_"))
+    }
+}
+
+/// The partitions that one request has asked for. It bounds the work and the memory that the request takes.
+#[derive(Default)]
+pub struct PartitionBudget {
+    spent: usize,
+}
+
+impl PartitionBudget {
+    /// Call it before [`validate`]. As in KRaft, a topic counts even if it then turns out to be invalid.
+    ///
+    /// # Errors
+    /// If the request would exceed [`PARTITIONS_PER_CREATION_MAX`].
+    pub fn spend(&mut self, spec: &TopicSpec, config: &BrokerConfig) -> Result<(), CreationError> {
+        let spent = self.spent + partitions_asked(spec, config).max(1);
+        if spent > PARTITIONS_PER_CREATION_MAX {
+            return Err(too_many_partitions());
+        }
+        self.spent = spent;
+        Ok(())
+    }
+}
+
+/// Validates one topic of a CreateTopics request. `names` has the topics of `catalog` and those accepted before this one.
+///
+/// # Errors
+/// What Kafka would say.
+pub fn validate(
+    spec: &TopicSpec,
+    catalog: &impl Catalog,
+    names: &MetricNames,
+) -> Result<NewTopic, CreationError> {
+    match catalog.summary(&spec.name) {
+        Some(there) if there.is_deleting => {
+            return refuse(CreationFault::Exists, format!("Topic '{}' is marked for deletion.", spec.name));
+        }
+        Some(_) => return Err(CreationError::exists(&spec.name)),
+        None => {}
+    }
+    if spec.name == METADATA_TOPIC {
+        return refuse(
+            CreationFault::Request,
+            format!("Creation of internal topic {METADATA_TOPIC} is prohibited."),
+        );
+    }
+    let (overrides, brokers) = (overrides(spec)?, catalog.live_brokers());
+    let spread = spec.assignments.is_empty().then(|| spread(spec, catalog.config(), &brokers)).transpose()?;
+    if partitions_asked(spec, catalog.config()) > PARTITIONS_PER_CREATION_MAX {
+        return Err(too_many_partitions());
+    }
+    check_topic_name(&spec.name).map_err(|message| CreationError::new(CreationFault::Name, message))?;
+    check_collision(&spec.name, names)?;
+    let layout = spread.map_or_else(|| given(&spec.assignments, &brokers, catalog.is_cluster()), Ok)?;
+    let config = catalog.config().topic_config(&overrides);
+    let config = config.map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
+    Ok(NewTopic { layout, overrides, config })
+}
+
+/// The records with which a standalone broker makes the topic under `id`.
+///
+/// # Errors
+/// As [`validate`].
+pub fn plan(
+    spec: &TopicSpec,
+    id: Uuid,
+    image: &MetadataImage,
+    names: &MetricNames,
+) -> Result<Vec<MetadataRecord>, CreationError> {
+    if image.withheld.contains(&spec.name) && image.topic(&spec.name).is_none() {
+        let why = format!(
+            "Directories of a topic '{}' are in log.dirs and not served: the server's log says why.",
+            spec.name
+        );
+        return refuse(CreationFault::Storage, why);
+    }
+    let topic = validate(spec, image, names)?;
+    Ok(records(&spec.name, id, &topic.config, topic.layout.partitions(), image.broker.id))
+}
+
+/// How many partitions `spec` asks for; 0 where it makes no sense.
+fn partitions_asked(spec: &TopicSpec, config: &BrokerConfig) -> usize {
+    let asked = if spec.partitions == -1 { config.partitions_default } else { spec.partitions };
+    match spec.assignments.is_empty() {
+        true => usize::try_from(asked).unwrap_or(0),
+        false => spec.assignments.len(),
+    }
+}
+
+fn too_many_partitions() -> CreationError {
+    CreationError::new(CreationFault::Policy, "Excessively large number of partitions per request.")
+}
+
+fn overrides(spec: &TopicSpec) -> Result<BTreeMap<String, String>, CreationError> {
+    let nulls: Vec<_> =
+        spec.configs.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.as_str()).collect();
+    if !nulls.is_empty() {
+        let message = format!("Null value not supported for topic configs : {}", nulls.join(","));
+        return refuse(CreationFault::Request, message);
+    }
+    if !spec.assignments.is_empty() && (spec.partitions != -1 || spec.replication_factor != -1) {
+        return refuse(
+            CreationFault::Request,
+            "Both numPartitions or replicationFactor and replicasAssignments were set. Both cannot be used at the same \
+             time.",
+        );
+    }
+    if let Some((key, _)) =
+        spec.configs.iter().find(|(_, value)| value.as_ref().is_some_and(|v| v.len() > CONFIG_TEXT_BYTES_MAX))
+    {
+        return refuse(
+            CreationFault::Config,
+            format!("The value of {key} is longer than {CONFIG_TEXT_BYTES_MAX} bytes"),
+        );
+    }
+    Ok(spec.configs.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect())
+}
+
+fn spread(spec: &TopicSpec, config: &BrokerConfig, brokers: &[i32]) -> Result<ReplicaLayout, CreationError> {
+    let replicas = match spec.replication_factor {
+        -1 => config.replication_factor_default,
+        replicas => replicas,
+    };
+    let (partitions, replicas) = (partitions_asked(spec, config), usize::try_from(replicas).unwrap_or(0));
+    if partitions == 0 {
+        return refuse(CreationFault::Partitions, "Number of partitions must be larger than 0.");
+    }
+    check_replication_factor(replicas, brokers)
+        .map_err(|message| CreationError::new(CreationFault::ReplicationFactor, message))?;
+    Ok(ReplicaLayout::Spread { partitions, replicas })
+}
+
+fn check_collision(name: &str, names: &MetricNames) -> Result<(), CreationError> {
+    let colliding = names.colliding(name);
+    if colliding.is_empty() {
+        return Ok(());
+    }
+    let message = format!("Topic '{name}' collides with existing topics: {}", colliding.join(", "));
+    refuse(CreationFault::Name, message)
+}
+
+fn given(
+    assignments: &[(i32, Vec<i32>)],
+    brokers: &[i32],
+    is_cluster: bool,
+) -> Result<ReplicaLayout, CreationError> {
+    let fault = CreationFault::Assignment;
+    let partitions: BTreeMap<i32, Vec<i32>> = assignments.iter().cloned().collect();
+    if assignments.iter().any(|(_, replicas)| replicas.len() != assignments[0].1.len()) {
+        return refuse(fault, "All partitions should have the same number of replicas");
+    }
+    for (partition, replicas) in assignments {
+        if replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
+            return refuse(fault, format!("Duplicate replica assignment found: {partition} -> {replicas:?}"));
+        }
+        if replicas.is_empty() {
+            return refuse(fault, "The manual partition assignment includes an empty replica list.");
+        }
+        let may_be_down = is_cluster && replicas.iter().any(|id| brokers.contains(id));
+        let is_acceptable = |id: i32| brokers.contains(&id) || may_be_down && id >= 0;
+        if let Some(unknown) = replicas.iter().find(|id| !is_acceptable(**id)) {
+            let message = format!(
+                "The manual partition assignment includes broker {unknown}, but no such broker is registered."
+            );
+            return refuse(fault, message);
+        }
+    }
+    if partitions.len() != assignments.len() || !partitions.keys().copied().eq((0..).take(assignments.len()))
+    {
+        return refuse(fault, "partitions should be a consecutive 0-based integer sequence");
+    }
+    Ok(ReplicaLayout::Given(partitions.into_values().collect()))
+}
+
+/// The records that make a topic, in the order in which a controller writes them.
+pub fn records(
+    name: &str,
+    id: Uuid,
+    config: &TopicConfig,
+    partitions: usize,
+    broker: i32,
+) -> Vec<MetadataRecord> {
+    let head = MetadataRecord::from(TopicRecord { name: name.to_owned(), topic_id: id });
+    let configs = config.stored().map(|(key, value)| {
+        MetadataRecord::from(ConfigRecord {
+            resource_type: ConfigRecord::TOPIC,
+            resource_name: name.to_owned(),
+            name: key.to_owned(),
+            value: Some(value.to_owned()),
+        })
+    });
+    let partitions = (0..).take(partitions).map(|index| partition_record(index, id, broker).into());
+    std::iter::once(head).chain(configs).chain(partitions).collect()
+}
+
+/// A partition of a cluster of one.
+pub fn partition_record(partition_id: i32, topic_id: Uuid, broker: i32) -> PartitionRecord {
+    PartitionRecord {
+        partition_id,
+        topic_id,
+        replicas: vec![broker],
+        isr: vec![broker],
+        removing_replicas: Vec::new(),
+        adding_replicas: Vec::new(),
+        leader: broker,
+        leader_recovery_state: 0,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        directories: Vec::new(),
+        eligible_leader_replicas: None,
+        last_known_elr: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_collide_where_their_metrics_would() {
+        let specs = ["a.b", "plain"].map(|name| TopicSpec::with_defaults(name.to_owned()));
+        let names = MetricNames::of(&MetadataImage::sample(7, &[]).with_topics(&specs));
+        assert_eq!(names.colliding("a_b"), ["a.b"]);
+        assert_eq!(names.colliding("a.b"), ["a.b"]);
+        assert!(names.colliding("a.c").is_empty() && names.colliding("plain").is_empty());
+        assert!(names.colliding("ab").is_empty());
+    }
+
+    #[test]
+    fn an_assignment_is_ordered_by_partition() {
+        let layout = given(&[(1, vec![1, 2]), (0, vec![2, 1])], &[1, 2], true);
+        assert_eq!(layout, Ok(ReplicaLayout::Given(vec![vec![2, 1], vec![1, 2]])));
+    }
+}

@@ -1,0 +1,117 @@
+//! The current image, which all shards read without a lock and the control plane replaces whole.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use arc_swap::{ArcSwap, Guard};
+use thalweg_engine::format::metadata_record::MetadataRecord;
+use thalweg_net::Endpoint;
+
+use crate::broker::AdvertisedListener;
+use crate::error::Contradiction;
+use crate::image::MetadataImage;
+use crate::replay::{Change, Fold};
+
+/// The current image, shared by all shards.
+pub struct Metadata {
+    image: ArcSwap<MetadataImage>,
+    /// Raised with every change of the clients' quotas; odd while there are some.
+    quotas: AtomicU64,
+}
+
+impl Metadata {
+    pub fn new(image: MetadataImage) -> Metadata {
+        Metadata { image: ArcSwap::from_pointee(image), quotas: AtomicU64::new(0) }
+    }
+
+    /// The current image, without a lock. Hold it for one request and not across an `.await` that may be
+    /// long; take [`snapshot`](Self::snapshot) for that.
+    pub fn image(&self) -> Guard<Arc<MetadataImage>> {
+        self.image.load()
+    }
+
+    /// Another number for every change of the clients' quotas; 0 while there are none.
+    pub fn quotas_version(&self) -> u64 {
+        let version = self.quotas.load(Ordering::Acquire);
+        if version.is_multiple_of(2) { 0 } else { version }
+    }
+
+    /// The current image, to keep.
+    pub fn snapshot(&self) -> Arc<MetadataImage> {
+        self.image.load_full()
+    }
+
+    /// Sets who this broker is in its cluster. At the start, before any change.
+    pub fn identify(&self, broker_id: i32, cluster_id: &str) {
+        let mut image = (*self.snapshot()).clone();
+        (image.broker.id, image.broker.cluster_id) = (broker_id, cluster_id.to_owned());
+        self.publish(image);
+    }
+
+    /// Registers this broker, which clients find under `endpoints`, by listener name. At start, before anybody is
+    /// accepted and before any change.
+    pub fn advertise(&self, listeners: &[AdvertisedListener]) {
+        let named = |at: &AdvertisedListener| {
+            (at.listener.clone(), Endpoint { host: at.host.clone(), port: at.port })
+        };
+        let endpoints = listeners.iter().map(named).collect();
+        let registration = self.image().broker.registration(endpoints);
+        let applied = self.apply(&[registration.into()]);
+        assert!(applied.is_ok(), "a registration contradicts nothing: {applied:?}");
+    }
+
+    /// Applies `records` and shows the image after them at once; returns what is new in it. For whoever is told by
+    /// another broker what the metadata is. On the controller's shard, and only while no change of this broker's own is
+    /// being made, which would not see it.
+    ///
+    /// # Errors
+    /// A record that does not follow from the image and those before it. Nothing has changed then.
+    pub fn apply(&self, records: &[MetadataRecord]) -> Result<Change, Contradiction> {
+        let mut fold = Fold::new((*self.snapshot()).clone());
+        fold.apply_all(records)?;
+        let (mut image, change) = fold.finish();
+        // Which logs go is another broker's word too: no start looks for them.
+        change.removed.keys().for_each(|topic| image.remains.remove(*topic));
+        self.publish(image);
+        Ok(change)
+    }
+
+    /// Says who the controller is; None while there is none. Where [`apply`](Self::apply) may be called.
+    pub fn set_controller(&self, controller: Option<i32>) {
+        let mut image = (*self.snapshot()).clone();
+        image.controller = controller;
+        self.publish(image);
+    }
+
+    /// Replaces the image. Called by the controller, and at the start before there is one:
+    /// so no change is ever lost.
+    pub fn publish(&self, image: MetadataImage) {
+        let quotas = image.quotas.clone();
+        let before = self.image.swap(Arc::new(image));
+        if !quotas.is_copy_of(&before.quotas) {
+            let version = self.quotas.load(Ordering::Relaxed) / 2 * 2 + 2;
+            self.quotas.store(version + u64::from(!quotas.is_empty()), Ordering::Release);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thalweg_engine::format::metadata_record::RemoveTopicRecord;
+
+    use super::*;
+
+    #[test]
+    fn what_another_broker_says_shows_at_once_and_whole_or_not_at_all() {
+        let metadata = Metadata::new(MetadataImage::sample_cluster());
+        let topic_id = metadata.image().topic("t").unwrap().id;
+        let removal = || MetadataRecord::from(RemoveTopicRecord { topic_id });
+        assert!(metadata.apply(&[removal(), removal()]).is_err());
+        assert!(metadata.image().topic("t").is_some());
+        let change = metadata.apply(&[removal()]).unwrap();
+        assert_eq!(change.removed[&topic_id].name, "t");
+        assert!(metadata.image().topic("t").is_none() && metadata.image().remains.ids().next().is_none());
+        metadata.set_controller(Some(2));
+        assert_eq!(metadata.image().controller(), Some(2));
+    }
+}

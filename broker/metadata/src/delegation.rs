@@ -1,0 +1,280 @@
+//! Delegation tokens (KIP-48): who has proved who they are get a secret, with which others do work in their name for a while.
+//!
+//! A token's secret follows from its id and the broker's own, and is kept nowhere. It is the password of a SCRAM login, whose user is
+//! the id. Here is decided what becomes of a token; they are kept in the metadata.
+
+use std::collections::{BTreeMap, HashSet};
+use std::fmt;
+use std::num::NonZeroU32;
+use std::sync::{Arc, OnceLock};
+
+use base64::Engine;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
+use ring::hmac;
+use thalweg_config::{DelegationConfig, Mechanism, Secret};
+use thalweg_engine::format::metadata_record::{
+    DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord,
+};
+use thalweg_runtime::occupancy::Occupancy;
+use thalweg_security::scram::{Credential, salted_password};
+
+use crate::bounds::{DELEGATION_TOKENS_MAX, TOKEN_RENEWERS_MAX};
+use crate::error::ChangeError;
+
+/// Why nothing becomes of a token.
+#[derive(Debug, thiserror::Error)]
+pub enum TokenError {
+    #[error("there is no such token")]
+    NotFound,
+    #[error("it is somebody else's, who has not named this client as a renewer")]
+    NotTheirs,
+    #[error("its time is up")]
+    Expired,
+    #[error("there are too many tokens, or it has more than {TOKEN_RENEWERS_MAX} renewers")]
+    TooMany,
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+}
+
+/// A token, and what lets somebody in who has its secret.
+pub struct DelegationToken {
+    pub record: DelegationTokenRecord,
+    /// By the mechanisms of SCRAM. Reckoned once, when somebody logs in: it takes a shard milliseconds.
+    credentials: [OnceLock<Credential>; 2],
+}
+
+impl fmt::Debug for DelegationToken {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Debug::fmt(&self.record, f)
+    }
+}
+
+impl From<DelegationTokenRecord> for DelegationToken {
+    fn from(record: DelegationTokenRecord) -> DelegationToken {
+        DelegationToken { record, credentials: Default::default() }
+    }
+}
+
+impl DelegationToken {
+    pub fn is_expired(&self, now_ms: i64) -> bool {
+        self.record.max_timestamp < now_ms || self.record.expiration_timestamp < now_ms
+    }
+
+    /// What a SCRAM login with the token is held against.
+    pub fn credential(&self, secret: &Secret, mechanism: Mechanism) -> &Credential {
+        const ITERATIONS: NonZeroU32 = NonZeroU32::MIN.saturating_add(4095);
+        self.credentials[usize::from(mechanism == Mechanism::ScramSha512)].get_or_init(|| {
+            let id = &self.record.token_id;
+            // Unknown to others, and another one for each token.
+            let salt = proof(secret, &format!("salt of {id}"))[..16].to_vec();
+            let password = STANDARD.encode(proof(secret, id));
+            let salted = salted_password(mechanism, password.as_bytes(), &salt, ITERATIONS);
+            Credential::new(mechanism, salt, &salted, ITERATIONS.get())
+        })
+    }
+
+    fn is_for(&self, principal: &str) -> bool {
+        self.record.owner == principal || self.record.renewers.iter().any(|renewer| renewer == principal)
+    }
+
+    /// Whether who asks may see it, among those of `owners`, or of all. Who has requested it for another owner sees it too (KIP-373).
+    pub fn is_shown(
+        &self,
+        principal: &str,
+        owners: Option<&HashSet<String>>,
+        may_describe: impl FnOnce() -> bool,
+    ) -> bool {
+        owners.is_none_or(|owners| principals(&self.record).any(|named| owners.contains(named)))
+            && (principals(&self.record).any(|named| named == principal) || may_describe())
+    }
+}
+
+/// By id. Copying it costs nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Tokens(Arc<BTreeMap<String, Arc<DelegationToken>>>);
+
+impl Tokens {
+    pub fn get(&self, id: &str) -> Option<&DelegationToken> {
+        self.0.get(id).map(|token| &**token)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &DelegationToken> {
+        self.0.values().map(|token| &**token)
+    }
+
+    pub(crate) fn set(&mut self, record: &DelegationTokenRecord) {
+        let token = Arc::new(DelegationToken::from(record.clone()));
+        Arc::make_mut(&mut self.0).insert(record.token_id.clone(), token);
+    }
+
+    pub(crate) fn remove(&mut self, id: &str) {
+        Arc::make_mut(&mut self.0).remove(id);
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.iter().map(|token| token.record.clone().into())
+    }
+}
+
+fn principals(record: &DelegationTokenRecord) -> impl Iterator<Item = &String> {
+    [&record.owner, &record.requester].into_iter().chain(&record.renewers)
+}
+
+/// The secret of the token with this id, as Kafka makes it.
+pub fn proof(secret: &Secret, id: &str) -> Vec<u8> {
+    hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, secret.0.as_bytes()), id.as_bytes()).as_ref().to_vec()
+}
+
+/// What a client wants to have.
+pub struct Wish {
+    pub owner: String,
+    pub requester: String,
+    pub renewers: Vec<String>,
+    /// Up to the longest time if it is not above 0.
+    pub lifetime_ms: i64,
+}
+
+/// A new token. `random` makes its id.
+pub fn create(wish: Wish, config: &DelegationConfig, random: [u8; 16], now_ms: i64) -> DelegationTokenRecord {
+    let longest = config.lifetime_ms_max;
+    let lifetime_ms = if wish.lifetime_ms <= 0 { longest } else { wish.lifetime_ms.min(longest) };
+    let max_timestamp = now_ms.saturating_add(lifetime_ms);
+    DelegationTokenRecord {
+        owner: wish.owner,
+        requester: wish.requester,
+        renewers: wish.renewers,
+        issue_timestamp: now_ms,
+        max_timestamp,
+        expiration_timestamp: max_timestamp.min(now_ms.saturating_add(config.renewal_ms)),
+        token_id: URL_SAFE_NO_PAD.encode(random),
+    }
+}
+
+/// What somebody who shows a token's secret wants of it, for so long from now on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Turn {
+    /// Below 0 it is the usual time.
+    Renew(i64),
+    /// Below 0 it ends at once.
+    Expire(i64),
+}
+
+/// The record that carries it out, and when the token ends now.
+///
+/// # Errors
+/// [`TokenError`].
+pub fn turn(
+    tokens: &Tokens,
+    config: &DelegationConfig,
+    principal: &str,
+    shown: &[u8],
+    turn: Turn,
+    now_ms: i64,
+) -> Result<(MetadataRecord, i64), TokenError> {
+    let is_it = |token: &&DelegationToken| {
+        thalweg_security::is_same(&proof(&config.secret, &token.record.token_id), shown)
+    };
+    let token = tokens.iter().find(is_it).ok_or(TokenError::NotFound)?;
+    if !token.is_for(principal) {
+        return Err(TokenError::NotTheirs);
+    }
+    if token.is_expired(now_ms) {
+        return Err(TokenError::Expired);
+    }
+    let lasts_ms = match turn {
+        Turn::Expire(lasts_ms) if lasts_ms < 0 => {
+            return Ok((removal(&token.record.token_id), now_ms));
+        }
+        Turn::Renew(lasts_ms) if lasts_ms < 0 => config.renewal_ms,
+        Turn::Renew(lasts_ms) | Turn::Expire(lasts_ms) => lasts_ms,
+    };
+    let expiration_timestamp = token.record.max_timestamp.min(now_ms.saturating_add(lasts_ms));
+    let record = DelegationTokenRecord { expiration_timestamp, ..token.record.clone() };
+    Ok((record.into(), expiration_timestamp))
+}
+
+/// The record that removes the token with this id.
+pub fn removal(id: &str) -> MetadataRecord {
+    RemoveDelegationTokenRecord { token_id: id.to_owned() }.into()
+}
+
+/// Whether one more may be there.
+///
+/// # Errors
+/// [`TokenError::TooMany`].
+pub fn check_room(tokens: &Tokens, new: &DelegationTokenRecord) -> Result<(), TokenError> {
+    let bytes = |record: &DelegationTokenRecord| principals(record).map(String::len).sum();
+    let has_room = tokens.iter().count() < DELEGATION_TOKENS_MAX
+        && new.renewers.len() <= TOKEN_RENEWERS_MAX
+        && Occupancy::of(tokens.iter().map(|token| bytes(&token.record))).admit(bytes(new));
+    if has_room { Ok(()) } else { Err(TokenError::TooMany) }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    const NOW_MS: i64 = 1_000_000;
+
+    fn config() -> DelegationConfig {
+        let secret = Secret("key".to_owned());
+        DelegationConfig { secret, lifetime_ms_max: 1000, renewal_ms: 100, check_every: Duration::MAX }
+    }
+
+    fn made(lifetime_ms: i64) -> DelegationTokenRecord {
+        let name = |name: &str| format!("User:{name}");
+        let wish = Wish { owner: name("al"), requester: name("al"), renewers: vec![name("bo")], lifetime_ms };
+        create(wish, &config(), [7; 16], NOW_MS)
+    }
+
+    #[test]
+    fn a_token_lasts_as_long_as_is_asked_for_and_allowed() {
+        let times = |lifetime_ms| {
+            let token = made(lifetime_ms);
+            (token.expiration_timestamp - NOW_MS, token.max_timestamp - NOW_MS)
+        };
+        assert_eq!(
+            [times(-1), times(50), times(500), times(5000)],
+            [(100, 1000), (50, 50), (100, 500), (100, 1000)]
+        );
+    }
+
+    #[test]
+    fn owner_and_renewers_decide_for_how_long() {
+        let mut tokens = Tokens::default();
+        let token = made(-1);
+        tokens.set(&token);
+        let shown = proof(&config().secret, &token.token_id);
+        let after = |who: &str, shown: &[u8], wanted, now_ms| {
+            turn(&tokens, &config(), who, shown, wanted, now_ms)
+                .map(|(record, ends_ms)| (record, ends_ms - NOW_MS))
+        };
+        let ends = |who, wanted| after(who, &shown, wanted, NOW_MS + 10).map(|(_, ends_ms)| ends_ms);
+        assert_eq!(ends("User:bo", Turn::Renew(-1)).ok(), Some(110));
+        assert_eq!(ends("User:al", Turn::Renew(5000)).ok(), Some(1000));
+        assert_eq!(ends("User:al", Turn::Expire(20)).ok(), Some(30));
+        let removed = after("User:al", &shown, Turn::Expire(-1), NOW_MS).unwrap();
+        assert_eq!(removed, (removal(&token.token_id), 0));
+        assert!(matches!(ends("User:eve", Turn::Renew(-1)), Err(TokenError::NotTheirs)));
+        assert!(matches!(after("User:al", b"other", Turn::Renew(-1), NOW_MS), Err(TokenError::NotFound)));
+        assert!(matches!(after("User:al", &shown, Turn::Renew(-1), NOW_MS + 101), Err(TokenError::Expired)));
+    }
+
+    #[test]
+    fn only_those_are_seen_that_are_asked_for_and_may_be() {
+        let token = DelegationToken::from(made(-1));
+        let [al, cy] = ["User:al", "User:cy"].map(|owner| HashSet::from([owner.to_owned()]));
+        assert!(token.is_shown("User:bo", None, || false) && token.is_shown("User:bo", Some(&al), || false));
+        assert!(!token.is_shown("User:cy", None, || false) && token.is_shown("User:cy", None, || true));
+        assert!(!token.is_shown("User:al", Some(&cy), || true));
+    }
+
+    #[test]
+    fn who_has_requested_a_token_for_another_owner_sees_it() {
+        let token =
+            DelegationToken::from(DelegationTokenRecord { requester: "User:cy".to_owned(), ..made(-1) });
+        assert!(token.is_shown("User:cy", None, || false) && !token.is_for("User:cy"));
+    }
+}

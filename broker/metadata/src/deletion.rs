@@ -1,0 +1,53 @@
+//! Which topics a DeleteTopics request means, in both modes. Pure.
+
+use std::collections::HashSet;
+
+use kafka_protocol::error::ResponseError;
+use uuid::Uuid;
+
+use crate::catalog::Catalog;
+use crate::error::ChangeError;
+
+/// A topic, as a client names it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum TopicRef {
+    Name(String),
+    Id(Uuid),
+}
+
+/// Why a topic was not deleted.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum DeletionError {
+    #[error("This server does not host this topic-partition.")]
+    UnknownName,
+    #[error("This server does not host this topic ID.")]
+    UnknownId,
+    #[error(transparent)]
+    Change(#[from] ChangeError),
+}
+
+impl DeletionError {
+    /// Kafka's code.
+    pub fn code(&self) -> ResponseError {
+        match self {
+            DeletionError::UnknownName => ResponseError::UnknownTopicOrPartition,
+            DeletionError::UnknownId => ResponseError::UnknownTopicId,
+            DeletionError::Change(error) => error.code(),
+        }
+    }
+}
+
+/// Name and id of each topic. One that is being deleted is unknown, also if an earlier entry of the request names it.
+pub fn validate(topics: &[TopicRef], catalog: &impl Catalog) -> Vec<Result<(String, Uuid), DeletionError>> {
+    let mut named = HashSet::new();
+    let resolve = |topic: &TopicRef| {
+        let (name, unknown) = match topic {
+            TopicRef::Name(name) => (Some(name.clone()), DeletionError::UnknownName),
+            TopicRef::Id(id) => (catalog.name_of(*id), DeletionError::UnknownId),
+        };
+        let found = name.and_then(|name| Some((catalog.summary(&name)?, name)));
+        let found = found.filter(|(there, name)| !there.is_deleting && named.insert(name.clone()));
+        found.map(|(there, name)| (name, there.id)).ok_or(unknown)
+    };
+    topics.iter().map(resolve).collect()
+}

@@ -1,0 +1,219 @@
+//! The immutable picture of the cluster that every request is answered from.
+//!
+//! Copying an image copies a few pointers per topic, so a change costs time in proportion to the topics that
+//! there are, and readers cost nothing.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::sync::Arc;
+
+use thalweg_config::{BrokerConfig, TopicConfig};
+use thalweg_engine::id::PartitionId;
+use thalweg_net::Endpoint;
+use uuid::Uuid;
+
+use crate::acl::Acls;
+use crate::broker::{Broker, BrokerInfo};
+use crate::delegation::Tokens;
+use crate::internal_topic::InternalTopic;
+use crate::partition::{Partition, Placements};
+use crate::quota::Quotas;
+use crate::remains::Remains;
+use crate::users::Users;
+
+/// One topic.
+#[derive(Debug, Clone)]
+pub struct Topic {
+    pub name: String,
+    pub id: Uuid,
+    /// By partition index.
+    pub partitions: Vec<Partition>,
+    pub config: Arc<TopicConfig>,
+    /// When it was created, by the wall clock, ms; or when a snapshot of the metadata was taken since.
+    pub created_ms: i64,
+}
+
+impl Topic {
+    /// Whether the name is one that only the broker itself creates.
+    pub fn is_internal_name(name: &str) -> bool {
+        InternalTopic::named(name).is_some()
+    }
+
+    pub fn is_internal(&self) -> bool {
+        Topic::is_internal_name(&self.name)
+    }
+
+    /// The id of partition `index`, if there is one.
+    pub fn partition(&self, index: i32) -> Option<PartitionId> {
+        let slot = usize::try_from(index).ok()?;
+        self.partitions.get(slot).map(|_| PartitionId { topic: self.id, index })
+    }
+
+    /// Every partition's id, by index.
+    pub fn partition_ids(&self) -> impl Iterator<Item = PartitionId> + '_ {
+        (0..).zip(&self.partitions).map(|(index, _)| PartitionId { topic: self.id, index })
+    }
+
+    /// The state of partition `index`, if there is one.
+    pub fn state(&self, index: i32) -> Option<&Partition> {
+        self.partitions.get(usize::try_from(index).ok()?)
+    }
+
+    /// The partitions from index `first` on that have no log, in a cluster of one: there, these have no leader.
+    pub fn missing_logs(&self, first: usize) -> impl Iterator<Item = PartitionId> + '_ {
+        let partitions = self.partition_ids().zip(&self.partitions).skip(first);
+        partitions.filter(|(_, partition)| !partition.has_leader()).map(|(id, _)| id)
+    }
+}
+
+/// See the module.
+#[derive(Debug, Clone)]
+pub struct MetadataImage {
+    /// This broker.
+    pub broker: BrokerInfo,
+    pub(crate) brokers: BTreeMap<i32, Arc<Broker>>,
+    pub(crate) controller: Option<i32>,
+    /// The configuration in force: the file's, and over it what was set since.
+    pub config: Arc<BrokerConfig>,
+    /// The file's alone.
+    pub(crate) file: Arc<BrokerConfig>,
+    topics: BTreeMap<Arc<str>, Arc<Topic>>,
+    ids: HashMap<Uuid, Arc<Topic>>,
+    /// Every producer id below this may have been handed out.
+    pub next_producer_id: i64,
+    pub(crate) placements: Placements,
+    pub remains: Remains,
+    pub(crate) users: Users,
+    pub(crate) quotas: Quotas,
+    pub(crate) acls: Arc<Acls>,
+    pub(crate) tokens: Tokens,
+    /// Names that directories in log.dirs have which are not served.
+    pub withheld: Arc<BTreeSet<String>>,
+}
+
+impl MetadataImage {
+    /// No topics yet, nothing set but what is in the file, and this broker its own controller.
+    pub fn new(broker: BrokerInfo, file: Arc<BrokerConfig>) -> MetadataImage {
+        MetadataImage {
+            controller: Some(broker.id),
+            brokers: BTreeMap::new(),
+            placements: Placements::default(),
+            broker,
+            config: Arc::clone(&file),
+            file,
+            topics: BTreeMap::new(),
+            ids: HashMap::new(),
+            next_producer_id: 0,
+            remains: Remains::default(),
+            users: Users::default(),
+            quotas: Quotas::default(),
+            acls: Arc::default(),
+            tokens: Tokens::default(),
+            withheld: Arc::default(),
+        }
+    }
+
+    pub fn topic(&self, name: &str) -> Option<&Arc<Topic>> {
+        self.topics.get(name)
+    }
+
+    pub fn topic_by_id(&self, id: Uuid) -> Option<&Arc<Topic>> {
+        self.ids.get(&id)
+    }
+
+    /// The partition of that name, if it exists.
+    pub fn partition(&self, topic: &str, index: i32) -> Option<PartitionId> {
+        self.topic(topic)?.partition(index)
+    }
+
+    /// All topics by name.
+    pub fn topics(&self) -> impl Iterator<Item = &Arc<Topic>> {
+        self.topics.values()
+    }
+
+    /// What is set over the file for this broker, or with an empty `id` for all; nothing is known of others.
+    pub fn stored_settings(&self, id: &str) -> BTreeMap<String, String> {
+        let stored = self.config.stored();
+        match id {
+            "" => stored.cluster,
+            id if id == self.broker.id.to_string() => stored.broker,
+            _ => BTreeMap::new(),
+        }
+    }
+
+    /// What is set for a user: credentials.
+    pub fn user_settings(&self, user: &str) -> Option<&BTreeMap<String, String>> {
+        self.users.get(user)
+    }
+
+    /// All users for whom something is set.
+    pub fn users(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
+        self.users.iter()
+    }
+
+    /// What clients may use.
+    pub fn quotas(&self) -> &Quotas {
+        &self.quotas
+    }
+
+    /// Who may do what, where there is an authorizer.
+    pub fn acls(&self) -> &Arc<Acls> {
+        &self.acls
+    }
+
+    /// Delegation tokens.
+    pub fn tokens(&self) -> &Tokens {
+        &self.tokens
+    }
+
+    /// All registered brokers by id; this one too, once it listens.
+    pub fn brokers(&self) -> &BTreeMap<i32, Arc<Broker>> {
+        &self.brokers
+    }
+
+    /// The broker that changes the metadata, as far as it is known.
+    pub fn controller(&self) -> Option<i32> {
+        self.controller
+    }
+
+    /// Broker `id`, if it is registered and not fenced.
+    pub fn live_broker(&self, id: i32) -> Option<&Broker> {
+        self.brokers.get(&id).map(|broker| &**broker).filter(|broker| !broker.is_fenced)
+    }
+
+    /// Where a client that came in on `listener` of this broker finds broker `id`: at the address of its
+    /// listener of the same name. None if it is not live, or has no such listener.
+    pub fn endpoint_on(&self, id: i32, listener: &str) -> Option<&Endpoint> {
+        self.live_broker(id)?.endpoints.get(listener)
+    }
+
+    /// The same for a listener of the file, by its index: the inter-broker listener, whose name never changes.
+    pub fn endpoint(&self, id: i32, listener: usize) -> Option<&Endpoint> {
+        self.endpoint_on(id, &self.file.listeners.get(listener)?.name)
+    }
+
+    /// The live brokers that a client that came in on `listener` can find, and where.
+    pub fn nodes(&self, listener: &str) -> impl Iterator<Item = (&Broker, &Endpoint)> {
+        let brokers = self.brokers.values();
+        brokers.filter_map(move |broker| Some((&**broker, self.endpoint_on(broker.id, listener)?)))
+    }
+
+    /// Replicas of `partition` whose broker is not live, or has lost their log directory.
+    pub fn offline_replicas<'a>(&'a self, partition: &'a Partition) -> impl Iterator<Item = i32> + 'a {
+        let placement = &partition.placement;
+        let is_offline = move |id: &i32| placement.lost.contains(id) || self.live_broker(*id).is_none();
+        placement.replicas.iter().copied().filter(is_offline)
+    }
+
+    pub(crate) fn insert(&mut self, topic: Arc<Topic>) {
+        if let Some(replaced) = self.topics.insert(Arc::from(topic.name.as_str()), Arc::clone(&topic)) {
+            self.ids.remove(&replaced.id);
+        }
+        self.ids.insert(topic.id, topic);
+    }
+
+    pub(crate) fn remove(&mut self, id: Uuid) -> Option<Arc<Topic>> {
+        let topic = self.ids.remove(&id)?;
+        self.topics.remove(topic.name.as_str());
+        Some(topic)
+    }
+}

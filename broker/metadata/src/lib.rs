@@ -1,0 +1,62 @@
+//! What topics exist, where their partitions are, who this broker is, and what clients may do.
+//!
+//! ```text
+//! admin request -> validation (creation, expansion, deletion, alteration) -> ControlPlane
+//! ControlPlane -> metadata records -> replay -> MetadataImage, replaced whole -> read by every shard
+//! ```
+//!
+//! Invariants: an image never changes. The next one is the result of replaying records onto it, wherever they come from. Admin
+//! requests are validated here once for all control planes. This crate does no I/O and stores nothing.
+
+#![forbid(unsafe_code)]
+
+pub mod acl;
+pub mod alteration;
+pub mod bounds;
+mod broker;
+mod catalog;
+mod control_plane;
+pub mod creation;
+mod current;
+pub mod delegation;
+mod deletion;
+mod error;
+pub mod expansion;
+mod image;
+mod internal_topic;
+mod name;
+mod partition;
+pub mod quota;
+pub mod remains;
+mod replay;
+pub mod snapshot;
+pub mod testing;
+mod users;
+
+pub use alteration::{
+    Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, settings_after,
+};
+pub use broker::{AdvertisedListener, Broker, BrokerInfo};
+pub use catalog::{Catalog, ReplicaLayout, TopicSummary};
+pub use control_plane::{
+    Admin, ControlPlane, Election, ElectionResult, InterBroker, IsrOutcome, IsrProposal, LookupError,
+    MoveRefusal, PartitionName, Pending, Reassignment, ReassignmentTarget, TokenUpdate, UserSetting,
+};
+pub use creation::{
+    Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,
+    validate as validate_creation,
+};
+pub use current::Metadata;
+pub use delegation::Tokens;
+pub use deletion::{DeletionError, TopicRef, validate as validate_deletion};
+pub use error::{ChangeError, Contradiction};
+pub use expansion::{Expansion, ExpansionError, validate as validate_expansion};
+pub use image::{MetadataImage, Topic};
+pub use internal_topic::{InternalTopic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, log_options};
+pub use name::{METADATA_TOPIC, check_topic_name};
+pub use partition::{Partition, Placement};
+pub use quota::{QuotaChange, Quotas, quota_record};
+pub use replay::{Change, Fold, PartitionChange};
+pub use thalweg_net::Endpoint;
+pub use thalweg_runtime::CONTROLLER_SHARD;
+pub use users::record as user_record;

@@ -1,0 +1,108 @@
+//! What quotas are set, as KRaft's ClientQuotaRecord has them (KIP-546).
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use thalweg_engine::format::metadata_record::{ClientQuotaRecord, MetadataRecord};
+
+use super::{CONNECTION_RATE, Entity, Name};
+
+/// By whom they are for, and by name. Copying it costs nothing.
+#[derive(Debug, Clone, Default)]
+pub struct Quotas(Arc<BTreeMap<Entity, BTreeMap<String, f64>>>);
+
+impl Quotas {
+    pub fn get(&self, entity: &Entity) -> Option<&BTreeMap<String, f64>> {
+        self.0.get(entity)
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = (&Entity, &BTreeMap<String, f64>)> {
+        self.0.iter()
+    }
+
+    /// Connections that an address may open in a second.
+    pub fn connection_rate(&self, ip: IpAddr) -> Option<f64> {
+        let rate = |quotas: &BTreeMap<String, f64>| quotas.get(CONNECTION_RATE).copied();
+        let default = Entity::Ip(Name::Default);
+        // Addresses come last, and the default before the others. An address may be written in several ways.
+        let ips = self.0.range(default.clone()..);
+        let mut own =
+            ips.filter(|(entity, _)| matches!(entity, Entity::Ip(Name::Is(one)) if one.parse() == Ok(ip)));
+        own.find_map(|(_, quotas)| rate(quotas)).or_else(|| rate(self.get(&default)?))
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether they are those that `other` was copied from.
+    pub(crate) fn is_copy_of(&self, other: &Quotas) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+
+    pub(crate) fn set(&mut self, record: &ClientQuotaRecord) {
+        let parts = record.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
+        // Nobody here is of a kind that this version does not know.
+        let Ok(entity) = Entity::of(parts) else { return };
+        let all = Arc::make_mut(&mut self.0);
+        let quotas = all.entry(entity.clone()).or_default();
+        if record.remove {
+            quotas.remove(&record.key);
+        } else {
+            quotas.insert(record.key.clone(), record.value);
+        }
+        if quotas.is_empty() {
+            all.remove(&entity);
+        }
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.iter().flat_map(|(entity, quotas)| {
+            quotas.iter().map(move |(key, value)| quota_record(entity, key, Some(*value)))
+        })
+    }
+}
+
+/// What is to be set for an entity, by name, or removed.
+#[derive(Debug, Clone)]
+pub struct QuotaChange {
+    pub entity: Entity,
+    pub quotas: Vec<(String, Option<f64>)>,
+}
+
+impl QuotaChange {
+    pub fn records(&self) -> impl Iterator<Item = MetadataRecord> {
+        self.quotas.iter().map(|(key, value)| quota_record(&self.entity, key, *value))
+    }
+}
+
+/// Sets a quota, or removes it.
+pub fn quota_record(entity: &Entity, key: &str, value: Option<f64>) -> MetadataRecord {
+    ClientQuotaRecord {
+        entity: entity.record(),
+        key: key.to_owned(),
+        value: value.unwrap_or_default(),
+        remove: value.is_none(),
+    }
+    .into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MetadataImage;
+
+    #[test]
+    fn an_address_has_its_own_rate_or_that_of_all() {
+        let ip = |ip: &str| Entity::Ip(Name::Is(ip.to_owned()));
+        let set = |entity: &Entity, value| quota_record(entity, CONNECTION_RATE, value);
+        let user = quota_record(&Entity::User(Name::Default), "producer_byte_rate", Some(1.0));
+        let image = MetadataImage::sample(1, &[]).after(&[user, set(&ip("0:0::1"), Some(2.0))]);
+        let rate = |image: &MetadataImage, ip: &str| image.quotas().connection_rate(ip.parse().unwrap());
+        assert_eq!((rate(&image, "::1"), rate(&image, "10.0.0.1")), (Some(2.0), None));
+        let image = image.after(&[set(&Entity::Ip(Name::Default), Some(3.0)), set(&ip("0:0::1"), None)]);
+        assert_eq!((rate(&image, "::1"), rate(&image, "10.0.0.1")), (Some(3.0), Some(3.0)));
+        assert_eq!(image.quotas().iter().count(), 2, "nothing is left of what is removed");
+    }
+}

@@ -1,0 +1,29 @@
+//! Removes expired delegation tokens. On the controller shard.
+
+use std::rc::Rc;
+
+use thalweg_metadata::Tokens;
+use thalweg_metadata::delegation::removal;
+
+use crate::shard::ServerShard;
+
+/// Removes tokens whose time is up, where the controller is. For as long as the shard runs.
+pub async fn sweep(shard: Rc<ServerShard>) {
+    let Some(config) = &shard.config.delegation else { return };
+    loop {
+        shard.io.sleep(config.check_every).await;
+        if !shard.control_plane.is_controller() {
+            continue;
+        }
+        let now_ms = shard.io.wall_clock_ms();
+        let expired = move |tokens: &Tokens| {
+            let expired = tokens.iter().filter(|token| token.is_expired(now_ms));
+            let ids: Vec<String> = expired.map(|token| token.record.token_id.clone()).collect();
+            Ok((ids.iter().map(|id| removal(id)).collect(), ids))
+        };
+        match shard.control_plane.change_tokens(expired).await {
+            Ok(ids) => ids.iter().for_each(|id| tracing::info!(id, "A delegation token has expired")),
+            Err(error) => tracing::warn!("Expired delegation tokens are still there: {error}"),
+        }
+    }
+}
