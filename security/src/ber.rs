@@ -5,6 +5,7 @@ use std::fmt::Write;
 
 pub const INTEGER: u8 = 0x02;
 pub const OCTET_STRING: u8 = 0x04;
+pub const NULL: u8 = 0x05;
 pub const OID: u8 = 0x06;
 pub const SEQUENCE: u8 = 0x30;
 const CONSTRUCTED: u8 = 0x20;

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use rustls::{AlertDescription, Error};
+use rustls::{AlertDescription, Error, PeerMisbehaved};
 
 use crate::trust::Untrusted;
 
@@ -78,6 +78,15 @@ impl Refusal {
             Error::AlertReceived(Alert::ProtocolVersion) | Error::PeerIncompatible(_) => {
                 format!("the broker speaks another version of TLS ({error}); see ssl.enabled.protocols")
             }
+            Error::AlertReceived(Alert::HandshakeFailure) => format!(
+                "the broker rejects the handshake ({error}); it may require a client certificate, or share no cipher suite or \
+                 signature scheme with this client: compare ssl.cipher.suites on both sides, and replace a DSA key with an RSA or \
+                 EC key, since the DSS suites are not supported"
+            ),
+            Error::PeerMisbehaved(PeerMisbehaved::SignedKxWithWrongAlgorithm) => format!(
+                "the broker signs with a scheme that is not supported in TLS 1.2 ({error}); a key that is restricted to RSASSA-PSS \
+                 needs TLSv1.3 in ssl.enabled.protocols on both sides"
+            ),
             Error::InvalidMessage(_) => {
                 "the broker answers without TLS; set security.protocol as its listener has it".to_owned()
             }

@@ -1,10 +1,13 @@
 //! The `ssl.*` settings of a client as a configuration of rustls.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
+use rustls::crypto::CipherSuiteCommon;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, SupportedProtocolVersion};
+use rustls::{
+    ClientConfig, SignatureScheme, SupportedCipherSuite, SupportedProtocolVersion, Tls12CipherSuite,
+};
 
 use super::settings::{Given, SettingError, invalid};
 use crate::java_options::JavaOptions;
@@ -79,6 +82,7 @@ pub(crate) fn client_config(
 ) -> Result<ClientConfig, rustls::Error> {
     let mut provider = cipher_suites.provider();
     provider.kx_groups.push(&crate::p521::Group);
+    provider.cipher_suites = provider.cipher_suites.into_iter().map(with_ed448).collect();
     let mut versions: Vec<&'static SupportedProtocolVersion> = Vec::new();
     versions.extend(has_tls12.then_some(&TLS12));
     versions.extend(has_tls13.then_some(&TLS13));
@@ -88,6 +92,24 @@ pub(crate) fn client_config(
         .dangerous()
         .with_custom_certificate_verifier(trusted.server_verifier(checks_names))
         .with_no_client_auth())
+}
+
+/// In TLS 1.2 a server with an Ed448 key uses the ECDSA suites (RFC 8422), for which rustls lists only what `ring` verifies.
+fn with_ed448(suite: SupportedCipherSuite) -> SupportedCipherSuite {
+    static EXTENDED: LazyLock<Vec<Tls12CipherSuite>> = LazyLock::new(|| {
+        let extend = |suite| match suite {
+            SupportedCipherSuite::Tls12(suite) if suite.sign.contains(&SignatureScheme::ED25519) => {
+                Some(Tls12CipherSuite {
+                    common: CipherSuiteCommon { ..suite.common },
+                    sign: [suite.sign, &[SignatureScheme::ED448]].concat().leak(),
+                    ..*suite
+                })
+            }
+            _ => None,
+        };
+        crate::provider().cipher_suites.into_iter().filter_map(extend).collect()
+    });
+    EXTENDED.iter().find(|one| one.common.suite == suite.suite()).map_or(suite, SupportedCipherSuite::Tls12)
 }
 
 /// What `ssl.endpoint.identification.algorithm` says; None if it is not set.

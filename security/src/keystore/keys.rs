@@ -9,12 +9,14 @@ use rustls::pki_types::PrivateKeyDer;
 use rustls::server::{ClientHello, ResolvesServerCert};
 use rustls::sign::{CertifiedKey, SigningKey};
 
+use super::rsa::{self, PssKey};
 use super::{Identity, Store, StoreError, first_usable, identities};
 use crate::ber::Element;
 use crate::p521;
 use crate::trust::certificate::Certificate;
 use crate::trust::name::Name;
-use crate::trust::signature::{KeyKind, PublicKey, bit_count};
+use crate::trust::scheme::{self, PSS_SCHEMES};
+use crate::trust::signature::{KeyKind, PublicKey};
 
 /// The keys that a listener or a client presents.
 #[derive(Debug)]
@@ -28,7 +30,10 @@ impl Keys {
     pub fn load(store: &Store) -> Result<Keys, StoreError> {
         let keys = identities(store)?.into_iter().map(|identity| certified(identity?)).collect();
         let (first, others) = first_usable(store, keys)?;
-        Ok(Keys(std::iter::once(first).chain(others).map(Arc::new).collect()))
+        let mut keys: Vec<_> = std::iter::once(first).chain(others).map(Arc::new).collect();
+        // A key that is restricted to PSS needs TLS 1.3, and rustls does not tell a resolver the version.
+        keys.sort_by_key(|one| one.key.choose_scheme(&PSS_SCHEMES.map(|(scheme, ..)| scheme)).is_some());
+        Ok(Keys(keys))
     }
 
     fn signing_with(&self, schemes: &[SignatureScheme]) -> impl Iterator<Item = &Arc<CertifiedKey>> {
@@ -60,30 +65,44 @@ impl ResolvesClientCert for Keys {
 }
 
 fn certified(Identity { key, chain }: Identity) -> Result<CertifiedKey, String> {
-    let complete = with_public_key(key.secret_der()).unwrap_or_else(|| key.clone_key());
-    let signer: Arc<dyn SigningKey> = match crate::provider().key_provider.load_private_key(complete) {
-        Ok(signer) => signer,
-        Err(_) => Arc::new(p521::Key::parse(key.secret_der()).ok_or_else(|| match unsupported(&key) {
-            Some(kind) => format!(
-                "its private key uses {kind}, which is not supported: use RSA with 2048, 3072 or 4096 bits, EC on P-256, P-384 or \
-                 P-521, or Ed25519"
-            ),
-            None => "its private key is damaged".to_owned(),
-        })?),
-    };
+    let signer = signer(&key).ok_or_else(|| match unsupported(&key) {
+        Some(kind) => format!(
+            "its private key uses {kind}, which is not supported: use RSA with 2048 to 8192 bits, EC on P-256, P-384 or P-521, or \
+             Ed25519"
+        ),
+        None => "its private key is damaged".to_owned(),
+    })?;
     let public = signer.public_key().ok_or("its private key has no public key")?.to_vec();
-    let is_own = |der: &[u8]| {
-        let certified = Certificate::parse(der).and_then(|certificate| certificate.key());
-        certified.is_ok_and(|certified| PublicKey::parse(&public) == Ok(certified))
+    let public = PublicKey::parse(&public)?;
+    let kind_if_own = |der: &[u8]| {
+        let certified = Certificate::parse(der).and_then(|certificate| certificate.key()).ok()?;
+        certified.is_same(public).then_some(certified.kind)
     };
-    match chain.iter().position(|der| is_own(der)) {
-        Some(0) => Ok(CertifiedKey::new(chain, signer)),
-        Some(index) => Err(format!(
+    match chain.iter().enumerate().find_map(|(index, der)| Some((index, kind_if_own(der)?))) {
+        Some((0, KeyKind::RsaPss(restriction))) => {
+            let key = PssKey { key: signer, restriction };
+            key.choose_scheme(&scheme::offered()).ok_or(
+                "its key is restricted to RSASSA-PSS parameters that TLS does not have: use a key for SHA-256, SHA-384 or SHA-512 \
+                 with a salt no longer than the hash, or an ordinary RSA key",
+            )?;
+            Ok(CertifiedKey::new(chain, Arc::new(key)))
+        }
+        Some((0, _)) => Ok(CertifiedKey::new(chain, signer)),
+        Some((index, _)) => Err(format!(
             "the certificate of its private key is number {} in the chain: put it first",
             index + 1
         )),
         None => Err("its private key does not match its certificate".to_owned()),
     }
+}
+
+pub(super) fn signer(key: &PrivateKeyDer<'_>) -> Option<Arc<dyn SigningKey>> {
+    if let Some(pkcs1) = rsa::pkcs1(key) {
+        return rsa::load(pkcs1);
+    }
+    let complete = with_public_key(key.secret_der()).unwrap_or_else(|| key.clone_key());
+    let common = crate::provider().key_provider.load_private_key(complete);
+    common.ok().or_else(|| Some(Arc::new(p521::Key::parse(key.secret_der())?)))
 }
 
 /// An EC key with its public key, which Java leaves out and `ring` needs. None for other keys.
@@ -97,17 +116,19 @@ fn with_public_key(der: &[u8]) -> Option<PrivateKeyDer<'static>> {
 
 /// The kind of a key that failed to load, unless it is one that is supported.
 pub(super) fn unsupported(key: &PrivateKeyDer<'_>) -> Option<String> {
+    if let Some(pkcs1) = rsa::pkcs1(key) {
+        let (bits, [version]) = (rsa::bits(pkcs1)?, pkcs1.fields()?);
+        return match version.number()? {
+            1 => Some("RSA with more than two primes".to_owned()),
+            _ => (!rsa::BITS.contains(&bits)).then(|| format!("RSA with {bits} bits")),
+        };
+    }
     let fields = Element::first(key.secret_der())?.children()?;
-    let rsa = |fields: &[Element<'_>]| {
-        let bits = bit_count(fields.get(1)?.content);
-        (![2048, 3072, 4096].contains(&bits)).then(|| format!("RSA with {bits} bits"))
-    };
     match key {
-        PrivateKeyDer::Pkcs1(_) => rsa(&fields),
         PrivateKeyDer::Sec1(_) => KeyKind::of_curve(fields.get(2)?.inner()).err(),
         _ => match KeyKind::of(*fields.get(1)?) {
-            Ok(KeyKind::Rsa) => rsa(&fields.get(2)?.inner()?.children()?),
-            Ok(KeyKind::RsaPss) => Some("RSASSA-PSS".to_owned()),
+            Ok(KeyKind::Dsa) => Some("DSA".to_owned()),
+            Ok(KeyKind::Ed448) => Some("Ed448".to_owned()),
             other => other.err(),
         },
     }

@@ -7,6 +7,7 @@ mod keys;
 mod pbe;
 mod pem;
 mod pkcs12;
+mod rsa;
 
 use std::path::PathBuf;
 
@@ -75,6 +76,8 @@ struct Contents {
     trusted: Vec<Vec<u8>>,
     /// PKCS12: it has certificates without the attribute that makes Java trust them.
     has_unmarked: bool,
+    /// PKCS12: it has a key that is not encrypted, which Java skips.
+    has_plain_key: bool,
     /// PKCS12: parts were skipped for lack of a password.
     is_partial: bool,
 }
@@ -153,6 +156,13 @@ pub fn certificates(store: &Store) -> Result<Vec<CertificateDer<'static>>, Store
 /// Every private key of a store, or why it cannot be used.
 fn identities(store: &Store) -> Result<Vec<Result<Identity, String>>, StoreError> {
     let contents = contents(store, Usage::Keys).map_err(|why| failed(store, why))?;
+    if contents.keys.is_empty() && contents.has_plain_key {
+        return Err(failed(
+            store,
+            "its private key is not encrypted, and Java skips such a key in PKCS12: export it again without `-keypbe NONE`, or use \
+             the PEM file with ssl.keystore.type=PEM",
+        ));
+    }
     let open = |entry: KeyEntry| match entry.chain.is_empty() {
         true if contents.is_partial => {
             Err("its certificates are encrypted: set ssl.keystore.password".to_owned())
@@ -276,6 +286,6 @@ fn private_key(store: &Store, key: ProtectedKey) -> Result<PrivateKeyDer<'static
 pub(crate) fn parse(bytes: &[u8]) {
     let _contents = (jks::read(bytes, Some("")), pem_contents(bytes, Usage::Keys));
     let _key = jks::decrypt_key(bytes, "");
-    let _key = PrivateKeyDer::try_from(bytes).map(|key| keys::unsupported(&key));
+    let _key = PrivateKeyDer::try_from(bytes).map(|key| (keys::unsupported(&key), keys::signer(&key)));
     pkcs12::parse(bytes);
 }

@@ -9,7 +9,7 @@ use x509_parser::prelude::{
 };
 
 use super::name::{Name, quoted};
-use super::signature::{Algorithm, PublicKey};
+use super::signature::{Algorithm, KeyKind, PublicKey};
 use super::{Role, Untrusted};
 use crate::ber::Element;
 
@@ -138,7 +138,9 @@ impl<'a> Certificate<'a> {
     pub fn check_signature(&self, issuer: &Certificate<'_>, allows_sha1: bool) -> Result<(), Untrusted> {
         let fields = Element::first(self.der).and_then(Element::fields);
         let [signed, identifier] = fields.ok_or_else(|| self.invalid("is malformed"))?;
-        let refused = |name: &str| self.invalid(format!("is signed with {name}, which is not accepted"));
+        let refused = |name: &str| {
+            self.invalid(format!("is signed with {name}, which is not accepted: issue it again with SHA-256"))
+        };
         let algorithm = Algorithm::of(identifier).map_err(|name| refused(&name))?;
         if algorithm.uses_sha1() && !allows_sha1 {
             return Err(refused("SHA-1"));
@@ -193,6 +195,11 @@ impl<'a> Certificate<'a> {
     /// Checks that the issuer allows this certificate for one side of a TLS connection.
     pub fn check_usage(&self, role: Role) -> Result<(), Untrusted> {
         let is_server = role == Role::Server;
+        if self.key()?.kind == KeyKind::Dsa {
+            return Err(
+                self.invalid("has a DSA key, which cannot sign a handshake: issue it for an RSA or EC key")
+            );
+        }
         if extension!(self, KeyUsage).is_some_and(|usage| !usage.digital_signature()) {
             return Err(self.invalid("lacks digitalSignature in its key usage"));
         }

@@ -12,6 +12,8 @@ mod host;
 pub(crate) mod name;
 mod path;
 mod policy;
+pub(crate) mod pss;
+pub(crate) mod scheme;
 pub(crate) mod signature;
 mod verifier;
 

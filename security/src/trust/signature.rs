@@ -5,18 +5,21 @@ use p256::ecdsa::signature::hazmat::PrehashVerifier;
 use ring::signature::{self as fast, UnparsedPublicKey, VerificationAlgorithm};
 use rsa::BoxedUint;
 use rsa::pkcs1v15::Pkcs1v15Sign;
-use rustls::SignatureScheme;
 
-use crate::ber::Element;
+use super::pss::Pss;
+use crate::ber::{Element, NULL};
 use crate::hash::{Hash, with_hash};
 
 pub const RSA: &str = "1.2.840.113549.1.1.1";
 pub const RSA_PSS: &str = "1.2.840.113549.1.1.10";
-const MGF1: &str = "1.2.840.113549.1.1.8";
+const DSA: &str = "1.2.840.10040.4.1";
 const EC: &str = "1.2.840.10045.2.1";
 const ED25519: &str = "1.3.101.112";
+const ED448: &str = "1.3.101.113";
 /// Java's `jdk.certpath.disabledAlgorithms`, and the largest key that it loads.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 1024..=16384;
+/// The same lower bound. The upper one is OpenSSL's, and bounds the work.
+const DSA_BITS: std::ops::RangeInclusive<usize> = 1024..=10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Curve {
@@ -28,26 +31,16 @@ pub enum Curve {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Algorithm {
     Pkcs1(Hash),
-    Pss { hash: Hash, salt_bytes: usize },
+    Pss(Pss),
     Ecdsa(Hash),
+    Dsa(Hash),
     Ed25519,
+    Ed448,
 }
 
-/// What a peer may sign a handshake with, in order of preference. TLS 1.3 ties an ECDSA scheme to its curve.
-pub const SCHEMES: [(SignatureScheme, Algorithm, Option<Curve>); 10] = [
-    (SignatureScheme::ECDSA_NISTP256_SHA256, Algorithm::Ecdsa(Hash::Sha256), Some(Curve::P256)),
-    (SignatureScheme::ECDSA_NISTP384_SHA384, Algorithm::Ecdsa(Hash::Sha384), Some(Curve::P384)),
-    (SignatureScheme::ECDSA_NISTP521_SHA512, Algorithm::Ecdsa(Hash::Sha512), Some(Curve::P521)),
-    (SignatureScheme::ED25519, Algorithm::Ed25519, None),
-    (SignatureScheme::RSA_PSS_SHA256, Algorithm::Pss { hash: Hash::Sha256, salt_bytes: 32 }, None),
-    (SignatureScheme::RSA_PSS_SHA384, Algorithm::Pss { hash: Hash::Sha384, salt_bytes: 48 }, None),
-    (SignatureScheme::RSA_PSS_SHA512, Algorithm::Pss { hash: Hash::Sha512, salt_bytes: 64 }, None),
-    (SignatureScheme::RSA_PKCS1_SHA256, Algorithm::Pkcs1(Hash::Sha256), None),
-    (SignatureScheme::RSA_PKCS1_SHA384, Algorithm::Pkcs1(Hash::Sha384), None),
-    (SignatureScheme::RSA_PKCS1_SHA512, Algorithm::Pkcs1(Hash::Sha512), None),
-];
-
 impl Algorithm {
+    /// In a handshake Java accepts only the algorithms that TLS has a scheme for, although it can verify more, such as SHA3-256withRSA.
+    ///
     /// # Errors
     /// The name of an algorithm that is disabled or not supported.
     pub fn of(identifier: Element<'_>) -> Result<Algorithm, String> {
@@ -58,40 +51,28 @@ impl Algorithm {
             "1.2.840.113549.1.1.12" => Algorithm::Pkcs1(Hash::Sha384),
             "1.2.840.113549.1.1.13" => Algorithm::Pkcs1(Hash::Sha512),
             "1.2.840.113549.1.1.14" => Algorithm::Pkcs1(Hash::Sha224),
-            "1.2.840.113549.1.1.15" => Algorithm::Pkcs1(Hash::Sha512_224),
-            "1.2.840.113549.1.1.16" => Algorithm::Pkcs1(Hash::Sha512_256),
             "1.2.840.10045.4.1" => Algorithm::Ecdsa(Hash::Sha1),
             "1.2.840.10045.4.3.1" => Algorithm::Ecdsa(Hash::Sha224),
             "1.2.840.10045.4.3.2" => Algorithm::Ecdsa(Hash::Sha256),
             "1.2.840.10045.4.3.3" => Algorithm::Ecdsa(Hash::Sha384),
             "1.2.840.10045.4.3.4" => Algorithm::Ecdsa(Hash::Sha512),
+            "1.2.840.10040.4.3" => Algorithm::Dsa(Hash::Sha1),
+            "2.16.840.1.101.3.4.3.1" => Algorithm::Dsa(Hash::Sha224),
+            "2.16.840.1.101.3.4.3.2" => Algorithm::Dsa(Hash::Sha256),
             ED25519 => Algorithm::Ed25519,
-            RSA_PSS => parameters.and_then(pss).ok_or("RSASSA-PSS with unusual parameters")?,
+            ED448 => Algorithm::Ed448,
+            RSA_PSS => Algorithm::Pss(Pss::of(parameters)?),
             other => return Err(algorithm_name(other)),
         })
     }
 
     pub fn uses_sha1(self) -> bool {
-        use Algorithm::{Ecdsa, Pkcs1, Pss};
-        matches!(self, Pkcs1(Hash::Sha1) | Ecdsa(Hash::Sha1) | Pss { hash: Hash::Sha1, .. })
-    }
-}
-
-/// RFC 4055, section 3.1. The mask must use the same hash as the message.
-fn pss(parameters: Element<'_>) -> Option<Algorithm> {
-    let hash_of = |identifier: Element<'_>| Hash::of_oid(&identifier.algorithm()?.0);
-    let (mut hash, mut mask, mut salt_bytes) = (Hash::Sha1, Hash::Sha1, 20);
-    for field in parameters.children()? {
-        let value = field.inner()?;
-        match field.tag {
-            0xa0 => hash = hash_of(value)?,
-            0xa1 => mask = hash_of(value.algorithm().filter(|(oid, _)| oid == MGF1)?.1?)?,
-            0xa2 => salt_bytes = usize::from(u16::try_from(value.number()?).ok()?),
-            0xa3 if value.number()? == 1 => {}
-            _ => return None,
+        match self {
+            Algorithm::Pkcs1(hash) | Algorithm::Ecdsa(hash) | Algorithm::Dsa(hash) => hash == Hash::Sha1,
+            Algorithm::Pss(pss) => pss.uses_sha1(),
+            Algorithm::Ed25519 | Algorithm::Ed448 => false,
         }
     }
-    (hash == mask).then_some(Algorithm::Pss { hash, salt_bytes })
 }
 
 /// For error messages: the algorithms and curves that people meet, and that are not supported here.
@@ -99,12 +80,16 @@ pub fn algorithm_name(oid: &str) -> String {
     let name = match oid {
         "1.2.840.113549.1.1.2" => "MD2withRSA",
         "1.2.840.113549.1.1.4" => "MD5withRSA",
-        "1.2.840.10040.4.1" | "1.2.840.10040.4.3" | "2.16.840.1.101.3.4.3.2" => "DSA",
-        "1.3.101.113" => "Ed448",
+        "1.2.840.113549.1.1.15" => "SHA512/224withRSA",
+        "1.2.840.113549.1.1.16" => "SHA512/256withRSA",
         "1.3.132.0.10" => "the curve secp256k1",
         "1.3.132.0.33" => "the curve P-224",
-        RSA_PSS => "RSASSA-PSS",
-        other => return format!("the algorithm or curve {other:.64}"),
+        other => match other.strip_prefix("2.16.840.1.101.3.4.3.").and_then(|last| last.parse::<u8>().ok()) {
+            Some(3) => "SHA384withDSA",
+            Some(4) => "SHA512withDSA",
+            Some(5..=16) => "SHA-3",
+            _ => return format!("the algorithm or curve {other:.64}"),
+        },
     };
     name.to_owned()
 }
@@ -113,10 +98,12 @@ pub fn algorithm_name(oid: &str) -> String {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum KeyKind {
     Rsa,
-    /// Restricted to PSS signatures.
-    RsaPss,
+    /// Restricted to PSS signatures, perhaps to those with certain parameters.
+    RsaPss(Option<Pss>),
     Ec(Curve),
+    Dsa,
     Ed25519,
+    Ed448,
 }
 
 impl KeyKind {
@@ -126,7 +113,12 @@ impl KeyKind {
         let (oid, parameters) = identifier.algorithm().ok_or("a malformed algorithm")?;
         match oid.as_str() {
             RSA => Ok(KeyKind::Rsa),
-            RSA_PSS => Ok(KeyKind::RsaPss),
+            RSA_PSS if parameters.is_none_or(|parameters| parameters.tag == NULL) => {
+                Ok(KeyKind::RsaPss(None))
+            }
+            RSA_PSS => Ok(KeyKind::RsaPss(Some(Pss::of(parameters)?))),
+            DSA => Ok(KeyKind::Dsa),
+            ED448 => Ok(KeyKind::Ed448),
             ED25519 => Ok(KeyKind::Ed25519),
             EC => KeyKind::of_curve(parameters),
             other => Err(algorithm_name(other)),
@@ -145,9 +137,10 @@ impl KeyKind {
     }
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy)]
 pub struct PublicKey<'a> {
     pub kind: KeyKind,
+    identifier: Element<'a>,
     bytes: &'a [u8],
 }
 
@@ -160,14 +153,28 @@ impl<'a> PublicKey<'a> {
         const MALFORMED: &str = "a malformed key";
         let [identifier, bits] = Element::first(info).and_then(Element::fields).ok_or(MALFORMED)?;
         let bytes = bits.content.strip_prefix(&[0]).ok_or(MALFORMED)?;
-        let key = PublicKey { kind: KeyKind::of(identifier)?, bytes };
-        if matches!(key.kind, KeyKind::Rsa | KeyKind::RsaPss) {
-            let bits = bit_count(key.rsa_numbers().ok_or(MALFORMED)?[0]);
-            if !RSA_BITS.contains(&bits) {
-                return Err(format!("RSA with {bits} bits"));
-            }
+        let key = PublicKey { kind: KeyKind::of(identifier)?, identifier, bytes };
+        let (name, modulus, sizes) = match key.kind {
+            KeyKind::Rsa | KeyKind::RsaPss(_) => ("RSA", key.rsa_numbers().ok_or(MALFORMED)?[0], RSA_BITS),
+            KeyKind::Dsa => ("DSA", key.dsa_group().ok_or("DSA without valid parameters")?[0], DSA_BITS),
+            _ => return Ok(key),
+        };
+        match bit_count(modulus) {
+            bits if sizes.contains(&bits) => Ok(key),
+            bits => Err(format!("{name} with {bits} bits")),
         }
-        Ok(key)
+    }
+
+    /// Whether both belong to the same private key, whatever they are restricted to.
+    pub fn is_same(self, other: PublicKey<'_>) -> bool {
+        let unrestricted = |kind| if let KeyKind::RsaPss(_) = kind { KeyKind::Rsa } else { kind };
+        unrestricted(self.kind) == unrestricted(other.kind) && self.bytes == other.bytes
+    }
+
+    /// p, q and g.
+    fn dsa_group(self) -> Option<[&'a [u8]; 3]> {
+        let [p, q, g] = self.identifier.algorithm()?.1?.fields()?.map(|number| number.content);
+        [160, 224, 256].contains(&bit_count(q)).then_some([p, q, g])
     }
 
     /// Modulus and exponent.
@@ -193,15 +200,24 @@ impl<'a> PublicKey<'a> {
             (KeyKind::Ec(Curve::P256), Algorithm::Ecdsa(hash)) => ecdsa!(p256, hash).is_ok(),
             (KeyKind::Ec(Curve::P384), Algorithm::Ecdsa(hash)) => ecdsa!(p384, hash).is_ok(),
             (KeyKind::Ec(Curve::P521), Algorithm::Ecdsa(hash)) => ecdsa!(p521, hash).is_ok(),
-            (KeyKind::Rsa, Algorithm::Pkcs1(hash)) => self.rsa().is_some_and(|key| {
+            // Java takes a PSS key without parameters for an ordinary one.
+            (KeyKind::Rsa | KeyKind::RsaPss(None), Algorithm::Pkcs1(hash)) => self.rsa().is_some_and(|key| {
                 let padding = with_hash!(hash, H => Pkcs1v15Sign::new::<H>());
                 key.verify(padding, &hash.digest(message), signature).is_ok()
             }),
-            (KeyKind::Rsa | KeyKind::RsaPss, Algorithm::Pss { hash, salt_bytes }) => {
-                let digest = hash.digest(message);
-                self.rsa().is_some_and(|key| {
-                    with_hash!(hash, H => key.verify(rsa::pss::Pss::<H>::new_with_salt(salt_bytes), &digest, signature)).is_ok()
+            (KeyKind::RsaPss(Some(restriction)), Algorithm::Pss(pss)) if !restriction.permits(pss) => false,
+            (KeyKind::Rsa | KeyKind::RsaPss(_), Algorithm::Pss(pss)) => {
+                self.rsa().is_some_and(|key| pss.verifies(&key, message, signature))
+            }
+            (KeyKind::Dsa, Algorithm::Dsa(hash)) => {
+                let both = self.dsa().zip(dsa::Signature::try_from(signature).ok());
+                both.is_some_and(|(key, signature)| {
+                    key.verify_prehash(&hash.digest(message), &signature).is_ok()
                 })
+            }
+            (KeyKind::Ed448, Algorithm::Ed448) => {
+                let both = self.ed448().zip(ed448_goldilocks::Signature::try_from(signature).ok());
+                both.is_some_and(|(key, signature)| key.verify_raw(&signature, message).is_ok())
             }
             _ => false,
         }
@@ -209,7 +225,7 @@ impl<'a> PublicKey<'a> {
 
     /// `ring`'s implementation, where it has one.
     fn common(self, algorithm: Algorithm) -> Option<&'static dyn VerificationAlgorithm> {
-        use Algorithm::{Ecdsa, Pkcs1, Pss};
+        use Algorithm::{Ecdsa, Pkcs1};
         if self.kind == KeyKind::Rsa && !(2048..=8192).contains(&bit_count(self.rsa_numbers()?[0])) {
             return None;
         }
@@ -217,9 +233,9 @@ impl<'a> PublicKey<'a> {
             (KeyKind::Rsa, Pkcs1(Hash::Sha256)) => &fast::RSA_PKCS1_2048_8192_SHA256,
             (KeyKind::Rsa, Pkcs1(Hash::Sha384)) => &fast::RSA_PKCS1_2048_8192_SHA384,
             (KeyKind::Rsa, Pkcs1(Hash::Sha512)) => &fast::RSA_PKCS1_2048_8192_SHA512,
-            (KeyKind::Rsa, Pss { hash: Hash::Sha256, salt_bytes: 32 }) => &fast::RSA_PSS_2048_8192_SHA256,
-            (KeyKind::Rsa, Pss { hash: Hash::Sha384, salt_bytes: 48 }) => &fast::RSA_PSS_2048_8192_SHA384,
-            (KeyKind::Rsa, Pss { hash: Hash::Sha512, salt_bytes: 64 }) => &fast::RSA_PSS_2048_8192_SHA512,
+            (KeyKind::Rsa, Algorithm::Pss(Pss::SHA256)) => &fast::RSA_PSS_2048_8192_SHA256,
+            (KeyKind::Rsa, Algorithm::Pss(Pss::SHA384)) => &fast::RSA_PSS_2048_8192_SHA384,
+            (KeyKind::Rsa, Algorithm::Pss(Pss::SHA512)) => &fast::RSA_PSS_2048_8192_SHA512,
             (KeyKind::Ec(Curve::P256), Ecdsa(Hash::Sha256)) => &fast::ECDSA_P256_SHA256_ASN1,
             (KeyKind::Ec(Curve::P256), Ecdsa(Hash::Sha384)) => &fast::ECDSA_P256_SHA384_ASN1,
             (KeyKind::Ec(Curve::P384), Ecdsa(Hash::Sha256)) => &fast::ECDSA_P384_SHA256_ASN1,
@@ -230,10 +246,32 @@ impl<'a> PublicKey<'a> {
     }
 
     fn rsa(self) -> Option<rsa::PublicKey> {
-        let [modulus, exponent] =
-            self.rsa_numbers()?.map(|number| BoxedUint::from_be_slice_vartime(unpadded(number)));
+        let [modulus, exponent] = self.rsa_numbers()?.map(number);
         rsa::PublicKey::new_with_size_limits(modulus, exponent, RSA_BITS).ok()
     }
+
+    fn dsa(self) -> Option<dsa::VerifyingKey> {
+        let [p, q, g] = self.dsa_group()?;
+        let p = number(p);
+        // The crate computes with the precision of p.
+        let element =
+            |bytes| BoxedUint::from_be_slice(unpadded(bytes), p.bits_precision()).ok().filter(|one| *one < p);
+        let (g, y) = (element(g)?, element(Element::first(self.bytes)?.content)?);
+        dsa::VerifyingKey::from_components(
+            dsa::Components::from_components_unchecked(p, number(q), g).ok()?,
+            y,
+        )
+        .ok()
+    }
+
+    fn ed448(self) -> Option<ed448_goldilocks::VerifyingKey> {
+        ed448_goldilocks::VerifyingKey::from_bytes(self.bytes.try_into().ok()?).ok()
+    }
+}
+
+/// From big-endian bytes.
+pub fn number(bytes: &[u8]) -> BoxedUint {
+    BoxedUint::from_be_slice_vartime(unpadded(bytes))
 }
 
 fn unpadded(number: &[u8]) -> &[u8] {

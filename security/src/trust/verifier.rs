@@ -10,8 +10,7 @@ use rustls::{
 };
 
 use super::certificate::Certificate;
-use super::signature::{Algorithm, KeyKind, SCHEMES};
-use super::{Role, TrustStore};
+use super::{Role, TrustStore, scheme};
 
 /// Java's clients refuse handshake messages above 32 KiB. Without a list of CAs, a client sends the certificate that it has.
 const HINT_BYTES_MAX: usize = 30_000;
@@ -69,7 +68,7 @@ macro_rules! handshake_signatures {
         }
 
         fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-            SCHEMES.iter().map(|(scheme, ..)| *scheme).collect()
+            scheme::offered()
         }
     };
 }
@@ -123,13 +122,8 @@ fn verify_handshake(
     is_tls13: bool,
 ) -> Result<HandshakeSignatureValid, Error> {
     let key = Certificate::parse(own)?.key()?;
-    let offered = SCHEMES.into_iter().find(|(scheme, ..)| *scheme == signed.scheme);
-    // RFC 8446, section 4.2.3.
-    let allowed = offered.filter(|(_, algorithm, curve)| {
-        let is_on_curve = curve.is_none_or(|curve| key.kind == KeyKind::Ec(curve));
-        !is_tls13 || (is_on_curve && !matches!(algorithm, Algorithm::Pkcs1(_)))
-    });
-    let (_, algorithm, _) = allowed.ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
+    let algorithm = scheme::algorithm(signed.scheme, key.kind, is_tls13)
+        .ok_or(PeerMisbehaved::SignedHandshakeWithUnadvertisedSigScheme)?;
     match key.verifies(algorithm, message, signed.signature()) {
         true => Ok(HandshakeSignatureValid::assertion()),
         false => Err(CertificateError::BadSignature.into()),

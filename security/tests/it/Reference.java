@@ -24,6 +24,9 @@ public class Reference {
             String argument = words.length > 1 ? words[1] : null;
             switch (words[0]) {
                 case "client", "server" -> System.out.println(verdict(words[0].equals("client"), argument));
+                case "path" -> System.out.println(pathVerdict());
+                case "entries" -> System.out.println(entries(argument));
+                case "connect" -> connect(Integer.parseInt(argument), words[2]);
                 case "listen" -> listen();
                 case "stores" -> System.out.println(String.join(" ", stores()));
                 case "generate" -> generate(argument);
@@ -57,14 +60,22 @@ public class Reference {
         public PrivateKey getPrivateKey(String alias) { return key; }
     }
 
-    static SSLContext context(Presenter presenter, X509Certificate... trusted) throws Exception {
+    static KeyStore storeOf(X509Certificate... trusted) throws Exception {
         var store = KeyStore.getInstance("PKCS12");
         store.load(null, null);
         for (int index = 0; index < trusted.length; index++) store.setCertificateEntry("trusted" + index, trusted[index]);
+        return store;
+    }
+
+    static TrustManager[] trustManagers(KeyStore store) throws Exception {
         var trust = TrustManagerFactory.getInstance(TrustManagerFactory.getDefaultAlgorithm());
         trust.init(store);
+        return trust.getTrustManagers();
+    }
+
+    static SSLContext context(Presenter presenter, X509Certificate... trusted) throws Exception {
         var context = SSLContext.getInstance("TLSv1.3");
-        context.init(new KeyManager[] {presenter}, trust.getTrustManagers(), null);
+        context.init(new KeyManager[] {presenter}, trustManagers(storeOf(trusted)), null);
         return context;
     }
 
@@ -90,6 +101,25 @@ public class Reference {
         } catch (Exception refusal) {
             return refusal.toString().replace('\n', ' ');
         }
+    }
+
+    /** The verdict of the trust manager alone. */
+    static String pathVerdict() {
+        try {
+            ((X509TrustManager) trustManagers(storeOf(certificates("trusted.pem")))[0])
+                .checkClientTrusted(certificates("chain.pem"), "EC");
+            return "accepted";
+        } catch (Exception refusal) {
+            return refusal.toString().replace('\n', ' ');
+        }
+    }
+
+    /** How many keys a PKCS12 file has as a key store, and how many certificates it trusts as a trust store. */
+    static String entries(String name) throws Exception {
+        var store = KeyStore.getInstance(new File(name), STORE_PASSWORD);
+        int keys = 0;
+        for (String alias : Collections.list(store.aliases())) if (store.isKeyEntry(alias)) keys++;
+        return keys + " " + ((X509TrustManager) trustManagers(store)[0]).getAcceptedIssuers().length;
     }
 
     static void shakeHands(SSLEngine... sides) throws Exception {
@@ -122,6 +152,19 @@ public class Reference {
             try (var client = listener.accept()) {
                 client.getOutputStream().write(1);
             }
+        }
+    }
+
+    /** Prints a line, and sends one byte to a server that has a trusted certificate. */
+    static void connect(int port, String version) throws Exception {
+        var sockets = context(new Presenter(), certificates("trusted.pem")).getSocketFactory();
+        try (var server = (SSLSocket) sockets.createSocket("127.0.0.1", port)) {
+            server.setEnabledProtocols(new String[] {version});
+            server.setSoTimeout(60_000);
+            System.out.println("connected");
+            server.getOutputStream().write(1);
+            // Closing with unread input would reset the connection.
+            server.getInputStream().read();
         }
     }
 

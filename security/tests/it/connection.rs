@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, ClientConnection, Connection, Error, ServerConfig, ServerConnection};
+use rustls::{
+    ClientConfig, ClientConnection, Connection, Error, HandshakeKind, ServerConfig, ServerConnection,
+};
 use thalweg_security::client::TlsOptions;
 use thalweg_security::keystore::{Keys, Store};
 use thalweg_security::trust::TrustStore;
@@ -42,9 +44,14 @@ pub fn server(keys: &Store, trust: Option<&Store>) -> ServerConfig {
 }
 
 pub fn shake_hands(client: ClientConfig, server: ServerConfig, host: &'static str) -> Result<(), Error> {
+    connect(client, server, host).map(drop)
+}
+
+/// Also delivers what follows the handshake, such as tickets. Returns whether the session was resumed.
+pub fn connect(client: ClientConfig, server: ServerConfig, host: &'static str) -> Result<bool, Error> {
     let client = ClientConnection::new(Arc::new(client), ServerName::try_from(host).unwrap())?;
     let mut sides: [Connection; 2] = [client.into(), ServerConnection::new(Arc::new(server))?.into()];
-    while sides.iter().any(|side| side.is_handshaking()) {
+    while sides.iter().any(|side| side.is_handshaking() || side.wants_write()) {
         let mut bytes = Vec::new();
         while sides[0].wants_write() {
             sides[0].write_tls(&mut bytes).unwrap();
@@ -56,5 +63,5 @@ pub fn shake_hands(client: ClientConfig, server: ServerConfig, host: &'static st
         }
         sides.swap(0, 1);
     }
-    Ok(())
+    Ok(sides[0].handshake_kind() == Some(HandshakeKind::Resumed))
 }

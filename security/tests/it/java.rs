@@ -1,19 +1,19 @@
 //! The comparison with a JVM, which `scripts/check secured` runs. One process of `Reference.java` does all of Java's part.
 
 use std::collections::BTreeMap;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, BufRead, BufReader, Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::sync::Arc;
 
-use rustls::{ClientConnection, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection, StreamOwned};
 
-use crate::connection::{TLS12, TLS13, client};
-use crate::pki::{Issued, Key, ca, draft, inline, key_store, pem_of};
+use crate::connection::{TLS12, TLS13, client, server};
+use crate::pki::{Issued, Key, ca, draft, inline, key_store, openssl, pem, pem_of};
 use crate::shapes;
 use crate::stores::{chain_of, ders, file, trusted_by};
-use crate::trust::KEY_KINDS;
+use crate::trust::{KEY_KINDS, needs_tls13};
 
 /// It ends when its input is closed.
 struct Jvm {
@@ -48,7 +48,7 @@ impl Jvm {
 fn java_agrees() {
     let dir = tempfile::tempdir().unwrap();
     let mut jvm = Jvm::start(dir.path());
-    for compare in [verdicts, handshakes, stores] {
+    for compare in [verdicts, handshakes, peers_only, stores, plain_keys] {
         compare(&mut jvm, dir.path());
     }
     assert!(jvm.process.wait().unwrap().success());
@@ -59,6 +59,7 @@ fn verdicts(jvm: &mut Jvm, dir: &Path) {
     for shape in shapes::all() {
         let commands = ["client".to_owned(), format!("server {}", shape.host.unwrap_or_default())];
         for (command, refusal) in commands.iter().zip(shape.refusals) {
+            let command = if shape.is_path_only { "path" } else { command };
             let verdict = jvm.ask(dir, command, &shape.chain, &shape.trusted);
             if (verdict == "accepted") != (refusal.is_none() || shape.is_unsupported) {
                 different
@@ -76,21 +77,88 @@ fn handshakes(jvm: &mut Jvm, dir: &Path) {
         let chain = [draft("localhost").version(1).key(&Key::new(kind)).by(&root[0])];
         // The last one has only P-521 for the key exchange.
         for (versions, keeps_groups) in [(TLS12, true), (TLS13, true), (TLS13, false)] {
+            if versions == TLS12 && needs_tls13(kind) {
+                continue;
+            }
             let mut config = client(Some(&key_store(&chain)), &inline(pem_of(&root)), versions, true);
             if !keeps_groups {
                 let mut provider = (**config.crypto_provider()).clone();
                 provider.kx_groups.retain(|group| group.name() == rustls::NamedGroup::secp521r1);
-                let builder = rustls::ClientConfig::builder_with_provider(Arc::new(provider));
+                let builder = ClientConfig::builder_with_provider(Arc::new(provider));
                 let trust = thalweg_security::trust::TrustStore::load(&inline(pem_of(&root))).unwrap();
                 let builder = builder.with_safe_default_protocol_versions().unwrap().dangerous();
                 let builder = builder.with_custom_certificate_verifier(trust.server_verifier(true));
                 config = builder.with_client_cert_resolver(config.client_auth_cert_resolver);
             }
-            let port: u16 = jvm.ask(dir, "listen", &chain, &root).parse().unwrap();
-            let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
-            let mut stream = StreamOwned::new(session, TcpStream::connect(("127.0.0.1", port)).unwrap());
-            stream.read_exact(&mut [0]).unwrap_or_else(|error| panic!("{kind} {versions:?}: {error}"));
+            connect(jvm, dir, config, &chain, &root)
+                .unwrap_or_else(|error| panic!("{kind} {versions:?}: {error}"));
         }
+        let config = server(&key_store(&chain), Some(&inline(pem_of(&root))));
+        accept(jvm, dir, config, "TLSv1.3", &chain, &root).unwrap_or_else(|error| panic!("{kind}: {error}"));
+    }
+}
+
+/// Java signs with Ed448, which Thalweg only verifies.
+fn peers_only(jvm: &mut Jvm, dir: &Path) {
+    let root = [ca("root").self_signed()];
+    let (own, trust) = (key_store(&[draft("localhost").by(&root[0])]), inline(pem_of(&root)));
+    let chain = [draft("localhost").key(&Key::new("ED448")).by(&root[0])];
+    for (versions, name) in [(TLS12, "TLSv1.2"), (TLS13, "TLSv1.3")] {
+        connect(jvm, dir, client(Some(&own), &trust, versions, true), &chain, &root).expect(name);
+        accept(jvm, dir, server(&own, Some(&trust)), name, &chain, &root).expect(name);
+    }
+}
+
+/// To a Java server that presents `chain`.
+fn connect(
+    jvm: &mut Jvm,
+    dir: &Path,
+    config: ClientConfig,
+    chain: &[Issued],
+    trusted: &[Issued],
+) -> io::Result<()> {
+    let port: u16 = jvm.ask(dir, "listen", chain, trusted).parse().unwrap();
+    let session = ClientConnection::new(Arc::new(config), "localhost".try_into().unwrap()).unwrap();
+    StreamOwned::new(session, TcpStream::connect(("127.0.0.1", port))?).read_exact(&mut [0])
+}
+
+/// A Java client that presents `chain`.
+fn accept(
+    jvm: &mut Jvm,
+    dir: &Path,
+    config: ServerConfig,
+    version: &str,
+    chain: &[Issued],
+    trusted: &[Issued],
+) -> io::Result<()> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    jvm.ask(dir, &format!("connect {} {version}", listener.local_addr()?.port()), chain, trusted);
+    let mut stream = StreamOwned::new(ServerConnection::new(Arc::new(config)).unwrap(), listener.accept()?.0);
+    stream.read_exact(&mut [0])?;
+    stream.write_all(&[1])?;
+    stream.flush()
+}
+
+/// A key that is not encrypted is no entry for Java, so its certificate is not trusted either.
+fn plain_keys(jvm: &mut Jvm, dir: &Path) {
+    let chain = [draft("broker").self_signed()];
+    std::fs::write(dir.join("both.pem"), pem("PRIVATE KEY", &chain[0].draft.key.pkcs8) + &pem_of(&chain))
+        .unwrap();
+    for options in
+        ["", "-certpbe NONE", "-keypbe NONE", "-keypbe NONE -certpbe NONE", "-keypbe NONE -name broker"]
+    {
+        openssl(
+            dir,
+            &format!("pkcs12 -export -in both.pem -out plain.p12 -passout pass:store-secret {options}"),
+        );
+        let store = file(dir, "plain.p12", Some("store-secret"), None);
+        let [keys, trusted] =
+            [chain_of(&store), trusted_by(&store)].map(|found| found.map_or(0, |all| all.len()));
+        assert_eq!(
+            format!("{keys} {trusted}"),
+            jvm.ask(dir, "entries plain.p12", &chain, &chain),
+            "{options}"
+        );
     }
 }
 

@@ -1,4 +1,4 @@
-//! Makes keys and certificates of any shape, also those that no CA would issue.
+//! Makes certificates of any shape, also those that no CA would issue.
 
 use std::path::Path;
 use std::process::Command;
@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
-use ring::rand::SystemRandom;
-use ring::signature::{ECDSA_P256_SHA256_ASN1_SIGNING as P256, EcdsaKeyPair, KeyPair};
 use thalweg_security::Secret;
 use thalweg_security::keystore::{Store, StoreKind, StoreSource};
+
+pub use crate::key::Key;
 
 /// Runs `openssl` in `dir`, and returns its output.
 pub fn openssl(dir: &Path, arguments: &str) -> Vec<u8> {
@@ -84,68 +84,6 @@ pub fn inline(text: String) -> Store {
 /// The key of the first certificate, and the chain.
 pub fn key_store(chain: &[Issued]) -> Store {
     inline(pem("PRIVATE KEY", &chain[0].draft.key.pkcs8) + &pem_of(chain))
-}
-
-pub struct Key {
-    /// Such as `RSA:2048`, `EC:P-521` or `ED25519`.
-    pub kind: &'static str,
-    pub pkcs8: Vec<u8>,
-    pub info: Vec<u8>,
-}
-
-impl Key {
-    pub fn new(kind: &'static str) -> Rc<Key> {
-        if kind == "EC:P-256" {
-            let pkcs8 = EcdsaKeyPair::generate_pkcs8(&P256, &SystemRandom::new()).unwrap().as_ref().to_vec();
-            let pair = EcdsaKeyPair::from_pkcs8(&P256, &pkcs8, &SystemRandom::new()).unwrap();
-            let info =
-                rustls::sign::public_key_to_spki(&rustls::pki_types::alg_id::ECDSA_P256, pair.public_key());
-            return Rc::new(Key { kind, pkcs8, info: info.to_vec() });
-        }
-        let dir = tempfile::tempdir().unwrap();
-        let algorithm =
-            kind.replace("RSA:", "RSA -pkeyopt rsa_keygen_bits:").replace("EC:", "EC -pkeyopt group:");
-        openssl(dir.path(), &format!("genpkey -out key -algorithm {algorithm}"));
-        let pkcs8 = openssl(dir.path(), "pkcs8 -topk8 -nocrypt -in key -outform DER");
-        Rc::new(Key { kind, pkcs8, info: openssl(dir.path(), "pkey -in key -pubout -outform DER") })
-    }
-
-    /// `hash` is OpenSSL's name, or `pssN` for SHA-256 with N bytes of salt.
-    fn algorithm(&self, hash: &str) -> Vec<u8> {
-        let rsa = |number: u8| oid(&format!("1.2.840.113549.1.1.{number}"));
-        let sha2 = ["sha224", "sha256", "sha384", "sha512"].iter().position(|known| *known == hash);
-        if let Some(salt) = hash.strip_prefix("pss") {
-            let sha256 = sequence(&[oid("2.16.840.1.101.3.4.2.1"), der(5, &[])]);
-            let (mask, salt) = (sequence(&[rsa(8), sha256.clone()]), der(2, &[salt.parse().unwrap()]));
-            return sequence(&[rsa(10), sequence(&[der(0xa0, &sha256), der(0xa1, &mask), der(0xa2, &salt)])]);
-        }
-        sequence(&match (self.kind.split(':').next().unwrap(), sha2) {
-            ("ED25519", _) => vec![oid("1.3.101.112")],
-            ("ED448", _) => vec![oid("1.3.101.113")],
-            ("EC", Some(index)) => vec![oid(&format!("1.2.840.10045.4.3.{}", index + 1))],
-            ("EC", None) => vec![oid("1.2.840.10045.4.1")],
-            (_, Some(index)) => vec![rsa([14, 11, 12, 13][index]), der(5, &[])],
-            (_, None) => vec![rsa(if hash == "md5" { 4 } else { 5 }), der(5, &[])],
-        })
-    }
-
-    fn sign(&self, hash: &str, message: &[u8]) -> Vec<u8> {
-        if (self.kind, hash) == ("EC:P-256", "sha256") {
-            let pair = EcdsaKeyPair::from_pkcs8(&P256, &self.pkcs8, &SystemRandom::new()).unwrap();
-            return pair.sign(&SystemRandom::new(), message).unwrap().as_ref().to_vec();
-        }
-        let dir = tempfile::tempdir().unwrap();
-        std::fs::write(dir.path().join("key"), pem("PRIVATE KEY", &self.pkcs8)).unwrap();
-        std::fs::write(dir.path().join("message"), message).unwrap();
-        let options = match hash.strip_prefix("pss") {
-            _ if self.kind.starts_with("ED") => String::new(),
-            Some(salt) => {
-                format!("-digest sha256 -pkeyopt rsa_padding_mode:pss -pkeyopt rsa_pss_saltlen:{salt}")
-            }
-            None => format!("-digest {hash}"),
-        };
-        openssl(dir.path(), &format!("pkeyutl -sign -rawin -inkey key -in message {options}"))
-    }
 }
 
 /// A certificate before it is signed.

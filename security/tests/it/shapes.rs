@@ -1,7 +1,8 @@
 //! Certificate chains and trust stores, each with its verdict. `trust` holds Thalweg to these verdicts, and `java` a JVM.
 
+use crate::algorithms::algorithms;
 use crate::pki::{
-    Draft, Issued, Key, PRINTABLE, ca, ca_with_path_length, der, draft, general_name, name, oid, sequence,
+    Draft, Issued, PRINTABLE, ca, ca_with_path_length, der, draft, general_name, name, oid, sequence,
 };
 
 pub struct Shape {
@@ -12,37 +13,47 @@ pub struct Shape {
     pub host: Option<&'static str>,
     /// For the chain as a client's and as a server's: None if it is accepted, or a part of the reason.
     pub refusals: [Option<&'static str>; 2],
-    /// Java accepts it, and Thalweg lacks the algorithm.
+    /// Java accepts it, and Thalweg refuses the algorithm.
     pub is_unsupported: bool,
+    /// Java's trust manager is asked without a handshake, because some systems disable DSA in `jdk.tls.disabledAlgorithms`.
+    pub is_path_only: bool,
 }
 
 impl Shape {
-    fn refused(&mut self, why: &'static str) -> &mut Shape {
+    pub fn refused(&mut self, why: &'static str) -> &mut Shape {
         self.refusals = [Some(why); 2];
         self
     }
 
-    fn refused_if(&mut self, why: Option<&'static str>) {
+    pub fn refused_if(&mut self, why: Option<&'static str>) {
         self.refusals = [why; 2];
     }
 }
 
-struct Shapes {
+pub struct Shapes {
     all: Vec<Shape>,
-    root: Issued,
+    pub root: Issued,
 }
 
 impl Shapes {
     /// Accepted, unless the caller says otherwise.
-    fn add(&mut self, name: &str, chain: &[&Issued], trusted: &[&Issued]) -> &mut Shape {
+    pub fn add(&mut self, name: &str, chain: &[&Issued], trusted: &[&Issued]) -> &mut Shape {
         let owned = |all: &[&Issued]| all.iter().copied().cloned().collect();
         let (name, chain, trusted) = (name.to_owned(), owned(chain), owned(trusted));
-        self.all.push(Shape { name, chain, trusted, host: None, refusals: [None; 2], is_unsupported: false });
+        self.all.push(Shape {
+            name,
+            chain,
+            trusted,
+            host: None,
+            refusals: [None; 2],
+            is_unsupported: false,
+            is_path_only: false,
+        });
         self.all.last_mut().unwrap()
     }
 
     /// Signed by the trusted root.
-    fn leaf(&mut self, name: &str, leaf: Draft) -> &mut Shape {
+    pub fn leaf(&mut self, name: &str, leaf: Draft) -> &mut Shape {
         let root = self.root.clone();
         self.add(name, &[&leaf.by(&root)], &[&root])
     }
@@ -54,7 +65,7 @@ impl Shapes {
     }
 
     /// Each signs the next, below the trusted root.
-    fn below(&mut self, name: &str, drafts: Vec<Draft>) -> &mut Shape {
+    pub fn below(&mut self, name: &str, drafts: Vec<Draft>) -> &mut Shape {
         let (root, mut chain) = (self.root.clone(), Vec::<Issued>::new());
         for draft in drafts {
             chain.push(draft.by(chain.last().unwrap_or(&root)));
@@ -250,42 +261,6 @@ fn order(s: &mut Shapes) {
     }
     let twins: Vec<Issued> = (0..7).map(|_| ca("twin").self_signed()).collect();
     s.add("certificates name each other", &twins.iter().collect::<Vec<_>>(), &[&root]).refused(UNKNOWN);
-}
-
-fn algorithms(s: &mut Shapes) {
-    let kinds: [(&str, &[&str]); 8] = [
-        ("RSA:2048", &["sha256", "md5", "sha1", "sha224", "sha384", "sha512", "pss32", "pss20"]),
-        ("RSA:1024", &["sha256"]),
-        ("RSA:768", &["sha256"]),
-        ("EC:P-256", &["sha1", "sha384", "sha512"]),
-        ("EC:P-384", &["sha256", "sha384", "sha512"]),
-        ("EC:P-521", &["sha256", "sha384", "sha512"]),
-        ("ED25519", &["own"]),
-        ("ED448", &["own"]),
-    ];
-    for (kind, hashes) in kinds {
-        let key = Key::new(kind);
-        let anchor = ca("ca").key(&key).signed(&s.root.draft);
-        let of_key =
-            [("RSA:768", "768 bits"), ("ED448", "Ed448")].into_iter().find(|(weak, _)| *weak == kind);
-        let of_key = of_key.map(|(_, why)| why);
-        for hash in hashes {
-            let why = of_key.or((*hash == "md5").then_some("MD5"));
-            let leaf = Draft { hash, ..draft("alice") }.by(&anchor);
-            let shape = s.add(&format!("signed by {kind} with {hash}"), &[&leaf], &[&anchor]);
-            (shape.refusals, shape.is_unsupported) = ([why; 2], kind == "ED448");
-            if why.is_none() {
-                // The same signature under another subject.
-                let at = leaf.der.windows(5).position(|five| five == b"alice").unwrap();
-                let mut altered = leaf;
-                altered.der[at..at + 5].copy_from_slice(b"admin");
-                s.add(&format!("altered after {kind} with {hash}"), &[&altered], &[&anchor])
-                    .refused("not signed by");
-            }
-        }
-        let shape = s.leaf(&format!("key is {kind}"), draft("alice").key(&key));
-        (shape.refusals, shape.is_unsupported) = ([of_key; 2], kind == "ED448");
-    }
 }
 
 fn constrained(subject: &str, tag: u8, base: &str) -> Draft {

@@ -156,9 +156,7 @@ fn encrypted_pem_keys_are_opened() {
 #[test]
 fn pkcs12_files_of_openssl_are_opened() {
     let files = Files::new();
-    for options in
-        ["", "-legacy", "-macalg sha512", "-nomac", "-certpbe NONE -keypbe NONE", "-noiter -nomaciter"]
-    {
+    for options in ["", "-legacy", "-macalg sha512", "-nomac", "-certpbe NONE", "-noiter -nomaciter"] {
         let store = with_password(files.write("store.p12", files.pkcs12(options)), "secret");
         assert_eq!(chain_of(&store), Ok(ders(&files.chain)), "{options}");
     }
@@ -188,6 +186,14 @@ fn a_key_entry_contributes_only_its_own_certificate_to_a_trust_store() {
 }
 
 #[test]
+fn a_pkcs12_key_that_is_not_encrypted_is_no_entry() {
+    let files = Files::new();
+    let store = with_password(files.write("a.p12", files.pkcs12("-keypbe NONE")), "secret");
+    assert!(chain_of(&store).unwrap_err().contains("without `-keypbe NONE`"));
+    assert!(trusted_by(&store).unwrap_err().contains("keytool -importcert"));
+}
+
+#[test]
 fn an_error_names_the_file_and_the_cause() {
     let files = Files::new();
     let (chain, p12, jks) = (pem_of(&files.chain), files.pkcs12(""), files.jks());
@@ -196,7 +202,9 @@ fn an_error_names_the_file_and_the_cause() {
     let reversed: Vec<Issued> = files.chain.iter().rev().cloned().collect();
     let legacy = files.with_chain("pkey -in key.pem -traditional -aes128 -passout pass:secret");
     let camellia = files.with_chain("pkcs8 -topk8 -in key.pem -v2 camellia128 -passout pass:secret");
-    let cases: [(&str, Vec<u8>, &str); 18] = [
+    let restricted = [draft("broker").key(&Key::new("RSA-PSS:1024:sha256:33")).by(&files.chain[1])];
+    let long_salt = pem("PRIVATE KEY", &restricted[0].draft.key.pkcs8) + &pem_of(&restricted);
+    let cases: [(&str, Vec<u8>, &str); 23] = [
         ("a.pem", Vec::new(), "it is empty"),
         ("a.pem", chain.clone().into(), "no private key"),
         ("a.pem", files.key.clone().into(), "no certificate"),
@@ -205,7 +213,12 @@ fn an_error_names_the_file_and_the_cause() {
         ("a.pem", (files.key.clone() + &pem("CERTIFICATE", b"text")).into(), "line 6: malformed certificate"),
         ("a.pem", (files.key.clone() + &pem_of(&reversed)).into(), "number 3 in the chain"),
         ("a.pem", key_of("EC:P-256").into(), "does not match"),
-        ("a.pem", key_of("RSA:1024").into(), "RSA with 1024 bits"),
+        ("a.pem", key_of("RSA:1024").into(), "does not match"),
+        ("a.pem", key_of("RSA:768").into(), "RSA with 768 bits"),
+        ("a.pem", key_of("DSA:1024:160").into(), "DSA, which is not supported: use RSA"),
+        ("a.pem", key_of("ED448").into(), "Ed448, which is not supported: use RSA"),
+        ("a.pem", files.with_chain("genrsa -primes 3 1024"), "more than two primes"),
+        ("a.pem", long_salt.into(), "parameters that TLS does not have"),
         ("a.pem", key_of("EC:secp256k1").into(), "secp256k1"),
         ("a.pem", legacy, "legacy encryption"),
         ("a.pem", camellia, "not supported"),
@@ -251,9 +264,13 @@ fn damaged_certificates_and_stores_cause_no_panic() {
         files.pkcs12("-certpbe NONE"),
         text.into_bytes(),
         files.chain[0].draft.key.pkcs8.clone(),
+        Key::new("RSA:1024").pkcs8.clone(),
     ];
-    let certificates = shapes::all().into_iter().filter_map(|mut shape| shape.chain.pop()).map(|one| one.der);
-    for mut bytes in certificates.chain(stores.into_iter().cycle().take(200)) {
+    // A certificate is checked with its own key, so only self-signed ones reach the arithmetic of each algorithm.
+    let signed = ["DSA:1024:160", "ED448"].map(|kind| ca("ca").key(&Key::new(kind)).self_signed());
+    let certificates = shapes::all().into_iter().filter_map(|mut shape| shape.chain.pop());
+    let certificates = certificates.chain(signed.into_iter().cycle().take(60)).map(|one| one.der);
+    for mut bytes in certificates.chain(stores.into_iter().cycle().take(250)) {
         for _ in 0..3 {
             let at = random(bytes.len());
             bytes[at] = [0, 0x80, 0xff, bytes[at] ^ (1 << random(8))][random(4)];

@@ -15,7 +15,21 @@ use crate::connection::{TLS12, TLS13, client, server, shake_hands};
 use crate::pki::{Issued, Key, ca, draft, inline, key_store, pem_of};
 use crate::shapes::{self, Shape};
 
-pub const KEY_KINDS: [&str; 5] = ["RSA:2048", "EC:P-256", "EC:P-384", "EC:P-521", "ED25519"];
+pub const KEY_KINDS: [&str; 9] = [
+    "RSA:2048",
+    "RSA:1024",
+    "RSA:2560",
+    "RSA-PSS:2048",
+    "RSA-PSS:1536:sha384:48",
+    "EC:P-256",
+    "EC:P-384",
+    "EC:P-521",
+    "ED25519",
+];
+
+pub fn needs_tls13(kind: &str) -> bool {
+    kind.starts_with("RSA-PSS")
+}
 
 /// Why the chain is refused as a client's, and as a server's.
 fn refusals(shape: &Shape) -> [Option<String>; 2] {
@@ -59,7 +73,11 @@ fn every_kind_of_key_signs_handshakes_with_a_certificate_of_version_1() {
                 server(&keys, Some(&trust)),
                 "localhost",
             );
-            assert_eq!(result, Ok(()), "{kind} {versions:?}");
+            assert_eq!(
+                result.is_ok(),
+                versions == TLS13 || !needs_tls13(kind),
+                "{kind} {versions:?}: {result:?}"
+            );
         }
     }
 }
