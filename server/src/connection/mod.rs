@@ -16,6 +16,7 @@ mod inbox;
 mod login;
 mod pipeline;
 mod relocation;
+mod request_waker;
 mod serve;
 mod stranger;
 mod unsent;

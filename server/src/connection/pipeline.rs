@@ -11,6 +11,7 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use thalweg_engine::io::Monotonic;
 
+use super::request_waker::RequestWaker;
 use crate::api::{Api, HandlerFuture, Reply, RequestError};
 use crate::bounds::{OVERLAPPING_BYTES_MAX, OVERLAPPING_REQUESTS_MAX};
 use crate::metrics::Stopwatch;
@@ -30,6 +31,8 @@ pub struct Pipeline {
     is_over: bool,
     /// None where nobody wants to know how long requests take.
     stopwatch: Option<Stopwatch>,
+    /// Those of requests that have ended.
+    spare_wakers: Vec<RequestWaker>,
 }
 
 struct Slot {
@@ -38,6 +41,8 @@ struct Slot {
     began: Monotonic,
     round: u64,
     state: State,
+    /// None before the first poll, and for a barrier: that runs alone, with the connection's waker.
+    waker: Option<RequestWaker>,
 }
 
 enum State {
@@ -84,10 +89,11 @@ impl Pipeline {
             began,
             round: self.round,
             state: State::Running(handler),
+            waker: None,
         });
     }
 
-    /// Polls what runs. Returns whether anything ended.
+    /// Polls the requests that are new or were woken. Returns whether anything ended.
     ///
     /// # Errors
     /// The first request that asks for the end of the connection. It gets no reply and neither
@@ -100,7 +106,22 @@ impl Pipeline {
         let mut now = None;
         for (at, slot) in self.slots.iter_mut().enumerate() {
             let State::Running(handler) = &mut slot.state else { continue };
-            let Poll::Ready(result) = handler.as_mut().poll(cx) else { continue };
+            let polled = match &slot.waker {
+                _ if self.barrier => handler.as_mut().poll(cx),
+                Some(waker) if waker.wakes(cx.waker()) => {
+                    if !waker.take_woken() {
+                        continue;
+                    }
+                    handler.as_mut().poll(&mut waker.context())
+                }
+                _ => {
+                    let spare = self.spare_wakers.pop().filter(|spare| spare.wakes(cx.waker()));
+                    let waker = slot.waker.insert(spare.unwrap_or_else(|| RequestWaker::new(cx.waker())));
+                    handler.as_mut().poll(&mut waker.context())
+                }
+            };
+            let Poll::Ready(result) = polled else { continue };
+            self.spare_wakers.extend(slot.waker.take());
             self.running -= 1;
             self.running_bytes -= slot.request_bytes;
             progressed = true;
@@ -178,23 +199,25 @@ mod tests {
     use std::rc::Rc;
     use std::task::Waker;
 
+    use thalweg_engine::reactor::sync::Latch;
+
     use super::*;
     use crate::api::{Frame, k00_produce, k03_metadata};
 
     /// A handler that answers `byte` once its gate is open.
-    fn gated(byte: u8) -> (Rc<Cell<bool>>, HandlerFuture) {
-        let gate = Rc::new(Cell::new(false));
-        let open = Rc::clone(&gate);
+    fn gated(byte: u8) -> (Latch, HandlerFuture) {
+        let gate = Latch::new();
+        let open = gate.clone();
         let handler = async move {
-            std::future::poll_fn(|_| if open.get() { Poll::Ready(()) } else { Poll::Pending }).await;
+            open.wait().await;
             Ok(Reply::Frame(Frame { pieces: vec![Bytes::copy_from_slice(&[byte])] }))
         };
         (gate, Box::pin(handler))
     }
 
     fn run(pipeline: &mut Pipeline) -> Vec<u8> {
-        let mut cx = Context::from_waker(Waker::noop());
-        pipeline.poll(&mut cx).unwrap();
+        static CONNECTION: &Waker = Waker::noop();
+        pipeline.poll(&mut Context::from_waker(CONNECTION)).unwrap();
         let mut out = Vec::new();
         pipeline.drain(&mut out);
         out.concat()
@@ -211,14 +234,33 @@ mod tests {
                 gate
             })
             .collect();
-        gates[2].set(true);
-        gates[1].set(true);
+        gates[2].set();
+        gates[1].set();
         assert_eq!(run(&mut pipeline), Vec::<u8>::new());
-        gates[0].set(true);
+        gates[0].set();
         assert_eq!(run(&mut pipeline), [0, 1, 2]);
-        gates[3].set(true);
+        gates[3].set();
         assert_eq!(run(&mut pipeline), [3]);
         assert!(pipeline.is_empty() && pipeline.running_bytes() == 0);
+    }
+
+    #[test]
+    fn a_waiting_request_is_polled_only_when_it_was_woken() {
+        let (mut pipeline, polls, waited) = (Pipeline::default(), Rc::new(Cell::new(0)), Latch::new());
+        let (counted, gate) = (Rc::clone(&polls), waited.clone());
+        let mut waits = Box::pin(async move { gate.wait().await });
+        let handler = std::future::poll_fn(move |cx| {
+            counted.set(counted.get() + 1);
+            waits.as_mut().poll(cx).map(|()| Ok(Reply::Silent))
+        });
+        pipeline.start(&k00_produce::API, 1, Box::pin(handler));
+        let (other, handler) = gated(1);
+        pipeline.start(&k00_produce::API, 1, handler);
+        run(&mut pipeline);
+        other.set();
+        assert_eq!((run(&mut pipeline), polls.get()), (vec![], 1));
+        waited.set();
+        assert_eq!((run(&mut pipeline), polls.get()), (vec![1], 2));
     }
 
     #[test]
@@ -230,10 +272,10 @@ mod tests {
             gate
         };
         let (first, second) = (start(&mut pipeline, 0), start(&mut pipeline, 1));
-        first.set(true);
+        first.set();
         assert_eq!((run(&mut pipeline), pipeline.has_companions()), (vec![0], true));
         let _later = start(&mut pipeline, 2);
-        second.set(true);
+        second.set();
         assert_eq!((run(&mut pipeline), pipeline.has_companions()), (vec![1], false));
     }
 
@@ -243,13 +285,13 @@ mod tests {
         let (first, handler) = gated(0);
         pipeline.start(&k00_produce::API, 10, handler);
         assert!(pipeline.admits(&k00_produce::API, 10) && !pipeline.admits(&k03_metadata::API, 10));
-        first.set(true);
+        first.set();
         assert_eq!(run(&mut pipeline), [0]);
         assert!(pipeline.admits(&k03_metadata::API, 10));
         let (second, handler) = gated(1);
         pipeline.start(&k03_metadata::API, 10, handler);
         assert!(!pipeline.admits(&k00_produce::API, 10) && !pipeline.admits(&k03_metadata::API, 10));
-        second.set(true);
+        second.set();
         assert_eq!(run(&mut pipeline), [1]);
         assert!(pipeline.admits(&k00_produce::API, 10));
     }
@@ -276,11 +318,11 @@ mod tests {
         let malformed = async { Err(RequestError::Malformed("cut short".into())) };
         pipeline.start(&k00_produce::API, 2, Box::pin(malformed));
         let (later, handler) = gated(2);
-        later.set(true);
+        later.set();
         pipeline.start(&k00_produce::API, 4, handler);
         assert!(pipeline.poll(&mut Context::from_waker(Waker::noop())).is_err());
         assert_eq!((run(&mut pipeline), pipeline.running_bytes()), (vec![], 1));
-        first.set(true);
+        first.set();
         assert_eq!(run(&mut pipeline), [0]);
         assert!(pipeline.is_empty());
     }
@@ -291,7 +333,7 @@ mod tests {
         pipeline.start(&k00_produce::API, 1, Box::pin(async { Ok(Reply::Silent) }));
         let (gate, handler) = gated(7);
         pipeline.start(&k00_produce::API, 1, handler);
-        gate.set(true);
+        gate.set();
         assert_eq!(run(&mut pipeline), [7]);
     }
 }
