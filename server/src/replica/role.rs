@@ -127,21 +127,23 @@ pub async fn give_up(
     deletes: bool,
 ) -> Result<(), ResponseError> {
     let _change = Change::begin(shard, id).await;
-    if let Some(replica) = shard.replicas.get(id) {
-        // Below 0: the controller does not know the epoch, or the topic is being deleted.
-        if (0..=replica.leader_epoch()).contains(&leader_epoch) {
-            return Err(ResponseError::FencedLeaderEpoch);
-        }
+    let replica = shard.replicas.get(id);
+    let refused = shard.replicas.offline.borrow().get(&id).map(|offline| offline.assignment.leader_epoch);
+    let last_epoch = replica.as_ref().map(|replica| replica.leader_epoch()).max(refused);
+    // Below 0: the controller does not know the epoch, or the topic is being deleted.
+    if last_epoch.is_some_and(|last_epoch| (0..=last_epoch).contains(&leader_epoch)) {
+        return Err(ResponseError::FencedLeaderEpoch);
+    }
+    if let Some(replica) = replica {
         replica.stop(shard, replica.leader_epoch()).await;
     }
     if !deletes {
         return Ok(());
     }
-    let stopped = shard.replicas.all.borrow_mut().remove(&id).map(|replica| replica.leader_epoch());
-    let refused = shard.replicas.offline.borrow().get(&id).map(|offline| offline.assignment.leader_epoch);
-    if let Some(last_epoch) = stopped.max(refused).max((leader_epoch == TOPIC_DELETED).then_some(i32::MAX)) {
-        shard.replicas.deleted.borrow_mut().note(id, last_epoch, shard.io.now());
-    }
+    shard.replicas.all.borrow_mut().remove(&id);
+    // Every role with an epoch below the request's was sent before it.
+    let superseded = if leader_epoch == TOPIC_DELETED { i32::MAX } else { leader_epoch.saturating_sub(1) };
+    shard.replicas.deleted.borrow_mut().note(id, superseded.max(last_epoch.unwrap_or(-1)), shard.io.now());
     let outcome = delete(shard, id).await;
     match &outcome {
         Ok(()) => drop(shard.replicas.undeleted.borrow_mut().remove(&id)),

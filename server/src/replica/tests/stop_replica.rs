@@ -130,6 +130,29 @@ fn a_delayed_role_does_not_create_a_deleted_replica_that_was_offline() {
     });
 }
 
+#[test]
+fn a_delayed_role_that_the_broker_never_saw_does_not_create_a_deleted_replica_again() {
+    run(async |broker| {
+        broker.assign(follower(5)).await;
+        broker.stop(7, true).await.unwrap();
+        assert_eq!(broker.try_assign(follower(6)).await, Err(StaleControllerEpoch));
+        assert!(!has_directory(&broker));
+    });
+}
+
+#[test]
+fn a_delayed_request_does_not_delete_a_replica_that_has_refused_a_newer_role() {
+    run(async |broker| {
+        broker.assign(leader(5, &[1, 2])).await;
+        broker.append(1).await;
+        broker.world.set_disk_bytes(1 << 20);
+        broker.pause(30).await;
+        assert_eq!(broker.try_assign(leader(8, &[1, 2])).await, Err(KafkaStorageError));
+        assert_eq!(broker.stop(7, true).await, Err(FencedLeaderEpoch));
+        assert!(has_directory(&broker));
+    });
+}
+
 /// The log would come back with the directory, and be in the way of the next topic of that name.
 #[test]
 fn a_replica_that_may_be_in_a_directory_that_was_offline_at_the_start_is_not_reported_as_deleted() {
