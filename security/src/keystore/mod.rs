@@ -76,8 +76,6 @@ struct Contents {
     trusted: Vec<Vec<u8>>,
     /// PKCS12: it has certificates without the attribute that makes Java trust them.
     has_unmarked: bool,
-    /// PKCS12: it has a key that is not encrypted, which Java skips.
-    has_plain_key: bool,
     /// PKCS12: parts were skipped for lack of a password.
     is_partial: bool,
 }
@@ -139,7 +137,9 @@ pub fn identity(store: &Store) -> Result<Identity, StoreError> {
 pub fn certificates(store: &Store) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     JavaOptions::of_process().check_revocation().map_err(|why| failed(store, why))?;
     let contents = contents(store, Usage::Trust).map_err(|why| failed(store, why))?;
-    let own = contents.keys.into_iter().filter_map(|entry| entry.chain.into_iter().next());
+    // Java skips a PKCS12 key that is not encrypted, and so does not trust its certificate.
+    let entries = contents.keys.into_iter().filter(|entry| !matches!(entry.key, ProtectedKey::Plain(_)));
+    let own = entries.filter_map(|entry| entry.chain.into_iter().next());
     let found: Vec<_> = contents.trusted.into_iter().chain(own).map(CertificateDer::from).collect();
     let why = match () {
         () if !found.is_empty() => return Ok(found),
@@ -156,13 +156,6 @@ pub fn certificates(store: &Store) -> Result<Vec<CertificateDer<'static>>, Store
 /// Every private key of a store, or why it cannot be used.
 fn identities(store: &Store) -> Result<Vec<Result<Identity, String>>, StoreError> {
     let contents = contents(store, Usage::Keys).map_err(|why| failed(store, why))?;
-    if contents.keys.is_empty() && contents.has_plain_key {
-        return Err(failed(
-            store,
-            "its private key is not encrypted, and Java skips such a key in PKCS12: export it again without `-keypbe NONE`, or use \
-             the PEM file with ssl.keystore.type=PEM",
-        ));
-    }
     let open = |entry: KeyEntry| match entry.chain.is_empty() {
         true if contents.is_partial => {
             Err("its certificates are encrypted: set ssl.keystore.password".to_owned())

@@ -30,7 +30,6 @@ struct Attributes {
 struct Bags {
     keys: Vec<(ProtectedKey, Attributes)>,
     certificates: Vec<(Vec<u8>, Attributes)>,
-    has_plain_key: bool,
 }
 
 /// Whether it begins with a sequence and the version 3, even if it is truncated.
@@ -108,7 +107,7 @@ impl Bags {
             let [kind, value] = bag.fields()?;
             let (value, attributes) = (value.inner()?, attributes(bag)?);
             match kind.oid()?.as_str() {
-                KEY_BAG => self.has_plain_key = true,
+                KEY_BAG => self.keys.push((ProtectedKey::Plain(value.raw.to_vec()), attributes)),
                 SHROUDED_KEY_BAG => self.keys.push((ProtectedKey::Pbe(value.raw.to_vec()), attributes)),
                 CERTIFICATE_BAG => {
                     let [_kind, certificate] = value.fields()?;
@@ -133,7 +132,6 @@ impl Bags {
             keys: self.keys.iter().map(entry).collect(),
             trusted: trusted.map(|(der, _)| der.clone()).collect(),
             has_unmarked: self.certificates.iter().any(|(_, attributes)| !attributes.is_trusted),
-            has_plain_key: self.has_plain_key,
             is_partial: false,
         }
     }

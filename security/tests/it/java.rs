@@ -152,13 +152,9 @@ fn plain_keys(jvm: &mut Jvm, dir: &Path) {
             &format!("pkcs12 -export -in both.pem -out plain.p12 -passout pass:store-secret {options}"),
         );
         let store = file(dir, "plain.p12", Some("store-secret"), None);
-        let [keys, trusted] =
-            [chain_of(&store), trusted_by(&store)].map(|found| found.map_or(0, |all| all.len()));
-        assert_eq!(
-            format!("{keys} {trusted}"),
-            jvm.ask(dir, "entries plain.p12", &chain, &chain),
-            "{options}"
-        );
+        let trusted = trusted_by(&store).map_or(0, |all| all.len());
+        let entries = jvm.ask(dir, "entries plain.p12", &chain, &chain);
+        assert_eq!(entries, format!("{trusted} {trusted}"), "{options}");
     }
 }
 

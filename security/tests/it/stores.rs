@@ -186,10 +186,10 @@ fn a_key_entry_contributes_only_its_own_certificate_to_a_trust_store() {
 }
 
 #[test]
-fn a_pkcs12_key_that_is_not_encrypted_is_no_entry() {
+fn a_pkcs12_key_that_is_not_encrypted_is_usable_and_not_trusted() {
     let files = Files::new();
     let store = with_password(files.write("a.p12", files.pkcs12("-keypbe NONE")), "secret");
-    assert!(chain_of(&store).unwrap_err().contains("without `-keypbe NONE`"));
+    assert!(!chain_of(&store).unwrap().is_empty());
     assert!(trusted_by(&store).unwrap_err().contains("keytool -importcert"));
 }
 
