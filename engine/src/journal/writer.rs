@@ -57,7 +57,7 @@ impl CommitWriter {
     /// for as long as that brings more.
     async fn let_more_arrive(&self) {
         let io = &self.journal.io;
-        if self.journal.lane() == Lane::Cached || !self.window.is_empty() || !io.driver().is_crowded() {
+        if !self.window.is_empty() || !io.driver().is_crowded() {
             return;
         }
         let mut before = 0;
