@@ -40,6 +40,10 @@ pub struct TlsSettings {
     pub cipher_suites: CipherSuites,
     /// Whether the certificate of another broker must name its host (`ssl.endpoint.identification.algorithm`).
     pub checks_names: bool,
+    /// `ssl.allow.dn.changes`: whether a dynamic update may change the certificate's subject.
+    pub allows_subject_change: bool,
+    /// `ssl.allow.san.changes`: whether it may drop subject alternative names.
+    pub allows_alternative_name_change: bool,
 }
 
 /// What authentication needs to know.
@@ -84,6 +88,13 @@ impl<'a> OfListener<'a> {
         match self.own(name) {
             Some(own) => Ok(Some(own.to_owned()).filter(|own| !own.is_empty())),
             None => Ok(self.reader.text(name)?),
+        }
+    }
+
+    fn flag(&self, name: &str) -> Result<bool, ConfigError> {
+        match self.own(name) {
+            Some(own) => Ok(own.eq_ignore_ascii_case("true")),
+            None => Ok(self.reader.flag(name)?),
         }
     }
 
@@ -176,6 +187,8 @@ impl<'a> OfListener<'a> {
             versions,
             cipher_suites,
             checks_names,
+            allows_subject_change: self.flag("ssl.allow.dn.changes")?,
+            allows_alternative_name_change: self.flag("ssl.allow.san.changes")?,
         })
     }
 

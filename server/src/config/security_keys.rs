@@ -59,6 +59,8 @@ static LATER_KEYS: &[Key] = &[
     Key::new("sasl.oauthbearer.jwt.validator.class", Kind::Class, Some("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"), KAFKAS_CLASS),
     Key::new("sasl.oauthbearer.scope", Kind::String, None, "The scope that this broker requests for its tokens, in place of the login module's scope."),
     Key::new("sasl.server.max.receive.size", Kind::Int, Some("524288"), "Longest message of a client that has not authenticated.").check(Check::Min(1)),
+    Key::new("ssl.allow.dn.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may bring a certificate with another subject."),
+    Key::new("ssl.allow.san.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may bring a certificate that lacks some of the subject alternative names."),
 ];
 
 pub(super) fn all() -> impl Iterator<Item = &'static Key> {
@@ -67,6 +69,5 @@ pub(super) fn all() -> impl Iterator<Item = &'static Key> {
 
 /// Whether Kafka 3.2.0 lacks this key.
 pub(super) fn is_later(name: &str) -> bool {
-    let without_effect = ["early.start.listeners", "ssl.allow.dn.changes", "ssl.allow.san.changes"];
-    without_effect.contains(&name) || LATER_KEYS.iter().any(|key| key.name == name)
+    name == "early.start.listeners" || LATER_KEYS.iter().any(|key| key.name == name)
 }

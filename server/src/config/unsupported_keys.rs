@@ -6,7 +6,6 @@
 use super::key::{Check, Key, Kind};
 
 const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not offered.";
-const RENEWAL: &str = "No effect: a dynamic update cannot change the names in a certificate.";
 const QUORUM: &str =
     "No effect: there is no quorum of controllers; the metadata is in ZooKeeper, or in log.dirs.";
 const BETWEEN_BROKERS: &str =
@@ -124,8 +123,6 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("sasl.mechanism.controller.protocol", Kind::String, Some("GSSAPI"), QUORUM),
     Key::new("socket.connection.setup.timeout.max.ms", Kind::Long, Some("30000"), BETWEEN_BROKERS),
     Key::new("socket.connection.setup.timeout.ms", Kind::Long, Some("10000"), BETWEEN_BROKERS),
-    Key::new("ssl.allow.dn.changes", Kind::Boolean, Some("false"), RENEWAL),
-    Key::new("ssl.allow.san.changes", Kind::Boolean, Some("false"), RENEWAL),
     Key::new(
         "transaction.state.log.load.buffer.size",
         Kind::Int,

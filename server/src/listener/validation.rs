@@ -8,7 +8,7 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::setup::Setup;
 use super::{ListenerSecurity, SetupError};
-use crate::config::{is_store_key, split_prefix};
+use crate::config::{TlsSettings, is_store_key, split_prefix};
 
 /// Checks the change from `old` to `new`. It blocks for a few TLS handshakes.
 pub(super) fn check(old: &Setup, new: &Setup, changed: &BTreeSet<String>) -> Result<(), SetupError> {
@@ -56,8 +56,8 @@ fn check_stores(before: &ListenerSecurity, after: &ListenerSecurity) -> Result<(
         );
     }
     let names = |listener: &ListenerSecurity| Names::of(&listener.tls.as_ref()?.certificate());
-    match (names(before), names(after)) {
-        (Some(before), Some(after)) => before.check_successor(&after),
+    match (names(before), names(after), &after.settings.tls) {
+        (Some(before), Some(after), Some(settings)) => before.check_successor(&after, settings),
         _ => Ok(()),
     }
 }
@@ -103,19 +103,50 @@ impl Names {
         })
     }
 
-    /// Clients and ACLs that know the broker by these names must still know it.
-    fn check_successor(&self, new: &Names) -> Result<(), String> {
-        if self.subject != new.subject {
+    /// Clients and ACLs that know the broker by these names must still know it, unless the `settings` allow the change.
+    fn check_successor(&self, new: &Names, settings: &TlsSettings) -> Result<(), String> {
+        if self.subject != new.subject && !settings.allows_subject_change {
             return Err(format!(
-                "Keystore DistinguishedName does not match: existing={:?}, new={:?}",
+                "Keystore DistinguishedName does not match: existing={:?}, new={:?}. ssl.allow.dn.changes=true allows that",
                 self.subject, new.subject
             ));
         }
         match self.alternatives.difference(&new.alternatives).next() {
-            Some(lost) => {
-                Err(format!("Keystore SubjectAltNames do not match: the new certificate lacks {lost}"))
-            }
-            None => Ok(()),
+            Some(lost) if !settings.allows_alternative_name_change => Err(format!(
+                "Keystore SubjectAltNames do not match: the new certificate lacks {lost}. ssl.allow.san.changes=true allows that"
+            )),
+            _ => Ok(()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::resolve;
+
+    #[test]
+    fn each_kind_of_name_may_change_only_with_its_own_setting() {
+        let names = |subject: &str, alternative: &str| Names {
+            subject: subject.to_owned(),
+            alternatives: [alternative.to_owned()].into(),
+        };
+        let accepted = |allowed: &[(&str, &str)]| {
+            let file = [
+                ("listeners", "SSL://127.0.0.1:1"),
+                ("security.inter.broker.protocol", "SSL"),
+                ("ssl.keystore.location", "/key"),
+            ];
+            let config = resolve(file.iter().chain(allowed).copied().collect(), 1).unwrap().0;
+            let settings = config.listeners[0].tls.as_ref().unwrap();
+            [names("cn=b", "a"), names("cn=a", "b")]
+                .map(|new| names("cn=a", "a").check_successor(&new, settings).is_ok())
+        };
+        assert_eq!(accepted(&[]), [false, false]);
+        assert_eq!(accepted(&[("ssl.allow.dn.changes", "true")]), [true, false]);
+        assert_eq!(accepted(&[("listener.name.ssl.ssl.allow.san.changes", "TRUE")]), [false, true]);
+        let overridden =
+            [("ssl.allow.dn.changes", "true"), ("listener.name.ssl.ssl.allow.dn.changes", "false")];
+        assert_eq!(accepted(&overridden), [false, false]);
     }
 }
