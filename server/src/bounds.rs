@@ -117,8 +117,10 @@ pub const METERS_MAX: usize = 100_000;
 /// Partitions of one incremental fetch session; a request for more gets no session (Kafka: sessionless).
 pub const FETCH_SESSION_PARTITIONS_MAX: usize = 10_000;
 
-/// Partitions of all fetch sessions of a shard, about 200 bytes each; beyond, new ones are refused. One with a long topic name
-/// counts several times.
+/// What a partition takes in a fetch session, bytes. One with a long topic name counts several times.
+pub const FETCH_SESSION_PARTITION_BYTES: usize = 256;
+
+/// Partitions of all fetch sessions of a shard that has the memory for them; beyond, new ones are refused.
 pub const FETCH_SESSIONS_PARTITIONS_MAX: usize = 1_000_000;
 
 /// How often it is tried again to create logs that could not be created with their topics.
@@ -223,9 +225,6 @@ pub const GROUP_MEMBERS_MAX: usize = 100_000;
 /// What the members of a group hold in memory together, bytes; beyond, the group is full.
 pub const GROUP_MEMBER_BYTES_MAX: usize = 64 << 20;
 
-/// The same for all groups of a shard; beyond, nobody joins who would add to it.
-pub const GROUP_MEMBER_BYTES_PER_SHARD_MAX: usize = 512 << 20;
-
 /// How long the first join of a member may wait before it is given up: it has no id
 /// yet to send heartbeats with.
 pub const NEW_MEMBER_JOIN_MAX: Duration = Duration::from_secs(5 * 60);
@@ -243,11 +242,30 @@ pub const GROUPS_PER_TURN: usize = 1000;
 /// Bytes that one shard puts into an answer about several groups; the one that goes beyond is told whole.
 pub const GROUPS_ANSWER_BYTES_MAX: usize = 16 << 20;
 
-/// Committed offsets of all groups of one shard, about 200 bytes each.
-pub const OFFSETS_PER_SHARD_MAX: usize = 5_000_000;
+/// The [budget](crate::budget) assumes at least this much memory: what is available at a start may be little by chance.
+pub const ASSUMED_MEMORY_BYTES_MIN: usize = 512 << 20;
 
-/// Offsets that open transactions have committed on one shard, counted in the same way.
-pub const OPEN_OFFSETS_PER_SHARD_MAX: usize = 500_000;
+/// The memory divided by this is the default of `coordinator.memory.bytes`.
+pub const COORDINATOR_MEMORY_SHARE: usize = 4;
+
+/// The memory divided by this is for the fetch sessions of all shards.
+pub const FETCH_SESSIONS_MEMORY_SHARE: usize = 8;
+
+/// Memory that the broker needs for each partition in a request of the controller, bytes.
+pub const CONTROLLER_PARTITION_BYTES: usize = 2 << 10;
+
+/// Broker ids in the lists of replicas of such a request, for each partition that it may have.
+pub const BROKER_IDS_PER_PARTITION: usize = 16;
+
+/// Broker ids in one of those lists.
+pub const REPLICAS_MAX: usize = 1000;
+
+/// Brokers and their listeners in such a request, and the bytes of their hosts, names and racks.
+pub const CLUSTER_ADDRESSES_MAX: usize = 50_000;
+pub const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
+
+/// Sets of dynamic settings for which the values of config providers are kept.
+pub const PROVIDED_RESULTS_MAX: usize = 32;
 
 /// Committed offsets of one shard that whoever watches the broker is told of, together with their groups.
 pub const GROUP_POSITIONS_MAX: usize = 100_000;

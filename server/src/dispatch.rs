@@ -12,7 +12,7 @@ use thalweg_protocol::frame::{HEADER_BYTES_MIN, RequestHeader, RequestPeek};
 use thalweg_protocol::wire::{Reader, WireError};
 
 use crate::api::{self, Api, Client, HandlerFuture, Request, cluster_right, k18_api_versions};
-use crate::bounds::{COLD_REQUEST_BYTES_MAX, LOGGED_BYTES_MAX};
+use crate::bounds::LOGGED_BYTES_MAX;
 use crate::quota;
 use crate::shard::ServerShard;
 
@@ -21,8 +21,6 @@ use crate::shard::ServerShard;
 pub enum DispatchError {
     #[error("malformed request header: {0}")]
     Header(#[from] WireError),
-    #[error("{bytes} bytes for {name}, at most {COLD_REQUEST_BYTES_MAX} are read")]
-    Size { name: &'static str, bytes: usize },
     #[error(
         "{name} before its client is authenticated (client id {client_id:?}): set security.protocol in the client as the listener has it"
     )]
@@ -94,10 +92,6 @@ pub fn start(
     }
     if !client.session.admits(api.key, shard.io.recent()) {
         return Err(DispatchError::Unauthenticated { name: api.name, client_id: client_id_of(&frame) });
-    }
-    // A controller's requests have no bound of their own, since they grow with the cluster.
-    if frame.len() > COLD_REQUEST_BYTES_MAX && !needs_metadata(api) && shard.replicas.membership().is_none() {
-        return Err(DispatchError::Size { name: api.name, bytes: frame.len() });
     }
     let header = RequestHeader::parse(&frame)?;
     let request = Request {

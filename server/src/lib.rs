@@ -15,6 +15,7 @@ mod aside;
 pub mod authorizer;
 pub mod bounds;
 pub mod broker;
+pub mod budget;
 pub mod cluster;
 pub mod config;
 pub mod connection;

@@ -17,6 +17,7 @@ use thalweg_engine::storage::Storage;
 use crate::api::k01_fetch::{FetchSessions, FetchWatches};
 use crate::aside::Worker;
 use crate::bounds::LOG_CHANGES_MAX;
+use crate::budget::MemoryBudget;
 use crate::cluster::Cluster;
 use crate::config::BrokerConfig;
 use crate::connection::Connections;
@@ -47,6 +48,8 @@ pub struct ServerShard {
     pub cluster: OnceCell<Rc<Cluster>>,
     /// Held by logs that are being created or removed here.
     pub log_changes: Rc<Semaphore>,
+    /// Of all shards.
+    pub budget: Arc<MemoryBudget>,
     pub connections: Connections,
     /// For clients of old record formats.
     pub conversions: Conversions,
@@ -90,6 +93,7 @@ pub struct ServerShard {
 
 impl ServerShard {
     /// Called once per shard thread, inside `engine::runtime::run`'s `start`.
+    #[expect(clippy::too_many_arguments, reason = "each part that shards share has its own type")]
     pub fn new(
         context: ShardContext,
         config: Arc<BrokerConfig>,
@@ -98,6 +102,7 @@ impl ServerShard {
         connector: Arc<Connector>,
         metrics: Arc<ShardMetrics>,
         meters: Arc<Meters>,
+        budget: Arc<MemoryBudget>,
     ) -> ServerShard {
         ServerShard {
             id: context.id,
@@ -106,12 +111,13 @@ impl ServerShard {
             connections: Connections::new(&config, context.shards, context.storage.connections_max()),
             storage: context.storage,
             conversions: Conversions::default(),
-            fetch_sessions: FetchSessions::new(&config, context.shards),
+            fetch_sessions: FetchSessions::new(&config, context.shards, &budget),
             fetch_watches: FetchWatches::default(),
-            groups: Coordinator::default(),
+            groups: Coordinator::new(&budget),
             transactions: Transactions::default(),
             joined: Joined::default(),
             meters,
+            budget,
             replicas: Replicas::new(membership),
             alterations: Alterations::default(),
             producer_ids: ProducerIds::default(),

@@ -3,7 +3,9 @@
 use bytes::{BufMut, BytesMut};
 use thalweg_protocol::control::Message;
 
+use super::control_limits;
 use super::request::{Frame, Reply, Request, RequestError};
+use crate::shard::ServerShard;
 
 /// Size field, correlation id, count of tagged fields.
 const HEAD_BYTES: usize = 9;
@@ -12,8 +14,10 @@ const HEAD_BYTES: usize = 9;
 ///
 /// # Errors
 /// [`RequestError::Malformed`].
-pub(super) fn decode<M: Message>(request: &Request) -> Result<M, RequestError> {
+pub(super) fn decode<M: Message>(shard: &ServerShard, request: &Request) -> Result<M, RequestError> {
     let body = request.frame.get(request.body_at..).unwrap_or_default();
+    control_limits::check(M::API_KEY, request.version, body, shard.budget.controller_partitions_max)
+        .map_err(|excess| RequestError::Malformed(excess.to_string()))?;
     Ok(M::decode_version(body, request.version)?)
 }
 

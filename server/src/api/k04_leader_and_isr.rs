@@ -2,6 +2,7 @@
 //!
 //! Answered when all of it is in force. Alone, a broker has no controller, and refuses.
 
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use thalweg_protocol::control::{
 };
 
 use super::{Api, Reply, Request, RequestError, control};
-use crate::bounds::LOG_CHANGES_MAX;
+use crate::bounds::{LOG_CHANGES_MAX, USUAL_NAME_BYTES_MAX};
 use crate::metadata::Endpoint;
 use crate::replica::{self, Assignment, Order};
 use crate::scatter::{join_some, scatter};
@@ -30,7 +31,7 @@ pub const API: Api = Api {
 };
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: LeaderAndIsrRequest = control::decode(&request)?;
+    let asked: LeaderAndIsrRequest = control::decode(&shard, &request)?;
     let options = match log_options(&shard, &asked).await {
         Ok(options) => options,
         Err(error) => {
@@ -73,8 +74,11 @@ fn orders(
     asked: &LeaderAndIsrRequest,
     options: &[Arc<LogOptions>],
 ) -> Vec<(ShardId, Order)> {
+    // A host is copied for each partition, and DNS has no longer one.
+    let reachable = asked.live_leaders.iter().filter(|live| live.host.len() <= USUAL_NAME_BYTES_MAX);
+    let leaders: HashMap<_, _> = reachable.map(|live| (live.broker_id, live)).collect();
     let leader_at = |leader: i32| {
-        let live = asked.live_leaders.iter().find(|live| live.broker_id == leader)?;
+        let live = leaders.get(&leader)?;
         Some(Endpoint { host: live.host.clone(), port: u16::try_from(live.port).ok()? })
     };
     let topics = asked.topics.iter().zip(options);

@@ -29,7 +29,7 @@ struct Stop {
 }
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: StopReplicaRequest = control::decode(&request)?;
+    let asked: StopReplicaRequest = control::decode(&shard, &request)?;
     let checked = replica::check(&shard, asked.controller_epoch, asked.broker_epoch).await;
     if let Err(error) = checked {
         let refused = StopReplicaResponse { error_code: error.code(), partitions: Vec::new() };

@@ -36,7 +36,7 @@ pub const API: Api = Api {
 const DELETED: i32 = -2;
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: UpdateMetadataRequest = control::decode(&request)?;
+    let asked: UpdateMetadataRequest = control::decode(&shard, &request)?;
     let checked = replica::check(&shard, asked.controller_epoch, asked.broker_epoch).await;
     let outcome = match checked {
         Ok(()) => update(&shard, asked).await,
@@ -53,6 +53,7 @@ async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result
         if let Some(membership) = there.replicas.membership() {
             membership.check_controller(asked.controller_epoch)?;
         }
+        check_growth(&there, &asked)?;
         // From its first request on a topic is as it was created.
         let new = new_topics(&there.metadata.image(), &asked);
         let settings =
@@ -62,7 +63,8 @@ async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result
             membership.check_controller(asked.controller_epoch)?;
         }
         there.metadata.set_controller(Some(asked.controller_id));
-        let records = [records(&there.metadata.image(), &asked), settings].concat();
+        let mut records = records(&there.metadata.image(), &asked);
+        records.extend(settings);
         let change = there.metadata.apply(&records).map_err(|error| {
             tracing::error!("What controller {} says contradicts itself: {error}", asked.controller_id);
             ResponseError::InvalidRequest
@@ -87,6 +89,25 @@ async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result
         Ok(())
     });
     updated.await.unwrap_or(Err(ResponseError::BrokerNotAvailable))
+}
+
+/// Every partition below the highest index of a topic gets a record, so a small request can add many.
+fn check_growth(shard: &ServerShard, asked: &UpdateMetadataRequest) -> Result<(), ResponseError> {
+    let (image, limit) = (shard.metadata.image(), shard.budget.controller_partitions_max);
+    let added = |topic: &UpdateMetadataTopic| {
+        let known = image.topic(&topic.name).filter(|known| known.id == topic.id);
+        let highest =
+            topic.partitions.iter().filter_map(|partition| usize::try_from(partition.index).ok()).max();
+        highest.map_or(0, |index| index + 1).saturating_sub(known.map_or(0, |known| known.partitions.len()))
+    };
+    if asked.topics.iter().map(added).sum::<usize>() <= limit {
+        return Ok(());
+    }
+    tracing::error!(
+        "UpdateMetadata of controller {} is refused: it adds more than {limit} partitions, which is the limit for this broker's memory",
+        asked.controller_id
+    );
+    Err(ResponseError::InvalidRequest)
 }
 
 /// A broker is not told of topics that were deleted while it was not registered. `absent` are those that the controller's first
@@ -141,8 +162,8 @@ fn new_topics(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<(Stri
 
 /// What turns `image` into what the controller says.
 fn records(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<MetadataRecord> {
-    let is_live = |id: i32| asked.live_brokers.iter().any(|broker| broker.id == id);
-    let gone = image.brokers().values().filter(|broker| !is_live(broker.id));
+    let live: HashSet<i32> = asked.live_brokers.iter().map(|broker| broker.id).collect();
+    let gone = image.brokers().values().filter(|broker| !live.contains(&broker.id));
     let gone =
         gone.map(|broker| UnregisterBrokerRecord { broker_id: broker.id, broker_epoch: broker.epoch }.into());
     let mut records: Vec<MetadataRecord> = gone.collect();

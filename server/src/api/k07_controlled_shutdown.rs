@@ -23,7 +23,7 @@ pub const API: Api = Api {
 };
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: ControlledShutdownRequest = control::decode(&request)?;
+    let asked: ControlledShutdownRequest = control::decode(&shard, &request)?;
     let stopped = cluster::stop_broker(&shard, asked.broker_id, asked.broker_epoch).await;
     let (error_code, remaining) = match stopped {
         Ok(remaining) => (errors::NONE, remaining),

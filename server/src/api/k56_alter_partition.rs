@@ -21,7 +21,7 @@ pub const API: Api = Api {
 };
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AlterPartitionRequest = control::decode(&request)?;
+    let asked: AlterPartitionRequest = control::decode(&shard, &request)?;
     let altered = cluster::alter_partition(&shard, asked).await;
     control::reply(&request, &altered)
 }

@@ -9,6 +9,7 @@ pub mod acl;
 pub mod cluster_right;
 mod config_resource;
 mod control;
+mod control_limits;
 pub mod k00_produce;
 pub mod k01_fetch;
 pub mod k02_list_offsets;

@@ -8,6 +8,8 @@ mod dir_lock;
 pub(crate) mod host_name;
 mod identity;
 #[cfg(test)]
+mod limit_tests;
+#[cfg(test)]
 mod listener_tests;
 mod log_dirs;
 pub mod loggers;

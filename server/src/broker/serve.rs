@@ -8,10 +8,11 @@
 
 use std::path::PathBuf;
 use std::rc::Rc;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use nix::sys::resource::{Resource, getrlimit};
 use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::error::{IoFailure, StartError};
 use thalweg_engine::format::meta_properties;
@@ -23,6 +24,7 @@ use thalweg_security::client::zookeeper_login;
 use super::identity::Identity;
 use super::signal::StopRequest;
 use super::{preflight, readiness};
+use crate::budget::MemoryBudget;
 use crate::cluster::{Cluster, ClusterError, Member, SessionStore, Standing, StandingError};
 use crate::config::BrokerConfig;
 use crate::delegation;
@@ -82,7 +84,9 @@ pub(super) fn check(
     name_listeners(&mut config.listeners);
     let standing = Standing::find(&config, &identity.dirs, || stop.is_requested())?;
     let session_store = SessionStore::in_directory(&identity.dirs[0]);
-    let broker = Arc::new(Broker::new(config, identity, standing, session_store, stop)?);
+    let memory_limit = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
+    let broker =
+        Arc::new(Broker { memory_limit, ..Broker::new(config, identity, standing, session_store, stop)? });
     metrics::listen(broker.config.metrics.listener.as_ref(), broker.metrics_source());
     let member = match &broker.standing {
         Standing::Alone(_) => None,
@@ -127,6 +131,10 @@ pub struct Broker {
     connector: Arc<Connector>,
     metrics: Vec<Arc<ShardMetrics>>,
     meters: Arc<Meters>,
+    /// The first shard that starts asks its driver for the memory.
+    budget: OnceLock<Arc<MemoryBudget>>,
+    /// What the process may allocate, bytes.
+    memory_limit: u64,
     failure: Mutex<Option<ServeError>>,
 }
 
@@ -159,6 +167,8 @@ impl Broker {
             metrics: ShardMetrics::of_shards(config.shards),
             connector: Arc::new(connector),
             meters: Arc::default(),
+            budget: OnceLock::new(),
+            memory_limit: u64::MAX,
             failure: Mutex::default(),
             config,
             identity,
@@ -209,7 +219,20 @@ impl Broker {
         let metrics = Arc::clone(&self.metrics[usize::from(context.id.0)]);
         let connector = Arc::clone(&self.connector);
         let (membership, meters) = (self.membership.clone(), Arc::clone(&self.meters));
-        ServerShard::new(context, config, metadata, membership, connector, metrics, meters)
+        let budget = self.budget.get_or_init(|| {
+            let memory_bytes = context.io.driver().memory_available().min(self.memory_limit);
+            Arc::new(MemoryBudget::new(memory_bytes, config.coordinator_memory_bytes))
+        });
+        ServerShard::new(
+            context,
+            config,
+            metadata,
+            membership,
+            connector,
+            metrics,
+            meters,
+            Arc::clone(budget),
+        )
     }
 
     /// The main task of each shard. It returns when the broker has shut down.

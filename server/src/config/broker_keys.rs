@@ -25,6 +25,7 @@ pub static BROKER_KEYS: &[Key] = &[
     Key::new("connections.max.reauth.ms", Kind::Long, Some("0"), "How long a client counts as authenticated by SASL, at most as long as its token is valid; it has to do it again then. 0 is for ever. As listener.name.NAME.oauthbearer.connections.max.reauth.ms for one mechanism of a listener."),
     Key::new("controller.quota.window.num", Kind::Int, Some("11"), "Windows that controller_mutation_rate is taken over: so many seconds' worth of changes may come at once.").check(Check::Min(1)),
     Key::new("controller.quota.window.size.seconds", Kind::Int, Some("1"), "Length of each of them.").check(Check::Min(1)),
+    Key::new("coordinator.memory.bytes", Kind::Long, Some("-1"), "Memory for group members, committed offsets and transactions, over all shards. Beyond it new ones are refused. -1: a quarter of the memory that is available at the start, and at least 128 MiB.").check(Check::MinusOneOrMin(1 << 20)),
     Key::new("default.replication.factor", Kind::Int, Some("1"), "Replicas of a topic whose creator names no number. A broker that is alone can have only 1.").check(Check::Min(1)),
     Key::new("delegation.token.expiry.check.interval.ms", Kind::Long, Some("3600000"), "How often delegation tokens are looked for whose time is up.").check(Check::Min(1)),
     Key::new("delegation.token.expiry.time.ms", Kind::Long, Some("86400000"), "How long a delegation token lasts until it is renewed.").check(Check::Min(1)),

@@ -192,7 +192,7 @@ impl BrokerConfig {
     }
 
     fn resolved(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
-        let merged = merge(&self.properties, &dynamic).resolve_placeholders().map_err(ConfigError::from)?;
+        let merged = self.provided.merge(&self.properties, &dynamic).map_err(ConfigError::from)?;
         let config = resolve::reconfigured(self, &merged).map_err(|error| error.redacted(&merged))?;
         Ok(BrokerConfig { dynamic, ..config })
     }

@@ -31,6 +31,7 @@ mod metrics;
 mod password_encoder;
 mod principal;
 mod properties;
+mod provided;
 mod quorum;
 mod quota;
 mod resolve;
@@ -130,6 +131,9 @@ pub struct BrokerConfig {
     pub journal_bytes: u64,
     /// `write.behind.bytes`: what `os` and `memory` may leave to the kernel to write; None (-1): a share of the memory.
     pub write_behind_bytes: Option<u64>,
+    /// `coordinator.memory.bytes`: for groups and transactions; None (-1): a share of the memory.
+    pub coordinator_memory_bytes: Option<usize>,
+    pub(crate) provided: provided::Provided,
     /// `cache.bytes`: bound of the engine's memory for tails and read-ahead, over all shards.
     pub cache_bytes: u64,
     /// `cold.read.bytes.per.second`; None for no bound (-1).

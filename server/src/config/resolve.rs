@@ -128,6 +128,8 @@ fn broker_config(
         shards,
         journal_bytes: reader.unsigned("journal.bytes")?,
         write_behind_bytes: u64::try_from(reader.number("write.behind.bytes")?).ok(),
+        coordinator_memory_bytes: usize::try_from(reader.number("coordinator.memory.bytes")?).ok(),
+        provided: super::provided::Provided::default(),
         cache_bytes: reader.unsigned("cache.bytes")?,
         cold_read_rate: u64::try_from(reader.number("cold.read.bytes.per.second")?).ok(),
         idle_poll: Duration::from_micros(reader.unsigned("idle.poll.us")?),

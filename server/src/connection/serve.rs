@@ -101,7 +101,7 @@ impl End {
             End::Dispatch(DispatchError::Api { key, .. }) => {
                 Some(dispatch::name_of(*key).unwrap_or_else(|| "unknown API".to_owned()))
             }
-            End::Frame(_) | End::Dispatch(DispatchError::Size { .. }) => Some("size".to_owned()),
+            End::Frame(_) => Some("size".to_owned()),
             End::Dispatch(DispatchError::Header(_)) => Some("header".to_owned()),
             End::Request { failed, .. } => Some(failed.api.to_owned()),
             End::Login(_) | End::Stranger(_) | End::Stalled | End::Deaf | End::NoMetadata => {

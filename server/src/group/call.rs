@@ -20,7 +20,7 @@ use super::offsets::CommittedOffset;
 use super::state::Group;
 use super::waits::{Answer, deliver};
 use super::{OFFSETS_TOPIC, STRING_BYTES_MAX, expiry, partition_of};
-use crate::bounds::OFFSETS_PER_SHARD_MAX;
+use crate::budget::Claimant;
 use crate::scatter::scatter;
 use crate::shard::ServerShard;
 
@@ -117,12 +117,11 @@ fn join_here(shard: &Rc<ServerShard>, partition: PartitionId, group: &str, ticke
     });
     match found {
         Ok((home, slot)) => {
-            let room = shard.groups.member_room();
-            if room == 0 {
-                tracing::error!(
-                    group,
-                    "The members of this shard's groups hold all the memory that they may"
-                );
+            let has_members = !slot.group.borrow().members.is_empty();
+            let room =
+                shard.budget.members.room(if has_members { Claimant::Established } else { Claimant::New });
+            if slot.group.borrow().growth(&join) > room {
+                shard.budget.members.log_refusal(group, shard.io.recent());
             }
             happen(shard, &home, &slot, |group, clock, out| {
                 group.bound_members(room);
@@ -154,12 +153,10 @@ pub async fn sync(shard: &Rc<ServerShard>, group: StrBytes, sync: Sync, gone: &L
 fn sync_here(shard: &Rc<ServerShard>, partition: PartitionId, group: &str, ticket: Ticket, sync: Sync) {
     let found = shard.groups.home(shard, partition).and_then(|home| {
         let slot = home.slot(group).ok_or(GroupError::UnknownMember)?;
-        let (brought, room) = (
-            sync.assignments.iter().map(|(_, bytes)| bytes.len()).sum::<usize>(),
-            shard.groups.member_room(),
-        );
+        let brought: usize = sync.assignments.iter().map(|(_, bytes)| bytes.len()).sum();
+        let room = shard.budget.members.room(Claimant::Established);
         if brought > room && brought > room + slot.group.borrow().assigned_bytes() {
-            tracing::error!(group, "The members of this shard's groups hold all the memory that they may");
+            shard.budget.members.log_refusal(group, shard.io.recent());
             return Err(GroupError::NotAvailable);
         }
         Ok((home, slot))
@@ -259,7 +256,7 @@ fn commit_here(
         return Ok(None);
     }
     let entry = entry_of(home, group, &offsets)?;
-    shard.groups.check_offsets(&slot, &offsets)?;
+    check_offsets(shard, &slot, &offsets)?;
     for (topic, index, _) in &offsets {
         shard.groups.begin_offset(&slot, topic, *index);
     }
@@ -283,38 +280,26 @@ pub(super) fn entry_of(home: &Home, group: &str, offsets: &[Commit]) -> Result<E
     Ok(entry)
 }
 
-impl Coordinator {
-    /// Whether there is room for what is about to be committed.
-    ///
-    /// # Errors
-    /// [`GroupError::NotAvailable`] if not.
-    pub(super) fn check_offsets(&self, slot: &Slot, offsets: &[Commit]) -> Result<(), GroupError> {
-        let weight: usize =
-            offsets.iter().map(|(_, _, committed)| slot.group.borrow().offsets().weight_of(committed)).sum();
-        if self.offsets.get() + weight > OFFSETS_PER_SHARD_MAX && adds_any(slot, offsets) {
-            let group = &slot.name;
-            tracing::error!(group, "Not committed: this shard keeps {OFFSETS_PER_SHARD_MAX} offsets");
-            return Err(GroupError::NotAvailable);
-        }
-        Ok(())
-    }
+/// Whether there is room for what is about to be committed. An offset that replaces one of its size needs none.
+///
+/// # Errors
+/// [`GroupError::NotAvailable`] if not.
+pub(super) fn check_offsets(shard: &ServerShard, slot: &Slot, offsets: &[Commit]) -> Result<(), GroupError> {
+    let group = slot.group.borrow();
+    let claimant = if group.offsets().is_empty() { Claimant::New } else { Claimant::Established };
+    let fits =
+        shard.budget.offsets.admits(claimant, group.offsets().growth(offsets), &slot.name, shard.io.recent());
+    if fits { Ok(()) } else { Err(GroupError::NotAvailable) }
+}
 
+impl Coordinator {
     /// A record of an offset is on its way.
     pub(super) fn begin_offset(&self, slot: &Slot, topic: &str, partition: i32) {
         let mut group = slot.group.borrow_mut();
-        let before = group.offsets().weight();
+        let before = group.offsets().bytes();
         group.offsets_mut().begin(topic, partition);
-        self.offsets.set(self.offsets.get() + group.offsets().weight() - before);
+        self.offsets.set(self.offsets.get() + group.offsets().bytes() - before);
     }
-}
-
-/// Whether one of them takes more memory than what is there for its partition.
-fn adds_any(slot: &Slot, offsets: &[Commit]) -> bool {
-    let group = slot.group.borrow();
-    let known = |topic: &str, index| group.offsets().get(topic, index).map_or(1, CommittedOffset::weight);
-    offsets.iter().any(|(topic, index, committed)| {
-        !group.offsets().contains(topic, *index) || committed.weight() > known(topic, *index)
-    })
 }
 
 pub(super) async fn settled(stored: OneshotReceiver<Result<(), StoreError>>) -> Result<(), GroupError> {

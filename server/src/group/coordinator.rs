@@ -20,14 +20,15 @@ use super::state::{Group, Limits, Phase};
 use super::waits::{Answer, Waits, deliver};
 use super::{OFFSETS_TOPIC, expiry, load};
 use crate::bounds::{
-    GROUP_MEMBER_BYTES_MAX, GROUP_MEMBER_BYTES_PER_SHARD_MAX, GROUP_MEMBERS_MAX, GROUPS_PER_SHARD_MAX,
-    GROUPS_PER_TURN, LOGGED_BYTES_MAX, LOST_MEMBERS_LOGGED_MAX, USUAL_NAME_BYTES_MAX,
+    GROUP_MEMBER_BYTES_MAX, GROUP_MEMBERS_MAX, GROUPS_PER_SHARD_MAX, GROUPS_PER_TURN, LOGGED_BYTES_MAX,
+    LOST_MEMBERS_LOGGED_MAX, USUAL_NAME_BYTES_MAX,
 };
+use crate::budget::{Charge, Claimant, MemoryBudget};
+use crate::connection::Complaints;
 use crate::occupancy;
 use crate::shard::ServerShard;
 
 /// See the module.
-#[derive(Default)]
 pub struct Coordinator {
     homes: RefCell<HashMap<PartitionId, Rc<Home>>>,
     timers: RefCell<BTreeMap<(Monotonic, u64), Rc<Slot>>>,
@@ -35,16 +36,38 @@ pub struct Coordinator {
     numbers: Cell<u64>,
     /// Groups of all homes.
     pub(super) groups: Cell<usize>,
-    /// Offsets of all groups, stored or on their way.
-    pub(super) offsets: Cell<usize>,
-    /// What the members of all groups hold in memory, bytes.
-    member_bytes: Cell<usize>,
+    /// What all groups and their offsets, stored or on their way, hold in memory.
+    pub(super) offsets: Charge,
+    /// The same for their members.
+    member_bytes: Charge,
     /// What the [long names](occupancy) of all groups take, bytes.
     long_name_bytes: Cell<usize>,
     pub(super) waits: Waits,
 }
 
+/// What a group without members and offsets takes in memory.
+fn group_bytes(name: &str) -> usize {
+    1536 + 2 * name.len()
+}
+
+/// Of the log lines about groups that are not created.
+static REFUSALS: Complaints = Complaints::new();
+
 impl Coordinator {
+    pub fn new(budget: &MemoryBudget) -> Coordinator {
+        Coordinator {
+            homes: RefCell::default(),
+            timers: RefCell::default(),
+            timers_changed: Notify::new(),
+            numbers: Cell::new(0),
+            groups: Cell::new(0),
+            offsets: Charge::new(&budget.offsets),
+            member_bytes: Charge::new(&budget.members),
+            long_name_bytes: Cell::new(0),
+            waits: Waits::default(),
+        }
+    }
+
     /// The home of `partition`, which is this shard's; its groups begin to be read
     /// when it is first asked for.
     ///
@@ -61,7 +84,7 @@ impl Coordinator {
             None => {
                 let log =
                     shard.replicas.led(shard, partition).map_err(|_elsewhere| GroupError::NotCoordinator)?;
-                let home = Home::new(partition, log);
+                let home = Home::new(partition, log, &shard.budget);
                 self.homes.borrow_mut().insert(partition, Rc::clone(&home));
                 load::begin(shard, &home);
                 home
@@ -114,17 +137,23 @@ impl Coordinator {
         if let Some(slot) = home.slot(group) {
             return Ok(slot);
         }
-        if self.groups.get() >= GROUPS_PER_SHARD_MAX {
-            tracing::error!(group, "Not created: this shard has {GROUPS_PER_SHARD_MAX} groups");
+        let now = shard.io.recent();
+        let why = if self.groups.get() >= GROUPS_PER_SHARD_MAX {
+            format!("this shard has {GROUPS_PER_SHARD_MAX} groups. Delete some")
+        } else if !occupancy::fits(self.long_name_bytes.get(), group.len()) {
+            format!(
+                "this shard has too many groups with names longer than {USUAL_NAME_BYTES_MAX} bytes. Use a shorter one"
+            )
+        } else if shard.budget.offsets.admits(Claimant::New.with_name(group), group_bytes(group), group, now)
+        {
+            return Ok(self.insert(home, group, Group::new(limits(shard))));
+        } else {
             return Err(GroupError::NotAvailable);
+        };
+        if let Some(suppressed) = REFUSALS.due(why.clone(), now) {
+            tracing::error!(suppressed, "Group {group:.LOGGED_BYTES_MAX$} is not created: {why}");
         }
-        if !occupancy::fits(self.long_name_bytes.get(), group.len()) {
-            tracing::error!(
-                "Group {group:.LOGGED_BYTES_MAX$} is not created: this shard has too many groups with names longer than {USUAL_NAME_BYTES_MAX} bytes. Use a shorter one"
-            );
-            return Err(GroupError::NotAvailable);
-        }
-        Ok(self.insert(home, group, Group::new(limits(shard))))
+        Err(GroupError::NotAvailable)
     }
 
     pub(super) fn insert(&self, home: &Home, name: &str, mut group: Group) -> Rc<Slot> {
@@ -132,7 +161,7 @@ impl Coordinator {
         self.long_name_bytes.set(self.long_name_bytes.get() + occupancy::long_bytes(name.len()));
         self.numbers.set(self.numbers.get() + 1);
         self.groups.set(self.groups.get() + 1);
-        self.offsets.set(self.offsets.get() + group.offsets().weight());
+        self.offsets.set(self.offsets.get() + group_bytes(name) + group.offsets().bytes());
         self.member_bytes.set(self.member_bytes.get() + group.held_bytes());
         let slot = Rc::new(Slot {
             name: name.to_owned(),
@@ -153,17 +182,13 @@ impl Coordinator {
             self.groups.set(self.groups.get() - 1);
             self.long_name_bytes.set(self.long_name_bytes.get() - occupancy::long_bytes(slot.name.len()));
             let group = slot.group.borrow();
-            self.offsets.set(self.offsets.get().saturating_sub(group.offsets().weight()));
+            self.offsets
+                .set(self.offsets.get().saturating_sub(group_bytes(&slot.name) + group.offsets().bytes()));
             self.member_bytes.set(self.member_bytes.get().saturating_sub(group.held_bytes()));
         }
         if let Some(at) = slot.scheduled.take() {
             self.timers.borrow_mut().remove(&(at, slot.number));
         }
-    }
-
-    /// What members may still bring to this shard, bytes.
-    pub(super) fn member_room(&self) -> usize {
-        GROUP_MEMBER_BYTES_PER_SHARD_MAX.saturating_sub(self.member_bytes.get())
     }
 
     /// Sees to it that the group is woken when something of it is due.
@@ -318,9 +343,9 @@ pub(super) fn settle_offset(
     stored: Option<(CommittedOffset, i64)>,
 ) {
     let mut group = slot.group.borrow_mut();
-    let before = group.offsets().weight();
+    let before = group.offsets().bytes();
     group.offsets_mut().settle(topic, partition, stored);
-    let total = shard.groups.offsets.get() + group.offsets().weight();
+    let total = shard.groups.offsets.get() + group.offsets().bytes();
     shard.groups.offsets.set(total.saturating_sub(before));
 }
 
@@ -333,9 +358,9 @@ pub(super) fn settle(
 ) {
     let counted = |slot: &Slot, change: &mut dyn FnMut(&mut Group)| {
         let mut group = slot.group.borrow_mut();
-        let before = group.offsets().weight();
+        let before = group.offsets().bytes();
         change(&mut group);
-        let total = shard.groups.offsets.get() + group.offsets().weight();
+        let total = shard.groups.offsets.get() + group.offsets().bytes();
         shard.groups.offsets.set(total.saturating_sub(before));
     };
     let result = stored.map(drop);

@@ -24,6 +24,7 @@ use super::removal::Removal;
 use super::state::Group;
 use super::transactional::{CommitNumber, OpenOffsets};
 use crate::bounds::{GROUP_BATCH_BYTES, GROUP_RECORD_OVERHEAD_BYTES};
+use crate::budget::MemoryBudget;
 use crate::replica;
 use crate::shard::ServerShard;
 use crate::transaction::Producer;
@@ -173,14 +174,14 @@ impl Entry {
 }
 
 impl Home {
-    pub fn new(partition: PartitionId, log: Rc<Log>) -> Rc<Home> {
+    pub fn new(partition: PartitionId, log: Rc<Log>, budget: &MemoryBudget) -> Rc<Home> {
         Rc::new(Home {
             id: Rc::new(HomeId { partition }),
             log,
             readiness: Cell::new(Readiness::Loading),
             groups: RefCell::default(),
             deleted: RefCell::default(),
-            open: OpenOffsets::default(),
+            open: OpenOffsets::new(budget),
             queue: RefCell::default(),
             writing: Cell::new(false),
         })

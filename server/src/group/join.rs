@@ -61,12 +61,16 @@ impl Group {
     /// The server's own bounds: ids that nobody came back with count like members. A member that comes again
     /// counts with what it brings instead of what it had.
     fn has_room_for(&self, join: &Join) -> bool {
-        let held = self.member_of(join).map(Member::bytes);
-        let is_counted = held.is_some() || self.pending.contains(join.member_id.as_bytes());
-        let (held, brought) = (held.unwrap_or(0), join_bytes(join));
-        let others = self.member_bytes - held + self.pending.bytes();
+        let is_counted = self.member_of(join).is_some() || self.pending.contains(join.member_id.as_bytes());
+        let growth = self.growth(join);
         (is_counted || self.pending.len() + self.members.len() < GROUP_MEMBERS_MAX)
-            && (brought <= held || others + brought <= self.limits.member_bytes_max)
+            && (growth == 0 || self.held_bytes() + growth <= self.limits.member_bytes_max)
+    }
+
+    /// Bytes that a join adds to what its member holds. The member keeps its assignment.
+    pub(super) fn growth(&self, join: &Join) -> usize {
+        let replaced = self.member_of(join).map_or(0, |member| member.bytes() - member.assignment.len());
+        join_bytes(join).saturating_sub(replaced)
     }
 
     /// The member that the join comes from; a static one may have forgotten its id.

@@ -10,6 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::action::{Clock, GroupError, Identity};
 use super::state::{CONSUMER, Group, Phase};
+use crate::occupancy;
 
 /// One committed offset.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,13 +25,16 @@ pub struct CommittedOffset {
     pub expire_ms: Option<i64>,
 }
 
-/// An offset counts once, and once more for so many bytes of metadata.
-const METADATA_BYTES_PER_WEIGHT: usize = 200;
+/// What an offset takes in memory, with metadata shorter than that.
+const OFFSET_BYTES: usize = 256;
+
+/// What the first offset of a topic takes beyond that and the topic's name: a node of the tree.
+const TOPIC_BYTES: usize = 1024;
 
 impl CommittedOffset {
-    /// What it counts against the shard's bound.
-    pub fn weight(&self) -> usize {
-        1 + self.metadata.len() / METADATA_BYTES_PER_WEIGHT
+    /// What it takes in memory. It grows in steps, so that metadata of a slightly different length is no growth.
+    pub fn bytes(&self) -> usize {
+        (1 + self.metadata.len() / OFFSET_BYTES) * OFFSET_BYTES
     }
 }
 
@@ -44,8 +48,8 @@ struct Slot {
 }
 
 impl Slot {
-    fn overweight(&self) -> usize {
-        self.committed.as_ref().map_or(0, |committed| committed.weight() - 1)
+    fn extra_bytes(&self) -> usize {
+        self.committed.as_ref().map_or(0, |committed| committed.bytes() - OFFSET_BYTES)
     }
 }
 
@@ -54,10 +58,10 @@ impl Slot {
 pub struct Offsets {
     topics: BTreeMap<StrBytes, BTreeMap<i32, Slot>>,
     count: usize,
-    /// What the stored ones weigh beyond their number.
-    overweight: usize,
-    /// What each weighs more for the group's name, which is in its record and in its tombstone.
-    name_weight: usize,
+    /// What the stored ones take beyond [`OFFSET_BYTES`] each, and what their topics take.
+    extra_bytes: usize,
+    /// What each counts more for a long name of the group, which is in its record and in its tombstone.
+    name_bytes: usize,
 }
 
 impl Offsets {
@@ -70,19 +74,29 @@ impl Offsets {
         self.count
     }
 
-    /// What they count against the shard's bound.
-    pub fn weight(&self) -> usize {
-        self.count * (1 + self.name_weight) + self.overweight
+    /// What they take in memory.
+    pub fn bytes(&self) -> usize {
+        self.count * (OFFSET_BYTES + self.name_bytes) + self.extra_bytes
     }
 
-    /// What one more would count.
-    pub fn weight_of(&self, committed: &CommittedOffset) -> usize {
-        committed.weight() + self.name_weight
+    /// By how much [`bytes`](Self::bytes) grows with these, or more.
+    pub fn growth(&self, commits: &[(StrBytes, i32, CommittedOffset)]) -> usize {
+        let of_offset = |(topic, partition, committed): &(StrBytes, i32, CommittedOffset)| match self
+            .topics
+            .get(topic)
+            .and_then(|slots| slots.get(partition))
+        {
+            Some(slot) => committed.bytes().saturating_sub(OFFSET_BYTES + slot.extra_bytes()),
+            None => committed.bytes() + self.name_bytes,
+        };
+        let topics = commits.chunk_by(|one, next| one.0 == next.0).map(|commits| &commits[0].0);
+        let new_topics = topics.filter(|topic| !self.topics.contains_key(*topic));
+        commits.iter().map(of_offset).chain(new_topics.map(|topic| TOPIC_BYTES + topic.len())).sum()
     }
 
-    /// Before the weight is first counted.
+    /// Before they are first charged.
     pub fn set_group_name_bytes(&mut self, bytes: usize) {
-        self.name_weight = bytes / METADATA_BYTES_PER_WEIGHT;
+        self.name_bytes = occupancy::long_bytes(bytes);
     }
 
     pub fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
@@ -134,9 +148,9 @@ impl Offsets {
         slot.pending = slot.pending.saturating_sub(1);
         let newer = stored.filter(|(_, at)| slot.committed.is_none() || *at >= slot.at);
         if let Some((committed, at)) = newer {
-            self.overweight -= slot.overweight();
+            self.extra_bytes -= slot.extra_bytes();
             (slot.committed, slot.at) = (Some(committed), at);
-            self.overweight += slot.overweight();
+            self.extra_bytes += slot.extra_bytes();
         } else if slot.committed.is_none() && slot.pending == 0 {
             self.remove(topic, partition);
         }
@@ -145,17 +159,17 @@ impl Offsets {
     /// Sets what a record in the log says.
     pub fn load(&mut self, topic: &str, partition: i32, committed: CommittedOffset) {
         let slot = self.slot(topic, partition);
-        let before = slot.overweight();
+        let before = slot.extra_bytes();
         (slot.committed, slot.at) = (Some(committed), -1);
-        let after = slot.overweight();
-        self.overweight = self.overweight - before + after;
+        let after = slot.extra_bytes();
+        self.extra_bytes = self.extra_bytes - before + after;
     }
 
     /// Forgets one whose tombstone is stored. What is on its way stays on its way.
     pub fn remove(&mut self, topic: &str, partition: i32) {
         let Some(slots) = self.topics.get_mut(topic.as_bytes()) else { return };
         let Some(slot) = slots.get_mut(&partition) else { return };
-        self.overweight -= slot.overweight();
+        self.extra_bytes -= slot.extra_bytes();
         slot.committed = None;
         if slot.pending > 0 {
             return;
@@ -164,12 +178,14 @@ impl Offsets {
         self.count -= 1;
         if slots.is_empty() {
             self.topics.remove(topic.as_bytes());
+            self.extra_bytes -= TOPIC_BYTES + topic.len();
         }
     }
 
     fn slot(&mut self, topic: &str, partition: i32) -> &mut Slot {
         if !self.topics.contains_key(topic.as_bytes()) {
             self.topics.insert(StrBytes::from_string(topic.to_owned()), BTreeMap::new());
+            self.extra_bytes += TOPIC_BYTES + topic.len();
         }
         let Some(slots) = self.topics.get_mut(topic.as_bytes()) else { unreachable!("it was just inserted") };
         if let Entry::Vacant(_) = slots.entry(partition) {

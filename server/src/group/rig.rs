@@ -1,5 +1,7 @@
 //! What groups do with their partition of the offsets topic, on a shard of its own over a simulated disk.
 
+mod memory;
+
 use std::future::Future;
 use std::path::Path;
 use std::rc::Rc;
@@ -23,6 +25,7 @@ use uuid::Uuid;
 
 use super::*;
 use crate::bounds;
+use crate::budget::MemoryBudget;
 use crate::config::{Properties, resolve};
 use crate::metadata::{
     self, Alteration, BrokerInfo, ConfigEdit, ConfigResource, EditKind, Metadata, MetadataImage, TopicRef,
@@ -62,8 +65,20 @@ impl Rig {
         rig
     }
 
+    /// With this `coordinator.memory.bytes`, and its groups loaded.
+    pub(crate) fn with_memory(world: &SimWorld, coordinator_bytes: usize) -> Rig {
+        let rig = Rig::with_budget(world, MemoryBudget::new(0, Some(coordinator_bytes)));
+        rig.run(async |shard| super::start(&shard));
+        rig.runner.run_for(Duration::from_secs(1)).unwrap();
+        rig
+    }
+
     /// Started but for its groups.
     fn without_groups(world: &SimWorld) -> Rig {
+        Rig::with_budget(world, MemoryBudget::new(u64::MAX, None))
+    }
+
+    fn with_budget(world: &SimWorld, budget: MemoryBudget) -> Rig {
         let config = Arc::new(resolve(Properties::from_iter(SETTINGS), 1).unwrap().0);
         let options = EngineOptions {
             dirs: vec![Path::new("/data").to_owned()],
@@ -100,7 +115,16 @@ impl Rig {
         let metadata = Arc::new(Metadata::new(MetadataImage::new(broker, Arc::clone(&config))));
         let (metrics, meters) = (Arc::default(), Arc::default());
         let connector = Arc::new(Connector::plain("PLAINTEXT"));
-        let shard = Rc::new(ServerShard::new(context, config, metadata, None, connector, metrics, meters));
+        let shard = Rc::new(ServerShard::new(
+            context,
+            config,
+            metadata,
+            None,
+            connector,
+            metrics,
+            meters,
+            Arc::new(budget),
+        ));
         let end = MeshEnd::wire(1).remove(0);
         shard.attach(end.attach(runner.io(0), Rc::clone(&shard)));
         let rig = Rig { runner, shard };

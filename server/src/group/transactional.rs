@@ -13,12 +13,12 @@ use thalweg_engine::log::TransactionPass;
 use thalweg_engine::reactor::sync::{OneshotReceiver, oneshot};
 
 use super::action::{GroupError, Identity, StoreError};
-use super::call::{Commit, Naming, at_home, entry_of, locate, settled};
+use super::call::{Commit, Naming, at_home, check_offsets, entry_of, locate, settled};
 use super::coordinator::{happen, settle_offset};
 use super::home::{Effect, Home, Readiness, Slot, Writer};
 use super::member::own;
 use super::offsets::CommittedOffset;
-use crate::bounds::OPEN_OFFSETS_PER_SHARD_MAX;
+use crate::budget::{Charge, Claimant, MemoryBudget};
 use crate::shard::ServerShard;
 use crate::transaction::{self, Producer, TransactionError};
 
@@ -38,28 +38,41 @@ struct OpenOffset {
 }
 
 /// What open transactions have committed in one home.
-#[derive(Default)]
 pub(super) struct OpenOffsets {
     by_producer: RefCell<HashMap<i64, Vec<OpenOffset>>>,
     /// Transactions that ended while the home was being read: the reader may have missed their markers.
     ended: RefCell<Vec<(i64, bool)>>,
     numbers: Cell<u64>,
     /// Of all that wait. A partition that is committed again waits again.
-    weight: Cell<usize>,
+    charge: Charge,
+}
+
+/// What an offset takes in memory while it waits.
+fn open_bytes(topic: &str, committed: &CommittedOffset) -> usize {
+    topic.len() + committed.bytes()
 }
 
 impl OpenOffsets {
+    pub fn new(budget: &MemoryBudget) -> OpenOffsets {
+        OpenOffsets {
+            by_producer: RefCell::default(),
+            ended: RefCell::default(),
+            numbers: Cell::new(0),
+            charge: Charge::new(&budget.open_transactions),
+        }
+    }
+
     fn number(&self) -> CommitNumber {
         self.numbers.set(self.numbers.get() + 1);
         CommitNumber(self.numbers.get())
     }
 
-    fn add_weight(&self, committed: &CommittedOffset) {
-        self.weight.set(self.weight.get() + committed.weight());
+    fn charge(&self, topic: &str, committed: &CommittedOffset) {
+        self.charge.set(self.charge.get() + open_bytes(topic, committed));
     }
 
-    fn subtract_weight(&self, committed: &CommittedOffset) {
-        self.weight.set(self.weight.get() - committed.weight());
+    fn release(&self, topic: &str, committed: &CommittedOffset) {
+        self.charge.set(self.charge.get() - open_bytes(topic, committed));
     }
 
     /// Takes up an offset that a start has found without a marker.
@@ -73,7 +86,7 @@ impl OpenOffsets {
         let topic = StrBytes::from_string(topic.to_owned());
         slot.group.borrow_mut().offsets_mut().begin(&topic, partition);
         let (slot, (committed, at)) = (Rc::clone(slot), open);
-        self.add_weight(&committed);
+        self.charge(&topic, &committed);
         let open = OpenOffset { commit: self.number(), slot, topic, partition, committed, at: Some(at) };
         self.by_producer.borrow_mut().entry(producer_id).or_default().push(open);
     }
@@ -94,7 +107,7 @@ impl OpenOffsets {
             Ok(at) => offsets.iter_mut().filter(|open| mine(open)).for_each(|open| open.at = Some(at)),
             Err(_) => {
                 for open in offsets.extract_if(.., |open| mine(open)) {
-                    self.subtract_weight(&open.committed);
+                    self.release(&open.topic, &open.committed);
                     settle_offset(shard, &open.slot, &open.topic, open.partition, None);
                 }
             }
@@ -165,14 +178,9 @@ fn commit_here(
         return Ok(None);
     }
     let entry = entry_of(home, group, &offsets)?;
-    shard.groups.check_offsets(&slot, &offsets)?;
-    if shard.groups.all_homes().iter().map(|home| home.open.weight.get()).sum::<usize>()
-        >= OPEN_OFFSETS_PER_SHARD_MAX
-    {
-        tracing::error!(
-            group,
-            "Not committed: open transactions hold {OPEN_OFFSETS_PER_SHARD_MAX} offsets on this shard"
-        );
+    check_offsets(shard, &slot, &offsets)?;
+    let bytes = offsets.iter().map(|(topic, _, committed)| open_bytes(topic, committed)).sum();
+    if !shard.budget.open_transactions.admits(Claimant::Established, bytes, group, shard.io.recent()) {
         return Err(GroupError::NotAvailable);
     }
     let commit = home.open.number();
@@ -182,7 +190,7 @@ fn commit_here(
         for (topic, partition, committed) in offsets {
             // A copy: a slice would keep its whole request in memory.
             let topic = own(&topic);
-            home.open.add_weight(&committed);
+            home.open.charge(&topic, &committed);
             shard.groups.begin_offset(&slot, &topic, partition);
             open.push(OpenOffset { commit, slot: Rc::clone(&slot), topic, partition, committed, at: None });
         }
@@ -204,7 +212,7 @@ pub fn end_transaction(shard: &ServerShard, partition: PartitionId, producer_id:
 fn end_here(shard: &ServerShard, home: &Home, producer_id: i64, commits: bool) {
     let offsets = home.open.by_producer.borrow_mut().remove(&producer_id).unwrap_or_default();
     for OpenOffset { slot, topic, partition, committed, at, .. } in offsets {
-        home.open.subtract_weight(&committed);
+        home.open.release(&topic, &committed);
         let counts = at.filter(|_| commits).map(|at| (committed, at));
         settle_offset(shard, &slot, &topic, partition, counts);
     }

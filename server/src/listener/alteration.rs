@@ -9,7 +9,7 @@ use thalweg_security::placeholder;
 
 use super::reconfiguration::{apply, endpoints};
 use super::setup::Setup;
-use super::{SetupError, validation};
+use super::{Blocking, SetupError, validation};
 use crate::config::{BrokerConfig, DynamicConfig, StoredListeners, is_listener_setting, is_password};
 use crate::metadata::{
     self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigEdit, ConfigResource, EditKind,
@@ -24,7 +24,12 @@ pub async fn alter_configs(
     validate_only: bool,
 ) -> Vec<Result<(), AlterationError>> {
     let (mut answers, mut others) = (Vec::new(), Vec::new());
+    let mut stored = shard.metadata.image().config.stored();
     for alteration in alterations {
+        if !matches!(alteration.resource, ConfigResource::Topic(_)) {
+            metadata::edit_stored(&mut stored, &alteration);
+            read_providers(shard, &stored).await;
+        }
         let is_named = alteration
             .edits
             .iter()
@@ -38,6 +43,30 @@ pub async fn alter_configs(
     }
     let mut stored = metadata::alter_configs(shard, others, validate_only).await.into_iter();
     answers.into_iter().filter_map(|answer| answer.or_else(|| stored.next())).collect()
+}
+
+/// Has the files that placeholders in `stored` name read off the shard, before these settings are validated or applied. Returns whether
+/// there are any.
+pub async fn read_providers(shard: &Rc<ServerShard>, stored: &DynamicConfig) -> bool {
+    if !stored.uses_providers() {
+        return false;
+    }
+    let stored = stored.clone();
+    let read = move |there: Rc<ServerShard>| async move {
+        // Until the listeners are open no client waits for the shard.
+        let blocking = there.listeners.applied().map_or(Blocking::Inline, |applied| applied.blocking);
+        let file = Arc::clone(&there.config);
+        let read = move || {
+            file.read_providers(stored);
+            Ok(())
+        };
+        if let Err(error) = blocking.run(read).await {
+            tracing::warn!("Failed to read the values of config providers: {error}");
+        }
+    };
+    // Without an answer the broker is stopping.
+    let _stopped = errand::send(shard, CONTROLLER_SHARD, read).await;
+    true
 }
 
 /// As a task of its own, since the client's connection may end before it does.

@@ -17,7 +17,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-pub use alteration::alter_configs;
+pub use alteration::{alter_configs, read_providers};
 use arc_swap::ArcSwap;
 pub use reconfiguration::{StartError, Started, Startup, start};
 pub use setup::{Setup, SetupError, name_listeners};

@@ -14,7 +14,7 @@ use super::controller::ChangeError;
 use super::fold::Fold;
 use super::image::MetadataImage;
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, DYNAMIC_SETTINGS_MAX};
-use crate::config::{self, InvalidDynamicConfig, InvalidTopicConfig, Key, Kind};
+use crate::config::{self, DynamicConfig, InvalidDynamicConfig, InvalidTopicConfig, Key, Kind};
 
 /// Whose configuration.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -127,6 +127,18 @@ pub fn settings_after(
     })
 }
 
+/// Makes the edits of `alteration` on `stored`, if they are for brokers, without validating a value.
+pub fn edit_stored(stored: &mut DynamicConfig, alteration: &Alteration) {
+    let settings = match alteration.resource {
+        ConfigResource::Topic(_) => return,
+        ConfigResource::Broker => &mut stored.broker,
+        ConfigResource::Cluster => &mut stored.cluster,
+    };
+    if let Ok(wanted) = edited_broker(settings, alteration) {
+        *settings = wanted;
+    }
+}
+
 /// Whether the edits of one resource make sense together, whatever it is.
 ///
 /// # Errors
@@ -199,13 +211,7 @@ fn plan_broker(
     let unusable = unusable.scope(is_cluster);
     let mut set = std::mem::take(dynamic.scope(is_cluster));
     set.extend(unusable.clone());
-    let unknown = |name: &str| AlterationError::Config(format!("Unknown broker config name: {name}"));
-    let mut wanted = edited(&set, alteration, |name| config::broker_key(name).ok_or_else(|| unknown(name)))?;
-    if wanted.len() > DYNAMIC_SETTINGS_MAX {
-        return Err(AlterationError::Value(format!(
-            "More than {DYNAMIC_SETTINGS_MAX} settings of one broker are not kept"
-        )));
-    }
+    let mut wanted = edited_broker(&set, alteration)?;
     let name = if is_cluster { String::new() } else { image.broker.id.to_string() };
     let records = records(ConfigRecord::BROKER, &name, &set, &wanted);
     // What has no effect and is left alone hinders no other.
@@ -215,6 +221,20 @@ fn plan_broker(
     let refused = |error: InvalidDynamicConfig| AlterationError::Value(error.to_string());
     image.config.with_dynamic(dynamic).map_err(refused)?;
     Ok(records)
+}
+
+fn edited_broker(
+    set: &BTreeMap<String, String>,
+    alteration: &Alteration,
+) -> Result<BTreeMap<String, String>, AlterationError> {
+    let unknown = |name: &str| AlterationError::Config(format!("Unknown broker config name: {name}"));
+    let wanted = edited(set, alteration, |name| config::broker_key(name).ok_or_else(|| unknown(name)))?;
+    if wanted.len() > DYNAMIC_SETTINGS_MAX {
+        return Err(AlterationError::Value(format!(
+            "More than {DYNAMIC_SETTINGS_MAX} settings of one broker are not kept"
+        )));
+    }
+    Ok(wanted)
 }
 
 /// What is set after the edits.

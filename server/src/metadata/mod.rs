@@ -47,7 +47,8 @@ use thalweg_engine::format::metadata_record::MetadataRecord;
 
 pub use access::{entry as acl_entry, removal as acl_removal};
 pub use alteration::{
-    Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, settings_after,
+    Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, edit_stored,
+    settings_after,
 };
 pub use broker::{Broker, BrokerInfo, Endpoint};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary};

@@ -42,6 +42,10 @@ pub struct Order {
 pub async fn take_on(shard: &Rc<ServerShard>, order: Order) -> Result<(), ResponseError> {
     let replicas = &shard.replicas;
     let Some(membership) = replicas.membership().cloned() else { return Err(ResponseError::NotController) };
+    // The name becomes that of a directory.
+    if order.name.topic.contains(['/', '\0']) {
+        return Err(ResponseError::InvalidTopicException);
+    }
     let _change = Change::begin(shard, order.id).await;
     let (leader, leader_epoch) = (order.assignment.leader, order.assignment.leader_epoch);
     let known = replicas.get(order.id);

@@ -17,7 +17,6 @@ use uuid::Uuid;
 use super::quotas;
 use crate::bounds::REFRESH_MAX;
 use crate::cluster::{Cluster, ClusterError, Settings, SettingsError};
-use crate::errand;
 use crate::metadata::{
     self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigResource, MetadataImage,
 };
@@ -25,6 +24,7 @@ use crate::quota::is_quota;
 use crate::scatter::join_some;
 use crate::shard::ServerShard;
 use crate::zookeeper::ZkError;
+use crate::{errand, listener};
 
 /// Topics whose settings are asked for at the same time.
 const READ_AT_ONCE: usize = 100;
@@ -148,6 +148,7 @@ async fn bring_into_force(shard: &Rc<ServerShard>, entity: &str) -> Result<(), C
                 _ => return Ok(()),
             }
         }
+        Some(Entity::Broker(id)) => broker_settings(shard, cluster, entity, id).await?,
         _ => cluster.settings(entity).await?,
     };
     let records = {
@@ -164,6 +165,29 @@ async fn bring_into_force(shard: &Rc<ServerShard>, entity: &str) -> Result<(), C
         Err(error) => tracing::error!("What is set for {entity} cannot be used: {error}"),
     }
     Ok(())
+}
+
+/// What is set for broker `id`, or for all, once it can be applied without reading a file.
+async fn broker_settings(
+    shard: &Rc<ServerShard>,
+    cluster: &Cluster,
+    entity: &str,
+    id: &str,
+) -> Result<Settings, ClusterError> {
+    let mut wanted = cluster.settings(entity).await?;
+    while id.is_empty() || id == cluster.id().to_string() {
+        let mut stored = shard.metadata.image().config.stored();
+        stored.scope(id.is_empty()).clone_from(&wanted);
+        if !listener::read_providers(shard, &stored).await {
+            break;
+        }
+        // Newer settings may have been applied meanwhile, and these must not replace them.
+        let before = std::mem::replace(&mut wanted, cluster.settings(entity).await?);
+        if before == wanted {
+            break;
+        }
+    }
+    Ok(wanted)
 }
 
 /// Alters configurations for the whole cluster, or only says whether it would. One answer for each, in their order; what is

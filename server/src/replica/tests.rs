@@ -5,6 +5,7 @@ mod client;
 mod fetch;
 mod fetcher;
 mod fixture;
+mod leader_address;
 mod leader_and_isr;
 mod leader_epoch;
 mod list_offsets;

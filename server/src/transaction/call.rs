@@ -75,9 +75,9 @@ pub async fn initialize(
         let slot = match home.slot(&id) {
             Some(slot) => slot,
             None => {
-                there.transactions.check_room(&id)?;
+                there.transactions.check_room(&there, &id)?;
                 let new = Transaction::new(fresh_id(&there).await?, there.io.wall_clock_ms());
-                there.transactions.insert(&home, Slot::new(&id, new))?
+                there.transactions.insert(&home, Slot::new(&id, new, &there.budget))
             }
         };
         loop {
@@ -88,7 +88,7 @@ pub async fn initialize(
             let step = slot.state.borrow().initialize(timeout_ms, was, fresh_id, now_ms)?;
             let (Initialization::Done(next) | Initialization::Fences(next)) = &step;
             home.store(&there, &slot.id, Some(next)).done().await?;
-            slot.state.replace(next.clone());
+            slot.set(next.clone());
             match step {
                 Initialization::Done(next) => return Ok(next.producer),
                 Initialization::Fences(_) => finish::begin(&there, &home, &slot, turn),
@@ -114,8 +114,11 @@ pub async fn add_partitions(
         let _turn = slot.turn(&there).await?;
         let added = slot.state.borrow().add(producer, &partitions, there.io.wall_clock_ms())?;
         if let Some(next) = added {
+            if !slot.has_room_for(&there, &next) {
+                return Err(TransactionError::NotAvailable);
+            }
             home.store(&there, &slot.id, Some(&next)).done().await?;
-            slot.state.replace(next);
+            slot.set(next);
         }
         Ok(())
     })
@@ -179,7 +182,7 @@ pub async fn end(
         };
         home.store(&there, &slot.id, Some(&next)).done().await?;
         let successor = next.successor();
-        slot.state.replace(next);
+        slot.set(next);
         finish::begin(&there, &home, &slot, turn);
         Ok(successor)
     })

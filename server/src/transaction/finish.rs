@@ -32,7 +32,7 @@ pub(super) fn begin(shard: &Rc<ServerShard>, home: &Rc<Home>, slot: &Rc<Slot>, t
         let next = slot.state.borrow().completed(shard.io.wall_clock_ms());
         // Whatever the next transaction has stored lies behind this record, so nobody need wait for it.
         let stored = home.store(&shard, &slot.id, Some(&next));
-        slot.state.replace(next);
+        slot.set(next);
         drop(turn);
         // A line said why if it could not be: a start writes the markers again then, which changes nothing.
         let _outcome = stored.done().await;

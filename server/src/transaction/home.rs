@@ -18,6 +18,8 @@ use crate::bounds::{
     GROUP_BATCH_BYTES, LOGGED_BYTES_MAX, TRANSACTION_WAIT_MAX, TRANSACTIONAL_IDS_PER_SHARD_MAX,
     USUAL_NAME_BYTES_MAX,
 };
+use crate::budget::{Charge, Claimant, MemoryBudget};
+use crate::connection::Complaints;
 use crate::occupancy;
 use crate::peers::Peers;
 use crate::replica;
@@ -49,11 +51,45 @@ pub(super) struct Slot {
     pub id: String,
     pub state: RefCell<Transaction>,
     turn: Semaphore,
+    _id_charge: Charge,
+    partitions_charge: Charge,
 }
 
+/// What a transactional id takes in memory between its transactions.
+fn id_bytes(id: &str) -> usize {
+    512 + 2 * id.len()
+}
+
+/// What the partitions of a transaction take.
+fn partition_bytes(transaction: &Transaction) -> usize {
+    transaction.partitions.iter().map(|(topic, _)| 128 + topic.len()).sum()
+}
+
+/// Of the log lines about ids that are not created.
+static REFUSALS: Complaints = Complaints::new();
+
 impl Slot {
-    pub fn new(id: &str, state: Transaction) -> Rc<Slot> {
-        Rc::new(Slot { id: id.to_owned(), state: RefCell::new(state), turn: Semaphore::new(1) })
+    pub fn new(id: &str, state: Transaction, budget: &MemoryBudget) -> Rc<Slot> {
+        let (id_charge, partitions_charge) =
+            (Charge::new(&budget.transactional_ids), Charge::new(&budget.open_transactions));
+        id_charge.set(id_bytes(id));
+        partitions_charge.set(partition_bytes(&state));
+        let (id, state) = (id.to_owned(), RefCell::new(state));
+        Rc::new(Slot { id, state, turn: Semaphore::new(1), _id_charge: id_charge, partitions_charge })
+    }
+
+    /// Replaces its state with one that is stored.
+    pub fn set(&self, next: Transaction) {
+        self.partitions_charge.set(partition_bytes(&next));
+        self.state.replace(next);
+    }
+
+    /// Whether there is memory for the partitions of `next`. Transactions that have begun come first: their end frees memory.
+    pub fn has_room_for(&self, shard: &ServerShard, next: &Transaction) -> bool {
+        let held = self.partitions_charge.get();
+        let claimant = if held == 0 { Claimant::New } else { Claimant::Established };
+        let growth = partition_bytes(next).saturating_sub(held);
+        shard.budget.open_transactions.admits(claimant, growth, &self.id, shard.io.recent())
     }
 
     /// Waits until whoever came before is done, which includes the end of a transaction.
@@ -163,40 +199,45 @@ impl Transactions {
         self.long_id_bytes.set(self.homes.borrow().values().map(bytes).sum());
     }
 
-    /// Whether a client may create this id, as far as its length goes.
+    /// Whether a client may create this id.
     ///
     /// # Errors
     /// [`TransactionError::NotAvailable`] if not.
-    pub(super) fn check_room(&self, id: &str) -> Result<(), TransactionError> {
-        if occupancy::fits(self.long_id_bytes.get(), id.len()) {
-            return Ok(());
+    pub(super) fn check_room(&self, shard: &ServerShard, id: &str) -> Result<(), TransactionError> {
+        let now = shard.io.recent();
+        let why = if self.count.get() >= TRANSACTIONAL_IDS_PER_SHARD_MAX {
+            format!(
+                "{TRANSACTIONAL_IDS_PER_SHARD_MAX} ids. A shorter transactional.id.expiration.ms makes room"
+            )
+        } else if !occupancy::fits(self.long_id_bytes.get(), id.len()) {
+            format!("too many ids longer than {USUAL_NAME_BYTES_MAX} bytes. Use a shorter one")
+        } else {
+            let fits = shard.budget.transactional_ids.admits(
+                Claimant::Established.with_name(id),
+                id_bytes(id),
+                id,
+                now,
+            );
+            return if fits { Ok(()) } else { Err(TransactionError::NotAvailable) };
+        };
+        if let Some(suppressed) = REFUSALS.due(why.clone(), now) {
+            tracing::error!(
+                suppressed,
+                "Transactional id {id:.LOGGED_BYTES_MAX$} is not created: this shard has {why}"
+            );
         }
-        tracing::error!(
-            "Transactional id {id:.LOGGED_BYTES_MAX$} is not created: this shard has too many ids longer than {USUAL_NAME_BYTES_MAX} bytes. Use a shorter one"
-        );
         Err(TransactionError::NotAvailable)
     }
 
-    /// Puts an id into its home, if the shard takes any more.
-    ///
-    /// # Errors
-    /// [`TransactionError::NotAvailable`] if it does not.
-    pub(super) fn insert(&self, home: &Home, slot: Rc<Slot>) -> Result<Rc<Slot>, TransactionError> {
+    /// Puts an id into its home, unless it is there. No limit applies: a stored transaction that is left out would never end.
+    pub(super) fn insert(&self, home: &Home, slot: Rc<Slot>) -> Rc<Slot> {
         if let Some(known) = home.slot(&slot.id) {
-            return Ok(known);
-        }
-        if self.count.get() >= TRANSACTIONAL_IDS_PER_SHARD_MAX {
-            let id = &slot.id;
-            tracing::error!(
-                id,
-                "Not created: this shard has {TRANSACTIONAL_IDS_PER_SHARD_MAX} transactional ids. A shorter transactional.id.expiration.ms makes room"
-            );
-            return Err(TransactionError::NotAvailable);
+            return known;
         }
         self.count.set(self.count.get() + 1);
         self.long_id_bytes.set(self.long_id_bytes.get() + occupancy::long_bytes(slot.id.len()));
         home.slots.borrow_mut().insert(slot.id.clone(), Rc::clone(&slot));
-        Ok(slot)
+        slot
     }
 
     pub(super) fn remove(&self, home: &Home, id: &str) {

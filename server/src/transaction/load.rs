@@ -78,7 +78,7 @@ fn adopt(shard: &Rc<ServerShard>, home: &Rc<Home>, found: Found) {
     ids.sort_unstable_by(|one, other| one.0.cmp(&other.0));
     for (id, transaction) in ids {
         let is_prepared = transaction.phase.is_prepared();
-        let Ok(slot) = shard.transactions.insert(home, Slot::new(&id, transaction)) else { continue };
+        let slot = shard.transactions.insert(home, Slot::new(&id, transaction, &shard.budget));
         if let Some(turn) = slot.free_turn().filter(|_| is_prepared) {
             finish::begin(shard, home, &slot, turn);
         }

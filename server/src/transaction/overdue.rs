@@ -20,7 +20,7 @@ pub(super) async fn abort(shard: Rc<ServerShard>) {
                 let next = slot.state.borrow().fenced(shard.io.wall_clock_ms());
                 tracing::info!(transactional_id = slot.id, "Aborted: it has taken longer than its timeout");
                 if home.store(&shard, &slot.id, Some(&next)).done().await.is_ok() {
-                    slot.state.replace(next);
+                    slot.set(next);
                     finish::begin(&shard, &home, &slot, turn);
                 }
             }

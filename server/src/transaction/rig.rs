@@ -100,3 +100,36 @@ fn a_marker_that_a_power_loss_took_is_written_again() {
     }
     assert!(lost > 0, "no seed loses a marker");
 }
+
+#[test]
+fn full_memory_refuses_new_ids_and_partitions_and_stored_ids_are_loaded_beyond_it() {
+    let world = SimWorld::new(SimOptions::new(1));
+    let id = |number: usize| StrBytes::from_string(number.to_string());
+    let refused = Err(super::TransactionError::NotAvailable);
+    let rig = Rig::with_memory(&world, 1 << 16);
+    let ids = rig.run(async move |shard| {
+        let producer = begin(&shard, "disk").await;
+        assert_eq!(
+            add_partitions(&shard, ID, producer, (0..100).map(|index| (TOPIC, index)).collect()).await,
+            refused
+        );
+        end(&shard, ID, producer, true, false).await.unwrap();
+        let mut ids = 0;
+        while initialize(&shard, id(ids), 1000, None).await.map(drop) != refused {
+            ids += 1;
+            assert!(ids < 100);
+        }
+        assert_eq!(shard.budget.open_transactions.used(), 0);
+        shard.storage.shutdown().await.unwrap();
+        ids
+    });
+    drop(rig);
+    Rig::with_memory(&world, 1 << 12).run(async move |shard| {
+        start(&shard);
+        shard.io.sleep(Duration::from_secs(1)).await;
+        for number in 0..ids {
+            assert_eq!(initialize(&shard, id(number), 1000, None).await.unwrap().epoch, 1);
+        }
+        assert!(ids > 10 && initialize(&shard, id(ids), 1000, None).await.is_err());
+    });
+}

@@ -15,7 +15,11 @@ use thalweg_protocol::fetch::FetchRequest;
 
 use super::entry::{Entry, TopicKey, entries};
 use super::read::Found;
-use crate::bounds::{FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX, USUAL_NAME_BYTES_MAX};
+use crate::bounds::{
+    FETCH_SESSION_PARTITION_BYTES, FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX,
+    USUAL_NAME_BYTES_MAX,
+};
+use crate::budget::MemoryBudget;
 use crate::config::BrokerConfig;
 
 /// A session that was not used for so long makes room for a new one (Kafka's
@@ -34,6 +38,7 @@ pub struct FetchSessions {
     sessions: RefCell<HashMap<i32, Session>>,
     /// The [weights](weight) of all their partitions.
     partitions: Cell<usize>,
+    partitions_max: usize,
     sessions_max: usize,
 }
 
@@ -91,13 +96,18 @@ struct Cached {
 }
 
 impl FetchSessions {
-    pub fn new(config: &BrokerConfig, shards: u16) -> FetchSessions {
-        let sessions_max = config.fetch_sessions_max.div_ceil(usize::from(shards).max(1));
-        FetchSessions::with_capacity(sessions_max)
+    pub fn new(config: &BrokerConfig, shards: u16, budget: &MemoryBudget) -> FetchSessions {
+        let shards = usize::from(shards).max(1);
+        let partitions_max = budget.fetch_session_bytes / shards / FETCH_SESSION_PARTITION_BYTES;
+        FetchSessions {
+            partitions_max: partitions_max.clamp(FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX),
+            ..FetchSessions::with_capacity(config.fetch_sessions_max.div_ceil(shards))
+        }
     }
 
     fn with_capacity(sessions_max: usize) -> FetchSessions {
-        FetchSessions { sessions: RefCell::default(), partitions: Cell::new(0), sessions_max }
+        let partitions_max = FETCH_SESSIONS_PARTITIONS_MAX;
+        FetchSessions { sessions: RefCell::default(), partitions: Cell::new(0), partitions_max, sessions_max }
     }
 
     /// Sessions that are open.
@@ -150,8 +160,7 @@ impl FetchSessions {
         session.change(changed, fetch);
         let partitions = session.order.len();
         self.partitions.set(self.partitions.get() - before + session.weight);
-        let grows_too_large =
-            session.weight > before && self.partitions.get() > FETCH_SESSIONS_PARTITIONS_MAX;
+        let grows_too_large = session.weight > before && self.partitions.get() > self.partitions_max;
         if partitions == 0 || partitions > FETCH_SESSION_PARTITIONS_MAX || grows_too_large {
             let session = self.remove(&mut sessions, fetch.session_id);
             let entries = session.map_or_else(Vec::new, |session| session.entries());
@@ -204,9 +213,7 @@ impl FetchSessions {
     /// Whether one more session of that weight fits, after those that were unused for longest have gone, if they were for long enough.
     fn make_room(&self, weight: usize, now: Monotonic) -> bool {
         let mut sessions = self.sessions.borrow_mut();
-        while sessions.len() >= self.sessions_max
-            || self.partitions.get() + weight > FETCH_SESSIONS_PARTITIONS_MAX
-        {
+        while sessions.len() >= self.sessions_max || self.partitions.get() + weight > self.partitions_max {
             let oldest = sessions.iter().map(|(id, session)| (session.used, *id)).min();
             let Some((_, id)) = oldest.filter(|(used, _)| now.since(*used) >= EVICTABLE_AFTER) else {
                 return false;
@@ -454,6 +461,14 @@ mod tests {
     #[test]
     fn epochs_wrap_past_the_opening_one() {
         assert_eq!(next_epoch(i32::MAX), 1);
+    }
+
+    #[test]
+    fn the_partitions_of_all_sessions_follow_the_memory() {
+        let config = crate::config::resolve(Default::default(), 1).unwrap().0;
+        let fits =
+            |memory| FetchSessions::new(&config, 2, &MemoryBudget::new(memory, None)).make_room(500_000, NOW);
+        assert!(!fits(512 << 20) && fits(4 << 30));
     }
 
     #[test]

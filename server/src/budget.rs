@@ -1,0 +1,178 @@
+//! How much memory the state that clients create may take, over all shards. It follows the memory that the broker has at its start.
+//!
+//! Each kind of state has an account of its own, so that one cannot starve another. An account only refuses growth: what is stored is
+//! always loaded and charged, also beyond the limit. Sizes are estimates. Shards share one atomic number per account, and touch it only
+//! when a size changes.
+
+use std::cell::Cell;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use thalweg_engine::io::Monotonic;
+
+use crate::bounds::{
+    ASSUMED_MEMORY_BYTES_MIN, CONTROLLER_PARTITION_BYTES, COORDINATOR_MEMORY_SHARE,
+    FETCH_SESSIONS_MEMORY_SHARE,
+};
+use crate::connection::Complaints;
+use crate::occupancy;
+
+/// See the module.
+pub struct MemoryBudget {
+    pub members: Arc<Account>,
+    /// With the groups that they belong to.
+    pub offsets: Arc<Account>,
+    pub transactional_ids: Arc<Account>,
+    /// Their partitions and offsets.
+    pub open_transactions: Arc<Account>,
+    pub fetch_session_bytes: usize,
+    /// Partitions that one request of the controller may have.
+    pub controller_partitions_max: usize,
+}
+
+impl MemoryBudget {
+    /// For a broker with `memory_bytes`. `coordinator_bytes` is `coordinator.memory.bytes`, if that is set.
+    pub fn new(memory_bytes: u64, coordinator_bytes: Option<usize>) -> MemoryBudget {
+        let memory_bytes = usize::try_from(memory_bytes).unwrap_or(usize::MAX).max(ASSUMED_MEMORY_BYTES_MIN);
+        let eighth = coordinator_bytes.unwrap_or(memory_bytes / COORDINATOR_MEMORY_SHARE) / 8;
+        MemoryBudget {
+            members: Account::new("Group members", 2 * eighth),
+            offsets: Account::new("Groups and their committed offsets", 3 * eighth),
+            transactional_ids: Account::new("Transactional ids", 2 * eighth),
+            open_transactions: Account::new("Open transactions", eighth),
+            fetch_session_bytes: memory_bytes / FETCH_SESSIONS_MEMORY_SHARE,
+            controller_partitions_max: memory_bytes / CONTROLLER_PARTITION_BYTES,
+        }
+    }
+}
+
+/// Who wants to grow, which decides how much of an account it may fill.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Claimant {
+    /// A new group or transactional id with a [long name](crate::occupancy): half, so that those keep out no usual ones.
+    LongName,
+    /// Three quarters.
+    New,
+    /// One that already has something in the account: all of it.
+    Established,
+}
+
+impl Claimant {
+    /// This one, unless the `name` that it brings is long.
+    pub fn with_name(self, name: &str) -> Claimant {
+        if occupancy::long_bytes(name.len()) > 0 { Claimant::LongName } else { self }
+    }
+}
+
+/// The bytes of one kind of state.
+pub struct Account {
+    name: &'static str,
+    limit: usize,
+    used: AtomicUsize,
+    refusals: Complaints,
+}
+
+impl Account {
+    fn new(name: &'static str, limit: usize) -> Arc<Account> {
+        Arc::new(Account { name, limit, used: AtomicUsize::new(0), refusals: Complaints::new() })
+    }
+
+    pub fn used(&self) -> usize {
+        self.used.load(Ordering::Relaxed)
+    }
+
+    /// Bytes that `claimant` may still add.
+    pub fn room(&self, claimant: Claimant) -> usize {
+        let reserved = match claimant {
+            Claimant::LongName => self.limit / 2,
+            Claimant::New => self.limit / 4,
+            Claimant::Established => 0,
+        };
+        (self.limit - reserved).saturating_sub(self.used())
+    }
+
+    /// Whether `claimant` may add `bytes`. A refusal is logged.
+    pub fn admits(&self, claimant: Claimant, bytes: usize, name: &str, now: Monotonic) -> bool {
+        let fits = bytes <= self.room(claimant);
+        if !fits {
+            self.log_refusal(name, now);
+        }
+        fits
+    }
+
+    /// Logs that the group or transactional id `name` is refused, once a minute: refused clients retry at once.
+    pub fn log_refusal(&self, name: &str, now: Monotonic) {
+        if let Some(suppressed) = self.refusals.due(String::new(), now) {
+            tracing::error!(
+                suppressed,
+                "{} take {} of their {} bytes, so a request for {name:.120} is refused. Raise coordinator.memory.bytes, or give the \
+                 broker more memory",
+                self.name,
+                self.used(),
+                self.limit
+            );
+        }
+    }
+}
+
+/// One holder's part of an account. It is given back when this is dropped.
+pub struct Charge {
+    account: Arc<Account>,
+    bytes: Cell<usize>,
+}
+
+impl Charge {
+    pub fn new(account: &Arc<Account>) -> Charge {
+        Charge { account: Arc::clone(account), bytes: Cell::new(0) }
+    }
+
+    pub fn get(&self) -> usize {
+        self.bytes.get()
+    }
+
+    /// Never fails: ask the account first.
+    pub fn set(&self, bytes: usize) {
+        let before = self.bytes.replace(bytes);
+        if bytes > before {
+            self.account.used.fetch_add(bytes - before, Ordering::Relaxed);
+        } else if bytes < before {
+            self.account.used.fetch_sub(before - bytes, Ordering::Relaxed);
+        }
+    }
+}
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_budget_follows_the_memory_unless_it_is_set() {
+        let members = |memory, set| MemoryBudget::new(memory, set).members.limit;
+        assert_eq!(
+            [0, 512 << 20, 8 << 30].map(|memory| members(memory, None)),
+            [32 << 20, 32 << 20, 512 << 20]
+        );
+        assert_eq!(members(8 << 30, Some(4 << 20)), 1 << 20);
+        assert!(MemoryBudget::new(0, Some(0)).controller_partitions_max >= 250_000);
+    }
+
+    #[test]
+    fn charges_share_an_account_and_may_exceed_it() {
+        let account = Account::new("", 100);
+        let room = || [Claimant::New, Claimant::Established].map(|claimant| account.room(claimant));
+        let (one, other) = (Charge::new(&account), Charge::new(&account));
+        one.set(70);
+        assert_eq!(room(), [5, 30]);
+        other.set(70);
+        assert_eq!(room(), [0, 0]);
+        drop(one);
+        other.set(10);
+        assert_eq!(room(), [65, 90]);
+    }
+}

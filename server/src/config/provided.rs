@@ -1,0 +1,127 @@
+//! What config providers have supplied for dynamic settings.
+//!
+//! Settings are validated and applied on a shard, where no file may be read. So [`BrokerConfig::read_providers`] runs on another thread
+//! first, and leaves its results here. Settings that it has not seen, as at a start, are resolved on the spot.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use thalweg_security::placeholder::{self, PlaceholderError};
+
+use super::{BrokerConfig, DynamicConfig, Properties, is_listener_setting};
+use crate::bounds::PROVIDED_RESULTS_MAX;
+
+/// Dynamic settings that have a placeholder or declare a provider.
+type Inputs = BTreeMap<String, String>;
+
+/// The file's properties with those over them, resolved.
+type Resolution = Result<Properties, PlaceholderError>;
+
+/// See the module. All configurations that stem from one file share it.
+#[derive(Clone, Default)]
+pub struct Provided {
+    /// The newest first.
+    results: Arc<Mutex<VecDeque<(Inputs, Resolution)>>>,
+    records: bool,
+}
+
+impl std::fmt::Debug for Provided {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Provided").finish_non_exhaustive()
+    }
+}
+
+impl Provided {
+    /// `dynamic` over `file`, with placeholders resolved.
+    pub(super) fn merge(&self, file: &Properties, dynamic: &DynamicConfig) -> Resolution {
+        let (inputs, plain): (Inputs, Inputs) = settings(dynamic).into_iter().partition(is_input);
+        let known = self.lock().iter().find(|(known, _)| *known == inputs).map(|(_, result)| result.clone());
+        let mut merged = known.unwrap_or_else(|| self.read(file, inputs))?;
+        plain.into_iter().for_each(|(name, value)| merged.set(name, value));
+        Ok(merged)
+    }
+
+    fn read(&self, file: &Properties, inputs: Inputs) -> Resolution {
+        let mut merged = file.clone();
+        if inputs.is_empty() {
+            return Ok(merged);
+        }
+        inputs.iter().for_each(|(name, value)| merged.set(name.clone(), value.clone()));
+        let result = merged.resolve_placeholders();
+        if self.records {
+            self.keep(inputs, result.clone());
+        }
+        result
+    }
+
+    fn keep(&self, inputs: Inputs, result: Resolution) {
+        let mut results = self.lock();
+        results.retain(|(known, _)| *known != inputs);
+        results.push_front((inputs, result));
+        results.truncate(PROVIDED_RESULTS_MAX);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<(Inputs, Resolution)>> {
+        self.results.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Those that count, except the listeners'.
+fn settings(dynamic: &DynamicConfig) -> BTreeMap<String, String> {
+    let all = dynamic.cluster.iter().chain(&dynamic.broker).filter(|(name, _)| !is_listener_setting(name));
+    all.map(|(name, value)| (name.clone(), value.clone())).collect()
+}
+
+fn is_input((name, value): &(String, String)) -> bool {
+    placeholder::is_key(name) || value.contains("${")
+}
+
+impl DynamicConfig {
+    /// Whether applying these settings may need a config provider.
+    pub fn uses_providers(&self) -> bool {
+        settings(self).into_iter().any(|setting| is_input(&setting))
+    }
+}
+
+impl BrokerConfig {
+    /// Reads again what the placeholders in `stored` stand for, so that validating and applying these settings reads no file. It blocks.
+    pub fn read_providers(&self, stored: DynamicConfig) {
+        let fresh = Provided { records: true, ..Provided::default() };
+        BrokerConfig { provided: fresh.clone(), ..self.clone() }.with_stored_dynamic(stored, |_, _| {});
+        for (inputs, result) in fresh.lock().drain(..).rev() {
+            self.provided.keep(inputs, result);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::resolve;
+
+    #[test]
+    fn settings_whose_providers_were_read_are_applied_without_a_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("values");
+        let providers = [
+            ("config.providers", "file"),
+            ("config.providers.file.class", "org.apache.kafka.common.config.provider.FileConfigProvider"),
+        ];
+        let config = resolve(providers.into_iter().collect(), 1).unwrap().0;
+        let broker = [("log.retention.ms".to_owned(), format!("${{file:{}:ms}}", file.display()))].into();
+        let stored = DynamicConfig { broker, ..DynamicConfig::default() };
+        assert!(stored.uses_providers() && !DynamicConfig::default().uses_providers());
+        for ms in [7, 8] {
+            std::fs::write(&file, format!("ms={ms}")).unwrap();
+            config.read_providers(stored.clone());
+            std::fs::remove_file(&file).unwrap();
+            let applied = config.with_stored_dynamic(stored.clone(), |name, error| panic!("{name}: {error}"));
+            for config in [config.with_dynamic(stored.clone()).unwrap(), applied] {
+                assert_eq!(config.topic_defaults.log.retention_ms, Some(ms));
+            }
+        }
+        config.read_providers(stored.clone());
+        std::fs::write(&file, "ms=9").unwrap();
+        assert!(config.with_dynamic(stored).is_err(), "a failure is not tried again on the shard");
+    }
+}
