@@ -7,7 +7,7 @@ A layout is a sequence of fields, separated by spaces:
     topic group txn name           a name; the first three exist where the request does not vary them
     'TEXT  null                    a fixed string, or none
     bytes batch uuid producer      empty bytes, a record batch, a topic id, the id and epoch of the producer of `txn`
-    [ FIELDS ]  < FIELD >          a list of structs, a list of plain values
+    [ FIELDS ]  < FIELD >          a list of structs, a list of plain values; a number after the bracket is its own limit
 """
 
 import struct
@@ -35,7 +35,7 @@ APIS: dict[int, tuple[str, int, bool, str]] = {
     4: ("LeaderAndIsr", 6, True, "i32=0 i32=0 i64=0 i8=0 [ topic uuid [ index i32=0 i32=0 i32=0 i8=1 i32=0 i8=1 i8=1 i8=1 "
                                  "i8=0 i8=0 ] ] i8=1"),
     5: ("StopReplica", 3, True, "i32=0 i32=0 i64=0 [ topic [ index i32=0 i8=0 ] ]"),
-    6: ("UpdateMetadata", 7, True, "i32=0 i32=0 i64=0 [ topic uuid i8=1 ] [ index i8=1 name ]"),
+    6: ("UpdateMetadata", 7, True, "i32=0 i32=0 i64=0 [ topic uuid i8=1 ] [50000 index i8=1 name ]"),
     7: ("ControlledShutdown", 3, True, "i32=0 i64=0"),
     8: ("OffsetCommit", 2, False, "group i32=-1 ' i64=-1 [ topic [ index i64=0 ' ] ]"),
     9: ("OffsetFetch", 8, True, "[ group [ topic < index > ] ] i8=1"),
@@ -81,7 +81,7 @@ APIS: dict[int, tuple[str, int, bool, str]] = {
     49: ("AlterClientQuotas", 1, True, "[ [ 'user name ] [ name f64=0 i8=1 ] ] i8=0"),
     50: ("DescribeUserScramCredentials", 0, True, "[ name ]"),
     51: ("AlterUserScramCredentials", 0, True, "[ name i8=1 ] [ name i8=1 i32=1 bytes bytes ]"),
-    56: ("AlterPartition", 0, True, "i32=0 i64=0 [ topic [ index i32=0 < index > i32=0 ] ]"),
+    56: ("AlterPartition", 0, True, "i32=0 i64=0 [ topic [ index i32=0 <1000 index > i32=0 ] ]"),
     57: ("UpdateFeatures", 0, True, "i32=0 [ name i16=1 i8=0 ]"),
     60: ("DescribeCluster", 0, True, "i8=1"),
     61: ("DescribeProducers", 0, True, "[ topic < index > ]"),
@@ -99,6 +99,7 @@ class Field:
 
     word: str
     fields: list["Field"]
+    count_max: int = ELEMENTS_MAX
 
 
 @dataclass
@@ -115,7 +116,8 @@ def parse(words: Iterator[str]) -> list[Field]:
     for word in words:
         if word in ("]", ">"):
             break
-        fields.append(Field(word, parse(words) if word in ("[", "<") else []))
+        is_list = word[0] in "[<"
+        fields.append(Field(word[0], parse(words), int(word[1:] or ELEMENTS_MAX)) if is_list else Field(word, []))
     return fields
 
 
@@ -196,7 +198,8 @@ class Encoder:
         lists = 1 + sum(bool(inner.fields) for inner in walk(field.fields))
         # The rest of the request has up to a long name and a few elements.
         room = REQUEST_BYTES_MAX - NAME_BYTES_MAX - 1000
-        pairs = min(self.filling.count_max - 10, (ELEMENTS_MAX - 10) // lists, room // max(len(same), len(model))) // 2
+        count_max = min(self.filling.count_max, field.count_max)
+        pairs = min(count_max - 10, (ELEMENTS_MAX - 10) // lists, room // max(len(same), len(model))) // 2
         # Many times faster than encoding each element.
         template = model.replace(b"%", b"%%").replace(b"%05x" % MODEL, b"%(name)05x")
         template = template.replace(struct.pack(">i", MODEL), b"%(index)b")

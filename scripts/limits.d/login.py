@@ -10,7 +10,7 @@ from client import PASSWORD, SASL_AUTHENTICATE, SASL_HANDSHAKE, TIMEOUT_S, Broke
 
 LOGIN_BYTES_MAX = 512 << 10
 SASL_AUTHENTICATION_FAILED, TOPIC_AUTHORIZATION_FAILED = 58, 29
-CREATE_ACLS = 30
+CREATE_ACLS, INCREMENTAL_ALTER_CONFIGS = 30, 44
 
 
 def a_large_message_before_the_login_is_refused_by_its_size(broker: Broker) -> None:
@@ -42,6 +42,23 @@ def few_requests_are_answered_before_the_login(broker: Broker) -> None:
     with broker.connect() as connection:
         connection.send(SASL_AUTHENTICATE, 1, wire.sized(b""))
         expect(connection.closed_within(5), "SaslAuthenticate is answered without a handshake")
+
+
+def refused_connections_are_logged_at_a_bounded_rate(broker: Broker) -> None:
+    def limit_addresses(connection: wire.Connection, operation: int, value: str) -> None:
+        setting = wire.string("max.connections.per.ip") + bytes([operation]) + wire.string(value)
+        resource = b"\4" + wire.string("") + wire.array([setting])
+        answer = connection.ask(INCREMENTAL_ALTER_CONFIGS, 0, wire.array([resource]) + b"\0")
+        expect(answer.data[12:14] == bytes(2), f"max.connections.per.ip is not altered: {answer.data!r}")
+
+    with broker.log_in() as admin:
+        limit_addresses(admin, 0, "1")
+        for _ in range(30):
+            with broker.connect() as connection:
+                expect(connection.closed_within(5), "a connection beyond the limit is kept")
+        limit_addresses(admin, 1, "")
+    lines = broker.log().count("connection refused")
+    expect(1 <= lines <= 3, f"{lines} lines for 30 refused connections")
 
 
 def unfinished_logins_keep_nobody_out(broker: Broker) -> None:
@@ -95,7 +112,8 @@ def deleting_by_id_takes_the_right_to_describe(broker: Broker) -> None:
         expect(answer.partition(topic_id)[2][:2] == struct.pack(">h", TOPIC_AUTHORIZATION_FAILED), "the topic is deleted")
 
 
-CHECKS = (a_large_message_before_the_login_is_refused_by_its_size, a_large_request_may_follow_the_login_at_once,
+CHECKS = (refused_connections_are_logged_at_a_bounded_rate,
+          a_large_message_before_the_login_is_refused_by_its_size, a_large_request_may_follow_the_login_at_once,
           few_requests_are_answered_before_the_login, failed_logins_are_logged_at_a_bounded_rate,
           unfinished_logins_keep_nobody_out, files_with_credentials_are_private, the_page_on_loopback_refuses_another_host,
           deleting_by_id_takes_the_right_to_describe)
