@@ -35,3 +35,4 @@ pub mod shard;
 pub mod standalone;
 pub mod transaction;
 pub mod zookeeper;
+use thalweg_runtime::budget;

@@ -17,6 +17,7 @@ use thalweg_runtime::Shard;
 
 use crate::api::k01_fetch::{FetchSessions, FetchWatches};
 use crate::bounds::LOG_CHANGES_MAX;
+use crate::budget::MemoryBudget;
 use crate::cluster::Cluster;
 use crate::cluster::plane::{Alterations, ProducerIds, ZooKeeperPlane};
 use crate::config::BrokerConfig;
@@ -46,6 +47,8 @@ pub struct ServerShard {
     pub cluster: OnceCell<Rc<Cluster>>,
     /// Held by logs that are being created or removed here.
     pub log_changes: Rc<Semaphore>,
+    /// Of all shards.
+    pub budget: Arc<MemoryBudget>,
     pub connections: Connections,
     /// For clients of old record formats.
     pub conversions: Conversions,
@@ -125,6 +128,7 @@ impl BrokerDirectory for ServerShard {
 
 impl ServerShard {
     /// Called once per shard thread, inside `engine::runtime::run`'s `start`.
+    #[expect(clippy::too_many_arguments, reason = "each part that shards share has its own type")]
     pub fn new(
         shard: &Rc<Shard>,
         config: Arc<BrokerConfig>,
@@ -133,6 +137,7 @@ impl ServerShard {
         connector: Arc<Connector>,
         metrics: Arc<ShardMetrics>,
         meters: Arc<Meters>,
+        budget: Arc<MemoryBudget>,
     ) -> Rc<ServerShard> {
         let slot = ServerSlot::default();
         let control_plane: Rc<dyn ControlPlane> = match membership {
@@ -152,12 +157,13 @@ impl ServerShard {
             shard: Rc::clone(shard),
             connections: Connections::new(&config, shard.shards, shard.storage.connections_max()),
             conversions: Conversions::default(),
-            fetch_sessions: FetchSessions::new(&config, shard.shards),
+            fetch_sessions: FetchSessions::new(&config, shard.shards, &budget),
             fetch_watches: FetchWatches::default(),
-            groups: Coordinator::default(),
+            groups: Coordinator::new(&budget),
             transactions: Transactions::default(),
             joined: Joined::default(),
             meters,
+            budget,
             replicas,
             alterations: Alterations::default(),
             producer_ids: ProducerIds::default(),

@@ -7,3 +7,6 @@ pub const REPLICA_FETCH_BYTES_MAX: i32 = 64 << 20;
 
 /// The shortest backoff after a failed replica fetch, whatever `replica.fetch.backoff.ms` says.
 pub(crate) const REPLICA_FETCH_BACKOFF_MIN: Duration = Duration::from_millis(10);
+
+/// Sets of dynamic settings for which the values of config providers are kept.
+pub const PROVIDED_RESULTS_MAX: usize = 32;

@@ -34,7 +34,8 @@ pub mod testing;
 mod users;
 
 pub use alteration::{
-    Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, settings_after,
+    Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind, check_edits, edit_stored,
+    settings_after,
 };
 pub use broker::{AdvertisedListener, Broker, BrokerInfo};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary};

@@ -7,9 +7,6 @@ use thalweg_config::bounds::REPLICA_FETCH_BYTES_MAX;
 /// The initial receive buffer of a connection, which is also what an idle connection keeps.
 pub const RECEIVE_BYTES_MIN: usize = 4 << 10;
 
-/// The minimum time between two log lines of the same kind.
-pub const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-
 /// The most that the other side may send during a TLS handshake.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
@@ -39,3 +36,4 @@ pub(crate) const POOL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The minimum time between two refreshes of this broker's OAUTHBEARER token, however soon it expires.
 pub(crate) const TOKEN_REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(1);
+pub use thalweg_runtime::bounds::LOG_REPEAT_INTERVAL;

@@ -13,7 +13,6 @@
 pub mod bounds;
 mod connector;
 mod endpoint;
-mod log_limiter;
 pub mod lookup;
 pub mod peer;
 pub mod peers;
@@ -22,10 +21,10 @@ mod transport;
 
 pub use connector::{Connector, ConnectorError};
 pub use endpoint::Endpoint;
-pub use log_limiter::LogLimiter;
 pub use lookup::look_up;
 pub use peer::Peer;
 pub use peers::{BrokerDirectory, Peers};
+pub use thalweg_runtime::LogLimiter;
 pub use transport::{
     Acceptor, Encryption, TlsError, Transport, TrialClient, certificate_subject, connect_tls,
 };

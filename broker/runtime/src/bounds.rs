@@ -1,5 +1,7 @@
 //! Bounds of the tables that are keyed by names from clients. See [`occupancy`](crate::occupancy).
 
+use std::time::Duration;
+
 /// Names up to this size are bounded only by their number in the tables that keep them.
 pub const USUAL_NAME_BYTES_MAX: usize = 255;
 
@@ -8,3 +10,18 @@ pub const LONG_NAMES_BYTES_MAX: usize = 16 << 20;
 
 /// How many ACLs, quota entities and users with credentials clients may create, of each kind.
 pub const METADATA_ENTRIES_MAX: usize = 1_000_000;
+
+/// The [budget](crate::budget) assumes at least this much memory: what is available at a start may be little by chance.
+pub const ASSUMED_MEMORY_BYTES_MIN: usize = 512 << 20;
+
+/// Memory that the broker needs for each partition in a request of the controller, bytes.
+pub const CONTROLLER_PARTITION_BYTES: usize = 2 << 10;
+
+/// The memory divided by this is the default of `coordinator.memory.bytes`.
+pub const COORDINATOR_MEMORY_SHARE: usize = 4;
+
+/// The memory divided by this is for the fetch sessions of all shards.
+pub const FETCH_SESSIONS_MEMORY_SHARE: usize = 8;
+
+/// The minimum time between two log lines of the same kind.
+pub const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);

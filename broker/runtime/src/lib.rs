@@ -18,9 +18,11 @@
 
 mod blocking;
 pub mod bounds;
+pub mod budget;
 mod call;
 mod detached;
 mod join;
+mod log_limiter;
 pub mod occupancy;
 mod shard;
 pub mod testing;
@@ -29,4 +31,5 @@ pub use blocking::{BlockingWorker, run_blocking};
 pub use call::{call_on, long_call_on, on_all_shards, scatter};
 pub use detached::detached_call_on;
 pub use join::{first_of, join_all, join_in_batches};
+pub use log_limiter::LogLimiter;
 pub use shard::{CONTROLLER_SHARD, Shard, Sharded};

@@ -7,6 +7,7 @@ mod keys;
 mod pbe;
 mod pem;
 mod pkcs12;
+mod rsa;
 
 use std::path::PathBuf;
 
@@ -136,7 +137,9 @@ pub fn identity(store: &Store) -> Result<Identity, StoreError> {
 pub fn certificates(store: &Store) -> Result<Vec<CertificateDer<'static>>, StoreError> {
     JavaOptions::of_process().check_revocation().map_err(|why| failed(store, why))?;
     let contents = contents(store, Usage::Trust).map_err(|why| failed(store, why))?;
-    let own = contents.keys.into_iter().filter_map(|entry| entry.chain.into_iter().next());
+    // Java skips a PKCS12 key that is not encrypted, and so does not trust its certificate.
+    let entries = contents.keys.into_iter().filter(|entry| !matches!(entry.key, ProtectedKey::Plain(_)));
+    let own = entries.filter_map(|entry| entry.chain.into_iter().next());
     let found: Vec<_> = contents.trusted.into_iter().chain(own).map(CertificateDer::from).collect();
     let why = match () {
         () if !found.is_empty() => return Ok(found),
@@ -276,6 +279,6 @@ fn private_key(store: &Store, key: ProtectedKey) -> Result<PrivateKeyDer<'static
 pub(crate) fn parse(bytes: &[u8]) {
     let _contents = (jks::read(bytes, Some("")), pem_contents(bytes, Usage::Keys));
     let _key = jks::decrypt_key(bytes, "");
-    let _key = PrivateKeyDer::try_from(bytes).map(|key| keys::unsupported(&key));
+    let _key = PrivateKeyDer::try_from(bytes).map(|key| (keys::unsupported(&key), keys::signer(&key)));
     pkcs12::parse(bytes);
 }

@@ -20,7 +20,7 @@ pub const API: Api = Api {
 };
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let response = match shard.control_plane.handle_leader_and_isr(control::decode(&request)?).await {
+    let response = match shard.control_plane.handle_leader_and_isr(control::decode(&shard, &request)?).await {
         Ok(topics) => LeaderAndIsrResponse { error_code: errors::NONE, topics },
         Err(error) => LeaderAndIsrResponse { error_code: error.code(), topics: Vec::new() },
     };

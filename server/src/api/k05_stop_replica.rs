@@ -18,7 +18,7 @@ pub const API: Api = Api {
 };
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let response = match shard.control_plane.handle_stop_replica(control::decode(&request)?).await {
+    let response = match shard.control_plane.handle_stop_replica(control::decode(&shard, &request)?).await {
         Ok(partitions) => StopReplicaResponse { error_code: errors::NONE, partitions },
         Err(error) => StopReplicaResponse { error_code: error.code(), partitions: Vec::new() },
     };

@@ -20,7 +20,7 @@ pub const API: Api = Api {
 };
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let outcome = shard.control_plane.handle_update_metadata(control::decode(&request)?).await;
+    let outcome = shard.control_plane.handle_update_metadata(control::decode(&shard, &request)?).await;
     let error_code = outcome.err().map_or(errors::NONE, |error| error.code());
     control::reply(&request, &UpdateMetadataResponse { error_code })
 }

@@ -20,7 +20,7 @@ pub const API: Api = Api {
 };
 
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AlterPartitionRequest = control::decode(&request)?;
+    let asked: AlterPartitionRequest = control::decode(&shard, &request)?;
     let altered = shard.control_plane.handle_alter_partition(asked).await.unwrap_or_else(|error| {
         AlterPartitionResponse { throttle_time_ms: 0, error_code: error.code(), topics: Vec::new() }
     });

@@ -15,6 +15,7 @@ mod inbox;
 mod login;
 mod pipeline;
 mod relocation;
+mod request_waker;
 mod serve;
 mod stranger;
 mod unsent;

@@ -18,11 +18,6 @@ fn not_controller<'a, T>() -> Response<'a, T> {
 
 /// See the module.
 pub trait InterBroker {
-    /// Whether a controller sends requests to this broker. They grow with the cluster, so the usual size limit does not apply.
-    fn receives_controller_requests(&self) -> bool {
-        false
-    }
-
     /// LeaderAndIsr: resolves when this broker has taken the roles.
     fn handle_leader_and_isr(
         &self,

@@ -16,10 +16,10 @@ use thalweg_runtime::run_blocking;
 use thalweg_security::client::{Refusal, Step};
 
 use self::receiver::Receiver;
+use crate::LogLimiter;
 use crate::bounds::{LOGIN_BYTES_MAX, PEER_FRAME_BYTES_MAX};
 use crate::connector::Connector;
 use crate::endpoint::Endpoint;
-use crate::log_limiter::LogLimiter;
 use crate::lookup::look_up;
 use crate::transport::Transport;
 

@@ -232,10 +232,6 @@ impl Admin for ZooKeeperPlane {
 }
 
 impl InterBroker for ZooKeeperPlane {
-    fn receives_controller_requests(&self) -> bool {
-        true
-    }
-
     fn handle_leader_and_isr(
         &self,
         request: LeaderAndIsrRequest,

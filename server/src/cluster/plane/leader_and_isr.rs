@@ -2,6 +2,7 @@
 //!
 //! Answered when all of it is in force. Alone, a broker has no controller, and refuses.
 
+use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -19,6 +20,7 @@ use crate::bounds::LOG_CHANGES_MAX;
 use crate::metadata::Endpoint;
 use crate::replica::{Assignment, RoleAssignment, RoleChange};
 use crate::shard::ServerShard;
+use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
 
 /// Resolves when this broker has taken all roles of the request.
 pub(super) async fn handle(
@@ -55,8 +57,11 @@ async fn log_options(
 
 /// `options`: of each topic's logs.
 fn role_changes(asked: &LeaderAndIsrRequest, options: &[Arc<LogOptions>]) -> Vec<RoleChange> {
+    // A host is copied for each partition, and DNS has no longer one.
+    let reachable = asked.live_leaders.iter().filter(|live| live.host.len() <= USUAL_NAME_BYTES_MAX);
+    let leaders: HashMap<_, _> = reachable.map(|live| (live.broker_id, live)).collect();
     let leader_at = |leader: i32| {
-        let live = asked.live_leaders.iter().find(|live| live.broker_id == leader)?;
+        let live = leaders.get(&leader)?;
         Some(Endpoint { host: live.host.clone(), port: u16::try_from(live.port).ok()? })
     };
     let topics = asked.topics.iter().zip(options);

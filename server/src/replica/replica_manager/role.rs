@@ -108,6 +108,10 @@ impl ReplicaManager {
 
     async fn assign(self: &Rc<Self>, role: RoleAssignment) -> Result<(), ResponseError> {
         let Some(membership) = &self.membership else { return Err(ResponseError::NotController) };
+        // The name becomes that of a directory.
+        if role.name.topic.contains(['/', '\0']) {
+            return Err(ResponseError::InvalidTopicException);
+        }
         let _role_lock = self.role_locks.lock(role.id).await;
         let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
         let known = self.table.get(role.id);
@@ -206,24 +210,24 @@ impl ReplicaManager {
 
     async fn stop(&self, id: PartitionId, leader_epoch: i32, deletes: bool) -> Result<(), ResponseError> {
         let _role_lock = self.role_locks.lock(id).await;
-        if let Some(replica) = self.table.get(id) {
-            // Below 0: the controller does not know the epoch, or the topic is being deleted.
-            if (0..=replica.leader_epoch()).contains(&leader_epoch) {
-                return Err(ResponseError::FencedLeaderEpoch);
-            }
+        let replica = self.table.get(id);
+        let last_epoch = replica.as_ref().map(|replica| replica.leader_epoch()).max(self.offline_epoch(id));
+        // Below 0: the controller does not know the epoch, or the topic is being deleted.
+        if last_epoch.is_some_and(|last_epoch| (0..=last_epoch).contains(&leader_epoch)) {
+            return Err(ResponseError::FencedLeaderEpoch);
+        }
+        if let Some(replica) = replica {
             replica.stop(replica.leader_epoch());
             self.subscriptions.notify(&replica).await;
         }
         if !deletes {
             return Ok(());
         }
-        let stopped = self.table.remove(id).map(|replica| replica.leader_epoch());
-        let refused = self.offline_epoch(id);
-        if let Some(last_epoch) =
-            stopped.max(refused).max((leader_epoch == TOPIC_DELETED).then_some(i32::MAX))
-        {
-            self.deleted.borrow_mut().insert(id, last_epoch, self.io.now());
-        }
+        self.table.remove(id);
+        // Every role with an epoch below the request's was sent before it.
+        let superseded =
+            if leader_epoch == TOPIC_DELETED { i32::MAX } else { leader_epoch.saturating_sub(1) };
+        self.deleted.borrow_mut().insert(id, superseded.max(last_epoch.unwrap_or(-1)), self.io.now());
         let outcome = self.delete(id).await;
         match &outcome {
             Ok(()) => drop(self.undeleted.borrow_mut().remove(&id)),

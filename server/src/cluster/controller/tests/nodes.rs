@@ -1,5 +1,6 @@
 //! What the controller does with nodes that tools, operators and other controllers write to ZooKeeper.
 
+use crate::bounds::TOPIC_NODES_BYTES_MAX;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -9,7 +10,7 @@ use kafka_protocol::messages::{
     AlterPartitionReassignmentsRequest, CreatePartitionsRequest, DeleteTopicsRequest,
 };
 use thalweg_engine::format::topic_id;
-use thalweg_metadata::bounds::{CONFIG_TEXT_BYTES_MAX, TOPIC_NODES_BYTES_MAX};
+use thalweg_metadata::bounds::CONFIG_TEXT_BYTES_MAX;
 use uuid::Uuid;
 
 use super::admin::{by_name, more};

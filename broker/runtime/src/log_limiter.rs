@@ -1,4 +1,4 @@
-//! Complaints about clients, at a bounded rate: a line at once, and of its kind no other for a minute, which then says
+//! LogLimiter about clients, at a bounded rate: a line at once, and of its kind no other for a minute, which then says
 //! how many there were. Whoever tries again and again would fill the log.
 
 use std::collections::BTreeMap;
