@@ -16,6 +16,7 @@ use uuid::Uuid;
 use super::admin::{by_name, more};
 use super::zookeeper::{led_by, old_topic, plan};
 use super::*;
+use crate::bounds::TOPIC_NODES_BYTES_MAX;
 use crate::cluster::node::{self, PlanNode, StateNode, TopicNode, path};
 use crate::zookeeper::Op;
 
