@@ -55,6 +55,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
     // The last rejected login in this round over the addresses.
     let mut refused = None;
     let mut handshake_timeout = ZOOKEEPER_HANDSHAKE_TIMEOUT;
+    let mut has_connected = false;
     while !shared.closed.get() {
         let Some((address, host)) = addresses.pop() else {
             addresses = all_addresses(&shared).await;
@@ -67,7 +68,13 @@ pub(super) async fn run(shared: Rc<Shared>) {
         match run_connection(&shared, address, &host, &connected, &mut handshake_timeout).await {
             End::Closed => shared.closed.set(true),
             End::Expired => {
-                tracing::warn!("The ZooKeeper session {:#x} has expired", shared.credentials.borrow().id);
+                let id = shared.credentials.borrow().id;
+                if has_connected {
+                    tracing::warn!("The ZooKeeper session {id:#x} has expired. Creating a new session.");
+                } else {
+                    // The normal case after a clean shutdown, which closes the session.
+                    tracing::debug!("The ZooKeeper session {id:#x} of this broker's previous run has ended");
+                }
                 expire(&shared);
                 addresses.push((address, host));
             }
@@ -101,7 +108,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
             }
         }
         if connected.get() {
-            refused = None;
+            (refused, has_connected) = (None, true);
         }
         if addresses.is_empty() && !shared.closed.get() {
             if let Some(reason) = refused.take() {
