@@ -7,7 +7,6 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 
 use super::throttle::Throttle;
-use crate::cluster::Epochs;
 
 /// See the module.
 #[derive(Debug)]
@@ -17,11 +16,11 @@ pub struct Membership {
     pub(super) leader_throttle: Throttle,
     /// Limits what this broker fetches from leaders.
     pub(super) follower_throttle: Throttle,
-    /// The highest seen.
+    /// The highest controller epoch that a request has had.
     controller_epoch: AtomicI32,
     is_stopping: AtomicBool,
-    /// Of the last UpdateMetadata.
-    metadata_epochs: Mutex<Option<Epochs>>,
+    /// The controller epoch and the broker epoch of the last UpdateMetadata.
+    metadata_epochs: Mutex<Option<(i32, i64)>>,
 }
 
 impl Membership {
@@ -38,7 +37,8 @@ impl Membership {
     }
 
     /// Whether an UpdateMetadata is the first of its controller to this registration, so that earlier ones may have been missed.
-    pub fn begins_metadata(&self, epochs: Epochs) -> bool {
+    pub fn begins_metadata(&self, controller_epoch: i32, broker_epoch: i64) -> bool {
+        let epochs = (controller_epoch, broker_epoch);
         self.metadata_epochs.lock().unwrap_or_else(PoisonError::into_inner).replace(epochs) != Some(epochs)
     }
 
@@ -56,8 +56,10 @@ impl Membership {
         self.lag_max
     }
 
+    /// Notes the controller epoch of a request.
+    ///
     /// # Errors
-    /// The code that a controller is told which another one has replaced.
+    /// STALE_CONTROLLER_EPOCH if a later controller has sent a request.
     pub fn check_controller(&self, epoch: i32) -> Result<(), ResponseError> {
         let highest = self.controller_epoch.fetch_max(epoch, Ordering::Relaxed);
         if epoch < highest { Err(ResponseError::StaleControllerEpoch) } else { Ok(()) }

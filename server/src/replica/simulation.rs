@@ -93,7 +93,7 @@ impl Broker {
         }
     }
 
-    /// Consumers may see more.
+    /// The high watermark may advance.
     fn show(&mut self, now: Monotonic) {
         if let Some(Role::Leads(leadership)) = &self.role {
             let end = offset(self.committed);
@@ -106,7 +106,7 @@ struct World {
     prng: Prng,
     now: Monotonic,
     brokers: BTreeMap<i32, Broker>,
-    /// What lies in ZooKeeper.
+    /// The partition state in ZooKeeper.
     state: Assignment,
     messages: Vec<Message>,
     next_id: u64,
@@ -141,13 +141,13 @@ impl World {
         world
     }
 
-    /// The controller tells everybody what is true.
+    /// The controller sends the current state to every broker.
     fn tell_all(&mut self) {
         let orders = self.state.replicas.iter().map(|id| Message::Order(*id, self.state.clone()));
         self.messages.extend(orders);
     }
 
-    /// A controller sees who runs, and chooses another leader if need be.
+    /// The controller checks which brokers are alive, and elects another leader if necessary.
     fn control(&mut self) {
         let runs = |id: &i32| self.brokers[id].runs;
         if self.state.leader >= 0 && runs(&self.state.leader) {
@@ -201,7 +201,7 @@ impl World {
         broker.show(now);
     }
 
-    /// As `api::k01_fetch` answers a follower.
+    /// Responds to a follower as the Fetch handler does.
     fn serve(&mut self, (from, to): (i32, i32), epoch: i32, asked: i64, last_epoch: i32) {
         let now = self.now;
         let broker = self.brokers.get_mut(&to).unwrap();
@@ -237,7 +237,7 @@ impl World {
         self.let_change(to);
     }
 
-    /// The leader asks for another ISR.
+    /// The leader proposes another ISR.
     fn let_change(&mut self, id: i32) {
         let now = self.now;
         let broker = self.brokers.get_mut(&id).unwrap();
@@ -290,7 +290,7 @@ impl World {
             Message::Answer { to, epoch, offset: asked, records, high_watermark, diverging } => {
                 let broker = self.brokers.get_mut(&to).unwrap();
                 let follows = matches!(&broker.role, Some(Role::Follows { epoch: now, .. }) if *now == epoch);
-                // One connection: an answer to a question before the last is none.
+                // There is one connection, so only the response to the latest request counts.
                 if !follows || asked != offset(broker.committed) || broker.committed != broker.log.len() {
                     return;
                 }
@@ -348,7 +348,7 @@ impl World {
         // Written now and then.
         broker.high_watermark = stored;
         broker.role = None;
-        // Who has registered anew is told by nobody that it still leads.
+        // A broker that has registered again is no longer confirmed as the leader.
         self.messages.retain(|message| !matches!(message, Message::Order(to, _) if *to == id));
         // It may be back before anybody has noticed, and lead on in the same epoch.
         if self.prng.chance(0.5) {
@@ -362,7 +362,7 @@ impl World {
         match self.prng.below(100) {
             0..50 if !self.messages.is_empty() => {
                 let at = self.prng.below(self.messages.len() as u64) as usize;
-                // Orders keep their order for each broker.
+                // Role changes stay in order for each broker.
                 let at = match &self.messages[at] {
                     Message::Order(to, _) => {
                         let same =
@@ -375,7 +375,7 @@ impl World {
                 self.deliver(message);
             }
             50..52 if !self.messages.is_empty() => {
-                // Lost; the controller alone repeats itself until it is heard.
+                // The message is lost. Only the controller retries.
                 let at = self.prng.below(self.messages.len() as u64) as usize;
                 if !matches!(
                     self.messages[at],
@@ -403,7 +403,7 @@ impl World {
                 assert_eq!(seen, record, "offset {at} is another record on broker {id} than consumers saw");
             }
         }
-        // Whoever may become the leader has all that was seen.
+        // Every replica that may be elected has all records that were seen.
         let end = self.seen.last_key_value().map_or(0, |(last, _)| last + 1);
         for id in &self.state.isr {
             let broker = &self.brokers[id];

@@ -69,7 +69,7 @@ async fn wait_for(zk: &ZooKeeper, wanted: impl Fn(&Event) -> bool) -> Event {
     }
 }
 
-/// Every word once; the same against a simulated and a real server.
+/// Runs every operation once, against a simulated and a real server alike.
 async fn speak(io: Io, connect: String) {
     let zk = ZooKeeper::start(&io, options(&connect, 6000));
     zk.ensure_chroot().await.unwrap();
@@ -175,7 +175,7 @@ fn a_session_and_its_watches_outlive_connections() {
 }
 
 #[test]
-fn an_expired_session_is_told_and_another_begins() {
+fn an_expired_session_is_reported_and_another_begins() {
     let rig = Rig::new(1);
     let (zk, server) = (rig.client(), Rc::clone(&rig.server));
     rig.run(async move {
@@ -218,7 +218,7 @@ fn an_unanswered_handshake_is_retried_before_the_session_timeout_and_a_slow_one_
     }
 }
 
-/// What is lost was done or not; what was answered was done, once.
+/// A write without a response may or may not have been applied. One with a response was applied once.
 #[test]
 fn answers_are_true_whatever_breaks() {
     for seed in 0..60 {
@@ -248,7 +248,7 @@ fn login(password: &str) -> Option<Login> {
     Some(Login { user: "kafka".to_owned(), password: Secret(password.to_owned()) })
 }
 
-/// The server refuses all that comes before it, watches that are set again among it.
+/// The server rejects every request before the login, including SetWatches.
 #[test]
 fn each_connection_logs_in_before_anything_else() {
     for seed in 0..30 {
@@ -271,11 +271,11 @@ fn each_connection_logs_in_before_anything_else() {
 }
 
 #[test]
-fn a_refused_login_is_told_and_tried_again() {
+fn a_rejected_login_is_reported_and_retried() {
     let rig = Rig::new(1);
     let (server, zk, nobody) = (Rc::clone(&rig.server), rig.client_with(login("hidden")), rig.client());
     rig.run(async move {
-        // Where nobody can log in, it helps nobody that he wants to.
+        // A login also fails on a server without SASL users.
         let refusals =
             [(None, "ZooKeeper has no SASL users"), (login("right"), "rejected the user name or password")];
         for (known, reason) in refusals {

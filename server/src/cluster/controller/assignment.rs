@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_move_has_both_ends_and_may_go_elsewhere_or_back() {
+    fn a_reassignment_has_both_replica_sets_and_may_be_replaced_or_cancelled() {
         let moving = Assignment::of(vec![1, 2, 3]).toward(&[4, 2]);
         assert_eq!(moving, Assignment { replicas: vec![4, 2, 1, 3], adding: vec![4], removing: vec![1, 3] });
         assert_eq!((moving.target(), moving.origin()), (vec![4, 2], vec![2, 1, 3]));

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn roles_come_first_and_what_failed_is_said_again() {
+    fn roles_come_first_and_a_failed_request_is_sent_again() {
         let mut outbox = informed();
         outbox.stop(&name(3), true);
         outbox.metadata(&name(1));
@@ -188,7 +188,7 @@ mod tests {
 
     /// Kafka 3.2.0 does not follow a leader that it has not been told to be live, and does not look again.
     #[test]
-    fn who_is_live_comes_before_any_role() {
+    fn the_live_brokers_come_before_any_role() {
         let mut outbox = informed();
         outbox.role(&name(1), false);
         outbox.brokers();

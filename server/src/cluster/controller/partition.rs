@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_has_restarted_follows_or_leads_under_a_new_epoch() {
+    fn a_restarted_broker_follows_or_leads_under_a_new_epoch() {
         let led = partition(&[1, 2], 1, &[1, 2]);
         assert_eq!(becomes(&led, &[(1, 11), (2, 2)]), Some((2, 6, vec![2])));
         assert_eq!(becomes(&led, &[(1, 1), (2, 12)]), Some((1, 6, vec![1])));
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_stops_leads_only_what_nobody_else_can() {
+    fn a_broker_in_controlled_shutdown_leads_only_what_no_other_can() {
         let led = partition(&[1, 2], 1, &[1, 2]);
         assert_eq!(becomes(&led, &[(1, -1), (2, 2)]), Some((2, 6, vec![2])));
         assert_eq!(becomes(&led, &[(1, 1), (2, -2)]), Some((1, 6, vec![1])));
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn one_that_was_not_in_sync_leads_only_where_nobody_else_can() {
+    fn an_out_of_sync_replica_leads_only_where_no_other_can() {
         let led = partition(&[1, 2, 3], 1, &[1]);
         assert_eq!(led.unclean_election(&brokers(&[(1, 1), (2, 2)]), 2), None);
         assert_eq!(led.unclean_election(&brokers(&[]), 2), None);
@@ -312,7 +312,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_stays_through_a_move_if_it_is_to_have_the_partition() {
+    fn a_leader_stays_through_a_reassignment_if_it_is_in_the_target() {
         let live = brokers(&[(1, 1), (2, 2), (3, 3)]);
         let among = |isr: &[i32], members: &[i32]| {
             let new = partition(&[1, 2, 3], 1, isr).among(members, &live, 2)?;

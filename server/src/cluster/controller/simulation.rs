@@ -1,9 +1,9 @@
-//! Controllers, brokers and their logs under everything that may happen to them: brokers that crash, pause and come back, some without their logs,
-//! partitions that move to others and back, sessions that run out behind their backs, controllers that do not know that they are
-//! none any more, messages and answers that are lost or late.
+//! A model test of controllers, brokers and their logs. Brokers crash, pause and restart, some without their logs; reassignments
+//! start and are cancelled; sessions expire unnoticed; controllers do not know that they have been replaced; requests and responses
+//! are lost or delayed.
 //!
-//! ZooKeeper is a tree, a log a set of records. What is held: one leader for each epoch; every leader has all that was
-//! acknowledged; once everybody is back, everybody agrees with ZooKeeper.
+//! ZooKeeper is a tree, and a log is a set of records. The invariants: each epoch has one leader; every leader has all acknowledged
+//! records; once all brokers are back, they all agree with ZooKeeper.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,7 +54,7 @@ struct Node {
     replicas: [Replica; ASSIGNMENT.len()],
 }
 
-/// One that was elected, and may not be controller any more.
+/// An elected controller, which may have been replaced since.
 struct Ruler {
     id: i32,
     session: i64,
@@ -205,7 +205,7 @@ impl World {
         }
     }
 
-    /// Somebody wants a partition elsewhere, or back.
+    /// Starts or cancels a reassignment.
     fn reassign(&mut self, at: usize, index: usize) {
         let mut target: Vec<i32> = (1..=BROKERS).filter(|_| self.prng.chance(0.6)).collect();
         if self.prng.chance(0.5) {
@@ -218,7 +218,7 @@ impl World {
         }
     }
 
-    /// False: somebody else rules.
+    /// Returns false if this controller has been replaced.
     fn write_move(&mut self, at: usize, step: ReassignmentStep) -> bool {
         let index = step.name.1;
         let (mut topic, version) = self.topic();
@@ -265,7 +265,7 @@ impl World {
         (0..ASSIGNMENT.len()).map(|index| (index as i32, partition(index))).collect()
     }
 
-    /// False: somebody else rules.
+    /// Returns false if this controller has been replaced.
     fn write(&mut self, at: usize, changes: Vec<Change>) -> bool {
         for change in changes {
             let index = change.name.1;
@@ -368,7 +368,7 @@ impl World {
         }
     }
 
-    /// A follower takes over what its leader has.
+    /// A follower fetches from its leader.
     fn fetch(&mut self, id: i32, index: usize) {
         let Some(role) = self.nodes[&id].replicas[index].role.clone().filter(|role| role.follows) else {
             return;
@@ -404,7 +404,7 @@ impl World {
         }
     }
 
-    /// A leader asks for the ISR that it sees.
+    /// A leader proposes the ISR that it sees.
     fn alter(&mut self, at: usize, id: i32, index: usize) {
         let node = &self.nodes[&id];
         let Some(role) = node.replicas[index].role.clone().filter(|role| role.leader == id) else { return };

@@ -63,7 +63,11 @@ async fn update(shard: &Rc<ServerShard>, asked: UpdateMetadataRequest) -> Result
         if let Some(cluster) = there.cluster.get() {
             cluster.note_metadata(epochs);
         }
-        if there.replicas.membership().is_some_and(|membership| membership.begins_metadata(epochs)) {
+        if there
+            .replicas
+            .membership()
+            .is_some_and(|membership| membership.begins_metadata(epochs.controller, epochs.broker))
+        {
             let named: HashSet<&str> = asked.topics.iter().map(|topic| topic.name.as_str()).collect();
             let absent = there
                 .metadata
