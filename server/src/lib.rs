@@ -14,6 +14,7 @@ pub use thalweg_config as config;
 pub use thalweg_metadata as metadata;
 use thalweg_metadata::delegation;
 use thalweg_net::{lookup, peer, peers};
+use thalweg_replication as replica;
 
 pub mod api;
 pub mod authorizer;
@@ -29,7 +30,6 @@ pub mod group;
 pub mod listener;
 pub mod metrics;
 pub mod quota;
-pub mod replica;
 pub mod security;
 pub mod shard;
 pub mod standalone;

@@ -21,6 +21,8 @@ mod permissions;
 mod preflight;
 mod readiness;
 #[cfg(test)]
+mod replication_tests;
+#[cfg(test)]
 pub(crate) mod rig;
 mod serve;
 mod signal;

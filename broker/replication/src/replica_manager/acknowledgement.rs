@@ -13,8 +13,8 @@ use thalweg_engine::log::Isolation;
 use thalweg_runtime::{detached_call_on, first_of, join_all};
 
 use super::ReplicaManager;
-use crate::replica::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT};
-use crate::replica::replica::{Replica, Role};
+use crate::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT};
+use crate::replica::{Replica, Role};
 
 /// One partition's wait for its followers.
 #[derive(Debug, Clone, Copy)]

@@ -19,20 +19,21 @@ use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_config::BrokerConfig;
 use thalweg_engine::reactor::Io;
+use thalweg_metadata::Metadata;
+use thalweg_net::Connector;
+use thalweg_net::Endpoint;
 
 use self::schedule::{Class, Schedule};
-use super::membership::Membership;
-use super::replica::{Replica, ReplicaTable};
-use super::throttle::Throttle;
-use crate::config::BrokerConfig;
-use crate::metadata::{Endpoint, Metadata};
-use crate::security::Connector;
+use crate::membership::Membership;
+use crate::replica::{Replica, ReplicaTable};
+use crate::throttle::Throttle;
 
-pub(super) use request::{LATEST_TIMESTAMP, LIST_OFFSETS};
+pub(crate) use request::{LATEST_TIMESTAMP, LIST_OFFSETS};
 
 /// What the fetchers of a shard share.
-pub(super) struct Context {
+pub(crate) struct Context {
     pub io: Io,
     /// Part of the client id.
     pub shard_id: u16,
@@ -44,7 +45,7 @@ pub(super) struct Context {
 }
 
 /// The replica fetchers of one shard.
-pub(super) struct Fetchers {
+pub(crate) struct Fetchers {
     context: Rc<Context>,
     by_leader: RefCell<HashMap<i32, Rc<Fetcher>>>,
 }

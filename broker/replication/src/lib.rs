@@ -16,6 +16,8 @@
 //!
 //! Leader elections are not here: the control plane holds them.
 
+#![forbid(unsafe_code)]
+
 pub mod bounds;
 mod divergence;
 mod fetcher;
@@ -25,8 +27,6 @@ mod replica;
 mod replica_manager;
 #[cfg(test)]
 mod simulation;
-#[cfg(test)]
-mod tests;
 mod throttle;
 
 pub use leadership::Assignment;

@@ -8,7 +8,7 @@ use thalweg_engine::log::Log;
 use uuid::Uuid;
 
 use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
-use crate::replica::leadership::{Assignment, Leadership};
+use crate::leadership::{Assignment, Leadership};
 
 impl ReplicaManager {
     /// The log of a partition that this broker leads, for appends and for clients' reads.

@@ -18,14 +18,14 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, ListOffsetsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, TopicPartition};
+use thalweg_metadata::IsrProposal;
+use thalweg_net::Peer;
+use thalweg_runtime::join_all;
 
 use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
-use crate::metadata::IsrProposal;
-use crate::peer::Peer;
-use crate::replica::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
-use crate::replica::fetcher::{LATEST_TIMESTAMP, LIST_OFFSETS};
-use crate::replica::leadership::Assignment;
-use thalweg_runtime::join_all;
+use crate::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
+use crate::fetcher::{LATEST_TIMESTAMP, LIST_OFFSETS};
+use crate::leadership::Assignment;
 
 /// What a replica without its log does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

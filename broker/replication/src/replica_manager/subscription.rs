@@ -7,7 +7,7 @@ use std::rc::Rc;
 use thalweg_engine::id::PartitionId;
 
 use super::ReplicaManager;
-use crate::replica::replica::Replica;
+use crate::replica::Replica;
 
 /// Returns None once the subscriber has been dropped.
 type Callback = Rc<dyn Fn(PartitionId) -> Option<Pin<Box<dyn Future<Output = ()>>>>>;

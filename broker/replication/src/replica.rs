@@ -9,13 +9,13 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::Log;
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
 
-use super::leadership::{Assignment, Leadership};
+use crate::leadership::{Assignment, Leadership};
 
 /// The leader id of a partition without a leader.
-pub(super) const NO_LEADER: i32 = -1;
+pub(crate) const NO_LEADER: i32 = -1;
 
 /// This broker's copy of one partition.
-pub(super) struct Replica {
+pub(crate) struct Replica {
     pub id: PartitionId,
     pub name: TopicPartition,
     pub log: Rc<Log>,
@@ -38,7 +38,7 @@ pub(super) struct Replica {
     pub lock: Semaphore,
 }
 
-pub(super) enum Role {
+pub(crate) enum Role {
     Leader(Leadership),
     Follower { leader: i32, leader_epoch: i32 },
 }
@@ -138,7 +138,7 @@ impl Replica {
 
 /// The replicas of one shard. It is empty on a standalone broker.
 #[derive(Default)]
-pub(super) struct ReplicaTable(RefCell<ByPartition<Rc<Replica>>>);
+pub(crate) struct ReplicaTable(RefCell<ByPartition<Rc<Replica>>>);
 
 impl ReplicaTable {
     #[inline]

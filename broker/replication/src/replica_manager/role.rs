@@ -10,15 +10,16 @@ use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::LogOptions;
 use thalweg_engine::reactor::sync::Notify;
+use thalweg_metadata::{IsrProposal, log_options};
+use thalweg_net::Endpoint;
 use thalweg_runtime::{join_in_batches, on_all_shards, scatter};
 
 use super::eligibility::{self, Obstacle};
 use super::{ReplicaManager, isr, lost_log};
-use crate::bounds::LOG_CHANGES_MAX;
-use crate::metadata::{self, Endpoint, IsrProposal};
-use crate::replica::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
-use crate::replica::leadership::Assignment;
-use crate::replica::replica::{NO_LEADER, Replica};
+use crate::bounds::ROLE_CHANGES_MAX;
+use crate::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
+use crate::leadership::Assignment;
+use crate::replica::{NO_LEADER, Replica};
 
 /// Stands in place of StopReplica's leader epoch when the topic is being deleted.
 const TOPIC_DELETED: i32 = -2;
@@ -73,7 +74,7 @@ impl ReplicaManager {
     pub async fn apply_all(self: &Rc<Self>, changes: Vec<RoleChange>) -> Vec<Result<(), ResponseError>> {
         let routed = changes.into_iter().map(|change| (self.owning_shard(change.partition()), change));
         let outcomes = scatter(self, routed.collect(), |there, changes| async move {
-            join_in_batches(changes.into_iter().map(|change| there.apply(change)), LOG_CHANGES_MAX).await
+            join_in_batches(changes.into_iter().map(|change| there.apply(change)), ROLE_CHANGES_MAX).await
         });
         let outcomes = outcomes.await.into_iter();
         outcomes.map(|outcome| outcome.unwrap_or(Err(ResponseError::KafkaStorageError))).collect()
@@ -197,7 +198,7 @@ impl ReplicaManager {
             self.unreachable.borrow_mut().insert(role.id, role.name.clone());
             return Err(ResponseError::KafkaStorageError);
         }
-        let options = metadata::log_options(&role.name.topic, &role.log_options);
+        let options = log_options(&role.name.topic, &role.log_options);
         let log = self.storage.create(&role.name, role.id, options).await.map_err(|error| {
             let _refused = eligibility::take_offline(self, role, &Obstacle::NotCreated(error.to_string()));
             ResponseError::KafkaStorageError

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use thalweg_engine::canary::Canary;
 use thalweg_engine::io::Monotonic;
-
-use crate::metadata::IsrProposal;
+use thalweg_metadata::IsrProposal;
 
 /// A partition's leader, ISR and replicas, as the controller has decided them.
 #[derive(Debug, Clone, PartialEq, Eq)]

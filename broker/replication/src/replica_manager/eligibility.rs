@@ -16,9 +16,9 @@ use thalweg_engine::volume::Volume;
 
 use super::lost_log::Remedy;
 use super::{ReplicaManager, RoleAssignment};
-use crate::replica::bounds::LOG_CREATION_BACKOFF;
-use crate::replica::leadership::Assignment;
-use crate::replica::replica::Replica;
+use crate::bounds::LOG_CREATION_BACKOFF;
+use crate::leadership::Assignment;
+use crate::replica::Replica;
 
 /// Why a replica does not take its role.
 pub(super) enum Obstacle {

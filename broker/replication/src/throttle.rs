@@ -12,7 +12,7 @@ const BURST: Duration = Duration::from_secs(1);
 
 /// One rate limit, for the leader side or the follower side of a broker.
 #[derive(Debug, Default)]
-pub(super) struct Throttle {
+pub(crate) struct Throttle {
     /// The rate in bytes per second with which `paid_at` was computed.
     rate: AtomicU64,
     /// When the recorded bytes would have been transferred at that rate, in nanoseconds.

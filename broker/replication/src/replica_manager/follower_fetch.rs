@@ -7,8 +7,8 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::PartitionId;
 
 use super::{ReplicaManager, isr};
-use crate::replica::replica::Role;
-use crate::replica::throttle::Throttle;
+use crate::replica::Role;
+use crate::throttle::Throttle;
 
 impl ReplicaManager {
     /// Whether this broker leads a partition of which `broker` is a replica.

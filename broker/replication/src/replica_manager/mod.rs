@@ -16,18 +16,18 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_config::BrokerConfig;
 use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_metadata::{ControlPlane, Metadata};
+use thalweg_net::Connector;
 use thalweg_runtime::Shard;
 
 use self::eligibility::Offline;
 use self::role::{RoleLocks, Tombstones};
 use self::subscription::Subscriptions;
-use super::fetcher::{self, Fetchers};
-use super::membership::Membership;
-use super::replica::ReplicaTable;
-use crate::config::BrokerConfig;
-use crate::metadata::{ControlPlane, Metadata};
-use crate::security::Connector;
+use crate::fetcher::{self, Fetchers};
+use crate::membership::Membership;
+use crate::replica::ReplicaTable;
 
 pub use acknowledgement::{Awaited, Until};
 pub use lookup::check_leader_epoch;

@@ -4,12 +4,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine::io::Monotonic;
+use thalweg_metadata::{IsrOutcome, IsrProposal};
 
 use super::{ReplicaManager, eligibility};
-use crate::metadata::{IsrOutcome, IsrProposal};
-use crate::replica::bounds::{ISR_CHECKS_PER_LAG, PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};
-use crate::replica::leadership::Leadership;
-use crate::replica::replica::{Replica, Role};
+use crate::bounds::{ISR_CHECKS_PER_LAG, PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};
+use crate::leadership::Leadership;
+use crate::replica::{Replica, Role};
 
 /// Proposes to add the followers that have caught up.
 pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {

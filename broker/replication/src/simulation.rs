@@ -10,10 +10,10 @@ use std::time::Duration;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::io::sim::Prng;
 use thalweg_engine::log::EpochHistory;
+use thalweg_metadata::IsrProposal;
 
-use super::divergence::{EpochEnd, truncation_offset};
-use super::leadership::{Assignment, Leadership};
-use crate::metadata::IsrProposal;
+use crate::divergence::{EpochEnd, truncation_offset};
+use crate::leadership::{Assignment, Leadership};
 
 const BROKERS: i32 = 3;
 const LAG_MAX: Duration = Duration::from_secs(30);
@@ -431,12 +431,8 @@ fn live(seed: u64, is_hasty: bool) -> (usize, i32) {
 #[test]
 fn what_was_seen_stays_whoever_leads() {
     use thalweg_runtime::testing::{Seeds, assert_coverage};
-    let seeds = Seeds {
-        package: env!("CARGO_PKG_NAME"),
-        test: "replica::simulation",
-        variable: "REPLICA_SEED",
-        count: 1_000,
-    };
+    let seeds =
+        Seeds { package: env!("CARGO_PKG_NAME"), test: "simulation", variable: "REPLICA_SEED", count: 1_000 };
     let runs = seeds.run(|seed| live(seed, false));
     assert_coverage("records seen", 4.0, runs.iter().map(|(records, _)| *records));
     assert_coverage("leader epochs", 0.7, runs.iter().map(|(_, epochs)| *epochs as usize));

@@ -3,41 +3,44 @@
 use std::time::Duration;
 
 /// How long a partition counts as active after it has received records. At least twice `replica.fetch.wait.max.ms` applies.
-pub(super) const ACTIVE_PARTITION_WINDOW: Duration = Duration::from_secs(1);
+pub(crate) const ACTIVE_PARTITION_WINDOW: Duration = Duration::from_secs(1);
 
 /// The size of one fetch of a follower that is catching up. Fetches of 10 MiB double the latency of the leader's producers.
-pub(super) const CATCH_UP_BYTES: i32 = 1 << 20;
+pub(crate) const CATCH_UP_BYTES: i32 = 1 << 20;
 
 /// How long a throttled partition is left out of fetch requests.
-pub(super) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);
+pub(crate) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);
 
 /// A replica fetcher reconnects after it was idle for longer, because the leader may have closed the connection
 /// (`connections.max.idle.ms`).
-pub(super) const FETCHER_IDLE_MAX: Duration = Duration::from_secs(30);
+pub(crate) const FETCHER_IDLE_MAX: Duration = Duration::from_secs(30);
+
+/// How many role changes of one request a shard applies concurrently. Each may create or delete a log.
+pub(crate) const ROLE_CHANGES_MAX: usize = 32;
 
 /// How often a leader checks for lagging followers within `replica.lag.time.max.ms`.
-pub(super) const ISR_CHECKS_PER_LAG: u32 = 2;
+pub(crate) const ISR_CHECKS_PER_LAG: u32 = 2;
 
 /// The backoff after an ISR proposal that has failed or was not accepted.
-pub(super) const PROPOSAL_BACKOFF: Duration = Duration::from_millis(100);
+pub(crate) const PROPOSAL_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The backoff before a leader repeats an ISR proposal that the controller has called stale. Usually a LeaderAndIsr comes first.
-pub(super) const STALE_PROPOSAL_BACKOFF: Duration = Duration::from_secs(1);
+pub(crate) const STALE_PROPOSAL_BACKOFF: Duration = Duration::from_secs(1);
 
 /// How long the broker waits for the ISR to replicate a batch of its own (`offsets.commit.timeout.ms`).
-pub(super) const INTERNAL_APPEND_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const INTERNAL_APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How often a cluster member checks its log directories and its offline replicas.
-pub(super) const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How long a deleted replica is remembered, so that a delayed LeaderAndIsr does not create it again.
-pub(super) const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
+pub(crate) const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
 
 /// How long a replica that has lost its log waits for another broker's log end offsets.
-pub(super) const LOG_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const LOG_RECOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// After this many disk checks without an election, a replica that has lost its log asks the operator for one.
-pub(super) const LOST_LOG_ELECTION_ROUNDS: u32 = 10;
+pub(crate) const LOST_LOG_ELECTION_ROUNDS: u32 = 10;
 
 /// The backoff before the creation of a log is tried again. For each attempt the controller sends all roles of the broker.
 pub const LOG_CREATION_BACKOFF: Duration = Duration::from_secs(20);

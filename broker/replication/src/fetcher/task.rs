@@ -9,17 +9,17 @@ use kafka_protocol::messages::FetchResponse;
 use kafka_protocol::messages::fetch_response::PartitionData;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
+use thalweg_net::Endpoint;
+use thalweg_net::Peer;
+use thalweg_runtime::join_all;
 
 use super::pace::Pace;
 use super::request::{self, FETCH, PartitionFetch};
 use super::response::{self, Next};
 use super::schedule::Class;
 use super::{Context, Fetcher, out_of_range};
-use crate::metadata::Endpoint;
-use crate::peer::Peer;
-use crate::replica::bounds::{FETCHER_IDLE_MAX, THROTTLED_BACKOFF};
-use crate::replica::replica::Replica;
-use thalweg_runtime::join_all;
+use crate::bounds::{FETCHER_IDLE_MAX, THROTTLED_BACKOFF};
+use crate::replica::Replica;
 
 /// Partitions that are left out of requests, and until when.
 type Delayed = HashMap<PartitionId, Monotonic>;

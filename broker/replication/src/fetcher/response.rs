@@ -10,8 +10,8 @@ use thalweg_engine::error::AppendError;
 
 use super::Context;
 use super::request::PartitionFetch;
-use crate::replica::divergence::{EpochEnd, truncation_offset};
-use crate::replica::replica::Replica;
+use crate::divergence::{EpochEnd, truncation_offset};
+use crate::replica::Replica;
 
 /// What the fetcher does with a partition after a response.
 pub(super) enum Next {

@@ -9,8 +9,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Context;
 use super::schedule::Class;
-use crate::replica::bounds::CATCH_UP_BYTES;
-use crate::replica::replica::Replica;
+use crate::bounds::CATCH_UP_BYTES;
+use crate::replica::Replica;
 
 /// API key and version, as in Kafka 3.2.0. This version names topics by id.
 pub(super) const FETCH: (i16, i16) = (1, 13);

@@ -3,11 +3,11 @@
 use std::io;
 
 use kafka_protocol::messages::ListOffsetsResponse;
+use thalweg_net::Peer;
 
 use super::Context;
 use super::request::{self, EARLIEST_TIMESTAMP, LATEST_TIMESTAMP, LIST_OFFSETS, PartitionFetch};
 use super::response::Next;
-use crate::peer::Peer;
 
 /// Truncates the log to the leader's end offset, or empties it and restarts it at the leader's start offset.
 pub(super) async fn reset_offset(

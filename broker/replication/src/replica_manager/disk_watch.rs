@@ -7,7 +7,7 @@ use thalweg_engine::error::IoFailure;
 use thalweg_runtime::on_all_shards;
 
 use super::{ReplicaManager, eligibility};
-use crate::replica::bounds::DISK_CHECK_INTERVAL;
+use crate::bounds::DISK_CHECK_INTERVAL;
 
 impl ReplicaManager {
     /// Reports failed log directories to the controller, so that other brokers lead their partitions. Returns when all log

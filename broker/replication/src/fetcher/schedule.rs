@@ -13,8 +13,8 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::sync::Notify;
 
 use super::Context;
-use crate::replica::bounds::ACTIVE_PARTITION_WINDOW;
-use crate::replica::replica::Replica;
+use crate::bounds::ACTIVE_PARTITION_WINDOW;
+use crate::replica::Replica;
 
 /// The partitions of one connection.
 #[derive(Clone, Copy, PartialEq, Eq)]

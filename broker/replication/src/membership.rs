@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 
-use super::throttle::Throttle;
+use crate::throttle::Throttle;
 
 /// See the module.
 #[derive(Debug)]
 pub struct Membership {
     lag_max: Duration,
     /// Limits what this broker sends to followers.
-    pub(super) leader_throttle: Throttle,
+    pub(crate) leader_throttle: Throttle,
     /// Limits what this broker fetches from leaders.
-    pub(super) follower_throttle: Throttle,
+    pub(crate) follower_throttle: Throttle,
     /// The highest controller epoch that a request has had.
     controller_epoch: AtomicI32,
     is_stopping: AtomicBool,
@@ -47,7 +47,7 @@ impl Membership {
         self.is_stopping.store(true, Ordering::Relaxed);
     }
 
-    pub(super) fn is_stopping(&self) -> bool {
+    pub(crate) fn is_stopping(&self) -> bool {
         self.is_stopping.load(Ordering::Relaxed)
     }
 
