@@ -11,7 +11,7 @@ import re
 import sys
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+ROOT = Path(__file__).resolve().parent.parent
 # For those who change Thalweg, not for those who use it.
 ABSENT = {"develop.md", "decisions.md"}
 NAME = r"(?:kafka|zookeeper)-[\w-]+\.sh|thalweg(?:-server|-loadgen)?"

@@ -12,7 +12,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+ROOT = Path(__file__).resolve().parent.parent
 PROGRAMS = ("thalweg-server", "thalweg-cli", "thalweg-loadgen")
 # Also those of the C sources that some crates bring along.
 LICENSE = re.compile(r"(LICEN[SC]E|COPYING|COPYRIGHT|NOTICE|UNLICENSE)S?([-._][\w.-]+)?", re.IGNORECASE)

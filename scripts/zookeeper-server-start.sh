@@ -13,7 +13,7 @@ if [ $# -lt 1 ]; then
 fi
 
 base=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.." && pwd)
-. "$base/scripts/interop/installed.sh"
+. "$base/scripts/lib/cache.sh"
 
 die() { echo "zookeeper-server-start: $*" >&2; exit 1; }
 

@@ -20,7 +20,7 @@ TICK_MS = 500
 def installed(words: str) -> list[str]:
     """Words as installed.sh expands them: where clients and jars lie."""
     script = f'. ./installed.sh; printf "%s\\n" {words}'
-    done = subprocess.run(["bash", "-euc", script], cwd=ROOT / "scripts/interop", check=True, capture_output=True, text=True)
+    done = subprocess.run(["bash", "-euc", script], cwd=ROOT / "tests/interop", check=True, capture_output=True, text=True)
     return done.stdout.splitlines()
 
 

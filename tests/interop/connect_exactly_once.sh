@@ -6,7 +6,7 @@
 # Only a distributed worker can do that, since Kafka 3.3.
 set -euo pipefail
 cd "$(dirname "$0")"
-# shellcheck source=scripts/interop/installed.sh
+# shellcheck source=tests/interop/installed.sh
 . ./installed.sh
 bootstrap=$1 version=4.1.0
 name=interop-exactly-once-$$

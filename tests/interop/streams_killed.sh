@@ -8,7 +8,7 @@
 # the time-out.
 set -euo pipefail
 cd "$(dirname "$0")"
-# shellcheck source=scripts/interop/installed.sh
+# shellcheck source=tests/interop/installed.sh
 . ./installed.sh
 bootstrap=$1 version=$2
 name=interop-killed-$version-$$

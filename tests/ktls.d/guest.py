@@ -1,4 +1,4 @@
-"""What runs inside the virtual machine of scripts/ktls: a server, and clients whose connections its kernel has to encrypt.
+"""What runs inside the virtual machine of tests/ktls: a server, and clients whose connections its kernel has to encrypt.
 
     guest.py HOME
 

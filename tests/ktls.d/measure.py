@@ -1,4 +1,4 @@
-"""What TLS costs the server, by who encrypts: run inside the virtual machine of scripts/ktls, whose clock counts instructions.
+"""What TLS costs the server, by who encrypts: run inside the virtual machine of tests/ktls, whose clock counts instructions.
 
     measure.py HOME
 """

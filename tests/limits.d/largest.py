@@ -42,7 +42,7 @@ def every_api_has_a_layout(broker: Broker) -> None:
         answer = connection.ask(wire.API_VERSIONS, 0, b"")
         answer.i16()
         keys = {key for key, _, _ in answer.array(lambda api: (api.i16(), api.i16(), api.i16()))}
-    expect(keys == set(APIS), f"add or remove these keys in scripts/limits.d/layout.py: {keys ^ set(APIS)}")
+    expect(keys == set(APIS), f"add or remove these keys in tests/limits.d/layout.py: {keys ^ set(APIS)}")
 
 
 def every_api_takes_its_longest_names_and_lists(broker: Broker) -> None:

@@ -26,8 +26,8 @@ import tempfile
 import time
 from pathlib import Path
 
-SCRIPTS = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(SCRIPTS / "cluster.d"), str(SCRIPTS)]
+TESTS = Path(__file__).resolve().parents[3] / "tests"
+sys.path[:0] = [str(TESTS / "cluster.d"), str(TESTS)]
 from broker import HarnessError, Server, free_port, measure  # noqa: E402
 from keys import STORE, Keys  # noqa: E402
 

@@ -9,7 +9,7 @@ from pathlib import Path
 import broker
 from broker import HarnessError, ROOT, Server
 
-KAFKA = str(ROOT / "scripts/interop/kafka")
+KAFKA = str(ROOT / "tests/interop/kafka")
 KAFKA_VERSION = "3.2.0"
 KAFKA_VERSIONS = ("3.2.0", "4.1.0")
 # Deleted topics must give their gigabytes back before the next measurement.

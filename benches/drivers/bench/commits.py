@@ -17,7 +17,7 @@ import time
 import uuid
 from pathlib import Path
 
-sys.path.insert(0, str(Path(__file__).resolve().parent.parent / "interop"))
+sys.path.insert(0, str(Path(__file__).resolve().parents[3] / "tests/interop"))
 import wire  # noqa: E402
 
 OFFSET_COMMIT, FIND_COORDINATOR, VERSION = 8, 10, 7

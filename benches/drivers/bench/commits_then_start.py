@@ -14,7 +14,7 @@ import threading
 import time
 from pathlib import Path
 
-sys.path[:0] = [str(Path(__file__).resolve().parent.parent), str(Path(__file__).resolve().parent.parent / "interop")]
+sys.path[:0] = [str(Path(__file__).resolve().parents[3] / "tests"), str(Path(__file__).resolve().parents[3] / "tests/interop")]
 import wire  # noqa: E402
 from broker import HarnessError, Server  # noqa: E402
 

@@ -137,7 +137,7 @@ fn every_word_is_understood() {
 
 /// `scripts/check zookeeper` runs it.
 #[test]
-#[ignore = "needs a real ZooKeeper: run it under scripts/with-zookeeper"]
+#[ignore = "needs a real ZooKeeper: run it under tests/with-zookeeper"]
 fn a_real_zookeeper_says_the_same() {
     let connect =
         std::env::var("THALWEG_ZOOKEEPER").expect("THALWEG_ZOOKEEPER must name a ZooKeeper as HOST:PORT");

@@ -2,7 +2,7 @@
 # Becomes a Java program of one file, with Kafka's libraries of one release: java_program.sh VERSION FILE ARGUMENT...
 set -euo pipefail
 cd "$(dirname "$0")"
-# shellcheck source=scripts/interop/installed.sh
+# shellcheck source=tests/interop/installed.sh
 . ../installed.sh
 version=$1; shift
 log4j=$(../kafka log4j "$version")

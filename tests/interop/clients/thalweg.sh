@@ -3,7 +3,7 @@
 #
 # The console producer cannot choose a partition, so `produce` takes only `any`, or 0 of a topic with one partition.
 set -euo pipefail
-scripts=$(dirname "$0")/../..
+scripts=$(dirname "$0")/../../../scripts
 command=$1 bootstrap=$2 topic=$3
 case $command in
   produce)
