@@ -1,10 +1,10 @@
 #!/usr/bin/env python3
-"""Writes the pages that a user of the packages needs, with their commands and links as they are there.
+"""Copies the user documentation into a package, and adapts its commands and links to the package's layout.
 
-    docs.py FOLDER BIN      FOLDER/docs gets them; FOLDER/config and whatever else they link to should be there before
+    docs.py FOLDER BIN      writes FOLDER/docs; FOLDER/config and other link targets must already exist
 
-BIN is what comes before the names of programs and scripts: bin/, or nothing for those in the PATH. A link to what a package
-does not have, such as a source file, becomes plain text.
+BIN is the prefix of programs and scripts: bin/, or empty if they are in PATH. A link to a file that the package does not
+contain, such as a source file, becomes plain text.
 """
 
 import re

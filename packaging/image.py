@@ -1,9 +1,9 @@
 #!/usr/bin/env python3
-"""Packs a folder as a container image with one layer, for `docker load`, `podman load` and what reads OCI archives.
+"""Packs a directory as a single-layer container image, for `docker load`, `podman load` and other readers of OCI archives.
 
     image.py FOLDER IMAGE.tar.gz VERSION ARCHITECTURE      ARCHITECTURE: amd64, arm64
 
-Needs no container engine. The same folder gives the same image: all times are $SOURCE_DATE_EPOCH.
+Requires no container engine. The image is reproducible: all timestamps are $SOURCE_DATE_EPOCH.
 """
 
 import gzip

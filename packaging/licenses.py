@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
-"""Prints the licences of what the packaged programs are made of: each text once, under the names of those that it is for.
+"""Prints the licences of the packaged programs' dependencies: each text once, below the names of the packages that use it.
 
-    licenses.py TARGET      TARGET: the platform that they are built for, as cargo names it
+    licenses.py TARGET      TARGET: the Rust target triple of the build
 """
 
 import json

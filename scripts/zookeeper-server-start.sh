@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Starts the ZooKeeper that comes with Kafka 3.2.0: zookeeper-server-start.sh [-daemon] zookeeper.properties
+# Starts the ZooKeeper that is bundled with Kafka 3.2.0: zookeeper-server-start.sh [-daemon] zookeeper.properties
 #
-# In the foreground, or with -daemon in the background, its output added to $LOG_DIR/zookeeper.out (LOG_DIR: ./logs beside this
-# directory); -daemon returns once ZooKeeper listens on its client port, and fails if it ends or takes two minutes.
-# The first start installs it below ${THALWEG_CACHE:-~/.cache/thalweg}, which takes Maven and the network. JAVA_HOME,
-# KAFKA_HEAP_OPTS, KAFKA_LOG4J_OPTS and KAFKA_OPTS do what they do in Kafka's script.
+# With -daemon it runs in the background and appends its output to $LOG_DIR/zookeeper.out (default LOG_DIR: ../logs, relative to
+# this script). The script then returns once ZooKeeper listens on its client port, and fails if it exits or takes two minutes.
+# The first start installs ZooKeeper in ${THALWEG_CACHE:-~/.cache/thalweg}, which requires Maven and network access. JAVA_HOME,
+# KAFKA_HEAP_OPTS, KAFKA_LOG4J_OPTS and KAFKA_OPTS work as in Kafka's script.
 set -euo pipefail
 
 if [ $# -lt 1 ]; then
@@ -24,7 +24,7 @@ setting() { # KEY: its value in the configuration, nothing if it is not there
 daemon=
 if [ "$1" = -daemon ]; then daemon=1; shift; fi
 config=${1:-}
-if [ ! -f "$config" ] || [ ! -r "$config" ]; then die "there is no file ${config:-zookeeper.properties} that can be read"; fi
+if [ ! -f "$config" ] || [ ! -r "$config" ]; then die "cannot read the file ${config:-zookeeper.properties}"; fi
 
 java=${JAVA_HOME:+$JAVA_HOME/bin/}java
 command -v "$java" >/dev/null || die "$java is missing; install Java 8 or newer (Debian: apt-get install default-jre-headless)"
@@ -34,11 +34,11 @@ if [ -z "$port" ]; then address=$(setting secureClientPortAddress) port=$(settin
 case $address in '' | 0.0.0.0 | ::) address=127.0.0.1 ;; esac
 listens() { (exec 3<>"/dev/tcp/$address/$port") 2>/dev/null; }
 if [ -n "$port" ] && listens; then
-  die "port $port is taken; stop what listens there (another ZooKeeper?), or change clientPort in $config"
+  die "port $port is already in use; stop the process that listens on it (another ZooKeeper?), or change clientPort in $config"
 fi
 
 jars=$(kafka_jars 3.2.0)
-[ -d "$jars" ] || "$base/scripts/install-clients" kafka 3.2.0 || die "without its jars ZooKeeper cannot start"
+[ -d "$jars" ] || "$base/scripts/install-clients" kafka 3.2.0 || die "failed to install the ZooKeeper jars"
 
 # The stop script knows by the first property which ones were started from here.
 # shellcheck disable=SC2206
@@ -55,12 +55,12 @@ nohup setsid "${command[@]}" >>"$log_dir/zookeeper.out" 2>&1 </dev/null &
 pid=$!
 
 if [ -z "$port" ]; then
-  echo "zookeeper-server-start: $config has neither clientPort nor secureClientPort, so ZooKeeper is not waited for" >&2
+  echo "zookeeper-server-start: $config has neither clientPort nor secureClientPort, so this script does not wait for ZooKeeper" >&2
   exit 0
 fi
 deadline=$((SECONDS + 120))
 until listens; do
-  kill -0 "$pid" 2>/dev/null || die "ZooKeeper ended before it listened on port $port; see $log_dir/zookeeper.out"
-  [ "$SECONDS" -lt "$deadline" ] || die "ZooKeeper (process $pid) does not listen on port $port after 120 s; see $log_dir/zookeeper.out"
+  kill -0 "$pid" 2>/dev/null || die "ZooKeeper exited before it listened on port $port; see $log_dir/zookeeper.out"
+  [ "$SECONDS" -lt "$deadline" ] || die "ZooKeeper (process $pid) is not listening on port $port after 120 s; see $log_dir/zookeeper.out"
   sleep 0.1
 done

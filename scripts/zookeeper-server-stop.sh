@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
-# Asks the ZooKeepers that zookeeper-server-start.sh beside this file started to stop, and does not wait: zookeeper-server-stop.sh
+# Signals the ZooKeeper servers that the adjacent zookeeper-server-start.sh started, and does not wait: zookeeper-server-stop.sh
 #
-# SIGNAL: the signal to send (TERM), as in Kafka's script. Any other ZooKeeper of this machine is left alone.
+# SIGNAL: the signal to send (default TERM), as in Kafka's script. Other ZooKeeper servers on this machine are not affected.
 set -euo pipefail
 
 base=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.." && pwd)

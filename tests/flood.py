@@ -2,8 +2,8 @@
 
     flood.py TLS_PORT SASL_PORT [--yield]
 
-Prints `ready` once the broker has answered some of each, and at the end how many it answered in a second. It does no cryptography
-and with --yield runs at the lowest priority, so that what is measured is the broker's work and not this program's.
+Prints `ready` once the broker has responded to some of each, and the response rates at the end. It does no cryptography
+and with --yield runs at the lowest priority, so that the measurement shows the broker's work and not this program's.
 """
 
 import asyncio
@@ -86,7 +86,7 @@ async def flood(tls_port: int, sasl_port: int) -> None:
     began = time.monotonic()
     await stopped.wait()
     seconds, guesses = time.monotonic() - began, answered[guess_plain] + answered[guess_scram]
-    print(f"{answered[shake_hands] / seconds:.0f} handshakes and {guesses / seconds:.0f} wrong passwords a second", flush=True)
+    print(f"{answered[shake_hands] / seconds:.0f} handshakes and {guesses / seconds:.0f} wrong passwords per second", flush=True)
     for task in tasks:
         task.cancel()
 

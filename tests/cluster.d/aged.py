@@ -1,4 +1,4 @@
-"""A partition with segments from before Kafka 0.11: each replica has them as they are, whoever copies from whom."""
+"""A partition with segments from before Kafka 0.11: replication must copy them unchanged in every direction."""
 
 import gzip
 import struct
@@ -94,11 +94,11 @@ class Aged:
         with wire.Connection(leader.address) as connection:
             error, offset, *_ = wire.produce(connection, TOPIC, wire.batch([b"new"]))
         if error or offset != MESSAGES:
-            raise HarnessError(f"{leader.name} gives the record behind them offset {offset} instead of {MESSAGES}, error {error}")
+            raise HarnessError(f"{leader.name} assigned the next record offset {offset} instead of {MESSAGES}, error {error}")
         whole = b"".join(messages())
         for broker in self.brokers:
             folder = broker.log_of(f"{TOPIC}-0")
             stored = b"".join(batch.content for batch in segments.batches(folder)) if folder else b""
             if stored[:len(whole)] != whole:
-                raise HarnessError(f"{broker.name} has other messages of old formats than were there at first")
+                raise HarnessError(f"{broker.name} has old-format messages that differ from the originals")
         return len(whole)

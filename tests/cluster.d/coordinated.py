@@ -1,13 +1,13 @@
-"""Clients that need a coordinator, and hold a cluster to what it told them. Needs confluent-kafka.
+"""Clients that use a coordinator and verify the cluster's guarantees. Requires confluent-kafka.
 
     coordinated.py work BOOTSTRAP TOPIC PARTITIONS
     coordinated.py transact BOOTSTRAP TOPIC PARTITIONS LEDGER
     coordinated.py read BOOTSTRAP TOPIC PARTITIONS LEDGER
 
-`work`: two members of a group share a topic and commit after each batch. Nothing may be left out, and what is committed never
-goes back. `transact` writes number N to every partition in transaction N, with the offset N of a group; each fourth one is
-aborted. LEDGER has a line per transaction: N and what became of it, `committed`, `aborted` or `unknown`. `read` reads committed
-records meanwhile: of each transaction all or nothing, as the ledger says. SIGTERM ends them; they print what happened.
+`work`: two members of a group share a topic and commit after each batch. No record may be skipped, and committed offsets never
+decrease. `transact` writes number N to every partition in transaction N and commits offset N for a group; it aborts every fourth
+transaction. LEDGER has a line per transaction: N and its outcome, `committed`, `aborted` or `unknown`. `read` concurrently reads
+committed records: all or nothing of each transaction, as in the ledger. On SIGTERM each prints a summary and exits.
 """
 
 import sys
@@ -47,7 +47,7 @@ class Ends:
         self.deadline = self.deadline or time.monotonic() + SILENCE_S
         ends = [self.asking.get_watermark_offsets(partition, timeout=SILENCE_S)[1] for partition in self.partitions]
         if time.monotonic() > self.deadline:
-            sys.exit(f"it was read up to {self.reached}, and the ends are {ends}")
+            sys.exit(f"consumed up to {self.reached}, but the end offsets are {ends}")
         return all(reached >= end for reached, end in zip(self.reached, ends, strict=True))
 
 
@@ -84,7 +84,7 @@ class Group:
                     raise
         for partition in found:
             if max(partition.offset, 0) < expected[partition.partition]:
-                self.faults.append(f"partition {partition.partition}: the group is at {partition.offset}, and had committed "
+                self.faults.append(f"partition {partition.partition}: the group is at {partition.offset}, but had committed "
                                    f"{expected[partition.partition]}")
         consumer.assign(found)
 
@@ -98,7 +98,7 @@ class Group:
                 partition, offset = place_of(message)
                 if offset > self.read[partition]:
                     due = self.read[partition]
-                    self.faults.append(f"partition {partition}: the group was given offset {offset} where {due} was due")
+                    self.faults.append(f"partition {partition}: the group received offset {offset}, expected {due}")
                 self.read[partition] = max(self.read[partition], offset + 1)
 
     def commit(self, consumer: Consumer) -> None:
@@ -126,7 +126,7 @@ def work(bootstrap: str, topic: str, partitions: int) -> str:
         member.join()
     if group.faults:
         sys.exit(group.faults[0])
-    return f"a group has read {sum(group.read)} records, none left out, in {group.commits} commits that all stayed"
+    return f"a group consumed {sum(group.read)} records without gaps; none of its {group.commits} commits was lost"
 
 
 class Transactor:
@@ -198,9 +198,9 @@ def transact(bootstrap: str, topic: str, partitions: int, ledger: Path) -> str:
     (found,) = consumer.committed([TopicPartition(topic, 0)], timeout=SILENCE_S)
     consumer.close()
     if found.offset != last and outcomes[-1] != "unknown":
-        sys.exit(f"the group of the transactions is at {found.offset}, and {last} was committed last")
+        sys.exit(f"the transactional group is at offset {found.offset}, but the last commit was {last}")
     counts = ", ".join(f"{outcomes.count(outcome)} {outcome}" for outcome in ("committed", "aborted", "unknown"))
-    return f"transactions: {counts}; the longest took {longest:.1f} s, {transactor.renewed} producers had to be made anew"
+    return f"transactions: {counts}; the longest took {longest:.1f} s, {transactor.renewed} producers were recreated"
 
 
 def read(bootstrap: str, topic: str, partitions: int, ledger: Path) -> str:
@@ -233,8 +233,8 @@ def judge(seen: list[list[int]], ledger: Path) -> str:
         sys.exit(f"transaction {min(parts)} ({outcomes.get(str(min(parts)))}) was read in some partitions only")
     for number, outcome in outcomes.items():
         if outcome != "unknown" and (int(number) in everywhere) != (outcome == "committed"):
-            sys.exit(f"transaction {number} was {outcome}, and a reader of committed records saw something else")
-    return f"{len(everywhere)} transactions were read, each of them whole"
+            sys.exit(f"transaction {number} was {outcome}, but a read_committed consumer saw something else")
+    return f"{len(everywhere)} transactions were read, all of them complete"
 
 
 def main() -> None:

@@ -1,4 +1,4 @@
-"""Delegation tokens in a cluster, by Kafka's own tool: what one broker gives out, all others honour, also after a restart."""
+"""Delegation tokens in a cluster, with Kafka's tool: every broker accepts a token that another issued, also after a restart."""
 
 import time
 from collections.abc import Callable
@@ -44,7 +44,7 @@ class Delegated:
         deadline = time.monotonic() + HEARD_DEADLINE_S
         while expected not in (said := self.kafka(tool, self.secured.address(broker), login, *words)[1]):
             if time.monotonic() > deadline:
-                raise HarnessError(f"{broker.name}, {tool} {words[0]}: {expected!r} is not said: {said.strip()[-600:]}")
+                raise HarnessError(f"{broker.name}, {tool} {words[0]}: output lacks {expected!r}: {said.strip()[-600:]}")
 
     def check(self, restart: Callable[[Broker], None]) -> int:
         """Each broker gives out a token, which the next one renews and restarts with, and the last one ends. Returns how many."""

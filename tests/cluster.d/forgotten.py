@@ -1,4 +1,4 @@
-"""A topic that is deleted leaves nothing behind, on any broker and whoever is the controller."""
+"""A deleted topic leaves no files on any broker, whichever broker is the controller."""
 
 import sys
 import time
@@ -23,7 +23,7 @@ def check(brokers: list[Broker], controller: int) -> None:
         until("has a replica on each broker", lambda: all(broker.log_of(f"{TOPIC}-0") for broker in brokers))
         with wire.Connection(brokers[controller - 1].address, timeout_s=40) as connection:
             if error := wire.delete_topic(connection, TOPIC):
-                raise HarnessError(f"{TOPIC} is not deleted: error {error}")
+                raise HarnessError(f"failed to delete {TOPIC}: error {error}")
         until("has left all brokers", lambda: not any(broker.log_of(f"{TOPIC}-0") for broker in brokers))
 
 
@@ -40,5 +40,5 @@ def until(what: str, met: Callable[[], bool]) -> None:
     deadline = time.monotonic() + DEADLINE_S
     while not met():
         if time.monotonic() > deadline:
-            raise HarnessError(f"{TOPIC} {what}: not so after {DEADLINE_S} s")
+            raise HarnessError(f"timed out after {DEADLINE_S} s waiting until {TOPIC} {what}")
         time.sleep(0.02)

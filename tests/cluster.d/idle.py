@@ -1,6 +1,6 @@
-"""Idle partitions beside the busy ones: they get a few records at the start, and no more until all faults are over.
+"""Idle partitions next to the busy ones: they receive a few records at the start, and no more until all faults are over.
 
-Traffic hides faults of replication, since every write makes the replicas show where they really are.
+Traffic hides replication bugs, because every write makes the replicas report their actual positions.
 """
 
 import sys

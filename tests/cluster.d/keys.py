@@ -1,4 +1,4 @@
-"""Keys and certificates of one run, made with openssl and keytool, in every format that people have."""
+"""Keys and certificates for one run, generated with openssl and keytool in all common formats."""
 
 import subprocess
 from pathlib import Path

@@ -1,17 +1,16 @@
-"""A producer and a consumer that remember what they were told, and the check that holds a cluster to it. Needs confluent-kafka.
+"""A producer and a consumer that record their results, and the verification of those records. Requires confluent-kafka.
 
     load.py produce BOOTSTRAP TOPIC PARTITIONS LEDGER RATE SIZE idempotent|once
     load.py follow BOOTSTRAP TOPIC PARTITIONS SEEN
     load.py verify BOOTSTRAP TOPIC PARTITIONS LEDGER SEEN SIZE REPEATED
 
 Records are numbered; number N goes to partition N % PARTITIONS. LEDGER has a line per acknowledgement: partition, offset (-1
-if it was not told), number; SEEN the same per record that was read while the cluster was at work. `idempotent` repeats what
-fails, as most clients do; `once` sends each record a single time, whatever becomes of it. SIGTERM ends producer and consumer;
-they print what happened.
+if unknown), number. SEEN has the same for each record that was consumed during the test. `idempotent` retries failed requests,
+as most clients do; `once` never retries. On SIGTERM the producer and the consumer print a summary and exit.
 
-An idempotent librdkafka may begin anew with another producer epoch while a leader changes, and send once more what was stored
-already (its issue 4953). `verify` leaves it to others to look at epochs: REPEATED gets a line for each such record, with its
-partition, where it is first, and where it was acknowledged.
+During a leader change an idempotent librdkafka may bump its producer epoch and resend records that are already stored (its issue
+4953). `verify` leaves the check of epochs to its caller: REPEATED gets a line for each such record, with its partition, its first
+offset and its acknowledged offset.
 """
 
 import signal
@@ -106,7 +105,7 @@ def produce(bootstrap: str, topic: str, partitions: int, ledger: Path, rate: int
     unsettled = producer.flush(FLUSH_S)
     acknowledged.ledger.close()
     if unsettled:
-        sys.exit(f"{unsettled} records were neither acknowledged nor refused within {FLUSH_S} s")
+        sys.exit(f"{unsettled} records were neither acknowledged nor rejected within {FLUSH_S} s")
     failed = f", {acknowledged.failed} failed ({acknowledged.error})" if acknowledged.failed else ""
     return f"{acknowledged.count} records acknowledged{failed}, longest pause of a partition {max(acknowledged.longest):.1f} s"
 
@@ -126,15 +125,15 @@ def follow(bootstrap: str, topic: str, partitions: int, seen: Path) -> str:
             for message in consumer.consume(1000, timeout=0.1):
                 if (error := message.error()) is not None:
                     if error.code() in (KafkaError._AUTO_OFFSET_RESET, KafkaError._LOG_TRUNCATION):
-                        sys.exit(f"a consumer at offsets {following} was told that they are gone: {error}")
+                        sys.exit(f"a consumer at offsets {following} is out of range: {error}")
                     continue
                 partition, offset = place_of(message)
                 if offset != following[partition]:
-                    sys.exit(f"partition {partition}: a consumer was given offset {offset} where {following[partition]} was due")
+                    sys.exit(f"partition {partition}: a consumer received offset {offset}, expected {following[partition]}")
                 following[partition] = offset + 1
                 out.write(f"{partition} {offset} {number_of(message)}\n")
     consumer.close()
-    return f"a consumer has read {sum(following)} records meanwhile, none left out and none twice"
+    return f"a concurrent consumer read {sum(following)} records without gaps or duplicates"
 
 
 def stored(bootstrap: str, topic: str, partition: int) -> Iterator[Message]:
@@ -148,7 +147,7 @@ def stored(bootstrap: str, topic: str, partition: int) -> Iterator[Message]:
             # It waits until it has as many as it was asked for.
             messages = consumer.consume(min(end - offset, 5000), timeout=SILENCE_S)
             if not messages:
-                sys.exit(f"partition {partition} gives nothing from offset {offset}, and ends at {end}")
+                sys.exit(f"partition {partition} returns no records at offset {offset}, but ends at {end}")
             for message in messages:
                 if (error := message.error()) is not None:
                     raise KafkaException(error)
@@ -175,8 +174,8 @@ def verify(bootstrap: str, topic: str, partitions: int, ledger: Path, seen: Path
         messages = stored(bootstrap, topic, partition)
         extra += verify_partition(partition, messages, expected, dict(read[partition]), size, again)
     repeated.write_text("".join(f"{at} {first} {second}\n" for at, first, second in again), encoding="ascii")
-    unanswered = f", and {extra} whose acknowledgement never came" if extra else ""
-    return f"{sum(map(len, acknowledged))} acknowledged records are there, in order{unanswered}"
+    unanswered = f", and {extra} that were never acknowledged" if extra else ""
+    return f"{sum(map(len, acknowledged))} acknowledged records are present, in order{unanswered}"
 
 
 def verify_partition(partition: int, messages: Iterator[Message], expected: dict[int, int], read: dict[int, int],
@@ -190,9 +189,9 @@ def verify_partition(partition: int, messages: Iterator[Message], expected: dict
         offset, number = place_of(message)[1], number_of(message)
         place = f"partition {partition}, offset {offset}"
         if message.value() != payload(number, size):
-            sys.exit(f"{place}: record {number} is not as it was sent")
+            sys.exit(f"{place}: record {number} differs from what was sent")
         if read.pop(offset, number) != number:
-            sys.exit(f"{place}: there is record {number} now, and a consumer saw another one")
+            sys.exit(f"{place}: holds record {number} now, but a consumer saw a different one")
         if number not in expected:
             extra += 1
             continue
@@ -200,7 +199,7 @@ def verify_partition(partition: int, messages: Iterator[Message], expected: dict
             again.append((partition, offset, expected[number]))
             continue
         if number <= last:
-            sys.exit(f"{place}: record {number} is there twice, or behind record {last}")
+            sys.exit(f"{place}: record {number} is duplicated, or out of order after record {last}")
         if expected[number] not in (-1, offset):
             sys.exit(f"{place}: record {number} was acknowledged at offset {expected[number]}")
         missing.discard(number)
@@ -210,7 +209,7 @@ def verify_partition(partition: int, messages: Iterator[Message], expected: dict
         lost = f"{len(missing)} acknowledged records are missing, the first is {first} at offset {expected[first]}"
         sys.exit(f"partition {partition}: {lost}")
     if read:
-        sys.exit(f"partition {partition}: a consumer saw {len(read)} records that are gone, the first at offset {min(read)}")
+        sys.exit(f"partition {partition}: a consumer saw {len(read)} records that are missing, the first at offset {min(read)}")
     return extra
 
 

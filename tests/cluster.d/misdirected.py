@@ -1,4 +1,4 @@
-"""Asks brokers for what another one is in charge of. The codes, and where they stand in the answer, are those of Kafka 3.2.0."""
+"""Sends requests to the wrong broker. The error codes and their positions in the response must be those of Kafka 3.2.0."""
 
 import struct
 import sys
@@ -96,7 +96,7 @@ def coordinator(broker: Broker, kind: int) -> int:
         if not error:
             return int(found)
         time.sleep(0.2)
-    raise HarnessError(f"{broker.name} knows no coordinator")
+    raise HarnessError(f"{broker.name} returned no coordinator")
 
 
 def check(brokers: Sequence[Broker], topic: str, view: View) -> int:
@@ -115,5 +115,5 @@ def check(brokers: Sequence[Broker], topic: str, view: View) -> int:
                 reader = connection.ask(api, version, body, flexible)
             (told,) = struct.unpack_from(">h", reader.data, reader.position + place)
             if told != code:
-                raise HarnessError(f"{wrong.name} answers {name} with {told} instead of {code}: broker {right} is in charge")
+                raise HarnessError(f"{wrong.name} responded to {name} with {told} instead of {code}; the right broker is {right}")
     return sum(len(questions) for _, _, questions in in_charge)

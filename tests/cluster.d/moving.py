@@ -30,13 +30,13 @@ class Mover:
         self.file.write_text(json.dumps({"version": 1, "partitions": moves}), encoding="utf-8")
         said = self.run("--execute", *(["--throttle", str(throttle)] if throttle else []))
         if "Successfully started partition reassignment" not in said:
-            raise HarnessError(f"kafka-reassign-partitions.sh --execute says: {said}")
+            raise HarnessError(f"kafka-reassign-partitions.sh --execute printed: {said}")
 
     def end(self) -> None:
         """The last plan is carried out; the tool sees that too, and takes its throttles back."""
         said = self.run("--verify")
         if "still in progress" in said or said.count("is complete") < 1 or "Clearing" not in said:
-            raise HarnessError(f"kafka-reassign-partitions.sh --verify says: {said}")
+            raise HarnessError(f"kafka-reassign-partitions.sh --verify printed: {said}")
 
     def run(self, *words: str) -> str:
         bootstrap = ",".join(broker.address for broker in self.brokers if broker.runs)

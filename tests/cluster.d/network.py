@@ -1,7 +1,7 @@
-"""Where brokers run: all on loopback, or each on a machine of its own, as far as the network can tell.
+"""The brokers' network: either loopback, or a separate network namespace for each broker.
 
-For that each gets a network namespace, joined to the others and to this one by a bridge. What one sends to another can then get
-lost, in one direction or in both, without either of them being told. Needs root, and nothing but `ip`.
+A bridge connects the namespaces with each other and with this one. Packets between two of them can then be dropped silently, in
+one direction or in both. Requires root and `ip`.
 """
 
 import os
@@ -54,7 +54,7 @@ class Network:
 
     def build(self) -> None:
         if os.geteuid() != 0 or not shutil.which("ip"):
-            raise HarnessError("a network to cut needs root, and `ip` (apt-get install iproute2)")
+            raise HarnessError("network partitions require root and `ip` (apt-get install iproute2)")
         ip("link", "add", self.bridge, "type", "bridge")
         ip("address", "add", f"{SUBNET}.{HERE}/24", "dev", self.bridge)
         ip("link", "set", self.bridge, "up")

@@ -1,4 +1,4 @@
-"""The processes of a cluster: one ZooKeeper, and brokers of Kafka 3.2.0 and of Thalweg. All end with this process."""
+"""The processes of a cluster: one ZooKeeper, and brokers of Kafka 3.2.0 and of Thalweg. All exit with this process."""
 
 import signal
 import socket
@@ -71,13 +71,13 @@ class Node:
         while not serves():
             self.check()
             if time.monotonic() > deadline:
-                raise HarnessError(f"{self.name} does not serve after {START_DEADLINE_S} s, see {self.log}")
+                raise HarnessError(f"{self.name} has not started after {START_DEADLINE_S} s, see {self.log}")
             time.sleep(0.05)
 
     def check(self) -> None:
         """It must still run, if it was started and not killed."""
         if self.process is not None and self.process.poll() is not None:
-            raise HarnessError(f"{self.name} ended by itself with code {self.process.returncode}, see {self.log}")
+            raise HarnessError(f"{self.name} exited unexpectedly with code {self.process.returncode}, see {self.log}")
 
     def kill(self) -> None:
         """kill -9, as a crash does."""

@@ -64,7 +64,7 @@ class Operator:
 
     def stop(self, broker: Broker) -> None:
         broker.stop()
-        self.await_all(f"other brokers lead in place of {broker.name}", is_without(broker))
+        self.await_all(f"the partitions of {broker.name} have failed over", is_without(broker))
 
     def start(self, broker: Broker) -> View:
         broker.start()
@@ -100,7 +100,7 @@ class Operator:
         for disk in victim.disks:
             shutil.rmtree(disk)
             disk.mkdir()
-        self.await_all(f"other brokers lead in place of {victim.name}", is_without(victim))
+        self.await_all(f"the partitions of {victim.name} have failed over", is_without(victim))
         self.await_view(f"{victim.name} is in no ISR", DEADLINE_S, topic=idle.TOPIC,
                         met=lambda found: all(victim.id not in partition.in_sync for partition in found.partitions))
         self.say(f"{victim.name} was killed and has empty disks")
@@ -116,7 +116,7 @@ class Operator:
         finally:
             resumed.join()
         self.say(f"{leader.name} stopped cleanly as soon as {victim.name} was in the ISR of an idle partition")
-        self.await_all(f"other brokers lead in place of {leader.name}", is_without(leader))
+        self.await_all(f"the partitions of {leader.name} have failed over", is_without(leader))
         time.sleep(self.seconds)
         self.start(leader)
         self.say("all replicas are in sync again")
@@ -150,7 +150,7 @@ class Operator:
         return told if kept else None
 
     def isrs_with(self, broker: Broker) -> list[str]:
-        views = {topic: self.await_view("a broker answers", DEADLINE_S, lambda _: True, topic=topic) for topic in self.topics}
+        views = {topic: self.await_view("a broker responds", DEADLINE_S, lambda _: True, topic=topic) for topic in self.topics}
         return [f"{topic}-{partition.number} (led by {self.broker(partition.leader).name})"
                 for topic, found in views.items() for partition in found.partitions if broker.id in partition.in_sync]
 

@@ -1,7 +1,7 @@
-"""Brokers that speak with each other on a secured listener of their own, and the proof that they do.
+"""Configures a secured inter-broker listener, and verifies that the brokers use it.
 
-Clients have a plain listener. ACLs keep it from being of use to brokers: who has not proved who it is may not do what brokers do.
-Brokers that log in to each other log in to ZooKeeper as well, and the others show it their certificate. It protects their nodes.
+Clients use a plaintext listener. ACLs make it useless to brokers: an anonymous principal may not send inter-broker requests.
+Brokers that use SASL with each other also use it with ZooKeeper; the others use a client certificate. ACLs protect their nodes.
 """
 
 from pathlib import Path
@@ -145,17 +145,17 @@ class Secured:
             raise HarnessError(f"{name}: {said.strip()[-400:]}")
 
     def check(self, bytes_min: int) -> str:
-        """Brokers have told each other at least so much, and nobody could listen in, if their protocol keeps others from it."""
+        """Brokers have told each other at least so much, all encrypted, if their protocol keeps others from it."""
         carried, heard = sum(tap.carried for tap in self.taps), sum(tap.heard for tap in self.taps)
         if carried < bytes_min:
-            raise HarnessError(f"only {carried} bytes went through the brokers' listener, and {bytes_min} were replicated")
+            raise HarnessError(f"only {carried} bytes went through the inter-broker listener, but {bytes_min} were replicated")
         if self.protocol == "SASL_PLAINTEXT":
             # So it is known that whoever speaks in the clear is heard.
             if not heard:
-                raise HarnessError("brokers speak in the clear, and it is not heard")
-            return f"brokers told each other {carried / 1e6:.1f} MB on a {self.protocol} listener, and could be heard"
+                raise HarnessError("the proxy did not find the marker text in unencrypted inter-broker traffic")
+            return f"brokers exchanged {carried / 1e6:.1f} MB on a {self.protocol} listener, unencrypted"
         if heard:
-            raise HarnessError(f"brokers spoke in the clear: {self.text!r} was heard {heard} times")
+            raise HarnessError(f"inter-broker traffic was not encrypted: {self.text!r} was seen {heard} times")
         if self.issuer:
-            return f"brokers told each other {carried / 1e6:.1f} MB with {self.issuer.given} tokens, and nobody could listen in"
-        return f"brokers told each other {carried / 1e6:.1f} MB on a {self.protocol} listener, and nobody could listen in"
+            return f"brokers exchanged {carried / 1e6:.1f} MB with {self.issuer.given} tokens, all encrypted"
+        return f"brokers exchanged {carried / 1e6:.1f} MB on a {self.protocol} listener, all encrypted"

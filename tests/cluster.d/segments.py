@@ -1,6 +1,6 @@
-"""Compares the replicas of a partition as they lie on disk, batch by batch and byte by byte.
+"""Compares the replicas of a partition on disk, batch by batch and byte by byte.
 
-Where one segment ends and the next begins is each broker's own affair, so only what the segments hold is compared.
+Segment boundaries may differ between brokers, so only the segments' contents are compared.
 """
 
 import struct
@@ -60,7 +60,7 @@ def sent_anew(folder: Path, pairs: list[tuple[int, int]]) -> int:
             senders[offset] = PRODUCER.unpack_from(batch.content, PRODUCER_AT)
     for first, second in pairs:
         if senders[first] == senders[second]:
-            raise HarnessError(f"{folder} has one record at the offsets {first} and {second}, by the same producer and epoch")
+            raise HarnessError(f"{folder} has a duplicate at offsets {first} and {second}, with the same producer and epoch")
     return len(pairs)
 
 

@@ -1,4 +1,4 @@
-"""A client of ZooKeeper that has neither login nor certificate, and what it can do with a cluster's nodes."""
+"""An anonymous ZooKeeper client, without login or certificate, that checks the ACLs on a cluster's nodes."""
 
 import socket
 import struct
@@ -37,7 +37,7 @@ class Stranger:
         while len(received) < count:
             piece = self.connection.recv(count - len(received))
             if not piece:
-                raise HarnessError("ZooKeeper has closed a stranger's connection")
+                raise HarnessError("ZooKeeper closed the anonymous client's connection")
             received += piece
         return received
 
@@ -78,11 +78,11 @@ def check(host: str, port: int) -> str:
             if code == NO_NODE:
                 continue
             if (code == NO_AUTH) != path.startswith(SECRET):
-                raise HarnessError(f"a stranger who reads {path} in ZooKeeper is answered {code}")
+                raise HarnessError(f"an anonymous read of {path} in ZooKeeper returned {code}")
             code, _ = stranger.ask(SET, path, struct.pack(">ii", 0, -1))
             if code not in (NO_AUTH, NO_NODE):
-                raise HarnessError(f"a stranger who alters {path} in ZooKeeper is answered {code}")
+                raise HarnessError(f"an anonymous write to {path} in ZooKeeper returned {code}")
             tried += 1
     if tried < len(SECRET):
-        raise HarnessError(f"a stranger finds only {tried} nodes in ZooKeeper")
-    return f"a stranger can alter none of {tried} nodes in ZooKeeper, and reads no secrets"
+        raise HarnessError(f"the anonymous client found only {tried} nodes in ZooKeeper")
+    return f"an anonymous client can alter none of {tried} nodes in ZooKeeper, and reads no secrets"

@@ -1,4 +1,4 @@
-"""The last replica in sync is gone: another one leads only once somebody asks for it, or the topic allows it."""
+"""Unclean leader election: after the last in-sync replica fails, another leads only on request or if the topic allows it."""
 
 import struct
 import subprocess
@@ -43,7 +43,7 @@ class Loss:
         self.produce(leader)
         end = self.end(leader)
         other.kill()
-        self.look("the leader is alone", lambda found: self.in_sync(found) == {leader.id})
+        self.look("the leader is the only in-sync replica", lambda found: self.in_sync(found) == {leader.id})
         self.produce(leader)
         leader.kill()
         other.start()
@@ -54,12 +54,12 @@ class Loss:
         elect()
         self.look("the other replica leads", lambda found: self.leader(found) == other.id)
         if (now := self.end(other)) != end:
-            raise HarnessError(f"{other.name} has {TOPIC} up to {now}, and not up to {end}")
+            raise HarnessError(f"{other.name} has {TOPIC} up to offset {now}, expected {end}")
         self.produce(other)
         leader.start()
         self.look("both replicas are in sync", lambda found: len(self.in_sync(found)) == 2)
         if (now := self.end(other)) != end + RECORDS:
-            raise HarnessError(f"{TOPIC} ends at {now}, and not at {end + RECORDS}")
+            raise HarnessError(f"{TOPIC} ends at offset {now}, expected {end + RECORDS}")
 
     @staticmethod
     def in_sync(found: View) -> frozenset[int]:
@@ -74,13 +74,13 @@ class Loss:
         with wire.Connection(leader.address) as connection:
             error, *_ = wire.produce(connection, TOPIC, wire.batch([b"%d" % number for number in range(RECORDS)]))
         if error:
-            raise HarnessError(f"{leader.name} takes no records for {TOPIC}: error {error}")
+            raise HarnessError(f"{leader.name} rejected records for {TOPIC}: error {error}")
 
     def end(self, leader: Broker) -> int:
         with wire.Connection(leader.address) as connection:
             error, _, offset = wire.list_offset(connection, TOPIC, wire.LATEST)
         if error:
-            raise HarnessError(f"{leader.name} does not say where {TOPIC} ends: error {error}")
+            raise HarnessError(f"{leader.name} returned no end offset for {TOPIC}: error {error}")
         return int(offset)
 
     def ask(self) -> None:
@@ -90,7 +90,7 @@ class Loss:
                    "--election-type", "unclean", "--topic", TOPIC, "--partition", "0"]
         done = subprocess.run(command, capture_output=True, text=True, timeout=TOOL_DEADLINE_S, check=False)
         if "Successfully completed leader election (UNCLEAN)" not in done.stdout:
-            raise HarnessError(f"kafka-leader-election.sh says: {done.stdout + done.stderr}")
+            raise HarnessError(f"kafka-leader-election.sh printed: {done.stdout + done.stderr}")
 
     def allow(self) -> None:
         """By the topic's configuration."""
@@ -102,4 +102,4 @@ class Loss:
         reader.i32()
         ((error, message, *_),) = reader.array(lambda r: (r.i16(), r.string(), r.i8(), r.string()))
         if error:
-            raise HarnessError(f"{broker.name} does not let {TOPIC} lose records: error {error}, {message}")
+            raise HarnessError(f"{broker.name} failed to allow unclean elections for {TOPIC}: error {error}, {message}")

@@ -1,4 +1,4 @@
-"""What brokers say about their cluster: who is there, who leads, who is in sync."""
+"""The cluster metadata as brokers report it: live brokers, leaders and ISRs."""
 
 import struct
 import sys
@@ -75,7 +75,7 @@ def create_topic(controller: Broker, topic: str, partitions: int, replicas: int,
     reader.i32()
     ((_, error, message),) = reader.array(lambda r: (r.string(), r.i16(), r.string()))
     if error not in (0, REQUEST_TIMED_OUT):
-        raise HarnessError(f"{controller.name} does not create the topic: error {error}, {message}")
+        raise HarnessError(f"{controller.name} failed to create the topic: error {error}, {message}")
 
 
 def high_watermarks(brokers: Iterable[Broker], topic: str, view: View) -> dict[int, int]:
@@ -87,6 +87,6 @@ def high_watermarks(brokers: Iterable[Broker], topic: str, view: View) -> dict[i
         with wire.Connection(leader.address) as connection:
             error, _, offset = wire.list_offset(connection, topic, wire.LATEST, partition.number)
         if error:
-            raise HarnessError(f"{leader.name} does not say where partition {partition.number} ends: error {error}")
+            raise HarnessError(f"{leader.name} returned no end offset for partition {partition.number}: error {error}")
         found[partition.number] = offset
     return found

@@ -1,4 +1,4 @@
-"""A relay before a broker's listener that listens in: whoever sends a text through it in the clear is found out."""
+"""A proxy in front of a broker's listener that detects whether a marker text passes through it unencrypted."""
 
 import socket
 import threading

@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Kafka Connect with exactly.once.source.support copies a file into a topic, and is killed in between: each line is there once.
+# Kafka Connect with exactly.once.source.support copies a file into a topic, and is killed meanwhile: each line must appear once.
 #
 #   connect_exactly_once.sh BOOTSTRAP
 #
-# Only a distributed worker can do that, since Kafka 3.3.
+# This requires a distributed worker of Kafka 3.3 or newer.
 set -euo pipefail
 cd "$(dirname "$0")"
 # shellcheck source=tests/interop/installed.sh
@@ -54,7 +54,7 @@ arrived() { # within a minute the topic has the lines of the file, each once, fo
   for _ in $(seq 120); do
     "$kcat" -C -q -e -b "$bootstrap" -X isolation.level=read_committed -t "$name" -p 0 >"$work/out"
     cmp -s "$work/in" "$work/out" && return
-    kill -0 "$worker" || fail "the worker ended"
+    kill -0 "$worker" || fail "the worker exited"
     sleep 0.5
   done
   fail "the topic has $(wc -l <"$work/out") lines of $(wc -l <"$work/in")"

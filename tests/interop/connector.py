@@ -1,4 +1,4 @@
-"""Configures a connector as soon as its Connect worker serves: connector.py PORT NAME KEY=VALUE..."""
+"""Configures a connector as soon as its Connect worker is up: connector.py PORT NAME KEY=VALUE..."""
 
 import json
 import sys
@@ -21,7 +21,7 @@ def put(port: str, name: str, settings: dict[str, str]) -> None:
                 return
         except urllib.error.HTTPError as error:
             if error.code not in RETRIED or time.monotonic() > end:
-                sys.exit(f"the worker refuses: {error.code} {error.read().decode()}")
+                sys.exit(f"the worker rejected the connector: {error.code} {error.read().decode()}")
         except urllib.error.URLError as error:
             if time.monotonic() > end:
                 sys.exit(f"no worker at port {port} in {DEADLINE_S} s: {error.reason}")

@@ -1,6 +1,6 @@
-"""A transaction that takes too long is aborted, and its producer can write no more: overdue.py BOOTSTRAP
+"""A transaction that exceeds its timeout is aborted, and its producer is fenced: overdue.py BOOTSTRAP
 
-Kafka looks for such ones every ten seconds.
+Kafka checks for such transactions every ten seconds.
 """
 
 import sys
@@ -22,10 +22,10 @@ def main(bootstrap: str) -> None:
         begun = time.monotonic()
         while wire.list_offset(connection, topic, wire.LATEST)[2] == 1:
             if time.monotonic() > begun + PATIENCE_S:
-                sys.exit(f"still open after {PATIENCE_S} s")
+                sys.exit(f"the transaction is still open after {PATIENCE_S} s")
             time.sleep(0.1)
         if time.monotonic() < begun + TIMEOUT_MS / 1000:
-            sys.exit("it was ended before its time")
+            sys.exit("the transaction was aborted before its timeout")
         expect("another record", slow.produce(topic, 1)[0], INVALID_PRODUCER_EPOCH)
         expect("the end", slow.patiently(lambda: slow.end(commit=True)), INVALID_PRODUCER_EPOCH)
 

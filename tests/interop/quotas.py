@@ -1,9 +1,9 @@
-"""Clients that write and read more than their quota are held to it, and told so (KIP-13, KIP-219, KIP-599).
+"""Clients that exceed their quota are throttled and receive a throttle time (KIP-13, KIP-219, KIP-599).
 
     quotas.py HOST:PORT
 
-Rates are taken over ten seconds, in which that much may come at once. So each client has a little more to do than that, and what
-is above takes the time that its quota gives it: a lower bound, which holds on any machine.
+Rates are measured over ten seconds, so a burst of that size is allowed. Each client therefore transfers slightly more, and the
+excess takes at least the time that the quota implies: a lower bound that holds on any machine.
 """
 
 import sys
@@ -38,12 +38,12 @@ def told_ms(client: KafkaProducer | KafkaConsumer) -> float:
 
 
 def expect_rest(what: str, rested_s: float, longest_ms: float, least_s: float) -> None:
-    print(f"{what}: {rested_s:.1f} s, at least {least_s:.1f}; told to wait for up to {longest_ms:.0f} ms")
+    print(f"{what}: {rested_s:.1f} s, at least {least_s:.1f}; throttle time up to {longest_ms:.0f} ms")
     if rested_s < least_s - SLACK_S:
         raise AssertionError(f"{what} took {rested_s:.2f} s, which is faster than the quota of {least_s:.2f} s")
     # Who is slow by himself stays within the quota, and need not wait.
     if longest_ms > 60_000 or longest_ms == 0 and rested_s < least_s:
-        raise AssertionError(f"{what}: the client was told to wait for {longest_ms} ms")
+        raise AssertionError(f"{what}: the throttle time was {longest_ms} ms")
 
 
 def writes(bootstrap: str, topic: str, client_id: str) -> None:
@@ -93,12 +93,12 @@ def changes_topics(broker: Broker, topic: str, client_id: str) -> None:
     began = time.monotonic()
     codes, rest_s = create(13, 12)
     # Kafka takes them in an order of its own.
-    expect("more than there are", sorted(codes), [0, THROTTLING_QUOTA_EXCEEDED])
-    expect("once it has rested", create(1)[0], [0])
+    expect("mutations above the quota", sorted(codes), [0, THROTTLING_QUOTA_EXCEEDED])
+    expect("after the throttle time", create(1)[0], [0])
     rested_s = time.monotonic() - began
-    print(f"changing topics: told to wait for {rest_s:.2f} s, answered after {rested_s:.2f} s")
+    print(f"topic mutations: throttle time {rest_s:.2f} s, next response after {rested_s:.2f} s")
     if not 0 < rest_s <= min(2.0, rested_s + SLACK_S):
-        raise AssertionError(f"a client that was to wait for {rest_s:.2f} s was answered after {rested_s:.2f} s")
+        raise AssertionError(f"a client with a throttle time of {rest_s:.2f} s got a response after {rested_s:.2f} s")
 
 
 def main(bootstrap: str) -> None:

@@ -1,11 +1,11 @@
 #!/usr/bin/env bash
-# Kafka Streams with exactly_once_v2 is killed again and again while words go on coming: what it committed is exact.
+# Kills a Kafka Streams application with exactly_once_v2 repeatedly while input arrives: its committed counts must be exact.
 #
 #   streams_killed.sh BOOTSTRAP VERSION
 #
-# Without a cache the application writes each count that it reaches. So read_committed must show 1, 2, 3 and so on for every
-# word, each once. Its transactional id is in its state directory: where that is lost, too, nobody ends the open transaction but
-# the time-out.
+# Without a cache the application emits every intermediate count. So read_committed must show 1, 2, 3 and so on for every word,
+# each once. The transactional id is stored in the state directory: if that is lost too, only the timeout aborts the open
+# transaction.
 set -euo pipefail
 cd "$(dirname "$0")"
 # shellcheck source=tests/interop/installed.sh
@@ -46,7 +46,7 @@ await() { # RECORDS: so many are committed, within a minute
   for _ in $(seq 120); do
     counts
     [ "$(wc -l <"$work/counts")" -ge "$1" ] && return
-    kill -0 "$counter" || fail "the application ended"
+    kill -0 "$counter" || fail "the application exited"
     sleep 0.5
   done
   fail "$(wc -l <"$work/counts") counts are committed, not $1"
@@ -79,5 +79,5 @@ writer=
 await $((2 * $(wc -l <"$work/lines")))
 awk '$2 != ++reached[$1] { print "after", reached[$1] - 1, "of", $1, "came", $2; exit 1 }' "$work/counts" || fail "counts are not exact"
 tr ' ' '\n' <"$work/lines" | sort | uniq -c | awk '{ print $2, $1 }' >"$work/wanted"
-awk '{ last[$1] = $2 } END { for (word in last) print word, last[word] }' "$work/counts" | sort | diff "$work/wanted" - || fail "the last counts are others"
+awk '{ last[$1] = $2 } END { for (word in last) print word, last[word] }' "$work/counts" | sort | diff "$work/wanted" - || fail "the final counts differ"
 echo "$(wc -l <"$work/counts") counts, each once"

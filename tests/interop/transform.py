@@ -52,9 +52,9 @@ def transform(connection: wire.Connection, bootstrap: str, client: str, name: st
     options = ["-b", bootstrap, "-t", name] if client in ("franz", "sarama") else [bootstrap, name]
     done = subprocess.run(command(client) + options, cwd=HERE, stdout=subprocess.PIPE, text=True, timeout=DEADLINE_S, check=False)
     if done.returncode:
-        sys.exit(f"{client} ended with code {done.returncode}")
+        sys.exit(f"{client} exited with code {done.returncode}")
     if (got := sorted(done.stdout.split())) != values:
-        sys.exit(f"{client} read {got} of what is committed, not {values}")
+        sys.exit(f"{client} read the committed records {got}, expected {values}")
     coordinator = wire.turned_to(connection, wire.group_coordinator(connection, name)[1])
     if (answer := wire.committed_offset(coordinator, name, f"{name}-in")) != (0, RECORDS):
         sys.exit(f"the group's committed offset is {answer} (error, offset), not {RECORDS}")

@@ -1,7 +1,7 @@
 """An unfinished transaction and the states of all, so that two brokers on one directory can be compared.
 
-    unfinished.py leave BOOTSTRAP TOPIC     writes "before", "open" in a transaction that nobody ends, and "behind"
-    unfinished.py end BOOTSTRAP TOPIC       the producer of that transaction comes back, which aborts it
+    unfinished.py leave BOOTSTRAP TOPIC     writes "before", "open" in a transaction that stays open, and "behind"
+    unfinished.py end BOOTSTRAP TOPIC       the producer of that transaction restarts, which aborts it
     unfinished.py print BOOTSTRAP           one line for each transactional id: producer id, epoch, state, partitions
 """
 

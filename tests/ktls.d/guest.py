@@ -1,8 +1,8 @@
-"""What runs inside the virtual machine of tests/ktls: a server, and clients whose connections its kernel has to encrypt.
+"""Runs inside the virtual machine of tests/ktls: a server, and clients whose connections the kernel must encrypt.
 
     guest.py HOME
 
-HOME has the keys. In the end the kernel loses its TLS: everything works all the same, and the server does it.
+HOME contains the keys. At the end the kernel's TLS module is unloaded, and everything must work with user-space TLS.
 """
 
 import random
@@ -50,7 +50,7 @@ def expect(what: str, is_so: bool) -> None:
 def await_(what: str, is_so: Callable[[], bool]) -> None:
     deadline = time.monotonic() + PATIENCE_S
     while not is_so():
-        expect(f"not within {PATIENCE_S} s: {what}", time.monotonic() < deadline)
+        expect(f"timed out after {PATIENCE_S} s waiting until {what}", time.monotonic() < deadline)
         time.sleep(0.02)
 
 
@@ -79,7 +79,7 @@ class Connection(wire.Connection):
             self.socket.sendall(self.outgoing.read())
             came = self.socket.recv(1 << 16)
             if not came:
-                raise wire.Closed("end of stream without a word") from None
+                raise wire.Closed("end of stream without close_notify") from None
             self.incoming.write(came)
             return False
 
@@ -158,7 +158,7 @@ class Guest:
                     said.write(QUESTION)
                     said.flush()
                     size = int.from_bytes(heard.read(4))
-                    expect(f"{suite}: no answer", heard.read(size).startswith(ANSWER))
+                    expect(f"{suite}: no response", heard.read(size).startswith(ANSWER))
                     client.kill()
 
     def kcat(self, listener: str, *words: str, feed: bytes = b"") -> bytes:
@@ -182,7 +182,7 @@ class Guest:
         topic = f"{TOPIC}-{listener}"
         self.kcat(listener, "-P", "-t", topic, "-p", "0", feed=b"\n".join(lines))
         read = self.kcat(listener, "-C", "-t", topic, "-p", "0", "-o", "beginning", "-e", "-q").splitlines()
-        expect(f"{listener}: {len(read)} records come back, of {len(lines)}, or they are others", read == lines)
+        expect(f"{listener}: the {len(read)} consumed records differ from the {len(lines)} produced", read == lines)
 
 
 def pipes(process: subprocess.Popen[bytes]) -> tuple[IO[bytes], IO[bytes]]:
@@ -196,16 +196,16 @@ def pipes(process: subprocess.Popen[bytes]) -> tuple[IO[bytes], IO[bytes]]:
 def behind_the_handshake(guest: Guest) -> None:
     """What a client sends with the last of its handshake is answered, whole or not."""
     with guest.connection(behind=QUESTION * 3) as client:
-        expect("a request right behind the handshake is not answered", all(client.is_answered() for _ in range(3)))
+        expect("no response to a request that immediately follows the handshake", all(client.is_answered() for _ in range(3)))
 
 
 def half_a_record(guest: Guest) -> None:
     with guest.connection(behind=QUESTION * 3, cut=20) as client:
         time.sleep(0.3)
         client.socket.sendall(client.rest)
-        expect("a request whose record came in two parts is not answered", all(client.is_answered() for _ in range(3)))
+        expect("no response to a request whose TLS record arrived in two parts", all(client.is_answered() for _ in range(3)))
         client.send_bytes(QUESTION)
-        expect("nor is the next one", client.is_answered())
+        expect("no response to the next request", client.is_answered())
 
 
 def many(guest: Guest, count: int) -> None:
@@ -214,12 +214,12 @@ def many(guest: Guest, count: int) -> None:
     for _ in range(2):
         for client in clients:
             client.send_bytes(QUESTION)
-        expect("one of many connections has no answer", all(client.is_answered() for client in clients))
+        expect("one of many connections got no response", all(client.is_answered() for client in clients))
     open_now = counted("TlsCurrTxSw")
     expect(f"the kernel has {open_now} connections", open_now == (count if guest.has_tls else 0))
     for client in clients:
         client.socket.close()
-    await_("the kernel has forgotten connections that were closed", lambda: counted("TlsCurrTxSw") == 0)
+    await_("the kernel has released the closed connections", lambda: counted("TlsCurrTxSw") == 0)
 
 
 def farewell(guest: Guest, version: ssl.TLSVersion) -> None:
@@ -232,7 +232,7 @@ def farewell(guest: Guest, version: ssl.TLSVersion) -> None:
         except ssl.SSLWantReadError:
             client.socket.sendall(client.outgoing.read())
         client.incoming.write(drained(client.socket))
-        expect("what was asked before a farewell is not answered", all(client.is_answered() for _ in range(5)))
+        expect("no response to requests sent before close_notify", all(client.is_answered() for _ in range(5)))
         client.tls.unwrap()
 
 
@@ -257,7 +257,7 @@ def vanished(guest: Guest) -> None:
         except ConnectionResetError:
             pass
         except TimeoutError:
-            raise HarnessError("who sends garbage stays connected") from None
+            raise HarnessError("a client that sent garbage was not disconnected") from None
 
 
 def new_keys(guest: Guest) -> None:
@@ -273,18 +273,18 @@ def new_keys(guest: Guest) -> None:
             time.sleep(1)
             said.write(b"Q\n")
             said.flush()
-        expect("nothing was answered before a client changed its keys", ANSWER in heard.read())
+        expect("no response before the client's key update", ANSWER in heard.read())
 
 
 def check(guest: Guest) -> None:
     guest.is_carried("every cipher of TLS 1.2 and 1.3", 6, guest.every_suite)
-    guest.is_carried("a request right behind the handshake", 1, partial(behind_the_handshake, guest))
-    guest.is_carried("a record that comes in two parts there, and is decrypted by the server", 0, partial(half_a_record, guest))
+    guest.is_carried("a request immediately after the handshake", 1, partial(behind_the_handshake, guest))
+    guest.is_carried("a TLS record split after the handshake, which the server decrypts", 0, partial(half_a_record, guest))
     for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
-        guest.is_carried(f"{version.name}: a client that says farewell", 1, partial(farewell, guest, version))
-    guest.is_carried("a client that changes its keys", 1, partial(new_keys, guest))
-    guest.is_carried("clients that vanish or send garbage", 2, partial(vanished, guest))
-    guest.is_carried("many connections at a time", 20, partial(many, guest, 20))
+        guest.is_carried(f"{version.name}: a client that sends close_notify", 1, partial(farewell, guest, version))
+    guest.is_carried("a client that updates its keys", 1, partial(new_keys, guest))
+    guest.is_carried("clients that disconnect or send garbage", 2, partial(vanished, guest))
+    guest.is_carried("many concurrent connections", 20, partial(many, guest, 20))
     for listener in LISTENERS if guest.has_tls else ["SSL"]:
         what = f"records of up to 3 MiB on {listener}, byte by byte"
         guest.is_carried(what, 2, partial(guest.round_trip, listener), exactly=False)
@@ -297,17 +297,17 @@ def unload() -> None:
 
 
 def main(home: str) -> None:
-    for what in ("the kernel encrypts", "it may not", "it cannot"):
+    for what in ("ktls enabled", "ktls disabled", "ktls unavailable"):
         print(f"{what}:", flush=True)
-        guest = Guest(Path(home), what.replace(" ", "-"), has_tls=what == "the kernel encrypts")
-        if what != "it may not":
+        guest = Guest(Path(home), what.replace(" ", "-"), has_tls=what == "ktls enabled")
+        if what != "ktls disabled":
             guest.server.settings["tls.kernel.enable"] = "true"
-        if what == "it cannot":
+        if what == "ktls unavailable":
             unload()
         try:
             guest.server.start()
-            if what == "it may not":
-                guest.is_carried("a request right behind the handshake", 0, partial(behind_the_handshake, guest))
+            if what == "ktls disabled":
+                guest.is_carried("a request immediately after the handshake", 0, partial(behind_the_handshake, guest))
             else:
                 check(guest)
             guest.server.stop()

@@ -1,7 +1,7 @@
-"""A virtual machine with a kernel of Debian, for what this machine's own may lack.
+"""A virtual machine with a Debian kernel, for features that the host's kernel may lack.
 
-It is emulated and needs nothing of the processor. It sees this machine's files; what it writes there is gone with it. Its network
-is a loopback of its own.
+It is emulated and needs no hardware virtualization. It sees the host's files, and its writes are discarded. Its only network is
+its own loopback interface.
 """
 
 import lzma
@@ -49,7 +49,7 @@ def output(*command: object, cwd: Path | None = None) -> str:
 def kernel(cache: Path) -> Path:
     """A directory with `vmlinuz`, and with the modules as they lie in a machine. Fetched if it is not in `cache`."""
     if platform.machine() != "x86_64":
-        raise HarnessError("the virtual machine is one for x86-64")
+        raise HarnessError("the virtual machine requires an x86-64 host")
     try:
         return fetched(cache)
     except HarnessError:
@@ -62,7 +62,7 @@ def fetched(cache: Path) -> Path:
     depends = output("apt-cache", "depends", PACKAGE).split()
     package = next((word for word in depends if word.startswith("linux-image-") and word != PACKAGE), None)
     if package is None:
-        raise HarnessError(f"apt-cache knows no kernel for {PACKAGE}: this needs Debian")
+        raise HarnessError(f"apt-cache found no kernel for {PACKAGE}: this test requires Debian")
     home = cache / package
     if home.is_dir():
         return home
@@ -108,10 +108,10 @@ class Machine:
         except subprocess.TimeoutExpired:
             emulator.kill()
             emulator.wait()
-            raise HarnessError(f"the virtual machine was not done after {limit_s:.0f} s, see {log}") from None
+            raise HarnessError(f"the virtual machine timed out after {limit_s:.0f} s, see {log}") from None
         said, _, code = log.read_text(encoding="utf-8", errors="replace").replace("\r", "").rpartition("/init ended with ")
         if not code:
-            raise HarnessError(f"the virtual machine ended before its command did, see {log}")
+            raise HarnessError(f"the virtual machine exited before its command finished, see {log}")
         return int(code.split()[0]), said
 
     def first_files(self, command: str) -> Path:
@@ -123,7 +123,7 @@ class Machine:
         shutil.copytree(self.kernel / "lib", files / "lib")
         busybox = shutil.which("busybox") or "/bin/busybox"
         if subprocess.run(["ldd", busybox], capture_output=True, check=False).returncode == 0:
-            raise HarnessError("busybox needs libraries, which the machine begins without: run apt-get install busybox-static")
+            raise HarnessError("the virtual machine requires a statically linked busybox: run apt-get install busybox-static")
         shutil.copy(busybox, files / "bin/busybox")
         (files / "command").write_text(command, encoding="utf-8")
         (files / "init").write_text(INIT, encoding="utf-8")

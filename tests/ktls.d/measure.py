@@ -1,4 +1,4 @@
-"""What TLS costs the server, by who encrypts: run inside the virtual machine of tests/ktls, whose clock counts instructions.
+"""Compares the CPU cost of kernel and user-space TLS. Runs in the virtual machine of tests/ktls, whose clock counts instructions.
 
     measure.py HOME
 """
@@ -58,7 +58,7 @@ def main(home: str) -> None:
                 found.setdefault((batch, what, way), []).append(cost)
     for (batch, what, way), costs in sorted(found.items()):
         median, spread = statistics.median(costs), max(costs) - min(costs)
-        print(f"{what:7} in batches of {batch:5}, encrypted by {way:10}: {median:5.2f} instructions a byte (+-{spread / 2:.2f})")
+        print(f"{what:7} in batches of {batch:5}, encrypted by {way:10}: {median:5.2f} instructions/byte (+-{spread / 2:.2f})")
 
 
 if __name__ == "__main__":

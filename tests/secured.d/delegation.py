@@ -1,4 +1,4 @@
-"""Delegation tokens, by Kafka's own tool: somebody gets one, and others log in with it."""
+"""Delegation tokens, with Kafka's tool: one user creates a token, and other clients authenticate with it."""
 
 import re
 from collections.abc import Callable
@@ -23,7 +23,7 @@ def create(kafka: Tool, listener: str, owner: str, renewer: str) -> tuple[str, s
     _, said = kafka(TOOL, listener, owner, "--create", "--max-life-time-period", -1, "--renewer-principal", f"User:{renewer}")
     found = re.search(r"^(\S{22}) (\S{88}) ", said, re.MULTILINE)
     if not found:
-        raise HarnessError(f"no delegation token is created: {said.strip()[-600:]}")
+        raise HarnessError(f"failed to create a delegation token: {said.strip()[-600:]}")
     return found[1], found[2]
 
 
@@ -41,11 +41,11 @@ def check(kafka: Tool, listener: str, owner: str, renewer: str, other: str, mech
     for login, words, expected in cases:
         _, said = kafka(TOOL, listener, login, *words)
         if expected not in said:
-            raise HarnessError(f"kafka-delegation-tokens.sh {words[0]} does not say {expected!r}: {said.strip()[-600:]}")
+            raise HarnessError(f"kafka-delegation-tokens.sh {words[0]} did not print {expected!r}: {said.strip()[-600:]}")
     return token
 
 
 def expire(kafka: Tool, listener: str, owner: str, token: tuple[str, str]) -> None:
     _, said = kafka(TOOL, listener, owner, "--expire", "--expiry-time-period", -1, "--hmac", token[1])
     if "Completed expire operation" not in said:
-        raise HarnessError(f"a delegation token does not end: {said.strip()[-600:]}")
+        raise HarnessError(f"failed to expire a delegation token: {said.strip()[-600:]}")

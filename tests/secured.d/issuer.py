@@ -1,7 +1,7 @@
-"""Gives out tokens for SASL/OAUTHBEARER, as an identity provider does, with keys made here: for tests.
+"""A mock identity provider that issues SASL/OAUTHBEARER tokens, signed with newly generated keys.
 
-The keys are a file, and on a server on 127.0.0.1 that ends with this process. The server also gives tokens to the clients that it
-knows.
+The keys are available as a file and from a server on 127.0.0.1 that exits with this process. The server also issues tokens to
+registered clients.
 """
 
 import base64

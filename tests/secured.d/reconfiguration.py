@@ -1,4 +1,4 @@
-"""Stores and listeners of a standalone broker are altered with kafka-configs.sh, and stay so over restarts."""
+"""Stores and listeners of a standalone broker are altered with kafka-configs.sh, and persist across restarts."""
 
 import shutil
 import socket
@@ -95,7 +95,7 @@ class Broker:
         """None: the client is refused."""
         wanted = certificate and (self.home / f"{certificate}.crt").read_text(encoding="utf-8")
         if self.shown(listener, client) != wanted:
-            raise HarnessError(f"{listener} should show {certificate or 'nothing'} to {client}, see {self.node.log}")
+            raise HarnessError(f"{listener} should present {certificate or 'nothing'} to {client}, see {self.node.log}")
 
 
 def replaces_stores(broker: Broker) -> None:
@@ -142,11 +142,11 @@ def survives_restarts(broker: Broker) -> None:
     broker.node.stop()
     stored = b"".join(file.read_bytes() for file in (home / "data").glob("__cluster_metadata-0/*.log"))
     if b"encryptedPassword" not in stored or STORE.encode() in stored:
-        raise HarnessError("the metadata log should have the password encoded, and only so")
+        raise HarnessError("the metadata log should contain the password in encoded form only")
     (home / "new.pem").rename(home / "away.pem")
     code, said = run(*broker.node.command)
     if code != 1 or OUTER + TRUSTSTORE not in said or " event=listening\n" in said:
-        raise HarnessError(f"a stored truststore that is gone should stop the start: {said.strip()[-600:]}")
+        raise HarnessError(f"a stored truststore that is missing should make the start fail: {said.strip()[-600:]}")
     (home / "away.pem").rename(home / "new.pem")
     # No listener uses the keystore of server.properties any more.
     (home / "first.pem").unlink()
@@ -166,6 +166,6 @@ def check(home: Path, say: Callable[[str], None]) -> None:
         say("stores are replaced while the broker runs, unless clients or other brokers could no longer connect")
         adds_a_listener(broker)
         survives_restarts(broker)
-        say("a listener is added and removed, and what was stored is applied at the next start or stops it")
+        say("a listener is added and removed, and stored settings are applied at the next start or make it fail")
     finally:
         broker.node.discard()

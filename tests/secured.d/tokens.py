@@ -1,4 +1,4 @@
-"""SASL/OAUTHBEARER: clients with right and wrong tokens, signed ones and those that nobody has signed."""
+"""SASL/OAUTHBEARER: clients with valid and invalid tokens, both signed and unsecured."""
 
 from pathlib import Path
 

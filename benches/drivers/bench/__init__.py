@@ -1,1 +1,1 @@
-"""What the benchmark scripts share."""
+"""Modules shared by the benchmark drivers."""

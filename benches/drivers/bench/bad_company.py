@@ -1,16 +1,16 @@
 #!/usr/bin/env python3
-"""What producers notice of others at the door: bad_company.py [--rounds N] [--seconds S]
+"""Measures producer latency during connection floods: bad_company.py [--rounds N] [--seconds S]
 
-Producers of 4 KB batches, one in flight each, have a plain listener to themselves. Beside them come 50 connections at a time on
-others, as fast as the server takes them:
+Producers send 4 KB batches, one in flight each, to a dedicated plaintext listener. Meanwhile 50 concurrent connections arrive on
+other listeners, as fast as the server accepts them:
 
-    handshakes  each begins a TLS handshake, and goes once the server has signed its part
-    stalled     each begins one, says no more, and another takes its place after two seconds
-    passwords   each logs in with a wrong password (SASL, PLAIN)
+    handshakes  each starts a TLS handshake and disconnects once the server has sent its signature
+    stalled     each starts a handshake, stalls, and is replaced after two seconds
+    passwords   each authenticates with a wrong password (SASL/PLAIN)
 
-Told are p50 and p99 of the producers in microseconds, p99 as a multiple of the quiet run before it, and how many came. The server
-has core 0, all others core 1. They stop by themselves.
-Needs openssl and keytool. Environment: THALWEG_SERVER, THALWEG_LOADGEN (the release build's), TMPDIR.
+Prints the producers' p50 and p99 in microseconds, p99 relative to the preceding run without a flood, and the number of
+connections. The server runs on core 0 and all other processes on core 1. The floods stop by themselves.
+Requires openssl and keytool. Environment: THALWEG_SERVER, THALWEG_LOADGEN (default: the release build), TMPDIR.
 """
 
 import argparse
@@ -131,12 +131,12 @@ class Door:
                 beside = self.produce(seconds)
                 count = int(company.communicate()[0])
             ratio = beside[1] / max(quiet[1], 1)
-            print(f"{kind:10}  quiet p50 {quiet[0]}, p99 {quiet[1]}; beside {count} of them p50 {beside[0]}, p99 {beside[1]}: "
+            print(f"{kind:10}  quiet p50 {quiet[0]}, p99 {quiet[1]}; with {count} connections p50 {beside[0]}, p99 {beside[1]}: "
                   f"{ratio:.2f}x", flush=True)
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description="What producers notice of others at the door.")
+    parser = argparse.ArgumentParser(description="Measures producer latency during connection floods.")
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--seconds", type=float, default=4)
     parser.add_argument("--disturb", nargs=3, metavar=("KIND", "PORT", "SECONDS"), help=argparse.SUPPRESS)

@@ -1,17 +1,15 @@
-"""Disks for benchmarks that no neighbour slows down: ext4 on a loop device over a file in memory.
+"""Benchmark disks without noisy neighbours: ext4 on a loop device backed by a file in memory.
 
-    fast    as it is
-    cloud   held to what a default cloud volume gives: 125 MB/s and 3,000 writes/s
+    fast    not throttled
+    cloud   throttled like a default cloud volume: 125 MB/s and 3,000 writes/s
 
-Such a volume counts writes as they reach it, after the kernel has put together those that lie next to each other, as the blocks
-of a file system's journal do. The kernel's throttle counts before that. So `cloud` is a disk on another one, and the lower is
-held back.
+A cloud volume counts writes after the kernel has merged adjacent ones, such as the blocks of the ext4 journal. The kernel's
+throttle counts them before merging. So `cloud` stacks two loop devices and throttles the lower one.
 
-The file's memory is taken before anything is measured: the kernel works for this disk on the cores that the brokers run on, and
-takes twice the time for a byte where it still has to find and clear the page.
+The backing file is allocated before the measurement: the kernel serves this disk on the brokers' cores, and a write takes twice
+as long if its page still has to be allocated and cleared.
 
-Both need root. What the kernel writes from its cache is held back like everything else, so a broker that does not wait for the
-disk is measured by the same disk.
+Both require root. Writeback from the page cache is throttled too, so the same limit applies to a broker that does not sync.
 """
 
 import contextlib
@@ -72,9 +70,9 @@ def _loop(undo: contextlib.ExitStack, below: str) -> str:
 def mounted(name: str, gigabytes: int) -> Iterator[Path]:
     """The disk's directory, for the time of the block."""
     if os.geteuid() != 0:
-        raise HarnessError(f"--disk {name} makes a file system and needs root: run it with sudo, or without --disk")
+        raise HarnessError(f"--disk {name} creates a file system and requires root: run it with sudo, or without --disk")
     if name == "cloud" and not (BLOCK_GROUP / "blkio.throttle.write_bps_device").exists():
-        needed = f"{BLOCK_GROUP}, the block throttle of control groups version 1"
+        needed = f"{BLOCK_GROUP}, the block I/O throttle of cgroup v1"
         raise HarnessError(f"--disk cloud needs {needed}; --disk fast does not")
     with contextlib.ExitStack() as undo:
         home = Path(undo.enter_context(tempfile.TemporaryDirectory(prefix="bench-disk.")))

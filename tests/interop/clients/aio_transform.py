@@ -1,4 +1,4 @@
-"""aiokafka in transactions; what it does is said in ../transform.py."""
+"""The transactional aiokafka client, as described in ../transform.py."""
 
 import asyncio
 import sys

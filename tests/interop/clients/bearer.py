@@ -1,4 +1,4 @@
-"""Python clients with SASL/OAUTHBEARER: librdkafka and kafka-python show a token, write a record and read it.
+"""Python clients with SASL/OAUTHBEARER: librdkafka and kafka-python present a token, write a record and read it.
 
     bearer.py HOST:PORT TOPIC NAME=TOKEN ...      a line for each client and token: NAME CLIENT ok, or NAME CLIENT refused WHY
 """
@@ -36,7 +36,7 @@ def with_librdkafka(address: str, topic: str, token: str) -> str:
     consumer.assign([confluent_kafka.TopicPartition(topic, written[0].partition(), written[0].offset())])
     message = consumer.poll(DEADLINE_S)
     consumer.close()
-    return "ok" if message and message.value() == b"by token" else f"nothing is read: {said}"
+    return "ok" if message and message.value() == b"by token" else f"no record was consumed: {said}"
 
 
 def with_kafka_python(address: str, topic: str, token: str) -> str:

@@ -1,10 +1,10 @@
-"""Transactions through confluent-kafka, as a user of them sees them.
+"""Tests the behaviour of transactions through confluent-kafka.
 
     confluent_transactions.py BOOTSTRAP
 
-An open transaction over several partitions is hidden from read_committed and seen by read_uncommitted. What it wrote appears
-when it is committed, and never when it is aborted. A producer that starts under the same transactional id ends the transaction
-of the one before, which can then write no more. Offsets of a group that are part of a transaction share its fate.
+An open transaction over several partitions is hidden from read_committed and visible to read_uncommitted. Its records appear
+when it commits, and never when it aborts. A new producer with the same transactional id aborts the previous producer's
+transaction and fences that producer. Group offsets in a transaction are committed or aborted with it.
 """
 
 import sys
@@ -20,7 +20,7 @@ PATIENCE_S = 30
 
 def expect(what: str, got: object, wanted: object) -> None:
     if got != wanted:
-        sys.exit(f"{what}: got {got}, wanted {wanted}")
+        sys.exit(f"{what}: got {got}, expected {wanted}")
 
 
 class Broker:
@@ -48,7 +48,7 @@ class Broker:
         while len(ended) < PARTITIONS:
             message = consumer.poll(PATIENCE_S)
             if message is None:
-                sys.exit(f"{isolation}: no end of {PARTITIONS - len(ended)} partitions in {PATIENCE_S} s")
+                sys.exit(f"{isolation}: did not reach the end of {PARTITIONS - len(ended)} partitions in {PATIENCE_S} s")
             error = message.error()
             if error is None:
                 values.append(message.value().decode())
@@ -78,7 +78,7 @@ def refused(what: str, ask: Callable[[], object]) -> KafkaError:
     except KafkaException as error:
         cause: KafkaError = error.args[0]
         return cause
-    sys.exit(f"{what} was not refused")
+    sys.exit(f"{what} was not rejected")
 
 
 def commit_and_abort(broker: Broker) -> list[str]:

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Becomes a Java program of one file, with Kafka's libraries of one release: java_program.sh VERSION FILE ARGUMENT...
+# Runs a single-file Java program with the libraries of one Kafka release: java_program.sh VERSION FILE ARGUMENT...
 set -euo pipefail
 cd "$(dirname "$0")"
 # shellcheck source=tests/interop/installed.sh

@@ -1,4 +1,4 @@
-"""kafka-python over SASL_SSL: writes and reads with SCRAM, and is told of a wrong password.
+"""kafka-python over SASL_SSL: writes and reads with SCRAM, and gets an error for a wrong password.
 
     kafka_python_secured.py HOST:PORT AUTHORITY TOPIC USER PASSWORD
 """
@@ -31,7 +31,7 @@ def main(address: str, authority: str, topic: str, user: str, password: str) -> 
     except KafkaError as error:
         print(f"{RECORDS} records written and read; a wrong password: {type(error).__name__}")
     else:
-        sys.exit("a wrong password is taken")
+        sys.exit("a wrong password was accepted")
 
 
 if __name__ == "__main__":

@@ -32,7 +32,7 @@ class Producer:
             time.sleep(0.1)
             error, number, epoch = wire.init_producer(connection, name, TIMEOUT_MS)
         if error:
-            raise SystemExit(f"{name} gets no producer id: error {error}")
+            raise SystemExit(f"{name} got no producer id: error {error}")
         self.producer = (number, epoch)
 
     def join(self, places: list[tuple[str, int]]) -> None:
