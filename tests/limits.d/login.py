@@ -57,7 +57,7 @@ def refused_connections_are_logged_at_a_bounded_rate(broker: Broker) -> None:
             with broker.connect() as connection:
                 expect(connection.closed_within(5), "a connection beyond the limit is kept")
         limit_addresses(admin, 1, "")
-    lines = broker.log().count("connection refused")
+    lines = broker.log().count(" event=connection_refused\n")
     expect(1 <= lines <= 3, f"{lines} lines for 30 refused connections")
 
 

@@ -254,9 +254,9 @@ fn hand_over(
 /// One line a minute per `kind`: refused clients retry at once.
 fn log_refusal(shard: &ServerShard, kind: &str, peer: SocketAddr, why: &dyn std::fmt::Display) {
     match LOG_LIMITER.due(kind.to_owned(), shard.io.now()) {
-        Some(0) => tracing::info!(%peer, "connection refused: {why}"),
+        Some(0) => tracing::info!(event = "connection_refused", %peer, "connection refused: {why}"),
         Some(more) => {
-            tracing::info!(%peer, "connection refused: {why} ({more} more since the last such line)")
+            tracing::info!(event = "connection_refused", %peer, "connection refused: {why} ({more} more since the last such line)")
         }
         None => tracing::debug!(%peer, "connection refused: {why}"),
     }
