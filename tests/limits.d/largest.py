@@ -21,8 +21,8 @@ def prepare(broker: Broker) -> None:
         wire.create_topic(connection, "topic")
         wire.find_coordinator(connection, "group")
         wire.find_transaction_coordinator(connection, "txn")
-        expect(wire.produce(connection, "topic", BATCH)[0] == 0, "no record is taken")
-        expect(commit(connection, "group") == 0, "no offset is committed")
+        expect(wire.produce(connection, "topic", BATCH)[0] == 0, "failed to produce a record")
+        expect(commit(connection, "group") == 0, "failed to commit an offset")
 
 
 def commit(connection: wire.Connection, group: str) -> int:
@@ -48,7 +48,7 @@ def every_api_has_a_layout(broker: Broker) -> None:
 def every_api_takes_its_longest_names_and_lists(broker: Broker) -> None:
     with broker.log_in() as connection:
         error, producer_id, epoch = initialize(connection, "txn")
-    expect(error == 0, f"no producer is initialized: error {error}")
+    expect(error == 0, f"failed to initialize a producer: error {error}")
     # One for each shard. Transactions and ACLs need the requests before them, so neither is split.
     halves = [[key for key in APIS if key < DESCRIBE_ACLS], [key for key in APIS if key >= DESCRIBE_ACLS]]
     with ThreadPoolExecutor(len(halves)) as threads:
@@ -65,11 +65,11 @@ def send_largest(broker: Broker, producer: tuple[int, int], keys: list[int]) -> 
                 try:
                     connection.ask(key, version, body, is_flexible)
                 except TimeoutError:
-                    raise HarnessError(f"{api}, request {number}, is not answered") from None
+                    raise HarnessError(f"{api}, request {number}, got no response") from None
                 except wire.Closed:
                     # Long names may be refused. A layout that is wrong must not pass for that.
-                    expect(filling.long_names, f"{api}, request {number}, with short names closes its connection")
-                    expect(answers(broker.server.port), f"the broker has ended on {api}, request {number}")
+                    expect(filling.long_names, f"{api}, request {number}, with short names: the connection was closed")
+                    expect(answers(broker.server.port), f"the broker exited on {api}, request {number}")
 
 
 def one_partition_many_times(broker: Broker) -> None:
@@ -79,9 +79,9 @@ def one_partition_many_times(broker: Broker) -> None:
         topics = wire.array([wire.string("topic") + wire.array([struct.pack(">iqi", 0, end, 100)] * (ELEMENTS_MAX - 1))])
         connection.ask(wire.FETCH, 4, struct.pack(">iiiib", -1, 1000, 1, 1000, 0) + topics)
         group = "g" * NAME_BYTES_MAX
-        expect(commit(connection, group) == 0, "the longest name of a group is refused")
+        expect(commit(connection, group) == 0, "the longest group id was rejected")
         topics = wire.array([wire.string("topic") + wire.array([bytes(4)] * (ELEMENTS_MAX - 1))])
-        expect(connection.ask(OFFSET_DELETE, 0, wire.string(group) + topics).i16() == 0, "the offset is not deleted")
+        expect(connection.ask(OFFSET_DELETE, 0, wire.string(group) + topics).i16() == 0, "failed to delete the offset")
 
 
 def long_name(number: int) -> str:
@@ -93,7 +93,7 @@ def fill(table: str, add: Callable[[list[str]], int], at_once: int, full: int) -
     batches = ([long_name(first + number) for number in range(at_once)] for first in range(0, LONG_NAMES, at_once))
     error = next((error for error in map(add, batches) if error), 0)
     expect(error == full, f"{table}: error {error} after up to {LONG_NAMES} of the longest names")
-    expect(add(["usual"]) == 0, f"{table}: long names keep a usual one out")
+    expect(add(["usual"]) == 0, f"{table}: long names leave no room for an ordinary one")
 
 
 def tables_are_bounded_in_bytes(broker: Broker) -> None:
@@ -141,10 +141,10 @@ def fetch_sessions_keep_no_long_names(broker: Broker) -> None:
             answer.i32()
             return answer.i16(), answer.i32()
 
-        expect(fetch(long_name(0)) == (0, 0), "a session is opened for a name that no topic can have")
+        expect(fetch(long_name(0)) == (0, 0), "a fetch session was opened for an illegal topic name")
         _, session = fetch("x" * 249)
-        expect(session, "no session is opened for the longest legal name")
-        expect(fetch(long_name(0), session, 1)[1] == 0, "a session takes a name that no topic can have")
+        expect(session, "no fetch session was opened for the longest legal name")
+        expect(fetch(long_name(0), session, 1)[1] == 0, "a fetch session accepted an illegal topic name")
 
 
 REQUESTS = (every_api_has_a_layout, every_api_takes_its_longest_names_and_lists, one_partition_many_times)

@@ -71,17 +71,17 @@ def is_answered(broker: Broker, api: tuple[int, int], body: bytes) -> bool:
         try:
             connection.ask(*api, body, flexible=True)
         except wire.Closed:
-            expect(answers(broker.server.port), f"the broker has ended on API {api[0]}")
+            expect(answers(broker.server.port), f"the broker exited on API {api[0]}")
             return False
     return True
 
 
 def controller_requests_are_bounded_above_a_large_cluster(broker: Broker) -> None:
     for api, body in controller_requests(200, 249, 1000, 3).items():
-        expect(is_answered(broker, api, body), f"API {api[0]} with 200,000 partitions is refused")
+        expect(is_answered(broker, api, body), f"API {api[0]} with 200,000 partitions was rejected")
     too_large = ((300_000, 0, 0, 0), (1, 1, 300_000, 0), (1, 32_767, 3000, 0))
     for api, body in itertools.chain.from_iterable(controller_requests(*sizes).items() for sizes in too_large):
-        expect(not is_answered(broker, api, body), f"API {api[0]} takes {len(body)} bytes of names or lists")
+        expect(not is_answered(broker, api, body), f"API {api[0]} accepted {len(body)} bytes of names or lists")
 
 
 CHECKS = (controller_requests_are_bounded_above_a_large_cluster, members_of_many_groups_are_bounded_in_bytes,
