@@ -1,6 +1,5 @@
 //! What the controller does with nodes that tools, operators and other controllers write to ZooKeeper.
 
-use crate::bounds::TOPIC_NODES_BYTES_MAX;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
