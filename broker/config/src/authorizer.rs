@@ -1,11 +1,11 @@
-//! Who decides what clients may do: `authorizer.class.name`, and what Kafka's authorizers read.
+//! `authorizer.class.name` and the settings that Kafka's authorizers read.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::resolve::{ConfigError, Reader, all_keys};
 
-/// Kafka's authorizers. Both decide here as the first does.
+/// Kafka's authorizers. Both behave like the first.
 const KNOWN: [&str; 2] =
     ["kafka.security.authorizer.AclAuthorizer", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"];
 
@@ -19,20 +19,19 @@ fn overrides() -> impl Iterator<Item = (String, &'static str)> {
 /// What an authorizer needs to know besides the ACLs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct AuthorizerConfig {
-    /// `super.users`, as `User:NAME`: they may do everything.
+    /// `super.users`, as `User:NAME`: they are allowed every operation.
     pub super_users: BTreeSet<String>,
     /// `allow.everyone.if.no.acl.found`
     pub allows_without_acl: bool,
 }
 
-/// None: everybody may do everything.
+/// None: every request is allowed.
 pub(super) fn resolve(reader: &Reader<'_>) -> Result<Option<Arc<AuthorizerConfig>>, ConfigError> {
     let Some(class) = reader.text("authorizer.class.name")? else { return Ok(None) };
     let conflict = |what: String| Err(ConfigError::Conflict(what));
     if !KNOWN.contains(&class.as_str()) {
         return conflict(format!(
-            "authorizer.class.name={class}: Java classes cannot be loaded. {} is there; without this key everybody may do \
-             everything",
+            "authorizer.class.name={class}: Java classes cannot be loaded. Use {}, or remove the setting to allow every request",
             KNOWN.join(", or ")
         ));
     }

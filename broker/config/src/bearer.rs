@@ -1,4 +1,4 @@
-//! What a token of SASL/OAUTHBEARER must be like: `sasl.oauthbearer.*`, or the options of Kafka's validator of unsecured ones.
+//! Validation rules for SASL/OAUTHBEARER tokens: `sasl.oauthbearer.*`, or the options of Kafka's validator of unsecured tokens.
 
 use std::time::Duration;
 
@@ -19,14 +19,14 @@ const SIGNED: &str =
 /// Where Kafka 3.4 and later have it.
 const SIGNED_LATER: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 
-/// Which tokens are taken.
+/// Which tokens are accepted.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TokenRules {
     Unsecured(UnsecuredRules),
     Signed(SignedRules),
 }
 
-/// For tokens that nobody has signed.
+/// For unsigned tokens.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnsecuredRules {
     /// Names of claims.
@@ -40,7 +40,7 @@ pub struct UnsecuredRules {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SignedRules {
     pub keys: KeySource,
-    /// One of them must be the token's; none if it must not be for anybody in particular.
+    /// The token must name one of them. If empty, it must have no audience.
     pub audiences: Vec<String>,
     /// `sasl.oauthbearer.allow.unverified.audience`: without `audiences`, the claim is not checked.
     pub allows_any_audience: bool,
@@ -51,11 +51,11 @@ pub struct SignedRules {
     pub clock_skew: Duration,
 }
 
-/// Where the keys are that tokens are signed with, and how often they are read.
+/// The location of the JSON Web Key Set, and how often it is reloaded.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct KeySource {
     pub place: Place,
-    /// Who certifies a server with TLS; None for the authorities of the system.
+    /// The truststore for an HTTPS endpoint; None for the system's certificate authorities.
     pub truststore: Option<Store>,
     pub refresh: Duration,
     pub retry_backoff: Duration,
@@ -91,9 +91,9 @@ impl OfListener<'_> {
             None => {
                 let options = options.ok_or_else(|| {
                     conflict(format!(
-                        "listener {listener}: OAUTHBEARER without {HANDLER} takes tokens that nobody has signed, so that whoever \
-                         connects may be anybody. Set listener.name.{}.oauthbearer.{HANDLER}={SIGNED} with \
-                         sasl.oauthbearer.jwks.endpoint.url; or, to try it out, listener.name.{0}.oauthbearer.sasl.jaas.config=\
+                        "listener {listener}: OAUTHBEARER without {HANDLER} accepts unsigned tokens, so any client can claim any \
+                         identity. Set listener.name.{}.oauthbearer.{HANDLER}={SIGNED} with \
+                         sasl.oauthbearer.jwks.endpoint.url; or, for testing, listener.name.{0}.oauthbearer.sasl.jaas.config=\
                          org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required;",
                         listener.to_lowercase()
                     ))
@@ -116,7 +116,7 @@ impl OfListener<'_> {
         const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
         let url = self.of_mechanism(ME, URL)?.ok_or_else(|| {
             conflict(format!(
-                "listener {listener}: {URL} is not set; it names the keys that tokens are signed with"
+                "listener {listener}: {URL} is not set; set it to the URL of the keys that sign the tokens"
             ))
         })?;
         let place =
@@ -162,7 +162,8 @@ impl OfListener<'_> {
         Ok(expected)
     }
 
-    /// A setting of one mechanism: `listener.name.NAME.MECHANISM.` before it, or the listener's, or that of all.
+    /// A setting of one mechanism. It is looked up with the prefix `listener.name.NAME.MECHANISM.`, then the listener's prefix, then
+    /// none.
     pub(super) fn of_mechanism(
         &self,
         mechanism: Mechanism,
@@ -202,7 +203,7 @@ fn unsecured_rules(options: &LoginOptions) -> Result<UnsecuredRules, String> {
         given("RequiredScope").unwrap_or_default().split(' ').filter(|scope| !scope.is_empty()).collect();
     if let Some(wrong) = scopes.iter().find(|scope| !is_scope(scope)) {
         return Err(format!(
-            "unsecuredValidatorRequiredScope has {}, which is no scope",
+            "unsecuredValidatorRequiredScope has {}, which is not a valid scope",
             wrong.escape_debug()
         ));
     }

@@ -1,4 +1,4 @@
-//! What is configured of the cluster: whether there is one, and where its ZooKeeper is.
+//! Cluster settings: the mode, the connection to ZooKeeper and the controller.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::connect_string::ConnectString;
 /// `cluster.mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClusterMode {
-    /// What directories and `zookeeper.connect` say.
+    /// Decided by the contents of `log.dirs` and by `zookeeper.connect`.
     Auto,
     /// Also spelled `alone`.
     Standalone,
@@ -26,11 +26,11 @@ pub struct ClusterConfig {
     pub zookeeper: Option<ConnectString>,
     /// `zookeeper.session.timeout.ms`.
     pub session_timeout: Duration,
-    /// `zookeeper.connection.timeout.ms`; None waits for ever.
+    /// `zookeeper.connection.timeout.ms`; None waits indefinitely.
     pub connection_timeout: Option<Duration>,
     /// `zookeeper.max.in.flight.requests`.
     pub in_flight_max: usize,
-    /// `zookeeper.ssl.*`; None speaks plainly.
+    /// `zookeeper.ssl.*`; None for plaintext.
     pub zookeeper_tls: Option<TlsOptions>,
     /// `zookeeper.set.acl`.
     pub protects_nodes: bool,
@@ -61,7 +61,7 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError>
             let what = "cluster.mode=zookeeper needs zookeeper.connect=HOST:PORT of the cluster's ZooKeeper";
             return Err(ConfigError::Conflict(what.to_owned()));
         }
-        // What is not used need not be right.
+        // An unused value is not validated.
         (ClusterMode::Standalone, _) | (_, None) => None,
         (_, Some(text)) => {
             Some(ConnectString::parse(&text).map_err(|wrong| ConfigError::Conflict(wrong.to_string()))?)

@@ -1,4 +1,4 @@
-//! Delegation tokens: the secret that they are made with, and how long they last.
+//! Delegation token settings: the secret key and the lifetimes.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use thalweg_security::Secret;
 
 use super::resolve::{ConfigError, Reader};
 
-/// There are tokens where this is.
+/// Present if delegation tokens are enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DelegationConfig {
     /// `delegation.token.secret.key`, or `delegation.token.master.key` as Kafka called it before 2.7.

@@ -37,7 +37,7 @@ impl ConfigSource {
     }
 }
 
-/// A value that is in force, or would be if those before it were not set.
+/// A value that applies, or would apply if those before it were not set.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Synonym {
     pub name: String,
@@ -77,7 +77,7 @@ impl Described {
     }
 }
 
-/// Every key of the broker, and what was set that is no key. `broker_id` is the one in force.
+/// Every broker key, and the unknown keys that were set. `broker_id` is the id in use.
 pub fn describe_broker(config: &BrokerConfig, broker_id: i32) -> Vec<Described> {
     let is_stranger = |name: &str| find_key(name).is_none();
     let strangers: BTreeSet<&str> = (config.properties.iter().map(|(name, _)| name))
@@ -87,10 +87,10 @@ pub fn describe_broker(config: &BrokerConfig, broker_id: i32) -> Vec<Described> 
     let known = all_keys()
         .filter(|key| !is_hidden(key) || set_value(config, key.name).is_some())
         .map(|key| concealed(describe_broker_key(config, key, broker_id)));
-    known.chain(strangers.into_iter().map(|name| stranger(config, name))).collect()
+    known.chain(strangers.into_iter().map(|name| unknown_key(config, name))).collect()
 }
 
-/// What was set for all brokers while they ran, and nothing else.
+/// Only the cluster-wide dynamic defaults.
 pub fn describe_cluster_default(config: &BrokerConfig) -> Vec<Described> {
     let describe = |(name, value): (&String, &String)| {
         let key = find_key(name).or_else(|| base_key(name));
@@ -170,7 +170,7 @@ fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Desc
     }
 }
 
-/// Where values are set, the one that counts most first.
+/// The sources of values, in order of precedence.
 fn settings<'a>(config: &'a BrokerConfig, name: &str) -> [(ConfigSource, Option<&'a str>); 3] {
     [
         (ConfigSource::DynamicBroker, config.dynamic.broker.get(name).map(String::as_str)),
@@ -195,8 +195,8 @@ fn set_value<'a>(config: &'a BrokerConfig, name: &str) -> Option<&'a str> {
     settings(config, name).into_iter().find_map(|(_, value)| value)
 }
 
-/// A key that nobody knows may hold anything, so its value is not shown.
-fn stranger(config: &BrokerConfig, name: &str) -> Described {
+/// An unknown key may hold a secret, so its value is hidden.
+fn unknown_key(config: &BrokerConfig, name: &str) -> Described {
     let set = settings(config, name).into_iter().filter(|(_, value)| value.is_some());
     let described = hidden(name, set.map(|(source, _)| source));
     base_key(name).map_or(described, |key| of_listener(config, name, key))
@@ -236,7 +236,7 @@ fn hidden(name: &str, sources: impl IntoIterator<Item = ConfigSource>) -> Descri
     }
 }
 
-/// Every key of a topic, and what was set that is no key.
+/// Every topic key, and the unknown keys that were set.
 pub fn describe_topic(broker: &BrokerConfig, topic: &TopicConfig) -> Vec<Described> {
     let strangers = topic.unusable.keys().filter(|name| topic_keys::find(name).is_none());
     let strangers = strangers.map(|name| hidden(name, [ConfigSource::Topic]));
@@ -246,7 +246,7 @@ pub fn describe_topic(broker: &BrokerConfig, topic: &TopicConfig) -> Vec<Describ
 }
 
 fn describe_topic_key(broker: &BrokerConfig, topic: &TopicConfig, key: &Key) -> Described {
-    // One that means nothing here is shown all the same: who reads it to write it back must not lose it.
+    // An unusable value is still shown, so that a tool that writes back what it has read does not lose it.
     let unusable = topic.unusable.get(key.name);
     let own = topic.overrides.get(key.name).or(unusable).map(|value| Synonym {
         name: key.name.to_owned(),

@@ -1,5 +1,4 @@
-//! What of the broker's configuration is changed while it runs (KIP-226): which
-//! keys, and what they then mean.
+//! Dynamic broker configuration (KIP-226): which keys can change at runtime, and how a change is validated.
 //!
 //! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
 //! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus this
@@ -145,8 +144,7 @@ impl BrokerConfig {
         config
     }
 
-    /// Takes up those of the unusable settings that go with what is in force, and says
-    /// what is wrong with the others.
+    /// Applies the unusable settings that are valid together with the applied ones, and reports what is wrong with the others.
     ///
     /// All of them at once if that is valid, as one may need another. Else one by one,
     /// for as long as that adds any.
@@ -155,7 +153,7 @@ impl BrokerConfig {
         if config.unusable.len() == 0 {
             return (config, Vec::new());
         }
-        // The rule on numbers of threads is one on a change, and not on what is stored: it is not asked here.
+        // The rule on thread counts restricts a change, not a stored value, so it is not checked here.
         let mut all = config.dynamic.clone();
         all.broker.extend(config.unusable.broker.clone());
         all.cluster.extend(config.unusable.cluster.clone());
@@ -183,7 +181,7 @@ impl BrokerConfig {
         }
     }
 
-    /// All that is set over the file, whether it has an effect or not.
+    /// All dynamic settings, whether they have an effect or not.
     pub fn stored(&self) -> DynamicConfig {
         let mut stored = self.dynamic.clone();
         stored.broker.extend(self.unusable.broker.clone());
@@ -220,7 +218,7 @@ fn check_names(dynamic: &DynamicConfig) -> Result<(), InvalidDynamicConfig> {
     check_names_of(&dynamic.cluster, true)
 }
 
-/// Keys that nobody knows are kept, as Kafka keeps them for its plug-ins.
+/// Unknown keys are kept, as Kafka keeps them for its plug-ins.
 fn check_names_of(settings: &BTreeMap<String, String>, is_cluster: bool) -> Result<(), InvalidDynamicConfig> {
     let is_known = |name: &str| broker_keys::find(name).is_some() || unsupported_keys::find(name).is_some();
     let named = |is_wrong: &dyn Fn(&str) -> bool| {
@@ -412,7 +410,7 @@ mod tests {
         assert_eq!(altered("localhost:7,10.0.0.1:2").unwrap().connections_per_ip_overrides[&localhost], 7);
         let refused = altered("other.example:3").unwrap_err().to_string();
         assert!(
-            refused.contains("other.example is a host name") && refused.contains("give its address"),
+            refused.contains("other.example is a host name") && refused.contains("use its IP address"),
             "{refused}"
         );
         let back = altered("10.0.0.1:2").unwrap().with_dynamic(DynamicConfig::default()).unwrap();

@@ -1,4 +1,4 @@
-//! What a replica asks its leader for, and how patiently.
+//! Replica fetcher settings: sizes and timeouts.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ pub struct FollowerConfig {
     pub partition_bytes_max: i32,
     /// `replica.fetch.min.bytes`.
     pub bytes_min: i32,
-    /// `replica.fetch.wait.max.ms`: how long the leader may wait for something new.
+    /// `replica.fetch.wait.max.ms`: how long the leader may wait for new records.
     pub wait_max: Duration,
-    /// `replica.socket.timeout.ms`: how long it may take to answer at all.
+    /// `replica.socket.timeout.ms`: the request timeout.
     pub patience: Duration,
-    /// `replica.fetch.backoff.ms`: before a leader that does not answer is asked again.
+    /// `replica.fetch.backoff.ms`: the delay before a failed fetch is retried.
     pub pause: Duration,
 }
 
@@ -35,7 +35,7 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError
     for limit in ["replica.socket.timeout.ms", "replica.lag.time.max.ms"] {
         if config.wait_max > millis(limit)? {
             return Err(ConfigError::Conflict(format!(
-                "replica.fetch.wait.max.ms may not be longer than {limit}: a leader with nothing new would look dead, or its follower"
+                "replica.fetch.wait.max.ms must not exceed {limit}: otherwise an idle leader or its follower would appear to have failed"
             )));
         }
     }

@@ -1,4 +1,4 @@
-//! What is configured of consumer groups and of the topic that keeps them.
+//! Settings of consumer groups and of `__consumer_offsets`.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub struct GroupConfig {
     pub retention_check_interval: Duration,
     /// `offsets.topic.num.partitions`.
     pub topic_partitions: i32,
-    /// `offsets.topic.replication.factor`; one is all that there can be.
+    /// `offsets.topic.replication.factor`.
     pub topic_replication_factor: i16,
     /// `offsets.topic.segment.bytes`.
     pub topic_segment_bytes: i32,

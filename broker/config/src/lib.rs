@@ -1,4 +1,4 @@
-//! `server.properties`: what may be set, what was set, and what it means here.
+//! Broker and topic settings: which keys exist, how they are validated, and their typed values.
 //!
 //! ```text
 //! file + --override -> Properties -> checked against the key tables -> BrokerConfig (typed, immutable, in an Arc)
@@ -6,10 +6,9 @@
 //! what was set since    -> BrokerConfig::with_dynamic -> another BrokerConfig, in the metadata image
 //! ```
 //!
-//! Invariants: every key that is known stands in exactly one row of a table ([`broker_keys`],
+//! Invariants: every key that is known is in exactly one row of a table ([`broker_keys`],
 //! [`security_keys`], [`unsupported_keys`], [`topic_keys`]), which parsing, warnings and DescribeConfigs all read; a
-//! [`BrokerConfig`] exists only if every value was valid. A configuration never changes: an
-//! alteration makes another one.
+//! [`BrokerConfig`] exists only if every value was valid. A configuration never changes: a dynamic change creates a new one.
 
 #![forbid(unsafe_code)]
 
@@ -22,7 +21,6 @@ mod connect_string;
 mod controller_listener;
 mod delegation;
 mod describe;
-mod doubt;
 mod dynamic;
 mod follower;
 mod group;
@@ -43,6 +41,7 @@ mod security;
 mod security_check;
 mod security_keys;
 mod stored_listeners;
+mod suspicious_values;
 mod throttle;
 mod token_renewal;
 mod topic;
@@ -111,8 +110,8 @@ pub struct BrokerConfig {
     pub reserved_broker_id_max: i32,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// `listeners` with their advertised addresses; at least one. Those of the file: the running ones, with the stored settings
-    /// over them, are the server's `listener` module's.
+    /// `listeners` with their advertised addresses; at least one. These come from the file; the server applies the stored listener
+    /// settings on top of them.
     pub listeners: Vec<Listener>,
     /// The listener that `inter.broker.listener.name` (or `security.inter.broker.protocol`) names.
     pub inter_broker_listener: usize,
@@ -124,7 +123,7 @@ pub struct BrokerConfig {
     pub applies_stored_listeners: bool,
     pub password_encoder: PasswordEncoder,
     pub cluster: ClusterConfig,
-    /// None: everybody may do everything.
+    /// None: every request is allowed.
     pub authorizer: Option<Arc<AuthorizerConfig>>,
     /// None: there are no delegation tokens.
     pub delegation: Option<Arc<DelegationConfig>>,
@@ -179,10 +178,10 @@ pub struct BrokerConfig {
     pub connection_rate_max: u32,
     /// `connections.max.idle.ms`; None never closes an idle connection (a negative value).
     pub connections_idle_max: Option<Duration>,
-    /// `queued.max.request.bytes`: bytes of requests that are received and not answered yet;
+    /// `queued.max.request.bytes`: bytes of requests that are received and have no response yet;
     /// None for no bound of its own.
     pub queued_request_bytes_max: Option<u64>,
-    /// `fetch.max.bytes`: upper bound of what one Fetch answers.
+    /// `fetch.max.bytes`: upper bound of a Fetch response.
     pub fetch_bytes_max: usize,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_sessions_max: usize,
@@ -210,9 +209,9 @@ pub struct BrokerConfig {
     pub topic_defaults: Arc<TopicConfig>,
     /// What was set in the file and on the command line.
     pub properties: Properties,
-    /// What was set since, over it. Passwords are encoded.
+    /// Dynamic settings, which override `properties`. Passwords are encoded.
     pub dynamic: DynamicConfig,
-    /// What was set since and is not valid in this version, or not with this file. Kept, without effect.
+    /// Dynamic settings that are invalid in this version or with this file. Kept, without effect.
     pub unusable: DynamicConfig,
 }
 

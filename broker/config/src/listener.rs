@@ -20,13 +20,13 @@ pub struct Listener {
     pub name: String,
     /// Where to listen. Port 0 lets the system choose.
     pub bind: SocketAddr,
-    /// What clients that came in here are told: host (None: the canonical host name) and port (0: the bound
-    /// one). None if `advertised.listeners` leaves this listener out.
+    /// The advertised host (None: the canonical host name) and port (0: the bound one). None if `advertised.listeners` omits this
+    /// listener.
     pub advertised: Option<(Option<String>, u16)>,
     pub protocol: Protocol,
-    /// Where the protocol has it.
+    /// Present if the protocol uses it.
     pub tls: Option<TlsSettings>,
-    /// Where the protocol has it.
+    /// Present if the protocol uses it.
     pub sasl: Option<SaslSettings>,
 }
 
@@ -171,7 +171,7 @@ fn protocol_of(address: &Address, protocols: &BTreeMap<String, String>) -> Resul
     };
     Protocol::parse(protocol).ok_or_else(|| {
         format!(
-            "listener.security.protocol.map: {protocol} of listener {name} is no security protocol (PLAINTEXT, SSL, SASL_PLAINTEXT, \
+            "listener.security.protocol.map: {protocol} of listener {name} is not a security protocol (PLAINTEXT, SSL, SASL_PLAINTEXT, \
              SASL_SSL)"
         )
     })
@@ -305,6 +305,6 @@ mod tests {
             assert_eq!(resolve(&asked).unwrap().0[0].protocol, protocol);
         }
         assert_eq!(Protocol::ALL.map(Protocol::number), [0, 1, 2, 3]);
-        assert!(refusal("A://:1", None, "A:QUIC").contains("no security protocol"));
+        assert!(refusal("A://:1", None, "A:QUIC").contains("not a security protocol"));
     }
 }

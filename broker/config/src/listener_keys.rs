@@ -75,7 +75,7 @@ const PASSWORD_KEYS: &[&str] = &[
     "ssl.truststore.password",
 ];
 
-/// Beginnings of the other keys that decide who gets in and what they may do.
+/// Prefixes of the other keys that affect authentication or authorization.
 const SECURITY_PREFIXES: &[&str] = &[
     "allow.everyone.if.no.acl.found",
     "authorizer.class.name",
@@ -106,7 +106,7 @@ pub fn is_password(name: &str) -> bool {
     PASSWORD_KEYS.iter().any(|key| name.ends_with(key))
 }
 
-/// Whether `name` is a setting of one broker's listeners. Those are applied by the server's `listener` module, since that reads files.
+/// Whether `name` is a setting of one broker's listeners. The server applies those separately, because that reads files.
 pub fn is_listener_setting(name: &str) -> bool {
     match split_prefix(name) {
         Some((_, key)) => !CLUSTER_WIDE_KEYS.contains(&key),
@@ -114,7 +114,7 @@ pub fn is_listener_setting(name: &str) -> bool {
     }
 }
 
-/// Whether skipping a stored value of `name` could let somebody in.
+/// Whether skipping a stored value of `name` could weaken security.
 pub(super) fn is_security_setting(name: &str) -> bool {
     match split_prefix(name) {
         Some(_) => is_listener_setting(name),

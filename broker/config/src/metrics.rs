@@ -1,4 +1,4 @@
-//! Where the broker can be watched, and how much it says of its topics.
+//! Settings of the HTTP server for metrics and the status page.
 
 use super::resolve::{ConfigError, Reader};
 use super::value::InvalidValue;
@@ -6,7 +6,7 @@ use super::value::InvalidValue;
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct MetricsConfig {
-    /// `metrics.listener`: host and port, every address for an empty host; None serves nobody.
+    /// `metrics.listener`: host and port, all interfaces for an empty host. None disables the server.
     pub listener: Option<(String, u16)>,
     /// `metrics.topics.max`.
     pub topics_max: usize,
@@ -16,7 +16,10 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<MetricsConfig, ConfigError>
     const KEY: &str = "metrics.listener";
     let text = reader.text(KEY)?;
     let listener = text.map(|text| {
-        let (key, allowed) = (KEY.to_owned(), "it is HOST:PORT, or empty for none".to_owned());
+        let (key, allowed) = (
+            KEY.to_owned(),
+            "Expected HOST:PORT, or an empty value to disable the metrics server".to_owned(),
+        );
         parse(&text).ok_or(InvalidValue { key, value: text, allowed })
     });
     Ok(MetricsConfig { listener: listener.transpose()?, topics_max: reader.size("metrics.topics.max")? })

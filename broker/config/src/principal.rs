@@ -1,9 +1,9 @@
-//! What clients with a certificate are called: `ssl.principal.mapping.rules`, applied to the name in it as Kafka's
-//! `SslPrincipalMapper` does.
+//! `ssl.principal.mapping.rules`: maps the distinguished name of a client certificate to a principal, like Kafka's
+//! `SslPrincipalMapper`.
 
 use regex_lite::Regex;
 
-/// The first rule that fits the whole name says what it becomes.
+/// The first rule that matches the whole name applies.
 #[derive(Debug, Clone)]
 pub struct PrincipalMapping {
     /// As it was written, by which two are compared.
@@ -71,7 +71,7 @@ impl PrincipalMapping {
         Ok(PrincipalMapping { text: text.to_owned(), rules })
     }
 
-    /// What `name` becomes; None if no rule fits.
+    /// The principal for `name`; None if no rule matches.
     pub fn apply(&self, name: &str) -> Option<String> {
         self.rules.iter().find_map(|rule| match rule {
             Rule::Default => Some(name.to_owned()),
@@ -116,8 +116,8 @@ fn up_to_slash(text: &str) -> Option<(&str, &str)> {
     None
 }
 
-/// Takes a replacement apart as Java does: `$1` is what a group has found, and a backslash takes a letter as it is. A group that there
-/// is not is text. None for a dollar that names none.
+/// Parses a replacement as Java does: `$1` is a captured group, and a backslash escapes the next character. A reference to a group that
+/// does not exist is literal text. None for a `$` without a number.
 fn pieces(text: &str, groups: usize) -> Option<Vec<Piece>> {
     let (mut pieces, mut plain) = (Vec::new(), String::new());
     let mut letters = text.chars().peekable();
@@ -149,7 +149,7 @@ fn pieces(text: &str, groups: usize) -> Option<Vec<Piece>> {
     Some(pieces)
 }
 
-/// Replaces all that the pattern finds, as Java finds it: also nothing, behind something.
+/// Replaces every match, including Java's empty match after a non-empty one.
 fn replaced(name: &str, pattern: &Regex, replacement: &[Piece]) -> String {
     let (mut replaced, mut copied, mut from) = (String::new(), 0, 0);
     while let Some(found) = (from <= name.len()).then(|| pattern.captures_at(name, from)).flatten() {

@@ -1,5 +1,4 @@
-//! What was set: `server.properties` in Java's properties syntax, then `--override
-//! key=value`, the last one winning.
+//! The raw settings: `server.properties` in Java's properties syntax, then each `--override key=value`. The last value of a key wins.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -32,7 +31,7 @@ pub enum PropertiesError {
     Open { path: PathBuf, source: std::io::Error },
     #[error("{}: {source}", path.display())]
     Syntax { path: PathBuf, source: Malformed },
-    #[error("--override takes key=value, not '{0}'")]
+    #[error("--override expects key=value, but got '{0}'")]
     Override(String),
 }
 

@@ -1,8 +1,8 @@
-//! The time that the rates of clients are taken over.
+//! The sample windows over which client rates are measured.
 
 use super::resolve::{ConfigError, Reader};
 
-/// The time that a rate is taken over: so many samples, each of this length.
+/// The period over which a rate is measured: a number of samples of equal length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Windows {
     /// `quota.window.num`, at least 1.
@@ -12,13 +12,13 @@ pub struct Windows {
 }
 
 impl Windows {
-    /// After so long a sample counts no more.
+    /// The age at which a sample expires.
     #[inline]
     pub fn span_ms(self) -> u64 {
         u64::from(self.samples) * self.size_ms
     }
 
-    /// What a rate of `limit` a second lets through at once, where nothing has been used.
+    /// The burst that a rate of `limit` per second allows after an idle period.
     #[inline]
     pub fn burst(self, limit: f64) -> f64 {
         limit * f64::from(self.samples.saturating_sub(1).max(1)) * self.size_ms as f64 / 1000.0

@@ -10,10 +10,10 @@ use std::time::Duration;
 use thalweg_engine::clean::CleanerOptions;
 use thalweg_security::placeholder::{self, PlaceholderError};
 
-use super::doubt::doubts;
 use super::dynamic::{DynamicConfig, is_dynamic};
 use super::key::Key;
 use super::properties::Properties;
+use super::suspicious_values;
 use super::topic_keys::TOPIC_KEYS;
 use super::value::{InvalidValue, Value, split_list};
 use super::{
@@ -25,14 +25,14 @@ use super::{controller_listener, quorum, quota, security, security_check, securi
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
 
-/// Why the server does not start with these properties. Names the key, its value and what is allowed.
+/// Why the server refuses to start with these properties. Names the key, its value and what is allowed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ConfigError {
     #[error(transparent)]
     Value(#[from] InvalidValue),
     #[error("{0}")]
     Listeners(String),
-    /// Values that are fine alone and not together.
+    /// Values that are valid individually but conflict with each other.
     #[error("{0}")]
     Conflict(String),
     #[error(transparent)]
@@ -66,8 +66,8 @@ pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Ve
     Ok((config, warnings))
 }
 
-/// As [`resolve`], for a start. Kafka lets a listener's stores and login modules be stored settings alone, so that the file has no
-/// password. Where it may be so, an error in the listeners' security settings waits in [`BrokerConfig::listener_error`].
+/// Like [`resolve`], for startup. Kafka allows a listener's stores and login modules to exist only as stored settings, so that the file
+/// has no password. If that is possible, an error in the listeners' security settings is deferred to [`BrokerConfig::listener_error`].
 ///
 /// # Errors
 /// The first value that is not allowed.
@@ -199,7 +199,7 @@ pub(super) fn reconfigured(
             let known = config.resolved_hosts.get(host).cloned();
             known.ok_or_else(|| {
                 format!(
-                    "{host} is a host name, and those are resolved only at start: give its address, or put it into \
+                    "{host} is a host name, and host names are resolved only at startup: use its IP address, or put it into \
                      server.properties and restart"
                 )
             })
@@ -398,7 +398,7 @@ fn connections_per_ip(reader: &Reader<'_>) -> Result<usize, ConfigError> {
     Ok(bound)
 }
 
-/// `resolve` is asked for the addresses of what is no address itself, and says why there are none.
+/// `resolve` returns the addresses of a host name, or why it has none.
 fn connections_per_ip_overrides(
     reader: &Reader<'_>,
     mut resolve: impl FnMut(&str) -> Result<Vec<IpAddr>, String>,
@@ -410,7 +410,7 @@ fn connections_per_ip_overrides(
         let parsed =
             item.rsplit_once(':').and_then(|(host, bound)| Some((host.trim(), bound.trim().parse().ok()?)));
         let Some((host, bound)) = parsed else {
-            return refuse(KEY, &text, format!("'{item}' is not ADDRESS:BOUND"));
+            return refuse(KEY, &text, format!("'{item}' is not ADDRESS:LIMIT"));
         };
         let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let addresses = host.parse().map_or_else(|_no_address| resolve(host), |address| Ok(vec![address]));
@@ -512,7 +512,7 @@ fn retention_ms(reader: &Reader<'_>) -> Result<Option<Value>, ConfigError> {
     }
 }
 
-/// One line per effect, naming the keys that were set in vain.
+/// One line per reason, naming the keys that were set but have no effect.
 fn warnings(properties: &Properties) -> Vec<String> {
     let mut lines = Vec::new();
     let mut unsupported: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
@@ -528,13 +528,13 @@ fn warnings(properties: &Properties) -> Vec<String> {
         format!("{}: {}", names.into_iter().collect::<Vec<_>>().join(", "), lower_first(effect))
     };
     lines.extend(unsupported.into_iter().map(named));
-    lines.extend(doubts(properties));
+    lines.extend(suspicious_values::warnings(properties));
     let selector = properties
         .get("replica.selector.class")
         .map(str::trim)
         .filter(|class| !["", RACK_AWARE].contains(class));
     lines.extend(selector.map(|class| {
-        format!("replica.selector.class: no effect: consumers read from the leader. {RACK_AWARE} is there, {class} is not")
+        format!("replica.selector.class: no effect: consumers read from the leader. {class} is not supported; use {RACK_AWARE}")
     }));
     lines
 }
@@ -679,7 +679,7 @@ mod tests {
             (&[("max.connections.per.ip", "0")], &["max.connections.per.ip", "0", "overrides"]),
             (
                 &[("max.connections.per.ip.overrides", "localhost")],
-                &["overrides", "localhost", "ADDRESS:BOUND"],
+                &["overrides", "localhost", "ADDRESS:LIMIT"],
             ),
             (&[("group.max.size", "0")], &["group.max.size", "0", "at least 1"]),
             (&[("listeners", "SSL://:1")], &["SSL", "PLAINTEXT"]),

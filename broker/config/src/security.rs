@@ -17,7 +17,7 @@ use super::token_renewal::TokenRenewal;
 use super::value::items;
 use super::{BrokerConfig, Properties};
 
-/// Whether a client has to show a certificate (`ssl.client.auth`).
+/// Whether a client must present a certificate (`ssl.client.auth`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ClientCertificate {
     None,
@@ -25,17 +25,17 @@ pub enum ClientCertificate {
     Required,
 }
 
-/// What TLS needs to know.
+/// The TLS settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TlsSettings {
     /// The key and its certificates.
     pub keystore: Store,
-    /// Whom to believe about clients.
+    /// The certificates that are trusted for clients and other brokers.
     pub truststore: Option<Store>,
     pub client_certificate: ClientCertificate,
-    /// What clients are called that show one.
+    /// Maps a client certificate to a principal.
     pub principals: PrincipalMapping,
-    /// Whether TLS 1.2 may be spoken, and 1.3.
+    /// Whether TLS 1.2 and TLS 1.3 are enabled.
     pub versions: (bool, bool),
     pub cipher_suites: CipherSuites,
     /// Whether the certificate of another broker must name its host (`ssl.endpoint.identification.algorithm`).
@@ -46,7 +46,7 @@ pub struct TlsSettings {
     pub allows_alternative_name_change: bool,
 }
 
-/// What authentication needs to know.
+/// The SASL settings of a listener.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct SaslSettings {
     pub mechanisms: Vec<Mechanism>,
@@ -54,7 +54,7 @@ pub struct SaslSettings {
     pub plain_users: BTreeMap<String, Secret>,
     /// For OAUTHBEARER.
     pub tokens: Option<TokenRules>,
-    /// `connections.max.reauth.ms`: how long a client counts as authenticated; without an entry for ever.
+    /// `connections.max.reauth.ms`: the session lifetime; unlimited without an entry.
     pub session_max: BTreeMap<Mechanism, Duration>,
     /// `connection.failed.authentication.delay.ms`.
     pub failure_delay: Duration,
@@ -79,7 +79,7 @@ impl<'a> OfListener<'a> {
         }
     }
 
-    /// What is set for this listener alone.
+    /// The value that is set with this listener's prefix.
     pub fn own(&self, name: &str) -> Option<&str> {
         self.reader.raw(&format!("{}{name}", self.prefix)).map(str::trim)
     }
@@ -108,7 +108,9 @@ impl<'a> OfListener<'a> {
             "PEM" => StoreKind::Pem,
             "JKS" | "JCEKS" | "PKCS12" | "" => StoreKind::Java,
             other => {
-                return Err(conflict(format!("{kind_key}={other}: a store is PEM, JKS or PKCS12")));
+                return Err(conflict(format!(
+                    "{kind_key}={other}: the store type must be PEM, JKS or PKCS12"
+                )));
             }
         };
         let mut given = String::new();
@@ -117,7 +119,7 @@ impl<'a> OfListener<'a> {
         }
         let location = format!("ssl.{name}.location");
         let has_own_text = texts.iter().any(|key| self.own(key).is_some_and(|text| !text.is_empty()));
-        // What is set for this listener counts before what is set for all, in either form.
+        // A setting of this listener takes precedence over a general one, in either form.
         let source = match (self.text(&location)?, given.is_empty()) {
             (None, true) => return Ok(None),
             (Some(_), false) if self.own(&location).is_some() == has_own_text => {
@@ -139,12 +141,12 @@ impl<'a> OfListener<'a> {
         let keystore = self.store("keystore", &["ssl.keystore.key", "ssl.keystore.certificate.chain"])?;
         let keystore = keystore.ok_or_else(|| {
             conflict(format!(
-                "listener {listener} uses TLS, and has no key: set ssl.keystore.location, or ssl.keystore.key and \
+                "listener {listener} uses TLS but has no private key: set ssl.keystore.location, or ssl.keystore.key and \
                  ssl.keystore.certificate.chain with ssl.keystore.type=PEM"
             ))
         })?;
         let truststore = self.store("truststore", &["ssl.truststore.certificates"])?;
-        // As in Kafka, who proves with a password who it is shows a certificate only where that listener says so by itself.
+        // As in Kafka, a SASL listener requests client certificates only if that is set with its own prefix.
         let asks = match protocol.has_sasl() {
             true => self.own("ssl.client.auth").map(str::to_owned),
             false => self.text("ssl.client.auth")?,
@@ -154,12 +156,14 @@ impl<'a> OfListener<'a> {
             Some("requested") => ClientCertificate::Requested,
             Some("none") | None => ClientCertificate::None,
             Some(other) => {
-                return Err(conflict(format!("ssl.client.auth={other}: it is required, requested or none")));
+                return Err(conflict(format!(
+                    "ssl.client.auth={other}: the value must be required, requested or none"
+                )));
             }
         };
         if client_certificate != ClientCertificate::None && truststore.is_none() {
             return Err(conflict(format!(
-                "listener {listener} asks clients for a certificate (ssl.client.auth) and believes none: set \
+                "listener {listener} requests client certificates (ssl.client.auth) but has no truststore: set \
                  ssl.truststore.location"
             )));
         }
@@ -167,7 +171,7 @@ impl<'a> OfListener<'a> {
         let speaks = |version: &str| versions.is_empty() || versions.iter().any(|enabled| enabled == version);
         let versions = (speaks("TLSv1.2"), speaks("TLSv1.3"));
         if versions == (false, false) {
-            return Err(conflict("ssl.enabled.protocols: TLSv1.2 and TLSv1.3 are there".to_owned()));
+            return Err(conflict("ssl.enabled.protocols must include TLSv1.2 or TLSv1.3".to_owned()));
         }
         let cipher_suites = CipherSuites::parse(&self.text("ssl.cipher.suites")?.unwrap_or_default());
         let versions = cipher_suites
@@ -240,7 +244,7 @@ impl<'a> OfListener<'a> {
             let known = Mechanism::ALL.map(Mechanism::name).join(", ");
             let default = if asked == "GSSAPI" { ", which is Kafka's default," } else { "" };
             return Err(conflict(format!(
-                "{KEY}={asked}{default} is not supported: brokers log in to each other with one of {known}; set it, since \
+                "{KEY}={asked}{default} is not supported: inter-broker authentication requires one of {known}; set it, since \
                  listener {} uses SASL",
                 listener.name
             )));
@@ -260,7 +264,7 @@ impl<'a> OfListener<'a> {
             |module: &&jaas::Module| [jaas::PLAIN, jaas::SCRAM, jaas::DIGEST].contains(&&*module.class);
         Credentials::of(mechanism, &jaas::options(modules.iter().filter(has_password))).ok_or_else(|| {
             conflict(format!(
-                "this broker has no username and password to log in to the others with: add username=\"...\" password=\"...\" to \
+                "this broker has no username and password for inter-broker authentication: add username=\"...\" password=\"...\" to \
                  the login module in {}{}.sasl.jaas.config",
                 self.prefix,
                 asked.to_lowercase()
@@ -285,10 +289,10 @@ pub(super) fn resolve(
     Ok((tls, sasl))
 }
 
-/// What this broker proves with to the others of its cluster who it is; None where their listener does not ask.
+/// This broker's credentials for inter-broker connections; None if the inter-broker listener has no SASL.
 ///
 /// # Errors
-/// What is missing for it. A broker that is alone need not have it.
+/// The missing setting. A standalone broker does not need it.
 pub fn broker_credentials(config: &BrokerConfig) -> Result<Option<Credentials>, ConfigError> {
     let listener = &config.listeners[config.inter_broker_listener];
     let reader = Reader::new(&config.properties);
@@ -296,7 +300,7 @@ pub fn broker_credentials(config: &BrokerConfig) -> Result<Option<Credentials>, 
     listener.protocol.has_sasl().then(credentials).transpose()
 }
 
-/// When this broker gets new tokens, where it logs in to the others with some.
+/// When this broker refreshes its token for inter-broker connections.
 ///
 /// # Errors
 /// The first value that is not allowed.

@@ -3,15 +3,16 @@
 
 use super::key::{Check, Key, Kind};
 
-const NO_CLASS: &str = "Java classes cannot be loaded, so any value stops the start.";
+const NO_CLASS: &str = "Java classes cannot be loaded, so the broker refuses to start with any value.";
 const KAFKAS_CLASS: &str =
-    "Only Kafka's own classes, whose behavior is built in. Another one stops the start.";
+    "Only Kafka's own classes, whose behavior is built in. The broker refuses to start with any other.";
 const JAVAS_ALGORITHM: &str =
-    "Only the JDK's own, which make no difference here. Another one stops the start.";
-const NO_ASSERTION: &str = "Client assertions are not supported, so any value stops the start.";
+    "Only the JDK's own values, which have no effect. The broker refuses to start with any other.";
+const NO_ASSERTION: &str =
+    "Client assertions are not supported, so the broker refuses to start with any value.";
 const OF_ASSERTION: &str = "Applies only to client assertions, which are not supported.";
 const NO_REVOCATION: &str =
-    "Revocation is not checked, so true stops the start of a broker that uses TLS with ZooKeeper.";
+    "Revocation is not checked, so a broker that uses TLS with ZooKeeper refuses to start if this is true.";
 
 /// Of Kafka 3.2.0, by name.
 #[rustfmt::skip]
@@ -31,7 +32,7 @@ static KEYS: &[Key] = &[
     Key::new("ssl.provider", Kind::String, None, JAVAS_ALGORITHM),
     Key::new("ssl.secure.random.implementation", Kind::String, None, JAVAS_ALGORITHM),
     Key::new("ssl.trustmanager.algorithm", Kind::String, Some("PKIX"), JAVAS_ALGORITHM),
-    Key::new("zookeeper.ssl.cipher.suites", Kind::List, None, "As ssl.cipher.suites, for connections to ZooKeeper."),
+    Key::new("zookeeper.ssl.cipher.suites", Kind::List, None, "Like ssl.cipher.suites, for connections to ZooKeeper."),
     Key::new("zookeeper.ssl.crl.enable", Kind::Boolean, Some("false"), NO_REVOCATION),
     Key::new("zookeeper.ssl.ocsp.enable", Kind::Boolean, Some("false"), NO_REVOCATION),
     Key::new("zookeeper.ssl.protocol", Kind::String, Some("TLSv1.2"), "Without zookeeper.ssl.enabled.protocols, TLSv1.3 allows only that version towards ZooKeeper."),
@@ -40,8 +41,8 @@ static KEYS: &[Key] = &[
 /// Of later versions, up to Kafka 4.4.0, by name. They are described only where they are set.
 #[rustfmt::skip]
 static LATER_KEYS: &[Key] = &[
-    Key::new("sasl.oauthbearer.allow.unverified.audience", Kind::Boolean, None, "Without sasl.oauthbearer.expected.audience: true accepts tokens for any audience, false stops the start."),
-    Key::new("sasl.oauthbearer.allow.unverified.issuer", Kind::Boolean, None, "Without sasl.oauthbearer.expected.issuer: true accepts tokens of any issuer, false stops the start."),
+    Key::new("sasl.oauthbearer.allow.unverified.audience", Kind::Boolean, None, "Without sasl.oauthbearer.expected.audience: true accepts tokens for any audience, with false the broker refuses to start."),
+    Key::new("sasl.oauthbearer.allow.unverified.issuer", Kind::Boolean, None, "Without sasl.oauthbearer.expected.issuer: true accepts tokens of any issuer, with false the broker refuses to start."),
     Key::new("sasl.oauthbearer.assertion.algorithm", Kind::String, Some("RS256"), OF_ASSERTION),
     Key::new("sasl.oauthbearer.assertion.claim.aud", Kind::String, None, OF_ASSERTION),
     Key::new("sasl.oauthbearer.assertion.claim.exp.seconds", Kind::Int, Some("300"), OF_ASSERTION),
@@ -54,13 +55,13 @@ static LATER_KEYS: &[Key] = &[
     Key::new("sasl.oauthbearer.assertion.private.key.passphrase", Kind::Password, None, OF_ASSERTION),
     Key::new("sasl.oauthbearer.assertion.template.file", Kind::String, None, OF_ASSERTION),
     Key::new("sasl.oauthbearer.client.credentials.client.id", Kind::String, None, "The client id with which this broker requests its tokens, in place of the login module's clientId."),
-    Key::new("sasl.oauthbearer.client.credentials.client.secret", Kind::Password, None, "Its secret, in place of the login module's clientSecret."),
+    Key::new("sasl.oauthbearer.client.credentials.client.secret", Kind::Password, None, "The client secret with which this broker requests its tokens, in place of the login module's clientSecret."),
     Key::new("sasl.oauthbearer.jwt.retriever.class", Kind::Class, Some("org.apache.kafka.common.security.oauthbearer.DefaultJwtRetriever"), KAFKAS_CLASS),
     Key::new("sasl.oauthbearer.jwt.validator.class", Kind::Class, Some("org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator"), KAFKAS_CLASS),
     Key::new("sasl.oauthbearer.scope", Kind::String, None, "The scope that this broker requests for its tokens, in place of the login module's scope."),
-    Key::new("sasl.server.max.receive.size", Kind::Int, Some("524288"), "Longest message of a client that has not authenticated.").check(Check::Min(1)),
-    Key::new("ssl.allow.dn.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may bring a certificate with another subject."),
-    Key::new("ssl.allow.san.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may bring a certificate that lacks some of the subject alternative names."),
+    Key::new("sasl.server.max.receive.size", Kind::Int, Some("524288"), "The maximum size of a request from a client that has not authenticated.").check(Check::Min(1)),
+    Key::new("ssl.allow.dn.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may install a certificate with a different subject."),
+    Key::new("ssl.allow.san.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may install a certificate that lacks some of the subject alternative names."),
 ];
 
 pub(super) fn all() -> impl Iterator<Item = &'static Key> {

@@ -1,11 +1,11 @@
-//! What replicas may take while they catch up (KIP-73), so that moving them leaves room for clients.
+//! Replication throttles (KIP-73), which keep a reassignment from starving clients.
 
 use std::collections::BTreeSet;
 
 use super::resolve::{ConfigError, Reader};
 use super::value::Value;
 
-/// Bytes per second over all replicas that a topic holds back; None sets no bound.
+/// Bytes per second in total for all throttled replicas; None for no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct ReplicationRates {
     /// `leader.replication.throttled.rate`.
@@ -23,7 +23,7 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<ReplicationRates, ConfigErr
     })
 }
 
-/// Replicas of a topic that are held back.
+/// The throttled replicas of a topic.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub enum ThrottledReplicas {
     #[default]

@@ -1,5 +1,5 @@
-//! How this broker comes by the tokens that it logs in to others of its cluster with (SASL/OAUTHBEARER): `sasl.login.*`, with the
-//! meaning that they have for Kafka's `ExpiringCredentialRefreshingLogin`.
+//! How this broker obtains and refreshes its SASL/OAUTHBEARER token for inter-broker connections: `sasl.login.*`, as Kafka's
+//! `ExpiringCredentialRefreshingLogin` reads them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,13 +16,13 @@ const ME: Mechanism = Mechanism::OAuthBearer;
 /// When a token is replaced by a new one.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub struct TokenRenewal {
-    /// After this share of its life, and at most so much of it later by chance, so that not all brokers ask at once.
+    /// After this fraction of its lifetime, plus random jitter so that not all brokers refresh at once.
     pub window_factor: f64,
     pub window_jitter: f64,
-    /// Where its life is long enough for both: how long it is kept at least, and how long before its end there is a new one.
+    /// If its lifetime allows both: the minimum time before a refresh, and the minimum time between the refresh and its expiry.
     pub period_min: Duration,
     pub buffer: Duration,
-    /// Rests between tries that fail; each is twice as long as the one before it.
+    /// The backoff after a failed request, which doubles with each failure.
     pub retry_backoff: Duration,
     pub retry_backoff_max: Duration,
 }
@@ -37,7 +37,7 @@ impl OfListener<'_> {
         let options = self.bearer_options(listener)?.unwrap_or_default();
         let source = TokenSource::new(&properties, &options).map_err(|why| {
             conflict(format!(
-                "this broker has no tokens to log in to the others with: {why} (as listener.name.{}.oauthbearer.*)",
+                "this broker cannot obtain tokens for inter-broker authentication: {why} (as listener.name.{}.oauthbearer.*)",
                 listener.to_lowercase()
             ))
         })?;

@@ -1,4 +1,4 @@
-//! A topic's configuration: what was set for it, over the broker's defaults, and what the engine makes of it.
+//! A topic's configuration: its overrides on top of the broker's defaults, and the engine options that follow from them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,9 +32,9 @@ pub struct TopicConfig {
     pub unusable: BTreeMap<String, String>,
     /// For the engine.
     pub log: Arc<LogOptions>,
-    /// `min.insync.replicas`: above 1, `acks=all` cannot be met.
+    /// `min.insync.replicas`.
     pub min_insync_replicas: i32,
-    /// `unclean.leader.election.enable`: whether one that is not in sync may lead where nobody else can.
+    /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader.
     pub may_lose: bool,
     /// `leader.replication.throttled.replicas`.
     pub throttled_leaders: ThrottledReplicas,
@@ -130,7 +130,7 @@ impl TopicConfig {
         }
     }
 
-    /// The value in force for `key`, in canonical spelling.
+    /// The effective value of `key`, in canonical spelling.
     pub fn value(&self, key: &Key) -> Option<String> {
         self.values.get(key.name).map(Value::to_string)
     }

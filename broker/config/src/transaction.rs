@@ -1,4 +1,4 @@
-//! What is configured of transactions and of the topic that keeps them.
+//! Settings of transactions and of `__transaction_state`.
 
 use std::time::Duration;
 

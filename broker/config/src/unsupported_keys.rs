@@ -1,32 +1,32 @@
 //! Keys of Apache Kafka 3.2.0 that are known and have no effect here, with what happens instead.
 //!
-//! They are read and checked as Kafka does, so that a wrong value is still noticed; setting one is answered
-//! with a warning. When a feature arrives, its keys move to the other table.
+//! They are parsed and validated as in Kafka, so an invalid value is still reported. Setting one logs a warning. When a feature is
+//! implemented, its keys move to the other table.
 
 use super::key::{Check, Key, Kind};
 
-const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not offered.";
+const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not supported.";
 const QUORUM: &str =
-    "No effect: there is no quorum of controllers; the metadata is in ZooKeeper, or in log.dirs.";
+    "No effect: there is no KRaft controller quorum; the metadata is in ZooKeeper or in log.dirs.";
 const BETWEEN_BROKERS: &str =
-    "No effect: brokers of a cluster speak with each other through one listener, and wait for fixed times.";
-const FOLLOWERS: &str =
-    "No effect: followers fetch with Kafka's default bounds, each shard over connections of its own.";
-const THROTTLES: &str = "No effect: replication is held to its bounds second by second.";
+    "No effect: brokers communicate through the inter-broker listener, with fixed timeouts.";
+const FOLLOWERS: &str = "No effect: each shard runs its own replica fetchers, with Kafka's default limits.";
+const THROTTLES: &str = "No effect: replication throttles use one-second windows.";
 const MOVES: &str =
-    "No effect: a move between log directories gives way to appends by itself, one at a time on each shard.";
-const VERSIONS: &str = "No effect: the brokers of a cluster speak the protocol of Kafka 3.2 with each other.";
-const HAND_OVER: &str = "No effect: a broker of a cluster always has others lead before it stops.";
-const COMMITS: &str = "No effect: a commit is answered when it is on stable storage, or cannot be.";
-const LOADING: &str = "No effect: the offsets topic is read in steps of a fixed size.";
+    "No effect: each shard moves one replica between log directories at a time, and yields to appends.";
+const VERSIONS: &str = "No effect: brokers use the inter-broker protocol of Kafka 3.2.";
+const CONTROLLED_SHUTDOWN: &str = "No effect: a cluster member always performs a controlled shutdown.";
+const COMMITS: &str = "No effect: an offset commit completes when it is on stable storage or has failed.";
+const LOADING: &str = "No effect: the offsets topic is loaded with a fixed buffer size.";
 const OFFSETS_CODEC: &str = "No effect: committed offsets are stored uncompressed; compressed ones are read.";
 const CLEANER: &str = "No effect: every shard cleans its own logs, through buffers of a fixed size.";
 const METRICS: &str = "No effect: there are no metrics reporters in this version.";
 const TIERED: &str = "No effect: there is no tiered storage.";
-const PURGATORY: &str = "No effect: a waiting request is forgotten when it ends, there is nothing to purge.";
+const PURGATORY: &str =
+    "No effect: a delayed request is removed when it completes, so there is nothing to purge.";
 const THREADS: &str = "No effect: the shards do this work (num.shards).";
 const REQUESTS: &str =
-    "No effect: requests are bounded by their bytes (queued.max.request.bytes), and on each connection.";
+    "No effect: queued requests are limited by size (queued.max.request.bytes) and per connection.";
 const FORMAT: &str = "No effect: records are stored in format 2.";
 const CHECKPOINTS: &str = "No effect: checkpoints are written as journal space is needed.";
 
@@ -40,9 +40,9 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("broker.heartbeat.interval.ms", Kind::Int, Some("2000"), QUORUM),
     Key::new("broker.session.timeout.ms", Kind::Int, Some("9000"), QUORUM),
     Key::new("control.plane.listener.name", Kind::String, None, BETWEEN_BROKERS),
-    Key::new("controlled.shutdown.enable", Kind::Boolean, Some("true"), HAND_OVER),
-    Key::new("controlled.shutdown.max.retries", Kind::Int, Some("3"), HAND_OVER),
-    Key::new("controlled.shutdown.retry.backoff.ms", Kind::Long, Some("5000"), HAND_OVER),
+    Key::new("controlled.shutdown.enable", Kind::Boolean, Some("true"), CONTROLLED_SHUTDOWN),
+    Key::new("controlled.shutdown.max.retries", Kind::Int, Some("3"), CONTROLLED_SHUTDOWN),
+    Key::new("controlled.shutdown.retry.backoff.ms", Kind::Long, Some("5000"), CONTROLLED_SHUTDOWN),
     Key::new("controller.quorum.append.linger.ms", Kind::Int, Some("25"), QUORUM),
     Key::new("controller.quorum.election.backoff.max.ms", Kind::Int, Some("1000"), QUORUM),
     Key::new("controller.quorum.election.timeout.ms", Kind::Int, Some("1000"), QUORUM),

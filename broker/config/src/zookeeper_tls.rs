@@ -42,7 +42,7 @@ pub(super) fn resolve(reader: &Reader<'_>, java: &JavaOptions) -> Result<Option<
     options(&Reader::new(&SYSTEM_PROPERTIES.into_iter().filter_map(setting).collect::<Properties>()))
 }
 
-/// What of Java's speaks TLS with ZooKeeper; Kafka wants it named.
+/// The ZooKeeper client class that supports TLS. Kafka requires it to be named.
 const NETTY: &str = "org.apache.zookeeper.ClientCnxnSocketNetty";
 
 fn options(reader: &Reader<'_>) -> Result<Option<TlsOptions>, ConfigError> {
@@ -51,7 +51,7 @@ fn options(reader: &Reader<'_>) -> Result<Option<TlsOptions>, ConfigError> {
     }
     if let Some(other) = reader.text("zookeeper.clientCnxnSocket")?.filter(|class| class != NETTY) {
         return Err(ConfigError::Conflict(format!(
-            "zookeeper.clientCnxnSocket={other} does not speak TLS, which zookeeper.ssl.client.enable asks for: set {NETTY}"
+            "zookeeper.clientCnxnSocket={other} does not support TLS, which zookeeper.ssl.client.enable requires: set {NETTY}"
         )));
     }
     for key in ["zookeeper.ssl.crl.enable", "zookeeper.ssl.ocsp.enable"] {
@@ -92,14 +92,16 @@ fn versions(reader: &Reader<'_>) -> Result<(bool, bool), ConfigError> {
 fn store(reader: &Reader<'_>, name: &str) -> Result<Option<Store>, ConfigError> {
     let text = |what: &str| reader.text(&format!("zookeeper.ssl.{name}.{what}"));
     let Some(path) = text("location")? else { return Ok(None) };
-    // Without a type the end of the name says it.
+    // Without a type, the file extension decides.
     let kind = match text("type")?.unwrap_or_default().to_uppercase().as_str() {
         "PEM" => StoreKind::Pem,
         "" if path.ends_with(".pem") => StoreKind::Pem,
         "" | "JKS" | "JCEKS" | "PKCS12" => StoreKind::Java,
         other => {
             let key = format!("zookeeper.ssl.{name}.type");
-            return Err(ConfigError::Conflict(format!("{key}={other}: a store is PEM, JKS or PKCS12")));
+            return Err(ConfigError::Conflict(format!(
+                "{key}={other}: the store type must be PEM, JKS or PKCS12"
+            )));
         }
     };
     let password = text("password")?.map(Secret);

@@ -1,7 +1,6 @@
-//! This broker as a client of the others of its cluster: whom it believes on their listener for each other, and who it says it is.
+//! The security of connections that this broker opens to other brokers: TLS and SASL as on the inter-broker listener.
 //!
-//! What the listener has for its own clients serves here too: its key is this broker's certificate, its trust store says who has
-//! signed those of the others.
+//! The listener's keystore provides this broker's client certificate, and its truststore verifies the other brokers.
 
 use std::io;
 use std::sync::Arc;
@@ -13,20 +12,20 @@ use thalweg_engine::reactor::Socket;
 use thalweg_security::client::{Cause, Credentials, Login, Refusal, TokenSource};
 
 use crate::token::LoginToken;
-use crate::transport::{Renewed, TlsError, Transport, client_config, connect_tls};
+use crate::transport::{Reloadable, TlsError, Transport, client_config, connect_tls};
 
-/// Why a broker cannot be a client of others.
+/// Why the inter-broker security settings cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectorError {
     #[error(transparent)]
     Config(#[from] ConfigError),
     #[error(transparent)]
     Tls(#[from] TlsError),
-    #[error("there is no thread that would renew this broker's token: {0}")]
+    #[error("cannot start the thread that refreshes this broker's OAUTHBEARER token: {0}")]
     Thread(#[from] io::Error),
 }
 
-/// See the module. One per broker.
+/// Opens inter-broker connections. There is one per broker.
 pub struct Connector {
     listener: String,
     /// None until the stored settings are known.
@@ -35,40 +34,40 @@ pub struct Connector {
 
 #[derive(Default)]
 struct ClientSecurity {
-    tls: Option<Renewed<ClientConfig>>,
-    proof: Option<Proof>,
+    tls: Option<Reloadable<ClientConfig>>,
+    sasl: Option<SaslCredentials>,
 }
 
-/// What this broker shows where the listener asks who it is.
-enum Proof {
+/// This broker's SASL credentials.
+enum SaslCredentials {
     Password(Box<Credentials>),
     Token(Arc<LoginToken>, Box<(TokenSource, TokenRenewal)>),
 }
 
 impl Connector {
-    /// As the inter-broker listener has it. The token of `previous` is kept if it has the same settings.
+    /// From the settings of the inter-broker listener. The token of `previous` is kept if it has the same settings.
     ///
     /// # Errors
     /// What is missing, with the setting.
     pub fn new(config: &BrokerConfig, previous: Option<&Connector>) -> Result<Connector, ConnectorError> {
         let listener = &config.listeners[config.inter_broker_listener];
         let what = "connections to other brokers".to_owned();
-        let tls = listener.tls.clone().map(|settings| Renewed::new(what, settings, client_config));
+        let tls = listener.tls.clone().map(|settings| Reloadable::new(what, settings, client_config));
         let tls = tls.transpose()?;
         let previous = previous.and_then(|connector| connector.security.load_full());
-        let proof = match broker_credentials(config)? {
+        let sasl = match broker_credentials(config)? {
             None => None,
             Some(Credentials { tokens: Some(source), .. }) => {
                 let settings = Box::new((source, broker_token_renewal(config)?));
-                let token = match previous.as_ref().and_then(|previous| previous.proof.as_ref()) {
-                    Some(Proof::Token(token, old)) if *old == settings => Arc::clone(token),
+                let token = match previous.as_ref().and_then(|previous| previous.sasl.as_ref()) {
+                    Some(SaslCredentials::Token(token, old)) if *old == settings => Arc::clone(token),
                     _ => LoginToken::open(&listener.name, settings.0.clone(), settings.1)?,
                 };
-                Some(Proof::Token(token, settings))
+                Some(SaslCredentials::Token(token, settings))
             }
-            Some(credentials) => Some(Proof::Password(Box::new(credentials))),
+            Some(credentials) => Some(SaslCredentials::Password(Box::new(credentials))),
         };
-        let security = ArcSwapOption::from_pointee(ClientSecurity { tls, proof });
+        let security = ArcSwapOption::from_pointee(ClientSecurity { tls, sasl });
         Ok(Connector { listener: listener.name.clone(), security })
     }
 
@@ -96,32 +95,32 @@ impl Connector {
             .ok_or_else(|| io::Error::other("this broker's listeners have not started yet"))
     }
 
-    /// The name of the listener that brokers have for each other.
+    /// The name of the inter-broker listener.
     pub fn listener(&self) -> &str {
         &self.listener
     }
 
-    /// A login and its first frame; None where the listener does not ask.
+    /// A login and its first frame; None if the listener has no SASL.
     ///
     /// # Errors
     /// A [`Refusal`] while there is no token to log in with.
     pub fn begin_login(&self, client_id: &str) -> io::Result<Option<(Login, Vec<u8>)>> {
         let begin = |credentials: &Credentials| Ok(Some(Login::begin(credentials, client_id)));
-        match &self.security()?.proof {
+        match &self.security()?.sasl {
             None => Ok(None),
-            Some(Proof::Password(credentials)) => begin(credentials),
-            Some(Proof::Token(token, _)) => match token.credentials() {
+            Some(SaslCredentials::Password(credentials)) => begin(credentials),
+            Some(SaslCredentials::Token(token, _)) => match token.credentials() {
                 Some(credentials) => begin(&credentials),
                 None => {
                     let message =
-                        "this broker has no token to log in with, and goes on asking for one".to_owned();
+                        "this broker has no valid OAUTHBEARER token yet and keeps requesting one".to_owned();
                     Err(Refusal { cause: Cause::Sasl, message }.into())
                 }
             },
         }
     }
 
-    /// What carries the connection to the broker at `host`, whom its certificate must name.
+    /// Performs the TLS handshake, if there is one, with the broker at `host`. Its certificate must match `host`.
     ///
     /// # Errors
     /// The socket's, or a [`Refusal`].
@@ -132,8 +131,8 @@ impl Connector {
         }
     }
 
-    /// Takes up files that were written since.
+    /// Reloads the keystore and truststore if they have changed.
     pub fn refresh(&self) {
-        self.security.load_full().iter().flat_map(|security| &security.tls).for_each(Renewed::refresh);
+        self.security.load_full().iter().flat_map(|security| &security.tls).for_each(Reloadable::refresh);
     }
 }

@@ -1,6 +1,6 @@
-//! Connections to other brokers, shared by whoever has something to ask them.
+//! A pool of connections to other brokers.
 //!
-//! Each carries one question at a time. So there are several to a broker, made as they are needed.
+//! A connection carries one request at a time, so the pool opens several per broker on demand.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -49,22 +49,22 @@ impl<D: BrokerDirectory> BrokerDirectory for Rc<D> {
     }
 }
 
-/// See the module. One per shard and purpose, so that what takes long is in nobody's way.
+/// There is one pool per shard and purpose, so that slow requests of one kind do not delay the others.
 #[derive(Default)]
-pub struct Peers(RefCell<HashMap<i32, Rc<Line>>>);
+pub struct Peers(RefCell<HashMap<i32, Rc<BrokerConnections>>>);
 
-struct Line {
-    turns: Semaphore,
+struct BrokerConnections {
+    permits: Semaphore,
     idle: RefCell<Vec<Peer>>,
-    /// The last version that it knows of the API that was asked about.
+    /// The API key that was last looked up, and its highest version on that broker.
     latest: Cell<Option<(i16, i16)>>,
 }
 
 impl Peers {
-    /// Asks `broker` as a client would, in a version with tagged fields. A question whose connection breaks may be asked twice.
+    /// Sends a request of the client protocol to `broker`, in a flexible version. If a connection breaks, it may be sent twice.
     ///
     /// # Errors
-    /// When the broker is not known, or does not answer in time.
+    /// If the broker is not alive or does not respond in time.
     pub async fn ask<A: Decodable>(
         &self,
         directory: &impl BrokerDirectory,
@@ -72,31 +72,33 @@ impl Peers {
         (api_key, version): (i16, i16),
         request: &impl Encodable,
     ) -> io::Result<A> {
-        let line = self.line(broker);
-        let _turn = line.turns.acquire(1).await;
+        let connections = self.connections(broker);
+        let _permit = connections.permits.acquire(1).await;
         loop {
-            let idle = line.idle.borrow_mut().pop();
+            let idle = connections.idle.borrow_mut().pop();
             let was_idle = idle.is_some();
             let mut peer = match idle {
                 Some(peer) => peer,
                 None => connect(directory, broker).await?,
             };
             match peer.ask_as_client(api_key, version, request).await {
-                Ok(answer) => {
-                    line.idle.borrow_mut().push(peer);
-                    return Ok(answer);
+                Ok(response) => {
+                    connections.idle.borrow_mut().push(peer);
+                    return Ok(response);
                 }
-                // The other side has closed it since, or has been started again.
-                Err(error) if was_idle && error.kind() != io::ErrorKind::TimedOut => line.latest.set(None),
+                // The other side has closed it since, or has restarted.
+                Err(error) if was_idle && error.kind() != io::ErrorKind::TimedOut => {
+                    connections.latest.set(None)
+                }
                 Err(error) => {
-                    line.latest.set(None);
+                    connections.latest.set(None);
                     return Err(error);
                 }
             }
         }
     }
 
-    /// The last version of an API that `broker` knows; -1 if it does not have it.
+    /// The highest version of an API that `broker` supports; -1 if it supports none.
     ///
     /// # Errors
     /// As [`ask`](Self::ask).
@@ -106,24 +108,24 @@ impl Peers {
         broker: i32,
         api_key: i16,
     ) -> io::Result<i16> {
-        let line = self.line(broker);
-        if let Some((_, latest)) = line.latest.get().filter(|(key, _)| *key == api_key) {
+        let connections = self.connections(broker);
+        if let Some((_, latest)) = connections.latest.get().filter(|(key, _)| *key == api_key) {
             return Ok(latest);
         }
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("thalweg"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let answer: ApiVersionsResponse = self.ask(directory, broker, API_VERSIONS, &request).await?;
-        let known = answer.api_keys.iter().find(|known| known.api_key == api_key);
+        let response: ApiVersionsResponse = self.ask(directory, broker, API_VERSIONS, &request).await?;
+        let known = response.api_keys.iter().find(|known| known.api_key == api_key);
         let latest = known.map_or(-1, |known| known.max_version);
-        line.latest.set(Some((api_key, latest)));
+        connections.latest.set(Some((api_key, latest)));
         Ok(latest)
     }
 
-    fn line(&self, broker: i32) -> Rc<Line> {
+    fn connections(&self, broker: i32) -> Rc<BrokerConnections> {
         let new = || {
-            let turns = Semaphore::new(POOL_REQUESTS_PER_BROKER);
-            Rc::new(Line { turns, idle: RefCell::default(), latest: Cell::new(None) })
+            let permits = Semaphore::new(POOL_REQUESTS_PER_BROKER);
+            Rc::new(BrokerConnections { permits, idle: RefCell::default(), latest: Cell::new(None) })
         };
         Rc::clone(self.0.borrow_mut().entry(broker).or_insert_with(new))
     }
@@ -133,7 +135,7 @@ const API_VERSIONS: (i16, i16) = (18, 3);
 
 async fn connect(directory: &impl BrokerDirectory, broker: i32) -> io::Result<Peer> {
     let at = directory.endpoint(broker);
-    let at = at.ok_or_else(|| io::Error::other(format!("broker {broker} is not known to live")))?;
+    let at = at.ok_or_else(|| io::Error::other(format!("broker {broker} is not registered as alive")))?;
     let client_id = format!("broker-{}", directory.local_id());
     Peer::connect(directory.io(), directory.connector(), &at, &client_id, POOL_TIMEOUT).await
 }

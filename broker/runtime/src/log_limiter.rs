@@ -1,5 +1,5 @@
-//! LogLimiter about clients, at a bounded rate: a line at once, and of its kind no other for a minute, which then says
-//! how many there were. Whoever tries again and again would fill the log.
+//! Rate-limited logging. The first line of a kind is logged at once. Further ones are suppressed for a minute, and the next line
+//! reports how many there were. Otherwise a client that retries in a loop would fill the log.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
@@ -8,14 +8,14 @@ use thalweg_engine::io::Monotonic;
 
 use crate::bounds::LOG_REPEAT_INTERVAL;
 
-/// By kind, when it last had its line. There must be few kinds, whatever clients send.
+/// When each kind of line was last logged. There must be few kinds, whatever clients send.
 #[derive(Default)]
-pub struct LogLimiter(Mutex<BTreeMap<String, Told>>);
+pub struct LogLimiter(Mutex<BTreeMap<String, LastLine>>);
 
-struct Told {
+struct LastLine {
     at: Monotonic,
-    /// Those since then.
-    untold: u32,
+    /// The number of lines suppressed since then.
+    suppressed: u32,
 }
 
 impl LogLimiter {
@@ -23,20 +23,20 @@ impl LogLimiter {
         LogLimiter(Mutex::new(BTreeMap::new()))
     }
 
-    /// Whether `kind` gets a line now: the number of those before it that had none.
+    /// Returns the number of suppressed lines if a line of `kind` may be logged now.
     pub fn due(&self, kind: String, now: Monotonic) -> Option<u32> {
-        let mut told = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        match told.get_mut(&kind) {
+        let mut lines = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        match lines.get_mut(&kind) {
             Some(last) if now.since(last.at) < LOG_REPEAT_INTERVAL => {
-                last.untold = last.untold.saturating_add(1);
+                last.suppressed = last.suppressed.saturating_add(1);
                 None
             }
             Some(last) => {
                 last.at = now;
-                Some(std::mem::take(&mut last.untold))
+                Some(std::mem::take(&mut last.suppressed))
             }
             None => {
-                told.insert(kind, Told { at: now, untold: 0 });
+                lines.insert(kind, LastLine { at: now, suppressed: 0 });
                 Some(0)
             }
         }
@@ -49,9 +49,9 @@ mod tests {
 
     #[test]
     fn one_line_a_minute_for_each_kind() {
-        let complaints = LogLimiter::new();
+        let limiter = LogLimiter::new();
         let at = |second: u64| Monotonic(second * 1_000_000_000);
-        let due = |kind: &str, second| complaints.due(kind.to_owned(), at(second));
+        let due = |kind: &str, second| limiter.due(kind.to_owned(), at(second));
         assert_eq!([5, 6, 64].map(|second| due("tls", second)), [Some(0), None, None]);
         assert_eq!(due("http", 64), Some(0));
         assert_eq!([65, 66, 125].map(|second| due("tls", second)), [Some(2), None, Some(1)]);

@@ -13,7 +13,13 @@ use tracing_subscriber::filter::Targets;
 pub const ROOT: &str = "root";
 
 /// Loggers other than `root`: the targets that this server's lines name.
-const CRATES: &[&str] = &["thalweg_engine", "thalweg_protocol", "thalweg_server"];
+const CRATES: &[&str] = &["thalweg_engine", "thalweg_protocol", SERVER];
+
+const SERVER: &str = "thalweg_server";
+
+/// The crates that the logger [`SERVER`] does not cover.
+const OUTSIDE_SERVER: [&str; 4] =
+    ["thalweg_engine", "thalweg_properties", "thalweg_protocol", "thalweg_security"];
 
 /// Kafka's levels in the order in which its sentence names them, and what each is here.
 const LEVELS: &[(&str, LevelFilter)] = &[
@@ -73,7 +79,7 @@ pub fn set(logger: &str, level: Option<&str>) -> Result<(), LoggerError> {
         None => drop(set.remove(logger)),
     }
     if let Some(reload) = LOGGERS.reload.get() {
-        reload(filter(&set));
+        reload(with_broker_crates(filter(&set)));
     }
     Ok(())
 }
@@ -112,6 +118,20 @@ fn filter(set: &BTreeMap<&'static str, &'static str>) -> Targets {
     Targets::new().with_default(here(level_of(set, ROOT))).with_targets(crates)
 }
 
+/// Extends the level of the logger `thalweg_server` to the broker's crates, which have no loggers of their own.
+pub(super) fn with_broker_crates(levels: Targets) -> Targets {
+    let Some(server) = levels.iter().find_map(|(target, level)| (target == SERVER).then_some(level)) else {
+        return levels;
+    };
+    let unchanged = OUTSIDE_SERVER.map(|target| {
+        let matching = levels.iter().filter(|(prefix, _)| target.starts_with(prefix));
+        let level = matching.max_by_key(|(prefix, _)| prefix.len()).map(|(_, level)| level);
+        (target, level.or(levels.default_level()).unwrap_or(LevelFilter::OFF))
+    });
+    // A target matches by prefix, and the longest one wins.
+    levels.with_target("thalweg_", server).with_targets(unchanged)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -126,6 +146,20 @@ mod tests {
             "Cannot set the log level of thalweg_server to LOUD as it is not a supported log level. Valid log levels \
              are TRACE, ERROR, INFO, FATAL, DEBUG, WARN"
         );
+    }
+
+    #[test]
+    fn the_server_logger_covers_the_broker_crates_and_no_others() {
+        let shows = |levels: &str, target: &str| {
+            with_broker_crates(levels.parse().unwrap()).would_enable(target, &tracing::Level::DEBUG)
+        };
+        assert!(shows("info,thalweg_server=debug", "thalweg_net::peer"));
+        assert!(!shows("info,thalweg_server=debug", "thalweg_engine::log"));
+        assert!(!shows("thalweg_server=debug", "thalweg_security"));
+        assert!(!shows("debug,thalweg_server=warn", "thalweg_net::peer"));
+        assert!(shows("debug,thalweg_server=warn", "thalweg_engine::log"));
+        assert!(shows("thalweg_server=warn,thalweg_net=debug", "thalweg_net::peer"));
+        assert!(shows("thalweg_server=warn,thalweg_engine=debug", "thalweg_engine::log"));
     }
 
     #[test]

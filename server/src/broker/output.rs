@@ -33,7 +33,7 @@ pub fn start() {
     let set = std::env::var("RUST_LOG").ok().filter(|levels| !levels.is_empty());
     let levels = set.and_then(|levels| levels.parse::<Targets>().ok());
     let levels = levels.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));
-    let (filter, handle) = reload::Layer::new(levels);
+    let (filter, handle) = reload::Layer::new(loggers::with_broker_crates(levels));
 
     let lines = tracing_subscriber::fmt::layer().with_ansi(false).event_format(Line);
     loggers::attach(Box::new(move |filter| {

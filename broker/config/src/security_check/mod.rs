@@ -1,4 +1,4 @@
-//! Security settings fail closed: one that cannot be obeyed, or that stands where nothing reads it, stops the start.
+//! Security settings fail closed: one that cannot be enforced, or that is set under a name that is never read, prevents startup.
 //!
 //! A setting for a feature that is not in use, such as a listener that does not exist, restricts nothing in Kafka either and gets a
 //! warning. What the values mean is in [`security`](super::security).

@@ -1,4 +1,4 @@
-//! A connection to another broker, which is asked one thing at a time. It is secured as the brokers' listener has it.
+//! A connection to another broker, with one request in flight at a time and the security of the inter-broker listener.
 
 mod receiver;
 
@@ -23,13 +23,13 @@ use crate::endpoint::Endpoint;
 use crate::lookup::look_up;
 use crate::transport::Transport;
 
-/// Its answers never have tags in their header: who asks may not know the version.
+/// Its response header never has tagged fields, because the client may not know the broker's versions.
 const API_VERSIONS: i16 = 18;
 
-/// Those of all shards, by broker.
+/// Shared by all shards, keyed by endpoint.
 static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
-/// See the module. After an error it is of no use.
+/// A connection to another broker. Drop it after any error.
 pub struct Peer {
     io: Io,
     connector: Arc<Connector>,
@@ -38,78 +38,79 @@ pub struct Peer {
     receiver: Receiver,
     client_id: String,
     correlation_id: i32,
-    patience: Duration,
-    /// From then on it has to say again who this broker is.
-    login_ends: Option<Monotonic>,
+    timeout: Duration,
+    /// When this broker must re-authenticate.
+    reauthenticate_at: Option<Monotonic>,
 }
 
 impl Peer {
     /// # Errors
-    /// When nobody answers there within `patience`, which also bounds every question, or this broker is refused.
+    /// If the connection is not established within `timeout`, which also applies to every request, or authentication fails.
     pub async fn connect(
         io: &Io,
         connector: &Arc<Connector>,
         at: &Endpoint,
         client_id: &str,
-        patience: Duration,
+        timeout: Duration,
     ) -> io::Result<Peer> {
         let connected = async {
             let mut peer = Peer {
                 io: io.clone(),
                 connector: Arc::clone(connector),
                 at: at.clone(),
-                transport: connector.open(reach(io, at).await?, &at.host).await?,
+                transport: connector.open(connect_socket(io, at).await?, &at.host).await?,
                 receiver: Receiver::default(),
                 client_id: client_id.to_owned(),
                 correlation_id: 0,
-                patience,
-                login_ends: None,
+                timeout,
+                reauthenticate_at: None,
             };
             peer.log_in().await?;
             Ok(peer)
         };
-        let connected = io.timeout(patience, connected).await.map_err(|_elapsed| late())?;
+        let connected = io.timeout(timeout, connected).await.map_err(|_elapsed| timed_out())?;
         connected.map_err(|error| explained(io, at, error))
     }
 
-    /// Says who this broker is, where the listener asks for it.
+    /// Authenticates with SASL, if the listener requires it.
     async fn log_in(&mut self) -> io::Result<()> {
         let Some((mut login, mut frame)) = self.connector.begin_login(&self.client_id)? else {
             return Ok(());
         };
         loop {
             self.transport.send_counting(vec![frame.into()], |_| ()).await?;
-            let answer = self.receive(LOGIN_BYTES_MAX).await?;
-            // The other side says how long it takes to prove that a password is known.
-            let reckon = move || {
-                let step = login.answer(&answer);
+            let response = self.receive(LOGIN_BYTES_MAX).await?;
+            // The other broker chooses the SCRAM iteration count, so this step can take long.
+            let compute = move || {
+                let step = login.answer(&response);
                 (login, step)
             };
             let step;
-            (login, step) = run_blocking("login", reckon).await?;
+            (login, step) = run_blocking("login", compute).await?;
             match step? {
                 Step::Send(next) => frame = next,
                 Step::Done(lifetime) => {
-                    // As Kafka's clients, a while before it ends.
-                    self.login_ends = lifetime.map(|lifetime| self.io.now().after(lifetime.mul_f32(0.85)));
+                    // Like Kafka's clients, re-authenticate before the session expires.
+                    self.reauthenticate_at =
+                        lifetime.map(|lifetime| self.io.now().after(lifetime.mul_f32(0.85)));
                     return Ok(());
                 }
             }
         }
     }
 
-    /// Asks what only brokers and controllers ask each other.
+    /// Sends an inter-broker or controller request and returns its response.
     ///
     /// # Errors
-    /// When the connection breaks, or the answer is none.
+    /// If the connection fails, the request times out or the response is malformed.
     pub async fn ask<R: Request>(&mut self, request: &R) -> io::Result<R::Response> {
         let mut body = BytesMut::new();
         request.encode(&mut body).map_err(|error| invalid(&error))?;
-        let answer = self.exchange(R::API_KEY, R::VERSION, &body).await?;
-        R::Response::decode(&answer).map_err(|error| invalid(&error))
+        let response = self.exchange(R::API_KEY, R::VERSION, &body).await?;
+        R::Response::decode(&response).map_err(|error| invalid(&error))
     }
 
-    /// Asks as a client would, in a version with tagged fields.
+    /// Sends a request of the client protocol. `version` must be a flexible version.
     ///
     /// # Errors
     /// As [`ask`](Self::ask).
@@ -121,14 +122,14 @@ impl Peer {
     ) -> io::Result<A> {
         let mut body = BytesMut::new();
         request.encode(&mut body, version).map_err(|error| invalid(&format!("{error:#}")))?;
-        let mut answer = self.exchange(api_key, version, &body).await?;
-        A::decode(&mut answer, version).map_err(|error| invalid(&format!("{error:#}")))
+        let mut response = self.exchange(api_key, version, &body).await?;
+        A::decode(&mut response, version).map_err(|error| invalid(&format!("{error:#}")))
     }
 
     async fn exchange(&mut self, api_key: i16, version: i16, body: &[u8]) -> io::Result<Bytes> {
-        if self.login_ends.is_some_and(|end| self.io.now() >= end) {
-            let (io, patience) = (self.io.clone(), self.patience);
-            let again = io.timeout(patience, self.log_in()).await.map_err(|_elapsed| late())?;
+        if self.reauthenticate_at.is_some_and(|end| self.io.now() >= end) {
+            let (io, timeout) = (self.io.clone(), self.timeout);
+            let again = io.timeout(timeout, self.log_in()).await.map_err(|_elapsed| timed_out())?;
             again.map_err(|error| explained(&io, &self.at, error))?;
         }
         self.correlation_id = self.correlation_id.wrapping_add(1);
@@ -143,23 +144,25 @@ impl Peer {
         frame.put_slice(body);
         let length = i32::try_from(frame.len() - 4).map_err(|error| invalid(&error))?;
         frame[..4].copy_from_slice(&length.to_be_bytes());
-        let (io, patience) = (self.io.clone(), self.patience);
-        let answered = async {
+        let (io, timeout) = (self.io.clone(), self.timeout);
+        let exchanged = async {
             self.transport.send_counting(vec![frame.freeze()], |_| ()).await?;
             self.receive(PEER_FRAME_BYTES_MAX).await
         };
-        let answer = io.timeout(patience, answered).await.map_err(|_elapsed| late())?;
-        let answer = answer.map_err(|error| explained(&self.io, &self.at, error))?;
-        let mut reader = Reader::new(&answer, true);
+        let response = io.timeout(timeout, exchanged).await.map_err(|_elapsed| timed_out())?;
+        let response = response.map_err(|error| explained(&self.io, &self.at, error))?;
+        let mut reader = Reader::new(&response, true);
         let correlation_id = reader.i32().map_err(|error| invalid(&error))?;
         if api_key != API_VERSIONS {
             reader.skip_tags().map_err(|error| invalid(&error))?;
         }
         if correlation_id != self.correlation_id {
-            return Err(invalid(&format!("an answer to question {correlation_id}")));
+            return Err(invalid(&format!(
+                "received a response with the unexpected correlation id {correlation_id}"
+            )));
         }
         let body_at = reader.position();
-        Ok(answer.slice(body_at..))
+        Ok(response.slice(body_at..))
     }
 
     async fn receive(&mut self, bytes_max: usize) -> io::Result<Bytes> {
@@ -168,7 +171,7 @@ impl Peer {
     }
 }
 
-async fn reach(io: &Io, at: &Endpoint) -> io::Result<Socket> {
+async fn connect_socket(io: &Io, at: &Endpoint) -> io::Result<Socket> {
     let mut last = io::Error::from(io::ErrorKind::AddrNotAvailable);
     for address in look_up(&at.host, at.port).await? {
         match io.connect(address).await {
@@ -179,8 +182,7 @@ async fn reach(io: &Io, at: &Endpoint) -> io::Result<Socket> {
     Err(last)
 }
 
-/// What an error means to whoever set up the brokers. That this one is refused is in the log, once a minute: whoever asks tries
-/// again.
+/// Explains a TLS or SASL failure in terms of broker settings, and logs it. Callers retry, so the line is rate-limited.
 fn explained(io: &Io, at: &Endpoint, error: io::Error) -> io::Error {
     let refusal = match Refusal::within(Refusal::explained(error)) {
         Ok(refusal) => refusal,
@@ -188,7 +190,7 @@ fn explained(io: &Io, at: &Endpoint, error: io::Error) -> io::Error {
     };
     let why = with_brokers_settings(&refusal.message);
     if LOG_LIMITER.due(format!("{}:{}", at.host, at.port), io.now()).is_some() {
-        tracing::warn!("The broker at {}:{} and this one do not come together: {why}", at.host, at.port);
+        tracing::warn!("Connection to the broker at {}:{} failed: {why}", at.host, at.port);
     }
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
@@ -200,7 +202,7 @@ fn with_brokers_settings(message: &str) -> String {
         .replace("security.protocol", "listener.security.protocol.map")
 }
 
-fn late() -> io::Error {
+fn timed_out() -> io::Error {
     io::ErrorKind::TimedOut.into()
 }
 

@@ -10,7 +10,7 @@ use thalweg_protocol::frame::SIZE_BYTES;
 
 use crate::bounds::{PEER_BUFFER_BYTES_MAX, PEER_BUFFER_SHRINK_RATIO, RECEIVE_BYTES_MIN};
 
-/// See the module. After an error it is of no use.
+/// The receive buffer of one connection. Drop it after any error.
 #[derive(Default)]
 pub struct Receiver {
     /// What is left of the allocation behind the last response.

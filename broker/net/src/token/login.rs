@@ -1,7 +1,7 @@
-//! The token with which this broker logs in to the others of its cluster. It is asked for at the start, and again a while before its
-//! time is up, by a thread that no shard waits for.
+//! The OAUTHBEARER token with which this broker authenticates to other brokers. It is requested at startup and refreshed before it
+//! expires, by a thread that no shard waits for.
 //!
-//! Whoever gives out tokens may be down when a broker starts: that fails nothing but logins, until there is one.
+//! The identity provider may be down when the broker starts. Until there is a token, only inter-broker authentication fails.
 
 use std::io;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
@@ -18,7 +18,7 @@ use thalweg_security::client::{Credentials, TokenSource};
 use super::Token;
 use crate::bounds::{LOG_REPEAT_INTERVAL, TOKEN_REFRESH_INTERVAL_MIN};
 
-/// See the module. One per broker.
+/// The current token. There is one per broker.
 pub struct LoginToken {
     current: ArcSwapOption<Held>,
     /// Ends the thread together with this.
@@ -27,31 +27,31 @@ pub struct LoginToken {
 
 struct Held {
     credentials: Credentials,
-    life: Life,
+    lifetime: Lifetime,
 }
 
-/// When a token is valid, by the wall's clock.
+/// When a token is valid, in wall-clock time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Life {
+struct Lifetime {
     from_ms: i64,
     until_ms: i64,
 }
 
 impl LoginToken {
-    /// Asks once, and then for as long as there is this.
+    /// Requests a token now, and keeps refreshing it until the result is dropped.
     ///
     /// # Errors
-    /// If there can be no thread.
+    /// If the thread cannot be started.
     pub fn open(listener: &str, source: TokenSource, renewal: TokenRenewal) -> io::Result<Arc<LoginToken>> {
         let (lives, ended) = channel();
         let token = Arc::new(LoginToken { current: ArcSwapOption::empty(), _lives: lives });
-        let mut keeper =
-            Keeper { listener: listener.to_owned(), source, renewal, failures: 0, complained: None };
-        let rest = keeper.take_up(&token, keeper.ask());
+        let mut refresher =
+            Refresher { listener: listener.to_owned(), source, renewal, failures: 0, warned_at: None };
+        let delay = refresher.store(&token, refresher.request());
         let weak = Arc::downgrade(&token);
         thread::Builder::new()
             .name("login token".to_owned())
-            .spawn(move || keeper.keep(&weak, &ended, rest))?;
+            .spawn(move || refresher.run(&weak, &ended, delay))?;
         Ok(token)
     }
 
@@ -62,87 +62,90 @@ impl LoginToken {
 
     fn credentials_at(&self, now_ms: i64) -> Option<Credentials> {
         let held = self.current.load();
-        held.as_ref().filter(|held| now_ms < held.life.until_ms).map(|held| held.credentials.clone())
+        held.as_ref().filter(|held| now_ms < held.lifetime.until_ms).map(|held| held.credentials.clone())
     }
 }
 
-/// What the thread has.
-struct Keeper {
+/// The state of the refresh thread.
+struct Refresher {
     listener: String,
     source: TokenSource,
     renewal: TokenRenewal,
-    /// Those since the last token.
+    /// Failed requests since the last token.
     failures: u32,
-    complained: Option<Instant>,
+    warned_at: Option<Instant>,
 }
 
-impl Keeper {
-    fn keep(mut self, token: &Weak<LoginToken>, ended: &Receiver<()>, mut rest: Duration) {
-        while ended.recv_timeout(rest) == Err(RecvTimeoutError::Timeout) {
-            let asked = self.ask();
+impl Refresher {
+    fn run(mut self, token: &Weak<LoginToken>, ended: &Receiver<()>, mut delay: Duration) {
+        while ended.recv_timeout(delay) == Err(RecvTimeoutError::Timeout) {
+            let result = self.request();
             let Some(token) = token.upgrade() else { return };
-            rest = self.take_up(&token, asked);
+            delay = self.store(&token, result);
         }
     }
 
-    fn ask(&self) -> Result<(Secret, Life), String> {
+    fn request(&self) -> Result<(Secret, Lifetime), String> {
         let token = self.source.token()?;
-        let life = Life::of(&token, wall_ms())?;
-        Ok((token, life))
+        let lifetime = Lifetime::of(&token, wall_ms())?;
+        Ok((token, lifetime))
     }
 
-    /// How long to rest before another one is asked for.
-    fn take_up(&mut self, token: &LoginToken, asked: Result<(Secret, Life), String>) -> Duration {
-        let (secret, life) = match asked {
+    /// Stores the result of a request and returns the delay until the next one.
+    fn store(&mut self, token: &LoginToken, result: Result<(Secret, Lifetime), String>) -> Duration {
+        let (secret, lifetime) = match result {
             Ok(given) => given,
-            Err(why) => return self.put_off(token, &why),
+            Err(why) => return self.back_off(token, &why),
         };
         if self.failures > 0 {
-            tracing::info!("Listener {}: there is a token to log in to other brokers with", self.listener);
-        }
-        (self.failures, self.complained) = (0, None);
-        let credentials = Credentials::of_tokens(self.source.holding(secret));
-        token.current.store(Some(Arc::new(Held { credentials, life })));
-        let [chance] = generate::<[u8; 1]>(&SystemRandom::new()).map_or([0], |random| random.expose());
-        life.rest(&self.renewal, wall_ms(), f64::from(chance) / 255.0).max(TOKEN_REFRESH_INTERVAL_MIN)
-    }
-
-    /// The same where there is none, with a line in the log once a minute.
-    fn put_off(&mut self, token: &LoginToken, why: &str) -> Duration {
-        if self.complained.is_none_or(|at| at.elapsed() >= LOG_REPEAT_INTERVAL) {
-            self.complained = Some(Instant::now());
-            let meanwhile = match token.credentials() {
-                Some(_) => "the old one serves until it ends",
-                None => "they refuse it without one",
-            };
-            tracing::warn!(
-                "Listener {}: this broker gets no token to log in to others with, and goes on asking; {meanwhile}: {why}",
+            tracing::info!(
+                "Listener {}: obtained an OAUTHBEARER token for inter-broker authentication",
                 self.listener
             );
         }
-        let rest = self.renewal.retry_backoff.saturating_mul(1 << self.failures.min(20));
+        (self.failures, self.warned_at) = (0, None);
+        let credentials = Credentials::of_tokens(self.source.holding(secret));
+        token.current.store(Some(Arc::new(Held { credentials, lifetime })));
+        let [random] = generate::<[u8; 1]>(&SystemRandom::new()).map_or([0], |bytes| bytes.expose());
+        lifetime.delay(&self.renewal, wall_ms(), f64::from(random) / 255.0).max(TOKEN_REFRESH_INTERVAL_MIN)
+    }
+
+    /// Returns the backoff after a failed request, and logs the failure once a minute.
+    fn back_off(&mut self, token: &LoginToken, why: &str) -> Duration {
+        if self.warned_at.is_none_or(|at| at.elapsed() >= LOG_REPEAT_INTERVAL) {
+            self.warned_at = Some(Instant::now());
+            let meanwhile = match token.credentials() {
+                Some(_) => "The current token is used until it expires",
+                None => "This broker cannot authenticate to other brokers until it has one",
+            };
+            tracing::warn!(
+                "Listener {}: failed to obtain an OAUTHBEARER token for inter-broker authentication: {why}. Retrying. {meanwhile}",
+                self.listener
+            );
+        }
+        let delay = self.renewal.retry_backoff.saturating_mul(1 << self.failures.min(20));
         self.failures = self.failures.saturating_add(1);
-        rest.min(self.renewal.retry_backoff_max).max(Duration::from_millis(1))
+        delay.min(self.renewal.retry_backoff_max).max(Duration::from_millis(1))
     }
 }
 
-impl Life {
+impl Lifetime {
     /// # Errors
-    /// Why others would not take the token, without showing it.
-    fn of(token: &Secret, now_ms: i64) -> Result<Life, String> {
-        let token =
-            Token::parse(&token.0).map_err(|why| format!("what is given as a token is none: {why}"))?;
+    /// Why other brokers would reject the token, without showing it.
+    fn of(token: &Secret, now_ms: i64) -> Result<Lifetime, String> {
+        let token = Token::parse(&token.0)
+            .map_err(|why| format!("the identity provider returned an invalid token: {why}"))?;
         let ms = |claim| Ok::<_, String>(token.seconds(claim)?.map(|seconds| (seconds * 1000.0) as i64));
-        let until_ms = ms("exp")?.ok_or("its claim exp does not say for how long the token is valid")?;
+        let until_ms = ms("exp")?.ok_or("the token has no expiration time (claim exp)")?;
         if until_ms <= now_ms {
-            return Err("the time of the token that is given is up (exp)".to_owned());
+            return Err("the token has already expired (claim exp)".to_owned());
         }
-        Ok(Life { from_ms: ms("iat")?.unwrap_or(now_ms).clamp(0, now_ms), until_ms })
+        Ok(Lifetime { from_ms: ms("iat")?.unwrap_or(now_ms).clamp(0, now_ms), until_ms })
     }
 
-    /// From now until another token is asked for. `chance` is between 0 and 1.
-    fn rest(self, renewal: &TokenRenewal, now_ms: i64, chance: f64) -> Duration {
-        let factor = (renewal.window_factor + renewal.window_jitter * chance).clamp(0.0, 1.0);
+    /// The delay until the next refresh. `random` is between 0 and 1.
+    fn delay(self, renewal: &TokenRenewal, now_ms: i64, random: f64) -> Duration {
+        let factor = (renewal.window_factor + renewal.window_jitter * random).clamp(0.0, 1.0);
         let part_after = |from_ms: i64| from_ms + ((self.until_ms - from_ms) as f64 * factor) as i64;
         let [period_min_ms, buffer_ms] =
             [renewal.period_min, renewal.buffer].map(|time| time.as_millis() as i64);
@@ -188,27 +191,27 @@ mod tests {
     /// The numbers are those of `ExpiringCredentialRefreshingLogin` in Kafka 3.2.0.
     #[test]
     fn a_token_is_renewed_when_kafka_would() {
-        let rest = |from: i64, until: i64, now: i64, chance| {
-            let life = Life { from_ms: from * 1000, until_ms: until * 1000 };
-            life.rest(&renewal(), now * 1000, chance).as_secs()
+        let delay = |from: i64, until: i64, now: i64, random| {
+            let lifetime = Lifetime { from_ms: from * 1000, until_ms: until * 1000 };
+            lifetime.delay(&renewal(), now * 1000, random).as_secs()
         };
-        assert_eq!(rest(0, 3600, 0, 0.0), 2880);
-        assert_eq!(rest(0, 3600, 0, 1.0), 3240);
-        assert_eq!(rest(0, 1000, 0, 0.0), 700, "so long before its end");
-        assert_eq!(rest(0, 3600, 3000, 0.0), 60, "and not at once");
-        assert_eq!(rest(0, 100, 50, 0.0), 40, "the rest of a short one has its share");
+        assert_eq!(delay(0, 3600, 0, 0.0), 2880);
+        assert_eq!(delay(0, 3600, 0, 1.0), 3240);
+        assert_eq!(delay(0, 1000, 0, 0.0), 700, "so long before its end");
+        assert_eq!(delay(0, 3600, 3000, 0.0), 60, "and not at once");
+        assert_eq!(delay(0, 100, 50, 0.0), 40, "the remainder of a short one has its share");
     }
 
     #[test]
     fn what_others_would_refuse_is_not_taken_up() {
-        let why = |text: &str| Life::of(&Secret(text.to_owned()), 1_000_000).unwrap_err();
-        assert!(why("hidden").contains("is none") && !why("hidden").contains("hidden"));
+        let why = |text: &str| Lifetime::of(&Secret(text.to_owned()), 1_000_000).unwrap_err();
+        assert!(why("hidden").contains("invalid token") && !why("hidden").contains("hidden"));
         let claims = |claims| why(&(written(&json!({"alg": "none"}), &claims) + "."));
         assert!(claims(json!({"sub": "al"})).contains("exp"));
-        assert!(claims(json!({"exp": 1000})).contains("is up"));
+        assert!(claims(json!({"exp": 1000})).contains("expired"));
         let absurd = written(&json!({"alg": "none"}), &json!({"iat": -1e30, "exp": 1e30})) + ".";
-        let life = Life::of(&Secret(absurd), 1_000_000).unwrap();
-        assert!(life.rest(&renewal(), 1_000_000, 1.0) > Duration::from_secs(1 << 40));
+        let lifetime = Lifetime::of(&Secret(absurd), 1_000_000).unwrap();
+        assert!(lifetime.delay(&renewal(), 1_000_000, 1.0) > Duration::from_secs(1 << 40));
     }
 
     fn await_login(token: &LoginToken, expected: &str) {

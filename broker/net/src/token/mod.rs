@@ -1,4 +1,4 @@
-//! A token as it travels: header, claims and signature in base64, with points between them (RFC 7515, RFC 7519).
+//! JSON Web Tokens: header, claims and signature in base64, separated by dots (RFC 7515, RFC 7519).
 
 mod login;
 
@@ -18,7 +18,7 @@ pub const BASE64: GeneralPurpose = GeneralPurpose::new(
 pub struct Token<'a> {
     pub header: Map<String, Value>,
     claims: Map<String, Value>,
-    /// What the signature is made of.
+    /// The text that the signature covers.
     pub signed: &'a str,
     pub signature: Vec<u8>,
 }
@@ -27,7 +27,7 @@ impl Token<'_> {
     /// # Errors
     /// What is wrong with it, without showing it.
     pub fn parse(text: &str) -> Result<Token<'_>, String> {
-        let malformed = || String::from("it is no token: HEADER.CLAIMS.SIGNATURE in base64");
+        let malformed = || String::from("the token is malformed: expected HEADER.CLAIMS.SIGNATURE in base64");
         let (signed, signature) = text.rsplit_once('.').ok_or_else(malformed)?;
         let (header, claims) =
             signed.split_once('.').filter(|(_, claims)| !claims.contains('.')).ok_or_else(malformed)?;
@@ -55,10 +55,10 @@ impl Token<'_> {
     /// None if it does not have the claim.
     ///
     /// # Errors
-    /// If that is no text.
+    /// If the claim is not a string.
     pub fn text(&self, name: &str) -> Result<Option<&str>, String> {
         match self.claim(name) {
-            Some(claim) if !claim.is_string() => Err(format!("its claim {name} is no text")),
+            Some(claim) if !claim.is_string() => Err(format!("the token's claim {name} is not a string")),
             claim => Ok(claim.and_then(Value::as_str)),
         }
     }
@@ -66,10 +66,10 @@ impl Token<'_> {
     /// The same for seconds since 1970.
     ///
     /// # Errors
-    /// If it is no number.
+    /// If the claim is not a number.
     pub fn seconds(&self, name: &str) -> Result<Option<f64>, String> {
         match self.claim(name) {
-            Some(claim) if !claim.is_number() => Err(format!("its claim {name} is no number")),
+            Some(claim) if !claim.is_number() => Err(format!("the token's claim {name} is not a number")),
             claim => Ok(claim.and_then(Value::as_f64)),
         }
     }
@@ -85,7 +85,7 @@ impl Token<'_> {
     }
 }
 
-/// For tests of those that judge tokens.
+/// Test support: encodes the header and the claims of a token.
 pub fn written(header: &Value, claims: &Value) -> String {
     [header, claims].map(|part| BASE64.encode(part.to_string())).join(".")
 }

@@ -1,4 +1,4 @@
-//! TLS of a listener: its key, whom it believes, and the handshakes with its clients, a few at a time.
+//! The server side of TLS: a listener's key, its truststore and the handshakes with its clients.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use thalweg_security::keystore::{Keys, StoreError};
 use thalweg_security::trust::TrustStore;
 
 use super::handshake::{self, HandshakeError};
-use super::renewal::Renewed;
+use super::renewal::Reloadable;
 use super::{Transport, subject};
 
-/// Why a listener cannot speak TLS.
+/// Why the TLS settings cannot be used.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum TlsError {
     #[error(transparent)]
@@ -26,7 +26,7 @@ pub enum TlsError {
 
 /// One listener's side of TLS. Its key and certificates may be replaced while it runs.
 pub struct Acceptor {
-    config: Renewed<ServerConfig>,
+    config: Reloadable<ServerConfig>,
     kernel: Arc<KernelTls>,
     /// The principal then comes from the login, so the mapping rules do not apply to a client's certificate.
     has_sasl: bool,
@@ -36,19 +36,20 @@ impl Acceptor {
     /// For every listener of the broker; None for one without TLS.
     ///
     /// # Errors
-    /// The first listener that cannot, with its name.
+    /// The error of the first listener whose settings cannot be used, with its name.
     pub fn all(config: &BrokerConfig) -> Result<Vec<Option<Acceptor>>, TlsError> {
         let is_used = config.kernel_tls && config.listeners.iter().any(|listener| listener.tls.is_some());
         let kernel = Arc::new(if is_used { KernelTls::ask() } else { KernelTls::default() });
         if is_used && kernel.is_absent() {
             tracing::warn!(
-                "tls.kernel.enable: this kernel cannot encrypt, so the server does. `modprobe tls` before a start changes that"
+                "tls.kernel.enable: kernel TLS is not available, so the broker encrypts in user space. Run `modprobe tls` and \
+                 restart the broker to use it"
             );
         }
         let one = |listener: &Listener| -> Result<Option<Acceptor>, TlsError> {
             let Some(settings) = listener.tls.clone() else { return Ok(None) };
             let what = format!("listener {}", listener.name);
-            let config = Renewed::new(what, settings, server_config)?;
+            let config = Reloadable::new(what, settings, server_config)?;
             Ok(Some(Acceptor { config, kernel: Arc::clone(&kernel), has_sasl: listener.sasl.is_some() }))
         };
         config.listeners.iter().map(one).collect()
@@ -69,24 +70,26 @@ impl Acceptor {
         self.config.certificate()
     }
 
-    /// Shakes hands with a client.
+    /// Performs the TLS handshake with a client.
     ///
     /// # Errors
-    /// What is wrong with it, as a sentence; the client is told by an alert.
+    /// Why the handshake failed. The client receives a TLS alert.
     pub async fn accept(&self, socket: Socket, worker: &BlockingWorker) -> Result<Transport, String> {
         let session = ServerConnection::new(self.config.current()).map_err(|error| error.to_string())?;
-        let said = |error: HandshakeError| error.to_string();
-        let heard = handshake::listen(&socket).await.map_err(said)?;
-        if heard.first() != Some(&HANDSHAKE) {
+        let describe = |error: HandshakeError| error.to_string();
+        let received = handshake::receive(&socket).await.map_err(describe)?;
+        if received.first() != Some(&HANDSHAKE) {
             return Err(
-                "no TLS handshake: set security.protocol in the client as the listener has it".to_owned()
+                "no TLS handshake received: set the client's security.protocol to match this listener"
+                    .to_owned(),
             );
         }
-        // Requests go first, however many shake hands.
-        let agreed = handshake::agree(socket, session.into(), heard, Some(worker)).await.map_err(said)?;
-        let name = if self.has_sasl { None } else { principal(&agreed.session, &self.config.settings)? };
-        Transport::encrypted(agreed, name, &self.kernel)
-            .map_err(|error| format!("the kernel cannot go on: {error}"))
+        // The worker has the lowest priority, so handshakes cannot starve requests.
+        let established =
+            handshake::complete(socket, session.into(), received, Some(worker)).await.map_err(describe)?;
+        let name = if self.has_sasl { None } else { principal(&established.session, &self.config.settings)? };
+        Transport::encrypted(established, name, &self.kernel)
+            .map_err(|error| format!("failed to enable kernel TLS: {error}"))
     }
 }
 
@@ -118,12 +121,12 @@ fn server_config(settings: &TlsSettings) -> Result<ServerConfig, TlsError> {
     Ok(config)
 }
 
-/// What a client is called that has shown a certificate.
+/// The principal of a client that has presented a certificate.
 fn principal(session: &Connection, settings: &TlsSettings) -> Result<Option<String>, String> {
     let Some(own) = session.peer_certificates().and_then(|chain| chain.first()) else { return Ok(None) };
     let name = subject::of(own).ok_or("the client's certificate has no readable subject")?;
-    let called = settings.principals.apply(&name);
-    called
+    let principal = settings.principals.apply(&name);
+    principal
         .map(Some)
         .ok_or_else(|| format!("no rule of ssl.principal.mapping.rules applies to {}", name.escape_debug()))
 }

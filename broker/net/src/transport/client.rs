@@ -24,18 +24,18 @@ pub(crate) fn client_config(settings: &TlsSettings) -> Result<ClientConfig, TlsE
     options.config().map_err(|error| TlsError::Config(error.to_string()))
 }
 
-/// Shakes hands with `host`, whom its certificate must name.
+/// Performs the TLS handshake with `host`, whose certificate must match that name.
 ///
 /// # Errors
 /// The socket's, or a [`Refusal`].
 pub async fn connect_tls(socket: Socket, config: Arc<ClientConfig>, host: &str) -> io::Result<Transport> {
     let refused = |why: String| io::Error::from(Refusal { cause: Cause::Tls, message: why });
     let name = ServerName::try_from(host.to_owned())
-        .map_err(|error| refused(format!("{host} cannot be in a certificate: {error}")))?;
+        .map_err(|error| refused(format!("{host} is not a valid TLS server name: {error}")))?;
     let session = ClientConnection::new(config, name).map_err(|error| Refusal::of_tls(&error))?;
-    // Whoever waits for this waits for a leader.
-    match handshake::agree(socket, session.into(), BytesMut::new(), None).await {
-        Ok(agreed) => Ok(Transport::Tls(Box::new(TlsStream::new(agreed, None)))),
+    // Not on the low-priority worker: replication waits for this handshake.
+    match handshake::complete(socket, session.into(), BytesMut::new(), None).await {
+        Ok(established) => Ok(Transport::Tls(Box::new(TlsStream::new(established, None)))),
         Err(HandshakeError::Io(error) | HandshakeError::Refused(error)) => Err(Refusal::explained(error)),
         Err(why @ (HandshakeError::Closed | HandshakeError::TooLong)) => Err(io::Error::other(why)),
     }

@@ -1,6 +1,6 @@
-//! The handshake of a TLS connection, whichever side began it.
+//! The TLS handshake, for both sides.
 //!
-//! It is reckoned on threads of their own: one signature takes as long as hundreds of requests.
+//! Its computation runs outside the shard threads: one signature takes as long as hundreds of requests.
 
 use std::io;
 
@@ -14,16 +14,16 @@ use thalweg_security::trust::Untrusted;
 use super::stream::{feed, pending};
 use crate::bounds::{HANDSHAKE_BYTES_MAX, TLS_RECEIVE_BYTES};
 
-/// Why two sides do not shake hands.
+/// Why a handshake failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum HandshakeError {
     #[error("the other side closed the connection during the TLS handshake")]
     Closed,
-    #[error("a TLS handshake of more than {HANDSHAKE_BYTES_MAX} bytes")]
+    #[error("the TLS handshake exceeds the limit of {HANDSHAKE_BYTES_MAX} bytes")]
     TooLong,
     #[error("{0}")]
     Io(#[from] io::Error),
-    /// What the TLS library says, inside.
+    /// Wraps the error of the TLS library.
     #[error("TLS: {}", explained(.0))]
     Refused(io::Error),
 }
@@ -34,60 +34,60 @@ fn explained(error: &io::Error) -> String {
     untrusted.map_or_else(|| error.to_string(), Untrusted::to_string)
 }
 
-/// A connection whose handshake has ended well.
-pub(super) struct Agreed {
+/// A connection whose handshake has succeeded.
+pub(super) struct Established {
     pub socket: Socket,
     pub session: Connection,
-    /// What the other side sent behind its handshake, decrypted.
+    /// What the other side sent after its handshake, decrypted.
     pub kept: BytesMut,
-    /// It has said that nothing more comes.
-    pub is_over: bool,
+    /// The other side has sent `close_notify`.
+    pub is_closed: bool,
     /// Nothing of a record that is still to come has gone to `session`.
     pub is_between_records: bool,
 }
 
-/// Shakes hands, where the other side has said `heard` by now. Without `worker` nobody else's work goes first.
-pub(super) async fn agree(
+/// Completes a handshake of which `input` has already been received. Without `worker` it runs on a thread of normal priority.
+pub(super) async fn complete(
     socket: Socket,
     mut session: Connection,
-    mut heard: BytesMut,
+    mut input: BytesMut,
     worker: Option<&BlockingWorker>,
-) -> Result<Agreed, HandshakeError> {
+) -> Result<Established, HandshakeError> {
     session.set_buffer_limit(None);
-    let (mut kept, mut received, mut is_over) = (BytesMut::new(), heard.len(), false);
+    let (mut kept, mut received, mut is_closed) = (BytesMut::new(), input.len(), false);
     let mut progress = Progress::default();
     loop {
-        progress.pass(&heard);
-        let reckon = move || {
-            let fed = feed(&mut session, &heard, |some| kept.extend_from_slice(some));
-            let answer = pending(&mut session);
-            (session, kept, fed, answer)
+        progress.pass(&input);
+        let compute = move || {
+            let fed = feed(&mut session, &input, |some| kept.extend_from_slice(some));
+            let output = pending(&mut session);
+            (session, kept, fed, output)
         };
-        let (fed, answer);
-        (session, kept, fed, answer) = match worker {
-            Some(worker) => worker.run(reckon).await?,
-            None => run_blocking("TLS handshake", reckon).await?,
+        let (fed, output);
+        (session, kept, fed, output) = match worker {
+            Some(worker) => worker.run(compute).await?,
+            None => run_blocking("TLS handshake", compute).await?,
         };
-        if !answer.is_empty() {
-            socket.send_all(vec![answer], false).await?;
+        if !output.is_empty() {
+            socket.send_all(vec![output], false).await?;
         }
-        is_over |= fed.map_err(HandshakeError::Refused)?;
+        is_closed |= fed.map_err(HandshakeError::Refused)?;
         if !session.is_handshaking() {
             let is_between_records = progress.is_between_records();
-            return Ok(Agreed { socket, session, kept, is_over, is_between_records });
+            return Ok(Established { socket, session, kept, is_closed, is_between_records });
         }
-        heard = listen(&socket).await?;
-        received += heard.len();
+        input = receive(&socket).await?;
+        received += input.len();
         if received > HANDSHAKE_BYTES_MAX {
             return Err(HandshakeError::TooLong);
         }
     }
 }
 
-/// What comes next.
-pub(super) async fn listen(socket: &Socket) -> Result<BytesMut, HandshakeError> {
-    let (result, heard) = socket.recv(BytesMut::with_capacity(TLS_RECEIVE_BYTES), TLS_RECEIVE_BYTES).await;
-    if result? == 0 { Err(HandshakeError::Closed) } else { Ok(heard) }
+/// Receives the next bytes of a handshake.
+pub(super) async fn receive(socket: &Socket) -> Result<BytesMut, HandshakeError> {
+    let (result, input) = socket.recv(BytesMut::with_capacity(TLS_RECEIVE_BYTES), TLS_RECEIVE_BYTES).await;
+    if result? == 0 { Err(HandshakeError::Closed) } else { Ok(input) }
 }
 
 #[cfg(test)]
@@ -114,10 +114,10 @@ mod tests {
         let mut socket = TcpStream::connect(address).unwrap();
         socket.set_nodelay(true).unwrap();
         let hear = |client: &mut rustls::ClientConnection, socket: &mut TcpStream| {
-            let (mut came, mut heard) = ([0; 9000], Vec::new());
+            let (mut came, mut input) = ([0; 9000], Vec::new());
             let count = socket.read(&mut came).unwrap();
-            records::decrypt(client, &came[..count], |some| heard.extend_from_slice(some)).unwrap();
-            heard
+            records::decrypt(client, &came[..count], |some| input.extend_from_slice(some)).unwrap();
+            input
         };
         while client.is_handshaking() {
             socket.write_all(&records::pending(&mut client)).unwrap();
@@ -133,11 +133,11 @@ mod tests {
         socket.write_all(&[&last, first].concat()).unwrap();
         thread::sleep(Duration::from_millis(20));
         socket.write_all(rest).unwrap();
-        let mut heard = Vec::new();
-        while heard.len() < 6 {
-            heard.extend(hear(&mut client, &mut socket));
+        let mut input = Vec::new();
+        while input.len() < 6 {
+            input.extend(hear(&mut client, &mut socket));
         }
-        heard == b"answer"
+        input == b"answer"
     }
 
     /// Whoever encrypts from then on, the kernel or this process.
@@ -154,8 +154,8 @@ mod tests {
                 let client = thread::spawn(move || talk(address, client, at_once));
                 let received = io.block_on(async {
                     let (socket, _) = io.accept(listener).await.unwrap();
-                    let agreed = agree(socket, server.into(), BytesMut::new(), None).await.unwrap();
-                    let transport = Transport::encrypted(agreed, None, &kernel).unwrap();
+                    let established = complete(socket, server.into(), BytesMut::new(), None).await.unwrap();
+                    let transport = Transport::encrypted(established, None, &kernel).unwrap();
                     let (mut received, mut count) = (BytesMut::with_capacity(20_000), Ok(1));
                     while received.len() < SAID.concat().len() && count.unwrap() > 0 {
                         // Small steps, so that some is kept in between.

@@ -1,7 +1,7 @@
 //! A TLS connection that the kernel encrypts and decrypts (kTLS), from the end of its handshake on.
 //!
-//! Bytes go through the socket as without TLS. What is no application data the kernel leaves to whoever receives: alerts, and a client's
-//! announcement that it goes on with other keys. Those are not taken up: what was asked before is answered, and the connection ends.
+//! Application data goes through the socket as it does without TLS. The kernel passes other records up: alerts and KeyUpdate messages.
+//! Key updates are not supported: the pending requests get their responses, and then the connection is closed.
 
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -13,47 +13,52 @@ use thalweg_engine::bounds::TLS_RECORD_BYTES_MAX;
 use thalweg_engine::io::{KernelTls, RecordType};
 use thalweg_engine::reactor::Socket;
 
-use super::handshake::Agreed;
+use super::handshake::Established;
 use super::traffic_key::Suite;
 
-/// See the module. Receives and sends may be under way at the same time.
+/// A kTLS connection. Receives and sends may be under way at the same time.
 pub struct KernelStream {
     socket: Socket,
-    /// What the other side sent behind its handshake, decrypted.
+    /// What the other side sent after its handshake, decrypted.
     kept: RefCell<BytesMut>,
     /// Nothing more comes.
-    is_over: Cell<bool>,
+    is_closed: Cell<bool>,
     /// What the key may still encrypt, bytes.
     key_bytes_left: Cell<u64>,
     client_name: Option<String>,
 }
 
-/// With what the kernel can go on with a connection. It has been told that it may have to; nothing else has changed.
-pub(super) fn suite(agreed: &Agreed, kernel: &KernelTls) -> Option<Suite> {
-    let suite = Suite::of(&agreed.session).filter(|suite| kernel.has(suite.version, suite.cipher))?;
-    let is_fit = agreed.is_between_records && !agreed.is_over && agreed.socket.offer_tls().is_ok();
+/// The cipher suite, if the kernel can take over the connection. This attaches the TLS upper layer protocol but sets no keys.
+pub(super) fn suite(established: &Established, kernel: &KernelTls) -> Option<Suite> {
+    let suite = Suite::of(&established.session).filter(|suite| kernel.has(suite.version, suite.cipher))?;
+    let is_fit =
+        established.is_between_records && !established.is_closed && established.socket.offer_tls().is_ok();
     is_fit.then_some(suite)
 }
 
 impl KernelStream {
-    /// Has the kernel go on with a connection.
+    /// Hands the connection's keys to the kernel.
     ///
     /// # Errors
-    /// If it does not, or the TLS library keeps the keys. The connection is lost.
-    pub(super) fn new(agreed: Agreed, suite: Suite, client_name: Option<String>) -> io::Result<KernelStream> {
-        let Agreed { mut socket, session, kept, .. } = agreed;
+    /// If the kernel rejects them or the TLS library does not export them. The connection is lost.
+    pub(super) fn new(
+        established: Established,
+        suite: Suite,
+        client_name: Option<String>,
+    ) -> io::Result<KernelStream> {
+        let Established { mut socket, session, kept, .. } = established;
         let (sends, receives) = suite.keys(session).map_err(io::Error::other)?;
         socket.encrypt(&sends, &receives)?;
         Ok(KernelStream {
             socket,
             kept: RefCell::new(kept),
-            is_over: Cell::new(false),
+            is_closed: Cell::new(false),
             key_bytes_left: Cell::new(suite.bytes_max),
             client_name,
         })
     }
 
-    /// Whom the client's certificate names, if it has shown one.
+    /// The principal from the client's certificate, if it has presented one.
     pub fn client_name(&self) -> Option<&String> {
         self.client_name.as_ref()
     }
@@ -69,14 +74,15 @@ impl KernelStream {
             buf.extend_from_slice(&kept);
             return (Ok(kept.len()), buf);
         }
-        while !self.is_over.get() && self.key_bytes_left.get() > 0 {
+        while !self.is_closed.get() && self.key_bytes_left.get() > 0 {
             let received;
             (received, buf) = self.socket.recv(buf, max).await;
             match received {
                 Err(error) if error.raw_os_error() == Some(Errno::EIO as i32) => {
-                    let heeded = self.socket.take_record().and_then(|(kind, body)| heed(kind, &body));
-                    match heeded {
-                        Ok(goes_on) => self.is_over.set(!goes_on),
+                    let handled =
+                        self.socket.take_record().and_then(|(kind, body)| handle_control_record(kind, &body));
+                    match handled {
+                        Ok(continues) => self.is_closed.set(!continues),
                         Err(error) => return (Err(error), buf),
                     }
                 }
@@ -99,11 +105,11 @@ impl KernelStream {
         self.socket.send_counting(data, false, count).await
     }
 
-    /// Tells the other side that nothing more comes.
+    /// Sends `close_notify`.
     pub async fn close(&self) {
-        let told = Bytes::from_static(&[WARNING, CLOSE_NOTIFY]);
+        let alert = Bytes::from_static(&[WARNING, CLOSE_NOTIFY]);
         // It may be gone already.
-        let _told = self.socket.send_record(RecordType::ALERT, told).await;
+        let _sent = self.socket.send_record(RecordType::ALERT, alert).await;
     }
 }
 
@@ -114,8 +120,8 @@ const RECORD_OVERHEAD_BYTES: usize = 64;
 const WARNING: u8 = 1;
 const CLOSE_NOTIFY: u8 = 0;
 
-/// Whether a connection goes on behind a record that is no application data, or several of its type.
-fn heed(record: RecordType, body: &[u8]) -> io::Result<bool> {
+/// Whether the connection continues after one or more control records of one type.
+fn handle_control_record(record: RecordType, body: &[u8]) -> io::Result<bool> {
     let refused = |error: Error| Err(io::Error::new(io::ErrorKind::InvalidData, error));
     match (record, body) {
         (RecordType::ALERT, alerts) => {
@@ -132,13 +138,11 @@ fn heed(record: RecordType, body: &[u8]) -> io::Result<bool> {
         }
         (RecordType::HANDSHAKE, [kind, ..]) if HandshakeType::from(*kind) == HandshakeType::KeyUpdate => {
             tracing::debug!(
-                "a client goes on with other keys, which the kernel is not given: its connection ends"
+                "Closing a kernel TLS connection: the client sent a KeyUpdate, which is not supported"
             );
             Ok(false)
         }
-        (RecordType(other), _) => {
-            refused(Error::General(format!("a TLS record of type {other} out of turn")))
-        }
+        (RecordType(other), _) => refused(Error::General(format!("unexpected TLS record of type {other}"))),
     }
 }
 
@@ -148,13 +152,17 @@ mod tests {
 
     #[test]
     fn what_is_no_application_data_ends_a_connection_or_is_passed_over() {
-        let heeded = |record, body: &[u8]| heed(record, body).map_err(|error| error.to_string());
-        assert_eq!(heeded(RecordType::ALERT, &[1, 0]), Ok(false), "a farewell");
-        assert_eq!(heeded(RecordType::ALERT, &[1, 90, 1, 0]), Ok(false), "as Java says it");
-        assert_eq!(heeded(RecordType::ALERT, &[1, 90]), Ok(true));
-        assert_eq!(heeded(RecordType::ALERT, &[2, 40]), Err("received fatal alert: HandshakeFailure".into()));
-        assert_eq!(heeded(RecordType::HANDSHAKE, &[24, 0, 0, 1, 0]), Ok(false), "other keys");
-        assert!(heeded(RecordType::HANDSHAKE, &[1, 0, 0, 0]).is_err(), "another handshake");
-        assert!(heeded(RecordType(20), &[1]).is_err());
+        let handled =
+            |record, body: &[u8]| handle_control_record(record, body).map_err(|error| error.to_string());
+        assert_eq!(handled(RecordType::ALERT, &[1, 0]), Ok(false), "a farewell");
+        assert_eq!(handled(RecordType::ALERT, &[1, 90, 1, 0]), Ok(false), "as Java says it");
+        assert_eq!(handled(RecordType::ALERT, &[1, 90]), Ok(true));
+        assert_eq!(
+            handled(RecordType::ALERT, &[2, 40]),
+            Err("received fatal alert: HandshakeFailure".into())
+        );
+        assert_eq!(handled(RecordType::HANDSHAKE, &[24, 0, 0, 1, 0]), Ok(false), "other keys");
+        assert!(handled(RecordType::HANDSHAKE, &[1, 0, 0, 0]).is_err(), "another handshake");
+        assert!(handled(RecordType(20), &[1]).is_err());
     }
 }

@@ -1,4 +1,4 @@
-//! What carries a connection's bytes: the socket itself, or TLS on it, by the kernel or here.
+//! The byte stream of a connection: a plain socket, TLS in user space, or kernel TLS (kTLS).
 
 mod acceptor;
 mod client;
@@ -21,21 +21,21 @@ use thalweg_engine::reactor::Socket;
 pub use acceptor::{Acceptor, TlsError};
 pub(crate) use client::client_config;
 pub use client::connect_tls;
-use handshake::Agreed;
+use handshake::Established;
 use kernel::KernelStream;
-pub(crate) use renewal::Renewed;
+pub(crate) use renewal::Reloadable;
 use stream::TlsStream;
 pub use subject::of as certificate_subject;
 pub use trial::TrialClient;
 
-/// See the module.
+/// A connected byte stream.
 pub enum Transport {
     Plain(Socket),
     Tls(Box<TlsStream>),
     Kernel(Box<KernelStream>),
 }
 
-/// Who encrypts a connection.
+/// Where a connection is encrypted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Encryption {
     Kernel,
@@ -55,18 +55,22 @@ impl Encryption {
 }
 
 impl Transport {
-    /// With a client that has shaken hands, and that its certificate names so. The kernel encrypts where it can.
+    /// The transport of a client after its handshake. It uses kTLS where possible.
     ///
     /// # Errors
     /// If the kernel lost the connection.
-    fn encrypted(agreed: Agreed, client_name: Option<String>, kernel: &KernelTls) -> io::Result<Transport> {
-        Ok(match kernel::suite(&agreed, kernel) {
-            Some(suite) => Transport::Kernel(Box::new(KernelStream::new(agreed, suite, client_name)?)),
-            None => Transport::Tls(Box::new(TlsStream::new(agreed, client_name))),
+    fn encrypted(
+        established: Established,
+        client_name: Option<String>,
+        kernel: &KernelTls,
+    ) -> io::Result<Transport> {
+        Ok(match kernel::suite(&established, kernel) {
+            Some(suite) => Transport::Kernel(Box::new(KernelStream::new(established, suite, client_name)?)),
+            None => Transport::Tls(Box::new(TlsStream::new(established, client_name))),
         })
     }
 
-    /// Who encrypts; nobody without TLS.
+    /// None without TLS.
     pub fn encryption(&self) -> Option<Encryption> {
         match self {
             Transport::Plain(_) => None,
@@ -75,7 +79,7 @@ impl Transport {
         }
     }
 
-    /// Whom the client's certificate names, if it has shown one.
+    /// The principal from the client's certificate, if it has presented one.
     pub fn client_name(&self) -> Option<&String> {
         match self {
             Transport::Plain(_) => None,
@@ -84,7 +88,7 @@ impl Transport {
         }
     }
 
-    /// Whether another shard can go on with the connection.
+    /// Whether the connection can move to another shard.
     #[inline]
     pub fn may_move(&self) -> bool {
         matches!(self, Transport::Plain(_))
@@ -119,7 +123,7 @@ impl Transport {
         }
     }
 
-    /// Tells the other side that nothing more comes, where that is customary.
+    /// Sends `close_notify` on a TLS connection.
     pub async fn close(&self) {
         match self {
             Transport::Plain(_) => {}

@@ -1,4 +1,4 @@
-//! What is made of a listener's keys and certificates, and made anew when their files change.
+//! A TLS configuration that is rebuilt when its keystore or truststore file changes.
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,9 +10,9 @@ use thalweg_security::keystore;
 
 use super::TlsError;
 
-/// See the module.
-pub(crate) struct Renewed<T> {
-    /// For whom it is, in the log.
+/// A value that is built from TLS settings and reloaded with their files.
+pub(crate) struct Reloadable<T> {
+    /// Names its user in log lines.
     what: String,
     pub settings: TlsSettings,
     make: fn(&TlsSettings) -> Result<T, TlsError>,
@@ -23,18 +23,18 @@ pub(crate) struct Renewed<T> {
     written: Mutex<Vec<Option<SystemTime>>>,
 }
 
-impl<T> Renewed<T> {
+impl<T> Reloadable<T> {
     /// # Errors
     /// Why it cannot be made, beginning with `what`.
     pub fn new(
         what: String,
         settings: TlsSettings,
         make: fn(&TlsSettings) -> Result<T, TlsError>,
-    ) -> Result<Renewed<T>, TlsError> {
+    ) -> Result<Reloadable<T>, TlsError> {
         let written = Mutex::new(written(&settings));
         let made = make(&settings).map_err(|error| TlsError::Config(format!("{what}: {error}")))?;
         let certificate = ArcSwap::new(certificate(&settings));
-        Ok(Renewed { what, settings, make, current: ArcSwap::from_pointee(made), certificate, written })
+        Ok(Reloadable { what, settings, make, current: ArcSwap::from_pointee(made), certificate, written })
     }
 
     pub fn certificate(&self) -> Arc<Vec<u8>> {
@@ -45,7 +45,7 @@ impl<T> Renewed<T> {
         self.current.load_full()
     }
 
-    /// Takes up files that were written since. What cannot be used changes nothing.
+    /// Reloads the files if they have changed. If they cannot be used, the current value stays.
     pub fn refresh(&self) {
         let now = written(&self.settings);
         let mut known = self.written.lock().unwrap_or_else(PoisonError::into_inner);
@@ -57,10 +57,10 @@ impl<T> Renewed<T> {
             Ok(made) => {
                 self.current.store(Arc::new(made));
                 self.certificate.store(certificate(&self.settings));
-                tracing::info!("{}: new certificates are in use", self.what);
+                tracing::info!("{}: reloaded the TLS certificates", self.what);
             }
             Err(error) => tracing::error!(
-                "{}: the new certificates cannot be used, and the old ones stay: {error}",
+                "{}: failed to reload the TLS certificates, so the old ones stay in use: {error}",
                 self.what
             ),
         }

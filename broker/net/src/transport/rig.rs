@@ -1,4 +1,4 @@
-//! Two sides of TLS for tests. The client believes whatever it is shown.
+//! Two sides of TLS for tests. The client trusts any certificate.
 
 use std::sync::Arc;
 
@@ -15,9 +15,9 @@ use rustls::{
 use thalweg_security::provider;
 
 #[derive(Debug)]
-struct Credulous;
+struct TrustAll;
 
-impl ServerCertVerifier for Credulous {
+impl ServerCertVerifier for TrustAll {
     fn verify_server_cert(
         &self,
         _shown: &CertificateDer<'_>,
@@ -74,7 +74,7 @@ pub(super) fn sides(suite: SupportedCipherSuite) -> (ClientConnection, ServerCon
     let client =
         ClientConfig::builder_with_provider(provider).with_protocol_versions(&[suite.version()]).unwrap();
     let client =
-        client.dangerous().with_custom_certificate_verifier(Arc::new(Credulous)).with_no_client_auth();
+        client.dangerous().with_custom_certificate_verifier(Arc::new(TrustAll)).with_no_client_auth();
     let name = ServerName::try_from("localhost").unwrap();
     (ClientConnection::new(Arc::new(client), name).unwrap(), ServerConnection::new(Arc::new(server)).unwrap())
 }

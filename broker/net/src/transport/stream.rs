@@ -1,4 +1,4 @@
-//! A connection whose bytes are encrypted here, on its shard, whichever side began it.
+//! A TLS connection that is encrypted in user space, on its shard.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
@@ -9,18 +9,18 @@ use thalweg_engine::reactor::Socket;
 use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_security::records;
 
-use super::handshake::Agreed;
+use super::handshake::Established;
 use crate::bounds::{TLS_RECEIVE_BYTES, TLS_SEND_BYTES};
 
-/// See the module. Receives and sends may be under way at the same time.
+/// A TLS connection. Receives and sends may be under way at the same time.
 pub struct TlsStream {
     socket: Socket,
     session: RefCell<Connection>,
     plain: RefCell<Plain>,
     /// Room for what the socket brings.
     raw: Cell<BytesMut>,
-    /// The other side has said that nothing more comes.
-    is_over: Cell<bool>,
+    /// The other side has sent `close_notify`.
+    is_closed: Cell<bool>,
     /// Records leave in the order in which they were made.
     sending: Semaphore,
     client_name: Option<String>,
@@ -49,21 +49,21 @@ impl Plain {
 }
 
 impl TlsStream {
-    /// Goes on with a connection that has shaken hands.
-    pub(super) fn new(agreed: Agreed, client_name: Option<String>) -> TlsStream {
-        let Agreed { socket, session, kept, is_over, .. } = agreed;
+    /// Continues a connection after its handshake.
+    pub(super) fn new(established: Established, client_name: Option<String>) -> TlsStream {
+        let Established { socket, session, kept, is_closed, .. } = established;
         TlsStream {
             socket,
             session: RefCell::new(session),
             plain: RefCell::new(Plain { kept }),
             raw: Cell::default(),
-            is_over: Cell::new(is_over),
+            is_closed: Cell::new(is_closed),
             sending: Semaphore::new(1),
             client_name,
         }
     }
 
-    /// Whom the client's certificate names, if it has shown one.
+    /// The principal from the client's certificate, if it has presented one.
     pub fn client_name(&self) -> Option<&String> {
         self.client_name.as_ref()
     }
@@ -74,7 +74,7 @@ impl TlsStream {
         let end = buf.capacity().min(before.saturating_add(max));
         loop {
             self.plain.borrow_mut().give(&mut buf, end);
-            if buf.len() > before || self.is_over.get() {
+            if buf.len() > before || self.is_closed.get() {
                 return (Ok(buf.len() - before), buf);
             }
             let mut raw = self.raw.take();
@@ -90,23 +90,23 @@ impl TlsStream {
                 feed(&mut self.session.borrow_mut(), &raw, |some| plain.pass(some, &mut buf, end))
             };
             self.raw.set(raw);
-            // Who wants other keys is answered, and so is who did something wrong.
+            // Sends the reply to a key update, or the alert for a protocol error.
             let flushed = self.flush().await;
-            match fed.and_then(|is_over| flushed.map(|()| is_over)) {
-                Ok(is_over) => self.is_over.set(is_over),
+            match fed.and_then(|is_closed| flushed.map(|()| is_closed)) {
+                Ok(is_closed) => self.is_closed.set(is_closed),
                 Err(error) => return (Err(error), buf),
             }
         }
     }
 
-    /// As [`Socket::send_counting`]; what is told are the bytes before they were encrypted.
+    /// As [`Socket::send_counting`]; it counts plaintext bytes.
     ///
     /// # Errors
     /// As there.
     pub async fn send_counting(&self, data: Vec<Bytes>, mut sent_bytes: impl FnMut(usize)) -> io::Result<()> {
         let mut data = data.into_iter().peekable();
         while data.peek().is_some() {
-            let turn = self.sending.acquire(1).await;
+            let lock = self.sending.acquire(1).await;
             let mut count = 0;
             let records = {
                 let mut session = self.session.borrow_mut();
@@ -121,30 +121,30 @@ impl TlsStream {
                 pending(&mut session)
             };
             self.socket.send_all(vec![records], data.peek().is_some()).await?;
-            drop(turn);
+            drop(lock);
             sent_bytes(count);
         }
         Ok(())
     }
 
-    /// Tells the other side that nothing more comes.
+    /// Sends `close_notify`.
     pub async fn close(&self) {
         self.session.borrow_mut().send_close_notify();
         // It may be gone already.
-        let _told = self.flush().await;
+        let _sent = self.flush().await;
     }
 
     async fn flush(&self) -> io::Result<()> {
         if !self.session.borrow().wants_write() {
             return Ok(());
         }
-        let _turn = self.sending.acquire(1).await;
+        let _lock = self.sending.acquire(1).await;
         let records = pending(&mut self.session.borrow_mut());
         if records.is_empty() { Ok(()) } else { self.socket.send_all(vec![records], false).await }
     }
 }
 
-/// Decrypts what came. Whether that was the other side's last word.
+/// Decrypts `raw` and returns whether it ended with `close_notify`.
 pub(super) fn feed(session: &mut Connection, raw: &[u8], take: impl FnMut(&[u8])) -> io::Result<bool> {
     match session {
         Connection::Client(session) => records::decrypt(session, raw, take),

@@ -1,4 +1,4 @@
-//! From what two sides have agreed on in a handshake to what the kernel needs to go on.
+//! Converts the secrets of a TLS session into keys for kernel TLS.
 
 use rustls::{
     CipherSuite, Connection, ConnectionTrafficSecrets, Error, ExtractedSecrets, SupportedCipherSuite,
@@ -16,7 +16,7 @@ pub(super) struct Suite {
 }
 
 impl Suite {
-    /// That of a connection which has shaken hands.
+    /// The suite that the handshake has negotiated.
     pub fn of(session: &Connection) -> Option<Suite> {
         let (version, common) = match session.negotiated_cipher_suite()? {
             SupportedCipherSuite::Tls12(suite) => (TlsVersion::Tls12, &suite.common),
@@ -52,7 +52,11 @@ impl Suite {
             ConnectionTrafficSecrets::Aes128Gcm { key, iv }
             | ConnectionTrafficSecrets::Aes256Gcm { key, iv }
             | ConnectionTrafficSecrets::Chacha20Poly1305 { key, iv } => (key, iv),
-            _ => return Err(Error::General("the TLS library has another cipher than it told".to_owned())),
+            _ => {
+                return Err(Error::General(
+                    "the exported TLS secrets do not match the negotiated cipher suite".to_owned(),
+                ));
+            }
         };
         let mut nonce = [0; 12];
         nonce.copy_from_slice(iv.as_ref());

@@ -7,19 +7,19 @@ use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerCon
 use thalweg_config::TlsSettings;
 
 use super::client::client_config;
-use super::renewal::Renewed;
+use super::renewal::Reloadable;
 
 /// Flights of each side after which a handshake has ended, one way or the other.
 const FLIGHTS_MAX: usize = 8;
 
 /// A client with the stores of a listener. It does not check host names.
-pub struct TrialClient(Renewed<ClientConfig>);
+pub struct TrialClient(Reloadable<ClientConfig>);
 
 impl TrialClient {
     /// None if the settings do not serve for a client.
     pub fn new(settings: &TlsSettings) -> Option<TrialClient> {
         let settings = TlsSettings { checks_names: false, ..settings.clone() };
-        Renewed::new("validation of inter-broker stores".to_owned(), settings, client_config)
+        Reloadable::new("validation of inter-broker stores".to_owned(), settings, client_config)
             .ok()
             .map(TrialClient)
     }
@@ -46,7 +46,7 @@ impl TrialClient {
                 return Ok(());
             }
         }
-        Err("the handshake does not end".to_owned())
+        Err("the TLS handshake did not complete".to_owned())
     }
 }
 

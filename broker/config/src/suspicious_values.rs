@@ -1,5 +1,5 @@
-//! Values that are read as Kafka reads them, and are probably not what their author means. Each gets a warning: a
-//! directory of Kafka's that came about like this has to be found again.
+//! Warnings about values that are parsed as Kafka parses them but are probably not what the operator meant. They are not corrected,
+//! because a log directory that Kafka created from such a value must still be found.
 
 use thalweg_engine::format::java_properties;
 
@@ -7,18 +7,18 @@ use super::broker_keys;
 use super::properties::Properties;
 use super::value::trim;
 
-/// A sentence for each doubtful value that has an effect. None of those is a secret.
-pub(super) fn doubts(properties: &Properties) -> impl Iterator<Item = String> {
+/// A warning for each suspicious value that has an effect. None of them is a secret.
+pub(super) fn warnings(properties: &Properties) -> impl Iterator<Item = String> {
     let is_shown = |name: &str| broker_keys::find(name).is_some_and(|key| !key.is_sensitive());
     let known = properties.iter().filter(move |(name, _)| is_shown(name));
-    let doubts = known.filter_map(|(name, _)| {
-        doubt(trim(properties.written(name)?)).map(|doubt| format!("{name}: {doubt}"))
+    let warnings = known.filter_map(|(name, _)| {
+        warning(trim(properties.written(name)?)).map(|warning| format!("{name}: {warning}"))
     });
     let templated = properties.iter().filter(|(name, _)| {
         !name.ends_with("ssl.principal.mapping.rules")
             && properties.written(name).is_some_and(has_shell_variable)
     });
-    doubts.chain(templated.map(|(name, _)| {
+    warnings.chain(templated.map(|(name, _)| {
         format!(
             "{}: ${{NAME}} is used as literal text, as in Kafka. For an environment variable, write ${{env:NAME}} and declare \
              the provider in config.providers",
@@ -32,7 +32,7 @@ fn has_shell_variable(value: &str) -> bool {
     names.any(|(name, _)| !name.contains(':'))
 }
 
-fn doubt(value: &str) -> Option<String> {
+fn warning(value: &str) -> Option<String> {
     if let Some(meant) = utf8_in(value) {
         let mut escaped = String::new();
         java_properties::escape(&meant, &mut escaped);
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     fn of(settings: &[(&str, &str)]) -> Vec<String> {
-        doubts(&settings.iter().copied().collect()).collect()
+        warnings(&settings.iter().copied().collect()).collect()
     }
 
     #[test]
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn sound_values_and_keys_without_effect_are_not_doubted() {
+    fn sound_values_and_keys_without_effect_get_no_warning() {
         let settings = [("broker.rack", "café \u{20ac}"), ("log.dir", "\""), ("ssl.key.password", "\"Ã©\"")];
         assert!(of(&settings).is_empty());
     }
