@@ -17,7 +17,7 @@ pub const RECEIVE_BYTES_BETWEEN_MAX: usize = 20 << 10;
 pub const RECEIVE_TOGETHER_REQUESTS: usize = 5;
 
 /// A reply waits at most so long for those to the requests that came together with its own.
-pub const COMPANY_WAIT_MAX: Duration = Duration::from_millis(1);
+pub const COALESCING_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// A receive buffer grows to at most this multiple of the bytes that have arrived for its request.
 pub const RECEIVE_GROWTH: usize = 4;
@@ -129,11 +129,11 @@ pub const LISTENER_RETRY_EVERY: Duration = Duration::from_secs(5);
 pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Requests in a row for partitions of one other shard after which a connection moves there.
-pub const TRIPS_BEFORE_MOVE: u32 = 64;
+pub const AFFINITY_REQUESTS_MIN: u32 = 64;
 
 /// Bytes of records up to which a request is rather served where they are than by two cores: those of a producer as shipped, with
 /// 16 KiB a batch.
-pub const TRIP_BYTES_MAX: usize = 20 << 10;
+pub const AFFINITY_BYTES_MAX: usize = 20 << 10;
 
 /// Addresses that a count of connections is kept for, before those without connections are forgotten.
 pub const ADDRESSES_KEPT_MAX: usize = 4096;
@@ -235,7 +235,7 @@ pub const GROUP_POSITIONS_MAX: usize = 100_000;
 pub const SAMPLE_FRESH: Duration = Duration::from_secs(1);
 
 /// How long a shard may take to answer them.
-pub const SAMPLE_PATIENCE: Duration = Duration::from_secs(3);
+pub const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connections to `metrics.listener`; one more ends the oldest.
 pub const HTTP_CONNECTIONS_MAX: usize = 8;
@@ -381,7 +381,7 @@ pub const REFRESH_MAX: Duration = Duration::from_secs(1);
 pub const CHANGES_WRITTEN_AT_ONCE: usize = 500;
 
 /// How often files with keys and certificates are looked at for new ones.
-pub const CERTIFICATES_LOOKED_AT_EVERY: Duration = Duration::from_secs(10);
+pub const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Keys that are tried for a signed token, and how long they are kept at least, whatever clients name.
 pub const TOKEN_KEYS_MAX: usize = 64;
@@ -391,7 +391,7 @@ pub const TOKEN_KEYS_READ_EVERY_MIN: Duration = Duration::from_secs(10);
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
 /// How long a client may take to hear that its TLS connection ends.
-pub const FAREWELL_MAX: Duration = Duration::from_millis(100);
+pub const TLS_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Bytes of a SCRAM credential's salt. Kafka's clients send about 26.
 pub const SCRAM_SALT_BYTES_MAX: usize = 1 << 10;

@@ -27,7 +27,7 @@ use crate::group::Coordinator;
 use crate::listener::Listeners;
 use crate::metadata::{ControlPlane, Metadata, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::metrics::ShardMetrics;
-use crate::quota::Meters;
+use crate::quota::{Meters, QuotaManager};
 use crate::replica::{Dependencies, Membership, ReplicaManager};
 use crate::security::Connector;
 use crate::standalone::{ControllerSlot, StandalonePlane};
@@ -60,8 +60,7 @@ pub struct ServerShard {
     pub transactions: Transactions,
     /// Transactions that are known to have a partition.
     pub joined: Joined,
-    /// What clients with a quota have used, of all shards.
-    pub meters: Arc<Meters>,
+    pub quotas: QuotaManager,
     /// What this broker is for each partition of the shard.
     pub replicas: Rc<ReplicaManager>,
     /// What leaders ask of the controller, on its shard.
@@ -162,7 +161,13 @@ impl ServerShard {
             groups: Coordinator::new(&budget),
             transactions: Transactions::default(),
             joined: Joined::default(),
-            meters,
+            quotas: QuotaManager::new(
+                shard.io.clone(),
+                config.quotas,
+                Arc::clone(&metadata),
+                meters,
+                Arc::clone(&metrics.counters),
+            ),
             budget,
             replicas,
             alterations: Alterations::default(),

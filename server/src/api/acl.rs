@@ -6,8 +6,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::wire::{Reader, WireError};
 
+use super::RequestError;
 use super::shape::{Shape, fixed, string};
-use super::{RequestError, cluster_right};
 use crate::authorizer::{
     Access, Binding, CLUSTER, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Resource,
     ResourceKind, any_or,
@@ -27,7 +27,7 @@ pub fn refusal(access: &Access) -> Option<(ResponseError, StrBytes)> {
         return Some((ResponseError::SecurityDisabled, message));
     }
     let is_refused = !access.allows_cluster(Operation::Alter);
-    is_refused.then(|| (ResponseError::ClusterAuthorizationFailed, cluster_right::message()))
+    is_refused.then(|| (ResponseError::ClusterAuthorizationFailed, cluster_denied_message()))
 }
 
 /// An ACL or a filter, as it is on the wire.
@@ -131,6 +131,11 @@ pub fn parse(body: &[u8], version: i16, flexible: bool) -> Result<(), RequestErr
     let _filter = fields.filter(version);
     let _binding = fields.binding(version);
     Ok(())
+}
+
+/// Kafka's message for CLUSTER_AUTHORIZATION_FAILED.
+pub fn cluster_denied_message() -> StrBytes {
+    StrBytes::from_static_str("Cluster authorization failed.")
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub(super) fn decode<M: Message>(shard: &ServerShard, request: &Request) -> Resu
 ///
 /// # Errors
 /// [`RequestError::Encode`].
-pub(super) fn reply<M: Message>(request: &Request, message: &M) -> Result<Reply, RequestError> {
+pub(crate) fn reply<M: Message>(request: &Request, message: &M) -> Result<Reply, RequestError> {
     let failed = |error: &dyn ToString| RequestError::Encode(error.to_string());
     let mut frame = BytesMut::with_capacity(HEAD_BYTES);
     frame.put_i32(0);

@@ -113,8 +113,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         false => Vec::new(),
     };
     let (mut results, mut appends) = plan(&shard, &request, &produce, &access, converted);
-    request.client.trips.note(shard.id, appends.iter().map(|(home, _)| *home));
-    request.client.trips.carried(request.frame.len());
+    request.client.affinity.note(shard.id, appends.iter().map(|(home, _)| *home));
+    request.client.affinity.carried(request.frame.len());
     if let Some(id) = produce.transactional_id()
         && let Err(error) = Box::pin(join_transaction(&shard, id, request.version, &mut appends)).await
     {

@@ -48,7 +48,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
                 "",
                 "Unsupported SASL mechanism; see sasl.enabled.mechanisms",
             );
-            Ok(answer(Some(ResponseError::UnsupportedSaslMechanism), &sasl.mechanisms)?.and_the_end())
+            Ok(answer(Some(ResponseError::UnsupportedSaslMechanism), &sasl.mechanisms)?.then_close())
         }
         Some(chosen) if request.client.session.choose(chosen, request.version == 0) => {
             answer(None, &sasl.mechanisms)
@@ -56,6 +56,6 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         Some(_) if request.client.session.is_established() => {
             answer(Some(ResponseError::IllegalSaslState), &[])
         }
-        Some(_) => Ok(answer(Some(ResponseError::IllegalSaslState), &[])?.and_the_end()),
+        Some(_) => Ok(answer(Some(ResponseError::IllegalSaslState), &[])?.then_close()),
     }
 }

@@ -67,7 +67,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     } else {
         let strictly = (request.version >= STRICT_FROM, shard.io.now());
         let partitions = |_: &TopicSpec, (creation, _): &(Creation, i16)| creation.partitions;
-        quota::change(&request.client.allowance, strictly, specs, partitions, create).await
+        quota::change(&request.client.quota_state, strictly, specs, partitions, create).await
     };
     let shows_config = |name: &str| access.would_allow(Operation::DescribeConfigs, ResourceKind::Topic, name);
     let mut results: Vec<_> = once

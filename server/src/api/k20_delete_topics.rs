@@ -51,9 +51,9 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             if !may_delete(&shard, &access, &topic) {
                 return Err((ResponseError::TopicAuthorizationFailed, "Topic authorization failed."));
             }
-            let (allowance, is_strict) = (&request.client.allowance, request.version >= STRICT_FROM);
+            let (quota_state, is_strict) = (&request.client.quota_state, request.version >= STRICT_FROM);
             let count = partitions(&shard, &topic);
-            let paid = count == 0 || allowance.pay(count, is_strict, shard.io.now());
+            let paid = count == 0 || quota_state.pay(count, is_strict, shard.io.now());
             paid.then_some(topic)
                 .ok_or((ResponseError::ThrottlingQuotaExceeded, "The throttling quota has been exceeded."))
         });

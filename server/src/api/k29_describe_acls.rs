@@ -13,7 +13,7 @@ use thalweg_protocol::wire::Reader;
 
 use super::acl::{ACL, Fields, is_known};
 use super::shape::Shape;
-use super::{Api, Reply, Request, RequestError, cluster_right, oldest};
+use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Binding, Operation};
 use crate::shard::ServerShard;
 
@@ -38,7 +38,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         let message = StrBytes::from_static_str("No Authorizer is configured on the broker");
         refused(ResponseError::SecurityDisabled, message)
     } else if !access.allows_cluster(Operation::Describe) {
-        refused(ResponseError::ClusterAuthorizationFailed, cluster_right::message())
+        refused(ResponseError::ClusterAuthorizationFailed, super::acl::cluster_denied_message())
     } else {
         shard.control_plane.refresh_acls().await;
         let flexible = API.is_flexible(request.version);

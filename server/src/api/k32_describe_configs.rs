@@ -19,10 +19,10 @@ use super::config_resource::{BROKER, BROKER_LOGGER, GROUP, Refusal, TOPIC, allow
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
-use crate::broker::loggers;
 use crate::config::{
     ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,
 };
+use crate::loggers;
 use crate::metadata::check_topic_name;
 use crate::shard::ServerShard;
 

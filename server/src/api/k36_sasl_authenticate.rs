@@ -16,7 +16,9 @@ use super::{Api, Client, Frame, HandlerFuture, Reply, Request, RequestError};
 use crate::config::{Mechanism, SaslSettings};
 
 use crate::metadata::MetadataImage;
-use crate::security::{self, Denied, Judge, KeyRing, LoginFailure, Refusal, Step, Vouched, scram};
+use crate::security::{
+    self, Authenticator, Denied, KeyRing, LoginFailure, Refusal, Step, TokenIdentity, scram,
+};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -54,7 +56,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         }
         Some((_, Ok(step))) => {
             let (answer, limit) = match step {
-                Step::GoOn(answer) => (answer, None),
+                Step::Continue(answer) => (answer, None),
                 Step::Done(answer, limit) => (answer, limit),
             };
             let mut response = SaslAuthenticateResponse::default().with_auth_bytes(answer.into());
@@ -65,7 +67,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         }
         Some((sasl, Err(denied))) => {
             shard.io.sleep(sasl.failure_delay).await;
-            Ok(refused(ResponseError::SaslAuthenticationFailed, denied.to_string())?.and_the_end())
+            Ok(refused(ResponseError::SaslAuthenticationFailed, denied.to_string())?.then_close())
         }
     }
 }
@@ -84,9 +86,9 @@ async fn take(
         let image = shard.metadata.image();
         let security = client.listener.security();
         let keys = security.token_keys.as_deref();
-        let judge = OnListener { shard, client, image: &image, sasl, keys };
+        let authenticator = OnListener { shard, client, image: &image, sasl, keys };
         let claim = client.session.claim(token);
-        let taken = client.session.take(token, sasl, shard.io.recent(), &judge);
+        let taken = client.session.take(token, sasl, shard.io.recent(), &authenticator);
         if let (Some(Err(denied)), Some((mechanism, user))) = (&taken, claim) {
             log_failure(shard, client, mechanism.name(), &user, &denied.to_string());
         }
@@ -108,23 +110,23 @@ struct OnListener<'a> {
     keys: Option<&'a KeyRing>,
 }
 
-impl Judge for OnListener<'_> {
+impl Authenticator for OnListener<'_> {
     fn credential(&self, mechanism: Mechanism, user: &str) -> Option<scram::Credential> {
         scram::Credential::parse(self.image.user_settings(user)?.get(mechanism.name())?)
     }
 
-    fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(scram::Credential, Vouched)> {
+    fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(scram::Credential, TokenIdentity)> {
         let config = self.shard.config.delegation.as_ref()?;
         let token = self.image.tokens().get(id).filter(|token| !token.is_expired(self.now_ms()))?;
         // Principals are written with their type.
         let user = token.record.owner.strip_prefix("User:")?.to_owned();
-        let owner = Vouched { user, until_ms: token.record.expiration_timestamp };
+        let owner = TokenIdentity { user, until_ms: token.record.expiration_timestamp };
         Some((token.credential(&config.secret, mechanism).clone(), owner))
     }
 
-    fn token(&self, message: &[u8]) -> Result<Result<Vouched, Refusal>, Denied> {
+    fn token(&self, message: &[u8]) -> Result<Result<TokenIdentity, Refusal>, Denied> {
         let rules = self.sasl.tokens.as_ref().ok_or(Denied::Credentials("OAUTHBEARER"))?;
-        let judged = security::judge_token(message, rules, self.keys, self.now_ms())?;
+        let judged = security::validate_token(message, rules, self.keys, self.now_ms())?;
         // Now, because the client need not send the message that ends the exchange.
         if let Err(Refusal { user, why, .. }) = &judged {
             log_failure(
@@ -154,7 +156,7 @@ pub fn answer_bare(shard: &Rc<ServerShard>, client: &Rc<Client>, token: Bytes) -
             None => None,
         };
         match taken {
-            Some(Ok(Step::GoOn(answer) | Step::Done(answer, _))) => {
+            Some(Ok(Step::Continue(answer) | Step::Done(answer, _))) => {
                 let mut frame = BytesMut::with_capacity(answer.len() + 4);
                 frame.put_u32(u32::try_from(answer.len()).unwrap_or(0));
                 frame.put_slice(&answer);

@@ -61,7 +61,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
                 shard.metadata.image().topic(&expansion.topic).map_or(0, |topic| topic.partitions.len());
             usize::try_from(expansion.count).unwrap_or(0).saturating_sub(there)
         };
-        quota::change(&request.client.allowance, strictly, expansions, added, create).await
+        quota::change(&request.client.quota_state, strictly, expansions, added, create).await
     };
     let mut results: Vec<_> = once
         .iter()

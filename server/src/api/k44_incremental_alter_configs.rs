@@ -20,8 +20,8 @@ use super::config_resource::{BROKER_LOGGER, Refusal, allowed, each_once, own_id,
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
-use crate::broker::loggers::{self, LoggerError};
 use crate::listener;
+use crate::loggers::{self, LoggerError};
 use crate::metadata::{self, Alteration, ConfigEdit, EditKind};
 use crate::shard::ServerShard;
 

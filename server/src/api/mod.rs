@@ -6,9 +6,9 @@
 //! [`Reply`]; it never touches the socket. Reasons from below become Kafka's error codes in `crate::errors`.
 
 pub mod acl;
-pub mod cluster_right;
+mod affinity;
 mod config_resource;
-mod control;
+pub(crate) mod control;
 mod control_limits;
 pub mod k00_produce;
 pub mod k01_fetch;
@@ -81,6 +81,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
+pub use affinity::ShardAffinity;
 pub use request::{Client, Frame, Reply, Request, RequestError, encode_reply};
 
 use crate::shard::ServerShard;

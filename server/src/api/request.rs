@@ -12,11 +12,10 @@ use thalweg_engine::reactor::sync::Latch;
 use thalweg_protocol::wire::WireError;
 
 use super::shape::Shape;
-use super::{Api, shape};
+use super::{Api, ShardAffinity, shape};
 use crate::bounds;
-use crate::connection::Trips;
-use crate::listener::ActiveListener;
-use crate::quota::Allowance;
+use crate::quota::QuotaState;
+use crate::security::ActiveListener;
 use crate::security::Session;
 
 /// Who sent a request: shared by all requests of one connection.
@@ -31,9 +30,9 @@ pub struct Client {
     /// Who the client has proved to be.
     pub session: Session,
     /// What it may use.
-    pub allowance: Allowance,
+    pub quota_state: QuotaState,
     /// Where its partitions live.
-    pub trips: Trips,
+    pub affinity: ShardAffinity,
     /// Set when the client has closed the connection or the server is about to: a long poll answers at once.
     pub gone: Latch,
 }
@@ -107,7 +106,7 @@ pub enum Reply {
 
 impl Reply {
     /// The same, and the connection ends with it.
-    pub fn and_the_end(self) -> Reply {
+    pub fn then_close(self) -> Reply {
         match self {
             Reply::Frame(frame) => Reply::Last(frame),
             other => other,

@@ -45,7 +45,7 @@ impl Access {
         let Some(rules) = &self.0 else { return true };
         let is_allowed = rules.allow(operation, kind, name);
         if !is_allowed {
-            refusal::tell(rules.api, &rules.who, (operation, kind, name), rules.received);
+            refusal::log(rules.api, &rules.who, (operation, kind, name), rules.received);
         }
         is_allowed
     }
@@ -114,9 +114,9 @@ mod tests {
     #[test]
     fn without_an_authorizer_everything_is_allowed_as_kafka_tells_it() {
         let access = Access(None);
-        let told = [ResourceKind::Topic, ResourceKind::Cluster, ResourceKind::Group]
+        let logged = [ResourceKind::Topic, ResourceKind::Cluster, ResourceKind::Group]
             .map(|kind| access.operations(kind, "x"));
-        assert_eq!(told, [3576, 8096, 328]);
+        assert_eq!(logged, [3576, 8096, 328]);
         assert!(access.allows_cluster(Operation::ClusterAction) && access.allows_some_writing());
     }
 

@@ -10,12 +10,12 @@ use thalweg_metadata::acl::{Operation, ResourceKind, Who};
 use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX};
 
 /// By what was asked for: when it last had its line, and how many had none since. There are few kinds, whatever clients ask.
-static TOLD: Mutex<Option<HashMap<Kind, (Monotonic, u32)>>> = Mutex::new(None);
+static LOGGED: Mutex<Option<HashMap<Kind, (Monotonic, u32)>>> = Mutex::new(None);
 
 type Kind = (&'static str, Operation, ResourceKind);
 
 /// Tells operators of a refusal to a request that was received at `now`.
-pub fn tell(
+pub fn log(
     api: &'static str,
     who: &Who,
     (operation, kind, name): (Operation, ResourceKind, &str),
@@ -37,18 +37,18 @@ pub fn tell(
 
 /// Whether a kind gets a line now: the number of those before it that had none.
 fn due(kind: Kind, now: Monotonic) -> Option<u32> {
-    let mut told = TOLD.lock().unwrap_or_else(PoisonError::into_inner);
-    match told.get_or_insert_default().get_mut(&kind) {
-        Some((at, untold)) if now.since(*at) < LOG_REPEAT_INTERVAL => {
-            *untold = untold.saturating_add(1);
+    let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
+    match logged.get_or_insert_default().get_mut(&kind) {
+        Some((at, suppressed)) if now.since(*at) < LOG_REPEAT_INTERVAL => {
+            *suppressed = suppressed.saturating_add(1);
             None
         }
-        Some((at, untold)) => {
+        Some((at, suppressed)) => {
             *at = now;
-            Some(std::mem::take(untold))
+            Some(std::mem::take(suppressed))
         }
         None => {
-            told.get_or_insert_default().insert(kind, (now, 0));
+            logged.get_or_insert_default().insert(kind, (now, 0));
             Some(0)
         }
     }

@@ -5,14 +5,12 @@
 
 mod arguments;
 mod dir_lock;
-pub(crate) mod host_name;
 mod identity;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]
 mod listener_tests;
 mod log_dirs;
-pub mod loggers;
 #[cfg(test)]
 mod login_tests;
 mod output;

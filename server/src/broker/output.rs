@@ -25,8 +25,8 @@ use tracing_subscriber::registry::{LookupSpan, Registry};
 use tracing_subscriber::reload;
 use tracing_subscriber::util::SubscriberInitExt;
 
-use super::loggers;
 use crate::bounds::LOG_MESSAGE_BYTES_MAX;
+use crate::loggers;
 
 /// Starts writing. Called once; later calls do nothing.
 pub fn start() {

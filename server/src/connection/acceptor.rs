@@ -15,7 +15,7 @@ use super::admission::Gate;
 use super::{Arrival, LOG_LIMITER, adopt, relocation};
 use crate::bounds::ACCEPT_PAUSE;
 use crate::config::Listener;
-use crate::listener::ActiveListener;
+use crate::security::ActiveListener;
 use crate::shard::ServerShard;
 
 /// A listener that could not be opened.
@@ -217,12 +217,12 @@ fn hand_over(
         let why = format_args!("the stored settings of listener {} cannot be applied", listener.name);
         return log_refusal(shard, "suspended listener", peer, &why);
     }
-    if let Some(rest) = rest(shard, peer.ip()) {
-        tracing::debug!(%peer, ms = rest.as_millis(), "connection refused: its address opens more than its quota");
+    if let Some(quota_delay) = quota_delay(shard, peer.ip()) {
+        tracing::debug!(%peer, ms = quota_delay.as_millis(), "connection refused: its address opens more than its quota");
         if let Some(held) = shard.connections.admission.hold() {
             let io = shard.io.clone();
             let close = async move {
-                io.sleep(rest).await;
+                io.sleep(quota_delay).await;
                 drop((socket, held));
             };
             shard.io.spawn("refused connection", close).detach();
@@ -243,7 +243,7 @@ fn hand_over(
         listener: Arc::clone(listener),
         connection_id: shard.next_connection_id(),
         ticket,
-        luggage: None,
+        carried: None,
     };
     if target == shard.id {
         return adopt(shard, arrival);
@@ -263,13 +263,13 @@ fn log_refusal(shard: &ServerShard, kind: &str, peer: SocketAddr, why: &dyn std:
 }
 
 /// How long an address has to rest that opens connections faster than its quota lets it.
-fn rest(shard: &ServerShard, ip: IpAddr) -> Option<Duration> {
+fn quota_delay(shard: &ServerShard, ip: IpAddr) -> Option<Duration> {
     if shard.metadata.quotas_version() == 0 {
         return None;
     }
     let ip = ip.to_canonical();
     let limit = shard.metadata.image().quotas().connection_rate(ip)?;
-    shard.connections.admission.rest(shard.config.quotas.clients, limit, ip, shard.io.now())
+    shard.connections.admission.quota_delay(shard.config.quotas.clients, limit, ip, shard.io.now())
 }
 
 #[cfg(test)]

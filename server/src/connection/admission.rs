@@ -152,21 +152,22 @@ impl Admission {
 
     /// How long an address must rest that opens more than `limit` connections a second: so long its connection is held before it
     /// is closed, as Kafka does, since clients try again at once. At most one window.
-    pub fn rest(&self, windows: Windows, limit: f64, ip: IpAddr, now: Monotonic) -> Option<Duration> {
+    pub fn quota_delay(&self, windows: Windows, limit: f64, ip: IpAddr, now: Monotonic) -> Option<Duration> {
         let now_ms = now.0 / 1_000_000;
         let mut rates = self.rates.borrow_mut();
         if rates.len() >= ADDRESSES_KEPT_MAX {
-            rates.retain(|_, rate| !rate.is_spent(windows, now_ms));
+            rates.retain(|_, rate| !rate.is_expired(windows, now_ms));
         }
         let rate = rates.entry(ip).or_default();
         rate.record(windows, 1, now_ms);
         // Not to let anybody in is what a limit of 0 means here.
-        let rest_ms = rate.rest_ms(windows, limit.max(f64::MIN_POSITIVE), now_ms).min(windows.size_ms);
-        if rest_ms == 0 {
+        let throttle_ms =
+            rate.throttle_ms(windows, limit.max(f64::MIN_POSITIVE), now_ms).min(windows.size_ms);
+        if throttle_ms == 0 {
             return None;
         }
         rate.record(windows, -1, now_ms);
-        Some(Duration::from_millis(rest_ms))
+        Some(Duration::from_millis(throttle_ms))
     }
 
     /// A place among the connections that are held; None if there are too many.
@@ -360,11 +361,12 @@ mod tests {
     fn an_address_above_its_quota_rests_and_the_others_do_not() {
         let (admission, windows) = (Admission::new(1, 100), Windows { samples: 11, size_ms: 1000 });
         let (one, other): (IpAddr, IpAddr) = ("10.0.0.1".parse().unwrap(), "10.0.0.2".parse().unwrap());
-        let rest = |ip, seconds: u64| admission.rest(windows, 2.0, ip, Monotonic(seconds * 1_000_000_000));
-        assert!((0..20).all(|_| rest(one, 0).is_none()), "those of ten seconds may come at once");
-        assert_eq!(rest(one, 0), Some(Duration::from_millis(500)));
-        assert_eq!((rest(one, 5), rest(other, 0)), (Some(Duration::from_millis(500)), None));
-        assert_eq!(rest(one, 11), None);
+        let quota_delay =
+            |ip, seconds: u64| admission.quota_delay(windows, 2.0, ip, Monotonic(seconds * 1_000_000_000));
+        assert!((0..20).all(|_| quota_delay(one, 0).is_none()), "those of ten seconds may come at once");
+        assert_eq!(quota_delay(one, 0), Some(Duration::from_millis(500)));
+        assert_eq!((quota_delay(one, 5), quota_delay(other, 0)), (Some(Duration::from_millis(500)), None));
+        assert_eq!(quota_delay(one, 11), None);
         let held: Vec<_> = std::iter::from_fn(|| admission.hold()).collect();
         assert_eq!(held.len(), CONNECTIONS_HELD_MAX);
         drop(held);

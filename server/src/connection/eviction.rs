@@ -12,7 +12,7 @@ use thalweg_runtime::on_all_shards;
 use super::{LOG_LIMITER, acceptor};
 use crate::api::Client;
 use crate::bounds::{ACCEPT_PAUSE, DRAIN_MAX};
-use crate::listener::ActiveListener;
+use crate::security::ActiveListener;
 use crate::shard::ServerShard;
 
 /// When a connection last received something, and its id. The lowest is closed first.

@@ -9,16 +9,15 @@
 mod acceptor;
 mod admission;
 mod budget;
-mod company;
+mod coalescing;
 mod eviction;
+mod foreign_protocol;
 mod inbox;
 mod login;
 mod pipeline;
 mod relocation;
 mod request_waker;
 mod serve;
-mod stranger;
-mod unsent;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
@@ -35,19 +34,17 @@ pub use acceptor::{ListenError, bound_addresses, listen, probe};
 use admission::{Admission, Ticket};
 use budget::RequestBudget;
 pub use eviction::{close_excess, close_removed};
-pub use relocation::Trips;
-use relocation::{Luggage, Mail};
+use relocation::{ConnectionState, PendingInput};
 use serve::{End, Outcome};
 use thalweg_net::LogLimiter;
-use unsent::ReplyMemory;
-pub use unsent::Reservation;
 
-use crate::api::Client;
+use crate::api::{Client, ShardAffinity};
 use crate::bounds::HANDSHAKE_MAX;
-use crate::bounds::{DRAIN_MAX, FAREWELL_MAX, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES};
+use crate::bounds::{DRAIN_MAX, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES, TLS_CLOSE_TIMEOUT};
 use crate::config::BrokerConfig;
-use crate::listener::ActiveListener;
-use crate::quota::Allowance;
+use crate::quota::QuotaState;
+use crate::response_memory::ResponseMemory;
+use crate::security::ActiveListener;
 use crate::security::{Encryption, LoginPace, Transport};
 use crate::shard::ServerShard;
 
@@ -60,7 +57,7 @@ pub struct Connections {
     /// Apart, so that clients that have not authenticated take nothing from those that have.
     login_budget: Rc<RequestBudget>,
     login_pace: LoginPace,
-    reply_memory: Rc<ReplyMemory>,
+    response_memory: Rc<ResponseMemory>,
     /// Who moves a large receive buffer to a larger one.
     moving: Semaphore,
     admission: Admission,
@@ -88,7 +85,7 @@ struct Arrival {
     listener: Arc<ActiveListener>,
     connection_id: u64,
     ticket: Ticket,
-    luggage: Option<Box<Luggage>>,
+    carried: Option<Box<ConnectionState>>,
 }
 
 impl Connections {
@@ -100,7 +97,7 @@ impl Connections {
             budget: RequestBudget::new(budget_bytes),
             login_budget: RequestBudget::new(SHARD_LOGIN_BYTES),
             login_pace: LoginPace::default(),
-            reply_memory: Rc::default(),
+            response_memory: Rc::default(),
             moving: Semaphore::new(1),
             admission: Admission::new(shards, sockets_max),
             holds_clients: Cell::new(false),
@@ -115,8 +112,8 @@ impl Connections {
     }
 
     /// Memory of the responses that the shard's connections build and have not sent yet.
-    pub fn reply_memory(&self) -> &Rc<ReplyMemory> {
-        &self.reply_memory
+    pub fn response_memory(&self) -> &Rc<ResponseMemory> {
+        &self.response_memory
     }
 
     /// Starts no request that [needs metadata](crate::dispatch::needs_metadata) until [`admit_clients`](Self::admit_clients).
@@ -183,23 +180,31 @@ impl Connections {
 
 /// Takes over a connection that was handed to this shard.
 fn adopt(shard: &Rc<ServerShard>, arrival: Arrival) {
-    let Arrival { socket, peer, listener, connection_id, ticket, luggage } = arrival;
+    let Arrival { socket, peer, listener, connection_id, ticket, carried } = arrival;
     let socket = shard.io.adopt(socket);
     if shard.connections.closing.is_set() || listener.is_removed() {
         return;
     }
-    let luggage = luggage.unwrap_or_else(|| Box::new(Luggage::new(&shard.config, &listener)));
-    let (session, mail) = luggage.unpack(shard);
-    let (allowance, trips, gone) = (Allowance::default(), Trips::default(), Latch::new());
+    let carried = carried.unwrap_or_else(|| Box::new(ConnectionState::new(&shard.config, &listener)));
+    let (session, input) = carried.unpack(shard);
+    let (quota_state, affinity, gone) = (QuotaState::default(), ShardAffinity::default(), Latch::new());
     let last_received = Cell::new(shard.io.recent());
-    let client =
-        Rc::new(Client { connection_id, peer, listener, last_received, session, allowance, trips, gone });
+    let client = Rc::new(Client {
+        connection_id,
+        peer,
+        listener,
+        last_received,
+        session,
+        quota_state,
+        affinity,
+        gone,
+    });
     let mut served = shard.connections.served.borrow_mut();
     let (entry, served_client) = (served.vacant_entry(), Rc::clone(&client));
     let (key, shard_here, member) = (entry.key(), Rc::clone(shard), shard.connections.open.enter());
     let task = shard.io.spawn("connection", async move {
         let _member = member;
-        look_after(&shard_here, socket, client, mail, ticket).await;
+        run_connection(&shard_here, socket, client, input, ticket).await;
         if let Some(served) = shard_here.connections.served.borrow_mut().try_remove(key) {
             served.task.detach();
         }
@@ -208,7 +213,13 @@ fn adopt(shard: &Rc<ServerShard>, arrival: Arrival) {
 }
 
 /// Serves a connection until it ends, or sends it on to the shard where it goes on.
-async fn look_after(shard: &Rc<ServerShard>, socket: Socket, client: Rc<Client>, mail: Mail, ticket: Ticket) {
+async fn run_connection(
+    shard: &Rc<ServerShard>,
+    socket: Socket,
+    client: Rc<Client>,
+    input: PendingInput,
+    ticket: Ticket,
+) {
     let transport = match open_transport(shard, socket, &client.listener).await {
         Ok(transport) => transport,
         Err(why) => return log_end(shard, &End::Handshake(why), &client),
@@ -219,15 +230,15 @@ async fn look_after(shard: &Rc<ServerShard>, socket: Socket, client: Rc<Client>,
     if let Some(name) = transport.client_name() {
         client.session.certify(name.clone());
     }
-    match serve::serve(Rc::clone(shard), &transport, Rc::clone(&client), mail).await {
+    match serve::serve(Rc::clone(shard), &transport, Rc::clone(&client), input).await {
         Outcome::Ended(end) => {
             // A client that does not listen is not waited for.
-            let _told = shard.io.timeout(FAREWELL_MAX, transport.close()).await;
+            let _told = shard.io.timeout(TLS_CLOSE_TIMEOUT, transport.close()).await;
             log_end(shard, &end, &client);
         }
-        Outcome::Moves(to, mail) => {
+        Outcome::Moves(to, input) => {
             if let Some(socket) = transport.into_plain() {
-                relocation::depart(shard, to, socket, &client, mail, ticket);
+                relocation::depart(shard, to, socket, &client, input, ticket);
             }
         }
     }
@@ -235,7 +246,7 @@ async fn look_after(shard: &Rc<ServerShard>, socket: Socket, client: Rc<Client>,
 
 fn log_end(shard: &ServerShard, end: &End, client: &Client) {
     let (peer, connection) = (client.peer, client.connection_id);
-    match end.complaint().and_then(|kind| LOG_LIMITER.due(kind, shard.io.now())) {
+    match end.warning_kind().and_then(|kind| LOG_LIMITER.due(kind, shard.io.now())) {
         Some(0) => tracing::warn!(event = "connection_closed", %peer, connection, "connection closed: {end}"),
         Some(more) => {
             tracing::warn!(event = "connection_closed", %peer, connection, more, "connection closed, as others since this was last said: {end}");

@@ -14,7 +14,7 @@ use thalweg_engine::io::Monotonic;
 use super::request_waker::RequestWaker;
 use crate::api::{Api, HandlerFuture, Reply, RequestError};
 use crate::bounds::{OVERLAPPING_BYTES_MAX, OVERLAPPING_REQUESTS_MAX};
-use crate::metrics::Stopwatch;
+use crate::counters::Stopwatch;
 
 /// The requests that run on one connection.
 #[derive(Default)]
@@ -127,7 +127,7 @@ impl Pipeline {
             progressed = true;
             if let Some(stopwatch) = &self.stopwatch {
                 let now = *now.get_or_insert_with(|| stopwatch.now());
-                stopwatch.end(slot.api, now.since(slot.began), result.is_ok());
+                stopwatch.end(slot.api.key, now.since(slot.began), result.is_ok());
             }
             match result {
                 Ok(reply) => slot.state = State::Done(reply),
@@ -173,7 +173,7 @@ impl Pipeline {
     }
 
     /// Whether a request still runs that came together with the latest one that was drained.
-    pub fn has_companions(&self) -> bool {
+    pub fn has_pending_in_round(&self) -> bool {
         self.slots.front().is_some_and(|next| Some(next.round) == self.drained_round)
     }
 
@@ -273,10 +273,10 @@ mod tests {
         };
         let (first, second) = (start(&mut pipeline, 0), start(&mut pipeline, 1));
         first.set();
-        assert_eq!((run(&mut pipeline), pipeline.has_companions()), (vec![0], true));
+        assert_eq!((run(&mut pipeline), pipeline.has_pending_in_round()), (vec![0], true));
         let _later = start(&mut pipeline, 2);
         second.set();
-        assert_eq!((run(&mut pipeline), pipeline.has_companions()), (vec![1], false));
+        assert_eq!((run(&mut pipeline), pipeline.has_pending_in_round()), (vec![1], false));
     }
 
     #[test]

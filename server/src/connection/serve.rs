@@ -20,20 +20,20 @@ use thalweg_engine::reactor::Sleep;
 use thalweg_protocol::frame::FrameError;
 
 use super::budget::{Charge, Hold};
-use super::company::Company;
+use super::coalescing::Coalescing;
+use super::foreign_protocol::ForeignProtocol;
 use super::inbox::{Inbox, Loan};
 use super::login::{LoginExcess, PendingLogin};
 use super::pipeline::{Failed, Pipeline};
-use super::relocation::Mail;
-use super::stranger::Stranger;
-use super::unsent::Unsent;
+use super::relocation::PendingInput;
 use crate::api::{Client, k36_sasl_authenticate};
 use crate::bounds::{
     HELD_REQUEST_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_BETWEEN_MAX, RECEIVE_BYTES_MIN, STALLED_REQUEST_MAX,
     TAKEN_BYTES_MIN, UNSENT_BYTES_MAX,
 };
+use crate::counters::Stopwatch;
 use crate::dispatch::{self, DispatchError};
-use crate::metrics::Stopwatch;
+use crate::response_memory::Unsent;
 use crate::security::Transport;
 use crate::shard::ServerShard;
 
@@ -54,7 +54,7 @@ pub enum End {
         "it took less than {TAKEN_BYTES_MIN} bytes of its replies in {} s while memory for replies was spent",
         STALLED_REQUEST_MAX.as_secs()
     )]
-    Deaf,
+    SlowReader,
     #[error("its client is not authenticated")]
     Unauthenticated,
     #[error(
@@ -71,7 +71,7 @@ pub enum End {
     #[error("send: {0}")]
     Send(io::Error),
     #[error(transparent)]
-    Stranger(Stranger),
+    ForeignProtocol(ForeignProtocol),
     #[error(transparent)]
     Frame(#[from] FrameError),
     #[error(transparent)]
@@ -83,7 +83,7 @@ pub enum End {
 impl End {
     /// What kind of complaint it is, if an operator should hear of it: the client sent something wrong, or stands in
     /// the way.
-    pub fn complaint(&self) -> Option<String> {
+    pub fn warning_kind(&self) -> Option<String> {
         match self {
             End::Closed
             | End::ClosedInside
@@ -96,7 +96,7 @@ impl End {
             }
             End::Login(LoginExcess::Size { .. }) => Some("size before authentication".to_owned()),
             End::Handshake(_) => Some("TLS handshake".to_owned()),
-            End::Stranger(Stranger::Text(_)) => Some("plain text".to_owned()),
+            End::ForeignProtocol(ForeignProtocol::Text(_)) => Some("plain text".to_owned()),
             End::Dispatch(DispatchError::Version { name, .. }) => Some(format!("version of {name}")),
             End::Dispatch(DispatchError::Api { key, .. }) => {
                 Some(dispatch::name_of(*key).unwrap_or_else(|| "unknown API".to_owned()))
@@ -104,7 +104,7 @@ impl End {
             End::Frame(_) => Some("size".to_owned()),
             End::Dispatch(DispatchError::Header(_)) => Some("header".to_owned()),
             End::Request { failed, .. } => Some(failed.api.to_owned()),
-            End::Login(_) | End::Stranger(_) | End::Stalled | End::Deaf | End::NoMetadata => {
+            End::Login(_) | End::ForeignProtocol(_) | End::Stalled | End::SlowReader | End::NoMetadata => {
                 Some(self.to_string())
             }
         }
@@ -115,12 +115,12 @@ impl End {
 pub enum Outcome {
     Ended(End),
     /// It goes on on another shard.
-    Moves(ShardId, Mail),
+    Moves(ShardId, PendingInput),
 }
 
 /// How fast a client takes its replies.
 #[derive(Clone, Copy)]
-struct Taking {
+struct SendProgress {
     since: Monotonic,
     bytes: usize,
 }
@@ -142,33 +142,38 @@ struct Connection {
     /// Bytes that the socket took since they were last counted.
     taken: Rc<Cell<usize>>,
     /// What it took of them since when, at most since the last look.
-    taking: Taking,
+    progress: SendProgress,
     /// When something last came or went.
     active: Monotonic,
     /// Set once the connection is to end: nothing more is received, what was started is finished.
     end: Option<End>,
     /// Nobody takes replies any more.
-    deaf: bool,
+    is_broken: bool,
     /// The next request waits for the broker's metadata.
     is_held: bool,
     /// Where it goes on once what was started is answered. Nothing is received or started until then.
     moves_to: Option<ShardId>,
 }
 
-/// Serves a connection until it ends or moves. `mail`: what has come before.
+/// Serves a connection until it ends or moves. `input`: what has come before.
 ///
 /// Requests that were received whole before the client closed are carried out: a producer
 /// with acks=0 sends and closes.
-pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client>, mail: Mail) -> Outcome {
-    let mut connection = Connection::new(shard, client, mail);
+pub async fn serve(
+    shard: Rc<ServerShard>,
+    socket: &Transport,
+    client: Rc<Client>,
+    input: PendingInput,
+) -> Outcome {
+    let mut connection = Connection::new(shard, client, input);
     let closing = connection.client.gone.clone();
     let mut closing = pin!(closing.wait());
     let mut receiving = pin!(None);
     let mut sending = pin!(None);
     let mut freed = pin!(None);
-    let mut resting = pin!(None);
+    let mut muted = pin!(None);
     let mut held = pin!(None);
-    let mut company = Company::default();
+    let mut coalescing = Coalescing::default();
     let mut timer = pin!(connection.timer());
     std::future::poll_fn(|cx| {
         let mut has_polled = false;
@@ -202,13 +207,13 @@ pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client
                 }
                 progressed = true;
             }
-            if resting.is_none()
-                && let Some(until) = connection.resting_until()
+            if muted.is_none()
+                && let Some(until) = connection.muted_until()
             {
-                resting.set(Some(connection.shard.io.sleep_until(until)));
+                muted.set(Some(connection.shard.io.sleep_until(until)));
             }
-            if ready(resting.as_mut(), cx).is_some() {
-                resting.set(None);
+            if ready(muted.as_mut(), cx).is_some() {
+                muted.set(None);
                 progressed = true;
             }
             let started = connection.start_requests();
@@ -231,7 +236,7 @@ pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client
             progressed |= started;
             if sending.is_none()
                 && !connection.ready.is_empty()
-                && company.lets_go(&connection.pipeline, &connection.shard.io, cx)
+                && coalescing.should_send(&connection.pipeline, &connection.shard.io, cx)
             {
                 let taken = Rc::clone(&connection.taken);
                 sending.set(Some(send(socket, std::mem::take(&mut connection.ready), taken)));
@@ -249,7 +254,7 @@ pub async fn serve(shard: Rc<ServerShard>, socket: &Transport, client: Rc<Client
             if sending.is_none()
                 && let Some(to) = connection.may_leave()
             {
-                return Poll::Ready(Outcome::Moves(to, connection.take_mail()));
+                return Poll::Ready(Outcome::Moves(to, connection.take_input()));
             }
             if timer.as_mut().poll(cx).is_ready() {
                 if let Some(end) = connection.overdue() {
@@ -302,8 +307,8 @@ async fn send(socket: &Transport, pieces: Vec<Bytes>, taken: Rc<Cell<usize>>) ->
 }
 
 impl Connection {
-    fn new(shard: Rc<ServerShard>, client: Rc<Client>, mail: Mail) -> Connection {
-        let Mail { inbox, client_id } = mail;
+    fn new(shard: Rc<ServerShard>, client: Rc<Client>, input: PendingInput) -> Connection {
+        let PendingInput { inbox, client_id } = input;
         let security = client.listener.security();
         let sasl = security.settings.sasl.as_ref();
         let login = sasl
@@ -311,17 +316,17 @@ impl Connection {
             .map(|sasl| PendingLogin::new(sasl, shard.io.now()));
         let mut connection = Connection {
             inbox,
-            pipeline: Pipeline::timed(Stopwatch::new(&shard)),
+            pipeline: Pipeline::timed(Stopwatch::new(&shard.io, &shard.metrics.counters)),
             charge: Charge::new(shard.connections.budget(login.is_none())),
             login,
             client_id,
             ready: Vec::new(),
-            unsent: Unsent::new(shard.connections.reply_memory()),
+            unsent: Unsent::new(shard.connections.response_memory()),
             taken: Rc::default(),
-            taking: Taking { since: shard.io.now(), bytes: 0 },
+            progress: SendProgress { since: shard.io.now(), bytes: 0 },
             active: shard.io.now(),
             end: None,
-            deaf: false,
+            is_broken: false,
             is_held: false,
             moves_to: None,
             shard,
@@ -343,7 +348,7 @@ impl Connection {
         if self.pipeline.is_empty()
             && let Err(excess) = self.check_login()
         {
-            self.end_with(self.misunderstood(End::Login(excess)));
+            self.end_with(self.diagnose(End::Login(excess)));
         }
         false
     }
@@ -363,18 +368,18 @@ impl Connection {
 
     /// Looks between two receives whether the connection would better be on another shard.
     fn consider_moving(&mut self) {
-        self.moves_to = self.client.trips.destination().filter(|_| self.end.is_none());
+        self.moves_to = self.client.affinity.destination().filter(|_| self.end.is_none());
     }
 
     /// Where to go now: everything that was started is answered and sent.
     fn may_leave(&self) -> Option<ShardId> {
         let is_quiet = self.pipeline.is_empty() && self.ready.is_empty() && self.unsent.bytes() == 0;
-        self.moves_to.filter(|_| is_quiet && self.resting_until().is_none())
+        self.moves_to.filter(|_| is_quiet && self.muted_until().is_none())
     }
 
-    fn take_mail(&mut self) -> Mail {
+    fn take_input(&mut self) -> PendingInput {
         let inbox = std::mem::replace(&mut self.inbox, Inbox::new(0));
-        Mail { inbox, client_id: std::mem::take(&mut self.client_id) }
+        PendingInput { inbox, client_id: std::mem::take(&mut self.client_id) }
     }
 
     /// The first reason stands. Long polls are told to answer now.
@@ -382,7 +387,7 @@ impl Connection {
         if !matches!(end, End::Closed | End::ClosedInside) {
             self.inbox.discard();
         }
-        self.deaf |= matches!(end, End::Receive(_) | End::Send(_));
+        self.is_broken |= matches!(end, End::Receive(_) | End::Send(_));
         self.end.get_or_insert(end);
         self.moves_to = None;
         self.client.gone.set();
@@ -396,12 +401,12 @@ impl Connection {
 // A login is received one message at a time.
 && (self.login.is_none() || self.pipeline.is_empty() && self.inbox.front().is_none())
             && self.unsent.bytes() < UNSENT_BYTES_MAX
-            && self.resting_until().is_none()
+            && self.muted_until().is_none()
     }
 
     /// Until when the client's requests wait, since it has used more than it may. What has come before its end is carried out.
-    fn resting_until(&self) -> Option<Monotonic> {
-        let until = self.client.allowance.resting_until(self.shard.io.recent());
+    fn muted_until(&self) -> Option<Monotonic> {
+        let until = self.client.quota_state.muted_until(self.shard.io.recent());
         until.filter(|_| self.end.is_none())
     }
 
@@ -421,7 +426,7 @@ impl Connection {
         let cut = self.inbox.received(buffer);
         match result {
             Err(error) => self.end_with(End::Receive(error)),
-            Ok(0) if self.inbox.is_inside_frame() => self.end_with(self.misunderstood(End::ClosedInside)),
+            Ok(0) if self.inbox.is_inside_frame() => self.end_with(self.diagnose(End::ClosedInside)),
             Ok(0) => self.end_with(End::Closed),
             Ok(bytes) => {
                 self.shard.metrics.counters.received_bytes.add(bytes as u64);
@@ -430,14 +435,14 @@ impl Connection {
             }
         }
         if let Err(error) = cut {
-            self.end_with(self.misunderstood(error.into()));
+            self.end_with(self.diagnose(error.into()));
         }
         self.recharge();
     }
 
     /// Why the connection ends with bytes that are no request: who sent them says more than `otherwise`.
-    fn misunderstood(&self, otherwise: End) -> End {
-        Stranger::of(self.inbox.unread()).map_or(otherwise, End::Stranger)
+    fn diagnose(&self, otherwise: End) -> End {
+        ForeignProtocol::of(self.inbox.unread()).map_or(otherwise, End::ForeignProtocol)
     }
 
     /// Starts the requests that may start now.
@@ -446,7 +451,7 @@ impl Connection {
         let may_start = |connection: &Connection| {
             connection.moves_to.is_none()
                 && connection.unsent.bytes() < UNSENT_BYTES_MAX
-                && connection.resting_until().is_none()
+                && connection.muted_until().is_none()
         };
         while may_start(self) {
             match self.start_next() {
@@ -520,14 +525,14 @@ impl Connection {
                 self.end_with(End::Unauthenticated);
             }
             if self.unsent.bytes() == 0 {
-                self.taking = Taking { since: self.shard.io.recent(), bytes: 0 };
+                self.progress = SendProgress { since: self.shard.io.recent(), bytes: 0 };
             }
             self.unsent.add(drained);
             if drained > 0 {
                 // A long poll may have taken longer than a client may be silent: its turn begins now.
                 self.active = self.shard.io.recent();
             }
-            if self.deaf {
+            if self.is_broken {
                 self.unsent.reset_to(0);
                 self.ready.clear();
             }
@@ -546,7 +551,7 @@ impl Connection {
         let bytes = self.taken.take();
         if bytes > 0 {
             self.unsent.subtract(bytes);
-            self.taking.bytes += bytes;
+            self.progress.bytes += bytes;
             self.shard.metrics.counters.sent_bytes.add(bytes as u64);
             self.active = self.shard.io.recent();
         }
@@ -600,10 +605,10 @@ impl Connection {
                 return Some(End::Stalled);
             }
         }
-        if now.since(self.taking.since) >= STALLED_REQUEST_MAX {
-            let taking = std::mem::replace(&mut self.taking, Taking { since: now, bytes: 0 });
-            if taking.bytes < TAKEN_BYTES_MIN && self.unsent.is_in_the_way() {
-                return Some(End::Deaf);
+        if now.since(self.progress.since) >= STALLED_REQUEST_MAX {
+            let progress = std::mem::replace(&mut self.progress, SendProgress { since: now, bytes: 0 });
+            if progress.bytes < TAKEN_BYTES_MIN && self.unsent.is_in_the_way() {
+                return Some(End::SlowReader);
             }
         }
         let idle_max = self.shard.config.connections_idle_max?;

@@ -8,6 +8,7 @@
 //! refuses new connections; a password is encoded before it is stored. Everything but [`ActiveListener`] lives on shard 0.
 
 mod alteration;
+mod host_name;
 mod reconfiguration;
 mod setup;
 mod validation;
@@ -15,63 +16,14 @@ mod validation;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 pub use alteration::{alter_configs, read_providers};
-use arc_swap::ArcSwap;
 pub use reconfiguration::{StartError, Started, Startup, start};
 pub use setup::{Setup, SetupError, name_listeners};
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
 use thalweg_runtime::run_blocking;
 
-use crate::config::{Listener, Protocol};
-use crate::security::{Acceptor, KeyRing};
-
-/// A listener from when it is added until it is removed. Its connections share it, on all shards.
-pub struct ActiveListener {
-    /// In upper case.
-    pub name: String,
-    pub protocol: Protocol,
-    security: ArcSwap<ListenerSecurity>,
-    /// Its stored settings cannot be applied.
-    is_suspended: AtomicBool,
-    is_removed: AtomicBool,
-}
-
-/// The settings of a listener, and what was loaded for them.
-pub struct ListenerSecurity {
-    pub settings: Listener,
-    pub tls: Option<Acceptor>,
-    /// Where clients log in with signed tokens.
-    pub token_keys: Option<Arc<KeyRing>>,
-}
-
-impl ActiveListener {
-    fn new(security: Arc<ListenerSecurity>) -> ActiveListener {
-        ActiveListener {
-            name: security.settings.name.clone(),
-            protocol: security.settings.protocol,
-            security: ArcSwap::new(security),
-            is_suspended: AtomicBool::new(false),
-            is_removed: AtomicBool::new(false),
-        }
-    }
-
-    /// What a handshake or a login that begins now is checked against.
-    pub fn security(&self) -> Arc<ListenerSecurity> {
-        self.security.load_full()
-    }
-
-    /// Whether new connections are refused.
-    pub fn is_suspended(&self) -> bool {
-        self.is_suspended.load(Ordering::Relaxed)
-    }
-
-    /// Whether its connections are to be closed.
-    pub fn is_removed(&self) -> bool {
-        self.is_removed.load(Ordering::Acquire)
-    }
-}
+use crate::security::{ActiveListener, ListenerSecurity};
 
 /// What shard 0 knows of the listeners.
 pub struct Listeners {

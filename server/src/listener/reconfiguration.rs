@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use thalweg_net::LogLimiter;
 use thalweg_runtime::first_of;
@@ -12,7 +11,7 @@ use thalweg_runtime::first_of;
 use super::alteration::reencode_passwords;
 use super::setup::{Setup, SetupError};
 use super::{ActiveListener, Applied, Blocking};
-use crate::bounds::{CERTIFICATES_LOOKED_AT_EVERY, LISTENER_RETRY_EVERY};
+use crate::bounds::{CERTIFICATE_CHECK_INTERVAL, LISTENER_RETRY_EVERY};
 use crate::cluster::BrokerNode;
 use crate::config::{Listener, StoredListeners, split_prefix};
 use crate::connection;
@@ -142,7 +141,7 @@ pub(super) async fn apply(
     let removed: Vec<_> = old.iter().filter(|old| !active.iter().any(|new| Arc::ptr_eq(old, new))).collect();
     for listener in &removed {
         tracing::info!("Removing listener {} and closing its connections", listener.name);
-        listener.is_removed.store(true, Ordering::Release);
+        listener.mark_removed();
     }
     if let Some(connector) = &setup.connector {
         shard.connector.adopt(connector);
@@ -176,8 +175,8 @@ fn activate(old: &[Arc<ActiveListener>], setup: &Setup) -> Vec<Arc<ActiveListene
         let Listener { name, protocol, .. } = &security.settings;
         active.push(match old.iter().find(|old| old.name == *name && old.protocol == *protocol) {
             Some(old) => {
-                old.security.store(Arc::clone(security));
-                old.is_suspended.store(false, Ordering::Relaxed);
+                old.set_security(Arc::clone(security));
+                old.set_suspended(false);
                 Arc::clone(old)
             }
             None => Arc::new(ActiveListener::new(Arc::clone(security))),
@@ -261,7 +260,7 @@ fn suspend(shard: &ServerShard, applied: &Applied, stored: &StoredListeners, cha
     for listener in &applied.active {
         let value = |name: &str| stored.get(name).or_else(|| shard.config.properties.get(name));
         let is_affected = changed.iter().any(|name| affects(listener, name, value(name)));
-        listener.is_suspended.store(is_affected, Ordering::Relaxed);
+        listener.set_suspended(is_affected);
     }
 }
 
@@ -300,7 +299,7 @@ async fn watch_stores(shard: Rc<ServerShard>) {
             changed.await;
             continue;
         }
-        shard.io.sleep(CERTIFICATES_LOOKED_AT_EVERY).await;
+        shard.io.sleep(CERTIFICATE_CHECK_INTERVAL).await;
         let Some(applied) = shard.listeners.applied() else { continue };
         let setup = Arc::clone(&applied.setup);
         let refresh = move || {
@@ -316,8 +315,8 @@ async fn watch_stores(shard: Rc<ServerShard>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::broker::host_name;
     use crate::config::resolve;
+    use crate::listener::host_name;
     use crate::listener::name_listeners;
 
     #[test]

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use super::ListenerSecurity;
-use crate::broker::host_name;
+use super::host_name;
 use crate::config::{
     BrokerConfig, EncoderError, Listener, StoredListeners, StoredListenersError, TokenRules,
 };
 use crate::connection::ListenError;
-use crate::security::{Acceptor, Connector, ConnectorError, KeyRing, KeyRingError, TlsError, TrialClient};
+use crate::security::{
+    Acceptor, Connector, ConnectorError, KeyRing, KeyRingError, ListenerSecurity, TlsError, TrialClient,
+};
 
 /// Why listeners cannot have their settings.
 #[derive(Debug, thiserror::Error)]

@@ -8,7 +8,8 @@ use kafka_protocol::error::ResponseError;
 use super::exposition::{Exposition, Kind};
 use super::replicas::Replicas;
 use super::view::View;
-use super::{Counters, lag, process, topics};
+use super::{lag, process, topics};
+use crate::counters::Counters;
 use crate::security::Encryption;
 
 /// The answer to `/metrics`.
@@ -76,7 +77,7 @@ fn refusals(out: &mut Exposition, view: &View<'_>) {
     );
     let mut counted = BTreeMap::new();
     for shard in &view.source.shards {
-        let Counters { refused_produces, refused_fetches, .. } = &shard.counters;
+        let Counters { refused_produces, refused_fetches, .. } = &*shard.counters;
         for (api, refusals) in [("Fetch", refused_fetches), ("Produce", refused_produces)] {
             for (error, count) in refusals.counted() {
                 *counted.entry((api, kafka_name(error))).or_default() += count;
@@ -108,7 +109,7 @@ fn quotas(out: &mut Exposition, view: &View<'_>) {
         "How long clients were told to wait since they had used more than their quota.",
     );
     for quota in crate::quota::Kind::ALL {
-        let rested = view.source.shards.iter().map(|shard| shard.counters.rested_ms(quota).get());
+        let rested = view.source.shards.iter().map(|shard| shard.counters.throttled_ms(quota).get());
         family.sample(&[("quota", quota.key())], Duration::from_millis(rested.sum()).as_secs_f64());
     }
 }
@@ -226,18 +227,18 @@ fn directories(out: &mut Exposition, view: &View<'_>) {
 }
 
 fn shards(out: &mut Exposition, view: &View<'_>) {
-    let names: Vec<String> = (0..view.answers.len()).map(|shard| shard.to_string()).collect();
+    let names: Vec<String> = (0..view.responses.len()).map(|shard| shard.to_string()).collect();
     let mut overdue = out.family(
         Kind::Gauge,
         "thalweg_shard_stuck",
         "1 for a shard that does not answer whoever looks at it.",
     );
-    for (name, answer) in names.iter().zip(&view.answers) {
+    for (name, answer) in names.iter().zip(&view.responses) {
         overdue.sample(&[("shard", name)], u8::from(answer.is_overdue));
     }
     let stalls = || {
-        let answers = names.iter().zip(&view.answers);
-        answers.filter_map(|(name, answer)| Some((name, answer.sample.as_ref()?.stalls)))
+        let responses = names.iter().zip(&view.responses);
+        responses.filter_map(|(name, answer)| Some((name, answer.sample.as_ref()?.stalls)))
     };
     let mut busy = out.family(
         Kind::Counter,

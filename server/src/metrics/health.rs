@@ -27,7 +27,7 @@ pub(super) fn complaints(view: &View<'_>) -> Vec<String> {
     if !view.is_serving {
         return Vec::new();
     }
-    let overdue = view.answers.iter().enumerate().filter(|(_, answer)| answer.is_overdue);
+    let overdue = view.responses.iter().enumerate().filter(|(_, answer)| answer.is_overdue);
     let stuck = overdue.map(|(shard, _)| format!("shard {shard} does not answer"));
     let directories = view.directories();
     let failed = directories.iter().filter_map(|(path, directory)| {

@@ -15,7 +15,7 @@ use super::view::Source;
 use crate::bounds::{ACCEPT_PAUSE, HTTP_CONNECTIONS_MAX, HTTP_STACK_BYTES};
 
 /// A connection that is being served.
-struct Visitor {
+struct HttpConnection {
     stream: Arc<TcpStream>,
     thread: JoinHandle<()>,
 }
@@ -52,14 +52,14 @@ fn bind(host: &str, port: u16) -> io::Result<TcpListener> {
 }
 
 fn accept(socket: &TcpListener, source: &Arc<Source>, hosts: &Hosts) {
-    let mut visitors = VecDeque::new();
+    let mut connections = VecDeque::new();
     loop {
         let served = socket.accept().and_then(|(stream, _)| {
-            make_room(&mut visitors);
+            make_room(&mut connections);
             serve(stream, source, hosts.clone())
         });
         match served {
-            Ok(visitor) => visitors.push_back(visitor),
+            Ok(connection) => connections.push_back(connection),
             // No descriptor or no thread is left, perhaps for a moment.
             Err(error) => {
                 tracing::debug!(%error, "nobody is served at metrics.listener for a moment");
@@ -69,10 +69,10 @@ fn accept(socket: &TcpListener, source: &Arc<Source>, hosts: &Hosts) {
     }
 }
 
-fn make_room(visitors: &mut VecDeque<Visitor>) {
-    visitors.retain(|visitor| !visitor.thread.is_finished());
-    while visitors.len() >= HTTP_CONNECTIONS_MAX
-        && let Some(oldest) = visitors.pop_front()
+fn make_room(connections: &mut VecDeque<HttpConnection>) {
+    connections.retain(|connection| !connection.thread.is_finished());
+    while connections.len() >= HTTP_CONNECTIONS_MAX
+        && let Some(oldest) = connections.pop_front()
     {
         // Its thread notices at once, unless it is asking the shards: that is bounded too.
         let _ = oldest.stream.shutdown(Shutdown::Both);
@@ -80,7 +80,7 @@ fn make_room(visitors: &mut VecDeque<Visitor>) {
     }
 }
 
-fn serve(stream: TcpStream, source: &Arc<Source>, hosts: Hosts) -> io::Result<Visitor> {
+fn serve(stream: TcpStream, source: &Arc<Source>, hosts: Hosts) -> io::Result<HttpConnection> {
     let stream = Arc::new(stream);
     let (socket, source) = (Arc::clone(&stream), Arc::clone(source));
     let thread = thread("metrics-client").spawn(move || {
@@ -90,7 +90,7 @@ fn serve(stream: TcpStream, source: &Arc<Source>, hosts: Hosts) -> io::Result<Vi
         // The listener still has the socket.
         let _ = socket.shutdown(Shutdown::Both);
     })?;
-    Ok(Visitor { stream, thread })
+    Ok(HttpConnection { stream, thread })
 }
 
 #[cfg(test)]

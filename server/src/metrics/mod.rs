@@ -10,7 +10,6 @@
 //! shard for a sample at most every [`SAMPLE_FRESH`](crate::bounds::SAMPLE_FRESH). What users named is escaped. However many
 //! topics there are, the number of series is bounded.
 
-mod counters;
 mod exposition;
 mod families;
 mod health;
@@ -19,9 +18,9 @@ mod http;
 mod lag;
 mod listener;
 mod process;
-mod question;
 mod replicas;
 mod sample;
+mod sample_request;
 mod status;
 #[cfg(test)]
 mod tests;
@@ -31,19 +30,20 @@ mod view;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub use counters::{Counters, Stopwatch};
 pub use health::NotReady;
 pub use listener::listen;
 pub use sample::answer;
 pub use view::Source;
 
-use question::Question;
+use sample_request::SampleRequest;
+
+use crate::counters::Counters;
 
 /// What a shard shares with the thread that answers.
 #[derive(Default)]
 pub struct ShardMetrics {
-    pub counters: Counters,
-    question: Question,
+    pub counters: Arc<Counters>,
+    sample_request: SampleRequest,
     is_serving: AtomicBool,
     not_ready: Mutex<Option<NotReady>>,
 }

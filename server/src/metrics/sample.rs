@@ -65,9 +65,9 @@ pub(super) struct Partition {
 pub async fn answer(shard: Rc<ServerShard>) {
     let mut traffic = TrafficSums::default();
     loop {
-        shard.metrics.question.asked().await;
+        shard.metrics.sample_request.requested().await;
         let sample = look(&shard, &mut traffic).await;
-        shard.metrics.question.answer(sample);
+        shard.metrics.sample_request.respond(sample);
     }
 }
 
@@ -89,7 +89,7 @@ pub(super) async fn look(shard: &Rc<ServerShard>, traffic: &mut TrafficSums) -> 
     Sample {
         connections: shard.connections.open(),
         encrypted: shard.connections.encrypted().into(),
-        unsent_bytes: shard.connections.reply_memory().used_bytes(),
+        unsent_bytes: shard.connections.response_memory().used_bytes(),
         stalls: shard.io.stalls(),
         cache_bytes: shard.storage.cache_bytes(),
         cache_hits_and_misses: shard.storage.cache_hits_and_misses(),

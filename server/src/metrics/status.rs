@@ -87,7 +87,7 @@ fn directories(view: &View<'_>) -> Vec<Value> {
 }
 
 fn shards(view: &View<'_>) -> Vec<Value> {
-    let shards = view.answers.iter().map(|answer| {
+    let shards = view.responses.iter().map(|answer| {
         let stalls = answer.sample.as_ref().map(|sample| sample.stalls).unwrap_or_default();
         json!({ "busy": stalls.busy.as_secs_f64(), "stalls": stalls.over_warn })
     });

@@ -108,13 +108,13 @@ fn source() -> (Rig, Source) {
         };
         let nobody = Identity { generation: -1, ..Identity::default() };
         commit(&shard, text(GROUP), nobody, vec![(text("busy"), 0, offset)]).await.unwrap();
-        let produce = shard.metrics.counters.requests(&k00_produce::API).unwrap();
+        let produce = shard.metrics.counters.requests(k00_produce::API.key).unwrap();
         produce.answered.observe(Duration::from_millis(3));
         let mut sample = look(&shard, &mut TrafficSums::default()).await;
         // The simulated disk has another one.
         sample.directories[0].path.clone_from(&shard.config.log_dirs[0]);
         shard.metrics.set_serving(true);
-        shard.metrics.question.answer(sample);
+        shard.metrics.sample_request.respond(sample);
     });
     let source = Source {
         metadata: Arc::clone(&rig.shard.metadata),
@@ -206,7 +206,7 @@ fn a_directory_that_failed_or_did_not_open_is_named() {
     let directories = vec![directory("/good", None), directory("/bad", Some("sync: EIO"))];
     let shard = ShardMetrics::default();
     shard.set_serving(true);
-    shard.question.answer(Sample { directories, ..Sample::default() });
+    shard.sample_request.respond(Sample { directories, ..Sample::default() });
     let response = respond(&source_of(image, shard), "/healthz");
     assert_eq!(response.status, "503 Service Unavailable");
     let lines: Vec<&str> = response.body.lines().collect();

@@ -13,10 +13,10 @@ use thalweg_engine::meter::Durations;
 use uuid::Uuid;
 
 use super::ShardMetrics;
-use super::question::Answer;
 use super::sample::Sample;
+use super::sample_request::SampleResponse;
 use crate::api::{APIS, Api};
-use crate::bounds::SAMPLE_PATIENCE;
+use crate::bounds::SAMPLE_TIMEOUT;
 use crate::metadata::{Metadata, MetadataImage};
 
 /// Where a view comes from.
@@ -35,7 +35,7 @@ pub(super) struct View<'a> {
     pub image: Arc<MetadataImage>,
     pub is_serving: bool,
     /// What each shard says.
-    pub answers: Vec<Answer>,
+    pub responses: Vec<SampleResponse>,
 }
 
 /// The requests of one API, of all shards.
@@ -71,17 +71,17 @@ impl Source {
     pub(super) fn look(&self) -> View<'_> {
         let is_serving = self.is_serving();
         if is_serving {
-            self.shards.iter().for_each(|shard| shard.question.ask());
+            self.shards.iter().for_each(|shard| shard.sample_request.request());
         }
-        let deadline = Instant::now() + SAMPLE_PATIENCE;
-        let answers = self.shards.iter().map(|shard| shard.question.wait(deadline));
-        View { source: self, image: self.metadata.snapshot(), is_serving, answers: answers.collect() }
+        let deadline = Instant::now() + SAMPLE_TIMEOUT;
+        let responses = self.shards.iter().map(|shard| shard.sample_request.wait(deadline));
+        View { source: self, image: self.metadata.snapshot(), is_serving, responses: responses.collect() }
     }
 }
 
 impl View<'_> {
     pub fn samples(&self) -> impl Iterator<Item = &Sample> {
-        self.answers.iter().filter_map(|answer| answer.sample.as_deref())
+        self.responses.iter().filter_map(|answer| answer.sample.as_deref())
     }
 
     /// A number of all shards together.
@@ -93,7 +93,7 @@ impl View<'_> {
     pub fn requests(&self) -> Vec<ApiRequests> {
         let of_api = |api: &&'static Api| {
             let mut found = ApiRequests { name: api.name, answered: Durations::default(), closed: 0 };
-            for requests in self.source.shards.iter().filter_map(|shard| shard.counters.requests(api)) {
+            for requests in self.source.shards.iter().filter_map(|shard| shard.counters.requests(api.key)) {
                 found.answered += requests.answered.read();
                 found.closed += requests.closed.get();
             }

@@ -40,7 +40,7 @@ impl Bucket {
     }
 
     /// Whether it is full again, so that a new one would say the same.
-    pub fn is_spent(&self, now_ms: u64) -> bool {
+    pub fn is_expired(&self, now_ms: u64) -> bool {
         self.0.is_none_or(|level| now_ms >= level.full_at_ms)
     }
 
@@ -83,6 +83,6 @@ mod tests {
         assert_eq!(bucket.take(WINDOWS, 10.0, 1.0, 7000), Err(1000));
         assert_eq!(bucket.take(WINDOWS, 10.0, 1.0, 8000), Ok(()));
         assert_eq!(bucket.force(WINDOWS, 10.0, 9.0, 8000), 1000);
-        assert!(!bucket.is_spent(19_999) && bucket.is_spent(20_000) && Bucket::default().is_spent(0));
+        assert!(!bucket.is_expired(19_999) && bucket.is_expired(20_000) && Bucket::default().is_expired(0));
     }
 }

@@ -33,7 +33,7 @@ impl Meter {
         let Some(mut rate) = self.try_rate() else { return Duration::ZERO };
         let now_ms = millis(now);
         rate.record(windows, self.beside.swap(0, Ordering::Relaxed), now_ms);
-        Duration::from_millis(rate.rest_ms(windows, limit, now_ms))
+        Duration::from_millis(rate.throttle_ms(windows, limit, now_ms))
     }
 
     /// Counts `amount` if the client need not rest then.
@@ -51,12 +51,12 @@ impl Meter {
         rate.record(windows, self.beside.swap(0, Ordering::Relaxed), now_ms);
         let was_quiet = rate.is_quiet(windows, now_ms);
         rate.record(windows, amount, now_ms);
-        let rest_ms = rate.rest_ms(windows, limit, now_ms);
-        if rest_ms == 0 || was_quiet {
+        let throttle_ms = rate.throttle_ms(windows, limit, now_ms);
+        if throttle_ms == 0 || was_quiet {
             return Ok(());
         }
         rate.record(windows, -amount, now_ms);
-        Err(Duration::from_millis(rest_ms))
+        Err(Duration::from_millis(throttle_ms))
     }
 
     fn try_rate(&self) -> Option<MutexGuard<'_, Rate>> {
@@ -74,9 +74,9 @@ fn millis(now: Monotonic) -> u64 {
 
 /// What topics an owner of a quota may still create and delete. Seldom used, so whoever comes waits for its turn.
 #[derive(Debug, Default)]
-pub struct Purse(Mutex<Bucket>);
+pub struct MutationMeter(Mutex<Bucket>);
 
-impl Purse {
+impl MutationMeter {
     /// # Errors
     /// As [`Bucket::take`].
     pub fn take(&self, windows: Windows, limit: f64, tokens: f64, now: Monotonic) -> Result<(), Duration> {
@@ -94,26 +94,26 @@ impl Purse {
 }
 
 /// What can be forgotten once a new one would say the same.
-pub trait Forgettable: Default {
-    fn is_spent(&self, windows: Windows, now: Monotonic) -> bool;
+pub trait Expiring: Default {
+    fn is_expired(&self, windows: Windows, now: Monotonic) -> bool;
 }
 
-impl Forgettable for Meter {
-    fn is_spent(&self, windows: Windows, now: Monotonic) -> bool {
+impl Expiring for Meter {
+    fn is_expired(&self, windows: Windows, now: Monotonic) -> bool {
         self.beside.load(Ordering::Relaxed) == 0
-            && self.try_rate().is_some_and(|rate| rate.is_spent(windows, millis(now)))
+            && self.try_rate().is_some_and(|rate| rate.is_expired(windows, millis(now)))
     }
 }
 
-impl Forgettable for Purse {
-    fn is_spent(&self, _: Windows, now: Monotonic) -> bool {
-        self.bucket().is_spent(millis(now))
+impl Expiring for MutationMeter {
+    fn is_expired(&self, _: Windows, now: Monotonic) -> bool {
+        self.bucket().is_expired(millis(now))
     }
 }
 
 /// The meters of one kind of quota.
 #[derive(Debug)]
-pub struct Shelf<T>(Mutex<Kept<T>>);
+pub struct MeterTable<T>(Mutex<Kept<T>>);
 
 #[derive(Debug)]
 struct Kept<T> {
@@ -125,9 +125,9 @@ struct Kept<T> {
     long_bytes: usize,
 }
 
-impl<T> Default for Shelf<T> {
-    fn default() -> Shelf<T> {
-        Shelf(Mutex::new(Kept {
+impl<T> Default for MeterTable<T> {
+    fn default() -> MeterTable<T> {
+        MeterTable(Mutex::new(Kept {
             meters: HashMap::new(),
             tidy_at: TIDY_MIN,
             tidied: Monotonic(0),
@@ -138,7 +138,7 @@ impl<T> Default for Shelf<T> {
 
 const TIDY_MIN: usize = 64;
 
-impl<T: Forgettable> Shelf<T> {
+impl<T: Expiring> MeterTable<T> {
     /// The meter of `owner`. Those who come when there are too many share one.
     pub fn meter(&self, owner: Owner, windows: Windows, now: Monotonic) -> Arc<T> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -149,7 +149,7 @@ impl<T: Forgettable> Shelf<T> {
         let bytes = |owner: &Owner| owner.user.len() + owner.client_id.len();
         if (kept.meters.len() >= kept.tidy_at || !occupancy::fits(kept.long_bytes, bytes(&owner))) && is_due {
             kept.tidied = now;
-            kept.meters.retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_spent(windows, now));
+            kept.meters.retain(|_, meter| Arc::strong_count(meter) > 1 || !meter.is_expired(windows, now));
             kept.tidy_at = (2 * kept.meters.len()).clamp(TIDY_MIN, METERS_MAX);
             kept.long_bytes = kept.meters.keys().map(|owner| occupancy::long_bytes(bytes(owner))).sum();
         }
@@ -168,10 +168,10 @@ impl<T: Forgettable> Shelf<T> {
 /// All meters of a broker, shared by its shards.
 #[derive(Debug, Default)]
 pub struct Meters {
-    pub produce: Shelf<Meter>,
-    pub fetch: Shelf<Meter>,
-    pub request: Shelf<Meter>,
-    pub mutation: Shelf<Purse>,
+    pub produce: MeterTable<Meter>,
+    pub fetch: MeterTable<Meter>,
+    pub request: MeterTable<Meter>,
+    pub mutation: MeterTable<MutationMeter>,
 }
 
 #[cfg(test)]
@@ -195,9 +195,9 @@ mod tests {
             (meters.produce.meter(owner(1), WINDOWS, at(0)), meters.produce.meter(owner(1), WINDOWS, at(0)));
         assert_eq!(one.charge(WINDOWS, 1000.0, 10_000, at(0)), Duration::ZERO);
         assert_eq!(other.charge(WINDOWS, 1000.0, 10_000, at(0)), Duration::from_secs(10));
-        let held = one.rate.lock().unwrap();
+        let quota = one.rate.lock().unwrap();
         assert_eq!(other.charge(WINDOWS, 1000.0, 5000, at(0)), Duration::ZERO, "nobody waits");
-        drop(held);
+        drop(quota);
         assert_eq!(one.charge(WINDOWS, 1000.0, 0, at(0)), Duration::from_secs(15), "and it counts");
     }
 
@@ -223,10 +223,10 @@ mod tests {
 
     #[test]
     fn owners_with_long_names_share_a_meter_once_there_are_many() {
-        let (shelf, windows) = (Shelf::<Meter>::default(), WINDOWS);
+        let (table, windows) = (MeterTable::<Meter>::default(), WINDOWS);
         let owner = |number: usize| Owner { user: String::new(), client_id: format!("{number:16384}") };
         let _held: Vec<_> =
-            (0..2000).map(|number| shelf.meter(owner(number), windows, Monotonic(0))).collect();
-        assert_eq!(shelf.len(), crate::bounds::LONG_NAMES_BYTES_MAX / 16384 + 1);
+            (0..2000).map(|number| table.meter(owner(number), windows, Monotonic(0))).collect();
+        assert_eq!(table.len(), crate::bounds::LONG_NAMES_BYTES_MAX / 16384 + 1);
     }
 }

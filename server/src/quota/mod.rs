@@ -8,17 +8,16 @@
 //! What is counted is a quota's use and nothing else, so clients without one leave nothing behind.
 //! Arithmetic and precedence are those of Kafka 3.2.0 (`ClientQuotaManager`).
 
-mod allowance;
 mod bucket;
 mod change;
-mod field;
 mod limit;
 mod meter;
+mod quota_state;
 mod rate;
 
-pub use allowance::{Allowance, handle};
 pub use change::change;
 pub use meter::Meters;
+pub use quota_state::{ClientQuotas, QuotaManager, QuotaState, Usage};
 pub use rate::Rate;
 pub use thalweg_metadata::quota::{
     CONNECTION_RATE, Entity, EntityError, Kind, Misfit, Name, check_address, is_quota, text_of, value_of,

@@ -34,7 +34,7 @@ impl Rate {
 
     /// How long nothing may be used for the rate to fall to `limit` a second, ms; 0 where it is not above. A limit of 0 or less
     /// is none, as with Kafka.
-    pub fn rest_ms(&mut self, windows: Windows, limit: f64, now_ms: u64) -> u64 {
+    pub fn throttle_ms(&mut self, windows: Windows, limit: f64, now_ms: u64) -> u64 {
         if limit <= 0.0 {
             return 0;
         }
@@ -51,7 +51,7 @@ impl Rate {
     }
 
     /// Whether nothing counts any more, so that a new one would say the same.
-    pub fn is_spent(&self, windows: Windows, now_ms: u64) -> bool {
+    pub fn is_expired(&self, windows: Windows, now_ms: u64) -> bool {
         self.samples.iter().all(|sample| now_ms.saturating_sub(sample.start_ms) >= windows.span_ms())
     }
 
@@ -98,7 +98,7 @@ mod tests {
         let (mut rate, mut now_ms) = (Rate::default(), 0);
         let mut used = |amount, now_ms| {
             rate.record(WINDOWS, amount, now_ms);
-            rate.rest_ms(WINDOWS, 500.0, now_ms)
+            rate.throttle_ms(WINDOWS, 500.0, now_ms)
         };
         for _ in 0..10 {
             assert_eq!(used(400, now_ms), 0);
@@ -141,10 +141,13 @@ mod tests {
                 let amount = 1 + numbers.below(amount_max);
                 used += amount;
                 rate.record(windows, i64::try_from(amount).unwrap(), now_ms);
-                let rest_ms = rate.rest_ms(windows, millis(limit_a_ms * 1000), now_ms);
+                let throttle_ms = rate.throttle_ms(windows, millis(limit_a_ms * 1000), now_ms);
                 let longest_ms = (amount_max + in_all) / limit_a_ms + 1;
-                assert!(rest_ms <= longest_ms, "seed {seed}: {rest_ms} ms after {amount} at {now_ms}");
-                now_ms += rest_ms + 1 + if is_greedy { 0 } else { numbers.below(2 * windows.size_ms) };
+                assert!(
+                    throttle_ms <= longest_ms,
+                    "seed {seed}: {throttle_ms} ms after {amount} at {now_ms}"
+                );
+                now_ms += throttle_ms + 1 + if is_greedy { 0 } else { numbers.below(2 * windows.size_ms) };
             }
             let due = limit_a_ms * (now_ms + windows.span_ms()) + amount_max;
             assert!(used <= due + due / 4, "seed {seed}: {used} of {due}");

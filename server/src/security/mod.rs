@@ -8,14 +8,16 @@
 
 mod bearer;
 mod failure;
+mod listener;
 mod pace;
 mod plain;
 mod session;
 
-pub use bearer::{KeyRing, KeyRingError, Refusal, Vouched, judge as judge_token};
+pub use bearer::{KeyRing, KeyRingError, Refusal, TokenIdentity, validate as validate_token};
 pub use failure::LoginFailure;
+pub use listener::{ActiveListener, ListenerSecurity};
 pub use pace::LoginPace;
-pub use session::{ANONYMOUS, Judge, Proved, Session, Step};
+pub use session::{ANONYMOUS, Authenticator, Session, SessionSnapshot, Step};
 pub use thalweg_net::{
     Acceptor, Connector, ConnectorError, Encryption, TlsError, Transport, TrialClient,
     connect_tls as shake_hands_as_client,
@@ -27,7 +29,7 @@ pub type User = String;
 
 /// Gives bytes to everything that reads what clients and files say of who they are.
 pub fn parse(bytes: &[u8]) {
-    let _plain = plain::judge(bytes, &std::collections::BTreeMap::new());
+    let _plain = plain::validate(bytes, &std::collections::BTreeMap::new());
     bearer::parse(bytes);
     thalweg_security::parse(bytes);
     let _subject = thalweg_net::certificate_subject(bytes);

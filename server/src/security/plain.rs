@@ -10,7 +10,7 @@ use super::User;
 ///
 /// # Errors
 /// [`Denied`].
-pub fn judge(token: &[u8], users: &BTreeMap<String, Secret>) -> Result<User, Denied> {
+pub fn validate(token: &[u8], users: &BTreeMap<String, Secret>) -> Result<User, Denied> {
     let malformed = Denied::Malformed("Invalid SASL/PLAIN response: expected 3 tokens");
     let text = std::str::from_utf8(token).map_err(|_not_text| malformed.clone())?;
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
@@ -44,13 +44,13 @@ mod tests {
     #[test]
     fn only_the_right_password_of_a_known_user_is_taken() {
         let users = BTreeMap::from([("al".to_owned(), Secret("pass".to_owned()))]);
-        assert_eq!(judge(b"\0al\0pass", &users).unwrap(), "al");
-        assert_eq!(judge(b"al\0al\0pass", &users).unwrap(), "al");
+        assert_eq!(validate(b"\0al\0pass", &users).unwrap(), "al");
+        assert_eq!(validate(b"al\0al\0pass", &users).unwrap(), "al");
         for wrong in [&b"\0al\0pas"[..], b"\0al\0passs", b"\0bo\0pass"] {
-            assert_eq!(judge(wrong, &users), Err(Denied::Password));
+            assert_eq!(validate(wrong, &users), Err(Denied::Password));
         }
         for wrong in [&b""[..], b"\0al", b"\0al\0pass\0", b"\0\0pass", b"bo\0al\0pass", b"\0al\0\xff"] {
-            assert!(matches!(judge(wrong, &users), Err(Denied::Malformed(_))), "{wrong:?}");
+            assert!(matches!(validate(wrong, &users), Err(Denied::Malformed(_))), "{wrong:?}");
         }
     }
 }

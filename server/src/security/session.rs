@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use thalweg_engine::io::Monotonic;
 
-use super::bearer::{Refusal, Vouched};
+use super::bearer::{Refusal, TokenIdentity};
 use super::scram::{Credential, Exchange};
 use super::{Denied, User, plain};
 use crate::authorizer::Who;
@@ -51,7 +51,7 @@ enum State {
         exchange: Box<Exchange>,
         is_bare: bool,
         /// Whose token it is, if its user is the id of one.
-        delegated: Option<Vouched>,
+        delegated: Option<TokenIdentity>,
     },
     /// Its token was refused. That is a message of the exchange, which the client answers before it ends.
     Refused {
@@ -64,7 +64,7 @@ enum State {
 }
 
 /// What a client has proved, on its way to another shard.
-pub struct Proved {
+pub struct SessionSnapshot {
     state: State,
     known: Option<User>,
     mechanism: Option<Mechanism>,
@@ -74,22 +74,22 @@ pub struct Proved {
 /// What to do after a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
-    GoOn(Vec<u8>),
+    Continue(Vec<u8>),
     /// Authenticated, for as long as this.
     Done(Vec<u8>, Option<Duration>),
 }
 
 /// What clients' proofs are held against.
-pub trait Judge {
+pub trait Authenticator {
     /// What is kept of a user's password.
     fn credential(&self, mechanism: Mechanism, user: &str) -> Option<Credential>;
     /// The same for a delegation token: by its id, with who its owner is.
-    fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(Credential, Vouched)>;
+    fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(Credential, TokenIdentity)>;
     /// Judges the first message of OAUTHBEARER.
     ///
     /// # Errors
     /// If it does not follow the mechanism.
-    fn token(&self, message: &[u8]) -> Result<Result<Vouched, Refusal>, Denied>;
+    fn token(&self, message: &[u8]) -> Result<Result<TokenIdentity, Refusal>, Denied>;
     /// The wall's clock.
     fn now_ms(&self) -> i64;
 }
@@ -102,13 +102,18 @@ impl Session {
     }
 
     /// What another shard goes on with; nothing is left here.
-    pub fn hand_over(&self) -> Proved {
+    pub fn hand_over(&self) -> SessionSnapshot {
         let (known, is_delegated) = (self.known.get().cloned(), self.is_delegated.get());
-        Proved { state: self.state.take(), known, mechanism: self.mechanism.get().copied(), is_delegated }
+        SessionSnapshot {
+            state: self.state.take(),
+            known,
+            mechanism: self.mechanism.get().copied(),
+            is_delegated,
+        }
     }
 
     /// As it was on the shard that the connection comes from.
-    pub fn resume(proved: Proved) -> Session {
+    pub fn resume(proved: SessionSnapshot) -> Session {
         let known = proved.known.map_or_else(OnceCell::new, OnceCell::from);
         let is_delegated = Cell::new(proved.is_delegated);
         let mechanism = proved.mechanism.map_or_else(OnceCell::new, OnceCell::from);
@@ -182,7 +187,7 @@ impl Session {
         token: &[u8],
         settings: &SaslSettings,
         now: Monotonic,
-        judge: &impl Judge,
+        authenticator: &impl Authenticator,
     ) -> Option<Result<Step, Denied>> {
         let mut state = self.state.borrow_mut();
         if !matches!(*state, State::Chosen { .. } | State::Exchanges { .. } | State::Refused { .. }) {
@@ -190,7 +195,7 @@ impl Session {
         }
         let done = |mechanism: Mechanism, proof_ends_ms: Option<i64>, answer: Vec<u8>| {
             self.mechanism.get_or_init(|| mechanism);
-            let limit = session_length(settings, mechanism, proof_ends_ms, judge);
+            let limit = session_length(settings, mechanism, proof_ends_ms, authenticator);
             (State::Known { until: limit.map(|limit| now.after(limit)) }, Step::Done(answer, limit))
         };
         let first = self.mechanism.get().copied();
@@ -201,33 +206,37 @@ impl Session {
             State::Chosen { mechanism, .. } if first.is_some_and(|first| first != mechanism) => {
                 Err(Denied::MechanismChanged { was: first.unwrap_or(mechanism).name(), is: mechanism.name() })
             }
-            State::Chosen { mechanism: Mechanism::Plain, .. } => plain::judge(token, &settings.plain_users)
-                .and_then(|user| self.unchanged(user))
-                .map(|()| done(Mechanism::Plain, None, Vec::new())),
-            State::Chosen { mechanism: Mechanism::OAuthBearer, is_bare } => match judge.token(token) {
-                Ok(Ok(Vouched { user, until_ms })) => {
-                    self.unchanged(user).map(|()| done(Mechanism::OAuthBearer, Some(until_ms), Vec::new()))
+            State::Chosen { mechanism: Mechanism::Plain, .. } => {
+                plain::validate(token, &settings.plain_users)
+                    .and_then(|user| self.unchanged(user))
+                    .map(|()| done(Mechanism::Plain, None, Vec::new()))
+            }
+            State::Chosen { mechanism: Mechanism::OAuthBearer, is_bare } => {
+                match authenticator.token(token) {
+                    Ok(Ok(TokenIdentity { user, until_ms })) => self
+                        .unchanged(user)
+                        .map(|()| done(Mechanism::OAuthBearer, Some(until_ms), Vec::new())),
+                    Ok(Err(refusal)) => {
+                        let answer = refusal.answer();
+                        let told = answer.clone().into_bytes();
+                        Ok((State::Refused { answer, is_bare }, Step::Continue(told)))
+                    }
+                    Err(denied) => Err(denied),
                 }
-                Ok(Err(refusal)) => {
-                    let answer = refusal.answer();
-                    let told = answer.clone().into_bytes();
-                    Ok((State::Refused { answer, is_bare }, Step::GoOn(told)))
-                }
-                Err(denied) => Err(denied),
-            },
+            }
             State::Chosen { mechanism, is_bare } => {
                 let mut delegated = None;
                 let begun = Exchange::begin(mechanism, token, |user| {
                     if !Exchange::is_by_token(token) {
-                        return judge.credential(mechanism, user);
+                        return authenticator.credential(mechanism, user);
                     }
-                    let (credential, owner) = judge.delegated(mechanism, user)?;
+                    let (credential, owner) = authenticator.delegated(mechanism, user)?;
                     delegated = Some(owner);
                     Some(credential)
                 });
                 begun.map(|(exchange, answer)| {
                     let exchange = Box::new(exchange);
-                    (State::Exchanges { exchange, is_bare, delegated }, Step::GoOn(answer))
+                    (State::Exchanges { exchange, is_bare, delegated }, Step::Continue(answer))
                 })
             }
             State::Exchanges { exchange, delegated, .. } => {
@@ -293,12 +302,12 @@ fn session_length(
     settings: &SaslSettings,
     mechanism: Mechanism,
     proof_ends_ms: Option<i64>,
-    judge: &impl Judge,
+    authenticator: &impl Authenticator,
 ) -> Option<Duration> {
     let limit = *settings.session_max.get(&mechanism)?;
     let Some(ends_ms) = proof_ends_ms else { return Some(limit) };
     // Not 0, which a client takes for ever: clocks may differ, and then a proof is taken whose time is up.
-    let left_ms = u64::try_from(ends_ms.saturating_sub(judge.now_ms())).unwrap_or(0).max(1);
+    let left_ms = u64::try_from(ends_ms.saturating_sub(authenticator.now_ms())).unwrap_or(0).max(1);
     Some(limit.min(Duration::from_millis(left_ms)))
 }
 
@@ -339,18 +348,19 @@ mod tests {
     /// At second 100 it takes tokens that name a second at which they run out, for `al`.
     struct Tokens;
 
-    impl Judge for Tokens {
+    impl Authenticator for Tokens {
         fn credential(&self, _mechanism: Mechanism, _user: &str) -> Option<Credential> {
             None
         }
 
-        fn delegated(&self, _mechanism: Mechanism, _id: &str) -> Option<(Credential, Vouched)> {
+        fn delegated(&self, _mechanism: Mechanism, _id: &str) -> Option<(Credential, TokenIdentity)> {
             None
         }
 
-        fn token(&self, message: &[u8]) -> Result<Result<Vouched, Refusal>, Denied> {
+        fn token(&self, message: &[u8]) -> Result<Result<TokenIdentity, Refusal>, Denied> {
             let second = std::str::from_utf8(message).ok().and_then(|text| text.parse::<i64>().ok());
-            let proved = second.map(|second| Vouched { user: "al".to_owned(), until_ms: second * 1000 });
+            let proved =
+                second.map(|second| TokenIdentity { user: "al".to_owned(), until_ms: second * 1000 });
             Ok(proved.ok_or_else(|| "no token".into()))
         }
 
@@ -432,7 +442,7 @@ mod tests {
         let session = Session::new(true);
         assert!(session.choose(Mechanism::OAuthBearer, true));
         let answer = r#"{"status":"invalid_token"}"#;
-        assert_eq!(take(&session, b"wrong", None), Some(Ok(Step::GoOn(answer.as_bytes().to_vec()))));
+        assert_eq!(take(&session, b"wrong", None), Some(Ok(Step::Continue(answer.as_bytes().to_vec()))));
         assert!(session.awaits_bare_token() && !session.admits(PRODUCE, Monotonic(0)));
         assert!(!session.choose(Mechanism::OAuthBearer, true));
         assert_eq!(take(&session, b"\x01", None), Some(Err(Denied::Token(answer.to_owned()))));

@@ -44,7 +44,7 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::{
     COLD_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
 };
-use crate::connection::Reservation;
+use crate::response_memory::Reservation;
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -62,9 +62,9 @@ const ANY_REPLICA_FROM: i16 = 11;
 async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
     let mut fetch = decode(&request)?;
     if fetch.replica.replica_id < 0 {
-        fetch.max_bytes = fetch.max_bytes.min(request.client.allowance.fetch_bytes_max());
+        fetch.max_bytes = fetch.max_bytes.min(request.client.quota_state.fetch_bytes_max());
     } else {
-        request.client.allowance.exempt();
+        request.client.quota_state.exempt();
     }
     let context = match shard.fetch_sessions.open(&fetch, shard.io.now(), || shard.io.random()) {
         Ok(context) => context,
@@ -74,11 +74,11 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     if context.session_id == 0 {
         shape::check_repeated_names(context.entries.iter().map(|entry| entry.topic.name_bytes()).sum())?;
     }
-    request.client.trips.note_fetch_session(context.session_id);
+    request.client.affinity.note_fetch_session(context.session_id);
     let (found, _reserved) = find(&shard, &request, &fetch, &context.entries).await;
     let bytes = found.iter().map(Found::record_bytes).sum();
-    request.client.trips.carried(bytes);
-    if fetch.replica.replica_id < 0 && !request.client.allowance.fetch(bytes, shard.io.recent()) {
+    request.client.affinity.carried(bytes);
+    if fetch.replica.replica_id < 0 && !request.client.quota_state.fetch(bytes, shard.io.recent()) {
         return respond::without_records(&request, shard.fetch_sessions.postpone(&context));
     }
     let refusals = found.iter().filter_map(Found::error);
@@ -125,7 +125,7 @@ async fn find(
         if seen.is_none() {
             request
                 .client
-                .trips
+                .affinity
                 .note(shard.id, places.iter().flatten().map(|place| shard.owning_shard(*place)));
         }
         let mut found = probe_all(shard, entries, &places, &reader).await;
@@ -230,7 +230,7 @@ async fn reserve(
     fetch: &FetchRequest,
     batch_bytes_max: usize,
 ) -> (usize, Reservation) {
-    let memory = shard.connections.reply_memory();
+    let memory = shard.connections.response_memory();
     first_of(memory.available(), request.client.gone.wait()).await;
     let bytes_max =
         bytes_max(shard, fetch).min(memory.room().clamp(FETCH_RESPONSE_BYTES_MIN, FETCH_RESPONSE_BYTES_MAX));

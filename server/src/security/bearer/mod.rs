@@ -23,7 +23,7 @@ use thalweg_security::Denied;
 
 /// Whom a token vouches for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Vouched {
+pub struct TokenIdentity {
     pub user: User,
     /// When its time is up, on the wall's clock.
     pub until_ms: i64,
@@ -66,18 +66,20 @@ impl From<&str> for Refusal {
 ///
 /// # Errors
 /// [`Denied`] for what does not follow the mechanism. A token that is refused is no error yet: its client is told, and has the last word.
-pub fn judge(
+pub fn validate(
     message: &[u8],
     rules: &TokenRules,
     keys: Option<&KeyRing>,
     now_ms: i64,
-) -> Result<Result<Vouched, Refusal>, Denied> {
+) -> Result<Result<TokenIdentity, Refusal>, Denied> {
     let message = Message::parse(message).ok_or(Denied::Credentials("OAUTHBEARER"))?;
     let proved = Token::parse(message.token).map_err(Refusal::from).and_then(|token| {
         let (claim, proved) = match (rules, keys) {
-            (TokenRules::Unsecured(rules), _) => (&rules.principal, unsecured::judge(&token, rules, now_ms)),
+            (TokenRules::Unsecured(rules), _) => {
+                (&rules.principal, unsecured::validate(&token, rules, now_ms))
+            }
             (TokenRules::Signed(rules), Some(keys)) => {
-                (&rules.principal, keys.verify(&token).and_then(|()| signed::judge(&token, rules, now_ms)))
+                (&rules.principal, keys.verify(&token).and_then(|()| signed::validate(&token, rules, now_ms)))
             }
             (TokenRules::Signed(rules), None) => (&rules.principal, Err("there are no keys".into())),
         };
@@ -104,8 +106,8 @@ pub(super) fn parse(bytes: &[u8]) {
         clock_skew: std::time::Duration::ZERO,
     };
     let rules = TokenRules::Unsecured(rules);
-    let _judged = judge(bytes, &rules, None, 0);
-    let _judged = judge(&[b"n,,\x01auth=Bearer ", bytes, b"\x01\x01"].concat(), &rules, None, 0);
+    let _judged = validate(bytes, &rules, None, 0);
+    let _judged = validate(&[b"n,,\x01auth=Bearer ", bytes, b"\x01\x01"].concat(), &rules, None, 0);
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let _keys = key::parse_set(text);
     let ours = key::parse_set(A_KEY).unwrap_or_default();

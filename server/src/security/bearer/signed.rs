@@ -2,12 +2,12 @@
 
 use thalweg_net::token::Token;
 
-use super::{Refusal, Vouched};
+use super::{Refusal, TokenIdentity};
 use crate::config::SignedRules;
 
 /// # Errors
 /// [`Refusal`].
-pub fn judge(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<Vouched, Refusal> {
+pub fn validate(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<TokenIdentity, Refusal> {
     let until_ms = valid_until(token, rules, now_ms)?;
     check_audience(token, rules)?;
     if let Some(expected) = &rules.issuer
@@ -20,7 +20,7 @@ pub fn judge(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<Vouc
     check_scopes(token, &rules.scope)?;
     let user = token.text(&rules.principal)?.map(str::trim).filter(|user| !user.is_empty());
     let user = user.ok_or_else(|| format!("its claim {} does not say who the client is", rules.principal))?;
-    Ok(Vouched { user: user.to_owned(), until_ms })
+    Ok(TokenIdentity { user: user.to_owned(), until_ms })
 }
 
 /// In whole seconds, as the library reckons.
@@ -99,17 +99,17 @@ mod tests {
     }
 
     /// At second 1000, with these claims beside sound ones.
-    fn judged(rules: &SignedRules, claims: Value) -> Result<Vouched, Refusal> {
+    fn judged(rules: &SignedRules, claims: Value) -> Result<TokenIdentity, Refusal> {
         let mut all = json!({"sub": "al", "iat": 900, "exp": 1100});
         all.as_object_mut().unwrap().extend(claims.as_object().unwrap().clone());
         let token = written(&json!({"alg": "RS256"}), &all) + ".";
-        judge(&Token::parse(&token).ok().unwrap(), rules, 1_000_999)
+        validate(&Token::parse(&token).ok().unwrap(), rules, 1_000_999)
     }
 
     #[test]
     fn only_what_is_valid_now_is_taken() {
         let any = rules(&[], None);
-        assert_eq!(judged(&any, json!({})), Ok(Vouched { user: "al".to_owned(), until_ms: 1_100_000 }));
+        assert_eq!(judged(&any, json!({})), Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_100_000 }));
         assert!(judged(&any, json!({"exp": 971, "nbf": 1030})).is_err(), "it ends before it begins");
         for good in
             [json!({"exp": 971}), json!({"nbf": 1030}), json!({"scope": "a b"}), json!({"scope": ["a", "b"]})]

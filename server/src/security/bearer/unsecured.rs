@@ -3,12 +3,12 @@
 
 use thalweg_net::token::Token;
 
-use super::{Refusal, Vouched};
+use super::{Refusal, TokenIdentity};
 use crate::config::UnsecuredRules;
 
 /// # Errors
 /// [`Refusal`].
-pub fn judge(token: &Token<'_>, rules: &UnsecuredRules, now_ms: i64) -> Result<Vouched, Refusal> {
+pub fn validate(token: &Token<'_>, rules: &UnsecuredRules, now_ms: i64) -> Result<TokenIdentity, Refusal> {
     if token.algorithm() != "none" || !token.signature.is_empty() {
         return Err(
             "it has a signature, and this listener takes unsecured tokens; see sasl.server.callback.handler.class".into()
@@ -36,7 +36,7 @@ pub fn judge(token: &Token<'_>, rules: &UnsecuredRules, now_ms: i64) -> Result<V
         let why = format!("it lacks one of the scopes {required} (unsecuredValidatorRequiredScope)");
         return Err(Refusal { scope: Some(required), ..why.into() });
     }
-    Ok(Vouched { user: user.to_owned(), until_ms: expires.round() as i64 })
+    Ok(TokenIdentity { user: user.to_owned(), until_ms: expires.round() as i64 })
 }
 
 #[cfg(test)]
@@ -50,7 +50,7 @@ mod tests {
 
     const NOW_MS: i64 = 1_000_000;
 
-    fn judge_with(scopes: &[&str], claims: &Value) -> Result<Vouched, String> {
+    fn judge_with(scopes: &[&str], claims: &Value) -> Result<TokenIdentity, String> {
         let rules = UnsecuredRules {
             principal: "sub".to_owned(),
             scope: "scope".to_owned(),
@@ -58,7 +58,7 @@ mod tests {
             clock_skew: Duration::from_secs(2),
         };
         let token = written(&json!({"alg": "none"}), claims) + ".";
-        judge(&Token::parse(&token).ok().unwrap(), &rules, NOW_MS).map_err(|refusal| refusal.answer())
+        validate(&Token::parse(&token).ok().unwrap(), &rules, NOW_MS).map_err(|refusal| refusal.answer())
     }
 
     const INVALID: &str = r#"{"status":"invalid_token"}"#;
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn time_is_reckoned_as_by_kafka() {
         let until = |exp: f64, iat: f64| judge_with(&[], &json!({"sub": "al", "exp": exp, "iat": iat}));
-        assert_eq!(until(1001.5, 999.0), Ok(Vouched { user: "al".to_owned(), until_ms: 1_001_500 }));
+        assert_eq!(until(1001.5, 999.0), Ok(TokenIdentity { user: "al".to_owned(), until_ms: 1_001_500 }));
         assert!(until(998.1, 990.0).is_ok(), "within the skew of the clocks");
         for (exp, iat) in [(998.0, 990.0), (2000.0, 1002.1), (1001.0, 1001.0)] {
             assert_eq!(until(exp, iat), Err(INVALID.to_owned()), "exp {exp}, iat {iat}");

@@ -13,7 +13,7 @@ use crate::bounds::SAMPLE_FRESH;
 
 /// See the module.
 #[derive(Default)]
-pub(super) struct Question {
+pub(super) struct SampleRequest {
     state: Mutex<State>,
     answered: Condvar,
 }
@@ -27,19 +27,19 @@ struct State {
 
 /// What is known of a shard.
 #[derive(Clone, Default)]
-pub(super) struct Answer {
+pub(super) struct SampleResponse {
     pub sample: Option<Arc<Sample>>,
     /// The shard has not answered in time.
     pub is_overdue: bool,
 }
 
-impl Question {
+impl SampleRequest {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Asks, unless the last answer is still good.
-    pub fn ask(&self) {
+    pub fn request(&self) {
         let mut state = self.state();
         if state.latest.as_ref().is_some_and(|(at, _)| at.elapsed() < SAMPLE_FRESH) {
             return;
@@ -53,18 +53,18 @@ impl Question {
     }
 
     /// Waits for the answer to what was asked, if anything was, until `deadline`.
-    pub fn wait(&self, deadline: Instant) -> Answer {
-        let patience = deadline.saturating_duration_since(Instant::now());
-        let waited = self.answered.wait_timeout_while(self.state(), patience, |state| state.is_asked);
+    pub fn wait(&self, deadline: Instant) -> SampleResponse {
+        let timeout = deadline.saturating_duration_since(Instant::now());
+        let waited = self.answered.wait_timeout_while(self.state(), timeout, |state| state.is_asked);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        Answer {
+        SampleResponse {
             sample: state.latest.as_ref().map(|(_, sample)| Arc::clone(sample)),
             is_overdue: state.is_asked,
         }
     }
 
     /// On the shard: ready once somebody asks. One task waits.
-    pub async fn asked(&self) {
+    pub async fn requested(&self) {
         poll_fn(|cx| {
             let mut state = self.state();
             if state.is_asked {
@@ -77,7 +77,7 @@ impl Question {
     }
 
     /// On the shard: the answer.
-    pub fn answer(&self, sample: Sample) {
+    pub fn respond(&self, sample: Sample) {
         let mut state = self.state();
         state.latest = Some((Instant::now(), Arc::new(sample)));
         state.is_asked = false;
@@ -94,17 +94,17 @@ mod tests {
 
     #[test]
     fn a_shard_is_asked_once_and_its_answer_serves_for_a_while() {
-        let question = Question::default();
-        let mut asked = pin!(question.asked());
+        let sample_request = SampleRequest::default();
+        let mut asked = pin!(sample_request.requested());
         let mut cx = Context::from_waker(Waker::noop());
         assert!(asked.as_mut().poll(&mut cx).is_pending());
-        question.ask();
+        sample_request.request();
         assert!(asked.as_mut().poll(&mut cx).is_ready());
-        let unanswered = question.wait(Instant::now());
+        let unanswered = sample_request.wait(Instant::now());
         assert!(unanswered.is_overdue && unanswered.sample.is_none());
-        question.answer(Sample { connections: 7, ..Sample::default() });
-        question.ask();
-        let answer = question.wait(Instant::now());
+        sample_request.respond(Sample { connections: 7, ..Sample::default() });
+        sample_request.request();
+        let answer = sample_request.wait(Instant::now());
         assert!(!answer.is_overdue);
         assert_eq!(answer.sample.map(|sample| sample.connections), Some(7));
     }

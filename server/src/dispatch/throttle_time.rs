@@ -60,11 +60,11 @@ fn place(api: &Api, version: i16) -> Option<Place> {
 }
 
 /// The same answer, which tells the client to rest.
-pub fn say(reply: Reply, api: &Api, version: i16, rest: Duration) -> Reply {
-    let rest_ms = i32::try_from(rest.as_millis()).unwrap_or(i32::MAX);
+pub fn set(reply: Reply, api: &Api, version: i16, throttle: Duration) -> Reply {
+    let throttle_ms = i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX);
     let write = |mut frame: Frame| {
         if let Some(piece) = frame.pieces.first_mut() {
-            *piece = written(piece, api, version, rest_ms);
+            *piece = written(piece, api, version, throttle_ms);
         }
         frame
     };
@@ -78,7 +78,7 @@ pub fn say(reply: Reply, api: &Api, version: i16, rest: Duration) -> Reply {
 /// Size field and correlation id.
 const HEAD_BYTES: usize = 8;
 
-fn written(piece: &Bytes, api: &Api, version: i16, rest_ms: i32) -> Bytes {
+fn written(piece: &Bytes, api: &Api, version: i16, throttle_ms: i32) -> Bytes {
     let is_flexible = api.is_flexible(version);
     let has_tags = is_flexible && api.key != k18_api_versions::API.key;
     let body = HEAD_BYTES + usize::from(has_tags);
@@ -90,7 +90,7 @@ fn written(piece: &Bytes, api: &Api, version: i16, rest_ms: i32) -> Bytes {
     };
     let mut bytes = BytesMut::from(&piece[..]);
     if let Some(field) = at.and_then(|at| bytes.get_mut(at..at + 4)) {
-        field.copy_from_slice(&rest_ms.to_be_bytes());
+        field.copy_from_slice(&throttle_ms.to_be_bytes());
     }
     bytes.freeze()
 }
@@ -115,7 +115,7 @@ mod tests {
     use super::*;
     use crate::api::{APIS, encode_reply};
 
-    const REST: Duration = Duration::from_millis(0x0102_0304);
+    const THROTTLE: Duration = Duration::from_millis(0x0102_0304);
 
     fn bytes(reply: Reply) -> Vec<u8> {
         let Reply::Frame(frame) = reply else { panic!("{reply:?}") };
@@ -131,15 +131,15 @@ mod tests {
                 let VersionRange { min, max } = <messages::$response as Message>::VERSIONS;
                 for version in min.max(api.versions.0)..=max.min(api.versions.1) {
                     let flexible = api.is_flexible(version) && api.key != 18;
-                    let encode = |rest_ms| {
-                        let answer = messages::$response::default().with_throttle_time_ms(rest_ms);
+                    let encode = |throttle_ms| {
+                        let answer = messages::$response::default().with_throttle_time_ms(throttle_ms);
                         encode_reply(7, flexible, &answer, version).unwrap()
                     };
                     let said = match place(api, version) {
                         Some(_) => bytes(encode(0x0102_0304)),
                         None => bytes(encode(0)),
                     };
-                    assert_eq!(bytes(say(encode(0), api, version, REST)), said, "{} {version}", api.name);
+                    assert_eq!(bytes(set(encode(0), api, version, THROTTLE)), said, "{} {version}", api.name);
                 }
                 compared.push($key);
             })*

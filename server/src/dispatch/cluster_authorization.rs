@@ -18,13 +18,14 @@ use kafka_protocol::messages::{
     DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ListConfigResourcesResponse,
     ListPartitionReassignmentsResponse, UpdateFeaturesResponse,
 };
-use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::control::{
     AlterPartitionResponse, ControlledShutdownResponse, LeaderAndIsrResponse, StopReplicaResponse,
     UpdateMetadataResponse,
 };
 
-use super::{
+use super::throttling;
+use crate::api::acl::cluster_denied_message as message;
+use crate::api::{
     Api, Reply, Request, RequestError, control, k04_leader_and_isr, k05_stop_replica, k06_update_metadata,
     k07_controlled_shutdown, k35_describe_log_dirs, k45_alter_partition_reassignments,
     k46_list_partition_reassignments, k48_describe_client_quotas, k49_alter_client_quotas,
@@ -32,7 +33,6 @@ use super::{
     k74_list_config_resources,
 };
 use crate::authorizer::{Access, Operation};
-use crate::quota;
 use crate::shard::ServerShard;
 
 type Refuse = fn(&Request) -> Result<Reply, RequestError>;
@@ -90,11 +90,6 @@ static NEEDED: &[(&Api, Operation, Refuse)] = &[
 /// First version of DescribeLogDirs with an error for all of it.
 const DIRS_ERROR_FROM: i16 = 3;
 
-/// Kafka's sentence for the code.
-pub fn message() -> StrBytes {
-    StrBytes::from_static_str("Cluster authorization failed.")
-}
-
 fn needed(request: &Request) -> Option<&'static (&'static Api, Operation, Refuse)> {
     NEEDED.iter().find(|(api, ..)| api.key == request.api.key)
 }
@@ -113,7 +108,7 @@ pub async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, R
         Some((_, operation, refuse)) if !Access::of(&shard, &request).allows_cluster(*operation) => {
             refuse(&request)
         }
-        _ => quota::handle(&shard, request).await,
+        _ => throttling::handle(&shard, request).await,
     }
 }
 
@@ -163,8 +158,8 @@ fn refuse_credentials(request: &Request) -> Result<Reply, RequestError> {
 mod tests {
     use std::path::Path;
 
-    use super::super::APIS;
     use super::*;
+    use crate::api::APIS;
 
     /// Before a client is known, and what whoever shows a token's secret may do with it.
     const OPEN: &[&str] = &[

@@ -11,25 +11,25 @@ use std::task::Context;
 use thalweg_engine::reactor::{Io, Sleep};
 
 use super::pipeline::Pipeline;
-use crate::bounds::COMPANY_WAIT_MAX;
+use crate::bounds::COALESCING_WAIT_MAX;
 
 /// Of one connection.
 #[derive(Default)]
-pub struct Company {
+pub struct Coalescing {
     /// While replies wait.
-    patience: Option<Sleep>,
+    timeout: Option<Sleep>,
 }
 
-impl Company {
+impl Coalescing {
     /// Whether the replies that `pipeline` has drained leave now. If not, the task is woken when that may have changed.
-    pub fn lets_go(&mut self, pipeline: &Pipeline, io: &Io, cx: &mut Context<'_>) -> bool {
-        if pipeline.has_companions() {
-            let patience = self.patience.get_or_insert_with(|| io.sleep(COMPANY_WAIT_MAX));
-            if Pin::new(patience).poll(cx).is_pending() {
+    pub fn should_send(&mut self, pipeline: &Pipeline, io: &Io, cx: &mut Context<'_>) -> bool {
+        if pipeline.has_pending_in_round() {
+            let timeout = self.timeout.get_or_insert_with(|| io.sleep(COALESCING_WAIT_MAX));
+            if Pin::new(timeout).poll(cx).is_pending() {
                 return false;
             }
         }
-        self.patience = None;
+        self.timeout = None;
         true
     }
 }
@@ -105,13 +105,13 @@ mod tests {
     #[test]
     fn a_reply_waits_for_a_request_that_came_with_its_own() {
         let arrived = arrivals(300);
-        assert!(matches!(arrived[..], [both] if both < COMPANY_WAIT_MAX), "{arrived:?}");
+        assert!(matches!(arrived[..], [both] if both < COALESCING_WAIT_MAX), "{arrived:?}");
     }
 
     #[test]
     fn it_does_not_wait_long() {
         let arrived = arrivals(10_000);
-        let in_time = COMPANY_WAIT_MAX..2 * COMPANY_WAIT_MAX;
+        let in_time = COALESCING_WAIT_MAX..2 * COALESCING_WAIT_MAX;
         assert!(matches!(arrived[..], [first, _] if in_time.contains(&first)), "{arrived:?}");
     }
 }

@@ -1,6 +1,5 @@
 //! What a shard counts while it serves requests. Only its thread writes, so a request costs a few plain additions.
 
-use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,14 +7,13 @@ use kafka_protocol::error::{ParseResponseErrorCode, ResponseError};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::meter::{Counter, Histogram};
 use thalweg_engine::reactor::Io;
-
-use super::ShardMetrics;
-use crate::api::{APIS, Api};
-use crate::quota::Kind;
-use crate::shard::ServerShard;
+use thalweg_metadata::quota::Kind;
 
 /// Kafka's error codes are below; the first place is for -1, and for what is not.
 const ERROR_CODES: usize = 200;
+
+/// The keys of all supported APIs are below this.
+const API_KEYS: usize = 96;
 
 /// See the module. On cache lines of its own: other shards write theirs all the time.
 #[repr(align(128))]
@@ -29,7 +27,7 @@ pub struct Counters {
     pub refused_produces: Refusals,
     pub refused_fetches: Refusals,
     /// How long clients had to rest since they had used more than they may, by the quota's kind.
-    rested_ms: [Counter; Kind::ALL.len()],
+    throttled_ms: [Counter; Kind::ALL.len()],
 }
 
 /// The requests of one API.
@@ -43,26 +41,24 @@ pub struct Requests {
 
 impl Default for Counters {
     fn default() -> Counters {
-        let keys =
-            APIS.iter().filter_map(|api| usize::try_from(api.key).ok()).max().map_or(0, |last| last + 1);
         Counters {
             received_bytes: Counter::default(),
             sent_bytes: Counter::default(),
-            requests: (0..keys).map(|_| Requests::default()).collect(),
+            requests: (0..API_KEYS).map(|_| Requests::default()).collect(),
             refused_produces: Refusals::default(),
             refused_fetches: Refusals::default(),
-            rested_ms: Default::default(),
+            throttled_ms: Default::default(),
         }
     }
 }
 
 impl Counters {
-    pub fn requests(&self, api: &Api) -> Option<&Requests> {
-        self.requests.get(usize::try_from(api.key).ok()?)
+    pub fn requests(&self, api_key: i16) -> Option<&Requests> {
+        self.requests.get(usize::try_from(api_key).ok()?)
     }
 
-    pub fn rested_ms(&self, kind: Kind) -> &Counter {
-        &self.rested_ms[kind as usize]
+    pub fn throttled_ms(&self, kind: Kind) -> &Counter {
+        &self.throttled_ms[kind as usize]
     }
 }
 
@@ -91,12 +87,12 @@ impl Refusals {
 /// Times the requests of a connection.
 pub struct Stopwatch {
     io: Io,
-    metrics: Arc<ShardMetrics>,
+    counters: Arc<Counters>,
 }
 
 impl Stopwatch {
-    pub fn new(shard: &Rc<ServerShard>) -> Stopwatch {
-        Stopwatch { io: shard.io.clone(), metrics: Arc::clone(&shard.metrics) }
+    pub fn new(io: &Io, counters: &Arc<Counters>) -> Stopwatch {
+        Stopwatch { io: io.clone(), counters: Arc::clone(counters) }
     }
 
     /// The moment at which a request begins.
@@ -110,8 +106,8 @@ impl Stopwatch {
     }
 
     /// Its reply is ready, or it ends its connection.
-    pub fn end(&self, api: &Api, took: Duration, is_answered: bool) {
-        let Some(requests) = self.metrics.counters.requests(api) else { return };
+    pub fn end(&self, api_key: i16, took: Duration, is_answered: bool) {
+        let Some(requests) = self.counters.requests(api_key) else { return };
         if is_answered {
             requests.answered.observe(took);
         } else {
@@ -123,11 +119,12 @@ impl Stopwatch {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::APIS;
 
     #[test]
     fn every_api_has_its_counters_and_every_error_its_place() {
         let counters = Counters::default();
-        assert!(APIS.iter().all(|api| counters.requests(api).is_some()));
+        assert!(APIS.iter().all(|api| counters.requests(api.key).is_some()));
         let refused = &counters.refused_produces;
         let errors = [ResponseError::UnknownServerError, ResponseError::NotLeaderOrFollower];
         errors.iter().for_each(|error| refused.count(*error));

@@ -14,13 +14,13 @@ use crate::bounds::{SHARD_UNSENT_BYTES, SHARD_UNSENT_BYTES_MAX};
 
 /// The account of one shard.
 #[derive(Default)]
-pub struct ReplyMemory {
+pub struct ResponseMemory {
     unsent_bytes: Cell<usize>,
     reserved_bytes: Cell<usize>,
     freed: Notify,
 }
 
-impl ReplyMemory {
+impl ResponseMemory {
     /// What clients have not taken, and what is reserved for them, bytes.
     pub fn used_bytes(&self) -> usize {
         self.unsent_bytes.get() + self.reserved_bytes.get()
@@ -65,7 +65,7 @@ impl ReplyMemory {
 
 /// A response that is being built; given back when dropped.
 pub struct Reservation {
-    memory: Rc<ReplyMemory>,
+    memory: Rc<ResponseMemory>,
     bytes: usize,
 }
 
@@ -85,13 +85,13 @@ impl Drop for Reservation {
 
 /// One connection's share; given back when dropped.
 pub struct Unsent {
-    memory: Rc<ReplyMemory>,
+    memory: Rc<ResponseMemory>,
     bytes: usize,
 }
 
 impl Unsent {
     /// `memory`: the account of the connection's shard.
-    pub fn new(memory: &Rc<ReplyMemory>) -> Unsent {
+    pub fn new(memory: &Rc<ResponseMemory>) -> Unsent {
         Unsent { memory: Rc::clone(memory), bytes: 0 }
     }
 
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn responses_shrink_then_wait_until_clients_take_theirs() {
-        let memory = Rc::<ReplyMemory>::default();
+        let memory = Rc::<ResponseMemory>::default();
         let (mut deaf, mut other) = (Unsent::new(&memory), Unsent::new(&memory));
         assert_eq!(memory.room(), SHARD_UNSENT_BYTES);
         deaf.add(SHARD_UNSENT_BYTES);

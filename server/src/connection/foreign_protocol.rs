@@ -3,7 +3,7 @@
 
 /// Somebody who is no client of Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Stranger {
+pub enum ForeignProtocol {
     /// What was asked for is not shown: an address may hold a secret.
     #[error("an HTTP request: this port is for clients of Kafka's protocol only")]
     Http,
@@ -29,20 +29,20 @@ const METHODS: &[&[u8]] = &[
     b"PRI ",
 ];
 
-impl Stranger {
+impl ForeignProtocol {
     /// Who sent `bytes`, as received and not understood.
-    pub fn of(bytes: &[u8]) -> Option<Stranger> {
+    pub fn of(bytes: &[u8]) -> Option<ForeignProtocol> {
         if METHODS.iter().any(|method| bytes.starts_with(method)) {
-            return Some(Stranger::Http);
+            return Some(ForeignProtocol::Http);
         }
         // A record of type handshake, in SSL 3.0 to TLS 1.3.
         if let [22, 3, 0..=4, ..] = bytes {
-            return Some(Stranger::Tls);
+            return Some(ForeignProtocol::Tls);
         }
         let shown = &bytes[..bytes.len().min(SHOWN_MAX)];
         let is_text = |byte: &u8| matches!(byte, b'\t' | b'\n' | b'\r' | b' '..=b'~');
         (!shown.is_empty() && shown.iter().all(is_text))
-            .then(|| Stranger::Text(String::from_utf8_lossy(shown).trim_end().to_owned()))
+            .then(|| ForeignProtocol::Text(String::from_utf8_lossy(shown).trim_end().to_owned()))
     }
 }
 
@@ -53,11 +53,12 @@ mod tests {
     #[test]
     fn who_is_no_client_is_named_by_the_first_bytes() {
         let hello = b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03";
-        assert_eq!(Stranger::of(b"GET /metrics?token=x HTTP/1.1\r\n"), Some(Stranger::Http));
-        assert_eq!(Stranger::of(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), Some(Stranger::Http));
-        assert_eq!(Stranger::of(hello), Some(Stranger::Tls));
-        assert_eq!(Stranger::of(b"hi\r\n"), Some(Stranger::Text("hi".into())));
-        let long = Stranger::of(&[b"say \"\n\" ".as_slice(), &[b'x'; 500]].concat()).unwrap().to_string();
+        assert_eq!(ForeignProtocol::of(b"GET /metrics?token=x HTTP/1.1\r\n"), Some(ForeignProtocol::Http));
+        assert_eq!(ForeignProtocol::of(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"), Some(ForeignProtocol::Http));
+        assert_eq!(ForeignProtocol::of(hello), Some(ForeignProtocol::Tls));
+        assert_eq!(ForeignProtocol::of(b"hi\r\n"), Some(ForeignProtocol::Text("hi".into())));
+        let long =
+            ForeignProtocol::of(&[b"say \"\n\" ".as_slice(), &[b'x'; 500]].concat()).unwrap().to_string();
         assert!(long.contains(r#""say \"\n\" xxx"#) && long.len() < 120, "{long}");
     }
 
@@ -66,7 +67,7 @@ mod tests {
         for bytes in
             [&b""[..], b"\x00\x00\x00\x10\x00\x12\x00\x03", b"\x7f\xff\xff\xff\x00", b"text\x00", b"\xc3\xa9"]
         {
-            assert_eq!(Stranger::of(bytes), None, "{}", bytes.escape_ascii());
+            assert_eq!(ForeignProtocol::of(bytes), None, "{}", bytes.escape_ascii());
         }
     }
 }

@@ -4,6 +4,10 @@
 //! what. The exception is ApiVersions of a version above ours: it gets a version 0 body that tells the client
 //! which to use (KIP-511), and the connection stays.
 
+mod cluster_authorization;
+mod throttle_time;
+mod throttling;
+
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -11,9 +15,8 @@ use kafka_protocol::messages::ApiKey;
 use thalweg_protocol::frame::{HEADER_BYTES_MIN, RequestHeader, RequestPeek};
 use thalweg_protocol::wire::{Reader, WireError};
 
-use crate::api::{self, Api, Client, HandlerFuture, Request, cluster_right, k18_api_versions};
+use crate::api::{self, Api, Client, HandlerFuture, Request, k18_api_versions};
 use crate::bounds::LOGGED_BYTES_MAX;
-use crate::quota;
 use crate::shard::ServerShard;
 
 /// Why a frame ends its connection.
@@ -104,10 +107,10 @@ pub fn start(
         client: Rc::clone(client),
         received: shard.io.recent(),
     };
-    if shard.config.authorizer.is_some() && cluster_right::concerns(&request) {
-        return Ok(Box::pin(cluster_right::handle(Rc::clone(shard), request)));
+    if shard.config.authorizer.is_some() && cluster_authorization::concerns(&request) {
+        return Ok(Box::pin(cluster_authorization::handle(Rc::clone(shard), request)));
     }
-    Ok(quota::handle(shard, request))
+    Ok(throttling::handle(shard, request))
 }
 
 /// The client id for a log line, shortened; empty where the header cannot be read.

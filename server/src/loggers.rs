@@ -57,7 +57,7 @@ struct Loggers {
 static LOGGERS: Loggers = Loggers { set: Mutex::new(BTreeMap::new()), reload: OnceLock::new() };
 
 /// Once, when lines begin to be written.
-pub(super) fn attach(reload: Reload) {
+pub fn attach(reload: Reload) {
     drop(LOGGERS.reload.set(reload));
 }
 
@@ -119,7 +119,7 @@ fn filter(set: &BTreeMap<&'static str, &'static str>) -> Targets {
 }
 
 /// Extends the level of the logger `thalweg_server` to the broker's crates, which have no loggers of their own.
-pub(super) fn with_broker_crates(levels: Targets) -> Targets {
+pub fn with_broker_crates(levels: Targets) -> Targets {
     let Some(server) = levels.iter().find_map(|(target, level)| (target == SERVER).then_some(level)) else {
         return levels;
     };

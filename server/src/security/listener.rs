@@ -1,0 +1,69 @@
+//! A listener as its connections see it: its name, its protocol and its current TLS and SASL settings. Shared by all shards.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use arc_swap::ArcSwap;
+use thalweg_config::{Listener, Protocol};
+use thalweg_net::Acceptor;
+
+use super::KeyRing;
+
+/// A listener from when it is added until it is removed. Its connections share it, on all shards.
+pub struct ActiveListener {
+    /// In upper case.
+    pub name: String,
+    pub protocol: Protocol,
+    security: ArcSwap<ListenerSecurity>,
+    /// Its stored settings cannot be applied.
+    is_suspended: AtomicBool,
+    is_removed: AtomicBool,
+}
+
+/// The settings of a listener, and what was loaded for them.
+pub struct ListenerSecurity {
+    pub settings: Listener,
+    pub tls: Option<Acceptor>,
+    /// Where clients log in with signed tokens.
+    pub token_keys: Option<Arc<KeyRing>>,
+}
+
+impl ActiveListener {
+    pub fn new(security: Arc<ListenerSecurity>) -> ActiveListener {
+        ActiveListener {
+            name: security.settings.name.clone(),
+            protocol: security.settings.protocol,
+            security: ArcSwap::new(security),
+            is_suspended: AtomicBool::new(false),
+            is_removed: AtomicBool::new(false),
+        }
+    }
+
+    /// What a handshake or a login that begins now is checked against.
+    pub fn security(&self) -> Arc<ListenerSecurity> {
+        self.security.load_full()
+    }
+
+    /// Whether new connections are refused.
+    pub fn is_suspended(&self) -> bool {
+        self.is_suspended.load(Ordering::Relaxed)
+    }
+
+    /// Whether its connections are to be closed.
+    pub fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Acquire)
+    }
+
+    /// Applies to handshakes and logins that begin from now on.
+    pub fn set_security(&self, security: Arc<ListenerSecurity>) {
+        self.security.store(security);
+    }
+
+    pub fn set_suspended(&self, is_suspended: bool) {
+        self.is_suspended.store(is_suspended, Ordering::Relaxed);
+    }
+
+    pub fn mark_removed(&self) {
+        self.is_removed.store(true, Ordering::Release);
+    }
+}
