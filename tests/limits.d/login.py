@@ -29,7 +29,7 @@ def a_large_request_may_follow_the_login_at_once(broker: Broker) -> None:
         connection.send_bytes(frame(SASL_HANDSHAKE, 1, wire.string("PLAIN"))
                               + frame(SASL_AUTHENTICATE, 1, wire.sized(f"\0admin\0{PASSWORD}".encode()))
                               + frame(wire.API_VERSIONS, 0, bytes(2 * LOGIN_BYTES_MAX)))
-        expect([connection.receive()[1].i16() for _ in range(3)] == [0, 0, 0], "no successful response to the requests after the login")
+        expect([connection.receive()[1].i16() for _ in range(3)] == [0, 0, 0], "the requests after the login failed")
 
 
 def few_requests_are_answered_before_the_login(broker: Broker) -> None:
@@ -81,7 +81,7 @@ def failed_logins_are_logged_at_a_bounded_rate(broker: Broker) -> None:
     log = broker.log()
     lines = [line for line in log.splitlines() if "guess-" in line]
     expect(1 <= len(lines) <= 40, f"{len(lines)} lines for 60 failures")
-    expect(all(word in lines[0] for word in ("guess-0", "PLAIN", "127.0.0.1")), f"user, mechanism or address is missing: {lines[0]}")
+    expect(all(word in lines[0] for word in ("guess-0", "PLAIN", "127.0.0.1")), f"no user, mechanism or address: {lines[0]}")
     expect("\n[forged" not in log and "a-wrong-password" not in log, "a client forged a log line, or its password was logged")
 
 
@@ -109,7 +109,7 @@ def deleting_by_id_takes_the_right_to_describe(broker: Broker) -> None:
         described = admin.ask(wire.METADATA, 10, b"\2" + bytes(16) + b"\7hidden" + bytes(5), flexible=True).data
         topic_id = described.partition(b"hidden")[2][:16]
         answer = nobody.ask(wire.DELETE_TOPICS, 6, b"\2\0" + topic_id + bytes(6), flexible=True).data
-        expect(answer.partition(topic_id)[2][:2] == struct.pack(">h", TOPIC_AUTHORIZATION_FAILED), "deleting the topic was not denied")
+        expect(answer.partition(topic_id)[2][:2] == struct.pack(">h", TOPIC_AUTHORIZATION_FAILED), "the deletion was allowed")
 
 
 CHECKS = (refused_connections_are_logged_at_a_bounded_rate,
