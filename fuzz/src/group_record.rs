@@ -2,7 +2,7 @@
 
 use thalweg_protocol::coordinator::consumer::subscribed_topics;
 use thalweg_protocol::coordinator::group::Key;
-use thalweg_server::group::record;
+use thalweg_coordinator::group::record;
 
 pub fn run(data: &[u8]) {
     let mut written = Vec::new();

@@ -1,16 +1,21 @@
 //! Records of `__transaction_state`: no bytes panic, and what is read and written again is read the same.
 
-use thalweg_server::transaction::{Phase, record};
+use thalweg_protocol::coordinator::transaction::{decode_key, encode_key};
+use thalweg_coordinator::transaction::{Phase, record};
 
 pub fn run(data: &[u8]) {
-    if let Ok(id) = record::decode_key(data) {
-        assert_eq!(record::decode_key(&record::encode_key(id)), Ok(id));
+    let mut written = Vec::new();
+    if let Ok(id) = decode_key(data) {
+        encode_key(&mut written, id);
+        assert_eq!(decode_key(&written), Ok(id));
     }
     if let Ok(mut transaction) = record::decode_value(data) {
         if transaction.phase == Phase::Empty {
             // Kafka writes none then.
             transaction.partitions.clear();
         }
-        assert_eq!(record::decode_value(&record::encode_value(&transaction)), Ok(transaction));
+        written.clear();
+        record::encode_value(&mut written, &transaction);
+        assert_eq!(record::decode_value(&written), Ok(transaction));
     }
 }

@@ -141,10 +141,6 @@ pub const ADDRESSES_KEPT_MAX: usize = 4096;
 /// Bytes of a client id or an address that reach a log line.
 pub const LOGGED_BYTES_MAX: usize = 120;
 
-/// Members of a group that are named in the log when they are lost at once; of the
-/// others there is the number.
-pub const LOST_MEMBERS_LOGGED_MAX: usize = 20;
-
 const _: () = assert!(RECEIVE_BYTES_MIN <= RECEIVE_BYTES_BETWEEN_MAX);
 const _: () = assert!(RECEIVE_BYTES_BETWEEN_MAX <= LARGE_REQUEST_BYTES);
 const _: () = assert!(RECEIVE_GROWTH > 1);
@@ -194,30 +190,6 @@ pub const LOG_CHANGES_MAX: usize = 32;
 /// Partitions of one request that a shard reads, or looks into, at the same time.
 pub const LOOKUPS_MAX: usize = 64;
 
-/// Members of a group and member ids that it gave out and that have not joined,
-/// whatever `group.max.size` says.
-pub const GROUP_MEMBERS_MAX: usize = 100_000;
-
-/// What the members of a group hold in memory together, bytes; beyond, the group is full.
-pub const GROUP_MEMBER_BYTES_MAX: usize = 64 << 20;
-
-/// How long the first join of a member may wait before it is given up: it has no id
-/// yet to send heartbeats with.
-pub const NEW_MEMBER_JOIN_MAX: Duration = Duration::from_secs(5 * 60);
-
-/// Members of a group that has so many, and ids that nobody came back with, are given up at multiples of this, milliseconds.
-pub const GROUP_TICK_MEMBERS: usize = 100;
-pub const GROUP_TICK_MS: u64 = 100;
-
-/// Groups of one shard.
-pub const GROUPS_PER_SHARD_MAX: usize = 200_000;
-
-/// Groups that are looked at between two turns for others of the shard.
-pub const GROUPS_PER_TURN: usize = 1000;
-
-/// Bytes that one shard puts into an answer about several groups; the one that goes beyond is told whole.
-pub const GROUPS_ANSWER_BYTES_MAX: usize = 16 << 20;
-
 /// Broker ids in the lists of replicas of such a request, for each partition that it may have.
 pub const BROKER_IDS_PER_PARTITION: usize = 16;
 
@@ -227,9 +199,6 @@ pub const REPLICAS_MAX: usize = 1000;
 /// Brokers and their listeners in such a request, and the bytes of their hosts, names and racks.
 pub const CLUSTER_ADDRESSES_MAX: usize = 50_000;
 pub const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
-
-/// Committed offsets of one shard that whoever watches the broker is told of, together with their groups.
-pub const GROUP_POSITIONS_MAX: usize = 100_000;
 
 /// What a shard said to whoever watches the broker serves the next ones for as long.
 pub const SAMPLE_FRESH: Duration = Duration::from_secs(1);
@@ -249,23 +218,6 @@ pub const HTTP_HEAD_BYTES_MAX: usize = 8 << 10;
 /// Stack of a thread that serves one of them.
 pub const HTTP_STACK_BYTES: usize = 512 << 10;
 
-/// A batch of group records is closed at this size, bytes; what `max.message.bytes` allows bounds it too.
-pub const GROUP_BATCH_BYTES: usize = 256 << 10;
-
-/// What a record adds to its key and value in a batch, bytes: lengths, attributes, deltas.
-pub const GROUP_RECORD_OVERHEAD_BYTES: usize = 40;
-
-/// Transactional ids whose home is one shard; each takes some hundred bytes.
-pub const TRANSACTIONAL_IDS_PER_SHARD_MAX: usize = 1_000_000;
-
-/// How long a request waits for the end of the transaction before it; then the client asks again.
-pub const TRANSACTION_WAIT_MAX: Duration = Duration::from_secs(5);
-
-/// Between two attempts to write a marker where nobody leads, or the leader does not answer; it doubles up to this.
-pub const MARKER_PAUSE_MAX: Duration = Duration::from_secs(1);
-
-const _: () = assert!(GROUP_READ_PAUSE_MIN.as_millis() <= MARKER_PAUSE_MAX.as_millis());
-
 /// How often a broker that stops asks the controller to have others lead, and the pause between (`controlled.shutdown.max.retries`;
 /// Kafka pauses for 5 s).
 pub const HAND_OVER_TRIES: u32 = 4;
@@ -283,20 +235,6 @@ pub const OWN_APPEND_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The same for the controller.
 pub const CONTROLLER_PATIENCE: Duration = Duration::from_secs(10);
-
-/// Transactions of which a shard remembers the partitions that they write to.
-pub const JOINED_TRANSACTIONS_MAX: usize = 10_000;
-
-/// Bytes that one read of the offsets topic takes when groups are loaded.
-pub const GROUP_READ_BYTES: usize = 1 << 20;
-
-const _: () = assert!(GROUP_BATCH_BYTES <= GROUP_READ_BYTES);
-
-/// Pause before a failed read of the offsets topic is tried again; it doubles up to the larger one.
-pub const GROUP_READ_PAUSE_MIN: Duration = Duration::from_millis(100);
-pub const GROUP_READ_PAUSE_MAX: Duration = Duration::from_secs(30);
-
-const _: () = assert!(GROUP_READ_PAUSE_MIN.as_millis() <= GROUP_READ_PAUSE_MAX.as_millis());
 
 /// Bytes of a text about a member that its client chooses: with what is added to it, it must fit
 /// into an int16 of a record.

@@ -139,20 +139,6 @@ pub fn transaction_code(error: Option<TransactionError>, knows_fenced: bool) -> 
     }
 }
 
-/// What another broker means that answers about a transaction with an error.
-pub fn transaction_error(told: ResponseError) -> TransactionError {
-    match told {
-        ResponseError::InvalidProducerIdMapping => TransactionError::UnknownProducer,
-        ResponseError::ProducerFenced | ResponseError::InvalidProducerEpoch => TransactionError::Fenced,
-        ResponseError::InvalidTxnState => TransactionError::InvalidState,
-        ResponseError::ConcurrentTransactions => TransactionError::Concurrent,
-        ResponseError::TransactionAbortable => TransactionError::NotInTransaction,
-        ResponseError::CoordinatorLoadInProgress => TransactionError::Loading,
-        ResponseError::NotCoordinator => TransactionError::NotCoordinator,
-        _ => TransactionError::NotAvailable,
-    }
-}
-
 /// The code of an answer: 0 where there is no error.
 pub fn group_code(error: Option<GroupError>) -> i16 {
     error.map_or(NONE, |error| of_group(error).code())

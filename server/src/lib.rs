@@ -11,9 +11,10 @@
 #![forbid(unsafe_code)]
 
 pub use thalweg_config as config;
+use thalweg_coordinator::{group, transaction};
 pub use thalweg_metadata as metadata;
 use thalweg_metadata::delegation;
-use thalweg_net::{lookup, peer, peers};
+use thalweg_net::{lookup, peer};
 use thalweg_replication as replica;
 
 pub mod api;
@@ -23,11 +24,11 @@ pub mod broker;
 pub mod cluster;
 pub mod connection;
 pub mod conversion;
-mod coordinator_log;
+#[cfg(test)]
+mod coordinator_tests;
 mod counters;
 pub mod dispatch;
 pub mod errors;
-pub mod group;
 pub mod listener;
 mod loggers;
 pub mod metrics;
@@ -36,6 +37,5 @@ mod response_memory;
 pub mod security;
 pub mod shard;
 pub mod standalone;
-pub mod transaction;
 pub mod zookeeper;
 use thalweg_runtime::budget;

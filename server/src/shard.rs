@@ -9,9 +9,8 @@ use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
-use thalweg_engine::reactor::Io;
+use thalweg_coordinator::{GroupCoordinator, TransactionCoordinator};
 use thalweg_engine::reactor::sync::{Latch, Semaphore};
-use thalweg_net::{BrokerDirectory, Endpoint};
 use thalweg_runtime::BlockingWorker;
 use thalweg_runtime::Shard;
 
@@ -23,15 +22,13 @@ use crate::cluster::plane::{Alterations, ProducerIds, ZooKeeperPlane};
 use crate::config::BrokerConfig;
 use crate::connection::Connections;
 use crate::conversion::Conversions;
-use crate::group::Coordinator;
 use crate::listener::Listeners;
-use crate::metadata::{ControlPlane, Metadata, OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use crate::metadata::{ControlPlane, Metadata};
 use crate::metrics::ShardMetrics;
 use crate::quota::{Meters, QuotaManager};
 use crate::replica::{Dependencies, Membership, ReplicaManager};
 use crate::security::Connector;
 use crate::standalone::{ControllerSlot, StandalonePlane};
-use crate::transaction::{Joined, Transactions};
 
 /// Per-shard context of the server.
 pub struct ServerShard {
@@ -54,12 +51,8 @@ pub struct ServerShard {
     pub conversions: Conversions,
     pub fetch_sessions: FetchSessions,
     pub fetch_watches: FetchWatches,
-    /// The consumer groups that live here.
-    pub groups: Coordinator,
-    /// The transactional ids that live here.
-    pub transactions: Transactions,
-    /// Transactions that are known to have a partition.
-    pub joined: Joined,
+    pub groups: Rc<GroupCoordinator>,
+    pub transactions: Rc<TransactionCoordinator>,
     pub quotas: QuotaManager,
     /// What this broker is for each partition of the shard.
     pub replicas: Rc<ReplicaManager>,
@@ -107,24 +100,6 @@ impl Deref for ServerShard {
     }
 }
 
-impl BrokerDirectory for ServerShard {
-    fn io(&self) -> &Io {
-        &self.io
-    }
-
-    fn connector(&self) -> &Arc<Connector> {
-        &self.connector
-    }
-
-    fn local_id(&self) -> i32 {
-        self.metadata.image().broker.id
-    }
-
-    fn endpoint(&self, broker: i32) -> Option<Endpoint> {
-        self.metadata.image().endpoint(broker, self.config.inter_broker_listener).cloned()
-    }
-}
-
 impl ServerShard {
     /// Called once per shard thread, inside `engine::runtime::run`'s `start`.
     #[expect(clippy::too_many_arguments, reason = "each part that shards share has its own type")]
@@ -151,6 +126,17 @@ impl ServerShard {
             membership,
         };
         let replicas = ReplicaManager::new(shard, dependencies);
+        let dependencies = thalweg_coordinator::Dependencies {
+            shard: Rc::clone(shard),
+            config: Arc::clone(&config),
+            metadata: Arc::clone(&metadata),
+            replicas: Rc::clone(&replicas),
+            control_plane: Rc::clone(&control_plane),
+            budget: Arc::clone(&budget),
+        };
+        let groups = GroupCoordinator::new(dependencies.clone());
+        let transactions =
+            TransactionCoordinator::new(dependencies, Rc::clone(&groups), Arc::clone(&connector));
         let server = shard.register(ServerShard {
             control_plane,
             shard: Rc::clone(shard),
@@ -158,9 +144,8 @@ impl ServerShard {
             conversions: Conversions::default(),
             fetch_sessions: FetchSessions::new(&config, shard.shards, &budget),
             fetch_watches: FetchWatches::default(),
-            groups: Coordinator::new(&budget),
-            transactions: Transactions::default(),
-            joined: Joined::default(),
+            groups,
+            transactions,
             quotas: QuotaManager::new(
                 shard.io.clone(),
                 config.quotas,
@@ -188,12 +173,6 @@ impl ServerShard {
             connection_ids: Cell::new(0),
         });
         slot.0.get_or_init(|| Rc::downgrade(&server));
-        server.replicas.subscribe(OFFSETS_TOPIC, &server, |server, partition| async move {
-            crate::group::coordinate(&server, partition).await;
-        });
-        server.replicas.subscribe(TRANSACTIONS_TOPIC, &server, |server, partition| async move {
-            crate::transaction::coordinate(&server, partition);
-        });
         server
     }
 

@@ -20,10 +20,10 @@ use crate::occupancy;
 /// See the module.
 pub struct MemoryBudget {
     pub members: Arc<Account>,
-    /// With the groups that they belong to.
+    /// Includes the groups themselves.
     pub offsets: Arc<Account>,
     pub transactional_ids: Arc<Account>,
-    /// Their partitions and offsets.
+    /// The partitions and pending offsets of open transactions.
     pub open_transactions: Arc<Account>,
     pub fetch_session_bytes: usize,
     /// Partitions that one request of the controller may have.
@@ -36,20 +36,20 @@ impl MemoryBudget {
         let memory_bytes = usize::try_from(memory_bytes).unwrap_or(usize::MAX).max(ASSUMED_MEMORY_BYTES_MIN);
         let eighth = coordinator_bytes.unwrap_or(memory_bytes / COORDINATOR_MEMORY_SHARE) / 8;
         MemoryBudget {
-            members: Account::new("Group members", 2 * eighth),
-            offsets: Account::new("Groups and their committed offsets", 3 * eighth),
-            transactional_ids: Account::new("Transactional ids", 2 * eighth),
-            open_transactions: Account::new("Open transactions", eighth),
+            members: Account::new("group members", 2 * eighth),
+            offsets: Account::new("groups and their committed offsets", 3 * eighth),
+            transactional_ids: Account::new("transactional ids", 2 * eighth),
+            open_transactions: Account::new("open transactions", eighth),
             fetch_session_bytes: memory_bytes / FETCH_SESSIONS_MEMORY_SHARE,
             controller_partitions_max: memory_bytes / CONTROLLER_PARTITION_BYTES,
         }
     }
 }
 
-/// Who wants to grow, which decides how much of an account it may fill.
+/// What requests memory. It determines how much of an account may be filled.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Claimant {
-    /// A new group or transactional id with a [long name](crate::occupancy): half, so that those keep out no usual ones.
+    /// A new group or transactional id with a [long name](occupancy): half, so that long names cannot crowd out short ones.
     LongName,
     /// Three quarters.
     New,
@@ -58,7 +58,7 @@ pub enum Claimant {
 }
 
 impl Claimant {
-    /// This one, unless the `name` that it brings is long.
+    /// [`LongName`](Self::LongName) if `name` is long, otherwise `self`.
     pub fn with_name(self, name: &str) -> Claimant {
         if occupancy::long_bytes(name.len()) > 0 { Claimant::LongName } else { self }
     }
@@ -105,8 +105,8 @@ impl Account {
         if let Some(suppressed) = self.refusals.due(String::new(), now) {
             tracing::error!(
                 suppressed,
-                "{} take {} of their {} bytes, so a request for {name:.120} is refused. Raise coordinator.memory.bytes, or give the \
-                 broker more memory",
+                "Refused a request for {name:.120}: {} take {} of their {} bytes. Raise coordinator.memory.bytes, or give \
+                 the broker more memory.",
                 self.name,
                 self.used(),
                 self.limit
@@ -128,6 +128,11 @@ impl Charge {
 
     pub fn get(&self) -> usize {
         self.bytes.get()
+    }
+
+    /// Accounts for a part whose size has changed from `before` to `after`.
+    pub fn replace_part(&self, before: usize, after: usize) {
+        self.set((self.get() + after).saturating_sub(before));
     }
 
     /// Never fails: ask the account first.

@@ -174,7 +174,8 @@ async fn join_transaction(
     let raises_epoch = version >= RAISES_EPOCH_FROM;
     let partitions: Vec<PartitionId> = transactional.iter().map(|(_, append)| append.partition).collect();
     let id = StrBytes::from_string(id.to_owned());
-    let joined = transaction::join(shard, id, producer, &partitions, raises_epoch).await;
+    let joined =
+        transaction::verification_guards(&shard.transactions, id, producer, &partitions, raises_epoch).await;
     let passes = joined.map_err(|error| errors::in_produce(error, raises_epoch))?;
     transactional.into_iter().zip(passes).for_each(|((_, append), pass)| append.pass = pass);
     Ok(())

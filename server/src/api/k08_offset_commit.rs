@@ -13,6 +13,7 @@ use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 use thalweg_protocol::wire::{Reader, WireError};
 
 use super::shape;
@@ -20,7 +21,7 @@ use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{COLD_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 use crate::errors;
-use crate::group::{self, Commit, CommittedOffset, GroupError, Identity, STRING_BYTES_MAX};
+use crate::group::{self, Commit, CommittedOffset, GroupError, Identity};
 use crate::metadata::MetadataImage;
 use crate::shard::ServerShard;
 
@@ -129,7 +130,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         instance_id: asked.instance_id.map(text),
         generation: asked.generation,
     };
-    let outcome = group::commit(&shard, text(asked.group), who, commits).await;
+    let outcome = group::commit(&shard.groups, text(asked.group), who, commits).await;
     let code = outcome.err().map_or(errors::NONE, |error| code_of(error, request.version));
     for planned in &mut codes {
         // What is too large, or unknown, says so only if the group takes commits at all.

@@ -22,7 +22,7 @@ use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::errors;
-use crate::group::{self, CommittedOffset, Fetched, Unstable, Wanted};
+use crate::group::{self, CommittedOffset, Fetched, OffsetQuery, Unstable};
 use crate::shard::ServerShard;
 
 pub const API: Api = Api {
@@ -107,10 +107,10 @@ async fn several(shard: &Rc<ServerShard>, access: &Access, body: OffsetFetchRequ
             wanted(topics.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice())))
         });
         let sight = Sight::of(access, &mut partitions);
-        questions.push((group.group_id.0.clone(), Wanted { partitions, stable: body.require_stable }));
+        questions.push((group.group_id.0.clone(), OffsetQuery { partitions, stable: body.require_stable }));
         asked.push((group.group_id, sight));
     }
-    let fetched = group::fetch_several(shard, questions).await;
+    let fetched = group::fetch_several(&shard.groups, questions).await;
     groups.extend(asked.into_iter().zip(fetched).map(|((id, sight), fetched)| {
         described_group(id, fetched.map(|fetched| sight.rows(fetched)).map_err(errors::of_group))
     }));
@@ -146,8 +146,8 @@ async fn single(
     let rows = if access.allows_group(Operation::Describe, &body.group_id) {
         let mut partitions = body.topics.as_deref().map(wanted_single);
         let sight = Sight::of(access, &mut partitions);
-        let wanted = Wanted { partitions, stable: body.require_stable };
-        let fetched = group::fetch(shard, body.group_id.0, wanted).await;
+        let wanted = OffsetQuery { partitions, stable: body.require_stable };
+        let fetched = group::fetch(&shard.groups, body.group_id.0, wanted).await;
         fetched.map(|fetched| sight.rows(fetched)).map_err(errors::of_group)
     } else {
         Err(ResponseError::GroupAuthorizationFailed)

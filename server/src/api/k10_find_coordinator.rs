@@ -17,9 +17,9 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
+use crate::errors;
 use crate::metadata::MetadataImage;
 use crate::shard::ServerShard;
-use crate::{errors, group, transaction};
 
 pub const API: Api = Api {
     key: 10,
@@ -56,12 +56,12 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let kept_in = match body.key_type {
         // Who may not ask has nothing made.
         _ if is_refused => Err(ResponseError::CoordinatorNotAvailable),
-        GROUP => match group::ensure_topic(&shard).await {
-            Ok(()) => Ok(group::OFFSETS_TOPIC),
+        GROUP => match shard.groups.ensure_topic().await {
+            Ok(()) => Ok(crate::metadata::OFFSETS_TOPIC),
             Err(error) => Err(errors::of_group(error)),
         },
-        TRANSACTION => match transaction::ensure_topic(&shard).await {
-            Ok(()) => Ok(transaction::TRANSACTIONS_TOPIC),
+        TRANSACTION => match shard.transactions.ensure_topic().await {
+            Ok(()) => Ok(crate::metadata::TRANSACTIONS_TOPIC),
             Err(error) => Err(errors::of_transaction(error)),
         },
         _ => Err(ResponseError::InvalidRequest),
@@ -110,7 +110,7 @@ fn coordinator_of(
     listener: &str,
 ) -> Result<Node, ResponseError> {
     let topic = image.topic(topic).ok_or(ResponseError::CoordinatorNotAvailable)?;
-    let home = topic.state(group::partition_of(key, topic.partitions.len()));
+    let home = topic.state(thalweg_coordinator::partition_of(key, topic.partitions.len()));
     let leader = home.filter(|home| home.has_leader()).map_or(image.broker.id, |home| home.leader);
     let endpoint = image.endpoint_on(leader, listener).ok_or(ResponseError::CoordinatorNotAvailable)?;
     Ok(Node {

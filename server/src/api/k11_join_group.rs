@@ -54,7 +54,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         tracing::debug!(group = %body.group_id.0, member = %body.member_id, "joins: {shown}");
     }
     let (group, join) = (body.group_id.0.clone(), join(&shard, &request, body));
-    let joined = group::join(&shard, group, join, &request.client.gone).await;
+    let joined = group::join(&shard.groups, group, join, &request.client.gone).await;
     request.reply(&respond(joined, request.version))
 }
 

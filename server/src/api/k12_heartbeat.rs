@@ -37,6 +37,6 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         instance_id: body.group_instance_id,
         generation: body.generation_id,
     };
-    let alive = group::heartbeat(&shard, body.group_id.0, who).await;
+    let alive = group::heartbeat(&shard.groups, body.group_id.0, who).await;
     request.reply(&HeartbeatResponse::default().with_error_code(errors::group_code(alive.err())))
 }

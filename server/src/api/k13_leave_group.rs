@@ -51,7 +51,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         instance_id: member.group_instance_id.clone(),
         generation: -1,
     });
-    let left = group::leave(&shard, body.group_id.0, leaving.collect()).await;
+    let left = group::leave(&shard.groups, body.group_id.0, leaving.collect()).await;
     request.reply(&respond(members, left, request.version))
 }
 

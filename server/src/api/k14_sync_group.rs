@@ -64,7 +64,7 @@ async fn synced(shard: &Rc<ServerShard>, request: &Request, body: SyncGroupReque
         protocol: body.protocol_name,
         assignments: body.assignments.into_iter().map(|given| (given.member_id, given.assignment)).collect(),
     };
-    group::sync(shard, body.group_id.0, sync, &request.client.gone).await
+    group::sync(&shard.groups, body.group_id.0, sync, &request.client.gone).await
 }
 
 fn respond(synced: Synced, version: i16) -> SyncGroupResponse {

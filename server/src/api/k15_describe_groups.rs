@@ -43,7 +43,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let access = Access::of(&shard, &request);
     let (allowed, refused): (Vec<GroupId>, Vec<GroupId>) =
         body.groups.into_iter().partition(|group| access.allows_group(Operation::Describe, group));
-    let described = group::describe(&shard, allowed.iter().map(|group| group.0.clone()).collect()).await;
+    let described =
+        group::describe(&shard.groups, allowed.iter().map(|group| group.0.clone()).collect()).await;
     let operations = |group: &str| match body.include_authorized_operations {
         true => access.operations(ResourceKind::Group, group),
         false => NO_OPERATIONS,

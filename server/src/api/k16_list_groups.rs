@@ -41,7 +41,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let is_seen = |group: &Listed| {
         sees_all || access.would_allow(Operation::Describe, ResourceKind::Group, &group.group)
     };
-    let response = match group::list(&shard).await {
+    let response = match group::list(&shard.groups).await {
         Ok((groups, missing)) => {
             let listed = groups.into_iter().filter(|group| is_wanted(group, &asked) && is_seen(group));
             let listed: Vec<_> = listed.map(|group| respond(group, request.version)).collect();

@@ -52,7 +52,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         Some(id) => {
             let was = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
             let was = Some(was).filter(|was| was.id != -1);
-            match transaction::initialize(&shard, id.0, asked.transaction_timeout_ms, was).await {
+            match transaction::initialize(&shard.transactions, id.0, asked.transaction_timeout_ms, was).await
+            {
                 Ok(producer) => InitProducerIdResponse::default()
                     .with_producer_id(ProducerId(producer.id))
                     .with_producer_epoch(producer.epoch),

@@ -105,8 +105,8 @@ async fn add(
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.0.clone(), *index)));
     let (id, partitions) = (asked.transactional_id.0, partitions.collect());
     let added = match asked.verify_only {
-        true => transaction::verify(shard, id, producer, partitions).await,
-        false => transaction::add_partitions(shard, id, producer, partitions).await,
+        true => transaction::verify(&shard.transactions, id, producer, partitions).await,
+        false => transaction::add_partitions(&shard.transactions, id, producer, partitions).await,
     };
     let code = errors::transaction_code(added.err(), version >= FENCED_FROM);
     answer(&asked.topics, |_, _| code)

@@ -8,9 +8,9 @@ use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use super::shape::{Shape, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
+use crate::errors;
 use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
-use crate::{errors, group};
 
 pub const API: Api = Api {
     key: 25,
@@ -40,10 +40,15 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     if let Some(error) = refusal {
         return request.reply(&AddOffsetsToTxnResponse::default().with_error_code(error.code()));
     }
-    let code = match group::ensure_topic(&shard).await {
+    let code = match shard.groups.ensure_topic().await {
         Ok(()) => {
-            let added =
-                transaction::add_group(&shard, asked.transactional_id.0, producer, &asked.group_id).await;
+            let added = transaction::add_group(
+                &shard.transactions,
+                asked.transactional_id.0,
+                producer,
+                &asked.group_id,
+            )
+            .await;
             errors::transaction_code(added.err(), request.version >= FENCED_FROM)
         }
         Err(error) => errors::group_code(Some(error)),

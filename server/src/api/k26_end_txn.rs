@@ -38,8 +38,14 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     }
     let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let raises_epoch = request.version >= RAISES_EPOCH_FROM;
-    let ended =
-        transaction::end(&shard, asked.transactional_id.0, producer, asked.committed, raises_epoch).await;
+    let ended = transaction::end(
+        &shard.transactions,
+        asked.transactional_id.0,
+        producer,
+        asked.committed,
+        raises_epoch,
+    )
+    .await;
     let code = errors::transaction_code(ended.err(), request.version >= FENCED_FROM);
     let response = EndTxnResponse::default().with_error_code(code);
     let response = match ended {

@@ -103,7 +103,7 @@ async fn write(shard: &Rc<ServerShard>, asked: WritableTxnMarker) -> WritableTxn
         .iter()
         .flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.0.clone(), *index)))
         .collect();
-    let mut written = transaction::write_markers(shard, marker, &partitions).await.into_iter();
+    let mut written = transaction::write_markers(&shard.transactions, marker, &partitions).await.into_iter();
     let topics = asked.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.into_iter().zip(written.by_ref()).map(|(index, written)| {
             WritableTxnMarkerPartitionResult::default()

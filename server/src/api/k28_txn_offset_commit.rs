@@ -18,10 +18,11 @@ use super::shape::{Shape, array, fixed, string};
 use super::{Api, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::errors;
-use crate::group::{self, CommittedOffset, Identity, STRING_BYTES_MAX, Transactional, TransactionalFault};
+use crate::group::{self, CommittedOffset, Identity};
 use crate::metadata::MetadataImage;
 use crate::shard::ServerShard;
-use crate::transaction::Producer;
+use crate::transaction::{self, OffsetCommitError, Producer, TransactionalProducer};
+use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 
 pub const API: Api = Api {
     key: 28,
@@ -98,22 +99,24 @@ async fn commit(
     shard: &Rc<ServerShard>,
     asked: &TxnOffsetCommitRequest,
     commits: Vec<group::Commit>,
-    raises_epoch: bool,
+    bumps_epoch: bool,
 ) -> i16 {
     let who = Identity {
         member_id: asked.member_id.clone(),
         instance_id: asked.group_instance_id.clone(),
         generation: asked.generation_id,
     };
-    let writer = Transactional {
+    let writer = TransactionalProducer {
         id: asked.transactional_id.0.clone(),
         producer: Producer { id: asked.producer_id.0, epoch: asked.producer_epoch },
-        raises_epoch,
+        bumps_epoch,
     };
-    match group::commit_in_transaction(shard, asked.group_id.0.clone(), who, writer, commits).await {
+    match transaction::commit_offsets(&shard.transactions, asked.group_id.0.clone(), who, writer, commits)
+        .await
+    {
         Ok(()) => errors::NONE,
-        Err(TransactionalFault::Group(error)) => errors::group_code(Some(error)),
-        Err(TransactionalFault::Transaction(error)) => errors::in_produce(error, raises_epoch).code(),
+        Err(OffsetCommitError::Group(error)) => errors::group_code(Some(error)),
+        Err(OffsetCommitError::Transaction(error)) => errors::in_produce(error, bumps_epoch).code(),
     }
 }
 

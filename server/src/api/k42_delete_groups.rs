@@ -34,7 +34,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let access = Access::of(&shard, &request);
     let (allowed, refused): (Vec<_>, Vec<_>) =
         asked.groups_names.into_iter().partition(|group| access.allows_group(Operation::Delete, group));
-    let deleted = group::delete(&shard, allowed.iter().map(|group| group.0.clone()).collect()).await;
+    let deleted = group::delete(&shard.groups, allowed.iter().map(|group| group.0.clone()).collect()).await;
     let results = allowed.into_iter().zip(deleted).map(|(group, result)| {
         DeletableGroupResult::default().with_group_id(group).with_error_code(errors::group_code(result.err()))
     });

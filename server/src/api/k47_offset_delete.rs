@@ -56,7 +56,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             }
         }
     }
-    match group::delete_offsets(&shard, asked.group_id.0.clone(), partitions).await {
+    match group::delete_offsets(&shard.groups, asked.group_id.0.clone(), partitions).await {
         Ok(results) => request.reply(&respond(asked, &known, results)),
         Err(error) => {
             request.reply(&OffsetDeleteResponse::default().with_error_code(errors::of_group(error).code()))

@@ -39,7 +39,9 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let (access, shard) = (&Access::of(&shard, &request), &shard);
     let describe = |id: TransactionalId| async move {
         let found = match access.allows_transaction(Operation::Describe, &id) {
-            true => transaction::describe(shard, id.0.clone()).await.map_err(errors::of_transaction),
+            true => {
+                transaction::describe(&shard.transactions, id.0.clone()).await.map_err(errors::of_transaction)
+            }
             false => Err(ResponseError::TransactionalIdAuthorizationFailed),
         };
         match found {

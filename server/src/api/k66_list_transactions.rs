@@ -56,7 +56,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown);
     let access = Access::of(&shard, &request);
     let is_seen = |id: &str| access.would_allow(Operation::Describe, ResourceKind::TransactionalId, id);
-    let response = match transaction::list(&shard, filter).await {
+    let response = match transaction::list(&shard.transactions, filter).await {
         Ok(listed) => {
             let mut listed: Vec<_> = listed.into_iter().filter(|(id, _, _)| is_seen(id)).collect();
             if let Some(pattern) = &pattern {

@@ -28,7 +28,6 @@ use super::{preflight, readiness, token_expiry};
 use crate::budget::MemoryBudget;
 use crate::cluster::{Cluster, ClusterError, Member, SessionStore, Standing, StandingError};
 use crate::config::BrokerConfig;
-use crate::group;
 use crate::listener::{self, Started, Startup, name_listeners};
 use crate::metadata::{BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage};
 use crate::metrics::{self, ShardMetrics, Source};
@@ -37,7 +36,6 @@ use crate::replica::Membership;
 use crate::security::Connector;
 use crate::shard::ServerShard;
 use crate::standalone::{MetadataStart, MetadataStartError};
-use crate::transaction;
 use crate::zookeeper::ConnectString;
 
 /// Why the server could not serve, or did not end well.
@@ -300,8 +298,8 @@ async fn serve_until(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), Ser
     on_all_shards(shard, |there| async move {
         there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
         there.storage.maintain();
-        group::start(&there);
-        transaction::start(&there);
+        there.groups.start();
+        there.transactions.start();
     })
     .await;
     shard.io.spawn("delegation tokens", token_expiry::sweep(Rc::clone(shard))).detach();
@@ -342,8 +340,8 @@ async fn serve_in_cluster(
     on_all_shards(shard, |there| async move {
         there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
         there.storage.maintain();
-        group::start(&there);
-        transaction::start(&there);
+        there.groups.start();
+        there.transactions.start();
         there.replicas.start();
     })
     .await;

@@ -14,7 +14,7 @@ use super::rig::{Rig, Topic, run};
 use crate::cluster::node::path;
 use crate::metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
 use crate::metrics::NotReady;
-use crate::transaction::delivery::deliver;
+use crate::transaction::deliver;
 use crate::zookeeper::Op;
 
 const ORDERS: Topic = ("orders", 5, 1);
@@ -215,9 +215,9 @@ fn a_marker_is_dropped_only_for_a_partition_that_zookeeper_confirms_as_deleted()
         let marker = TransactionMarker { producer_id: 1, epoch: 0, coordinator_epoch: 0, commits: true };
         let places = [("orders", 0), ("orders", 1), ("deleting", 0), ("deleted", 0)];
         let places = places.map(|(topic, index)| (StrBytes::from_static_str(topic), index)).to_vec();
-        assert_eq!(deliver(&rig.shard, marker, places.clone()).await, places[..1]);
+        assert_eq!(deliver(&rig.shard.transactions, marker, places.clone()).await, places[..1]);
         rig.cut_zookeeper(60);
-        assert_eq!(deliver(&rig.shard, marker, places.clone()).await, places);
+        assert_eq!(deliver(&rig.shard.transactions, marker, places.clone()).await, places);
     });
 }
 

@@ -43,7 +43,7 @@ mod tests {
     use thalweg_protocol::batch::BatchBuilder;
 
     use super::*;
-    use crate::group::rig::Rig;
+    use crate::coordinator_tests::Rig;
     use crate::metadata::TopicSpec;
 
     const STEP: Duration = Duration::from_micros(10);

@@ -96,7 +96,7 @@ pub(super) async fn look(shard: &Rc<ServerShard>, traffic: &mut TrafficSums) -> 
         directories: directories(shard),
         partitions,
         traffic: traffic.clone(),
-        groups: group::positions(shard).await,
+        groups: group::positions(&shard.groups).await,
     }
 }
 

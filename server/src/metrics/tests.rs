@@ -13,7 +13,7 @@ use super::http::respond;
 use super::sample::{Sample, TrafficSums, look};
 use super::*;
 use crate::api::k00_produce;
-use crate::group::rig::Rig;
+use crate::coordinator_tests::Rig;
 use crate::group::{CommittedOffset, Identity, commit};
 use crate::metadata::{Metadata, MetadataImage, TopicSpec};
 
@@ -107,7 +107,7 @@ fn source() -> (Rig, Source) {
             expire_ms: None,
         };
         let nobody = Identity { generation: -1, ..Identity::default() };
-        commit(&shard, text(GROUP), nobody, vec![(text("busy"), 0, offset)]).await.unwrap();
+        commit(&shard.groups, text(GROUP), nobody, vec![(text("busy"), 0, offset)]).await.unwrap();
         let produce = shard.metrics.counters.requests(k00_produce::API.key).unwrap();
         produce.answered.observe(Duration::from_millis(3));
         let mut sample = look(&shard, &mut TrafficSums::default()).await;

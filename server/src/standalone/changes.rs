@@ -302,7 +302,8 @@ impl Shards for MeshShards {
     }
 
     async fn forget_offsets(&self, topics: &[Arc<Topic>]) {
-        group::topics_deleted(&self.shard, topics.iter().map(|topic| topic.name.clone()).collect()).await;
+        group::topics_deleted(&self.shard.groups, topics.iter().map(|topic| topic.name.clone()).collect())
+            .await;
     }
 
     async fn reconfigure(&self, topics: Vec<Arc<Topic>>, cleaner: CleanerOptions) {

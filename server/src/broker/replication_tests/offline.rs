@@ -7,7 +7,7 @@ use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::fixture::{PARTITION, follower, leader, run};
-use crate::group::rig::Rig;
+use crate::coordinator_tests::Rig;
 use crate::replica::bounds::LOG_CREATION_BACKOFF;
 
 #[test]

@@ -131,7 +131,7 @@ async fn follow_up(shard: &Rc<ServerShard>, change: Change) {
     let removed: HashSet<String> =
         change.removed.values().filter(is_deleted).map(|topic| topic.name.clone()).collect();
     if !removed.is_empty() {
-        group::topics_deleted(shard, removed).await;
+        group::topics_deleted(&shard.groups, removed).await;
     }
     let image = shard.metadata.snapshot();
     let created = change.created.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.clone()));

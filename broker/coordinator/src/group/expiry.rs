@@ -1,0 +1,117 @@
+//! Removes offsets that have outlived `offsets.retention.minutes` (KIP-211), offsets of deleted topics, and groups that have
+//! nothing left.
+
+use std::collections::HashSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::id::ShardId;
+use thalweg_engine::reactor::sync::oneshot;
+use thalweg_metadata::OFFSETS_TOPIC;
+use thalweg_runtime::scatter;
+
+use super::classic::Phase;
+use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::removal::{remove_group, remove_offsets};
+use super::write::{Stored, wait_for};
+use crate::bounds::GROUPS_PER_YIELD;
+
+/// Checks all groups of the shard. It runs every `offsets.retention.check.interval.ms`.
+pub(super) async fn expire_all(groups: &Rc<GroupCoordinator>) {
+    groups.unload_stale().await;
+    for partition in groups.ready_partitions() {
+        for slot in partition.all_slots() {
+            expire(groups, &partition, &slot);
+            groups.io.yield_now().await;
+        }
+    }
+}
+
+fn expire(groups: &Rc<GroupCoordinator>, partition: &Rc<GroupPartition>, slot: &Rc<Slot>) {
+    let retention_ms = i64::try_from(groups.config.groups.offsets_retention.as_millis()).unwrap_or(i64::MAX);
+    let now_ms = groups.io.wall_clock_ms();
+    let expired = slot.group.borrow().expired_offsets(&slot.offsets.borrow(), now_ms, retention_ms);
+    if slot.is_empty_without(expired.len()) {
+        tracing::info!(
+            group = slot.name,
+            offsets = expired.len(),
+            "Removing an empty group and its expired offsets"
+        );
+        if let Err(error) = remove_group(groups, partition, slot, None) {
+            tracing::debug!(group = slot.name, "Did not remove the group: {error}");
+        }
+    } else if !expired.is_empty() {
+        tracing::info!(
+            group = slot.name,
+            offsets = expired.len(),
+            "Removing expired offsets (offsets.retention.minutes)"
+        );
+        remove_offsets(groups, partition, slot, &expired, None);
+    }
+}
+
+/// Removes the offsets of deleted topics on all shards. The tombstones are stored when this returns, except in partitions that are
+/// loading, which write theirs when they have loaded. Deleting the offsets topic itself unloads all groups.
+///
+/// Topics with these names must not be created again before this returns: their first commits would be removed too.
+pub async fn topics_deleted(groups: &Rc<GroupCoordinator>, topics: HashSet<String>) {
+    let topics = Arc::new(topics);
+    let shards = (0..groups.shards).map(|id| (ShardId(id), Arc::clone(&topics))).collect();
+    let removed = scatter(groups, shards, |owner, requests: Vec<Arc<HashSet<String>>>| async move {
+        for topics in &requests {
+            topics_deleted_local(&owner, topics).await;
+        }
+        vec![(); requests.len()]
+    });
+    drop(removed.await);
+}
+
+async fn topics_deleted_local(groups: &Rc<GroupCoordinator>, topics: &HashSet<String>) {
+    if topics.contains(OFFSETS_TOPIC) {
+        return groups.unload_stale().await;
+    }
+    let mut removals = Vec::new();
+    for partition in groups.partitions() {
+        if partition.is_loading() {
+            partition.state.deleted_topics.borrow_mut().extend(topics.iter().cloned());
+        }
+        for (index, slot) in partition.all_slots().iter().enumerate() {
+            let offsets = slot.offsets.borrow().keys_where(|topic| topics.contains(topic));
+            removals.extend(remove_deleted(groups, &partition, slot, &offsets));
+            if index % GROUPS_PER_YIELD == GROUPS_PER_YIELD - 1 {
+                groups.io.yield_now().await;
+            }
+        }
+    }
+    for stored in removals {
+        // A failure has been logged, and the next start retries.
+        let _result = wait_for(stored).await;
+    }
+}
+
+/// Removes a newly loaded group's offsets for topics that were deleted during the load or just before a crash.
+pub(super) fn remove_orphans(groups: &Rc<GroupCoordinator>, partition: &Rc<GroupPartition>, slot: &Rc<Slot>) {
+    let image = groups.metadata.image();
+    let deleted = partition.state.deleted_topics.borrow();
+    // A topic that is absent from a partial image may still exist.
+    let is_complete = groups.control_plane.image_is_authoritative();
+    let is_deleted = |topic: &str| (is_complete && image.topic(topic).is_none()) || deleted.contains(topic);
+    let offsets = slot.offsets.borrow().keys_where(is_deleted);
+    drop(remove_deleted(groups, partition, slot, &offsets));
+}
+
+fn remove_deleted(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    offsets: &[(StrBytes, i32)],
+) -> Option<Stored> {
+    if offsets.is_empty() || slot.group.borrow().phase() == Phase::Dead {
+        return None;
+    }
+    tracing::info!(group = slot.name, offsets = offsets.len(), "Removing the offsets of deleted topics");
+    let (done, stored) = oneshot();
+    remove_offsets(groups, partition, slot, offsets, Some(done));
+    Some(stored)
+}

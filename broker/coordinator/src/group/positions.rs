@@ -1,0 +1,62 @@
+//! A snapshot of a shard's groups and their committed offsets, for metrics and the status page.
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::protocol::StrBytes;
+
+use super::coordinator::{GroupCoordinator, Slot};
+use crate::bounds::{GROUP_POSITIONS_MAX, GROUPS_PER_YIELD};
+
+/// See the module.
+#[derive(Debug, Default)]
+pub struct Positions {
+    /// The number of groups in each state, by Kafka's name for it.
+    pub states: BTreeMap<&'static str, usize>,
+    pub groups: Vec<Position>,
+    /// The number of groups omitted from `groups` because of the size limit.
+    pub left_out: usize,
+}
+
+/// One group.
+#[derive(Debug)]
+pub struct Position {
+    pub group: String,
+    pub state: &'static str,
+    pub members: usize,
+    /// Topic, partition index and committed offset, sorted by topic.
+    pub offsets: Vec<(StrBytes, i32, i64)>,
+}
+
+/// The loaded groups of this shard, up to a fixed number of offsets.
+pub async fn positions(groups: &GroupCoordinator) -> Positions {
+    let mut found = Positions::default();
+    let mut room = GROUP_POSITIONS_MAX;
+    for partition in groups.ready_partitions() {
+        for some in partition.all_slots().chunks(GROUPS_PER_YIELD) {
+            some.iter().for_each(|slot| found.add(slot, &mut room));
+            groups.io.yield_now().await;
+        }
+    }
+    found
+}
+
+impl Positions {
+    fn add(&mut self, slot: &Slot, room: &mut usize) {
+        let (group, offsets) = (slot.group.borrow(), slot.offsets.borrow());
+        let state = group.phase().name();
+        *self.states.entry(state).or_default() += 1;
+        let Some(left) = room.checked_sub(1 + offsets.len()) else {
+            self.left_out += 1;
+            return;
+        };
+        *room = left;
+        let offsets =
+            offsets.iter().map(|(topic, index, committed)| (topic.clone(), index, committed.offset));
+        self.groups.push(Position {
+            group: slot.name.clone(),
+            state,
+            members: group.member_count(),
+            offsets: offsets.collect(),
+        });
+    }
+}

@@ -1,0 +1,191 @@
+//! Removes offsets or a whole group. The tombstones may span several batches, and the removal is complete when all are stored.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_protocol::coordinator::group::Key;
+
+use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::error::GroupError;
+use super::write::{self, Done, Effect};
+use crate::bounds::BATCH_BYTES;
+use crate::runtime::{RecordSet, StoreError};
+
+/// What is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    Offsets,
+    /// `recorded`: the group has a metadata record.
+    WholeGroup {
+        recorded: bool,
+    },
+}
+
+/// The state that all writes of one removal share.
+pub struct Removal {
+    slot: Rc<Slot>,
+    extent: Extent,
+    outcome: Outcome,
+    done: Cell<Option<Done>>,
+}
+
+/// Combines the results of several writes.
+struct Outcome {
+    left: Cell<usize>,
+    failed: Cell<Option<StoreError>>,
+}
+
+impl Outcome {
+    fn new(writes: usize) -> Outcome {
+        Outcome { left: Cell::new(writes), failed: Cell::new(None) }
+    }
+
+    /// Adds one result. After the last one it returns the first error, or success.
+    fn add(&self, result: Result<(), StoreError>) -> Option<Result<(), StoreError>> {
+        self.failed.set(self.failed.get().or(result.err()));
+        self.left.set(self.left.get() - 1);
+        (self.left.get() == 0).then(|| self.failed.get().map_or(Ok(()), Err))
+    }
+}
+
+/// Removes a group that has no members, with all its offsets.
+///
+/// # Errors
+/// [`GroupError::NonEmpty`], or [`GroupError::NotFound`] if it is already being removed.
+pub(super) fn remove_group(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    done: Option<Done>,
+) -> Result<(), GroupError> {
+    groups.apply(partition, slot, |group, clock, _| group.begin_deletion(clock))?;
+    let offsets = slot.offsets.borrow().keys();
+    // The first metadata record is written with the first generation.
+    let extent = Extent::WholeGroup { recorded: slot.group.borrow().generation() > 0 };
+    write_tombstones(groups, partition, slot, &offsets, extent, done);
+    Ok(())
+}
+
+/// Removes some offsets of a group.
+pub(super) fn remove_offsets(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    offsets: &[(StrBytes, i32)],
+    done: Option<Done>,
+) {
+    write_tombstones(groups, partition, slot, offsets, Extent::Offsets, done);
+}
+
+fn write_tombstones(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    offsets: &[(StrBytes, i32)],
+    extent: Extent,
+    done: Option<Done>,
+) {
+    let chunks = chunks(&slot.name, offsets, extent, partition.record_set_bytes_max().min(BATCH_BYTES));
+    let outcome = Outcome::new(chunks.len());
+    let removal = Rc::new(Removal { slot: Rc::clone(slot), extent, outcome, done: Cell::new(done) });
+    for Chunk { records, offsets } in chunks {
+        if records.is_empty() {
+            removal.complete(groups, partition, &offsets, Ok(()));
+        } else {
+            let effect = Effect::Tombstones { offsets, removal: Rc::clone(&removal) };
+            write::submit(groups, partition, None, &records, effect);
+        }
+    }
+}
+
+impl Removal {
+    /// The tombstones for `keys` are stored or have failed.
+    pub(super) fn complete(
+        &self,
+        groups: &Rc<GroupCoordinator>,
+        partition: &Rc<GroupPartition>,
+        keys: &[(StrBytes, i32)],
+        result: Result<(), StoreError>,
+    ) {
+        if result.is_ok() {
+            groups.update_offsets(&self.slot, |offsets| {
+                keys.iter().for_each(|(topic, index)| offsets.remove(topic, *index));
+            });
+        }
+        let Some(outcome) = self.outcome.add(result) else { return };
+        match (self.extent, outcome) {
+            // An empty group is removed with its last offset, and the request waits for that too.
+            (Extent::Offsets, Ok(())) if self.slot.is_empty_without(0) => {
+                let removed = remove_group(groups, partition, &self.slot, self.done.take());
+                debug_assert!(removed.is_ok(), "an empty group can be removed");
+            }
+            (Extent::Offsets, _) => (),
+            (Extent::WholeGroup { .. }, Ok(())) => groups.remove(partition, &self.slot),
+            (Extent::WholeGroup { .. }, Err(_)) => self.slot.group.borrow_mut().undo_deletion(groups.clock()),
+        }
+        if let Some(done) = self.done.take() {
+            done.send(outcome);
+        }
+    }
+}
+
+/// Tombstones that are stored together, and the offsets that they remove.
+#[derive(Default)]
+struct Chunk {
+    records: RecordSet,
+    offsets: Vec<(StrBytes, i32)>,
+}
+
+/// At least one chunk, each of at most `bytes_max` unless it is a single tombstone. The group's own tombstone comes last.
+fn chunks(group: &str, offsets: &[(StrBytes, i32)], extent: Extent, bytes_max: usize) -> Vec<Chunk> {
+    let mut full = Vec::new();
+    let mut chunk = Chunk::default();
+    let mut add = |chunk: &mut Chunk, key: Key<'_>| {
+        chunk.records.push_tombstone(|out| key.encode(out));
+        if chunk.records.batch_bytes() > bytes_max && chunk.records.len() > 1 {
+            chunk.records.pop();
+            full.push(std::mem::take(chunk));
+            chunk.records.push_tombstone(|out| key.encode(out));
+        }
+    };
+    for (topic, index) in offsets {
+        add(&mut chunk, Key::Offset { group, topic, partition: *index });
+        chunk.offsets.push((topic.clone(), *index));
+    }
+    if extent == (Extent::WholeGroup { recorded: true }) {
+        add(&mut chunk, Key::Group { group });
+    }
+    full.push(chunk);
+    full
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_removal_has_failed_if_any_part_of_it_has() {
+        let outcome = Outcome::new(3);
+        assert_eq!(outcome.add(Ok(())), None);
+        assert_eq!(outcome.add(Err(StoreError::TooLarge)), None);
+        assert_eq!(outcome.add(Ok(())), Some(Err(StoreError::TooLarge)));
+        assert_eq!(Outcome::new(1).add(Ok(())), Some(Ok(())));
+    }
+
+    #[test]
+    fn tombstones_are_split_by_size_and_none_is_lost() {
+        let topic = StrBytes::from_string("t".repeat(200));
+        let offsets: Vec<_> = (0..500).map(|index| (topic.clone(), index)).collect();
+        let recorded = Extent::WholeGroup { recorded: true };
+        for bytes_max in [1, 300, 5_000, 1 << 20] {
+            let chunks = chunks("g", &offsets, recorded, bytes_max);
+            let fits = |chunk: &Chunk| chunk.records.batch_bytes() <= bytes_max || chunk.records.len() == 1;
+            assert!(chunks.iter().all(fits), "{bytes_max}");
+            assert_eq!(chunks.iter().map(|chunk| chunk.records.len()).sum::<usize>(), 501);
+            let removed: Vec<_> = chunks.into_iter().flat_map(|chunk| chunk.offsets).collect();
+            assert_eq!(removed, offsets);
+        }
+        assert_eq!(chunks("g", &[], Extent::Offsets, 1 << 20).len(), 1, "a request waits for it");
+    }
+}

@@ -1,0 +1,93 @@
+//! JoinGroup and SyncGroup requests that wait for their response, on the shard of their connection.
+//!
+//! A rebalance may take minutes, so a waiting request holds neither a mesh credit nor anything on the group's shard. The group
+//! keeps only a [`Ticket`], and the response goes to the ticket's holder. A client that has disconnected has dropped its ticket.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::reactor::sync::{Latch, OneshotSender, oneshot};
+use thalweg_runtime::call_on;
+
+use super::classic::{Joined, Synced, Ticket};
+use super::coordinator::GroupCoordinator;
+
+#[derive(Debug)]
+pub(super) enum Response {
+    Join(Joined),
+    Sync(Synced),
+}
+
+/// The waiting requests of one shard, by ticket number.
+#[derive(Default)]
+pub(super) struct Waiters {
+    next: Cell<u64>,
+    waiting: RefCell<HashMap<u64, OneshotSender<Response>>>,
+}
+
+/// Unregisters a ticket when it is dropped.
+struct Registration<'w> {
+    waiters: &'w Waiters,
+    number: u64,
+}
+
+impl Drop for Registration<'_> {
+    fn drop(&mut self) {
+        self.waiters.waiting.borrow_mut().remove(&self.number);
+    }
+}
+
+impl Waiters {
+    fn respond(&self, number: u64, response: Response) {
+        if let Some(sender) = self.waiting.borrow_mut().remove(&number) {
+            sender.send(response);
+        }
+    }
+}
+
+/// Runs `submit` with a new ticket on the shard that owns `partition`, and waits for the response. None: the client has
+/// `disconnected`, or the broker is shutting down.
+pub(super) async fn submit_and_wait(
+    groups: &Rc<GroupCoordinator>,
+    partition: PartitionId,
+    disconnected: &Latch,
+    submit: impl FnOnce(&Rc<GroupCoordinator>, Ticket) + Send + 'static,
+) -> Option<Response> {
+    let waiters = &groups.state.waiters;
+    let number = waiters.next.get();
+    waiters.next.set(number + 1);
+    let (sender, receiver) = oneshot();
+    waiters.waiting.borrow_mut().insert(number, sender);
+    let _registration = Registration { waiters, number };
+    let ticket = Ticket { shard: groups.id, number };
+    let submitted =
+        call_on(groups, groups.owning_shard(partition), move |owner| async move { submit(&owner, ticket) });
+    submitted.await.ok()?;
+    let (mut receiver, mut disconnected) = (pin!(receiver), pin!(disconnected.wait()));
+    std::future::poll_fn(|cx| match receiver.as_mut().poll(cx) {
+        Poll::Ready(response) => Poll::Ready(response.ok()),
+        Poll::Pending => disconnected.as_mut().poll(cx).map(|()| None),
+    })
+    .await
+}
+
+/// Sends a response to the shard that waits for it.
+pub(super) fn respond(groups: &Rc<GroupCoordinator>, ticket: Ticket, response: Response) {
+    if ticket.shard == groups.id {
+        return groups.state.waiters.respond(ticket.number, response);
+    }
+    let caller = Rc::clone(groups);
+    let send = async move {
+        let deliver = move |origin: Rc<GroupCoordinator>| async move {
+            origin.state.waiters.respond(ticket.number, response)
+        };
+        if call_on(&caller, ticket.shard, deliver).await.is_err() {
+            tracing::debug!(?ticket, "Dropped a group response: the shard of its connection has shut down");
+        }
+    };
+    groups.io.spawn("group response", send).detach();
+}

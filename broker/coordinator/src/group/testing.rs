@@ -1,0 +1,57 @@
+//! Access to the internals of a group coordinator, for tests that run a whole broker. The group must be on the given shard.
+
+use std::rc::Rc;
+
+use super::classic::Group;
+use super::coordinator::{GroupCoordinator, GroupPartition};
+use super::error::GroupError;
+pub use crate::bounds::{GROUPS_RESPONSE_BYTES_MAX, LOAD_BACKOFF_MAX};
+use crate::offset::{Commit, Offsets};
+use crate::runtime::LoadState;
+use thalweg_engine::log::Log;
+
+/// The number of groups on the shard.
+pub fn group_count(groups: &GroupCoordinator) -> usize {
+    groups.state.count.get()
+}
+
+/// The bytes that the shard has charged for its groups and their offsets.
+pub fn offset_bytes(groups: &GroupCoordinator) -> usize {
+    groups.state.offset_bytes.get()
+}
+
+/// The log that stores `group`.
+///
+/// # Errors
+/// If its partition is not loaded.
+pub fn log_of(groups: &Rc<GroupCoordinator>, group: &str) -> Result<Rc<Log>, GroupError> {
+    Ok(Rc::clone(&partition(groups, group)?.log))
+}
+
+/// Marks the partition of `group` as one that failed to load.
+///
+/// # Errors
+/// If that partition is not loaded.
+pub fn fail_partition(groups: &Rc<GroupCoordinator>, group: &str) -> Result<(), GroupError> {
+    partition(groups, group)?.load_state.set(LoadState::Failed);
+    Ok(())
+}
+
+/// Creates a group with one offset in memory, bypassing the log and all limits.
+///
+/// # Errors
+/// If its partition is not loaded.
+pub fn insert_group(
+    groups: &Rc<GroupCoordinator>,
+    group: &str,
+    (topic, index, committed): Commit,
+) -> Result<(), GroupError> {
+    let (partition, mut offsets) = (partition(groups, group)?, Offsets::default());
+    offsets.load(&topic, index, committed);
+    groups.insert(&partition, group, Group::new(groups.limits()), offsets);
+    Ok(())
+}
+
+fn partition(groups: &Rc<GroupCoordinator>, group: &str) -> Result<Rc<GroupPartition>, GroupError> {
+    Ok(groups.partition(groups.locate_group(group)?)?)
+}

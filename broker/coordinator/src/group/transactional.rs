@@ -1,0 +1,189 @@
+//! Offsets that are committed in a transaction. They take effect when its commit marker is in their partition of the offsets topic.
+//!
+//! From the moment a commit is accepted until that marker they are unstable. A consumer that takes over their partitions can ask
+//! to wait for them (KIP-447); otherwise it would process records twice.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, HashSet};
+use std::rc::Rc;
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::reactor::sync::oneshot;
+use thalweg_runtime::budget::{Charge, Claimant, MemoryBudget};
+
+use super::classic::Identity;
+use super::commit::{check_memory, encode};
+use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::error::GroupError;
+use super::write::{self, Effect, Stored, wait_for};
+use crate::offset::{Commit, CommittedOffset};
+use crate::runtime::{StoreError, TransactionalWriter};
+
+/// Identifies one transactional commit within a partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CommitNumber(u64);
+
+/// An offset that waits for the end of its transaction.
+struct PendingOffset {
+    commit: CommitNumber,
+    slot: Rc<Slot>,
+    topic: StrBytes,
+    index: i32,
+    committed: CommittedOffset,
+    /// The log offset of its batch; None until it is stored.
+    at: Option<i64>,
+}
+
+/// The offsets of open transactions in one partition.
+pub(super) struct PendingOffsets {
+    by_producer: RefCell<HashMap<i64, Vec<PendingOffset>>>,
+    /// Producer id and result of the transactions that ended during the load, which may have missed their markers.
+    ended_while_loading: RefCell<Vec<(i64, bool)>>,
+    numbers: Cell<u64>,
+    /// The memory of all pending offsets. A partition that is committed twice counts twice.
+    charge: Charge,
+}
+
+fn pending_bytes(topic: &str, committed: &CommittedOffset) -> usize {
+    topic.len() + committed.bytes()
+}
+
+impl PendingOffsets {
+    pub fn new(budget: &MemoryBudget) -> PendingOffsets {
+        PendingOffsets {
+            by_producer: RefCell::default(),
+            ended_while_loading: RefCell::default(),
+            numbers: Cell::new(0),
+            charge: Charge::new(&budget.open_transactions),
+        }
+    }
+
+    fn next_number(&self) -> CommitNumber {
+        self.numbers.set(self.numbers.get() + 1);
+        CommitNumber(self.numbers.get())
+    }
+
+    fn add(&self, producer_id: i64, pending: PendingOffset) {
+        self.charge.replace_part(0, pending_bytes(&pending.topic, &pending.committed));
+        self.by_producer.borrow_mut().entry(producer_id).or_default().push(pending);
+    }
+
+    /// Releases an offset that has been taken out of the table, and applies it if it `commits`.
+    fn resolve(&self, groups: &GroupCoordinator, pending: PendingOffset, commits: bool) {
+        let PendingOffset { slot, topic, index, committed, at, .. } = pending;
+        self.charge.replace_part(pending_bytes(&topic, &committed), 0);
+        let stored = at.filter(|_| commits).map(|at| (committed, at));
+        groups.update_offsets(&slot, |offsets| offsets.complete(&topic, index, stored));
+    }
+
+    /// Restores an offset that the load found at log offset `at` without a marker.
+    pub fn restore(&self, slot: &Rc<Slot>, producer_id: i64, (topic, index, committed): Commit, at: i64) {
+        slot.offsets.borrow_mut().begin(&topic, index);
+        let (commit, slot) = (self.next_number(), Rc::clone(slot));
+        self.add(producer_id, PendingOffset { commit, slot, topic, index, committed, at: Some(at) });
+    }
+
+    /// The partitions for which a group has a pending offset.
+    pub fn of_group(&self, slot: &Rc<Slot>) -> HashSet<(StrBytes, i32)> {
+        let all = self.by_producer.borrow();
+        let of_group = all.values().flatten().filter(|pending| Rc::ptr_eq(&pending.slot, slot));
+        of_group.map(|pending| (pending.topic.clone(), pending.index)).collect()
+    }
+
+    /// The records of a commit are stored or have failed.
+    pub fn complete(&self, groups: &GroupCoordinator, commit: CommitNumber, stored: Result<i64, StoreError>) {
+        let mut all = self.by_producer.borrow_mut();
+        let is_part = |pending: &PendingOffset| pending.commit == commit;
+        let Some(offsets) = all.values_mut().find(|offsets| offsets.iter().any(is_part)) else { return };
+        match stored {
+            Ok(at) => offsets
+                .iter_mut()
+                .filter(|pending| is_part(pending))
+                .for_each(|pending| pending.at = Some(at)),
+            Err(_) => {
+                for pending in offsets.extract_if(.., |pending| is_part(pending)) {
+                    self.resolve(groups, pending, false);
+                }
+            }
+        }
+        all.retain(|_, offsets| !offsets.is_empty());
+    }
+
+    fn end(&self, groups: &GroupCoordinator, producer_id: i64, commits: bool) {
+        let offsets = self.by_producer.borrow_mut().remove(&producer_id).unwrap_or_default();
+        offsets.into_iter().for_each(|pending| self.resolve(groups, pending, commits));
+    }
+
+    /// Applies the markers that were written during the load.
+    pub fn catch_up(&self, groups: &GroupCoordinator) {
+        for (producer_id, commits) in self.ended_while_loading.take() {
+            self.end(groups, producer_id, commits);
+        }
+    }
+}
+
+/// Stores offsets atomically as part of a transaction that already includes the group's partition `id`.
+///
+/// # Errors
+/// Why none of them is stored.
+pub(crate) async fn commit_pending(
+    groups: &Rc<GroupCoordinator>,
+    id: PartitionId,
+    group: StrBytes,
+    member: Identity,
+    writer: TransactionalWriter,
+    offsets: Vec<Commit>,
+) -> Result<(), GroupError> {
+    let _long = groups.mesh().long_call(groups.owning_shard(id)).await;
+    let committed = groups.with_partition(id, move |owner, partition| async move {
+        match submit(&owner, &partition, &group, &member, writer, offsets)? {
+            Some(stored) => wait_for(stored).await,
+            None => Ok(()),
+        }
+    });
+    committed.await
+}
+
+fn submit(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    group: &str,
+    member: &Identity,
+    writer: TransactionalWriter,
+    offsets: Vec<Commit>,
+) -> Result<Option<Stored>, GroupError> {
+    let slot = groups.get_or_create(partition, group)?;
+    groups.apply(partition, &slot, |group, _, _| group.check_transactional_commit(member))?;
+    if offsets.is_empty() {
+        return Ok(None);
+    }
+    let records = encode(partition, group, &offsets)?;
+    check_memory(groups, &slot, &offsets)?;
+    let bytes = offsets.iter().map(|(topic, _, committed)| pending_bytes(topic, committed)).sum();
+    if !groups.budget.open_transactions.admits(Claimant::Established, bytes, group, groups.io.recent()) {
+        return Err(GroupError::NotAvailable);
+    }
+    let pending = &partition.state.pending;
+    let commit = pending.next_number();
+    for (topic, index, committed) in offsets {
+        // Copied, because a slice would keep its whole request in memory.
+        let topic = StrBytes::from_string(topic.to_string());
+        groups.update_offsets(&slot, |offsets| offsets.begin(&topic, index));
+        let offset = PendingOffset { commit, slot: Rc::clone(&slot), topic, index, committed, at: None };
+        pending.add(writer.producer.id, offset);
+    }
+    let (done, stored) = oneshot();
+    write::submit(groups, partition, Some(writer), &records, Effect::TransactionalCommit { commit, done });
+    Ok(Some(stored))
+}
+
+/// Applies or discards a producer's pending offsets after its marker has been written to partition `id` of this shard.
+pub(crate) fn end_transaction(groups: &GroupCoordinator, id: PartitionId, producer_id: i64, commits: bool) {
+    let Some(partition) = groups.known_partition(id) else { return };
+    let pending = &partition.state.pending;
+    if partition.is_loading() {
+        return pending.ended_while_loading.borrow_mut().push((producer_id, commits));
+    }
+    pending.end(groups, producer_id, commits);
+}

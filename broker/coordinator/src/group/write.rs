@@ -1,0 +1,112 @@
+//! The records that the group coordinator writes, and what happens when they are stored.
+
+use std::rc::Rc;
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::reactor::sync::{OneshotReceiver, OneshotSender};
+use thalweg_protocol::coordinator::group::Key;
+
+use super::classic::StoreId;
+use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::error::GroupError;
+use super::record::{self, GroupMetadata};
+use super::removal::Removal;
+use super::transactional::CommitNumber;
+use crate::offset::{Commit, CommittedOffset};
+use crate::runtime::{RecordSet, StoreError, TransactionalWriter};
+
+/// Reports the result of a write to the request that waits for it.
+pub(super) type Done = OneshotSender<Result<(), StoreError>>;
+
+/// The receiving end of [`Done`].
+pub(super) type Stored = OneshotReceiver<Result<(), StoreError>>;
+
+/// What a write is for.
+pub enum Effect {
+    Commit {
+        slot: Rc<Slot>,
+        offsets: Vec<Commit>,
+        done: Done,
+    },
+    /// The offsets stay pending until their transaction ends.
+    TransactionalCommit {
+        commit: CommitNumber,
+        done: Done,
+    },
+    Group {
+        slot: Rc<Slot>,
+        id: StoreId,
+    },
+    /// One part of a removal.
+    Tombstones {
+        offsets: Vec<(StrBytes, i32)>,
+        removal: Rc<Removal>,
+    },
+}
+
+impl RecordSet {
+    pub(super) fn push_offset(
+        &mut self,
+        group: &str,
+        topic: &str,
+        partition: i32,
+        committed: &CommittedOffset,
+    ) {
+        let key = Key::Offset { group, topic, partition };
+        self.push(|out| key.encode(out), |out| record::encode_offset(out, committed));
+    }
+
+    pub(super) fn push_group(&mut self, group: &str, metadata: &GroupMetadata) {
+        self.push(|out| Key::Group { group }.encode(out), |out| record::encode_group(out, metadata));
+    }
+}
+
+/// Queues a write. Records that may exceed `max.message.bytes` fail at once.
+pub(super) fn submit(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    writer: Option<TransactionalWriter>,
+    records: &RecordSet,
+    effect: Effect,
+) {
+    if records.batch_bytes() > partition.record_set_bytes_max() {
+        return complete(groups, partition, effect, Err(StoreError::TooLarge));
+    }
+    partition.write(groups, writer, records, effect);
+}
+
+/// Applies the effect of a write. `stored` has the base offset of its batch.
+pub(super) fn complete(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    effect: Effect,
+    stored: Result<i64, StoreError>,
+) {
+    let result = stored.map(drop);
+    match effect {
+        Effect::Commit { slot, offsets, done } => {
+            for (topic, index, committed) in offsets {
+                let stored = stored.ok().map(|at| (committed, at));
+                groups.update_offsets(&slot, |offsets| offsets.complete(&topic, index, stored));
+            }
+            done.send(result);
+        }
+        Effect::TransactionalCommit { commit, done } => {
+            partition.state.pending.complete(groups, commit, stored);
+            done.send(result);
+        }
+        Effect::Group { slot, id } => {
+            groups.apply(partition, &slot, |group, clock, out| group.stored(clock, id, result, out));
+        }
+        Effect::Tombstones { offsets, removal } => removal.complete(groups, partition, &offsets, result),
+    }
+}
+
+/// Waits for the result of a write.
+pub(super) async fn wait_for(stored: Stored) -> Result<(), GroupError> {
+    match stored.await {
+        Ok(result) => result.map_err(GroupError::from),
+        // The broker is shutting down.
+        Err(_) => Err(GroupError::NotCoordinator),
+    }
+}

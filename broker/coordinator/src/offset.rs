@@ -1,0 +1,215 @@
+//! The committed offsets of one group, independent of the type of group.
+//!
+//! An offset takes effect when its record is stored. Until then its entry only counts the write in flight, so that a removal also
+//! writes a tombstone after that record. Does no I/O and reads no clock.
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_runtime::occupancy;
+
+/// An offset to commit, with its topic and partition index.
+pub type Commit = (StrBytes, i32, CommittedOffset);
+
+/// One committed offset.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct CommittedOffset {
+    pub offset: i64,
+    /// -1 if the client sent none.
+    pub leader_epoch: i32,
+    pub metadata: StrBytes,
+    /// Milliseconds since the epoch.
+    pub commit_ms: i64,
+    /// When it expires, regardless of the broker's retention. Only OffsetCommit versions 2 to 4 can set this.
+    pub expire_ms: Option<i64>,
+}
+
+/// The memory of an offset whose metadata is shorter than this.
+const OFFSET_BYTES: usize = 256;
+
+/// The memory of a topic's tree node, without the topic's name.
+const TOPIC_BYTES: usize = 1024;
+
+impl CommittedOffset {
+    /// Its memory. It grows in steps, so that metadata of a slightly different length needs no more.
+    pub(crate) fn bytes(&self) -> usize {
+        (1 + self.metadata.len() / OFFSET_BYTES) * OFFSET_BYTES
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq)]
+struct Slot {
+    committed: Option<CommittedOffset>,
+    /// The log offset of its batch; -1 if it was loaded.
+    at: i64,
+    /// The number of writes in flight.
+    pending: u32,
+}
+
+impl Slot {
+    fn extra_bytes(&self) -> usize {
+        self.committed.as_ref().map_or(0, |committed| committed.bytes() - OFFSET_BYTES)
+    }
+}
+
+/// See the module.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Offsets {
+    topics: BTreeMap<StrBytes, BTreeMap<i32, Slot>>,
+    count: usize,
+    /// The memory of the topics, and of stored offsets beyond [`OFFSET_BYTES`] each.
+    extra_bytes: usize,
+    /// The surcharge per offset for a long group id, which every record and tombstone repeats.
+    name_bytes: usize,
+}
+
+impl Offsets {
+    pub fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// The number of partitions with an offset that is stored or being written.
+    pub fn len(&self) -> usize {
+        self.count
+    }
+
+    /// The memory that the offsets take.
+    pub fn bytes(&self) -> usize {
+        self.count * (OFFSET_BYTES + self.name_bytes) + self.extra_bytes
+    }
+
+    /// An upper bound of how much [`bytes`](Self::bytes) grows with `commits`.
+    pub fn growth(&self, commits: &[Commit]) -> usize {
+        let of_offset = |(topic, partition, committed): &Commit| match self
+            .topics
+            .get(topic)
+            .and_then(|slots| slots.get(partition))
+        {
+            Some(slot) => committed.bytes().saturating_sub(OFFSET_BYTES + slot.extra_bytes()),
+            None => committed.bytes() + self.name_bytes,
+        };
+        let topics = commits.chunk_by(|one, next| one.0 == next.0).map(|commits| &commits[0].0);
+        let new_topics = topics.filter(|topic| !self.topics.contains_key(*topic));
+        commits.iter().map(of_offset).chain(new_topics.map(|topic| TOPIC_BYTES + topic.len())).sum()
+    }
+
+    /// Call this before the offsets are first charged.
+    pub fn set_group_name_bytes(&mut self, bytes: usize) {
+        self.name_bytes = occupancy::long_bytes(bytes);
+    }
+
+    pub fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
+        self.topics.get(topic.as_bytes())?.get(&partition)?.committed.as_ref()
+    }
+
+    /// All stored offsets, by topic and partition.
+    pub fn iter(&self) -> impl Iterator<Item = (&StrBytes, i32, &CommittedOffset)> {
+        self.topics.iter().flat_map(|(topic, slots)| {
+            slots
+                .iter()
+                .filter_map(move |(partition, slot)| Some((topic, *partition, slot.committed.as_ref()?)))
+        })
+    }
+
+    /// The offsets that have outlived their retention and have no write in flight. `retention_start` says since when the retention
+    /// of an offset counts; None keeps it.
+    pub fn expired(
+        &self,
+        now_ms: i64,
+        retention_ms: i64,
+        retention_start: impl Fn(&str, &CommittedOffset) -> Option<i64>,
+    ) -> Vec<(StrBytes, i32)> {
+        let is_expired = |topic: &StrBytes, slot: &Slot| {
+            let Some(committed) = slot.committed.as_ref().filter(|_| slot.pending == 0) else { return false };
+            let Some(since) = retention_start(topic, committed) else { return false };
+            match committed.expire_ms {
+                Some(expire_ms) => now_ms >= expire_ms,
+                None => now_ms.saturating_sub(since) >= retention_ms,
+            }
+        };
+        self.topics
+            .iter()
+            .flat_map(|(topic, slots)| slots.iter().map(move |(index, slot)| (topic, *index, slot)))
+            .filter(|(topic, _, slot)| is_expired(topic, slot))
+            .map(|(topic, index, _)| (topic.clone(), index))
+            .collect()
+    }
+
+    /// The partitions that need a tombstone when the group is removed.
+    pub fn keys(&self) -> Vec<(StrBytes, i32)> {
+        self.keys_where(|_| true)
+    }
+
+    /// The [`keys`](Self::keys) of some topics.
+    pub fn keys_where(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<(StrBytes, i32)> {
+        let chosen = self.topics.iter().filter(|(topic, _)| is_chosen(topic));
+        chosen.flat_map(|(topic, slots)| slots.keys().map(|index| (topic.clone(), *index))).collect()
+    }
+
+    /// Whether an offset is stored or being written.
+    pub fn contains(&self, topic: &str, partition: i32) -> bool {
+        self.topics.get(topic.as_bytes()).is_some_and(|slots| slots.contains_key(&partition))
+    }
+
+    /// Registers a write. [`complete`](Self::complete) must follow.
+    pub fn begin(&mut self, topic: &str, partition: i32) {
+        self.slot(topic, partition).pending += 1;
+    }
+
+    /// Ends a write: `stored` has the offset and the log offset of its batch, or is None if the write failed. An offset that is
+    /// later in the log stays, because a transaction may commit after it.
+    pub fn complete(&mut self, topic: &str, partition: i32, stored: Option<(CommittedOffset, i64)>) {
+        let Some(slot) = self.topics.get_mut(topic.as_bytes()).and_then(|slots| slots.get_mut(&partition))
+        else {
+            return;
+        };
+        slot.pending = slot.pending.saturating_sub(1);
+        let newer = stored.filter(|(_, at)| slot.committed.is_none() || *at >= slot.at);
+        if let Some((committed, at)) = newer {
+            self.extra_bytes -= slot.extra_bytes();
+            (slot.committed, slot.at) = (Some(committed), at);
+            self.extra_bytes += slot.extra_bytes();
+        } else if slot.committed.is_none() && slot.pending == 0 {
+            self.remove(topic, partition);
+        }
+    }
+
+    /// Applies a record during a load.
+    pub fn load(&mut self, topic: &str, partition: i32, committed: CommittedOffset) {
+        let slot = self.slot(topic, partition);
+        let before = slot.extra_bytes();
+        (slot.committed, slot.at) = (Some(committed), -1);
+        let after = slot.extra_bytes();
+        self.extra_bytes = self.extra_bytes - before + after;
+    }
+
+    /// Removes an offset whose tombstone is stored. Writes in flight are not affected.
+    pub fn remove(&mut self, topic: &str, partition: i32) {
+        let Some(slots) = self.topics.get_mut(topic.as_bytes()) else { return };
+        let Some(slot) = slots.get_mut(&partition) else { return };
+        self.extra_bytes -= slot.extra_bytes();
+        slot.committed = None;
+        if slot.pending > 0 {
+            return;
+        }
+        slots.remove(&partition);
+        self.count -= 1;
+        if slots.is_empty() {
+            self.topics.remove(topic.as_bytes());
+            self.extra_bytes -= TOPIC_BYTES + topic.len();
+        }
+    }
+
+    fn slot(&mut self, topic: &str, partition: i32) -> &mut Slot {
+        if !self.topics.contains_key(topic.as_bytes()) {
+            self.topics.insert(StrBytes::from_string(topic.to_owned()), BTreeMap::new());
+            self.extra_bytes += TOPIC_BYTES + topic.len();
+        }
+        let Some(slots) = self.topics.get_mut(topic.as_bytes()) else { unreachable!("it was just inserted") };
+        if let Entry::Vacant(_) = slots.entry(partition) {
+            self.count += 1;
+        }
+        slots.entry(partition).or_default()
+    }
+}

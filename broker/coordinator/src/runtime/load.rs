@@ -1,0 +1,100 @@
+//! Loads a partition by replaying its log, at startup or when this broker becomes its leader.
+
+use std::rc::Rc;
+
+use thalweg_engine::error::ReadError;
+use thalweg_engine::log::{Isolation, Log, ReadRequest, first_batch, unpack};
+use thalweg_engine::reactor::Io;
+use thalweg_protocol::batch::{BatchView, Codec};
+
+use super::{CoordinatorRuntime, LoadState, Partition, StateMachine};
+use crate::bounds::{LOAD_BACKOFF_MAX, LOAD_READ_BYTES, RECORDS_PER_YIELD, RETRY_BACKOFF_MIN};
+
+/// Starts loading in the background. An empty partition is ready at once.
+pub(super) fn begin<S: StateMachine>(runtime: &Rc<CoordinatorRuntime<S>>, partition: &Rc<Partition<S>>) {
+    if partition.log.log_start() == partition.log.end() {
+        return partition.load_state.set(LoadState::Ready);
+    }
+    runtime.io.spawn("coordinator load", load(Rc::clone(runtime), Rc::clone(partition))).detach();
+}
+
+async fn load<S: StateMachine>(runtime: Rc<CoordinatorRuntime<S>>, partition: Rc<Partition<S>>) {
+    let (started, contents) = (runtime.io.now(), S::CONTENTS);
+    match replay::<S>(&runtime.io, &partition.log).await {
+        Ok(replay) => {
+            let summary = S::install(&runtime, &partition, replay).await;
+            partition.load_state.set(LoadState::Ready);
+            let took = runtime.io.now().since(started);
+            tracing::info!(partition = %partition.log.name(), "Finished loading {contents} in {took:?}: {summary}");
+        }
+        Err(cause) => {
+            partition.load_state.set(LoadState::Failed);
+            tracing::error!(
+                partition = %partition.log.name(),
+                "Error loading {contents}: {cause}. Clients that this partition coordinates get NOT_COORDINATOR."
+            );
+        }
+    }
+}
+
+/// Replays every batch in order. I/O errors are retried indefinitely; any other error fails the load.
+async fn replay<S: StateMachine>(io: &Io, log: &Rc<Log>) -> Result<S::Replay, String> {
+    let mut replay = S::Replay::default();
+    let mut records = 0;
+    let mut backoff = RETRY_BACKOFF_MIN;
+    let mut offset = log.log_start();
+    // A new leader must also see what is above the high watermark, and what it was still appending as a follower.
+    let end = log.end();
+    while offset < end.max(log.committed()) {
+        log.wait_past(offset, Isolation::Replica).await;
+        let request = ReadRequest { offset, max_bytes: LOAD_READ_BYTES, at_least_one: true, once: true };
+        let slice = match log.read_isolated(request, Isolation::Replica).await {
+            Ok(slice) => slice,
+            Err(ReadError::Io(failure)) => {
+                let (partition, contents) = (log.name(), S::CONTENTS);
+                tracing::warn!(%partition, "Failed to read {contents}: {failure}. Retrying in {backoff:?}.");
+                io.sleep(backoff).await;
+                backoff = (2 * backoff).min(LOAD_BACKOFF_MAX);
+                continue;
+            }
+            Err(error) => return Err(error.to_string()),
+        };
+        backoff = RETRY_BACKOFF_MIN;
+        if slice.next_offset <= offset {
+            return Err(format!("the read at offset {offset} returned no batch"));
+        }
+        let bytes = slice.bytes.concat();
+        let mut rest = &bytes[..];
+        while !rest.is_empty() {
+            let replayed = replay_first::<S>(io, &mut replay, &mut rest).await;
+            records +=
+                replayed.map_err(|cause| format!("invalid batch at or after offset {offset}: {cause}"))?;
+            if records >= RECORDS_PER_YIELD {
+                records = 0;
+                io.yield_now().await;
+            }
+        }
+        offset = slice.next_offset;
+    }
+    Ok(replay)
+}
+
+/// Validates and replays the first batch in `bytes`, and advances past it. Returns its record count.
+async fn replay_first<S: StateMachine>(
+    io: &Io,
+    replay: &mut S::Replay,
+    bytes: &mut &[u8],
+) -> Result<u64, String> {
+    let all = *bytes;
+    let (batch, stored_bytes) = first_batch(io, all).await?;
+    *bytes = &all[stored_bytes..];
+    let view = BatchView::parse(&batch).map_err(|error| error.to_string())?;
+    view.check_range().and_then(|()| view.check_crc()).map_err(|error| error.to_string())?;
+    let body = match view.codec() {
+        Some(Codec::None) => None,
+        Some(codec) => Some(unpack(io, codec, view.body()).await?),
+        None => return Err("unknown compression codec".to_owned()),
+    };
+    S::replay(replay, &view, body.as_deref())?;
+    Ok(u64::try_from(view.count()).unwrap_or(0))
+}

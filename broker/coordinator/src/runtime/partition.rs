@@ -1,0 +1,195 @@
+//! One partition of an internal topic: its slots, and the only path by which records get into its log.
+//!
+//! Records that arrive while a batch is being stored form the next batch, so a hundred concurrent commits cost one append.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{HashMap, VecDeque};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use thalweg_engine::error::{AppendError, Rejection};
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::log::{Log, Origin, TransactionPass};
+use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES};
+
+use super::{CoordinatorRuntime, RecordSet, StateMachine};
+use crate::bounds::BATCH_BYTES;
+use crate::producer::Producer;
+
+/// How far loading has come.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoadState {
+    Loading,
+    Ready,
+    /// The log cannot be replayed. The cause has been logged.
+    Failed,
+}
+
+/// Why records are not stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum StoreError {
+    #[error("the records exceed max.message.bytes of the internal topic")]
+    TooLarge,
+    #[error("the internal topic has been deleted")]
+    Deleted,
+    #[error("the records could not be written or replicated")]
+    Storage,
+    #[error("the log rejected the records: the producer's transaction has ended")]
+    Rejected,
+}
+
+impl From<&AppendError> for StoreError {
+    fn from(error: &AppendError) -> StoreError {
+        match error {
+            AppendError::Rejected(Rejection::TooLarge { .. }) => StoreError::TooLarge,
+            AppendError::Removed => StoreError::Deleted,
+            AppendError::Rejected(_) => StoreError::Rejected,
+            _ => StoreError::Storage,
+        }
+    }
+}
+
+/// The producer in whose transaction records are written.
+#[derive(Clone, Copy)]
+pub struct TransactionalWriter {
+    pub producer: Producer,
+    /// The verification guard.
+    pub guard: Option<TransactionPass>,
+}
+
+/// See the module.
+pub struct Partition<S: StateMachine> {
+    pub(crate) id: PartitionId,
+    pub(crate) log: Rc<Log>,
+    pub(crate) load_state: Cell<LoadState>,
+    /// By group id or transactional id.
+    pub(crate) slots: RefCell<HashMap<String, Rc<S::Slot>>>,
+    pub(crate) state: S::PartitionState,
+    queue: RefCell<VecDeque<Batch<S::Effect>>>,
+    /// Whether a task is draining the queue.
+    is_writing: Cell<bool>,
+}
+
+struct Batch<E> {
+    records: BatchBuilder,
+    effects: Vec<E>,
+    /// A transactional batch holds a single record set.
+    writer: Option<TransactionalWriter>,
+}
+
+impl<S: StateMachine> Partition<S> {
+    pub(super) fn new(id: PartitionId, log: Rc<Log>, state: S::PartitionState) -> Partition<S> {
+        let (slots, queue, is_writing) = Default::default();
+        Partition { id, log, load_state: Cell::new(LoadState::Loading), slots, state, queue, is_writing }
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.load_state.get() == LoadState::Ready
+    }
+
+    pub(crate) fn is_loading(&self) -> bool {
+        self.load_state.get() == LoadState::Loading
+    }
+
+    pub(crate) fn slot(&self, key: &str) -> Option<Rc<S::Slot>> {
+        self.slots.borrow().get(key).cloned()
+    }
+
+    /// A snapshot, which the caller may hold across an await.
+    pub(crate) fn all_slots(&self) -> Vec<Rc<S::Slot>> {
+        self.slots.borrow().values().cloned().collect()
+    }
+
+    fn message_bytes_max(&self) -> usize {
+        usize::try_from(self.log.options().message_bytes_max).unwrap_or(usize::MAX)
+    }
+
+    /// The largest [`RecordSet::batch_bytes`] that the log is sure to accept.
+    pub(crate) fn record_set_bytes_max(&self) -> usize {
+        self.message_bytes_max().saturating_sub(HEADER_BYTES)
+    }
+
+    /// Queues `records` behind all earlier ones. [`StateMachine::complete`] gets `effect` when they are stored or have failed.
+    pub(crate) fn write(
+        self: &Rc<Self>,
+        runtime: &Rc<CoordinatorRuntime<S>>,
+        writer: Option<TransactionalWriter>,
+        records: &RecordSet,
+        effect: S::Effect,
+    ) {
+        let batch_bytes_max = self.message_bytes_max().min(BATCH_BYTES);
+        let fits = |batch: &Batch<S::Effect>| {
+            let is_shared = batch.writer.is_none() && writer.is_none();
+            is_shared && batch.records.total_bytes() + records.batch_bytes() <= batch_bytes_max
+        };
+        let mut queue = self.queue.borrow_mut();
+        if !queue.back().is_some_and(fits) {
+            queue.push_back(Batch::new(writer));
+        }
+        if let Some(batch) = queue.back_mut() {
+            records.append_to(&mut batch.records, runtime.io.wall_clock_ms());
+            batch.effects.push(effect);
+        }
+        drop(queue);
+        if !self.is_writing.replace(true) {
+            runtime.io.spawn("coordinator writer", Rc::clone(self).drain(Rc::clone(runtime))).detach();
+        }
+    }
+
+    async fn drain(self: Rc<Self>, runtime: Rc<CoordinatorRuntime<S>>) {
+        while let Some(Batch { records, effects, writer }) = self.next_batch() {
+            let stored = self.store(&runtime, records, writer).await;
+            for effect in effects {
+                S::complete(&runtime, &self, effect, stored);
+            }
+        }
+    }
+
+    fn next_batch(&self) -> Option<Batch<S::Effect>> {
+        let batch = self.queue.borrow_mut().pop_front();
+        self.is_writing.set(batch.is_some());
+        batch
+    }
+
+    /// Appends a batch and waits until the in-sync replicas have it. Returns its base offset.
+    async fn store(
+        &self,
+        runtime: &CoordinatorRuntime<S>,
+        records: BatchBuilder,
+        writer: Option<TransactionalWriter>,
+    ) -> Result<i64, StoreError> {
+        let contents = S::CONTENTS;
+        if S::CHECKS_MIN_ISR
+            && let Err((in_sync, minimum)) = runtime.replicas.check_min_isr(self.id)
+        {
+            tracing::warn!(
+                partition = %self.log.name(),
+                "Failed to write {contents}: the ISR has {in_sync} replicas, fewer than min.insync.replicas={minimum}. Bring the \
+                 other replicas back."
+            );
+            return Err(StoreError::Storage);
+        }
+        let origin = writer.map_or(Origin::Producer(None), |writer| Origin::Group(writer.guard));
+        let appended = self.log.append_for(origin, Bytes::from(records.build())).await.map_err(|error| {
+            tracing::error!(partition = %self.log.name(), "Failed to write {contents}: {error}");
+            StoreError::from(&error)
+        })?;
+        if let Err(error) = runtime.replicas.wait_for_followers(self.id, appended.last_offset).await {
+            tracing::warn!(partition = %self.log.name(), "Failed to replicate {contents} to the in-sync replicas: {error}");
+            return Err(StoreError::Storage);
+        }
+        Ok(appended.base_offset)
+    }
+}
+
+impl<E> Batch<E> {
+    fn new(writer: Option<TransactionalWriter>) -> Batch<E> {
+        let records = match writer {
+            Some(TransactionalWriter { producer, .. }) => {
+                BatchBuilder::new().producer(producer.id, producer.epoch, 0).transactional()
+            }
+            None => BatchBuilder::new(),
+        };
+        Batch { records, effects: Vec::new(), writer }
+    }
+}

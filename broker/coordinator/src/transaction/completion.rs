@@ -1,0 +1,62 @@
+//! Completes a transaction that is prepared: writes a marker to each of its partitions, and then the record that it is complete.
+//!
+//! A marker is retried until it is written or its partition is deleted. The transactional id stays locked meanwhile.
+
+use std::rc::Rc;
+
+use thalweg_engine::log::TransactionMarker;
+use thalweg_engine::reactor::sync::OwnedPermit;
+
+use super::coordinator::{Slot, TransactionCoordinator, TransactionPartition};
+use super::delivery::deliver;
+use super::state::{Phase, Transaction};
+use crate::bounds::{MARKER_BACKOFF_MAX, RETRY_BACKOFF_MIN};
+
+/// Completes the transaction of `slot` in the background, and releases `lock` when all markers are written.
+pub(super) fn begin(
+    transactions: &Rc<TransactionCoordinator>,
+    partition: &Rc<TransactionPartition>,
+    slot: &Rc<Slot>,
+    lock: OwnedPermit,
+) {
+    let (owner, partition, slot) = (Rc::clone(transactions), Rc::clone(partition), Rc::clone(slot));
+    let complete = async move {
+        if !write_all_markers(&owner, &partition, &slot).await {
+            return;
+        }
+        let next = slot.state.borrow().completed(owner.io.wall_clock_ms());
+        // The records of the next transaction follow this one in the log, so that transaction need not wait for it.
+        let stored = owner.store(&partition, &slot.id, Some(&next));
+        slot.set(next);
+        drop(lock);
+        // A failure has been logged. The next load then writes the markers again, which is harmless.
+        let _result = stored.wait().await;
+    };
+    transactions.io.spawn("transaction end", complete).detach();
+}
+
+/// False if this broker is no longer the coordinator. The new one completes the transaction.
+async fn write_all_markers(
+    transactions: &Rc<TransactionCoordinator>,
+    partition: &Rc<TransactionPartition>,
+    slot: &Slot,
+) -> bool {
+    let Transaction { producer, phase, partitions, .. } = slot.state.borrow().clone();
+    let mut remaining: Vec<_> = partitions.into_iter().collect();
+    let mut backoff = RETRY_BACKOFF_MIN;
+    while transactions.is_current(partition) {
+        let marker = TransactionMarker {
+            producer_id: producer.id,
+            epoch: producer.epoch,
+            coordinator_epoch: partition.log.leader_epoch(),
+            commits: phase == Phase::PrepareCommit,
+        };
+        remaining = deliver(transactions, marker, remaining).await;
+        if remaining.is_empty() {
+            return true;
+        }
+        transactions.io.sleep(backoff).await;
+        backoff = (2 * backoff).min(MARKER_BACKOFF_MAX);
+    }
+    false
+}

@@ -1,0 +1,50 @@
+//! Aborts transactions that exceed their timeout, and removes transactional ids that are no longer used.
+
+use std::rc::Rc;
+
+use super::completion;
+use super::coordinator::TransactionCoordinator;
+
+/// Runs every `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
+pub(super) async fn abort_timed_out(transactions: &Rc<TransactionCoordinator>) {
+    let io = &transactions.io;
+    for partition in transactions.partitions() {
+        for slot in partition.all_slots() {
+            if !slot.state.borrow().is_timed_out(io.wall_clock_ms()) {
+                continue;
+            }
+            // A request that holds the lock is about to change the state.
+            let Some(lock) = slot.try_lock() else { continue };
+            let next = slot.state.borrow().fenced(io.wall_clock_ms());
+            let timeout_ms = next.timeout_ms;
+            tracing::info!(
+                transactional_id = slot.id,
+                "Aborting an ongoing transaction due to timeout (transaction.timeout.ms={timeout_ms})"
+            );
+            if transactions.store(&partition, &slot.id, Some(&next)).wait().await.is_ok() {
+                slot.set(next);
+                completion::begin(transactions, &partition, &slot, lock);
+            }
+        }
+        io.yield_now().await;
+    }
+}
+
+/// Removes the ids that have been idle for `transactional.id.expiration.ms`.
+pub(super) async fn remove_expired(transactions: &Rc<TransactionCoordinator>) {
+    let io = &transactions.io;
+    let expiration_ms =
+        i64::try_from(transactions.config.transactions.id_expiration.as_millis()).unwrap_or(i64::MAX);
+    transactions.unload_stale().await;
+    for partition in transactions.partitions().into_iter().filter(|partition| partition.is_ready()) {
+        for slot in partition.all_slots() {
+            let is_expired = || slot.state.borrow().is_expired(io.wall_clock_ms(), expiration_ms);
+            let Some(lock) = slot.try_lock().filter(|_| is_expired()) else { continue };
+            if transactions.store(&partition, &slot.id, None).wait().await.is_ok() {
+                transactions.remove(&partition, &slot.id);
+            }
+            drop(lock);
+        }
+        io.yield_now().await;
+    }
+}

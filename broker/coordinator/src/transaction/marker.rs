@@ -1,0 +1,88 @@
+//! Writes transaction markers to partitions that this broker leads, for its own coordinator or for WriteTxnMarkers.
+//!
+//! A marker in the offsets topic also resolves the offsets that the transaction committed there.
+
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::error::AppendError;
+use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_engine::log::TransactionMarker;
+use thalweg_metadata::OFFSETS_TOPIC;
+use thalweg_runtime::{join_all, scatter};
+
+use super::coordinator::TransactionCoordinator;
+use crate::group;
+
+/// Why a marker is not written.
+#[derive(Debug, thiserror::Error)]
+pub enum MarkerError {
+    #[error("the partition does not exist")]
+    NoPartition,
+    #[error("the partition's log directory is offline")]
+    NoLog,
+    /// This broker does not lead the partition, or the marker was not replicated.
+    #[error("{0}")]
+    NotLed(ResponseError),
+    #[error(transparent)]
+    Append(#[from] AppendError),
+}
+
+struct Write {
+    partition: PartitionId,
+    marker: TransactionMarker,
+    is_offsets_topic: bool,
+}
+
+/// Writes a marker to each partition, on its owning shard. Returns one result per partition, in order.
+pub async fn write_markers(
+    transactions: &Rc<TransactionCoordinator>,
+    marker: TransactionMarker,
+    partitions: &[(StrBytes, i32)],
+) -> Vec<Result<(), MarkerError>> {
+    let mut known = Vec::with_capacity(partitions.len());
+    let mut writes: Vec<(ShardId, Write)> = Vec::with_capacity(partitions.len());
+    {
+        let image = transactions.metadata.image();
+        for (topic, index) in partitions {
+            let id = image.partition(topic, *index);
+            known.push(id.is_some());
+            let is_offsets_topic = **topic == *OFFSETS_TOPIC;
+            writes.extend(id.map(|id| {
+                (transactions.owning_shard(id), Write { partition: id, marker, is_offsets_topic })
+            }));
+        }
+    }
+    let mut written = scatter(transactions, writes, write_local).await.into_iter();
+    let result = |known| match known {
+        true => written.next().flatten().unwrap_or(Err(MarkerError::NoLog)),
+        false => Err(MarkerError::NoPartition),
+    };
+    known.into_iter().map(result).collect()
+}
+
+async fn write_local(
+    transactions: Rc<TransactionCoordinator>,
+    writes: Vec<Write>,
+) -> Vec<Result<(), MarkerError>> {
+    join_all(writes.into_iter().map(|write| write_one(Rc::clone(&transactions), write)).collect()).await
+}
+
+async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Result<(), MarkerError> {
+    let Write { partition, marker, is_offsets_topic } = write;
+    let log = transactions.replicas.leader_log(partition).map_err(MarkerError::NotLed)?;
+    let appended = log.end_transaction(marker).await.inspect_err(|error| {
+        let producer_id = marker.producer_id;
+        tracing::warn!(partition = %log.name(), "Failed to write the transaction marker of producer {producer_id}: {error}");
+    })?;
+    transactions
+        .replicas
+        .wait_for_followers(partition, appended.last_offset)
+        .await
+        .map_err(MarkerError::NotLed)?;
+    if is_offsets_topic {
+        group::end_transaction(&transactions.state.groups, partition, marker.producer_id, marker.commits);
+    }
+    Ok(())
+}

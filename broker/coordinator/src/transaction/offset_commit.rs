@@ -1,0 +1,57 @@
+//! TxnOffsetCommit: makes sure that the group's partition is in the transaction, then hands the offsets to the group coordinator.
+
+use std::rc::Rc;
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::log::TransactionPass;
+
+use super::coordinator::TransactionCoordinator;
+use super::remote;
+use super::request::offsets_partition;
+use super::state::TransactionError;
+use super::verification::verification_guards;
+use crate::group::{self, Commit, GroupError, Identity};
+use crate::producer::Producer;
+use crate::runtime::TransactionalWriter;
+
+/// The producer in whose transaction offsets are committed.
+#[derive(Debug, Clone)]
+pub struct TransactionalProducer {
+    pub id: StrBytes,
+    pub producer: Producer,
+    /// Transaction version 2: the producer has sent no AddOffsetsToTxn.
+    pub bumps_epoch: bool,
+}
+
+/// Why offsets are not committed in a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum OffsetCommitError {
+    #[error(transparent)]
+    Group(#[from] GroupError),
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+}
+
+/// Commits offsets atomically in a transaction. They are stored when this returns, and take effect when the transaction commits.
+///
+/// # Errors
+/// Why none of them is stored.
+pub async fn commit_offsets(
+    transactions: &Rc<TransactionCoordinator>,
+    group: StrBytes,
+    member: Identity,
+    TransactionalProducer { id, producer, bumps_epoch }: TransactionalProducer,
+    offsets: Vec<Commit>,
+) -> Result<(), OffsetCommitError> {
+    let groups = &transactions.state.groups;
+    let partition = groups.locate_group(&group)?;
+    let guard = if bumps_epoch {
+        remote::add_partitions(transactions, id, producer, vec![offsets_partition(transactions, &group)?])
+            .await?;
+        Some(TransactionPass::BY_EPOCH)
+    } else {
+        verification_guards(transactions, id, producer, &[partition], false).await?.pop().flatten()
+    };
+    let writer = TransactionalWriter { producer, guard };
+    Ok(group::commit_pending(groups, partition, group, member, writer, offsets).await?)
+}

@@ -1,0 +1,155 @@
+//! Sends AddPartitionsToTxn on a producer's behalf to its coordinator, which may be another broker.
+//!
+//! A coordinator that does not support verification (Kafka before 3.6) is assumed to agree, as Kafka's own brokers assume.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use kafka_protocol::messages::{
+    AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ProducerId, TopicName, TransactionalId,
+};
+use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::TRANSACTIONS_TOPIC;
+
+use super::coordinator::TransactionCoordinator;
+use super::request as local;
+use super::state::TransactionError;
+use crate::placement::partition_of;
+use crate::producer::Producer;
+
+type Result<T> = std::result::Result<T, TransactionError>;
+
+/// Verifies that partitions are in the producer's transaction.
+pub(super) async fn verify(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    producer: Producer,
+    partitions: Vec<(StrBytes, i32)>,
+) -> Result<()> {
+    match remote_coordinator(transactions, &id) {
+        Some(broker) => send(transactions, broker, request(id, producer, partitions, true)).await,
+        None => local::verify(transactions, id, producer, partitions).await,
+    }
+}
+
+/// Adds partitions to the producer's transaction.
+pub(super) async fn add_partitions(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    producer: Producer,
+    partitions: Vec<(StrBytes, i32)>,
+) -> Result<()> {
+    match remote_coordinator(transactions, &id) {
+        Some(broker) => send(transactions, broker, request(id, producer, partitions, false)).await,
+        None => local::add_partitions(transactions, id, producer, partitions).await,
+    }
+}
+
+/// The coordinator of the transactional id, if it is another broker.
+fn remote_coordinator(transactions: &TransactionCoordinator, id: &str) -> Option<i32> {
+    let image = transactions.metadata.image();
+    let topic = image.topic(TRANSACTIONS_TOPIC)?;
+    let leader = topic.state(partition_of(id, topic.partitions.len()))?.leader;
+    (leader >= 0 && leader != image.broker.id).then_some(leader)
+}
+
+const ADD_PARTITIONS: i16 = 24;
+/// The first version for requests between brokers.
+const BETWEEN_BROKERS: i16 = 4;
+
+fn request(
+    id: StrBytes,
+    producer: Producer,
+    partitions: Vec<(StrBytes, i32)>,
+    verify_only: bool,
+) -> AddPartitionsToTxnRequest {
+    let mut topics: BTreeMap<StrBytes, Vec<i32>> = BTreeMap::new();
+    partitions.into_iter().for_each(|(topic, index)| topics.entry(topic).or_default().push(index));
+    let topic = |(name, indexes)| {
+        AddPartitionsToTxnTopic::default().with_name(TopicName(name)).with_partitions(indexes)
+    };
+    let transaction = AddPartitionsToTxnTransaction::default()
+        .with_transactional_id(TransactionalId(id))
+        .with_producer_id(ProducerId(producer.id))
+        .with_producer_epoch(producer.epoch)
+        .with_verify_only(verify_only)
+        .with_topics(topics.into_iter().map(topic).collect());
+    AddPartitionsToTxnRequest::default().with_transactions(vec![transaction])
+}
+
+async fn send(
+    transactions: &TransactionCoordinator,
+    broker: i32,
+    request: AddPartitionsToTxnRequest,
+) -> Result<()> {
+    let coordinators = &transactions.state.coordinators;
+    let sent = async {
+        if coordinators.latest_version(transactions, broker, ADD_PARTITIONS).await? < BETWEEN_BROKERS {
+            return Ok(None);
+        }
+        coordinators.ask(transactions, broker, (ADD_PARTITIONS, BETWEEN_BROKERS), &request).await.map(Some)
+    };
+    let response: std::io::Result<Option<AddPartitionsToTxnResponse>> = sent.await;
+    match response {
+        Ok(None) if request.transactions.iter().all(|transaction| transaction.verify_only) => Ok(()),
+        Ok(None) => Err(TransactionError::NotAvailable),
+        Ok(Some(response)) => outcome(&response).map_or(Ok(()), |error| Err(from_code(error))),
+        Err(error) => {
+            tracing::debug!(
+                "Failed to send AddPartitionsToTxn to the coordinator on broker {broker}: {error}"
+            );
+            Err(TransactionError::NotAvailable)
+        }
+    }
+}
+
+fn from_code(error: ResponseError) -> TransactionError {
+    match error {
+        ResponseError::InvalidProducerIdMapping => TransactionError::UnknownProducer,
+        ResponseError::ProducerFenced | ResponseError::InvalidProducerEpoch => TransactionError::Fenced,
+        ResponseError::InvalidTxnState => TransactionError::InvalidState,
+        ResponseError::ConcurrentTransactions => TransactionError::Concurrent,
+        ResponseError::TransactionAbortable => TransactionError::NotInTransaction,
+        ResponseError::CoordinatorLoadInProgress => TransactionError::Loading,
+        ResponseError::NotCoordinator => TransactionError::NotCoordinator,
+        _ => TransactionError::NotAvailable,
+    }
+}
+
+/// The first error in a response.
+fn outcome(response: &AddPartitionsToTxnResponse) -> Option<ResponseError> {
+    let topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
+    let codes =
+        topics.flat_map(|topic| &topic.results_by_partition).map(|partition| partition.partition_error_code);
+    std::iter::once(response.error_code).chain(codes).find_map(ResponseError::try_from_code)
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::messages::add_partitions_to_txn_response::{
+        AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
+    };
+
+    use super::*;
+
+    #[test]
+    fn one_partition_that_is_refused_keeps_all_out() {
+        let partition = |code| AddPartitionsToTxnPartitionResult::default().with_partition_error_code(code);
+        let response = |codes: &[i16]| {
+            let partitions = codes.iter().map(|code| partition(*code)).collect();
+            let topic = AddPartitionsToTxnTopicResult::default().with_results_by_partition(partitions);
+            let result = AddPartitionsToTxnResult::default().with_topic_results(vec![topic]);
+            AddPartitionsToTxnResponse::default().with_results_by_transaction(vec![result])
+        };
+        assert_eq!(outcome(&response(&[0, 0])), None);
+        assert_eq!(outcome(&response(&[0, 16])), Some(ResponseError::NotCoordinator));
+        assert_eq!(
+            outcome(&response(&[0]).with_error_code(31)),
+            Some(ResponseError::ClusterAuthorizationFailed)
+        );
+    }
+}

@@ -1,0 +1,179 @@
+//! The requests of transactional producers: routes each from any shard to its transactional id. A change is acknowledged only after
+//! it is stored.
+
+use std::future::Future;
+use std::rc::Rc;
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::OFFSETS_TOPIC;
+use thalweg_protocol::coordinator::STRING_BYTES_MAX;
+
+use super::completion;
+use super::coordinator::{TransactionCoordinator, TransactionPartition};
+use super::state::{End, Initialization, Transaction, TransactionError};
+use crate::placement::partition_of;
+use crate::producer::Producer;
+
+type Result<T> = std::result::Result<T, TransactionError>;
+
+/// Runs `work` with the partition that stores the transactional id, on its owning shard.
+pub(super) async fn on_owner<R: Send + 'static, Fut: Future<Output = Result<R>> + 'static>(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    work: impl FnOnce(Rc<TransactionCoordinator>, Rc<TransactionPartition>, StrBytes) -> Fut + Send + 'static,
+) -> Result<R> {
+    if id.is_empty() || id.len() > STRING_BYTES_MAX {
+        return Err(TransactionError::InvalidId);
+    }
+    let partition = transactions.locate(&id).ok_or(TransactionError::NotCoordinator)?;
+    let _long = transactions.mesh().long_call(transactions.owning_shard(partition)).await;
+    transactions.with_partition(partition, move |owner, partition| work(owner, partition, id)).await
+}
+
+async fn allocate_producer_id(transactions: &TransactionCoordinator) -> Result<i64> {
+    transactions.control_plane.next_producer_id().await.map_err(|error| {
+        tracing::error!("Failed to allocate a producer id: {error}");
+        TransactionError::NotAvailable
+    })
+}
+
+/// InitProducerId: fences earlier producers with the same transactional id and aborts their transaction. `previous` is the id and
+/// epoch that the producer says it had.
+///
+/// # Errors
+/// Why the producer may not start.
+pub async fn initialize(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    timeout_ms: i32,
+    previous: Option<Producer>,
+) -> Result<Producer> {
+    if !(1..=transactions.config.transactions.timeout_max_ms).contains(&timeout_ms) {
+        return Err(TransactionError::InvalidTimeout);
+    }
+    on_owner(transactions, id, move |owner, partition, id| async move {
+        let slot = match partition.slot(&id) {
+            Some(slot) => slot,
+            None => {
+                owner.check_room(&id)?;
+                let new = Transaction::new(allocate_producer_id(&owner).await?, owner.io.wall_clock_ms());
+                owner.insert(&partition, &id, new)
+            }
+        };
+        loop {
+            let lock = slot.lock(&owner.io).await?;
+            let needs_id = slot.state.borrow().needs_new_id();
+            let fresh_id = if needs_id { Some(allocate_producer_id(&owner).await?) } else { None };
+            let now_ms = owner.io.wall_clock_ms();
+            let step = slot.state.borrow().initialize(timeout_ms, previous, fresh_id, now_ms)?;
+            let (Initialization::Done(next) | Initialization::Fences(next)) = &step;
+            owner.store(&partition, &slot.id, Some(next)).wait().await?;
+            slot.set(next.clone());
+            match step {
+                Initialization::Done(next) => return Ok(next.producer),
+                Initialization::Fences(_) => completion::begin(&owner, &partition, &slot, lock),
+            }
+        }
+    })
+    .await
+}
+
+/// Adds partitions to the producer's transaction.
+///
+/// # Errors
+/// Why none of them is added.
+pub async fn add_partitions(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    producer: Producer,
+    added: Vec<(StrBytes, i32)>,
+) -> Result<()> {
+    on_owner(transactions, id, move |owner, partition, id| async move {
+        let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
+        let _lock = slot.lock(&owner.io).await?;
+        let changed = slot.state.borrow().add(producer, &added, owner.io.wall_clock_ms())?;
+        if let Some(next) = changed {
+            if !slot.has_room_for(&owner, &next) {
+                return Err(TransactionError::NotAvailable);
+            }
+            owner.store(&partition, &slot.id, Some(&next)).wait().await?;
+            slot.set(next);
+        }
+        Ok(())
+    })
+    .await
+}
+
+/// Adds a group's partition of the offsets topic to the producer's transaction.
+///
+/// # Errors
+/// Why it is not added.
+pub async fn add_group(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    producer: Producer,
+    group: &str,
+) -> Result<()> {
+    add_partitions(transactions, id, producer, vec![offsets_partition(transactions, group)?]).await
+}
+
+/// The partition of the offsets topic that stores `group`.
+pub(super) fn offsets_partition(
+    transactions: &TransactionCoordinator,
+    group: &str,
+) -> Result<(StrBytes, i32)> {
+    match transactions.metadata.image().topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len()) {
+        0 => Err(TransactionError::NotAvailable),
+        count => Ok((StrBytes::from_static_str(OFFSETS_TOPIC), partition_of(group, count))),
+    }
+}
+
+/// Verifies that partitions are in the producer's transaction.
+///
+/// # Errors
+/// Why one of them is not.
+pub async fn verify(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    producer: Producer,
+    written: Vec<(StrBytes, i32)>,
+) -> Result<()> {
+    on_owner(transactions, id, move |_, partition, id| async move {
+        let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
+        let state = slot.state.borrow();
+        written.iter().try_for_each(|written| state.verify(producer, written))
+    })
+    .await
+}
+
+/// Commits or aborts. The decision is durable when this returns, and the markers follow shortly. Returns the producer id and epoch
+/// for the next transaction.
+///
+/// # Errors
+/// Why the transaction does not end this way.
+pub async fn end(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    producer: Producer,
+    commits: bool,
+    bumps_epoch: bool,
+) -> Result<Producer> {
+    on_owner(transactions, id, move |owner, partition, id| async move {
+        let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
+        let lock = slot.lock(&owner.io).await?;
+        let needs_id = bumps_epoch && slot.state.borrow().needs_new_id();
+        let fresh_id = if needs_id { Some(allocate_producer_id(&owner).await?) } else { None };
+        let now_ms = owner.io.wall_clock_ms();
+        let step = slot.state.borrow().end(producer, commits, bumps_epoch, fresh_id, now_ms)?;
+        let next = match step {
+            End::Done => return Ok(slot.state.borrow().successor()),
+            End::Decided(next) => next,
+        };
+        owner.store(&partition, &slot.id, Some(&next)).wait().await?;
+        let successor = next.successor();
+        slot.set(next);
+        completion::begin(&owner, &partition, &slot, lock);
+        Ok(successor)
+    })
+    .await
+}
