@@ -3,7 +3,6 @@
 //! What an operator may set (`socket.request.max.bytes`, `max.connections`, ...) is in the configuration;
 //! here is what holds whatever is configured.
 
-use std::ops::Range;
 use std::time::Duration;
 
 pub use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
@@ -116,9 +115,6 @@ pub const FETCH_SESSION_PARTITION_BYTES: usize = 256;
 /// Partitions of all fetch sessions of a shard that has the memory for them; beyond, new ones are refused.
 pub const FETCH_SESSIONS_PARTITIONS_MAX: usize = 1_000_000;
 
-/// How often it is tried again to create logs that could not be created with their topics.
-pub const UNFINISHED_CREATIONS_EVERY: Duration = Duration::from_secs(5);
-
 /// How long a shutdown waits for running requests and unsent replies.
 pub const DRAIN_MAX: Duration = Duration::from_secs(2);
 
@@ -156,36 +152,8 @@ const _: () = assert!(FETCH_RESPONSE_BYTES_MAX <= thalweg_engine::bounds::LARGE_
 /// Partitions of one answer to DescribeTopicPartitions (Kafka's `max.request.partition.size.limit`).
 pub const DESCRIBED_PARTITIONS_MAX: usize = 2000;
 
-/// Topics whose configuration is resolved in one turn of the controller's shard.
-pub const TOPICS_PER_TURN: usize = 200;
-
-/// Bytes of a batch of metadata records.
-pub const METADATA_BATCH_BYTES_MAX: u32 = 16 << 20;
-
-/// Records of one batch of a snapshot of the metadata, bytes; what a batch adds to them is below the
-/// difference to [`METADATA_BATCH_BYTES_MAX`].
-pub const METADATA_SNAPSHOT_BATCH_BYTES: usize = 1 << 20;
-
-const _: () = assert!(METADATA_SNAPSHOT_BATCH_BYTES * 8 <= METADATA_BATCH_BYTES_MAX as usize);
-
-/// Bytes that one read of the metadata log takes at start.
-pub const METADATA_READ_BYTES: usize = 4 << 20;
-
-/// Producer ids made durable as taken at a time (Kafka's block).
-pub const PRODUCER_ID_BLOCK: i64 = 1000;
-
-/// Where a server begins to hand out producer ids: far beyond what a Kafka reaches, which counts from 0, and below
-/// what a client that holds them as floating-point numbers can tell apart.
-pub const PRODUCER_ID_STARTS: Range<i64> = 1 << 40..1 << 52;
-
 /// Topics that one Metadata request creates; a client that asks for more asks again.
 pub const AUTO_CREATIONS_MAX: usize = 1000;
-
-/// Topics whose logs are created at the same time.
-pub const TOPIC_CREATIONS_MAX: usize = 64;
-
-/// Logs that a shard creates and removes at the same time.
-pub const LOG_CHANGES_MAX: usize = 32;
 
 /// Partitions of one request that a shard reads, or looks into, at the same time.
 pub const LOOKUPS_MAX: usize = 64;
@@ -199,6 +167,9 @@ pub const REPLICAS_MAX: usize = 1000;
 /// Brokers and their listeners in such a request, and the bytes of their hosts, names and racks.
 pub const CLUSTER_ADDRESSES_MAX: usize = 50_000;
 pub const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
+
+/// Topics that a shard samples for metrics before it yields.
+pub const TOPICS_PER_TURN: usize = 200;
 
 /// What a shard said to whoever watches the broker serves the next ones for as long.
 pub const SAMPLE_FRESH: Duration = Duration::from_secs(1);
@@ -218,105 +189,15 @@ pub const HTTP_HEAD_BYTES_MAX: usize = 8 << 10;
 /// Stack of a thread that serves one of them.
 pub const HTTP_STACK_BYTES: usize = 512 << 10;
 
-/// How often a broker that stops asks the controller to have others lead, and the pause between (`controlled.shutdown.max.retries`;
-/// Kafka pauses for 5 s).
-pub const HAND_OVER_TRIES: u32 = 4;
-pub const HAND_OVER_PAUSE: Duration = Duration::from_millis(500);
-
-/// Replicas of the topics that coordinators keep their state in (Kafka's default).
-pub const COORDINATOR_REPLICAS: usize = 3;
-
-/// Of so many, this many must be in sync for a transaction to go on (Kafka's default); of fewer, one: the death of any broker would
-/// end them all.
-pub const COORDINATOR_REPLICAS_IN_SYNC: i16 = 2;
-
-/// How long a coordinator waits until other brokers have what it stored (`offsets.commit.timeout.ms`).
-pub const OWN_APPEND_PATIENCE: Duration = Duration::from_secs(5);
-
-/// The same for the controller.
-pub const CONTROLLER_PATIENCE: Duration = Duration::from_secs(10);
-
 /// Bytes of a text about a member that its client chooses: with what is added to it, it must fit
 /// into an int16 of a record.
 pub const CLIENT_TEXT_BYTES_MAX: usize = 16 << 10;
 
 const _: () = assert!(CLIENT_TEXT_BYTES_MAX + 64 <= thalweg_protocol::coordinator::STRING_BYTES_MAX);
 
-/// A request that ZooKeeper takes, bytes without their length (`jute.maxbuffer`); a longer one closes its connection.
-pub const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 0xf_ffff;
-
-/// An answer of ZooKeeper, bytes: the names of a million topics.
-pub const ZOOKEEPER_REPLY_BYTES_MAX: usize = 64 << 20;
-
-/// Longest pause before ZooKeeper's servers are tried from the first on again.
-pub const ZOOKEEPER_PAUSE_MAX: Duration = Duration::from_secs(1);
-
-/// First timeout for ZooKeeper's answer to a session request; it doubles each time it expires, so a slow server is still reached.
-/// ZooKeeper 3.6 neither answers nor closes a connection that it accepts while it starts.
-pub const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// Pause between two log lines about a ZooKeeper that does not answer.
-pub const ZOOKEEPER_LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Pause before a call that ZooKeeper did not answer is made again.
-pub const ZOOKEEPER_REPEAT_PAUSE: Duration = Duration::from_millis(100);
-
-/// How long a stop waits for ZooKeeper to take the session back.
-pub const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
-
-/// How long a broker waits for its new ZooKeeper session to be stored before it registers without that.
-pub const SESSION_STORE_MAX: Duration = Duration::from_secs(3);
-
-/// How often a broker looks whether its id has become free.
-pub const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
-
-/// Beyond two of its own session timeouts, how long a starting broker waits for a registration with its id or address to go away.
-/// That broker's timeout is not known; Kafka's default is 18 s.
-pub const STALE_REGISTRATION_MARGIN: Duration = Duration::from_secs(15);
-
-/// How long a first start waits for a ZooKeeper on this machine if `zookeeper.connection.timeout.ms` is not set: as long as Kafka.
-pub const LOCAL_ZOOKEEPER_WAIT: Duration = Duration::from_secs(18);
-
 /// How long a client's request is held at a broker that has no metadata yet. Then its connection is closed, so that the client
 /// turns to another broker before its own request timeout.
 pub const HELD_REQUEST_MAX: Duration = Duration::from_secs(15);
-
-/// How long a starting broker waits for more of the metadata. A controller leaves out a topic whose nodes it cannot parse, and
-/// that must not keep every other topic from being served.
-pub const METADATA_SILENCE_MAX: Duration = Duration::from_secs(60);
-
-/// How long a cluster member is not ready for one reason before it logs that.
-pub const NOT_READY_WARNING_AFTER: Duration = Duration::from_secs(10);
-
-/// How long a transaction coordinator waits for ZooKeeper to say whether a topic is deleted, before it retries its other markers.
-pub const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
-
-/// Notices of changed configurations are kept for as long, as Kafka does: every broker has seen them by then.
-pub const CONFIG_NOTICES_KEPT: Duration = Duration::from_secs(15 * 60);
-
-/// A topic's assignment and settings in ZooKeeper, bytes. The rest of a request is for paths and ACLs.
-pub const TOPIC_NODES_BYTES_MAX: usize = ZOOKEEPER_REQUEST_BYTES_MAX - (8 << 10);
-
-/// Pause of a controller before it tries again what has failed.
-pub const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
-
-/// How long another broker may take to answer (Kafka's `controller.socket.timeout.ms`).
-pub const BROKER_CALL_MAX: Duration = Duration::from_secs(30);
-
-/// How long after a failover the controller first checks the leader imbalance, as in Kafka.
-pub const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
-
-/// How often a controller repeats LeaderAndIsr for offline replicas, whose brokers may not report that they have recovered.
-pub const OFFLINE_REPLICA_RETRY_INTERVAL: Duration = Duration::from_secs(300);
-
-/// How long the answer to a client that has created a topic waits for all brokers to know it.
-pub const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(1);
-
-/// How long a description of settings waits to hear from ZooKeeper what was altered last.
-pub const REFRESH_MAX: Duration = Duration::from_secs(1);
-
-/// Partitions whose leaders or in-sync replicas are written in one piece.
-pub const CHANGES_WRITTEN_AT_ONCE: usize = 500;
 
 /// How often files with keys and certificates are looked at for new ones.
 pub const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
@@ -359,9 +240,3 @@ pub const LOG_MESSAGE_BYTES_MAX: usize = 16 << 10;
 
 /// Iterations that a SCRAM credential may have (Kafka's bounds).
 pub const SCRAM_ITERATIONS: std::ops::RangeInclusive<i32> = 4096..=16_384;
-
-/// Partitions of a topic whose move is written in one piece: ZooKeeper takes 1 MiB.
-pub const REASSIGNMENTS_WRITTEN_AT_ONCE: usize = 1000;
-
-/// Partitions of one change of the controller that get a line of their own in the log.
-pub const CHANGES_LOGGED_MAX: usize = 10;

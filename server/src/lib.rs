@@ -14,14 +14,12 @@ pub use thalweg_config as config;
 use thalweg_coordinator::{group, transaction};
 pub use thalweg_metadata as metadata;
 use thalweg_metadata::delegation;
-use thalweg_net::{lookup, peer};
 use thalweg_replication as replica;
 
 pub mod api;
 pub mod authorizer;
 pub mod bounds;
 pub mod broker;
-pub mod cluster;
 pub mod connection;
 pub mod conversion;
 #[cfg(test)]
@@ -36,6 +34,4 @@ pub mod quota;
 mod response_memory;
 pub mod security;
 pub mod shard;
-pub mod standalone;
-pub mod zookeeper;
 use thalweg_runtime::budget;

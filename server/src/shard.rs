@@ -4,21 +4,18 @@
 //! another shard's state is reached only through [`Mesh`], whose target type this is. The engine's half
 //! (ring, storage) is owned through `ShardContext`.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::Cell;
 use std::ops::Deref;
-use std::rc::{Rc, Weak};
+use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_coordinator::{GroupCoordinator, TransactionCoordinator};
-use thalweg_engine::reactor::sync::{Latch, Semaphore};
-use thalweg_runtime::BlockingWorker;
-use thalweg_runtime::Shard;
+use thalweg_engine::reactor::sync::Latch;
+use thalweg_lifecycle::Lifecycle;
+use thalweg_runtime::{BlockingWorker, Shard};
 
 use crate::api::k01_fetch::{FetchSessions, FetchWatches};
-use crate::bounds::LOG_CHANGES_MAX;
 use crate::budget::MemoryBudget;
-use crate::cluster::Cluster;
-use crate::cluster::plane::{Alterations, ProducerIds, ZooKeeperPlane};
 use crate::config::BrokerConfig;
 use crate::connection::Connections;
 use crate::conversion::Conversions;
@@ -28,7 +25,6 @@ use crate::metrics::ShardMetrics;
 use crate::quota::{Meters, QuotaManager};
 use crate::replica::{Dependencies, Membership, ReplicaManager};
 use crate::security::Connector;
-use crate::standalone::{ControllerSlot, StandalonePlane};
 
 /// Per-shard context of the server.
 pub struct ServerShard {
@@ -38,12 +34,8 @@ pub struct ServerShard {
     /// `metadata.image()` is the current immutable image.
     pub metadata: Arc<Metadata>,
     pub control_plane: Rc<dyn ControlPlane>,
-    /// Filled on shard 0 when the metadata has been read.
-    pub controller: ControllerSlot,
-    /// Filled on shard 0 before anybody can connect, if this broker is a member of a cluster.
-    pub cluster: OnceCell<Rc<Cluster>>,
-    /// Held by logs that are being created or removed here.
-    pub log_changes: Rc<Semaphore>,
+    /// The same control plane, for the start and the shutdown.
+    pub lifecycle: Rc<dyn Lifecycle>,
     /// Of all shards.
     pub budget: Arc<MemoryBudget>,
     pub connections: Connections,
@@ -56,40 +48,17 @@ pub struct ServerShard {
     pub quotas: QuotaManager,
     /// What this broker is for each partition of the shard.
     pub replicas: Rc<ReplicaManager>,
-    /// What leaders ask of the controller, on its shard.
-    pub alterations: Alterations,
-    /// What the controller gave this broker, on its shard.
-    pub producer_ids: ProducerIds,
     /// The running listeners, on shard 0.
     pub listeners: Listeners,
     /// What reckons the handshakes of its clients.
     pub handshakes: BlockingWorker,
     /// The way to other brokers.
     pub connector: Arc<Connector>,
-    /// Held while settings of the cluster are brought into force.
-    pub settings_turn: Semaphore,
-    /// The same for what the controller says of topics and brokers.
-    pub metadata_turn: Semaphore,
-    /// The same for its ACLs.
-    pub acls_turn: Semaphore,
     /// What operators see of this shard.
     pub metrics: Arc<ShardMetrics>,
     /// Set when this shard has nothing more to do.
     pub ended: Latch,
     connection_ids: Cell<u64>,
-}
-
-/// A control plane's weak reference to the server, which holds it.
-#[derive(Clone, Default)]
-pub struct ServerSlot(Rc<OnceCell<Weak<ServerShard>>>);
-
-impl ServerSlot {
-    pub fn get(&self) -> Rc<ServerShard> {
-        match self.0.get().and_then(Weak::upgrade) {
-            Some(server) => server,
-            None => unreachable!("the server outlives the calls to its control plane"),
-        }
-    }
 }
 
 impl Deref for ServerShard {
@@ -105,6 +74,7 @@ impl ServerShard {
     #[expect(clippy::too_many_arguments, reason = "each part that shards share has its own type")]
     pub fn new(
         shard: &Rc<Shard>,
+        lifecycle: Rc<dyn Lifecycle>,
         config: Arc<BrokerConfig>,
         metadata: Arc<Metadata>,
         membership: Option<Arc<Membership>>,
@@ -113,11 +83,7 @@ impl ServerShard {
         meters: Arc<Meters>,
         budget: Arc<MemoryBudget>,
     ) -> Rc<ServerShard> {
-        let slot = ServerSlot::default();
-        let control_plane: Rc<dyn ControlPlane> = match membership {
-            Some(_) => Rc::new(ZooKeeperPlane(slot.clone())),
-            None => Rc::new(StandalonePlane(slot.clone())),
-        };
+        let control_plane: Rc<dyn ControlPlane> = Rc::<dyn Lifecycle>::clone(&lifecycle);
         let dependencies = Dependencies {
             config: Arc::clone(&config),
             metadata: Arc::clone(&metadata),
@@ -126,6 +92,7 @@ impl ServerShard {
             membership,
         };
         let replicas = ReplicaManager::new(shard, dependencies);
+        lifecycle.attach(&replicas);
         let dependencies = thalweg_coordinator::Dependencies {
             shard: Rc::clone(shard),
             config: Arc::clone(&config),
@@ -138,6 +105,7 @@ impl ServerShard {
         let transactions =
             TransactionCoordinator::new(dependencies, Rc::clone(&groups), Arc::clone(&connector));
         let server = shard.register(ServerShard {
+            lifecycle,
             control_plane,
             shard: Rc::clone(shard),
             connections: Connections::new(&config, shard.shards, shard.storage.connections_max()),
@@ -155,24 +123,15 @@ impl ServerShard {
             ),
             budget,
             replicas,
-            alterations: Alterations::default(),
-            producer_ids: ProducerIds::default(),
             listeners: Listeners::default(),
             handshakes: BlockingWorker::new("TLS handshake"),
             connector,
-            settings_turn: Semaphore::new(1),
-            metadata_turn: Semaphore::new(1),
-            acls_turn: Semaphore::new(1),
             metrics,
-            controller: ControllerSlot::default(),
-            cluster: OnceCell::new(),
-            log_changes: Rc::new(Semaphore::new(LOG_CHANGES_MAX)),
             config,
             metadata,
             ended: Latch::new(),
             connection_ids: Cell::new(0),
         });
-        slot.0.get_or_init(|| Rc::downgrade(&server));
         server
     }
 

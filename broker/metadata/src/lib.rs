@@ -54,7 +54,7 @@ pub use error::{ChangeError, Contradiction};
 pub use expansion::{Expansion, ExpansionError, validate as validate_expansion};
 pub use image::{MetadataImage, Topic};
 pub use internal_topic::{InternalTopic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, log_options};
-pub use name::{METADATA_TOPIC, check_topic_name};
+pub use name::{METADATA_LOG, METADATA_TOPIC, check_topic_name};
 pub use partition::{Partition, Placement};
 pub use quota::{QuotaChange, Quotas, quota_record};
 pub use replay::{Change, Fold, PartitionChange};

@@ -5,6 +5,9 @@ use thalweg_engine::format::names::{self, IllegalTopicName};
 /// The name that this server keeps its metadata under; no client may create it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
+/// The directory of a standalone broker's metadata log, and of a KRaft node's.
+pub const METADATA_LOG: &str = "__cluster_metadata-0";
+
 /// # Errors
 /// Kafka's sentence (`Topic.validate`) about a name that is not legal.
 pub fn check_topic_name(name: &str) -> Result<(), String> {

@@ -5,10 +5,10 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::reactor::Socket;
+use thalweg_zookeeper::testing::cluster;
+use thalweg_zookeeper::testing::node::{self, BrokerNode, path};
 
 use super::rig::{Rig, run_on};
-use crate::cluster::BrokerNode;
-use crate::cluster::node::{self, path};
 use crate::config::{describe_broker, resolve};
 use crate::listener;
 use crate::metadata::{Alteration, ConfigEdit, ConfigResource, EditKind};
@@ -119,13 +119,13 @@ impl Rig {
     /// As a tool does that writes to ZooKeeper directly.
     async fn store_directly(&self, settings: &[(&str, &str)]) {
         let settings = settings.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
-        let cluster = self.shard.cluster.get().unwrap();
+        let cluster = cluster(&self.shard.lifecycle);
         cluster.alter_settings::<()>("brokers/1", |_| Ok(Some(settings.clone().collect()))).await.unwrap();
         self.pause(1).await;
     }
 
-    async fn stored(&self) -> crate::cluster::Settings {
-        self.shard.cluster.get().unwrap().settings("brokers/1").await.unwrap()
+    async fn stored(&self) -> thalweg_zookeeper::testing::Settings {
+        cluster(&self.shard.lifecycle).settings("brokers/1").await.unwrap()
     }
 
     async fn registered(&self) -> String {
@@ -187,7 +187,7 @@ fn the_only_listener_is_not_exempt_from_max_connections() {
 #[test]
 fn a_listener_is_added_moved_and_removed_within_one_broker_epoch() {
     run(&[], async |rig| {
-        let epoch = rig.shard.cluster.get().unwrap().broker_epoch();
+        let epoch = cluster(&rig.shard.lifecycle).broker_epoch();
         rig.alter(&OPEN).await.unwrap();
         let client = rig.served(CLIENTS, None).await.unwrap();
         assert_eq!(rig.registered().await, TWO);
@@ -200,7 +200,7 @@ fn a_listener_is_added_moved_and_removed_within_one_broker_epoch() {
         rig.alter(&[("listeners", ""), ("advertised.listeners", "")]).await.unwrap();
         assert!(!rig.answers(&client).await && rig.served(9094, None).await.is_none());
         assert_eq!(rig.registered().await, ONE);
-        assert_eq!(rig.shard.cluster.get().unwrap().broker_epoch(), epoch);
+        assert_eq!(cluster(&rig.shard.lifecycle).broker_epoch(), epoch);
     });
 }
 

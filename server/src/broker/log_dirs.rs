@@ -3,8 +3,10 @@
 use std::fs::File;
 use std::path::{Path, PathBuf};
 
+use thalweg_lifecycle::identity;
+
+use super::BrokerError;
 use super::dir_lock::{self, DirLock, LockError};
-use super::{BrokerError, identity};
 
 /// Creates and locks the log directories. One that fails is left out, as long as another one works.
 ///

@@ -4,8 +4,10 @@
 //! are Kafka's: 0 after an orderly end, 1 for everything else.
 
 mod arguments;
+#[cfg(test)]
+mod controller_tests;
 mod dir_lock;
-mod identity;
+pub(crate) mod host;
 #[cfg(test)]
 mod limit_tests;
 #[cfg(test)]
@@ -16,8 +18,6 @@ mod login_tests;
 mod output;
 mod panics;
 mod permissions;
-mod preflight;
-mod readiness;
 #[cfg(test)]
 mod replication_tests;
 #[cfg(test)]
@@ -33,14 +33,14 @@ use std::process::ExitCode;
 
 pub use arguments::{Command, USAGE};
 pub use dir_lock::LockError;
-pub use identity::{Identity, IdentityError, read_with as read_identity_with};
-pub use serve::{Broker, ServeError, serve};
-pub use signal::StopRequest;
+pub use serve::{Broker, ServeError};
+use thalweg_lifecycle::Selector;
+use thalweg_lifecycle::identity::{self, IdentityError};
 
 use crate::config::{BrokerConfig, ConfigError, Properties, PropertiesError, resolve_file};
 
 /// Runs the program with these arguments (without its name) until it has ended.
-pub fn main(arguments: impl IntoIterator<Item = String>) -> ExitCode {
+pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selector]) -> ExitCode {
     let (file, overrides) = match Command::parse(arguments) {
         Ok(Command::Serve { file, overrides }) => (file, overrides),
         Ok(Command::Version) => {
@@ -58,7 +58,7 @@ pub fn main(arguments: impl IntoIterator<Item = String>) -> ExitCode {
     };
     output::start();
     panics::end_the_process();
-    match run(&file, &overrides) {
+    match run(&file, &overrides, control_planes) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(event = error.event(), "The server ends: {error}");
@@ -99,13 +99,13 @@ impl BrokerError {
     }
 }
 
-fn run(file: &Path, overrides: &[String]) -> Result<(), BrokerError> {
+fn run(file: &Path, overrides: &[String], control_planes: &[Selector]) -> Result<(), BrokerError> {
     let stop = signal::listen().map_err(BrokerError::Signals)?;
     let config = configure(file, overrides)?;
     // Until the end: the engine must have let go of every file before another server may come.
     let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;
     let identity = identity::read(&config, &dirs)?;
-    let Some(broker) = serve::check(config, identity, stop)? else { return Ok(()) };
+    let Some(broker) = serve::check(config, identity, stop, control_planes)? else { return Ok(()) };
     locks.iter_mut().for_each(dir_lock::DirLock::keep_file);
     dirs.iter().for_each(|dir| permissions::restrict(dir));
     Ok(serve::run(broker)?)

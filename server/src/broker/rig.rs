@@ -11,22 +11,21 @@ use thalweg_engine::reactor::{Io, MeshEnd};
 use thalweg_engine::recovery::{RecoveryOptions, recover};
 use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
 use thalweg_engine::storage::Storage;
+use thalweg_lifecycle::{StopRequest, identity};
+use thalweg_net::Peer;
 use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LeaderAndIsrTopic, UpdateMetadataBroker,
     UpdateMetadataEndpoint, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
 };
 use thalweg_runtime::Shard;
+use thalweg_zookeeper::testing::node::{self, TopicNode, path};
+use thalweg_zookeeper::testing::{Op, SessionStore, SimulatedZooKeeper, cluster, factory};
 use uuid::Uuid;
 
-use super::{Broker, StopRequest, identity};
-use crate::cluster::node::{self, TopicNode, path};
-use crate::cluster::{SessionStore, Standing};
+use super::Broker;
 use crate::config::resolve;
 use crate::metadata::Endpoint;
-use crate::peer::Peer;
 use crate::shard::ServerShard;
-use crate::zookeeper::Op;
-use crate::zookeeper::simulated::SimulatedZooKeeper;
 
 /// Virtual time that anything may take.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -70,9 +69,8 @@ pub fn run_on(
     controller.iter().chain(nodes).for_each(|(path, data)| zookeeper.change(&[Op::create(*path, *data)]));
     let config = resolve(SETTINGS.iter().chain(settings).copied().collect(), 1).unwrap().0;
     let identity = identity::read_with(&config, &[PathBuf::from("/data")], |_| Ok(None)).unwrap();
-    let standing = Standing::Member(config.cluster.zookeeper.clone().unwrap(), String::new());
-    let store = SessionStore::Memory(Arc::default());
-    let broker = Rc::new(Broker::new(config, identity, standing, store, StopRequest::default()).unwrap());
+    let control_plane = factory(&config, SessionStore::Memory(Arc::default()));
+    let broker = Rc::new(Broker::new(config, identity, control_plane, StopRequest::default()));
     let io = runner.io(0).clone();
     let tested = runner.run(0, LIMIT, async move {
         let context = open_shard(&io, &broker.engine_options()).await;
@@ -214,6 +212,6 @@ impl Rig {
     }
 
     pub fn broker_epoch(&self) -> i64 {
-        self.shard.cluster.get().unwrap().broker_epoch().unwrap()
+        cluster(&self.shard.lifecycle).broker_epoch().unwrap()
     }
 }

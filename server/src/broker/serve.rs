@@ -11,32 +11,26 @@ use std::rc::Rc;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use bytes::Bytes;
 use nix::sys::resource::{Resource, getrlimit};
 use thalweg_engine::bounds::DIRECT_BYTES_MIN;
-use thalweg_engine::error::{IoFailure, StartError};
-use thalweg_engine::format::meta_properties;
+use thalweg_engine::error::StartError;
 use thalweg_engine::runtime::{self, EngineOptions};
-use thalweg_engine::small_file::replace_file;
 use thalweg_engine::volume::SharedSyncs;
+use thalweg_lifecycle::{
+    BrokerContext, ControlPlaneFactory, FatalError, Identity, Selector, StopRequest, select,
+};
 use thalweg_runtime::{Shard, on_all_shards};
-use thalweg_security::client::zookeeper_login;
 
-use super::identity::Identity;
-use super::signal::StopRequest;
-use super::{preflight, readiness, token_expiry};
+use super::host;
 use crate::budget::MemoryBudget;
-use crate::cluster::{Cluster, ClusterError, Member, SessionStore, Standing, StandingError};
-use crate::config::BrokerConfig;
-use crate::listener::{self, Started, Startup, name_listeners};
+use crate::config::{BrokerConfig, StoredListeners};
+use crate::listener::{self, Blocking, Setup, Startup, name_listeners};
 use crate::metadata::{BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage};
 use crate::metrics::{self, ShardMetrics, Source};
 use crate::quota::Meters;
 use crate::replica::Membership;
 use crate::security::Connector;
 use crate::shard::ServerShard;
-use crate::standalone::{MetadataStart, MetadataStartError};
-use crate::zookeeper::ConnectString;
 
 /// Why the server could not serve, or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -44,43 +38,22 @@ pub enum ServeError {
     #[error(transparent)]
     Engine(#[from] StartError),
     #[error(transparent)]
-    Standing(#[from] StandingError),
-    #[error(transparent)]
-    Cluster(#[from] ClusterError),
-    #[error("meta.properties cannot be written: {0}")]
-    Identity(#[from] IoFailure),
-    #[error(transparent)]
-    Metadata(#[from] MetadataStartError),
+    ControlPlane(#[from] FatalError),
     #[error(transparent)]
     Listeners(#[from] listener::StartError),
     /// What is acknowledged is in the journal, and will be recovered.
     #[error("the shutdown was not clean, so the next start recovers: {0}")]
     Shutdown(String),
-    #[error(
-        "no directory of log.dirs can be written any more ({0}), so this broker ends and others lead. Replace the disk and start it \
-         again with the same broker.id: an empty directory is filled by the other replicas"
-    )]
-    Disks(IoFailure),
 }
 
 impl ServeError {
     /// The event code of the log line that reports this error, if it has one.
     pub fn event(&self) -> Option<&'static str> {
         match self {
-            Self::Standing(error) => error.event(),
-            Self::Cluster(error) => error.event(),
-            Self::Metadata(error) => error.event(),
+            Self::ControlPlane(error) => error.event(),
             _ => None,
         }
     }
-}
-
-/// Serves until `stop` is requested, and ends in good order.
-///
-/// # Errors
-/// [`ServeError`].
-pub fn serve(config: BrokerConfig, identity: Identity, stop: StopRequest) -> Result<(), ServeError> {
-    check(config, identity, stop)?.map_or(Ok(()), run)
 }
 
 /// The part of a start that writes nothing. None if `stop` was requested meanwhile.
@@ -88,26 +61,22 @@ pub(super) fn check(
     mut config: BrokerConfig,
     identity: Identity,
     stop: StopRequest,
+    control_planes: &[Selector],
 ) -> Result<Option<Arc<Broker>>, ServeError> {
     name_listeners(&mut config.listeners);
-    let standing = Standing::find(&config, &identity.dirs, || stop.is_requested())?;
-    let session_store = SessionStore::in_directory(&identity.dirs[0]);
+    let control_plane = select(control_planes, &config, &identity, &stop)?;
     let memory_limit = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
-    let broker =
-        Arc::new(Broker { memory_limit, ..Broker::new(config, identity, standing, session_store, stop)? });
-    metrics::listen(broker.config.metrics.listener.as_ref(), broker.metrics_source());
-    let member = match &broker.standing {
-        Standing::Alone(_) => None,
-        Standing::Member(zookeeper, _) => Some(broker.member(zookeeper)?),
-    };
-    let startup = preflight::load_listeners(&broker.config, &broker.identity, member.as_ref(), &broker.stop)?;
+    let broker = Arc::new(Broker { memory_limit, ..Broker::new(config, identity, control_plane, stop) });
+    let context = &broker.context;
+    metrics::listen(context.config.metrics.listener.as_ref(), broker.metrics_source());
+    let startup = broker.load_listeners()?;
     *broker.startup.lock().unwrap_or_else(PoisonError::into_inner) = startup;
-    match &member {
-        None => preflight::check_standalone(&broker.identity, (*broker.metadata.snapshot()).clone())?,
-        Some(member) => preflight::check_member(member, &broker.identity, &broker.config, &broker.stop)?,
-    }
-    if broker.stop.is_requested() {
-        tracing::info!("[KafkaServer id={}] shut down completed before the start", broker.identity.broker_id);
+    broker.control_plane.preflight(context)?;
+    if context.stop.is_requested() {
+        tracing::info!(
+            "[KafkaServer id={}] shut down completed before the start",
+            context.identity.broker_id
+        );
         return Ok(None);
     }
     Ok(Some(broker))
@@ -125,17 +94,12 @@ pub(super) fn run(broker: Arc<Broker>) -> Result<(), ServeError> {
 }
 
 /// One run of a broker: what its shards share, and what each of them does. It starts no thread and reaches disk, network
-/// and clock only through its shards, so the cluster simulation runs it as [`serve`] does.
+/// and clock only through its shards, so the cluster simulation runs it as the server does.
 pub struct Broker {
-    config: Arc<BrokerConfig>,
-    identity: Identity,
-    standing: Standing,
-    session_store: SessionStore,
-    stop: StopRequest,
+    context: Arc<BrokerContext>,
+    control_plane: Box<dyn ControlPlaneFactory>,
     membership: Option<Arc<Membership>>,
-    metadata: Arc<Metadata>,
     startup: Mutex<Startup>,
-    connector: Arc<Connector>,
     metrics: Vec<Arc<ShardMetrics>>,
     meters: Arc<Meters>,
     /// The first shard that starts asks its driver for the memory.
@@ -146,21 +110,19 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// # Errors
-    /// None at present: certificates, keys and credentials are loaded once the stored settings are known.
+    /// Loads nothing: certificates and credentials wait until the stored settings are known.
     pub fn new(
         config: BrokerConfig,
         identity: Identity,
-        standing: Standing,
-        session_store: SessionStore,
+        control_plane: Box<dyn ControlPlaneFactory>,
         stop: StopRequest,
-    ) -> Result<Broker, ServeError> {
+    ) -> Broker {
         let inter_broker = &config.listeners[config.inter_broker_listener].name;
-        let (membership, connector) = match &standing {
-            Standing::Alone(_) => (None, Connector::plain(inter_broker)),
-            Standing::Member(..) => {
+        let (membership, connector) = match control_plane.replicates() {
+            true => {
                 (Some(Arc::new(Membership::new(config.replica_lag_max))), Connector::pending(inter_broker))
             }
+            false => (None, Connector::plain(inter_broker)),
         };
         let info = BrokerInfo {
             id: identity.broker_id,
@@ -168,53 +130,51 @@ impl Broker {
             rack: config.rack.clone(),
         };
         let config = Arc::new(config);
-        Ok(Broker {
+        let metadata = Arc::new(Metadata::new(MetadataImage::new(info, Arc::clone(&config))));
+        Broker {
             startup: Mutex::default(),
-            metadata: Arc::new(Metadata::new(MetadataImage::new(info, Arc::clone(&config)))),
             metrics: ShardMetrics::of_shards(config.shards),
-            connector: Arc::new(connector),
             meters: Arc::default(),
             budget: OnceLock::new(),
             memory_limit: u64::MAX,
             failure: Mutex::default(),
-            config,
-            identity,
-            standing,
-            session_store,
-            stop,
+            context: Arc::new(BrokerContext {
+                config,
+                identity,
+                metadata,
+                connector: Arc::new(connector),
+                stop,
+            }),
+            control_plane,
             membership,
-        })
+        }
     }
 
     /// How the engine is to run for this broker.
     pub fn engine_options(&self) -> EngineOptions {
-        let in_cluster = self.membership.is_some();
-        EngineOptions { in_cluster, ..engine_options(&self.config, &self.identity.dirs) }
+        let in_cluster = self.control_plane.replicates();
+        EngineOptions { in_cluster, ..engine_options(&self.context.config, &self.context.identity.dirs) }
     }
 
-    fn member(&self, zookeeper: &ConnectString) -> Result<Member, ClusterError> {
-        let identity = &self.identity;
-        Ok(Member {
-            zookeeper: zookeeper.clone(),
-            broker_id: (!identity.is_new.broker_id).then_some(identity.broker_id),
-            reserved_broker_id_max: self.config.reserved_broker_id_max,
-            cluster_id: (!identity.is_new.cluster_id).then(|| identity.cluster_id.clone()),
-            proposed_cluster_id: identity.cluster_id.clone(),
-            login: zookeeper_login().map_err(ClusterError::Login)?,
-            connector: Arc::clone(&self.connector),
-            store: self.session_store.clone(),
-        })
-    }
-
-    async fn start_listeners(&self, shard: &Rc<ServerShard>) -> Result<Started, listener::StartError> {
-        let startup = std::mem::take(&mut *self.startup.lock().unwrap_or_else(PoisonError::into_inner));
-        listener::start(shard, startup).await
+    /// Loads the listeners of the file. A failure refuses the start here unless stored settings may replace what has failed: the
+    /// file may name a key store that is long gone, or lack its password.
+    fn load_listeners(&self) -> Result<Startup, ServeError> {
+        let config = &self.context.config;
+        match Setup::build(config, StoredListeners::default(), self.control_plane.replicates(), None) {
+            Ok(setup) => Ok(Startup { blocking: Blocking::OnThread, of_file: Some(setup) }),
+            Err(_)
+                if config.applies_stored_listeners
+                    && self.control_plane.may_have_listener_settings(&self.context)? =>
+            {
+                Ok(Startup { blocking: Blocking::OnThread, of_file: None })
+            }
+            Err(error) => Err(listener::StartError::File(error).into()),
+        }
     }
 
     fn metrics_source(&self) -> Source {
         Source {
-            metadata: Arc::clone(&self.metadata),
-            in_cluster: self.membership.is_some(),
+            metadata: Arc::clone(&self.context.metadata),
             shards: self.metrics.clone(),
             started: SystemTime::now(),
         }
@@ -222,15 +182,26 @@ impl Broker {
 
     /// The server's half of one shard.
     pub fn shard(&self, shard: &Rc<Shard>) -> Rc<ServerShard> {
-        let (config, metadata) = (Arc::clone(&self.config), Arc::clone(&self.metadata));
+        let (config, metadata) = (Arc::clone(&self.context.config), Arc::clone(&self.context.metadata));
         let metrics = Arc::clone(&self.metrics[usize::from(shard.id.0)]);
-        let connector = Arc::clone(&self.connector);
+        let connector = Arc::clone(&self.context.connector);
         let (membership, meters) = (self.membership.clone(), Arc::clone(&self.meters));
         let budget = self.budget.get_or_init(|| {
             let memory_bytes = shard.io.driver().memory_available().min(self.memory_limit);
             Arc::new(MemoryBudget::new(memory_bytes, config.coordinator_memory_bytes))
         });
-        ServerShard::new(shard, config, metadata, membership, connector, metrics, meters, Arc::clone(budget))
+        let control_plane = self.control_plane.build(shard, &self.context, budget);
+        ServerShard::new(
+            shard,
+            control_plane,
+            config,
+            metadata,
+            membership,
+            connector,
+            metrics,
+            meters,
+            Arc::clone(budget),
+        )
     }
 
     /// The main task of each shard. It returns when the broker has shut down.
@@ -239,9 +210,19 @@ impl Broker {
         if shard.id != CONTROLLER_SHARD {
             return shard.ended.wait().await;
         }
-        if let Err(error) = lead(&shard, self).await {
+        if let Err(error) = self.lead(&shard).await {
             *self.failure.lock().unwrap_or_else(PoisonError::into_inner) = Some(error);
         }
+    }
+
+    /// The controller shard's part. Whatever happens, every shard shuts its storage down and ends.
+    async fn lead(&self, shard: &Rc<ServerShard>) -> Result<(), ServeError> {
+        let startup = std::mem::take(&mut *self.startup.lock().unwrap_or_else(PoisonError::into_inner));
+        // It lives until the end, since requests that are being drained may still need it.
+        let host = host::new(shard, startup);
+        let served = shard.lifecycle.run(Rc::clone(&host)).await;
+        let ended = end(shard).await;
+        served.map_err(ServeError::from).and(ended)
     }
 
     /// How it ended, once [`run`](Self::run) has returned on every shard.
@@ -269,145 +250,6 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
         retention_check_interval: config.retention_check_interval,
         cleaner: config.cleaner.clone(),
     }
-}
-
-/// The first shard's part. Whatever happens, the storage of every shard is shut down, and every shard ends.
-async fn lead(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError> {
-    let served = match &broker.standing {
-        Standing::Alone(why) => {
-            tracing::info!(event = "standalone_mode", "This broker is alone: {why}");
-            serve_until(shard, broker).await
-        }
-        Standing::Member(zookeeper, why) => {
-            let shown = &shard.config.properties.get("zookeeper.connect").unwrap_or_default();
-            tracing::info!("This broker is a member of the cluster at ZooKeeper {shown}: {why}");
-            serve_in_cluster(shard, broker, zookeeper).await
-        }
-    };
-    let ended = end(shard).await;
-    served.and(ended)
-}
-
-async fn serve_until(shard: &Rc<ServerShard>, broker: &Broker) -> Result<(), ServeError> {
-    let (identity, stop) = (&broker.identity, &broker.stop);
-    let found = crate::standalone::start(shard, &identity.strangers(), identity.others_ms).await?;
-    // Not before: a disk that is not mounted must look like one at the next start, too.
-    for (path, properties) in &identity.missing {
-        replace_file(&shard.io, path, Bytes::from(meta_properties::encode(properties))).await?;
-    }
-    on_all_shards(shard, |there| async move {
-        there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
-        there.storage.maintain();
-        there.groups.start();
-        there.transactions.start();
-    })
-    .await;
-    shard.io.spawn("delegation tokens", token_expiry::sweep(Rc::clone(shard))).detach();
-    let listeners = broker.start_listeners(shard).await?;
-    announce(shard, &listeners, found);
-    let reason = stop.requested().await;
-    shard.metrics.set_serving(false);
-    tracing::info!(
-        event = "shutdown_requested",
-        "[KafkaServer id={}] shutting down ({reason})",
-        identity.broker_id
-    );
-    Ok(())
-}
-
-/// As [`serve_until`], where topics and roles come from the cluster's controller.
-async fn serve_in_cluster(
-    shard: &Rc<ServerShard>,
-    broker: &Broker,
-    zookeeper: &ConnectString,
-) -> Result<(), ServeError> {
-    let (identity, stop, member) = (&broker.identity, &broker.stop, broker.member(zookeeper)?);
-    let joining = Cluster::join(&shard.io, &shard.config.cluster, member);
-    let Some(cluster) = stop.unless_requested(joining).await.transpose()? else { return Ok(()) };
-    assert!(shard.cluster.set(Rc::clone(&cluster)).is_ok(), "a server joins its cluster once");
-    let identity = identity.clone().in_cluster(cluster.id(), cluster.cluster_id());
-    shard.metadata.identify(identity.broker_id, &identity.cluster_id);
-    for (path, properties) in &identity.missing {
-        replace_file(&shard.io, path, Bytes::from(meta_properties::encode(properties))).await?;
-    }
-    readiness::start(shard, &cluster).await;
-    // Before retention and compaction start, and before any topic inherits from the broker's settings.
-    let loaded = stop.unless_requested(crate::cluster::plane::load_settings(shard)).await;
-    if !matches!(loaded, Some(Ok(()))) {
-        cluster.leave().await;
-        return Ok(loaded.unwrap_or(Ok(()))?);
-    }
-    on_all_shards(shard, |there| async move {
-        there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
-        there.storage.maintain();
-        there.groups.start();
-        there.transactions.start();
-        there.replicas.start();
-    })
-    .await;
-    shard.io.spawn("in-sync replicas", crate::cluster::plane::send_isr_proposals(Rc::clone(shard))).detach();
-    shard.io.spawn("configurations", crate::cluster::plane::follow_settings(Rc::clone(shard))).detach();
-    shard.io.spawn("delegation tokens", crate::cluster::plane::follow_tokens(Rc::clone(shard))).detach();
-    shard.io.spawn("expired tokens", token_expiry::sweep(Rc::clone(shard))).detach();
-    if shard.config.authorizer.is_some() {
-        let loaded = stop.unless_requested(crate::cluster::plane::load_acls(shard)).await;
-        if !matches!(loaded, Some(Ok(()))) {
-            cluster.leave().await;
-            return Ok(loaded.unwrap_or(Ok(()))?);
-        }
-        shard.io.spawn("ACLs", crate::cluster::plane::follow_acls(Rc::clone(shard))).detach();
-    }
-    let listeners = match broker.start_listeners(shard).await {
-        Ok(listeners) => listeners,
-        Err(error) => {
-            cluster.leave().await;
-            return Err(error.into());
-        }
-    };
-    let node = listeners.registration(shard);
-    // Again: recovery may have taken long, and only now is every port known.
-    let checked = stop.unless_requested(cluster.check_addresses(&node)).await;
-    if !matches!(checked, Some(Ok(()))) {
-        cluster.leave().await;
-        return Ok(checked.unwrap_or(Ok(()))?);
-    }
-    let mut failure = None;
-    if stop.unless_requested(cluster.register(node)).await.is_some() {
-        announce(shard, &listeners, MetadataStart { topics: 0, partitions: 0, created: 0, removed: 0 });
-        failure = stop.unless_requested(shard.replicas.watch_disks()).await;
-        let reason = match &failure {
-            Some(failure) => failure.to_string(),
-            None => stop.requested().await.to_string(),
-        };
-        shard.metrics.set_serving(false);
-        tracing::info!(
-            event = "shutdown_requested",
-            "[KafkaServer id={}] shutting down ({reason})",
-            identity.broker_id
-        );
-        crate::cluster::plane::hand_over_leadership(shard).await;
-    }
-    cluster.leave().await;
-    failure.map_or(Ok(()), |failure| Err(ServeError::Disks(failure)))
-}
-
-/// One summary of the start.
-fn announce(shard: &ServerShard, listeners: &Started, found: MetadataStart) {
-    let image = shard.metadata.image();
-    let config = &shard.config;
-    listeners.announce();
-    shard.metrics.set_serving(true);
-    let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
-    let MetadataStart { topics, partitions, created, removed } = found;
-    tracing::info!(
-        "[KafkaServer id={}] started: cluster {}, {} shards, log.dirs {}, {topics} topics with {partitions} partitions \
-         ({created} logs created, {removed} removed), durability {}",
-        image.broker.id,
-        image.broker.cluster_id,
-        shard.shards,
-        dirs.join(","),
-        config.topic_defaults.log.durability,
-    );
 }
 
 /// Ends every shard: first the connections of all, then the storage of all, so that no shard

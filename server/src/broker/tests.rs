@@ -8,14 +8,13 @@ use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::TransactionMarker;
+use thalweg_zookeeper::testing::node::path;
+use thalweg_zookeeper::testing::{Op, cluster, readiness};
 use uuid::Uuid;
 
 use super::rig::{Rig, Topic, run};
-use crate::cluster::node::path;
 use crate::metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
-use crate::metrics::NotReady;
 use crate::transaction::deliver;
-use crate::zookeeper::Op;
 
 const ORDERS: Topic = ("orders", 5, 1);
 const LONG_RETENTION: &str = r#""retention.ms":"999999999999""#;
@@ -102,7 +101,7 @@ fn an_alteration_applies_to_what_zookeeper_has() {
             // Another broker's alteration, whose notice has not arrived.
             rig.put(&path::config(entity), format!(r#"{{"version":1,"config":{{"{earlier}":"5"}}}}"#));
             alter(resource, later).await.unwrap();
-            let stored = rig.shard.cluster.get().unwrap().settings(entity).await.unwrap();
+            let stored = cluster(&rig.shard.lifecycle).settings(entity).await.unwrap();
             assert_eq!(stored.keys().collect::<Vec<_>>(), [earlier, later]);
         }
         let nodes = [
@@ -164,7 +163,7 @@ fn a_topic_that_the_controller_leaves_out_does_not_block_the_others_for_ever() {
     run(&[], async |rig| {
         rig.store(("unparsable", 1, 1), "");
         rig.tell_metadata(1, &[]).await;
-        assert_eq!(rig.shard.metrics.not_ready(), Some(NotReady::PartialMetadata));
+        assert_eq!(rig.shard.metrics.not_ready(), Some(readiness::PARTIAL_METADATA));
         rig.pause(70).await;
         assert_eq!(ask_as_client(&rig).await.take().unwrap().unwrap(), 0);
     });
@@ -175,19 +174,19 @@ fn a_broker_is_ready_while_the_active_controller_has_told_it_everything() {
     run(&[], async |rig| {
         let not_ready = || rig.shard.metrics.not_ready();
         rig.store(ORDERS, "");
-        assert_eq!(not_ready(), Some(NotReady::Unreached));
+        assert_eq!(not_ready(), Some(readiness::UNREACHED));
         rig.tell_metadata(1, &[ORDERS]).await;
-        assert_eq!(not_ready(), Some(NotReady::NoRoles));
+        assert_eq!(not_ready(), Some(readiness::NO_ROLES));
         rig.tell_roles(1, ORDERS).await;
         assert_eq!(not_ready(), None);
 
         rig.zookeeper.change(&[Op::delete(path::CONTROLLER)]);
         rig.pause(1).await;
-        assert_eq!(not_ready(), Some(NotReady::NoController));
+        assert_eq!(not_ready(), Some(readiness::NO_CONTROLLER));
         rig.put(path::CONTROLLER_EPOCH, "2");
         rig.put(path::CONTROLLER, r#"{"version":1,"brokerid":7,"timestamp":"2"}"#);
         rig.pause(1).await;
-        assert_eq!(not_ready(), Some(NotReady::Unreached));
+        assert_eq!(not_ready(), Some(readiness::UNREACHED));
         rig.tell_metadata(2, &[]).await;
         assert_eq!(not_ready(), None);
 
@@ -195,11 +194,11 @@ fn a_broker_is_ready_while_the_active_controller_has_told_it_everything() {
         rig.pause(2).await;
         assert_eq!(not_ready(), None, "the session outlives its connection");
         rig.pause(6).await;
-        assert_eq!(not_ready(), Some(NotReady::NoSession));
+        assert_eq!(not_ready(), Some(readiness::NO_SESSION));
         rig.pause(10).await;
-        assert_eq!(not_ready(), Some(NotReady::Unreached));
+        assert_eq!(not_ready(), Some(readiness::UNREACHED));
         rig.tell_metadata(2, &[ORDERS]).await;
-        assert_eq!(not_ready(), Some(NotReady::NoRoles));
+        assert_eq!(not_ready(), Some(readiness::NO_ROLES));
         rig.tell_roles(2, ORDERS).await;
         assert_eq!(not_ready(), None);
     });

@@ -35,6 +35,7 @@ use crate::metadata::{
 };
 use crate::security::Connector;
 use crate::shard::ServerShard;
+use thalweg_standalone::testing::StandalonePlane;
 
 /// Virtual time that anything may take.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -49,6 +50,7 @@ const SETTINGS: [(&str, &str); 3] = [
 pub(crate) struct Rig {
     pub(crate) runner: SimRunner,
     pub(crate) shard: Rc<ServerShard>,
+    _host: Rc<dyn thalweg_lifecycle::Host>,
 }
 
 impl Drop for Rig {
@@ -119,11 +121,22 @@ impl Rig {
         let (metrics, meters) = (Arc::default(), Arc::default());
         let connector = Arc::new(Connector::plain("PLAINTEXT"));
         let shard = Shard::attached(context, MeshEnd::wire(1).remove(0));
-        let shard =
-            ServerShard::new(&shard, config, metadata, None, connector, metrics, meters, Arc::new(budget));
-        let rig = Rig { runner, shard };
-        rig.run(async |shard| {
-            crate::standalone::start(&shard, &[], None).await.unwrap();
+        let plane = thalweg_standalone::testing::plane(&shard, &config, &metadata);
+        let shard = ServerShard::new(
+            &shard,
+            Rc::<StandalonePlane>::clone(&plane),
+            config,
+            metadata,
+            None,
+            connector,
+            metrics,
+            meters,
+            Arc::new(budget),
+        );
+        let host = crate::broker::host::new(&shard, Default::default());
+        let rig = Rig { runner, shard, _host: Rc::clone(&host) };
+        rig.run(async move |shard| {
+            plane.load(&host).await.unwrap();
             shard.groups.ensure_topic().await.unwrap();
         });
         rig

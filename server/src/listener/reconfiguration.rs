@@ -12,7 +12,6 @@ use super::alteration::reencode_passwords;
 use super::setup::{Setup, SetupError};
 use super::{ActiveListener, Applied, Blocking};
 use crate::bounds::{CERTIFICATE_CHECK_INTERVAL, LISTENER_RETRY_EVERY};
-use crate::cluster::BrokerNode;
 use crate::config::{Listener, StoredListeners, split_prefix};
 use crate::connection;
 use crate::metadata::AdvertisedListener;
@@ -42,12 +41,8 @@ pub enum StartError {
 pub struct Started(Vec<(Listener, SocketAddr)>);
 
 impl Started {
-    /// This broker's node in ZooKeeper.
-    pub fn registration(&self, shard: &ServerShard) -> BrokerNode {
-        BrokerNode::new(&self.endpoints(), shard.config.rack.clone(), shard.io.wall_clock_ms())
-    }
-
-    fn endpoints(&self) -> Vec<AdvertisedListener> {
+    /// The addresses that clients are given.
+    pub fn endpoints(&self) -> Vec<AdvertisedListener> {
         endpoints(self.0.iter().map(|(listener, bound)| (listener, *bound)))
     }
 
@@ -122,8 +117,8 @@ async fn build(
     previous: Option<Arc<Setup>>,
     blocking: Blocking,
 ) -> Result<Setup, SetupError> {
-    let (file, in_cluster) = (Arc::clone(&shard.config), shard.replicas.membership().is_some());
-    blocking.run(move || Setup::build(&file, stored, in_cluster, previous.as_deref())).await
+    let (file, connects_to_brokers) = (Arc::clone(&shard.config), shard.control_plane.connects_to_brokers());
+    blocking.run(move || Setup::build(&file, stored, connects_to_brokers, previous.as_deref())).await
 }
 
 /// Puts `setup` into use. The caller holds the lock.

@@ -57,12 +57,12 @@ impl Setup {
     pub fn build(
         file: &BrokerConfig,
         stored: StoredListeners,
-        in_cluster: bool,
+        connects_to_brokers: bool,
         previous: Option<&Setup>,
     ) -> Result<Setup, SetupError> {
         let mut config = stored.resolve(file)?;
         name_listeners(&mut config.listeners);
-        Setup::load(&config, stored, in_cluster, previous).map_err(|error| {
+        Setup::load(&config, stored, connects_to_brokers, previous).map_err(|error| {
             let (message, redacted) = (error.to_string(), config.properties.redact(&error.to_string()));
             if redacted == message { error } else { SetupError::Redacted(redacted) }
         })
@@ -71,11 +71,12 @@ impl Setup {
     fn load(
         config: &BrokerConfig,
         stored: StoredListeners,
-        in_cluster: bool,
+        connects_to_brokers: bool,
         previous: Option<&Setup>,
     ) -> Result<Setup, SetupError> {
         let previous_connector = previous.and_then(|setup| setup.connector.as_ref());
-        let connector = in_cluster.then(|| Connector::new(config, previous_connector)).transpose()?;
+        let connector =
+            connects_to_brokers.then(|| Connector::new(config, previous_connector)).transpose()?;
         let inter_broker = config.inter_broker_listener;
         let trial_client = config.listeners[inter_broker].tls.as_ref().and_then(TrialClient::new);
         let acceptors = Acceptor::all(config)?;

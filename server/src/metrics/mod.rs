@@ -30,7 +30,6 @@ mod view;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub use health::NotReady;
 pub use listener::listen;
 pub use sample::answer;
 pub use view::Source;
@@ -38,6 +37,7 @@ pub use view::Source;
 use sample_request::SampleRequest;
 
 use crate::counters::Counters;
+use thalweg_lifecycle::NotReady;
 
 /// What a shard shares with the thread that answers.
 #[derive(Default)]

@@ -8,6 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::meter::Durations;
 use thalweg_protocol::batch::BatchBuilder;
+use thalweg_zookeeper::testing::readiness;
 
 use super::http::respond;
 use super::sample::{Sample, TrafficSums, look};
@@ -118,7 +119,6 @@ fn source() -> (Rig, Source) {
     });
     let source = Source {
         metadata: Arc::clone(&rig.shard.metadata),
-        in_cluster: false,
         shards: vec![Arc::clone(&rig.shard.metrics)],
         started: SystemTime::now(),
     };
@@ -176,7 +176,7 @@ fn probes_say_whether_the_broker_serves_and_is_well() {
 #[test]
 fn a_broker_that_no_controller_reaches_is_alive_and_not_ready() {
     let (_rig, source) = source();
-    source.shards[0].set_not_ready(Some(NotReady::Unreached));
+    source.shards[0].set_not_ready(Some(readiness::UNREACHED));
     let (health, readiness) = (respond(&source, "/healthz"), respond(&source, "/readyz"));
     assert_eq!((health.status, readiness.status), ("200 OK", "503 Service Unavailable"));
     assert!(respond(&source, "/status.json").body.contains(readiness.body.trim()));
@@ -217,8 +217,7 @@ fn a_directory_that_failed_or_did_not_open_is_named() {
 #[test]
 fn a_broker_tells_of_the_replicas_of_what_it_leads() {
     // Of four partitions it leads one, and one has no leader; the third replica of each is not in sync.
-    let source =
-        Source { in_cluster: true, ..source_of(MetadataImage::sample_cluster(), ShardMetrics::default()) };
+    let source = source_of(MetadataImage::sample_cluster(), ShardMetrics::default());
     let families = parse(&respond(&source, "/metrics").body);
     let of = |name| value(&families, name, &[]);
     assert_eq!((of("thalweg_partitions"), of("thalweg_leaders")), (Some(4.0), Some(1.0)));
@@ -230,7 +229,6 @@ fn a_broker_tells_of_the_replicas_of_what_it_leads() {
 fn source_of(image: MetadataImage, shard: ShardMetrics) -> Source {
     Source {
         metadata: Arc::new(Metadata::new(image)),
-        in_cluster: false,
         shards: vec![Arc::new(shard)],
         started: SystemTime::now(),
     }

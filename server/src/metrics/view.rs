@@ -22,8 +22,6 @@ use crate::metadata::{Metadata, MetadataImage};
 /// Where a view comes from.
 pub struct Source {
     pub metadata: Arc<Metadata>,
-    /// Other brokers may have replicas, and one of them be the controller.
-    pub in_cluster: bool,
     pub shards: Vec<Arc<ShardMetrics>>,
     /// When the process started.
     pub started: SystemTime,
@@ -147,6 +145,6 @@ impl View<'_> {
 
     /// Whether this broker decides on the metadata.
     pub fn is_controller(&self) -> bool {
-        !self.source.in_cluster || self.image.controller() == Some(self.image.broker.id)
+        self.image.controller() == Some(self.image.broker.id)
     }
 }

@@ -13,8 +13,7 @@ use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine::io::{Driver, Monotonic};
 use thalweg_engine::log::Log;
 use thalweg_engine::reactor::Io;
-use thalweg_server::cluster::SessionStore;
-use thalweg_server::zookeeper::simulated::SimulatedZooKeeper;
+use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper};
 
 use crate::history::{History, Partition};
 use crate::machine::{BrokerProcess, Exit, Host, Network, Process};

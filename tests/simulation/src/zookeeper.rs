@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use serde_json::Value;
-use thalweg_server::cluster::node::StateNode;
-use thalweg_server::zookeeper::simulated::SimulatedZooKeeper;
+use thalweg_zookeeper::testing::SimulatedZooKeeper;
+use thalweg_zookeeper::testing::node::StateNode;
 
 use crate::check;
 use crate::cluster::Cluster;

@@ -18,6 +18,11 @@ fn not_controller<'a, T>() -> Response<'a, T> {
 
 /// See the module.
 pub trait InterBroker {
+    /// Whether this broker opens connections to others, and so needs the client side of its inter-broker listener.
+    fn connects_to_brokers(&self) -> bool {
+        false
+    }
+
     /// LeaderAndIsr: resolves when this broker has taken the roles.
     fn handle_leader_and_isr(
         &self,

@@ -13,11 +13,11 @@ use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LiveLeader, StopReplicaPartition, StopReplicaRequest,
     StopReplicaTopic, UpdateMetadataRequest,
 };
+use thalweg_zookeeper::testing::node::path;
 use uuid::Uuid;
 
 use super::mock::{MockController, MockLeader, port};
 use crate::broker::rig::{self, Rig, Topic};
-use crate::cluster::node::path;
 
 pub const TOPIC: Topic = ("orders", 5, 2);
 pub const TOPIC_ID: Uuid = Uuid::from_u128(TOPIC.1);

@@ -16,11 +16,12 @@ use thalweg_engine::reactor::{Io, MeshEnd, Task};
 use thalweg_engine::recovery::{Recovered, RecoveryOptions, recover};
 use thalweg_engine::runtime::{self, CleanStop, ShardContext};
 use thalweg_engine::storage::{Storage, StorageSeed};
+use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_runtime::Shard;
-use thalweg_server::broker::{Broker, StopRequest, read_identity_with};
-use thalweg_server::cluster::{SessionStore, Standing};
+use thalweg_server::broker::Broker;
 use thalweg_server::config::resolve;
 use thalweg_server::shard::ServerShard;
+use thalweg_zookeeper::testing::{SessionStore, factory};
 
 use super::process::Process;
 
@@ -66,12 +67,9 @@ impl BrokerProcess {
             Ok(disk.read_file(path).map(|bytes| (decode(bytes), None)))
         };
         let identity =
-            read_identity_with(&config, &config.log_dirs, read_file).expect("a broker keeps its identity");
-        let zookeeper = config.cluster.zookeeper.clone().expect("zookeeper.connect is set");
-        let standing = Standing::Member(zookeeper, "cluster.mode=zookeeper".to_owned());
-        let stop = StopRequest::default();
-        let broker =
-            Broker::new(config, identity, standing, session, stop.clone()).expect("nothing has to be loaded");
+            identity::read_with(&config, &config.log_dirs, read_file).expect("a broker keeps its identity");
+        let (control_plane, stop) = (factory(&config, session), StopRequest::default());
+        let broker = Broker::new(config, identity, control_plane, stop.clone());
         let options = broker.engine_options();
         let recovery = RecoveryOptions {
             dirs: options.dirs,

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use thalweg_server::zookeeper::Op;
+use thalweg_zookeeper::testing::Op;
 
 use super::{KEPT, Workload, random_replicas};
 use crate::check;

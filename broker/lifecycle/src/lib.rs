@@ -1,0 +1,32 @@
+//! The contract between the server and its control planes: how one is selected, started and shut down.
+//!
+//! ```text
+//! main: [Selector] -> ControlPlaneFactory -> preflight -> (recovery) -> one Lifecycle per shard -> run, on the controller shard
+//!                                                                       Host (the server)      <- services, listeners, readiness
+//! ```
+//!
+//! To add a control plane, write a crate with a [`Selector`] and list that in the server's `main`.
+//!
+//! Invariants: this crate names no control plane. Selection and preflight checks write nothing. The server owns its control
+//! plane, so the control plane holds the server and the replica manager weakly.
+
+#![forbid(unsafe_code)]
+
+pub mod bounds;
+mod error;
+mod factory;
+mod host;
+pub mod identity;
+mod log_config;
+mod preflight;
+mod stop;
+
+pub use error::FatalError;
+pub use factory::{
+    BrokerContext, ControlPlaneFactory, Lifecycle, Selection, SelectionInput, Selector, select,
+};
+pub use host::{Host, NotReady};
+pub use identity::Identity;
+pub use log_config::reconfigure_logs;
+pub use preflight::with_reactor;
+pub use stop::StopRequest;

@@ -1,0 +1,348 @@
+//! What the log directories have that the metadata lacks, and the other way round, at start.
+//!
+//! Kafka may have had the directories since this server last did. It tells nobody what it changed, but it can be seen:
+//!
+//! | found | means |
+//! |---|---|
+//! | logs of an unknown topic | it was created: adopted, and keeps its records for ever |
+//! | more partitions than a topic has | they were added |
+//! | another topic id under a name, and no log of the old one | it was deleted and created again |
+//! | no log of a topic, and another server was here since | it was deleted |
+//! | logs of a topic that *this* server deleted | a crash held their removal up: they are removed |
+//! | several topic ids under one name | nobody can tell which counts: withheld, and left as they are |
+//!
+//! Nothing is concluded from what is missing while it may be in a directory that cannot be looked into. Pure:
+//! [`start`](crate::start) carries it out.
+
+use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::path::PathBuf;
+
+use thalweg_engine::format::metadata_record::{MetadataRecord, RemoveTopicRecord};
+use thalweg_engine::format::topic_id;
+use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
+use thalweg_metadata::{InternalTopic, MetadataImage, creation, remains};
+use uuid::Uuid;
+
+/// What adopted topics are told: their configuration is not in the directory, and what
+/// is deleted wrongly is gone.
+const KEEP_EVERYTHING: [(&str, &str); 2] = [("retention.bytes", "-1"), ("retention.ms", "-1")];
+
+/// A log that recovery found.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct FoundLog {
+    pub shard: ShardId,
+    pub id: PartitionId,
+    pub topic: String,
+    pub directory: PathBuf,
+    pub leader_epoch: i32,
+}
+
+/// What is known of the log directories beside their logs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Surroundings {
+    /// All of them can be looked into.
+    pub is_all: bool,
+    /// When another server last started with them, by the wall clock, ms.
+    pub others_ms: Option<i64>,
+}
+
+/// See the module.
+#[derive(Debug, Default)]
+pub(crate) struct Findings {
+    /// What the metadata lacks.
+    pub records: Vec<MetadataRecord>,
+    /// Logs of topics that this server deleted.
+    pub remains: Vec<FoundLog>,
+    /// Logs that are not served, and must not be touched.
+    pub withheld: Vec<FoundLog>,
+}
+
+/// Logs of one name by their topic id.
+type ById<'a> = BTreeMap<Uuid, Vec<&'a FoundLog>>;
+
+/// Holds `found` against the metadata.
+pub(crate) fn judge(image: &MetadataImage, found: &[FoundLog], surroundings: Surroundings) -> Findings {
+    let mut findings = Findings::default();
+    let mut known: HashMap<Uuid, Vec<&FoundLog>> = HashMap::new();
+    let mut unknown: BTreeMap<&str, ById<'_>> = BTreeMap::new();
+    for log in found {
+        let id = log.id.topic;
+        match image.topic_by_id(id) {
+            Some(topic) if topic.name == log.topic => known.entry(id).or_default().push(log),
+            None if image.remains.has(id, surroundings.others_ms) => findings.remains.push(log.clone()),
+            _ => unknown.entry(&log.topic).or_default().entry(id).or_default().push(log),
+        }
+    }
+    let adoptable = adoptable(image, &unknown);
+    for topic in image.topics() {
+        let (id, there) = (topic.id, topic.partitions.len());
+        let logs = known.get(&id).map_or(&[][..], Vec::as_slice);
+        let is_gone = match unknown.contains_key(&*topic.name) {
+            true => adoptable.contains_key(&*topic.name),
+            false => surroundings.others_ms.is_some_and(|others_ms| others_ms > topic.created_ms),
+        };
+        if logs.is_empty() && surroundings.is_all && is_gone {
+            tracing::warn!(
+                topic = topic.name,
+                "Another server had log.dirs meanwhile, and this topic is not there any more"
+            );
+            findings.records.extend([RemoveTopicRecord { topic_id: id }.into(), remains::gone(id)]);
+            continue;
+        }
+        let count = count_with(there, logs, &mut findings.withheld);
+        if count > there {
+            tracing::warn!(
+                topic = topic.name,
+                partitions = count,
+                "Adopted partitions that another server added"
+            );
+            let added = (0..).take(count).skip(there);
+            let record = |index| creation::partition_record(index, id, image.broker.id).into();
+            findings.records.extend(added.map(record));
+        }
+    }
+    for (name, by_id) in &unknown {
+        let holder = image.topic(name).map(|topic| topic.id);
+        let is_free = holder.is_none_or(|id| surroundings.is_all && !known.contains_key(&id));
+        match adoptable.get(name) {
+            Some(id) if is_free => {
+                let count = count_with(0, &by_id[id], &mut findings.withheld);
+                if count > 0 {
+                    findings.records.extend(adopt(name, *id, count, image));
+                }
+            }
+            _ => {
+                withhold(name, holder.filter(|id| known.contains_key(id)), by_id);
+                findings.withheld.extend(by_id.values().flatten().copied().cloned());
+            }
+        }
+    }
+    findings
+}
+
+/// The names under which there is one topic id, and that id is under no other name.
+fn adoptable<'a>(image: &MetadataImage, unknown: &BTreeMap<&'a str, ById<'_>>) -> HashMap<&'a str, Uuid> {
+    let mut names: HashMap<Uuid, usize> = HashMap::new();
+    unknown.values().flat_map(BTreeMap::keys).for_each(|id| *names.entry(*id).or_default() += 1);
+    let only = |(name, by_id): (&&'a str, &ById<'_>)| match by_id.keys().collect::<Vec<_>>()[..] {
+        [id] if names[id] == 1 && image.topic_by_id(*id).is_none() => Some((*name, *id)),
+        _ => None,
+    };
+    unknown.iter().filter_map(only).collect()
+}
+
+/// How many partitions a topic has that had `before`. A directory with a number far beyond all others is no
+/// partition of it: `photos-2024` may be anything.
+fn count_with(before: usize, logs: &[&FoundLog], withheld: &mut Vec<FoundLog>) -> usize {
+    let count_max = before.max(logs.len()) + PARTITIONS_PER_CREATION_MAX;
+    let mut count = before;
+    for log in logs {
+        match usize::try_from(log.id.index) {
+            Ok(index) if index < count_max => count = count.max(index + 1),
+            _ => {
+                let directory = log.directory.display();
+                tracing::error!(
+                    "{directory} is not served: its topic has no partition of that number. Move it out of log.dirs"
+                );
+                withheld.push((*log).clone());
+            }
+        }
+    }
+    count
+}
+
+/// Says why, and what to do.
+fn withhold(name: &str, holder: Option<Uuid>, by_id: &ById<'_>) {
+    let described = |(id, logs): (&Uuid, &Vec<&FoundLog>)| {
+        let directory = logs.first().map(|log| log.directory.display().to_string());
+        format!("{} in {}", topic_id::format(*id), directory.unwrap_or_default())
+    };
+    let mut ids: Vec<String> = by_id.iter().map(described).collect();
+    ids.extend(holder.map(|id| format!("{} in the others", topic_id::format(id))));
+    tracing::error!(
+        topic = name,
+        "Not served, and left as they are: directories in log.dirs that say another topic id than others of this name ({}). If \
+         they are partitions of one topic, remove the file partition.metadata from all of them; else move those of the \
+         wrong topic out of log.dirs. Then start again",
+        ids.join(", ")
+    );
+}
+
+fn adopt(name: &str, id: Uuid, count: usize, image: &MetadataImage) -> Vec<MetadataRecord> {
+    let config = &image.config;
+    let settings = InternalTopic::named(name).map(|topic| topic.settings(config));
+    let keep = match settings {
+        Some(settings) => {
+            let settings = settings.iter().map(|(key, value)| (*key, value.as_str()));
+            config.topic_defaults.with_stored_overrides(settings, |_, _| {})
+        }
+        None => config.topic_defaults.with_stored_overrides(KEEP_EVERYTHING, |_, _| {}),
+    };
+    tracing::warn!(
+        topic = name,
+        id = topic_id::format(id),
+        partitions = count,
+        "Adopted a topic that another server wrote; its configs are not known here, so it keeps its records for ever \
+         (retention.ms=-1, retention.bytes=-1)"
+    );
+    creation::records(name, id, &keep, count, image.broker.id)
+}
+
+/// The names of topics that are withheld as a whole, so that nobody creates others of these names.
+pub(crate) fn withheld_names(withheld: &[FoundLog]) -> BTreeSet<String> {
+    withheld.iter().map(|log| log.topic.clone()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::election::elect_all;
+    use thalweg_metadata::Fold;
+
+    const ALONE: Surroundings = Surroundings { is_all: true, others_ms: None };
+    /// Kafka started at 50.
+    const AFTER_KAFKA: Surroundings = Surroundings { is_all: true, others_ms: Some(50) };
+
+    fn nothing() -> MetadataImage {
+        MetadataImage::sample(1, &[])
+    }
+
+    fn log(topic: &str, id: u128, index: i32) -> FoundLog {
+        let directory = format!("/data/{topic}-{index}").into();
+        let id = PartitionId { topic: Uuid::from_u128(id), index };
+        FoundLog { shard: ShardId(0), id, topic: topic.to_owned(), directory, leader_epoch: 5 }
+    }
+
+    /// The metadata after a start that found these logs, and what else came of it.
+    fn start(
+        before: &MetadataImage,
+        found: &[FoundLog],
+        surroundings: Surroundings,
+    ) -> (MetadataImage, Findings) {
+        let mut findings = judge(before, found, surroundings);
+        let records = std::mem::take(&mut findings.records);
+        (after(before, &records, 10), findings)
+    }
+
+    fn after(before: &MetadataImage, records: &[MetadataRecord], now_ms: i64) -> MetadataImage {
+        let mut fold = Fold::new(before.clone());
+        fold.now_ms = now_ms;
+        fold.apply_all(records).unwrap();
+        fold.finish().0
+    }
+
+    /// Topics that this server knows since 10, each with its logs.
+    fn known(logs: &[FoundLog]) -> MetadataImage {
+        start(&nothing(), logs, ALONE).0
+    }
+
+    fn deleted(image: &MetadataImage, id: u128, at_ms: i64) -> MetadataImage {
+        after(image, &[RemoveTopicRecord { topic_id: Uuid::from_u128(id) }.into()], at_ms)
+    }
+
+    /// Name, id and partitions of each topic.
+    fn topics(image: &MetadataImage) -> Vec<(&str, u128, usize)> {
+        image.topics().map(|topic| (&*topic.name, topic.id.as_u128(), topic.partitions.len())).collect()
+    }
+
+    #[test]
+    fn a_foreign_directory_is_adopted_whole() {
+        let found = [log("a", 500, 2), log("a", 500, 0), log("b", 600, 0)];
+        let (image, findings) = start(&nothing(), &found, AFTER_KAFKA);
+        assert_eq!(topics(&image), [("a", 500, 3), ("b", 600, 1)]);
+        assert!(findings.remains.is_empty() && findings.withheld.is_empty());
+        let mut fold = Fold::new(image);
+        elect_all(&mut fold, &found);
+        let image = fold.finish().0;
+        let a = image.topic("a").unwrap();
+        let epochs: Vec<_> = a.partitions.iter().map(|partition| partition.leader_epoch).collect();
+        assert_eq!(epochs, [5, -1, 5]);
+        assert_eq!((a.config.log.retention_ms, a.config.log.retention_bytes), (None, None));
+    }
+
+    /// They were taken for remains of deleted topics, and deleted.
+    #[test]
+    fn what_kafka_created_meanwhile_is_adopted() {
+        let ours = known(&[log("a", 500, 0)]);
+        let found =
+            [log("a", 500, 0), log("a", 500, 1), log("new", 600, 0), log("__consumer_offsets", 700, 2)];
+        let (image, findings) = start(&ours, &found, AFTER_KAFKA);
+        assert_eq!(topics(&image), [("__consumer_offsets", 700, 3), ("a", 500, 2), ("new", 600, 1)]);
+        assert!(findings.remains.is_empty() && findings.withheld.is_empty());
+        let configs = |id| &image.topic_by_id(Uuid::from_u128(id)).unwrap().config.overrides;
+        assert_eq!((&*configs(600)["retention.ms"], &*configs(700)["cleanup.policy"]), ("-1", "compact"));
+    }
+
+    #[test]
+    fn a_topic_that_kafka_deleted_does_not_come_back_empty() {
+        let ours = known(&[log("a", 500, 0), log("b", 600, 0)]);
+        let rest = [log("b", 600, 0)];
+        assert_eq!(topics(&start(&ours, &rest, AFTER_KAFKA).0), [("b", 600, 1)]);
+        // Without Kafka it is one whose creation a crash interrupted.
+        assert_eq!(topics(&start(&ours, &rest, ALONE).0).len(), 2);
+        let later = Surroundings { others_ms: Some(9), ..ALONE };
+        assert_eq!(topics(&start(&ours, &rest, later).0).len(), 2);
+        // Its logs may be in the directory that is missing.
+        let partly = Surroundings { is_all: false, ..AFTER_KAFKA };
+        assert_eq!(topics(&start(&ours, &rest, partly).0).len(), 2);
+    }
+
+    #[test]
+    fn a_topic_that_kafka_deleted_and_created_again_is_the_new_one() {
+        let ours = known(&[log("a", 500, 0), log("a", 500, 1)]);
+        let (image, findings) = start(&ours, &[log("a", 501, 0)], AFTER_KAFKA);
+        assert_eq!(topics(&image), [("a", 501, 1)]);
+        assert!(findings.withheld.is_empty() && image.remains.ids().next().is_none());
+        // The old one may be in the directory that is missing.
+        let partly = Surroundings { is_all: false, ..AFTER_KAFKA };
+        let (image, findings) = start(&ours, &[log("a", 501, 0)], partly);
+        assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 2)], vec![log("a", 501, 0)]));
+    }
+
+    #[test]
+    fn a_deletion_of_ours_is_finished_unless_kafka_had_the_logs_since() {
+        let ours = deleted(&known(&[log("a", 500, 0), log("b", 600, 0)]), 500, 20);
+        let found = [log("a", 500, 0), log("b", 600, 0)];
+        let (image, findings) = start(&ours, &found, ALONE);
+        assert_eq!((topics(&image), findings.remains), (vec![("b", 600, 1)], vec![log("a", 500, 0)]));
+        let before = Surroundings { others_ms: Some(15), ..ALONE };
+        assert_eq!(start(&ours, &found, before).1.remains.len(), 1);
+        let (image, findings) = start(&ours, &found, AFTER_KAFKA);
+        assert_eq!((topics(&image), findings.remains), (vec![("a", 500, 1), ("b", 600, 1)], vec![]));
+        assert!(image.remains.ids().next().is_none());
+    }
+
+    #[test]
+    fn a_deleted_topic_that_is_put_back_is_served() {
+        let ours = deleted(&known(&[log("a", 500, 0)]), 500, 20);
+        let ours = after(&ours, &[remains::gone(Uuid::from_u128(500))], 21);
+        let (image, findings) = start(&ours, &[log("a", 500, 0)], ALONE);
+        assert_eq!((topics(&image), findings.remains), (vec![("a", 500, 1)], vec![]));
+    }
+
+    /// The server did not start.
+    #[test]
+    fn two_topics_under_one_name_are_left_alone_and_the_others_are_served() {
+        let mixed = [log("a", 500, 0), log("a", 501, 1)];
+        let found = [&mixed[..], &[log("b", 600, 0)]].concat();
+        let (image, findings) = start(&nothing(), &found, AFTER_KAFKA);
+        assert_eq!((topics(&image), findings.withheld), (vec![("b", 600, 1)], mixed.to_vec()));
+        let (image, findings) = start(&known(&mixed[..1]), &mixed, AFTER_KAFKA);
+        assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 1)], mixed[1..].to_vec()));
+    }
+
+    #[test]
+    fn directories_that_were_renamed_or_copied_are_left_alone() {
+        let found = [log("a", 500, 0), log("b", 500, 1), log("c", 700, 0), log("d", 700, 1)];
+        let (image, findings) = start(&known(&found[..1]), &found, AFTER_KAFKA);
+        assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 1)], found[1..].to_vec()));
+    }
+
+    #[test]
+    fn a_number_far_beyond_all_others_is_no_partition() {
+        let found = [log("a", 500, 0), log("a", 500, i32::MAX)];
+        let (image, findings) = start(&nothing(), &found, AFTER_KAFKA);
+        assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 1)], found[1..].to_vec()));
+    }
+}

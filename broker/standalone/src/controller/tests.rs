@@ -1,0 +1,441 @@
+//! The order in which changes are made, with a source and shards that note it.
+
+use std::future::Future;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+
+use thalweg_metadata::CreationFault;
+use thalweg_metadata::acl::{
+    Binding, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Resource, ResourceKind,
+};
+use thalweg_metadata::alteration::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
+use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
+use thalweg_metadata::expansion::{Expansion, ExpansionError};
+
+use super::*;
+
+/// What happened, in order.
+type Story = Rc<RefCell<Vec<String>>>;
+
+struct FakeSource {
+    story: Story,
+    metadata: Arc<Metadata>,
+    fails: Cell<bool>,
+    /// Appends wait while this is taken.
+    gate: Semaphore,
+}
+
+impl Source for FakeSource {
+    async fn append(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError> {
+        let _open = self.gate.acquire(1).await;
+        if self.fails.get() {
+            return Err(ChangeError::Storage("disk gone".into()));
+        }
+        let seen = self.metadata.image().topics().count();
+        self.story.borrow_mut().push(format!("durable {} ({seen} shown)", records.len()));
+        Ok(())
+    }
+
+    async fn shrink(&self, _state: impl FnOnce() -> Vec<MetadataRecord>) {}
+}
+
+struct FakeShards {
+    story: Story,
+    metadata: Arc<Metadata>,
+    random: Cell<u128>,
+    pauses: Cell<usize>,
+    /// Held while offsets cannot be stored.
+    gate: Semaphore,
+    /// No log can be created.
+    full: Cell<bool>,
+    /// No log can be removed.
+    stuck: Cell<bool>,
+}
+
+impl Shards for FakeShards {
+    async fn create(&self, topic: &Topic, partitions: Vec<PartitionId>) -> Vec<(PartitionId, i32)> {
+        let shown = self.metadata.image().topic(&topic.name).is_some();
+        self.story.borrow_mut().push(format!("logs of {} (shown: {shown})", topic.name));
+        partitions.into_iter().filter(|_| !self.full.get()).map(|id| (id, 0)).collect()
+    }
+
+    async fn reconfigure(&self, topics: Vec<Arc<Topic>>, cleaner: CleanerOptions) {
+        if cleaner != CleanerOptions::default() {
+            self.story.borrow_mut().push(format!("cleaner rests {:?}", cleaner.backoff));
+        }
+        for topic in topics {
+            let shown = self.metadata.image().topic(&topic.name).map(|topic| topic.config.log.retention_ms);
+            let line =
+                format!("options of {} ({:?}, shown: {shown:?})", topic.name, topic.config.log.retention_ms);
+            self.story.borrow_mut().push(line);
+        }
+    }
+
+    async fn pause(&self) {
+        self.pauses.set(self.pauses.get() + 1);
+    }
+
+    async fn remove(&self, topics: &[Arc<Topic>]) -> BTreeSet<Uuid> {
+        for topic in topics {
+            let shown = self.metadata.image().topic(&topic.name).is_some();
+            self.story.borrow_mut().push(format!("remove {} (shown: {shown})", topic.name));
+        }
+        topics.iter().filter(|_| self.stuck.get()).map(|topic| topic.id).collect()
+    }
+
+    async fn forget_offsets(&self, topics: &[Arc<Topic>]) {
+        // Whoever comes next waits until they are gone.
+        self.gate.acquire(1).await;
+        let names: Vec<&str> = topics.iter().map(|topic| topic.name.as_str()).collect();
+        self.story.borrow_mut().push(format!("offsets of {}", names.join(", ")));
+    }
+
+    fn wall_clock_ms(&self) -> i64 {
+        7
+    }
+
+    fn random(&self) -> [u8; 16] {
+        self.random.set(self.random.get() + 1);
+        self.random.get().to_be_bytes()
+    }
+}
+
+fn controller() -> (Rc<Controller<FakeSource, FakeShards>>, Arc<Metadata>, Story) {
+    let metadata = Arc::new(Metadata::new(MetadataImage::sample(1, &[])));
+    let story = Story::default();
+    let source = FakeSource {
+        story: Rc::clone(&story),
+        metadata: Arc::clone(&metadata),
+        fails: Cell::new(false),
+        gate: Semaphore::new(1),
+    };
+    let shards = FakeShards {
+        story: Rc::clone(&story),
+        metadata: Arc::clone(&metadata),
+        random: Cell::new(0),
+        pauses: Cell::new(0),
+        gate: Semaphore::new(1),
+        full: Cell::new(false),
+        stuck: Cell::new(false),
+    };
+    let controller = Controller::new(source, shards, Arc::clone(&metadata));
+    (Rc::new(controller), metadata, story)
+}
+
+/// The leaders of a topic's partitions.
+fn leaders(metadata: &Metadata, topic: &str) -> Vec<i32> {
+    let image = metadata.image();
+    image.topic(topic).unwrap().partitions.iter().map(|partition| partition.leader).collect()
+}
+
+/// Partition 0 of a topic has its log in a directory that is away.
+fn take_away(metadata: &Metadata, topic: &str) {
+    let image = (*metadata.snapshot()).clone();
+    let id = image.topic(topic).unwrap().partition(0).unwrap();
+    metadata.publish(image.after(&[elect(id, 1, None)]));
+}
+
+fn spec(name: &str) -> TopicSpec {
+    TopicSpec::with_defaults(name.to_owned())
+}
+
+fn poll<F: Future>(future: std::pin::Pin<&mut F>) -> Poll<F::Output> {
+    future.poll(&mut Context::from_waker(Waker::noop()))
+}
+
+fn now<F: Future>(future: F) -> F::Output {
+    match poll(pin!(future)) {
+        Poll::Ready(output) => output,
+        Poll::Pending => panic!("it waits"),
+    }
+}
+
+#[test]
+fn a_topic_is_durable_before_its_logs_and_its_logs_are_there_before_it_shows() {
+    let (controller, metadata, story) = controller();
+    let answers = now(controller.create(vec![spec("a"), spec("b"), spec("a")], false));
+    assert_eq!(
+        *story.borrow(),
+        ["durable 4 (0 shown)", "logs of a (shown: false)", "logs of b (shown: false)"]
+    );
+    assert!(answers[0].is_ok() && answers[1].is_ok());
+    assert_eq!(answers[2].as_ref().unwrap_err().fault, CreationFault::Exists);
+    assert_eq!(leaders(&metadata, "a"), [1]);
+    let image = metadata.image();
+    assert_eq!(image.topic_by_id(answers[1].as_ref().unwrap().id).unwrap().name, "b");
+}
+
+/// The topic was there, and its partitions had no leader until a restart.
+#[test]
+fn logs_that_found_no_room_are_created_when_there_is_some() {
+    let (controller, metadata, story) = controller();
+    controller.shards.full.set(true);
+    assert!(now(controller.create(vec![spec("a")], false))[0].is_ok());
+    now(controller.finish());
+    assert_eq!(leaders(&metadata, "a"), [-1]);
+    controller.shards.full.set(false);
+    now(controller.finish());
+    assert_eq!(leaders(&metadata, "a"), [1]);
+    story.borrow_mut().clear();
+    now(controller.finish());
+    assert!(story.borrow().is_empty(), "it is done");
+}
+
+#[test]
+fn a_removal_is_durable_and_shown_before_the_logs_go() {
+    let (controller, metadata, story) = controller();
+    let created = now(controller.create(vec![spec("a")], false));
+    story.borrow_mut().clear();
+    let id = TopicRef::Id(created[0].as_ref().unwrap().id);
+    assert!(now(controller.delete(vec![id]))[0].is_ok());
+    let done = ["durable 1 (1 shown)", "remove a (shown: false)", "offsets of a", "durable 1 (0 shown)"];
+    assert_eq!(*story.borrow(), done);
+    assert!(metadata.image().topic("a").is_none());
+    let unknown = now(controller.delete(vec![TopicRef::Name("a".into()), TopicRef::Id(Uuid::nil())]));
+    assert_eq!(unknown[0].as_ref().unwrap_err(), &DeletionError::UnknownName);
+    assert_eq!(unknown[1].as_ref().unwrap_err(), &DeletionError::UnknownId);
+    assert_eq!(story.borrow().len(), 4);
+}
+
+/// A start removes what is left, and nothing else that has the id of a deleted topic.
+#[test]
+fn a_deleted_topic_is_remembered_until_nothing_is_left_of_it() {
+    let (controller, metadata, story) = controller();
+    let delete = |name: &str| now(controller.delete(vec![TopicRef::Name(name.into())]));
+    let created = now(controller.create(vec![spec("a"), spec("b"), spec("c")], false));
+    let remembered = || metadata.image().remains.ids().collect::<Vec<_>>();
+    assert!(delete("a")[0].is_ok());
+    assert!(remembered().is_empty());
+    controller.shards.stuck.set(true);
+    assert!(delete("b")[0].is_ok());
+    let b = created[1].as_ref().unwrap().id;
+    assert_eq!(remembered(), [b]);
+    assert_eq!(story.borrow().last().unwrap(), "offsets of b");
+    // A log of it may be in a directory that is away.
+    controller.shards.stuck.set(false);
+    take_away(&metadata, "c");
+    assert!(delete("c")[0].is_ok());
+    assert_eq!(remembered().len(), 2);
+    let read = MetadataImage::sample(1, &[]).after(&snapshot::records(&metadata.image()));
+    assert!(read.remains.has(b, None), "also from a snapshot");
+}
+
+/// Each topic of a request was a change of its own, with a batch to sync and a copy of the image.
+#[test]
+fn all_topics_of_a_request_are_deleted_as_one_change() {
+    let (controller, metadata, story) = controller();
+    let created = now(controller.create(vec![spec("a"), spec("b"), spec("c")], false));
+    story.borrow_mut().clear();
+    let name = |name: &str| TopicRef::Name(name.into());
+    let a = TopicRef::Id(created[0].as_ref().unwrap().id);
+    let answers = now(controller.delete(vec![name("a"), name("x"), a, name("b")]));
+    assert_eq!(answers.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, false, true]);
+    let done = [
+        "durable 2 (3 shown)",
+        "remove a (shown: false)",
+        "remove b (shown: false)",
+        "offsets of a, b",
+        "durable 2 (1 shown)",
+    ];
+    assert_eq!(*story.borrow(), done);
+    assert_eq!(metadata.image().topics().count(), 1);
+    controller.source.fails.set(true);
+    assert!(matches!(now(controller.delete(vec![name("c")]))[0], Err(DeletionError::Change(_))));
+    assert!(metadata.image().topic("c").is_some());
+}
+
+/// The offsets of a deleted topic went after the controller's turn, and nobody waited for their
+/// tombstones: a topic of the same name could be there with its first commits, and lost them.
+#[test]
+fn no_topic_of_the_same_name_comes_before_the_old_ones_offsets_are_gone() {
+    let (controller, metadata, story) = controller();
+    now(controller.create(vec![spec("a")], false));
+    story.borrow_mut().clear();
+    let closed = controller.shards.gate.try_acquire(1).unwrap();
+    let mut deletion = pin!(controller.delete(vec![TopicRef::Name("a".into())]));
+    let mut creation = pin!(controller.create(vec![spec("a")], false));
+    assert!(poll(deletion.as_mut()).is_pending() && poll(creation.as_mut()).is_pending());
+    assert!(metadata.image().topic("a").is_none());
+    drop(closed);
+    assert!(poll(deletion.as_mut()).is_ready());
+    assert!(poll(creation.as_mut()).is_ready());
+    assert_eq!(story.borrow()[2..5], ["offsets of a", "durable 1 (0 shown)", "durable 2 (0 shown)"]);
+}
+
+#[test]
+fn what_is_not_durable_is_not_shown() {
+    let (controller, metadata, story) = controller();
+    controller.source.fails.set(true);
+    let answers = now(controller.create(vec![spec("a")], false));
+    assert_eq!(answers[0].as_ref().unwrap_err().fault, CreationFault::Storage);
+    assert!(now(controller.next_producer_id()).is_err());
+    assert!(story.borrow().is_empty());
+    assert_eq!((metadata.image().topics().count(), metadata.image().next_producer_id), (0, 0));
+}
+
+#[test]
+fn what_a_request_asks_for_in_all_is_bounded_before_it_is_looked_at() {
+    let (controller, _, story) = controller();
+    let sized = |name: &str, partitions| TopicSpec { partitions, ..spec(name) };
+    let max = i32::try_from(PARTITIONS_PER_CREATION_MAX).unwrap();
+    let specs = vec![sized("..", 1), sized("a", max), sized("b", max - 2), sized("c", 1), sized("c", 1)];
+    let answers = now(controller.create(specs, false));
+    let faults: Vec<_> =
+        answers.iter().map(|answer| answer.as_ref().err().map(|error| error.fault)).collect();
+    let policy = Some(CreationFault::Policy);
+    assert_eq!(faults, [Some(CreationFault::Name), policy, None, None, policy]);
+    assert_eq!(story.borrow().len(), 3);
+}
+
+#[test]
+fn validation_alone_changes_nothing() {
+    let (controller, metadata, story) = controller();
+    let answers = now(controller.create(vec![spec("a"), spec("..")], true));
+    assert!(answers[0].as_ref().unwrap().id.is_nil());
+    assert_eq!(answers[1].as_ref().unwrap_err().fault, CreationFault::Name);
+    assert!(story.borrow().is_empty());
+    assert_eq!(metadata.image().topics().count(), 0);
+}
+
+#[test]
+fn changes_are_made_one_at_a_time_each_upon_the_one_before() {
+    let (controller, metadata, story) = controller();
+    let closed = controller.source.gate.try_acquire(1).unwrap();
+    let mut first = pin!(controller.create(vec![spec("a")], false));
+    let mut second = pin!(controller.create(vec![spec("a"), spec("b")], false));
+    assert!(poll(first.as_mut()).is_pending() && poll(second.as_mut()).is_pending());
+    assert!(story.borrow().is_empty());
+    drop(closed);
+    let Poll::Ready(first) = poll(first.as_mut()) else { panic!("the first has its turn") };
+    assert!(first[0].is_ok());
+    let Poll::Ready(second) = poll(second.as_mut()) else { panic!("then the second") };
+    assert_eq!(second[0].as_ref().unwrap_err().fault, CreationFault::Exists);
+    assert!(second[1].is_ok());
+    assert_eq!(metadata.image().topics().count(), 2);
+}
+
+fn retention(resource: ConfigResource, value: &str) -> Alteration {
+    let edit = ConfigEdit { name: "retention.ms".into(), kind: EditKind::Set, value: Some(value.into()) };
+    let name =
+        if resource == ConfigResource::Cluster { "log.retention.ms".into() } else { edit.name.clone() };
+    Alteration { resource, edits: vec![ConfigEdit { name, ..edit }], replaces: false }
+}
+
+#[test]
+fn an_alteration_is_durable_before_it_shows_and_in_force_when_it_is_answered() {
+    let (controller, metadata, story) = controller();
+    now(controller.create(vec![spec("a"), spec("b")], false));
+    story.borrow_mut().clear();
+    let topic = |name: &str| ConfigResource::Topic(name.into());
+    let answers =
+        now(controller.alter(vec![retention(topic("a"), "5"), retention(topic("nope"), "5")], false));
+    assert!(answers[0].is_ok() && answers[1].is_err());
+    assert_eq!(*story.borrow(), ["durable 1 (2 shown)", "options of a (Some(5), shown: Some(Some(5)))"]);
+    story.borrow_mut().clear();
+    assert!(now(controller.alter(vec![retention(ConfigResource::Cluster, "7")], false))[0].is_ok());
+    assert_eq!(*story.borrow(), ["durable 1 (2 shown)", "options of b (Some(7), shown: Some(Some(7)))"]);
+    assert_eq!(metadata.image().topic("a").unwrap().config.log.retention_ms, Some(5));
+    now(controller.create(vec![spec("c")], false));
+    assert_eq!(metadata.image().topic("c").unwrap().config.log.retention_ms, Some(7));
+}
+
+/// All that a request holds was planned in one turn of the shard, which served nobody else for seconds.
+#[test]
+fn others_have_their_turns_while_a_long_request_is_planned() {
+    let (controller, ..) = controller();
+    let pauses = || controller.shards.pauses.replace(0);
+    let specs = (0..3 * TOPICS_PER_TURN).map(|number| spec(&format!("t{number}"))).collect();
+    now(controller.create(specs, true));
+    assert_eq!(pauses(), 3);
+    let all = (0..50).map(|number| retention(ConfigResource::Topic(format!("t{number}")), "5")).collect();
+    now(controller.alter(all, true));
+    assert_eq!(pauses(), 50);
+}
+
+#[test]
+fn an_alteration_that_fails_or_is_only_validated_changes_nothing() {
+    let (controller, metadata, story) = controller();
+    now(controller.create(vec![spec("a")], false));
+    story.borrow_mut().clear();
+    assert!(now(controller.alter(vec![retention(ConfigResource::Topic("a".into()), "5")], true))[0].is_ok());
+    controller.source.fails.set(true);
+    let answers = now(controller.alter(vec![retention(ConfigResource::Topic("a".into()), "5")], false));
+    assert!(matches!(answers[0], Err(AlterationError::Change(_))));
+    let more = Expansion { topic: "a".into(), count: 3, assignments: None };
+    assert!(matches!(now(controller.expand(vec![more], false))[0], Err(ExpansionError::Change(_))));
+    assert!(story.borrow().is_empty());
+    let image = metadata.image();
+    assert!(image.topic("a").unwrap().config.overrides.is_empty());
+    assert_eq!(image.topic("a").unwrap().partitions.len(), 1);
+}
+
+#[test]
+fn new_partitions_are_durable_before_their_logs_and_their_logs_are_there_before_they_show() {
+    let (controller, metadata, story) = controller();
+    now(controller.create(vec![spec("a")], false));
+    story.borrow_mut().clear();
+    let more = |count| Expansion { topic: "a".into(), count, assignments: None };
+    assert!(now(controller.expand(vec![more(3)], true))[0].is_ok());
+    assert!(story.borrow().is_empty());
+    assert!(now(controller.expand(vec![more(3)], false))[0].is_ok());
+    assert_eq!(*story.borrow(), ["durable 2 (1 shown)", "logs of a (shown: true)"]);
+    assert_eq!(metadata.image().topic("a").unwrap().partitions.len(), 3);
+    assert!(now(controller.expand(vec![more(2)], false))[0].is_err());
+}
+
+/// A partition whose log.dir is offline has no leader. Adding partitions to its topic made a second,
+/// empty log for it elsewhere; with the directory back there were two, and one of them was wrong.
+#[test]
+fn a_partition_whose_directory_is_away_gets_no_second_log_when_its_topic_grows() {
+    let (controller, metadata, _) = controller();
+    now(controller.create(vec![spec("a")], false));
+    take_away(&metadata, "a");
+    let more = Expansion { topic: "a".into(), count: 3, assignments: None };
+    assert!(now(controller.expand(vec![more], false))[0].is_ok());
+    assert_eq!(leaders(&metadata, "a"), [-1, 1, 1]);
+}
+
+#[test]
+fn producer_ids_come_from_durable_blocks_and_never_twice() {
+    let (controller, metadata, story) = controller();
+    let ids: Vec<i64> = (0..1500).map(|_| now(controller.next_producer_id()).unwrap()).collect();
+    assert!(crate::bounds::PRODUCER_ID_STARTS.contains(&ids[0]), "where Kafka's are not");
+    assert_eq!(ids, (ids[0]..ids[0] + 1500).collect::<Vec<_>>());
+    assert_eq!(story.borrow().len(), 2, "two blocks");
+    assert_eq!(metadata.image().next_producer_id, ids[0] + 2 * PRODUCER_ID_BLOCK);
+}
+
+#[test]
+fn an_acl_is_there_once_and_in_force_when_it_is_durable() {
+    let (controller, metadata, story) = controller();
+    let binding = |user: &str| Binding {
+        resource: Resource { kind: ResourceKind::Topic, pattern: PatternKind::Literal, name: "t".to_owned() },
+        entry: Entry {
+            principal: format!("User:{user}"),
+            host: "*".to_owned(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        },
+    };
+    let count = || metadata.image().acls().iter().count();
+    now(controller.create_acls(vec![binding("a"), binding("b"), binding("a")])).unwrap();
+    now(controller.create_acls(vec![binding("a")])).unwrap();
+    assert_eq!((count(), story.take().concat()), (2, "durable 2 (0 shown)".to_owned()));
+    let all = Filter {
+        kind: None,
+        name: None,
+        pattern: PatternFilter::Any,
+        principal: None,
+        host: None,
+        operation: None,
+        permission: None,
+    };
+    let of_b = Filter { principal: Some("User:b".to_owned()), ..all.clone() };
+    controller.source.fails.set(true);
+    assert!(now(controller.delete_acls(vec![all.clone()])).is_err() && count() == 2);
+    controller.source.fails.set(false);
+    let deleted = now(controller.delete_acls(vec![of_b, all.clone()])).unwrap();
+    assert_eq!((deleted, count()), (vec![vec![binding("b")], vec![binding("a")]], 0));
+    assert_eq!(now(controller.delete_acls(vec![all])).unwrap(), [vec![]]);
+}

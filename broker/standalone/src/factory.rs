@@ -1,0 +1,80 @@
+//! Selects the standalone control plane, and checks the log directories before recovery.
+
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::recovery::preview;
+use thalweg_lifecycle::{
+    BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Selection, SelectionInput,
+    with_reactor,
+};
+use thalweg_metadata::METADATA_LOG;
+use thalweg_runtime::Shard;
+use thalweg_runtime::budget::MemoryBudget;
+
+use crate::plane::StandalonePlane;
+use crate::preflight::{self, LogDirs};
+use crate::start::MetadataStartError;
+
+/// Never declines, so it comes last among the selectors.
+///
+/// # Errors
+/// None.
+pub fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
+    Ok(Selection::Selected(Box::new(StandaloneFactory { reason: input.declined.to_owned() })))
+}
+
+/// The standalone control plane, before the shards run.
+#[derive(Default)]
+pub struct StandaloneFactory {
+    /// Why this broker is standalone, for the log.
+    reason: String,
+}
+
+fn metadata_log(identity: &Identity) -> Option<PathBuf> {
+    identity.dirs.iter().map(|dir| dir.join(METADATA_LOG)).find(|log| log.is_dir())
+}
+
+impl ControlPlaneFactory for StandaloneFactory {
+    fn replicates(&self) -> bool {
+        false
+    }
+
+    fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError> {
+        Ok(metadata_log(&context.identity).is_some())
+    }
+
+    /// Refuses a damaged metadata log, and a start without data that may be on a failed or unmounted disk.
+    fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
+        let (identity, empty) = (&context.identity, (*context.metadata.snapshot()).clone());
+        let strangers = identity.strangers();
+        let log = metadata_log(identity);
+        if log.is_none() {
+            let unusable = empty.config.log_dirs.len().saturating_sub(identity.dirs.len());
+            if unusable > 0 {
+                return Err(MetadataStartError::Degraded(unusable).into());
+            }
+            if let Some(dir) = strangers.first().cloned() {
+                let missing = "the metadata log is in none of them".to_owned();
+                return Err(MetadataStartError::Stranger { dir, missing }.into());
+            }
+        }
+        with_reactor(async |io| {
+            preview::check_no_duplicates(io, &identity.dirs).await?;
+            let Some(log) = log else { return Ok(()) };
+            let dirs =
+                LogDirs { usable: &identity.dirs, strangers: &strangers, others_ms: identity.others_ms };
+            Ok(preflight::check(io, &log, empty, dirs).await?)
+        })
+    }
+
+    fn build(
+        &self,
+        shard: &Rc<Shard>,
+        context: &Arc<BrokerContext>,
+        _budget: &Arc<MemoryBudget>,
+    ) -> Rc<dyn Lifecycle> {
+        Rc::new(StandalonePlane::new(shard, context, self.reason.clone()))
+    }
+}

@@ -1,0 +1,181 @@
+//! How the controller reaches the logs on all shards.
+
+use std::cell::OnceCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use thalweg_config::BrokerConfig;
+use thalweg_engine::clean::CleanerOptions;
+use thalweg_engine::id::{PartitionId, ShardId, TopicPartition};
+use thalweg_engine::log::LogOptions;
+use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_lifecycle::bounds::LOG_CHANGES_MAX;
+use thalweg_lifecycle::{BrokerContext, Host, reconfigure_logs};
+use thalweg_metadata::{Metadata, Topic, log_options};
+use thalweg_runtime::{Shard, call_on};
+use uuid::Uuid;
+
+use crate::controller::Shards;
+
+/// Creates and removes the logs of one shard.
+pub(crate) struct LogService {
+    shard: Rc<Shard>,
+    pub config: Arc<BrokerConfig>,
+    pub metadata: Arc<Metadata>,
+    /// Bounds the logs that are being created or removed.
+    log_changes: Rc<Semaphore>,
+    /// Set on the controller shard at the start.
+    host: OnceCell<Weak<dyn Host>>,
+}
+
+impl Deref for LogService {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
+}
+
+impl LogService {
+    pub fn new(shard: &Rc<Shard>, context: &BrokerContext) -> Rc<LogService> {
+        shard.register(LogService {
+            shard: Rc::clone(shard),
+            config: Arc::clone(&context.config),
+            metadata: Arc::clone(&context.metadata),
+            log_changes: Rc::new(Semaphore::new(LOG_CHANGES_MAX)),
+            host: OnceCell::new(),
+        })
+    }
+
+    pub fn set_host(&self, host: &Rc<dyn Host>) {
+        assert!(self.host.set(Rc::downgrade(host)).is_ok(), "a broker starts once");
+    }
+
+    /// None once the broker has shut down.
+    pub fn host(&self) -> Option<Rc<dyn Host>> {
+        self.host.get()?.upgrade()
+    }
+}
+
+/// The logs of all shards, reached by cross-shard calls.
+pub(crate) struct MeshShards(pub Rc<LogService>);
+
+impl MeshShards {
+    /// Runs `work` on every home shard of `ids`, at the same time; what the shards return, in no order.
+    async fn everywhere<R, Fut>(
+        &self,
+        ids: impl Iterator<Item = PartitionId>,
+        work: impl Fn(Rc<LogService>, Vec<PartitionId>) -> Fut + Clone + Send + 'static,
+    ) -> Vec<R>
+    where
+        R: Send + 'static,
+        Fut: Future<Output = R> + 'static,
+    {
+        let mut homes: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
+        for id in ids {
+            homes.entry(self.0.owning_shard(id)).or_default().push(id);
+        }
+        let mut calls = Vec::new();
+        for (home, ids) in homes {
+            let (caller, work) = (Rc::clone(&self.0), work.clone());
+            let call = async move { call_on(&caller, home, move |there| work(there, ids)).await };
+            calls.push(self.0.io.spawn("logs of a topic", call));
+        }
+        let mut results = Vec::new();
+        for call in calls {
+            // A shard that has ended is a server that is ending.
+            results.extend(call.await.ok());
+        }
+        results
+    }
+}
+
+impl Shards for MeshShards {
+    async fn create(&self, topic: &Topic, partitions: Vec<PartitionId>) -> Vec<(PartitionId, i32)> {
+        let (name, options) = (topic.name.clone(), Arc::clone(&topic.config.log));
+        let create = move |there, ids| create_here(there, name.clone(), ids, Arc::clone(&options));
+        self.everywhere(partitions.into_iter(), create).await.into_iter().flatten().collect()
+    }
+
+    async fn remove(&self, topics: &[Arc<Topic>]) -> BTreeSet<Uuid> {
+        let ids = topics.iter().flat_map(|topic| topic.partition_ids());
+        self.everywhere(ids, remove_here).await.into_iter().flatten().map(|left| left.topic).collect()
+    }
+
+    async fn forget_offsets(&self, topics: &[Arc<Topic>]) {
+        if let Some(host) = self.0.host() {
+            host.topics_deleted(topics.iter().map(|topic| topic.name.clone()).collect()).await;
+        }
+    }
+
+    async fn reconfigure(&self, topics: Vec<Arc<Topic>>, cleaner: CleanerOptions) {
+        reconfigure_logs(&self.0, &self.0.metadata, topics, cleaner).await;
+    }
+
+    async fn pause(&self) {
+        self.0.io.yield_now().await;
+    }
+
+    fn random(&self) -> [u8; 16] {
+        let halves = [self.0.io.random(), self.0.io.random()];
+        (u128::from(halves[0]) << 64 | u128::from(halves[1])).to_be_bytes()
+    }
+
+    fn wall_clock_ms(&self) -> i64 {
+        self.0.io.wall_clock_ms()
+    }
+}
+
+/// Creates logs of this shard, several at a time. Returns those that are there, with their leader epochs.
+async fn create_here(
+    shard: Rc<LogService>,
+    topic: String,
+    ids: Vec<PartitionId>,
+    options: Arc<LogOptions>,
+) -> Vec<(PartitionId, i32)> {
+    let options = log_options(&topic, &options);
+    let create = |id: PartitionId| {
+        let (storage, options, slots) =
+            (Rc::clone(&shard.storage), Arc::clone(&options), Rc::clone(&shard.log_changes));
+        let name = TopicPartition { topic: topic.clone(), partition: id.index };
+        shard.io.spawn("create a log", async move {
+            let _slot = slots.acquire(1).await;
+            match storage.create(&name, id, options).await {
+                Ok(log) => Some((id, log.leader_epoch())),
+                Err(error) => {
+                    tracing::error!(event = "log_creation_failed", partition = %name, %error, "No log could be created: the partition has no leader until it can");
+                    None
+                }
+            }
+        })
+    };
+    let tasks: Vec<_> = ids.into_iter().map(create).collect();
+    let mut created = Vec::with_capacity(tasks.len());
+    for task in tasks {
+        created.extend(task.await);
+    }
+    created
+}
+
+/// Removes logs of this shard, several at a time. Returns those that could not be.
+async fn remove_here(shard: Rc<LogService>, ids: Vec<PartitionId>) -> Vec<PartitionId> {
+    let remove = |id: PartitionId| {
+        let (storage, slots) = (Rc::clone(&shard.storage), Rc::clone(&shard.log_changes));
+        shard.io.spawn("remove a log", async move {
+            let _slot = slots.acquire(1).await;
+            let removed = storage.remove(id).await;
+            removed.err().map(|error| {
+                tracing::error!(partition = %id, %error, "A deleted partition stays on disk until the next start");
+                id
+            })
+        })
+    };
+    let tasks: Vec<_> = ids.into_iter().map(remove).collect();
+    let mut left = Vec::new();
+    for task in tasks {
+        left.extend(task.await);
+    }
+    left
+}

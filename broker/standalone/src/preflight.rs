@@ -1,0 +1,63 @@
+//! Refuses a standalone start for the reasons of [`start`](crate::start), but before recovery has written anything.
+//!
+//! It reads the metadata log as the engine's preview has it. What the preview cannot tell is left to `start`.
+
+use std::path::{Path, PathBuf};
+
+use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
+use thalweg_engine::reactor::Io;
+use thalweg_engine::recovery::preview::{self, FoundPartition, PreviewDepth};
+use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
+use thalweg_metadata::MetadataImage;
+
+use crate::adoption::{FoundLog, Surroundings, judge};
+use crate::election::elect_all;
+use crate::source::{SourceError, replay_preview};
+use crate::start::{MetadataStartError, check_strangers, missing_log};
+
+/// The log directories of a start.
+#[derive(Clone, Copy)]
+pub struct LogDirs<'a> {
+    pub usable: &'a [PathBuf],
+    /// Those without `meta.properties`, beside others that have it.
+    pub strangers: &'a [PathBuf],
+    /// When another server last started with them, by the wall clock, ms.
+    pub others_ms: Option<i64>,
+}
+
+/// Checks the metadata log in `directory`. `empty`: an image without topics.
+///
+/// # Errors
+/// If the log is damaged, or a partition is missing that may be on a disk that is not mounted.
+pub async fn check(
+    io: &Io,
+    directory: &Path,
+    empty: MetadataImage,
+    dirs: LogDirs<'_>,
+) -> Result<(), MetadataStartError> {
+    let LogDirs { usable, strangers, others_ms } = dirs;
+    let depth = if strangers.is_empty() { PreviewDepth::Segments } else { PreviewDepth::Journal };
+    let id = PartitionId { topic: METADATA_TOPIC_ID, index: 0 };
+    let Some(log) = preview::log(io, directory, id, depth).await.map_err(SourceError::Corrupt)? else {
+        return Ok(());
+    };
+    let mut fold = replay_preview(&log, directory, empty)?.fold;
+    if strangers.is_empty() || !log.is_complete {
+        return Ok(());
+    }
+    let shards = fold.image().config.shards;
+    let as_log = |FoundPartition { id, topic, directory }| FoundLog {
+        shard: id.home(shards),
+        id,
+        topic,
+        directory,
+        leader_epoch: 0,
+    };
+    let mut found: Vec<FoundLog> = preview::partitions(io, usable).await.into_iter().map(as_log).collect();
+    found.retain(|log| log.id.topic != METADATA_TOPIC_ID);
+    let findings = judge(fold.image(), &found, Surroundings { is_all: false, others_ms });
+    fold.apply_all(&findings.records).map_err(|error| MetadataStartError::Adopt(error.to_string()))?;
+    elect_all(&mut fold, &found);
+    while fold.resolve(TOPICS_PER_TURN) {}
+    check_strangers(strangers, || missing_log(fold.image()))
+}

@@ -1,0 +1,301 @@
+//! Brings the metadata up when the server starts: replays the source, takes over what others have made of the log
+//! directories, reconciles it with the disk, publishes the first image, and puts the controller in its place. On the
+//! controller's shard, before any listener opens.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::format::metadata_record::MetadataRecord;
+use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, ShardId};
+use thalweg_engine::log::LogOptions;
+use thalweg_engine::reactor::ShardGone;
+use thalweg_lifecycle::FatalError;
+use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
+use thalweg_metadata::{Fold, MetadataImage, Topic, remains};
+use thalweg_runtime::call_on;
+use uuid::Uuid;
+
+use crate::adoption::{FoundLog, Surroundings, judge, withheld_names};
+use crate::controller::{Controller, Shards, Source};
+use crate::election::{self, elect, elect_all};
+use crate::logs::{LogService, MeshShards};
+use crate::source::{EmbeddedLog, SourceError};
+
+pub(crate) type EmbeddedController = Controller<EmbeddedLog, MeshShards>;
+
+/// Why the server cannot know its topics.
+#[derive(Debug, thiserror::Error)]
+pub enum MetadataStartError {
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    #[error("what another server made of log.dirs cannot be taken over: {0}")]
+    Adopt(String),
+    #[error(
+        "the metadata log is in none of the log.dirs that can be used, and {0} of them cannot be used. It may be there: fix \
+         the errors logged above, and start again"
+    )]
+    Degraded(usize),
+    #[error(
+        "{} has no meta.properties, other log.dirs have one, and {missing}. If it is a disk that is not mounted, mount it. If \
+         what was on it is lost, or it is new, copy meta.properties into it from another of the log.dirs", dir.display()
+    )]
+    Stranger { dir: PathBuf, missing: String },
+    #[error("shard {} ended while the server was starting", .0.0)]
+    Shard(ShardId),
+}
+
+impl MetadataStartError {
+    /// The event code of the log line that reports this error, if it has one.
+    pub fn event(&self) -> Option<&'static str> {
+        match self {
+            Self::Source(SourceError::Corrupt(_) | SourceError::Damaged { .. }) => {
+                Some("metadata_log_corrupt")
+            }
+            Self::Degraded(_) => Some("metadata_log_offline"),
+            Self::Stranger { .. } => Some("log_dir_not_mounted"),
+            _ => None,
+        }
+    }
+}
+
+impl From<MetadataStartError> for FatalError {
+    fn from(error: MetadataStartError) -> FatalError {
+        FatalError::new(&error).with_event(error.event())
+    }
+}
+
+/// What was found, for the line that the start ends with.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MetadataStart {
+    pub topics: usize,
+    pub partitions: usize,
+    /// Partitions that had no log and got one.
+    pub created: usize,
+    /// Logs of deleted topics that were still there and were removed.
+    pub removed: usize,
+}
+
+/// See the module.
+///
+/// # Errors
+/// [`MetadataStartError`]; nothing has been removed then.
+///
+/// `strangers`: usable log directories without `meta.properties` although others have it. What seems to be
+/// missing may be on a disk that should be mounted there. `others_ms`: when another server last started with the
+/// directories, by the wall clock.
+pub(crate) async fn start(
+    shard: &Rc<LogService>,
+    strangers: &[PathBuf],
+    others_ms: Option<i64>,
+) -> Result<(EmbeddedController, MetadataStart), MetadataStartError> {
+    let unusable = unusable_dirs(shard).await?;
+    if !EmbeddedLog::is_there(&shard.storage) {
+        if unusable > 0 {
+            return Err(MetadataStartError::Degraded(unusable));
+        }
+        check_strangers(strangers, || Some("the metadata log is in none of them".to_owned()))?;
+    }
+    let source = EmbeddedLog::open(&shard.io, &shard.storage, shard.config.metadata_snapshot_bytes).await?;
+    let found = found_logs(shard).await?;
+    let read = source.replay((*shard.metadata.snapshot()).clone()).await?;
+    if read.records == 0 && unusable > 0 && !found.is_empty() {
+        return Err(MetadataStartError::Degraded(unusable));
+    }
+    let mut fold = read.fold;
+    let surroundings = Surroundings { is_all: unusable == 0 && strangers.is_empty(), others_ms };
+    let findings = judge(fold.image(), &found, surroundings);
+    append(shard, &source, &mut fold, findings.records).await?;
+    elect_all(&mut fold, &found);
+    while fold.resolve(TOPICS_PER_TURN) {
+        shard.io.yield_now().await;
+    }
+    name_what_has_no_effect(fold.image());
+    check_strangers(strangers, || missing_log(fold.image()))?;
+    let removed = findings.remains.len();
+    let left = remove(shard, findings.remains).await?;
+    let remains = &fold.image().remains;
+    let is_settled = |id: &Uuid| surroundings.is_all && !left.contains(id) || !remains.has(*id, others_ms);
+    let settled = remains.ids().filter(is_settled).map(remains::gone).collect();
+    append(shard, &source, &mut fold, settled).await?;
+    let topics: Vec<Arc<Topic>> = fold.image().topics().cloned().collect();
+    apply_options(shard, &topics).await?;
+    let withheld = withheld_names(&findings.withheld);
+    leave_alone(shard, findings.withheld).await?;
+    let logs = MeshShards(Rc::clone(shard));
+    let mut summary =
+        MetadataStart { topics: topics.len(), partitions: 0, created: 0, removed: removed - left.len() };
+    let mut unfinished = Vec::new();
+    for topic in topics {
+        summary.partitions += topic.partitions.len();
+        let missing: Vec<PartitionId> = topic.missing_logs(0).collect();
+        // A log that is missing may be in a directory that will come back: a second
+        // one would split the partition.
+        if missing.is_empty() || unusable > 0 {
+            continue;
+        }
+        let created = logs.create(&topic, missing.clone()).await;
+        summary.created += created.len();
+        // One whose place is taken stays without until somebody makes room, and starts the server again.
+        if created.len() < missing.len() && !withheld.contains(&topic.name) {
+            unfinished.push(topic.id);
+        }
+        let broker = fold.image().broker.id;
+        let leaders: Vec<_> = created.into_iter().map(|(id, epoch)| elect(id, broker, Some(epoch))).collect();
+        election::apply(&mut fold, &leaders);
+    }
+    let (mut image, _) = fold.finish();
+    image.withheld = Arc::new(withheld);
+    shard.metadata.publish(image);
+    let controller = Controller::new(source, logs, Arc::clone(&shard.metadata));
+    Ok((controller.with_unfinished(unfinished), summary))
+}
+
+/// Makes a change that follows from what was found.
+async fn append(
+    shard: &LogService,
+    source: &EmbeddedLog,
+    fold: &mut Fold,
+    records: Vec<MetadataRecord>,
+) -> Result<(), MetadataStartError> {
+    if records.is_empty() {
+        return Ok(());
+    }
+    let failed = |error: &dyn std::error::Error| MetadataStartError::Adopt(error.to_string());
+    fold.now_ms = shard.io.wall_clock_ms();
+    // First: a log that contradicts itself could not be read any more.
+    fold.apply_all(&records).map_err(|error| failed(&error))?;
+    source.append(records).await.map_err(|error| failed(&error))
+}
+
+/// Refuses to go on when something is missing that may be in a directory that is not what it should be.
+pub(crate) fn check_strangers(
+    strangers: &[PathBuf],
+    missing: impl FnOnce() -> Option<String>,
+) -> Result<(), MetadataStartError> {
+    let Some(dir) = strangers.first() else { return Ok(()) };
+    match missing() {
+        Some(missing) => Err(MetadataStartError::Stranger { dir: dir.clone(), missing }),
+        None => Ok(()),
+    }
+}
+
+pub(crate) fn missing_log(image: &MetadataImage) -> Option<String> {
+    image.topics().find_map(|topic| {
+        let missing = topic.missing_logs(0).next()?;
+        Some(format!("partition {}-{} is in none of them", topic.name, missing.index))
+    })
+}
+
+/// Stored settings that another version wrote, or that the file contradicts.
+fn name_what_has_no_effect(image: &MetadataImage) {
+    for (key, error) in (*image.config).clone().taking_up_unusable().1 {
+        tracing::warn!(key, %error, "A stored broker config is not valid in this version or with this file: kept, and without effect");
+    }
+    for topic in image.topics().filter(|topic| !topic.config.unusable.is_empty()) {
+        image.config.stored_topic_config(topic.config.stored(), |key, error| {
+            tracing::warn!(topic = topic.name, key, %error, "A stored topic config is not valid in this version: kept, and without effect");
+        });
+    }
+}
+
+fn all_shards(shard: &LogService) -> impl Iterator<Item = ShardId> + use<> {
+    (0..shard.shards).map(ShardId)
+}
+
+/// The partitions of every shard, without the metadata's own.
+async fn found_logs(shard: &Rc<LogService>) -> Result<Vec<FoundLog>, MetadataStartError> {
+    let mut found = Vec::new();
+    for home in all_shards(shard) {
+        let look = |there: Rc<LogService>| async move {
+            let described = there.storage.logs().into_iter().map(|log| FoundLog {
+                shard: there.id,
+                id: log.id(),
+                topic: log.name().topic.clone(),
+                directory: log.directory(),
+                leader_epoch: log.leader_epoch(),
+            });
+            described.collect::<Vec<_>>()
+        };
+        let logs = call_on(shard, home, look).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+        found.extend(logs);
+    }
+    found.retain(|log| log.id.topic != METADATA_TOPIC_ID);
+    Ok(found)
+}
+
+/// How many of the log.dirs did not open or have failed, on the shard that misses most.
+async fn unusable_dirs(shard: &Rc<LogService>) -> Result<usize, MetadataStartError> {
+    let mut most = 0;
+    for home in all_shards(shard) {
+        let count = |there: Rc<LogService>| async move {
+            let working = there.storage.volumes().iter().filter(|volume| volume.failure().is_none()).count();
+            there.config.log_dirs.len().saturating_sub(working)
+        };
+        let unusable =
+            call_on(shard, home, count).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+        most = most.max(unusable);
+    }
+    Ok(most)
+}
+
+/// Removes logs; returns the topics of those that could not be.
+async fn remove(shard: &Rc<LogService>, remains: Vec<FoundLog>) -> Result<Vec<Uuid>, MetadataStartError> {
+    let mut left = Vec::new();
+    for log in remains {
+        tracing::warn!(topic = log.topic, partition = %log.id, "Removing a log whose topic was deleted");
+        let id = log.id;
+        let remove = move |there: Rc<LogService>| async move { there.storage.remove(id).await };
+        match call_on(shard, log.shard, remove).await {
+            Ok(Ok(())) => (),
+            Ok(Err(error)) => {
+                tracing::error!(partition = %id, %error, "It could not be removed");
+                left.push(id.topic);
+            }
+            Err(ShardGone) => return Err(MetadataStartError::Shard(log.shard)),
+        }
+    }
+    Ok(left)
+}
+
+/// Nothing is deleted or compacted in logs that are not served.
+async fn leave_alone(shard: &Rc<LogService>, withheld: Vec<FoundLog>) -> Result<(), MetadataStartError> {
+    let keep =
+        LogOptions { retention_ms: None, retention_bytes: None, compact: false, ..LogOptions::default() };
+    let keep = Arc::new(keep);
+    let mut options: BTreeMap<ShardId, Vec<(PartitionId, Arc<LogOptions>)>> = BTreeMap::new();
+    for log in withheld {
+        options.entry(log.shard).or_default().push((log.id, Arc::clone(&keep)));
+    }
+    set_options(shard, options).await
+}
+
+/// Recovery opened the logs with the broker's defaults; tells each what its topic says.
+async fn apply_options(shard: &Rc<LogService>, topics: &[Arc<Topic>]) -> Result<(), MetadataStartError> {
+    let mut options: BTreeMap<ShardId, Vec<(PartitionId, Arc<LogOptions>)>> = BTreeMap::new();
+    for topic in topics {
+        let of_logs = thalweg_metadata::log_options(&topic.name, &topic.config.log);
+        for id in topic.partition_ids() {
+            options.entry(shard.owning_shard(id)).or_default().push((id, Arc::clone(&of_logs)));
+        }
+    }
+    set_options(shard, options).await
+}
+
+async fn set_options(
+    shard: &Rc<LogService>,
+    options: BTreeMap<ShardId, Vec<(PartitionId, Arc<LogOptions>)>>,
+) -> Result<(), MetadataStartError> {
+    for (home, options) in options {
+        let apply = move |there: Rc<LogService>| async move {
+            for (id, options) in options {
+                if let Err(error) = there.storage.set_options(id, options).await {
+                    tracing::error!(partition = %id, %error, "Its topic's configuration is not fully in force");
+                }
+            }
+        };
+        call_on(shard, home, apply).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+    }
+    Ok(())
+}

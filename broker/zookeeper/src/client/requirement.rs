@@ -1,0 +1,41 @@
+//! What a ZooKeeper must hold for a new session with it to be used.
+//!
+//! A ZooKeeper that has lost its data, or another one at the same address, accepts a new session like the right one. The check
+//! comes before any waiting call is sent, so nothing is written to such a server and nothing is concluded from it.
+
+use thalweg_net::Transport;
+
+use super::connection::End;
+use super::error::ZkError;
+use super::jute::Reader;
+use super::request::{self, kind};
+use super::transport::{Frames, request};
+
+/// Says why a node's data, or its absence, is not the expected one.
+type Check = Box<dyn Fn(Option<&[u8]>) -> Result<(), String>>;
+
+/// See the module.
+pub(super) struct Requirement {
+    pub path: String,
+    pub check: Check,
+}
+
+impl Requirement {
+    /// Reads the node on a connection that has nothing in flight. Closes the session if the check fails.
+    pub async fn verify(&self, socket: &Transport, frames: &mut Frames, chroot: &str) -> Result<(), End> {
+        let frame = request(1, kind::GET, &request::read(&self.path, false, chroot))?;
+        socket.send_counting(vec![frame], |_| ()).await?;
+        let response = frames.next().await?;
+        let from = &mut Reader::new(&response);
+        let (_number, _zxid, code) = (from.int()?, from.long()?, from.int()?);
+        let data = match code {
+            0 => Some(from.buffer()?),
+            code if ZkError::from_code(code) == ZkError::NoNode => None,
+            code => return Err(ZkError::from_code(code).into()),
+        };
+        let Err(reason) = (self.check)(data) else { return Ok(()) };
+        // If this fails the session expires: it has no nodes.
+        let _closed = socket.send_counting(vec![request(2, kind::CLOSE, &[])?], |_| ()).await;
+        Err(End::Foreign(reason))
+    }
+}

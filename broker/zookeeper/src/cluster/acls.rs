@@ -1,0 +1,363 @@
+//! ACLs in ZooKeeper, as Kafka 3.2.0's `AclAuthorizer` keeps them (`ZkData.scala`): a node for each resource that has some, and notices
+//! of its changes.
+//!
+//! Whoever changes a node writes a notice behind it; every broker with an authorizer reads the notices, and removes those that are old.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+use thalweg_metadata::acl::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
+
+use super::membership::Cluster;
+use super::notice::Board;
+use crate::bounds::{ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_REPEAT_PAUSE};
+use crate::client::{Op, ZkError};
+use crate::error::ClusterError;
+use crate::node;
+use crate::stale::Stale;
+
+/// Where the resources are, by the pattern of their names, and where the notices.
+const PLACES: [(PatternKind, &str, &str); 2] = [
+    (PatternKind::Literal, "/kafka-acl", "/kafka-acl-changes"),
+    (PatternKind::Prefixed, "/kafka-acl-extended/prefixed", "/kafka-acl-extended-changes"),
+];
+
+/// What this broker has seen of the notices.
+#[derive(Default)]
+pub(super) struct AclNotices {
+    stale: Stale,
+    /// Notices may have come and gone while there was no session.
+    are_lost: Cell<bool>,
+    /// By place, the first number that was not read.
+    next: [Cell<u64>; PLACES.len()],
+    /// Resources whose node cannot be read, and why. Whoever repairs a node by hand writes no notice, so they are polled.
+    unreadable: RefCell<BTreeMap<Resource, String>>,
+}
+
+impl AclNotices {
+    /// Has all looked at again that notices may have told of.
+    pub(super) fn lose(&self) {
+        self.are_lost.set(true);
+        self.stale.mark();
+    }
+
+    /// Whether a change at `path` is about them; it is taken note of then.
+    pub(super) fn changed(&self, path: &str) -> bool {
+        let is_ours = PLACES.iter().any(|(_, _, notices)| *notices == path);
+        if is_ours {
+            self.stale.mark();
+        }
+        is_ours
+    }
+}
+
+/// A resource's node
+#[derive(Debug, Serialize, Deserialize)]
+struct AclNode {
+    version: i32,
+    acls: Vec<AclEntry>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct AclEntry {
+    principal: String,
+    permission_type: String,
+    operation: String,
+    host: String,
+}
+
+/// A notice about a pattern that is not literal; of the others it is `TOPIC:name`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct ExtendedNotice {
+    version: i32,
+    resource_type: String,
+    name: String,
+    pattern_type: String,
+}
+
+fn place(pattern: PatternKind) -> (&'static str, &'static str) {
+    let (_, resources, notices) = if pattern == PatternKind::Literal { PLACES[0] } else { PLACES[1] };
+    (resources, notices)
+}
+
+fn board(folder: &'static str) -> Board {
+    Board { folder, prefix: "acl_changes_" }
+}
+
+fn path(resource: &Resource) -> String {
+    format!("{}/{}/{}", place(resource.pattern).0, resource.kind.name(), resource.name)
+}
+
+fn read_entries(path: &str, data: &[u8]) -> Result<BTreeSet<Entry>, ClusterError> {
+    if data.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let unknown =
+        |what: &str| ClusterError::Malformed { path: path.to_owned(), what: format!("unknown {what}") };
+    let entry = |entry: AclEntry| -> Result<Entry, ClusterError> {
+        if !entry.principal.contains(':') {
+            return Err(unknown(&format!("principal type in {}", entry.principal.escape_debug())));
+        }
+        Ok(Entry {
+            operation: Operation::parse(&entry.operation).ok_or_else(|| unknown(&entry.operation))?,
+            permission: Permission::parse(&entry.permission_type)
+                .ok_or_else(|| unknown(&entry.permission_type))?,
+            principal: entry.principal,
+            host: entry.host,
+        })
+    };
+    node::read::<AclNode>(path, data)?.acls.into_iter().map(entry).collect()
+}
+
+fn write_entries(entries: &BTreeSet<Entry>) -> Vec<u8> {
+    let entry = |entry: &Entry| AclEntry {
+        principal: entry.principal.clone(),
+        permission_type: entry.permission.name().to_owned(),
+        operation: entry.operation.name().to_owned(),
+        host: entry.host.clone(),
+    };
+    node::write(&AclNode { version: 1, acls: entries.iter().map(entry).collect() })
+}
+
+fn read_notice(pattern: PatternKind, path: &str, data: &[u8]) -> Result<Resource, ClusterError> {
+    let malformed =
+        || ClusterError::Malformed { path: path.to_owned(), what: "no notice of an ACL".to_owned() };
+    let (kind, pattern, name) = match pattern {
+        PatternKind::Literal => {
+            let text = String::from_utf8_lossy(data).into_owned();
+            let (kind, name) = text.split_once(':').ok_or_else(malformed)?;
+            (ResourceKind::parse(kind), Some(pattern), name.to_owned())
+        }
+        PatternKind::Prefixed => {
+            let notice = node::read::<ExtendedNotice>(path, data)?;
+            (
+                ResourceKind::parse(&notice.resource_type),
+                PatternKind::parse(&notice.pattern_type),
+                notice.name,
+            )
+        }
+    };
+    Ok(Resource { kind: kind.ok_or_else(malformed)?, pattern: pattern.ok_or_else(malformed)?, name })
+}
+
+fn write_notice(resource: &Resource) -> Vec<u8> {
+    let kind = resource.kind.constant();
+    match resource.pattern {
+        PatternKind::Literal => format!("{kind}:{}", resource.name).into_bytes(),
+        PatternKind::Prefixed => node::write(&ExtendedNotice {
+            version: 1,
+            resource_type: kind,
+            name: resource.name.clone(),
+            pattern_type: "PREFIXED".to_owned(),
+        }),
+    }
+}
+
+/// Which resources may have other ACLs than before.
+#[derive(Debug, PartialEq, Eq)]
+pub enum ChangedAcls {
+    These(BTreeSet<Resource>),
+    /// Any.
+    All,
+}
+
+impl Cluster {
+    /// Makes sure of the nodes that ACLs lie below, as every broker with an authorizer does.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; a broken connection is waited for.
+    pub async fn ensure_acl_nodes(&self) -> Result<(), ClusterError> {
+        // Kafka 3.2 does not know of users.
+        let kinds = ResourceKind::ALL.iter().filter(|kind| **kind != ResourceKind::User);
+        let of = |(_, resources, notices): &(_, &str, &str)| {
+            let kinds = kinds.clone().map(|kind| format!("{resources}/{}", kind.name()));
+            kinds.chain([(*notices).to_owned()]).collect::<Vec<_>>()
+        };
+        let paths: Vec<String> = PLACES.iter().flat_map(of).collect();
+        let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
+        Ok(self.zk.ensure(&paths).await?)
+    }
+
+    /// All resources that have ACLs.
+    ///
+    /// # Errors
+    /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
+    pub async fn resources_with_acls(&self) -> Result<BTreeSet<Resource>, ClusterError> {
+        let mut found = BTreeSet::new();
+        for (pattern, resources, _) in PLACES {
+            for kind in self.zk.with_retries(|zk| zk.children(resources, false)).await? {
+                let Some(known) = ResourceKind::parse(&kind) else {
+                    tracing::warn!("ACLs about resources of the unknown kind {kind} are passed over");
+                    continue;
+                };
+                let path = format!("{resources}/{kind}");
+                let names = self.zk.with_retries(|zk| zk.children(&path, false)).await?;
+                found.extend(names.into_iter().map(|name| Resource { kind: known, pattern, name }));
+            }
+        }
+        Ok(found)
+    }
+
+    /// The ACLs of a resource.
+    ///
+    /// # Errors
+    /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
+    pub async fn acls(&self, resource: &Resource) -> Result<BTreeSet<Entry>, ClusterError> {
+        let path = path(resource);
+        match self.zk.with_retries(|zk| zk.get(&path, false)).await? {
+            Some((data, _)) => read_entries(&path, &data),
+            None => Ok(BTreeSet::new()),
+        }
+    }
+
+    /// The ACLs to enforce for a resource. A node that cannot be read may hold a DENY, so it denies everything to everybody.
+    ///
+    /// # Errors
+    /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
+    pub async fn enforced_acls(&self, resource: &Resource) -> Result<BTreeSet<Entry>, ClusterError> {
+        let why = match self.acls(resource).await {
+            Ok(entries) => {
+                self.acls.unreadable.borrow_mut().remove(resource);
+                return Ok(entries);
+            }
+            Err(ClusterError::Malformed { what, .. }) => what,
+            Err(ClusterError::ZooKeeper(error @ ZkError::NoAuth)) => error.to_string(),
+            Err(error) => return Err(error),
+        };
+        if self.acls.unreadable.borrow_mut().insert(resource.clone(), why.clone()).is_none() {
+            let error = ClusterError::UnreadableAcls { path: path(resource), why };
+            tracing::error!("Only super users have access to a resource: {error}");
+            // Starts the polling.
+            self.acls.stale.mark();
+        }
+        Ok(BTreeSet::from([Entry {
+            principal: "User:*".to_owned(),
+            host: "*".to_owned(),
+            operation: Operation::All,
+            permission: Permission::Deny,
+        }]))
+    }
+
+    /// # Errors
+    /// If [`enforced_acls`](Self::enforced_acls) has met a node that still cannot be read.
+    pub fn require_readable_acls(&self) -> Result<(), ClusterError> {
+        match self.acls.unreadable.borrow().first_key_value() {
+            Some((resource, why)) => {
+                Err(ClusterError::UnreadableAcls { path: path(resource), why: why.clone() })
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Changes the ACLs of a resource, and tells every broker. `change` may be asked several times, of what is there then.
+    ///
+    /// # Errors
+    /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
+    pub async fn alter_acls(
+        &self,
+        resource: &Resource,
+        mut change: impl FnMut(&mut BTreeSet<Entry>),
+    ) -> Result<(), ClusterError> {
+        let path = path(resource);
+        let mut is_tried = false;
+        loop {
+            let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
+            let before = found.as_ref().map_or(Ok(BTreeSet::new()), |(data, _)| read_entries(&path, data))?;
+            let mut after = before.clone();
+            change(&mut after);
+            if after == before {
+                // Also what an unanswered attempt has done, of which nobody has been told.
+                if is_tried { break } else { return Ok(()) }
+            }
+            is_tried = true;
+            let data = write_entries(&after);
+            let written = match &found {
+                Some((_, stat)) if after.is_empty() => self.zk.delete(&path, stat.version).await,
+                Some((_, stat)) => self.zk.set(&path, &data, stat.version).await.map(drop),
+                None => self.zk.create(Op::create(&path, data)).await.map(drop),
+            };
+            match written {
+                Ok(()) => break,
+                // Another broker was faster.
+                Err(ZkError::BadVersion | ZkError::NodeExists) => {}
+                Err(ZkError::NoNode) if found.is_some() => {}
+                Err(ZkError::NoNode) if resource.kind == ResourceKind::User => {
+                    let (kinds, _) = place(resource.pattern);
+                    self.zk.ensure(&[&format!("{kinds}/{}", resource.kind.name())]).await?;
+                }
+                Err(ZkError::ConnectionLoss | ZkError::SessionExpired) => {
+                    self.io.sleep(ZOOKEEPER_REPEAT_PAUSE).await;
+                }
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(board(place(resource.pattern).1).tell(&self.zk, write_notice(resource)).await?)
+    }
+
+    /// Has all of them count as changed.
+    pub fn lose_acls(&self) {
+        self.acls.lose();
+    }
+
+    /// Waits until ACLs may have changed.
+    pub async fn some_changed_acls(&self) {
+        if self.acls.unreadable.borrow().is_empty() {
+            return self.acls.stale.marked().await;
+        }
+        let _poll_is_due = self.io.timeout(ZOOKEEPER_LOG_REPEAT_INTERVAL, self.acls.stale.marked()).await;
+    }
+
+    /// Finds out which were changed until now, and watches for more.
+    ///
+    /// # Errors
+    /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
+    pub async fn changed_acls(&self) -> Result<ChangedAcls, ClusterError> {
+        let mut changed: BTreeSet<Resource> = self.acls.unreadable.borrow().keys().cloned().collect();
+        let mut are_lost = self.acls.are_lost.replace(false);
+        for ((pattern, _, folder), next) in PLACES.iter().zip(&self.acls.next) {
+            let take = |path: &str, data: &[u8]| match read_notice(*pattern, path, data) {
+                Ok(resource) => drop(changed.insert(resource)),
+                Err(error) => {
+                    tracing::warn!(
+                        "Reading all ACLs again, since a change notification is unreadable: {error}"
+                    );
+                    are_lost = true;
+                }
+            };
+            board(folder).read(&self.zk, &self.io, next, take).await?;
+        }
+        Ok(if are_lost { ChangedAcls::All } else { ChangedAcls::These(changed) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As Kafka 3.2.0 wrote them.
+    #[test]
+    fn kafkas_nodes_are_understood_and_ours_are_alike() {
+        let resource = |kind, pattern, name: &str| Resource { kind, pattern, name: name.to_owned() };
+        let text = br#"{"version":1,"acls":[{"principal":"User:a","permissionType":"Allow","operation":"IdempotentWrite","host":"*"}]}"#;
+        let entries = read_entries("/a", text).unwrap();
+        assert_eq!(entries.first().unwrap().operation, Operation::IdempotentWrite);
+        assert_eq!(write_entries(&entries), text);
+        assert!(read_entries("/a", b"").unwrap().is_empty() && read_entries("/a", b"x").is_err());
+        let untyped = String::from_utf8_lossy(text).replace("User:a", "a");
+        assert!(read_entries("/a", untyped.as_bytes()).is_err(), "a DENY like it would match nobody");
+        let literal = resource(ResourceKind::TransactionalId, PatternKind::Literal, "a:b");
+        let prefixed = resource(ResourceKind::Topic, PatternKind::Prefixed, "t");
+        assert_eq!(path(&literal), "/kafka-acl/TransactionalId/a:b");
+        assert_eq!(path(&prefixed), "/kafka-acl-extended/prefixed/Topic/t");
+        assert_eq!(write_notice(&literal), b"TRANSACTIONAL_ID:a:b");
+        let notice = br#"{"version":1,"resourceType":"TOPIC","name":"t","patternType":"PREFIXED"}"#;
+        assert_eq!(write_notice(&prefixed), notice);
+        for resource in [literal, prefixed] {
+            assert_eq!(read_notice(resource.pattern, "/n", &write_notice(&resource)).unwrap(), resource);
+        }
+        assert!(read_notice(PatternKind::Literal, "/n", b"TOPIC").is_err());
+    }
+}

@@ -1,0 +1,86 @@
+//! What ZooKeeper says about topics, for a broker that must not act on what its controller has not told it yet.
+//!
+//! Every read follows a `sync`: this session's ZooKeeper server may lag behind the controller's, and would then report a new
+//! topic as absent.
+
+use std::collections::BTreeSet;
+
+use uuid::Uuid;
+
+use super::configs::{self, Settings};
+use super::membership::Cluster;
+use crate::client::ZkError;
+use crate::error::ClusterError;
+use crate::node::{self, TopicNode, path};
+
+impl Cluster {
+    /// The settings of the topic with this name and id. None: it was deleted, or the name belongs to another topic now.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; a broken connection is waited for.
+    pub async fn topic_settings(&self, name: &str, id: Uuid) -> Result<Option<Settings>, ClusterError> {
+        let (config_path, topic_path) = (path::config(&format!("topics/{name}")), path::topic(name));
+        // Settings are written before a topic's node and removed after it. So if the node still has this id after they were
+        // read, they are this topic's.
+        let read = self.zk.with_retries(|zk| {
+            let (synced, config, topic) =
+                (zk.sync(), zk.get(&config_path, false), zk.get(&topic_path, false));
+            async move {
+                synced.await?;
+                Ok((config.await?, topic.await?))
+            }
+        });
+        let (config, Some((topic, _))) = read.await? else { return Ok(None) };
+        let stored_id = node::read::<TopicNode>(&topic_path, &topic)?.id();
+        // Topics from before Kafka 2.8 have no id on one side or on both.
+        if !id.is_nil() && stored_id.is_some_and(|stored| !stored.is_nil() && stored != id) {
+            return Ok(None);
+        }
+        configs::parse(&config_path, &config.unwrap_or_default().0).map(Some)
+    }
+
+    /// The partitions that a topic has: none if it does not exist or is being deleted.
+    ///
+    /// # Errors
+    /// As [`topic_settings`](Self::topic_settings).
+    pub async fn existing_partitions(&self, name: &str) -> Result<BTreeSet<i32>, ClusterError> {
+        let (mark_path, topic_path) = (path::delete_topic(name), path::topic(name));
+        let read = self.zk.with_retries(|zk| {
+            let (synced, mark, topic) = (zk.sync(), zk.exists(&mark_path, false), zk.get(&topic_path, false));
+            async move {
+                synced.await?;
+                Ok((mark.await?, topic.await?))
+            }
+        });
+        let (mark, topic) = read.await?;
+        // With `delete.topic.enable=false` the controller removes the mark, and the topic stays.
+        let is_deleted = mark.is_some() && self.candidate.config.deletes_topics;
+        let Some((topic, _)) = topic.filter(|_| !is_deleted) else { return Ok(BTreeSet::new()) };
+        let topic = node::read::<TopicNode>(&topic_path, &topic)?;
+        Ok(topic.partitions.keys().filter_map(|index| index.parse().ok()).collect())
+    }
+
+    /// The names of all topics that are not being deleted.
+    ///
+    /// # Errors
+    /// As [`ZkError`]; a broken connection is waited for.
+    pub async fn topic_names(&self) -> Result<BTreeSet<String>, ZkError> {
+        self.zk.with_retries(|zk| zk.sync()).await?;
+        let names = self.zk.with_retries(|zk| zk.children(path::TOPICS, false)).await?;
+        let mut names: BTreeSet<String> = names.into_iter().collect();
+        for deleted in self.zk.with_retries(|zk| zk.children(path::DELETE_TOPICS, false)).await? {
+            names.remove(&deleted);
+        }
+        Ok(names)
+    }
+
+    /// Whether a controller tells brokers of this partition: it has had a leader, and its topic is not being deleted.
+    ///
+    /// # Errors
+    /// As [`topic_names`](Self::topic_names).
+    pub async fn is_announced(&self, topic: &str, index: i32) -> Result<bool, ZkError> {
+        let exists = async |path: String| self.zk.with_retries(|zk| zk.exists(&path, false)).await;
+        Ok(exists(path::state(topic, index)).await?.is_some()
+            && exists(path::delete_topic(topic)).await?.is_none())
+    }
+}

@@ -1,0 +1,217 @@
+//! Configurations of topics, brokers and clients in ZooKeeper, and the notices of their changes.
+//!
+//! Whoever changes one writes a notice in the same transaction; every broker reads the notices, and removes those that are old.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+use thalweg_engine::reactor::Io;
+use thalweg_engine::reactor::sync::{Notify, Semaphore};
+
+use super::membership::Cluster;
+use super::notice::Board;
+use crate::client::{Op, ZkError, ZooKeeper};
+use crate::error::ClusterError;
+use crate::node::{self, ConfigChangeNode, ConfigNode, path};
+use crate::stale::Stale;
+
+const NOTICES: Board = Board { folder: path::CONFIG_CHANGES, prefix: "config_change_" };
+
+/// What is set for `topics/T`, `brokers/1`, `brokers/<default>` and the like.
+pub type Settings = BTreeMap<String, String>;
+
+/// Why settings were not altered.
+#[derive(Debug)]
+pub enum SettingsError<E> {
+    /// The edit does not apply to what is stored.
+    Refused(E),
+    /// The topic has been deleted.
+    NoTopic,
+    Cluster(ClusterError),
+}
+
+impl<E> From<ZkError> for SettingsError<E> {
+    fn from(error: ZkError) -> Self {
+        SettingsError::Cluster(error.into())
+    }
+}
+
+/// Notices that are seen, and what they name until somebody has asked.
+pub(super) struct Notices {
+    pub(super) stale: Stale,
+    /// One reads at a time, so that whoever has read knows all that there was.
+    turn: Semaphore,
+    next: Cell<u64>,
+    /// Notices may have been removed unread, so any entity may have changed.
+    pub(super) has_missed: Cell<bool>,
+    has_read: Cell<bool>,
+    changed: RefCell<BTreeSet<String>>,
+    news: Notify,
+}
+
+impl Default for Notices {
+    fn default() -> Notices {
+        Notices {
+            stale: Stale::default(),
+            turn: Semaphore::new(1),
+            next: Cell::default(),
+            has_missed: Cell::default(),
+            has_read: Cell::default(),
+            changed: RefCell::default(),
+            news: Notify::new(),
+        }
+    }
+}
+
+impl Notices {
+    /// Waits until there is an entity whose settings may have changed.
+    pub(super) async fn some(&self) {
+        loop {
+            let news = self.news.notified();
+            if !self.changed.borrow().is_empty() {
+                return;
+            }
+            news.await;
+        }
+    }
+
+    pub(super) fn pop(&self) -> Option<String> {
+        self.changed.borrow_mut().pop_first()
+    }
+
+    /// Reads what is new, and watches for more.
+    pub(super) async fn read(&self, zk: &ZooKeeper, io: &Io) -> Result<(), ClusterError> {
+        let _turn = self.turn.acquire(1).await;
+        let take = |path: &str, data: &[u8]| {
+            match node::read::<ConfigChangeNode>(path, data) {
+                Ok(change) => drop(self.changed.borrow_mut().insert(change.entity_path)),
+                Err(error) => tracing::warn!("A notice of a changed configuration is passed over: {error}"),
+            }
+            self.news.notify_all();
+        };
+        let has_gap = NOTICES.read(zk, io, &self.next, take).await?;
+        // A start reads all settings anyway.
+        let had_read = self.has_read.replace(true);
+        if self.has_missed.take() || (has_gap && had_read) {
+            let all = all_entities(zk).await.inspect_err(|_| self.has_missed.set(true))?;
+            self.changed.borrow_mut().extend(all);
+            self.news.notify_all();
+        }
+        Ok(())
+    }
+}
+
+impl Cluster {
+    /// What is set for `topics/T`, `brokers/1`, `brokers/<default>` and the like, read now.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; a broken connection is waited for.
+    pub async fn settings(&self, entity: &str) -> Result<Settings, ClusterError> {
+        let path = path::config(entity);
+        let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
+        parse(&path, &found.unwrap_or_default().0)
+    }
+
+    /// Names of all entities of a kind, or of a user's clients, for which something is set.
+    ///
+    /// # Errors
+    /// As [`settings`](Self::settings).
+    pub async fn entities(&self, kind: &str) -> Result<Vec<String>, ClusterError> {
+        Ok(entities(&self.zk, kind).await?)
+    }
+
+    /// Replaces what is set for an entity by what `edit` makes of it, and tells every broker. `edit` is called again if somebody
+    /// else wrote in between, so no concurrent change is lost. It is given the error if the node cannot be parsed, and returns
+    /// None to write nothing.
+    ///
+    /// # Errors
+    /// [`SettingsError`]; a broken connection is waited for.
+    pub async fn alter_settings<E>(
+        &self,
+        entity: &str,
+        mut edit: impl FnMut(Result<Settings, ClusterError>) -> Result<Option<Settings>, E>,
+    ) -> Result<(), SettingsError<E>> {
+        let (zk, path) = (&self.zk, path::config(entity));
+        let topic = entity.strip_prefix("topics/").map(path::topic);
+        let notice =
+            NOTICES.notice(node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() }));
+        loop {
+            zk.with_retries(|zk| zk.sync()).await?;
+            let found = zk.with_retries(|zk| zk.get(&path, false)).await?;
+            let stored = parse(&path, found.as_ref().map_or(&[], |(data, _)| data));
+            let Some(config) = edit(stored).map_err(SettingsError::Refused)? else { return Ok(()) };
+            let data = node::write(&ConfigNode { version: 1, config });
+            let write = match &found {
+                Some((_, stat)) => Op::set(&path, data, stat.version),
+                None => Op::create(&path, data),
+            };
+            let mut ops = vec![write, notice.clone()];
+            ops.extend(topic.iter().map(|topic| Op::check(topic, -1)));
+            let Err(failure) = zk.multi(&ops).await else { return Ok(()) };
+            match (failure.at, failure.error) {
+                (Some(2), ZkError::NoNode) => return Err(SettingsError::NoTopic),
+                // A client of a user for whom nothing is set.
+                (Some(0), ZkError::NoNode) => {
+                    zk.ensure(&[path.rsplit_once('/').map_or("", |(parent, _)| parent)]).await?;
+                }
+                (Some(0), ZkError::BadVersion | ZkError::NodeExists) => {}
+                // It may have been written. An edit that is applied twice gives the same settings.
+                (_, ZkError::ConnectionLoss | ZkError::SessionExpired) => {}
+                (_, error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Sets and removes single keys of an entity, as [`alter_settings`](Self::alter_settings) does.
+    ///
+    /// # Errors
+    /// As [`settings`](Self::settings).
+    pub async fn edit_settings(
+        &self,
+        entity: &str,
+        edits: &[(String, Option<String>)],
+    ) -> Result<(), ClusterError> {
+        let altered = self.alter_settings(entity, |stored| {
+            let mut settings = stored?;
+            for (key, value) in edits {
+                match value {
+                    Some(value) => drop(settings.insert(key.clone(), value.clone())),
+                    None => drop(settings.remove(key)),
+                }
+            }
+            Ok(Some(settings))
+        });
+        altered.await.map_err(|error| match error {
+            SettingsError::Refused(error) | SettingsError::Cluster(error) => error,
+            SettingsError::NoTopic => ZkError::NoNode.into(),
+        })
+    }
+}
+
+/// The settings in a node; none in an empty one.
+pub(super) fn parse(path: &str, data: &[u8]) -> Result<Settings, ClusterError> {
+    if data.is_empty() { Ok(Settings::new()) } else { Ok(node::read::<ConfigNode>(path, data)?.config) }
+}
+
+async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, ZkError> {
+    let path = path::config(kind);
+    match zk.with_retries(|zk| zk.children(&path, false)).await {
+        Err(ZkError::NoNode) => Ok(Vec::new()),
+        names => names,
+    }
+}
+
+/// Every entity for which something is set.
+async fn all_entities(zk: &ZooKeeper) -> Result<Vec<String>, ZkError> {
+    let mut kinds = ["brokers", "topics", "users", "clients", "ips"].map(str::to_owned).to_vec();
+    let mut all = Vec::new();
+    while let Some(kind) = kinds.pop() {
+        for name in entities(zk, &kind).await? {
+            if kind == "users" {
+                kinds.push(format!("users/{name}/clients"));
+            }
+            all.push(format!("{kind}/{name}"));
+        }
+    }
+    Ok(all)
+}

@@ -1,0 +1,236 @@
+//! What a broker checks before it joins a cluster: that ZooKeeper holds its own cluster, and that no live broker has its id or
+//! one of its addresses.
+//!
+//! Invariant: the checks only read, in ZooKeeper and in the log directories.
+
+use std::sync::Arc;
+
+use thalweg_config::ClusterConfig;
+use thalweg_engine::reactor::Io;
+use thalweg_net::Connector;
+use thalweg_security::client::TlsOptions;
+use thalweg_security::digest_md5::Login;
+
+use super::access;
+use super::configs::{self, Settings};
+use super::session_store::SessionStore;
+use crate::bounds::{REGISTRATION_PAUSE, STALE_REGISTRATION_MARGIN, ZOOKEEPER_CLOSE_MAX};
+use crate::client::{ConnectString, Credentials, Event, Op, Options, ZkError, ZooKeeper};
+use crate::error::ClusterError;
+use crate::node::{self, BrokerNode, ClusterIdNode, path};
+
+/// Who wants to be a member.
+pub struct Member {
+    pub zookeeper: ConnectString,
+    /// None: the cluster gives one out.
+    pub broker_id: Option<i32>,
+    /// Given-out ids are above this.
+    pub reserved_broker_id_max: i32,
+    /// As `meta.properties` has it.
+    pub cluster_id: Option<String>,
+    /// For a cluster that has none yet.
+    pub proposed_cluster_id: String,
+    /// With which ZooKeeper knows it, if it does not by a certificate.
+    pub login: Option<Login>,
+    /// The way to other brokers.
+    pub connector: Arc<Connector>,
+    pub store: SessionStore,
+}
+
+impl Member {
+    /// Checks, in a session of its own, that this broker may join with these advertised addresses (host and port).
+    ///
+    /// # Errors
+    /// [`ClusterError`]; without a connection only after `zookeeper.connection.timeout.ms`.
+    pub async fn check(
+        &self,
+        io: &Io,
+        config: &ClusterConfig,
+        addresses: &[(String, u16)],
+    ) -> Result<(), ClusterError> {
+        let left_behind = self.store.load().await.map(|credentials| credentials.id);
+        let (zk, _) = self.connect(io, config, None).await?;
+        let checked =
+            await_vacancy(io, &zk, self.broker_id, |owner| Some(owner) == left_behind, addresses).await;
+        close(io, &zk).await;
+        checked
+    }
+
+    /// What is stored for this broker alone, read in a session of its own.
+    ///
+    /// # Errors
+    /// As [`check`](Self::check).
+    pub async fn stored_settings(&self, io: &Io, config: &ClusterConfig) -> Result<Settings, ClusterError> {
+        let Some(id) = self.broker_id else { return Ok(Settings::new()) };
+        let (zk, _) = self.connect(io, config, None).await?;
+        let path = path::config(&format!("brokers/{id}"));
+        let found = zk.with_retries(|zk| zk.get(&path, false)).await;
+        close(io, &zk).await;
+        configs::parse(&path, &found?.unwrap_or_default().0)
+    }
+
+    /// A new session with the ZooKeeper of this broker's cluster. `left_behind`: a session to close first.
+    pub(super) async fn connect(
+        &self,
+        io: &Io,
+        config: &ClusterConfig,
+        left_behind: Option<Credentials>,
+    ) -> Result<(ZooKeeper, Credentials), ClusterError> {
+        let has_certificate = config.zookeeper_tls.as_ref().is_some_and(|tls| tls.keystore.is_some());
+        if config.protects_nodes && self.login.is_none() && !has_certificate {
+            return Err(ClusterError::Unknown);
+        }
+        let options = Options {
+            servers: self.zookeeper.clone(),
+            session_timeout: config.session_timeout,
+            tls: config.zookeeper_tls.as_ref().map(TlsOptions::config).transpose()?.map(Arc::new),
+            login: self.login.clone(),
+            access: if config.protects_nodes { access::protected } else { access::open },
+            in_flight_max: config.in_flight_max,
+            resume: left_behind,
+        };
+        let connected = new_session(io, &options);
+        let (zk, credentials) = match config.connection_timeout {
+            None => connected.await?,
+            Some(limit) => io.timeout(limit, connected).await.map_err(|_elapsed| {
+                let servers = options.servers.servers.iter().map(|(host, port)| format!("{host}:{port}"));
+                let servers = servers.collect::<Vec<_>>().join(",");
+                ClusterError::Unreachable { servers, waited_ms: limit.as_millis() }
+            })??,
+        };
+        if let Some(stored) = &self.cluster_id {
+            zk.with_retries(|zk| zk.sync()).await?;
+            let found = zk.with_retries(|zk| zk.get(path::CLUSTER_ID, false)).await?;
+            if let Err(error) = check_cluster_id(stored, found.as_ref().map(|(data, _)| &data[..])) {
+                close(io, &zk).await;
+                return Err(error);
+            }
+        }
+        Ok((zk, credentials))
+    }
+
+    /// The cluster's id, which the first broker writes. Later sessions of `zk` are used only with a ZooKeeper that has it.
+    pub(super) async fn settle_cluster_id(&self, zk: &ZooKeeper) -> Result<String, ClusterError> {
+        let id = match &self.cluster_id {
+            Some(stored) => stored.clone(),
+            None => {
+                zk.ensure_chroot().await?;
+                zk.ensure(&["/cluster"]).await?;
+                propose_cluster_id(zk, &self.proposed_cluster_id).await?
+            }
+        };
+        let expected = id.clone();
+        zk.require(path::CLUSTER_ID, move |found| {
+            check_cluster_id(&expected, found).map_err(|why| why.to_string())
+        });
+        Ok(id)
+    }
+}
+
+/// A session without nodes that cannot be closed just expires.
+async fn close(io: &Io, zk: &ZooKeeper) {
+    let _closed = io.timeout(ZOOKEEPER_CLOSE_MAX, zk.close()).await;
+}
+
+/// A session of our own. One that a killed server left behind is closed first, and its node is gone at once.
+async fn new_session(io: &Io, options: &Options) -> Result<(ZooKeeper, Credentials), ClusterError> {
+    let mut zk = ZooKeeper::start(io, options.clone());
+    loop {
+        match zk.next_event().await {
+            Event::Connected { credentials, is_new: true } => return Ok((zk, credentials)),
+            // Waiting would not help, as it does where nobody answers.
+            Event::Refused(why) => return Err(ClusterError::Refused(why)),
+            Event::Connected { credentials, is_new: false }
+                if options.resume.as_ref() == Some(&credentials) =>
+            {
+                // Unanswered, it is asked again, or told to have expired.
+                if zk.close().await.is_err() {
+                    continue;
+                }
+                tracing::info!("Closed the {credentials:?} that this broker left behind when it ended");
+                zk = ZooKeeper::start(io, Options { resume: None, ..options.clone() });
+            }
+            _ => {}
+        }
+    }
+}
+
+/// `found`: the data of `/cluster/id`, if there is such a node.
+fn check_cluster_id(stored: &str, found: Option<&[u8]>) -> Result<(), ClusterError> {
+    let stored = stored.to_owned();
+    let Some(found) = found else { return Err(ClusterError::NoCluster { stored }) };
+    let found = node::read::<ClusterIdNode>(path::CLUSTER_ID, found)?.id;
+    if found == stored { Ok(()) } else { Err(ClusterError::OtherCluster { stored, found }) }
+}
+
+async fn propose_cluster_id(zk: &ZooKeeper, proposed: &str) -> Result<String, ClusterError> {
+    let data = node::write(&ClusterIdNode { version: "1".to_owned(), id: proposed.to_owned() });
+    loop {
+        if let Some((data, _)) = zk.with_retries(|zk| zk.get(path::CLUSTER_ID, false)).await? {
+            return Ok(node::read::<ClusterIdNode>(path::CLUSTER_ID, &data)?.id);
+        }
+        match zk.with_retries(|zk| zk.create(Op::create(path::CLUSTER_ID, data.clone()))).await {
+            Ok(_) | Err(ZkError::NodeExists) => {}
+            Err(error) => return Err(error.into()),
+        }
+    }
+}
+
+/// Waits until no other broker is registered with this id or one of these addresses. A broker that has crashed stays registered
+/// until its session expires, so only one that outlasts that is an error. `is_own`: whether a session is this broker's.
+pub(super) async fn await_vacancy(
+    io: &Io,
+    zk: &ZooKeeper,
+    id: Option<i32>,
+    is_own: impl Fn(i64) -> bool,
+    addresses: &[(String, u16)],
+) -> Result<(), ClusterError> {
+    let limit = 2 * zk.session_timeout() + STALE_REGISTRATION_MARGIN;
+    // Looks are counted, not time: no session expires while ZooKeeper is down.
+    let mut looks = 0;
+    while let Some(conflict) = find_conflict(zk, id, &is_own, addresses).await? {
+        if REGISTRATION_PAUSE * looks >= limit {
+            return Err(conflict);
+        }
+        if looks == 0 {
+            tracing::warn!(
+                "Waiting up to {limit:?} for the ZooKeeper session of a broker that may have crashed: {conflict}"
+            );
+        }
+        looks += 1;
+        io.sleep(REGISTRATION_PAUSE).await;
+    }
+    Ok(())
+}
+
+async fn find_conflict(
+    zk: &ZooKeeper,
+    id: Option<i32>,
+    is_own: &impl Fn(i64) -> bool,
+    addresses: &[(String, u16)],
+) -> Result<Option<ClusterError>, ZkError> {
+    let names = match zk.with_retries(|zk| zk.children(path::BROKERS, false)).await {
+        Err(ZkError::NoNode) => Vec::new(),
+        names => names?,
+    };
+    for other in names.iter().filter_map(|name| name.parse::<i32>().ok()) {
+        let path = path::broker(other);
+        let Some((data, stat)) = zk.with_retries(|zk| zk.get(&path, false)).await? else { continue };
+        let endpoints =
+            node::read::<BrokerNode>(&path, &data).map(|node| node.endpoints()).unwrap_or_default();
+        if Some(other) == id {
+            if is_own(stat.owner) {
+                continue;
+            }
+            let at: Vec<_> = endpoints.iter().map(|at| format!("{}:{}", at.host, at.port)).collect();
+            return Ok(Some(ClusterError::IdTaken { id: other, at: at.join(",") }));
+        }
+        let is_theirs = |(host, port): &&(String, u16)| {
+            endpoints.iter().any(|at| at.port == *port && at.host.eq_ignore_ascii_case(host))
+        };
+        if let Some((host, port)) = addresses.iter().find(is_theirs) {
+            return Ok(Some(ClusterError::AddressTaken { address: format!("{host}:{port}"), by: other }));
+        }
+    }
+    Ok(None)
+}

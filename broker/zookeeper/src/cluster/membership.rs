@@ -1,0 +1,473 @@
+//! A broker's place in its cluster: session, registration, and what it may know of the others.
+//!
+//! Everything here looks at ZooKeeper again whenever something may have changed, so the order of events does not matter.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_config::ClusterConfig;
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::reactor::Io;
+use thalweg_engine::reactor::sync::{Notified, Notify};
+use thalweg_net::Connector;
+
+use super::acls::AclNotices;
+use super::configs::Notices;
+use super::contact::{Contact, Epochs};
+use super::joining::{Member, await_vacancy};
+use super::session_store::SessionStore;
+use super::tokens::TokenNotices;
+use crate::bounds::{REGISTRATION_PAUSE, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
+use crate::client::{CreateMode, Event, Op, OpReply, ZkError, ZooKeeper};
+use crate::controller::{ActiveController, Candidate};
+use crate::error::ClusterError;
+use crate::node::{self, BrokerNode, ControllerNode, LogDirEventNode, path};
+use crate::stale::Stale;
+
+/// See the module.
+pub struct Cluster {
+    pub(super) io: Io,
+    pub(super) zk: Rc<ZooKeeper>,
+    store: SessionStore,
+    id: i32,
+    cluster_id: String,
+    /// The session whose credentials are stored; 0 while there is none.
+    session: Cell<i64>,
+    /// What is to stand in this broker's node.
+    node: RefCell<Option<BrokerNode>>,
+    /// The node in ZooKeeper may have older endpoints.
+    is_node_outdated: Cell<bool>,
+    /// An update that came before the registration.
+    early_node: RefCell<Option<BrokerNode>>,
+    /// The session that made the node, and the broker epoch that came of it.
+    registered: Cell<Option<(i64, i64)>>,
+    registration: Stale,
+    registrations: Notify,
+    controller: Cell<Option<i32>>,
+    /// But for the broker epoch, which `registered` has.
+    contact: Cell<Contact>,
+    contact_changes: Notify,
+    election: Stale,
+    pub(super) candidate: Candidate,
+    notices: Notices,
+    pub(super) acls: AclNotices,
+    pub(super) tokens: TokenNotices,
+}
+
+impl Cluster {
+    /// Connects, and finds out or decides who this broker and its cluster are. It is no member before
+    /// [`register`](Self::register).
+    ///
+    /// # Errors
+    /// [`ClusterError`]; without a connection only after `zookeeper.connection.timeout.ms`.
+    pub async fn join(io: &Io, config: &ClusterConfig, member: Member) -> Result<Rc<Cluster>, ClusterError> {
+        let (zk, credentials) = member.connect(io, config, member.store.load().await).await?;
+        let cluster_id = member.settle_cluster_id(&zk).await?;
+        member.store.store_or_give_up(io, credentials.clone()).await;
+        zk.ensure(&path::PERSISTENT).await?;
+        let id = match member.broker_id {
+            Some(id) => id,
+            None => {
+                let stat = zk.with_retries(|zk| zk.set(path::BROKER_SEQUENCE, b"", -1)).await?;
+                member.reserved_broker_id_max.saturating_add(stat.version)
+            }
+        };
+        let cluster = Rc::new(Cluster {
+            io: io.clone(),
+            zk: Rc::new(zk),
+            store: member.store,
+            id,
+            cluster_id,
+            session: Cell::new(credentials.id),
+            node: RefCell::default(),
+            is_node_outdated: Cell::new(false),
+            early_node: RefCell::default(),
+            registered: Cell::default(),
+            registration: Stale::default(),
+            registrations: Notify::new(),
+            controller: Cell::default(),
+            contact: Cell::default(),
+            contact_changes: Notify::new(),
+            election: Stale::default(),
+            candidate: Candidate::new(config.controller),
+            notices: Notices::default(),
+            acls: AclNotices::default(),
+            tokens: TokenNotices::default(),
+        });
+        io.spawn("cluster events", Rc::clone(&cluster).attend()).detach();
+        io.spawn("registration", Rc::clone(&cluster).keep_registered()).detach();
+        io.spawn("controller watch", Rc::clone(&cluster).follow_controller()).detach();
+        io.spawn("configurations", Rc::clone(&cluster).follow_configs()).detach();
+        if config.may_control {
+            io.spawn("controller", Rc::clone(&cluster).stand_for_election(member.connector)).detach();
+        }
+        cluster.look_again();
+        Ok(cluster)
+    }
+
+    pub fn id(&self) -> i32 {
+        self.id
+    }
+
+    pub fn cluster_id(&self) -> &str {
+        &self.cluster_id
+    }
+
+    /// The transaction that created this broker's node; None while it may not be there.
+    pub fn broker_epoch(&self) -> Option<i64> {
+        self.registered.get().map(|(_, epoch)| epoch)
+    }
+
+    /// The controller's id, as far as known here.
+    pub fn controller(&self) -> Option<i32> {
+        self.controller.get()
+    }
+
+    /// What this broker last heard from ZooKeeper and from controllers.
+    pub fn contact(&self) -> Contact {
+        Contact { broker_epoch: self.broker_epoch(), ..self.contact.get() }
+    }
+
+    /// Ready when [`contact`](Self::contact) or the metadata may have changed since this call.
+    pub fn contact_changed(&self) -> Notified {
+        self.contact_changes.notified()
+    }
+
+    /// Notes that an UpdateMetadata has been applied.
+    pub fn note_metadata(&self, epochs: Epochs) {
+        self.change_contact(|contact| contact.metadata = Some(self.completed(epochs)));
+    }
+
+    /// Notes that a LeaderAndIsr has been applied.
+    pub fn note_roles(&self, epochs: Epochs) {
+        self.change_contact(|contact| contact.roles = Some(self.completed(epochs)));
+    }
+
+    /// A request without a broker epoch is for the current registration.
+    fn completed(&self, epochs: Epochs) -> Epochs {
+        Epochs {
+            broker: self.broker_epoch().filter(|_| epochs.broker < 0).unwrap_or(epochs.broker),
+            ..epochs
+        }
+    }
+
+    fn change_contact(&self, change: impl FnOnce(&mut Contact)) {
+        let mut contact = self.contact.get();
+        change(&mut contact);
+        self.contact.set(contact);
+        self.contact_changes.notify_all();
+    }
+
+    /// What this broker decides for the cluster, while it is the controller.
+    pub fn active(&self) -> Option<Rc<ActiveController>> {
+        self.candidate.active()
+    }
+
+    /// Waits until no other broker advertises one of the addresses of `node`.
+    ///
+    /// # Errors
+    /// [`ClusterError::AddressTaken`] if one does for longer than a crashed broker stays registered.
+    pub async fn check_addresses(&self, node: &BrokerNode) -> Result<(), ClusterError> {
+        let addresses: Vec<_> = node.endpoints().into_iter().map(|at| (at.host, at.port)).collect();
+        await_vacancy(&self.io, &self.zk, Some(self.id), |_| true, &addresses).await
+    }
+
+    /// Puts the broker among the live ones, now and after each expired session; ready when it is there.
+    pub async fn register(&self, node: BrokerNode) {
+        // The listeners may have changed since the caller looked.
+        self.node.replace(Some(self.early_node.take().unwrap_or(node)));
+        self.registration.mark();
+        self.await_registration().await;
+    }
+
+    /// The broker epoch, once this broker is registered. None: it does not try to be, or has left.
+    pub async fn await_registration(&self) -> Option<i64> {
+        loop {
+            let registered = self.registrations.notified();
+            if self.broker_epoch().is_some() || self.node.borrow().is_none() {
+                return self.broker_epoch();
+            }
+            registered.await;
+        }
+    }
+
+    /// Writes other endpoints into this broker's node, in the background. The broker epoch stays, so no leadership moves.
+    pub fn update_registration(&self, node: BrokerNode) {
+        match &mut *self.node.borrow_mut() {
+            None => drop(self.early_node.replace(Some(node))),
+            Some(known) if known.endpoints() == node.endpoints() => {}
+            Some(known) => {
+                *known = node;
+                self.is_node_outdated.set(true);
+                self.registration.mark();
+            }
+        }
+    }
+
+    /// Ends the session: from now on this broker is not among the live ones.
+    pub async fn leave(&self) {
+        self.node.replace(None);
+        self.registered.set(None);
+        self.registrations.notify_all();
+        if self.io.timeout(ZOOKEEPER_CLOSE_MAX, self.zk.close()).await.is_err() {
+            tracing::warn!(
+                "ZooKeeper does not answer: this broker counts as live until its session has run out"
+            );
+        }
+    }
+
+    /// The settings of a topic may be others, or those that all topics inherit: `allows_unclean` is whether one that is not in sync may
+    /// then lead where nobody else can. The controller counts on it.
+    pub fn settings_changed(&self, topic: Option<&str>, allows_unclean: bool) {
+        self.candidate.allows_unclean.set(allows_unclean);
+        self.active().inspect(|active| active.settings_changed(topic));
+    }
+
+    /// Tells the controller that a log directory of this broker has failed.
+    ///
+    /// # Errors
+    /// As [`ZkError`]; a broken connection is waited for.
+    pub async fn tell_failure(&self) -> Result<(), ZkError> {
+        let event = node::write(&LogDirEventNode { version: 1, broker: self.id, event: 1 });
+        let event = Op::Create {
+            path: format!("{}/log_dir_event_", path::LOG_DIR_EVENTS),
+            data: event,
+            mode: CreateMode::PersistentSequential,
+        };
+        self.zk.with_retries(|zk| zk.create(event.clone())).await.map(drop)
+    }
+
+    /// Waits until there is an entity whose settings may have changed.
+    pub async fn some_changed_settings(&self) {
+        self.notices.some().await;
+    }
+
+    /// One of them.
+    pub fn next_changed_settings(&self) -> Option<String> {
+        self.notices.pop()
+    }
+
+    /// Finds out about all that were changed until now.
+    ///
+    /// # Errors
+    /// As [`settings`](Self::settings).
+    pub async fn read_changed_settings(&self) -> Result<(), ClusterError> {
+        self.notices.read(&self.zk, &self.io).await
+    }
+
+    fn look_again(&self) {
+        self.registration.mark();
+        self.election.mark();
+        self.notices.stale.mark();
+        self.acls.lose();
+        self.tokens.lose();
+    }
+
+    async fn attend(self: Rc<Self>) {
+        loop {
+            match self.zk.next_event().await {
+                Event::Connected { credentials, is_new: true } => {
+                    let session = credentials.id;
+                    self.store.store_or_give_up(&self.io, credentials).await;
+                    self.session.set(session);
+                    self.change_contact(|contact| contact.expires = None);
+                    self.notices.has_missed.set(true);
+                    self.look_again();
+                }
+                Event::Connected { .. } => self.change_contact(|contact| contact.expires = None),
+                // A client learns of the expiry only from a server, and may reach none.
+                Event::Disconnected => {
+                    let expires = self.io.now().after(self.zk.session_timeout());
+                    self.change_contact(|contact| contact.expires = contact.expires.or(Some(expires)));
+                }
+                Event::Refused(_) => {}
+                Event::Expired => {
+                    self.session.set(0);
+                    self.registered.set(None);
+                    self.controller.set(None);
+                    self.change_contact(|contact| contact.controller_epoch = None);
+                    self.candidate.active().inspect(|active| active.end());
+                }
+                Event::Changed { path, .. } if self.acls.changed(&path) || self.tokens.changed(&path) => {}
+                Event::Changed { path, .. } => match path.as_str() {
+                    path::CONFIG_CHANGES => self.notices.stale.mark(),
+                    path::CONTROLLER => self.election.mark(),
+                    path => drop(self.candidate.active().inspect(|active| active.changed(path))),
+                },
+            }
+        }
+    }
+
+    async fn stand_for_election(self: Rc<Self>, connector: Arc<Connector>) {
+        let is_member = || self.broker_epoch().is_some();
+        self.candidate.run(&self.io, &self.zk, self.id, &connector, is_member).await;
+    }
+
+    async fn keep_registered(self: Rc<Self>) {
+        let mut complained: Option<Monotonic> = None;
+        loop {
+            self.registration.marked().await;
+            let (session, node) = (self.session.get(), self.node.borrow().clone());
+            let is_done = self.registered.get().is_some_and(|(by, _)| by == session);
+            let Some(node) = node.filter(|_| session != 0) else { continue };
+            if is_done {
+                self.rewrite_node(&node).await;
+                continue;
+            }
+            match create_node(&self.zk, self.id, &node).await {
+                Ok(Registration::Own(epoch)) => {
+                    tracing::info!(
+                        "Registered broker {} at {} with epoch {epoch}",
+                        self.id,
+                        path::broker(self.id)
+                    );
+                    complained = None;
+                    self.registered.set(Some((session, epoch)));
+                    self.registrations.notify_all();
+                    self.contact_changes.notify_all();
+                    self.election.mark();
+                    if self.is_node_outdated.get() {
+                        self.registration.mark();
+                    }
+                    continue;
+                }
+                Ok(Registration::Others(owner)) => {
+                    let now = self.io.now();
+                    if complained.is_none_or(|at| now.since(at) >= ZOOKEEPER_LOG_REPEAT_INTERVAL) {
+                        complained = Some(now);
+                        tracing::warn!(
+                            "Broker {} is registered by another session ({owner:#x}): this one waits until that has run out. \
+                             If another broker has this id, give one of them another broker.id",
+                            self.id
+                        );
+                    }
+                }
+                Err(ZkError::Closed) => return,
+                Err(error) => tracing::warn!("Broker {} is not registered yet: {error}", self.id),
+            }
+            self.io.sleep(REGISTRATION_PAUSE).await;
+            self.registration.mark();
+        }
+    }
+
+    async fn rewrite_node(&self, node: &BrokerNode) {
+        if !self.is_node_outdated.take() {
+            return;
+        }
+        match update_node(&self.zk, self.id, node).await {
+            Ok(()) => {
+                tracing::info!("Updated the registration of broker {}: {}", self.id, node.endpoints.join(","))
+            }
+            Err(ZkError::Closed) => {}
+            Err(error) => {
+                tracing::warn!("Failed to update the registration of broker {}: {error}. Retrying", self.id);
+                self.is_node_outdated.set(true);
+                self.io.sleep(REGISTRATION_PAUSE).await;
+                self.registration.mark();
+            }
+        }
+    }
+
+    async fn follow_controller(self: Rc<Self>) {
+        loop {
+            self.election.marked().await;
+            match self.read_controller().await {
+                Ok(()) => {}
+                Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
+                Err(error) => tracing::warn!("The controller is not known: {error}"),
+            }
+        }
+    }
+
+    /// Finds out who the controller is, and resigns if that is no longer this broker.
+    async fn read_controller(&self) -> Result<(), ClusterError> {
+        let active = self.active();
+        let found = self.zk.with_retries(|zk| zk.get(path::CONTROLLER, true)).await?;
+        if found.is_none() && self.zk.with_retries(|zk| zk.exists(path::CONTROLLER, true)).await?.is_some() {
+            // It came between the two.
+            self.election.mark();
+            return Ok(());
+        }
+        let named = found.as_ref().map(|(data, _)| node::read::<ControllerNode>(path::CONTROLLER, data));
+        let own = found.map(|(_, stat)| stat).filter(|stat| stat.owner == self.zk.credentials().id);
+        if own.is_none() || !matches!(&named, Some(Ok(node)) if node.brokerid == self.id) {
+            match active {
+                Some(active) => active.end(),
+                // It was elected during the read, which may be older than that.
+                None if self.active().is_some() => self.election.mark(),
+                None => {}
+            }
+            // Somebody has overwritten this session's node. No broker can be elected while it is there.
+            if let Some(stat) = own {
+                match self.zk.with_retries(|zk| zk.delete(path::CONTROLLER, stat.version)).await {
+                    Ok(()) | Err(ZkError::NoNode | ZkError::BadVersion) => return Ok(()),
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+        let controller = named.transpose()?.map(|node| node.brokerid);
+        self.controller.set(controller);
+        let epoch = match controller {
+            Some(_) => self.zk.with_retries(|zk| zk.get(path::CONTROLLER_EPOCH, false)).await?,
+            None => {
+                self.candidate.vacant.mark();
+                None
+            }
+        };
+        let epoch = epoch.and_then(|(data, _)| std::str::from_utf8(&data).ok()?.trim().parse().ok());
+        self.change_contact(|contact| contact.controller_epoch = epoch);
+        Ok(())
+    }
+
+    async fn follow_configs(self: Rc<Self>) {
+        loop {
+            self.notices.stale.marked().await;
+            match self.notices.read(&self.zk, &self.io).await {
+                Ok(()) => {}
+                Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
+                Err(error) => tracing::warn!("Changed configurations are not known: {error}"),
+            }
+        }
+    }
+}
+
+enum Registration {
+    /// With the broker epoch.
+    Own(i64),
+    /// By this session.
+    Others(i64),
+}
+
+/// Only a node of this session: after an expiry another broker may have the id.
+async fn update_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<(), ZkError> {
+    let path = path::broker(id);
+    let own =
+        zk.with_retries(|zk| zk.exists(&path, false)).await?.filter(|stat| stat.owner == zk.credentials().id);
+    zk.set(&path, &node::write(node), own.ok_or(ZkError::NoNode)?.version).await.map(drop)
+}
+
+async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Registration, ZkError> {
+    let path = path::broker(id);
+    let ops = [Op::ephemeral(&path, ""), Op::set(&path, node::write(node), 0)];
+    loop {
+        match zk.multi(&ops).await {
+            Ok(replies) => match replies.last() {
+                Some(OpReply::Set(stat)) => return Ok(Registration::Own(stat.czxid)),
+                _ => return Err(ZkError::Malformed),
+            },
+            // Also what an unanswered attempt of this session has done.
+            Err(failure) if failure.error == ZkError::NodeExists => {
+                if let Some(stat) = zk.exists(&path, false).await? {
+                    let is_own = stat.owner == zk.credentials().id;
+                    return Ok(if is_own {
+                        Registration::Own(stat.czxid)
+                    } else {
+                        Registration::Others(stat.owner)
+                    });
+                }
+            }
+            Err(failure) => return Err(failure.error),
+        }
+    }
+}

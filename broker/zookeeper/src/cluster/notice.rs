@@ -1,0 +1,77 @@
+//! Notices in ZooKeeper: whoever changes something writes one behind it; every broker reads them, and removes those that are old.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use thalweg_engine::reactor::Io;
+
+use crate::bounds::CONFIG_NOTICES_KEPT;
+use crate::client::{CreateMode, Op, ZkError, ZooKeeper};
+
+/// Where notices of one kind are.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Board {
+    pub folder: &'static str,
+    /// A notice's name is this and a number.
+    pub prefix: &'static str,
+}
+
+impl Board {
+    /// The write that tells every broker.
+    pub fn notice(self, data: Vec<u8>) -> Op {
+        let path = format!("{}/{}", self.folder, self.prefix);
+        Op::Create { path, data, mode: CreateMode::PersistentSequential }
+    }
+
+    /// Tells every broker.
+    pub async fn tell(self, zk: &ZooKeeper, data: Vec<u8>) -> Result<(), ZkError> {
+        let notice = self.notice(data);
+        zk.with_retries(|zk| zk.create(notice.clone())).await.map(drop)
+    }
+
+    /// Gives `take` path and text of each notice from the number `next` on, which follows, and watches for more. Returns whether
+    /// a notice was removed before this broker had read it.
+    pub async fn read(
+        self,
+        zk: &ZooKeeper,
+        io: &Io,
+        next: &Cell<u64>,
+        mut take: impl FnMut(&str, &[u8]),
+    ) -> Result<bool, ZkError> {
+        let names = zk.with_retries(|zk| zk.children(self.folder, true)).await?;
+        let path = |name: &String| {
+            let number = name.strip_prefix(self.prefix)?.parse::<u64>().ok()?;
+            Some((number, format!("{}/{name}", self.folder)))
+        };
+        let paths: BTreeMap<u64, String> = names.iter().filter_map(path).collect();
+        let (first, mut has_missed) = (next.get(), false);
+        for (number, path) in paths.range(first..) {
+            has_missed |= *number != next.get();
+            match zk.with_retries(|zk| zk.get(path, false)).await? {
+                Some((data, _)) => take(path, &data),
+                None => has_missed = true,
+            }
+            next.set(number + 1);
+        }
+        if next.get() > first {
+            remove_old(zk, io, paths).await;
+        }
+        Ok(has_missed)
+    }
+}
+
+/// Removes notices from the oldest on. The newest stays: by its number a broker finds out that it has missed others.
+async fn remove_old(zk: &ZooKeeper, io: &Io, mut paths: BTreeMap<u64, String>) {
+    paths.pop_last();
+    for path in paths.values() {
+        // After a failure the next notice brings the next attempt.
+        let Ok(found) = zk.exists(path, false).await else { return };
+        // Another broker may have been faster.
+        let Some(stat) = found else { continue };
+        let age_ms = io.wall_clock_ms().saturating_sub(stat.created_ms);
+        let is_old = u128::try_from(age_ms).is_ok_and(|age| age > CONFIG_NOTICES_KEPT.as_millis());
+        if !is_old || !matches!(zk.delete(path, -1).await, Ok(()) | Err(ZkError::NoNode)) {
+            return;
+        }
+    }
+}

@@ -1,0 +1,163 @@
+//! The last session's id and password, in the first log directory: whoever starts after a crash can close it, and need not
+//! wait until it has run out. The file also tells that the directories belong to a member of a cluster.
+//!
+//! Invariant: a session is closed only if its process is certainly dead. That is so if the file was written in this very directory
+//! since this machine booted, because this process holds the directory's lock. A copy may have the session of a running broker.
+
+use std::fs::{File, OpenOptions};
+use std::io::{self, Write};
+use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use serde::{Deserialize, Serialize};
+use thalweg_engine::reactor::Io;
+use thalweg_runtime::run_blocking;
+
+use crate::bounds::SESSION_STORE_MAX;
+use crate::client::Credentials;
+
+pub const FILE_NAME: &str = "thalweg.session";
+
+/// Only the server's user may read it: with these, anybody may act as the broker.
+const MODE: u32 = 0o600;
+
+/// `thalweg.session`, JSON
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    version: i32,
+    session: i64,
+    password: Vec<u8>,
+    /// Missing in the files of earlier versions.
+    #[serde(default)]
+    origin: Option<Origin>,
+}
+
+/// The directory that a file was written in. No copy has the same, not even a snapshot of the disk on another machine.
+#[derive(PartialEq, Eq, Serialize, Deserialize)]
+struct Origin {
+    boot_id: String,
+    device: u64,
+    inode: u64,
+}
+
+impl Origin {
+    fn of(file: &Path) -> Option<Origin> {
+        let dir = std::fs::metadata(file.parent()?).ok()?;
+        let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+        Some(Origin { boot_id: boot_id.trim().to_owned(), device: dir.dev(), inode: dir.ino() })
+    }
+}
+
+/// Where they are kept.
+#[derive(Clone)]
+pub enum SessionStore {
+    File(PathBuf),
+    /// For simulations, which have no threads.
+    Memory(Arc<Mutex<Option<Credentials>>>),
+    /// A file on a file system that hangs.
+    #[cfg(test)]
+    Frozen,
+}
+
+impl SessionStore {
+    pub fn in_directory(dir: &Path) -> SessionStore {
+        SessionStore::File(dir.join(FILE_NAME))
+    }
+
+    /// The session of the last process on this directory. Where that is not certain there is none, and it has to expire.
+    pub(super) async fn load(&self) -> Option<Credentials> {
+        let path = match self {
+            SessionStore::File(path) => path.clone(),
+            SessionStore::Memory(memory) => {
+                return memory.lock().unwrap_or_else(PoisonError::into_inner).clone();
+            }
+            #[cfg(test)]
+            SessionStore::Frozen => return None,
+        };
+        run_blocking("session file", move || read(&path)).await.ok()?
+    }
+
+    /// Waits for a bounded time: a log directory that hangs must not keep the broker from registering. A
+    /// write that ends late may leave an older session in the file, which has expired.
+    pub(super) async fn store_or_give_up(&self, io: &Io, credentials: Credentials) {
+        if io.timeout(SESSION_STORE_MAX, self.store(credentials)).await.is_err() {
+            tracing::warn!(
+                "Writing {FILE_NAME} to the first log directory takes more than {SESSION_STORE_MAX:?}; going on without it. \
+                 Check that disk"
+            );
+        }
+    }
+
+    async fn store(&self, credentials: Credentials) {
+        let path = match self {
+            SessionStore::File(path) => path.clone(),
+            SessionStore::Memory(memory) => {
+                return drop(memory.lock().unwrap_or_else(PoisonError::into_inner).replace(credentials));
+            }
+            #[cfg(test)]
+            SessionStore::Frozen => std::future::pending().await,
+        };
+        let shown = path.display().to_string();
+        let written = run_blocking("session file", move || replace(&path, credentials)).await.flatten();
+        if let Err(error) = written {
+            tracing::warn!(
+                "{shown} cannot be written: {error}; after a crash the next start waits until the session has run out"
+            );
+        }
+    }
+}
+
+fn read(path: &Path) -> Option<Credentials> {
+    let stored: Stored = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
+    (stored.origin? == Origin::of(path)?)
+        .then_some(Credentials { id: stored.session, password: stored.password })
+}
+
+fn replace(path: &Path, Credentials { id, password }: Credentials) -> io::Result<()> {
+    let stored = Stored { version: 1, session: id, password, origin: Origin::of(path) };
+    let beside = path.with_extension("session.tmp");
+    match std::fs::remove_file(&beside) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(MODE).open(&beside)?;
+    file.write_all(&serde_json::to_vec(&stored)?)?;
+    file.sync_all()?;
+    std::fs::rename(&beside, path)?;
+    File::open(path.parent().unwrap_or(Path::new(".")))?.sync_all()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    #[test]
+    fn only_the_owner_reads_the_file() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join(FILE_NAME);
+        for session in [1, 2] {
+            replace(&path, Credentials { id: session, password: vec![7; 16] }).unwrap();
+        }
+        assert_eq!(std::fs::metadata(&path).unwrap().permissions().mode() & 0o777, MODE);
+        assert_eq!(read(&path), Some(Credentials { id: 2, password: vec![7; 16] }));
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn a_session_that_may_be_a_running_brokers_is_left_alone() {
+        let (original, copy) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let (original, copy) = (original.path().join(FILE_NAME), copy.path().join(FILE_NAME));
+        replace(&original, Credentials { id: 1, password: vec![7] }).unwrap();
+        std::fs::copy(&original, &copy).unwrap();
+        assert_eq!((read(&original).is_some(), read(&copy)), (true, None));
+        let text = std::fs::read_to_string(&original).unwrap();
+        let of_another_machine = text.replace(&Origin::of(&original).unwrap().boot_id, "other");
+        for text in [&of_another_machine, r#"{"version":1,"session":1,"password":[7]}"#] {
+            std::fs::write(&original, text).unwrap();
+            assert_eq!(read(&original), None, "{text}");
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! Delegation tokens in ZooKeeper, as Kafka 3.2.0 keeps them (`DelegationTokenManager.scala`): a node for each, and notices of changes.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use thalweg_engine::reactor::sync::Semaphore;
+
+use super::membership::Cluster;
+use super::notice::Board;
+use crate::client::{Op, ZkError};
+use crate::error::ClusterError;
+use crate::node;
+use crate::stale::Stale;
+
+const TOKENS: &str = "/delegation_token/tokens";
+const NOTICES: Board = Board { folder: "/delegation_token/token_changes", prefix: "token_change_" };
+
+/// A token's node. Names in there are written as in a path.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TokenNode {
+    pub version: i32,
+    pub owner: String,
+    pub renewers: Vec<String>,
+    pub issue_timestamp: i64,
+    pub max_timestamp: i64,
+    pub expiry_timestamp: i64,
+    pub token_id: String,
+}
+
+/// What this broker has seen of the notices.
+pub(super) struct TokenNotices {
+    stale: Stale,
+    /// Notices may have come and gone while there was no session.
+    are_lost: Cell<bool>,
+    /// The first number that was not read.
+    next: Cell<u64>,
+    turn: Semaphore,
+}
+
+impl Default for TokenNotices {
+    fn default() -> TokenNotices {
+        TokenNotices {
+            stale: Stale::default(),
+            are_lost: Cell::default(),
+            next: Cell::default(),
+            turn: Semaphore::new(1),
+        }
+    }
+}
+
+impl TokenNotices {
+    /// Has all looked at again.
+    pub(super) fn lose(&self) {
+        self.are_lost.set(true);
+        self.stale.mark();
+    }
+
+    /// Whether a change at `path` is about tokens; it is taken note of then.
+    pub(super) fn changed(&self, path: &str) -> bool {
+        let is_ours = path == NOTICES.folder;
+        if is_ours {
+            self.stale.mark();
+        }
+        is_ours
+    }
+}
+
+fn path(id: &str) -> String {
+    format!("{TOKENS}/{id}")
+}
+
+impl Cluster {
+    /// Held by who changes tokens here, or learns of changes.
+    pub fn tokens_turn(&self) -> &Semaphore {
+        &self.tokens.turn
+    }
+
+    /// Makes sure of the nodes that tokens lie below.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; a broken connection is waited for.
+    pub async fn ensure_token_nodes(&self) -> Result<(), ClusterError> {
+        Ok(self.zk.ensure(&[TOKENS, NOTICES.folder]).await?)
+    }
+
+    /// The token of that id, if there is one.
+    ///
+    /// # Errors
+    /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
+    pub async fn token(&self, id: &str) -> Result<Option<TokenNode>, ClusterError> {
+        let path = path(id);
+        let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
+        found.map(|(data, _)| node::read::<TokenNode>(&path, &data)).transpose()
+    }
+
+    /// Writes a token, and tells every broker.
+    ///
+    /// # Errors
+    /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
+    pub async fn set_token(&self, token: &TokenNode) -> Result<(), ClusterError> {
+        let (path, data) = (path(&token.token_id), node::write(token));
+        loop {
+            match self.zk.with_retries(|zk| zk.set(&path, &data, -1)).await {
+                Ok(_) => break,
+                Err(ZkError::NoNode) => {}
+                Err(error) => return Err(error.into()),
+            }
+            match self.zk.with_retries(|zk| zk.create(Op::create(&path, data.clone()))).await {
+                Ok(_) => break,
+                // By an attempt that was not answered.
+                Err(ZkError::NodeExists) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(NOTICES.tell(&self.zk, token.token_id.clone().into_bytes()).await?)
+    }
+
+    /// Removes a token, and tells every broker.
+    ///
+    /// # Errors
+    /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
+    pub async fn remove_token(&self, id: &str) -> Result<(), ClusterError> {
+        let path = path(id);
+        match self.zk.with_retries(|zk| zk.delete(&path, -1)).await {
+            Ok(()) | Err(ZkError::NoNode) => {}
+            Err(error) => return Err(error.into()),
+        }
+        Ok(NOTICES.tell(&self.zk, id.as_bytes().to_vec()).await?)
+    }
+
+    /// Has all of them count as changed.
+    pub fn lose_tokens(&self) {
+        self.tokens.lose();
+    }
+
+    /// Waits until tokens may have changed.
+    pub async fn some_changed_tokens(&self) {
+        self.tokens.stale.marked().await;
+    }
+
+    /// Ids of tokens that were changed until now, and whether those are all that there are. Watches for more.
+    ///
+    /// # Errors
+    /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
+    pub async fn changed_tokens(&self) -> Result<(BTreeSet<String>, bool), ClusterError> {
+        let are_lost = self.tokens.are_lost.replace(false);
+        let mut changed = BTreeSet::new();
+        let take = |_: &str, id: &[u8]| changed.extend([String::from_utf8_lossy(id).into_owned()]);
+        NOTICES.read(&self.zk, &self.io, &self.tokens.next, take).await?;
+        if are_lost {
+            changed.extend(self.zk.with_retries(|zk| zk.children(TOKENS, false)).await?);
+        }
+        Ok((changed, are_lost))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// As Kafka 3.2.0 wrote it.
+    #[test]
+    fn kafkas_nodes_are_understood() {
+        let text = br#"{"issueTimestamp":1797837919336,"renewers":["User%3Abo"],"tokenId":"BbsMelUpQHGvB4hmRk3ktA","owner":"User%3Aal","expiryTimestamp":1797924319336,"maxTimestamp":1798442719336,"version":1}"#;
+        let node = node::read::<TokenNode>("/t", text).unwrap();
+        assert_eq!((node.version, node.owner.as_str()), (1, "User%3Aal"));
+        assert_eq!(node::read::<TokenNode>("/t", &node::write(&node)).unwrap(), node);
+    }
+}

@@ -1,0 +1,309 @@
+//! The active controller, from its election until it resigns. It reads changes from ZooKeeper, writes the changes that [`State`]
+//! computes, and sends each broker its updates.
+//!
+//! One task does all of this in rounds, so no decision rests on half of a change. Every watch is set before the read that it
+//! covers.
+
+mod channel;
+mod deletion;
+mod plan;
+mod reading;
+mod reassignment;
+mod request;
+mod writing;
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use plan::ReassignmentPlan;
+use request::Command;
+use thalweg_config::ControllerConfig;
+use thalweg_engine::reactor::sync::{Notify, Semaphore};
+use thalweg_engine::reactor::{Io, Task};
+use thalweg_net::Connector;
+
+use super::super::error::ClusterError;
+use super::super::node::path;
+use super::fence::{Fence, WriteError};
+use super::state::State;
+use crate::bounds::{CONTROLLER_PAUSE, FIRST_REBALANCE_AFTER, OFFLINE_REPLICA_RETRY_INTERVAL};
+use crate::client::{Op, ZkError, ZooKeeper};
+
+/// Another broker is controller, or may be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("this broker is no longer the active controller")]
+pub struct Resigned;
+
+/// What has to be read again.
+#[derive(Default)]
+struct PendingReads {
+    brokers: Cell<bool>,
+    topics: Cell<bool>,
+    deletions: Cell<bool>,
+    /// Brokers that have lost a log directory.
+    failures: Cell<bool>,
+    /// Whether this broker still is the controller.
+    election: Cell<bool>,
+    /// The two nodes in which tools ask for reassignments and preferred elections.
+    reassignment_plan: Cell<bool>,
+    election_plan: Cell<bool>,
+    /// Topics whose own node has changed, or a `state` node that could not be parsed.
+    changed: RefCell<BTreeSet<String>>,
+}
+
+impl PendingReads {
+    fn mark_all(&self) {
+        let nodes = [&self.election, &self.reassignment_plan, &self.election_plan];
+        let folders = [&self.brokers, &self.topics, &self.deletions, &self.failures];
+        nodes.into_iter().chain(folders).for_each(|flag| flag.set(true));
+    }
+}
+
+/// See the module.
+pub struct ActiveController {
+    pub(super) io: Io,
+    pub(super) zk: Rc<ZooKeeper>,
+    id: i32,
+    config: ControllerConfig,
+    /// Opens connections to brokers.
+    connector: Arc<Connector>,
+    pub(super) fence: Fence,
+    pub(super) state: RefCell<State>,
+    /// `unclean.leader.election.enable` of topics that do not set it.
+    allows_unclean: Rc<Cell<bool>>,
+    unread: PendingReads,
+    commands: RefCell<Vec<Command>>,
+    /// Held by the request that creates, expands or deletes topics.
+    pub(super) admin_lock: Semaphore,
+    plan: RefCell<ReassignmentPlan>,
+    /// Notified when there is something to read, to write or to respond to.
+    work: Notify,
+    /// Notified when an outbox may have something to send, and after each round.
+    outbox_changed: Notify,
+    has_resigned: Cell<bool>,
+}
+
+impl ActiveController {
+    pub(super) fn new(
+        io: &Io,
+        zk: &Rc<ZooKeeper>,
+        id: i32,
+        config: ControllerConfig,
+        fence: Fence,
+        connector: Arc<Connector>,
+        allows_unclean: Rc<Cell<bool>>,
+    ) -> Rc<ActiveController> {
+        let unread = PendingReads::default();
+        unread.mark_all();
+        Rc::new(ActiveController {
+            io: io.clone(),
+            zk: Rc::clone(zk),
+            id,
+            config,
+            state: RefCell::new(State::new(id, fence.epoch, connector.listener().to_owned())),
+            connector,
+            fence,
+            allows_unclean,
+            unread,
+            commands: RefCell::default(),
+            admin_lock: Semaphore::new(1),
+            plan: RefCell::default(),
+            work: Notify::new(),
+            outbox_changed: Notify::new(),
+            has_resigned: Cell::new(false),
+        })
+    }
+
+    /// Handles a watch event for `path`.
+    pub(crate) fn changed(&self, path: &str) {
+        match path {
+            path::BROKERS => self.unread.brokers.set(true),
+            path::TOPICS => self.unread.topics.set(true),
+            path::DELETE_TOPICS => self.unread.deletions.set(true),
+            path::LOG_DIR_EVENTS => self.unread.failures.set(true),
+            path::CONTROLLER | path::CONTROLLER_EPOCH => self.unread.election.set(true),
+            path::REASSIGN_PARTITIONS => self.unread.reassignment_plan.set(true),
+            path::PREFERRED_ELECTION => self.unread.election_plan.set(true),
+            _ if path.starts_with(path::BROKERS) => self.unread.brokers.set(true),
+            _ => match path.strip_prefix(path::TOPICS).and_then(|rest| rest.split('/').nth(1)) {
+                Some(topic) => drop(self.unread.changed.borrow_mut().insert(topic.to_owned())),
+                None => return,
+            },
+        }
+        self.work.notify_all();
+    }
+
+    /// The session has ended, and the election with it.
+    pub fn end(&self) {
+        self.has_resigned.set(true);
+        self.work.notify_all();
+    }
+
+    /// Makes the next round read the topics and the deletion marks.
+    pub(super) fn reread_topics(&self) {
+        self.unread.topics.set(true);
+        self.unread.deletions.set(true);
+        self.work.notify_all();
+    }
+
+    pub(super) fn random(&self) -> u64 {
+        self.io.random()
+    }
+
+    /// Whether `condition` becomes true within `limit`. It is evaluated after each round.
+    pub(super) async fn wait_until(&self, condition: impl Fn() -> bool, limit: Duration) -> bool {
+        let waiting = async {
+            loop {
+                let round_ended = self.outbox_changed.notified();
+                if condition() {
+                    return true;
+                }
+                if self.has_resigned.get() {
+                    return false;
+                }
+                round_ended.await;
+            }
+        };
+        self.io.timeout(limit, waiting).await.unwrap_or(false)
+    }
+
+    /// Whether `epoch` is that of the broker's current registration.
+    pub fn is_current(&self, broker: i32, epoch: i64) -> bool {
+        self.state.borrow().is_current(broker, epoch)
+    }
+
+    /// Runs until another broker is the controller, or may be.
+    pub(super) async fn run(self: &Rc<Self>) {
+        let mut channels: BTreeMap<i32, (i64, Task<()>)> = BTreeMap::new();
+        // A cluster's first controller inherits no imbalance.
+        let first_wait = |interval| if self.fence.epoch > 1 { FIRST_REBALANCE_AFTER } else { interval };
+        let mut next_rebalance =
+            self.config.rebalance_interval.map(|interval| self.io.now().after(first_wait(interval)));
+        let mut next_retry = self.io.now().after(OFFLINE_REPLICA_RETRY_INTERVAL);
+        while !self.has_resigned.get() {
+            let (work, now) = (self.work.notified(), self.io.now());
+            let rebalances = next_rebalance.is_some_and(|at| at <= now);
+            if rebalances {
+                next_rebalance = self.config.rebalance_interval.map(|interval| now.after(interval));
+            }
+            if next_retry <= now {
+                next_retry = now.after(OFFLINE_REPLICA_RETRY_INTERVAL);
+                self.state.borrow_mut().retry_failed_replicas();
+            }
+            match self.run_round(rebalances).await {
+                Ok(()) => {}
+                Err(Failure::Resigned) => break,
+                Err(Failure::Transient(error)) => {
+                    tracing::warn!(
+                        "[Controller id={}] Error while processing changes in ZooKeeper: {error}. Retrying.",
+                        self.id
+                    );
+                    self.io.sleep(CONTROLLER_PAUSE).await;
+                    self.unread.mark_all();
+                    self.work.notify_all();
+                }
+            }
+            self.connect(&mut channels);
+            self.outbox_changed.notify_all();
+            let next = next_rebalance.map_or(next_retry, |at| at.min(next_retry));
+            let _elapsed = self.io.timeout(next.since(self.io.now()), work).await;
+        }
+        self.has_resigned.set(true);
+        self.outbox_changed.notify_all();
+        self.reject_commands();
+    }
+
+    async fn run_round(&self, rebalances: bool) -> Result<(), Failure> {
+        self.read_changes().await?;
+        // Before the commands, whose validation relies on a settled state.
+        self.settle().await?;
+        let commands = std::mem::take(&mut *self.commands.borrow_mut());
+        for command in commands {
+            self.execute(command).await?;
+        }
+        if rebalances {
+            let changes = self.state.borrow().rebalance(self.config.imbalance_percent_max);
+            self.write(changes).await?;
+        }
+        self.settle().await?;
+        let completed_reassignments = self.state.borrow().completed_reassignments();
+        self.write_reassignments(completed_reassignments).await?;
+        self.follow_plans().await?;
+        self.settle().await?;
+        let deleted = self.state.borrow().deleted();
+        for name in deleted {
+            self.remove_topic(&name).await?;
+        }
+        Ok(())
+    }
+
+    async fn read_changes(&self) -> Result<(), Failure> {
+        if self.unread.election.replace(false) && !self.fence.is_current(&self.zk).await? {
+            return Err(Failure::Resigned);
+        }
+        if self.unread.brokers.replace(false) {
+            self.read_brokers().await?;
+        }
+        if self.unread.topics.replace(false) || !self.unread.changed.borrow().is_empty() {
+            self.read_topics().await?;
+            // A mark may be for a topic that was not known yet.
+            self.unread.deletions.set(true);
+        }
+        if self.unread.deletions.replace(false) {
+            self.read_deletion_marks().await?;
+        }
+        if self.unread.failures.replace(false) {
+            self.read_log_dir_events().await?;
+        }
+        self.state.borrow_mut().set_loaded();
+        Ok(())
+    }
+
+    /// Deletes nodes in this order, with fenced writes. A missing node is not an error.
+    async fn delete_nodes(&self, paths: impl IntoIterator<Item = String>) -> Result<(), Failure> {
+        let delete = |path: String| (self.fence.write(&self.zk, vec![Op::delete(&path)]), path);
+        for (deleted, path) in paths.into_iter().map(delete).collect::<Vec<_>>() {
+            match deleted.await {
+                Ok(_) | Err(WriteError::At(_, ZkError::NoNode)) => {}
+                Err(cause) => return Err(Failure::write_failed(&path, cause)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Why a round ended early.
+enum Failure {
+    Resigned,
+    /// An error after which the round is retried.
+    Transient(String),
+}
+
+impl Failure {
+    fn write_failed(path: &str, cause: WriteError) -> Failure {
+        let error = match cause {
+            WriteError::Fenced => return Failure::Resigned,
+            WriteError::At(_, error) => error,
+            WriteError::Unknown => ZkError::ConnectionLoss,
+        };
+        Failure::Transient(format!("failed to change {path}: {error}"))
+    }
+}
+
+impl From<ZkError> for Failure {
+    fn from(error: ZkError) -> Failure {
+        match error {
+            ZkError::Closed | ZkError::SessionExpired => Failure::Resigned,
+            error => Failure::Transient(error.to_string()),
+        }
+    }
+}
+
+impl From<ClusterError> for Failure {
+    fn from(error: ClusterError) -> Failure {
+        Failure::Transient(error.to_string())
+    }
+}

@@ -1,0 +1,221 @@
+//! Reads changes from ZooKeeper into the controller's state.
+//!
+//! A node that cannot be parsed is left untouched, and affects only its own broker, topic or partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use thalweg_engine::format::topic_id;
+use uuid::Uuid;
+
+use super::super::super::node::{self, BrokerNode, ConfigNode, LogDirEventNode, StateNode, TopicNode, path};
+use super::super::assignment::Assignment;
+use super::super::fence::WriteError;
+use super::super::outbox::Name;
+use super::super::partition::{Leadership, Partition};
+use super::{ActiveController, Failure};
+use crate::client::{Op, Stat, ZkError, ZooKeeper};
+
+/// Whether an out-of-sync replica may be elected when no in-sync one is available.
+const UNCLEAN: &str = "unclean.leader.election.enable";
+
+impl ActiveController {
+    pub(super) async fn read_brokers(&self) -> Result<(), Failure> {
+        let names = self.zk.with_retries(|zk| zk.children(path::BROKERS, true)).await?;
+        let ids: Vec<i32> = names.iter().filter_map(|name| name.parse().ok()).collect();
+        let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();
+        let mut found = BTreeMap::new();
+        for ((id, path), there) in ids.into_iter().zip(&paths).zip(get_all(&self.zk, &paths, true).await?) {
+            // An empty node is being registered. Its watch fires when it gets its data.
+            let Some((data, stat)) = there.filter(|(data, _)| !data.is_empty()) else { continue };
+            match node::read::<BrokerNode>(path, &data) {
+                Ok(node) => drop(found.insert(id, (stat.czxid, node))),
+                Err(error) => tracing::error!(
+                    "Ignoring broker {id} until its registration in ZooKeeper is corrected: {error}"
+                ),
+            }
+        }
+        let live: Vec<i32> = found.keys().copied().collect();
+        let known: Vec<i32> = self.state.borrow().brokers().keys().copied().collect();
+        if live != known {
+            tracing::info!("[Controller id={}] Live brokers changed from {known:?} to {live:?}", self.id);
+        }
+        self.state.borrow_mut().set_brokers(found);
+        Ok(())
+    }
+
+    /// Reads the topics that are new, and those that have changed.
+    pub(super) async fn read_topics(&self) -> Result<(), Failure> {
+        let changed = self.unread.changed.take();
+        let read = self.read_new_topics_and(&changed).await;
+        if read.is_err() {
+            self.unread.changed.borrow_mut().extend(changed);
+        }
+        read
+    }
+
+    async fn read_new_topics_and(&self, changed: &BTreeSet<String>) -> Result<(), Failure> {
+        let names: BTreeSet<String> =
+            self.zk.with_retries(|zk| zk.children(path::TOPICS, true)).await?.into_iter().collect();
+        let known: BTreeSet<String> =
+            self.state.borrow().topics().map(|(name, _)| name.to_string()).collect();
+        known.difference(&names).for_each(|gone| self.state.borrow_mut().forget_topic(gone));
+        let wanted: Vec<String> =
+            names.into_iter().filter(|name| !known.contains(name) || changed.contains(name)).collect();
+        let paths: Vec<String> = wanted.iter().map(|name| path::topic(name)).collect();
+        for ((name, path), there) in wanted.iter().zip(&paths).zip(get_all(&self.zk, &paths, true).await?) {
+            let Some((data, stat)) = there else { continue };
+            match node::read::<TopicNode>(path, &data) {
+                Ok(topic) => self.read_topic(name, topic, stat.version).await?,
+                Err(error) => tracing::error!("Ignoring topic {name} until its node is corrected: {error}"),
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_topic(&self, name: &str, topic: TopicNode, version: i32) -> Result<(), Failure> {
+        let indexes: Vec<i32> = topic.partitions.keys().filter_map(|index| index.parse().ok()).collect();
+        let paths: Vec<String> = indexes.iter().map(|index| path::state(name, *index)).collect();
+        let states = get_all(&self.zk, &paths, false).await?;
+        let mut partitions = BTreeMap::new();
+        for ((index, path), found) in indexes.into_iter().zip(&paths).zip(states) {
+            let stored = self.parse_state(path, found).await?;
+            partitions.insert(index, Partition { assigned: Assignment::read(&topic, index), ..stored });
+        }
+        let id = match topic.id() {
+            Some(id) if !id.is_nil() => Some(id),
+            None if topic.topic_id.is_some() => {
+                tracing::error!(
+                    "Ignoring topic {name} until the topic_id in {} is corrected",
+                    path::topic(name)
+                );
+                None
+            }
+            _ => {
+                self.assign_topic_id(name, topic, version, partitions.values().any(Partition::has_state))
+                    .await?
+            }
+        };
+        if let Some(id) = id {
+            self.state.borrow_mut().set_topic(name, id, partitions);
+        }
+        Ok(())
+    }
+
+    /// Writes an id into the node of a topic from before Kafka 2.8, or from a tool. None: ZooKeeper has rejected the write.
+    async fn assign_topic_id(
+        &self,
+        name: &str,
+        topic: TopicNode,
+        version: i32,
+        has_logs: bool,
+    ) -> Result<Option<Uuid>, Failure> {
+        // A tool that rewrites the node may drop the id, and brokers know logs without an id by the hash of the topic's name.
+        let known = self.state.borrow().topic(name).map(|known| known.id);
+        let id = match has_logs {
+            true => known.unwrap_or_else(|| topic_id::of_name(name)),
+            false => self.new_topic_id(),
+        };
+        let topic = TopicNode { version: 3, topic_id: Some(topic_id::format(id)), ..topic };
+        let path = path::topic(name);
+        match self.fence.write(&self.zk, vec![Op::set(&path, node::write(&topic), version)]).await {
+            Ok(_) => Ok(Some(id)),
+            Err(WriteError::At(_, error)) if error != ZkError::BadVersion => {
+                tracing::error!("Ignoring topic {name}: failed to write its id to {path}: {error}");
+                Ok(None)
+            }
+            Err(cause) => Err(Failure::write_failed(&path, cause)),
+        }
+    }
+
+    /// Reads a partition's `state` node again. Returns whether there is one.
+    pub(super) async fn read_state(&self, name: &Name) -> Result<bool, Failure> {
+        let path = path::state(&name.0, name.1);
+        let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
+        let stored = self.parse_state(&path, found).await?;
+        let exists = stored.has_state();
+        match stored.is_unreadable {
+            true => self.state.borrow_mut().set_unreadable(name),
+            false => self.state.borrow_mut().reread(name, stored.leadership),
+        }
+        Ok(exists)
+    }
+
+    /// A partition with what its `state` node says. A node that cannot be parsed is watched for its correction.
+    async fn parse_state(&self, path: &str, found: Option<(Vec<u8>, Stat)>) -> Result<Partition, ZkError> {
+        let Some((data, stat)) = found else { return Ok(Partition::default()) };
+        match node::read::<StateNode>(path, &data) {
+            Ok(node) => {
+                let leadership = Some(Leadership::read(&node, stat.version, stat.mzxid));
+                Ok(Partition { leadership, ..Partition::default() })
+            }
+            Err(error) => {
+                tracing::error!(
+                    "A partition is offline until its state node in ZooKeeper is corrected: {error}"
+                );
+                if self.zk.with_retries(|zk| zk.exists(path, true)).await? != Some(stat) {
+                    self.changed(path);
+                }
+                Ok(Partition { is_unreadable: true, ..Partition::default() })
+            }
+        }
+    }
+
+    /// Handles log directory events. The broker's response to a full LeaderAndIsr tells which replicas have failed or recovered.
+    pub(super) async fn read_log_dir_events(&self) -> Result<(), Failure> {
+        let names = self.zk.with_retries(|zk| zk.children(path::LOG_DIR_EVENTS, true)).await?;
+        let paths: Vec<String> =
+            names.iter().map(|name| format!("{}/{name}", path::LOG_DIR_EVENTS)).collect();
+        let mut brokers = BTreeSet::new();
+        for (path, there) in paths.iter().zip(get_all(&self.zk, &paths, false).await?) {
+            match there.map(|(data, _)| node::read::<LogDirEventNode>(path, &data)).transpose() {
+                Ok(event) => brokers.extend(event.map(|event| event.broker)),
+                Err(error) => tracing::error!("Skipping a log directory event: {error}"),
+            }
+        }
+        for broker in brokers {
+            tracing::info!(
+                "[Controller id={}] Broker {broker} reported a log directory event. Resending its partitions' roles.",
+                self.id
+            );
+            self.state.borrow_mut().queue_all_roles(broker);
+        }
+        self.delete_nodes(paths).await
+    }
+
+    /// Reads `unclean.leader.election.enable` of the topics whose elections depend on it.
+    pub(super) async fn read_unclean_settings(&self) -> Result<(), Failure> {
+        let topics: Vec<_> = self.state.borrow().unknown_unclean_settings().into_iter().collect();
+        let paths: Vec<String> = topics.iter().map(|topic| path::topic_config(topic)).collect();
+        for ((topic, path), there) in topics.iter().zip(&paths).zip(get_all(&self.zk, &paths, false).await?) {
+            let data = there.map(|(data, _)| data).filter(|data| !data.is_empty());
+            let own = data.and_then(|data| match node::read::<ConfigNode>(path, &data) {
+                Ok(node) => node.config.get(UNCLEAN).map(|value| value.trim().eq_ignore_ascii_case("true")),
+                Err(error) => {
+                    tracing::error!(
+                        "Unclean leader election is disabled for topic {topic} until its configuration in ZooKeeper is corrected: {error}"
+                    );
+                    Some(false)
+                }
+            });
+            self.state.borrow_mut().set_unclean_allowed(topic, own.unwrap_or(self.allows_unclean.get()));
+        }
+        Ok(())
+    }
+}
+
+/// Reads many nodes with pipelined requests.
+async fn get_all(
+    zk: &ZooKeeper,
+    paths: &[String],
+    watch: bool,
+) -> Result<Vec<Option<(Vec<u8>, Stat)>>, ZkError> {
+    let requested: Vec<_> = paths.iter().map(|path| zk.get(path, watch)).collect();
+    let mut found = Vec::with_capacity(paths.len());
+    for (path, response) in paths.iter().zip(requested) {
+        found.push(match response.await {
+            Err(ZkError::ConnectionLoss) => zk.with_retries(|zk| zk.get(path, watch)).await?,
+            response => response?,
+        });
+    }
+    Ok(found)
+}

@@ -1,0 +1,93 @@
+//! Runs for controller whenever there is none, and runs the active controller once it is elected.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_config::ControllerConfig;
+use thalweg_engine::reactor::Io;
+use thalweg_net::Connector;
+use thalweg_runtime::first_of;
+
+use super::active::{ActiveController, Resigned};
+use super::fence::Fence;
+use crate::bounds::CONTROLLER_PAUSE;
+use crate::client::{ZkError, ZooKeeper};
+use crate::node::path;
+use crate::stale::Stale;
+
+/// See the module.
+pub struct Candidate {
+    pub(crate) config: ControllerConfig,
+    /// There may be no controller.
+    pub(crate) vacant: Stale,
+    /// `unclean.leader.election.enable` of topics that do not set it.
+    pub(crate) allows_unclean: Rc<Cell<bool>>,
+    active: RefCell<Option<Rc<ActiveController>>>,
+}
+
+impl Candidate {
+    pub(crate) fn new(config: ControllerConfig) -> Candidate {
+        Candidate {
+            config,
+            vacant: Stale::default(),
+            allows_unclean: Rc::default(),
+            active: RefCell::default(),
+        }
+    }
+
+    /// The active controller, while this broker is it.
+    pub fn active(&self) -> Option<Rc<ActiveController>> {
+        self.active.borrow().clone()
+    }
+
+    /// Runs until the ZooKeeper client is closed. `is_member`: whether the broker is registered.
+    pub(crate) async fn run(
+        &self,
+        io: &Io,
+        zk: &Rc<ZooKeeper>,
+        id: i32,
+        connector: &Arc<Connector>,
+        is_member: impl Fn() -> bool,
+    ) {
+        loop {
+            self.vacant.marked().await;
+            if !is_member() {
+                continue;
+            }
+            match Fence::elect(zk, id, io.wall_clock_ms()).await {
+                Ok(None) => {}
+                Ok(Some(fence)) => {
+                    tracing::info!(
+                        "[Controller id={id}] Broker {id} successfully elected as the controller. The controller epoch is now {}.",
+                        fence.epoch
+                    );
+                    let (connector, allows_unclean) =
+                        (Arc::clone(connector), Rc::clone(&self.allows_unclean));
+                    let active =
+                        ActiveController::new(io, zk, id, self.config, fence, connector, allows_unclean);
+                    self.active.replace(Some(Rc::clone(&active)));
+                    let watch = async {
+                        loop {
+                            self.vacant.marked().await;
+                            active.changed(path::CONTROLLER);
+                        }
+                    };
+                    first_of(active.run(), watch).await;
+                    self.active.replace(None);
+                    tracing::info!(
+                        "[Controller id={id}] Resigned in controller epoch {}: {Resigned}",
+                        fence.epoch
+                    );
+                    self.vacant.mark();
+                }
+                Err(ZkError::Closed) => return,
+                Err(error) => {
+                    tracing::debug!("Error while electing the controller: {error}. Retrying.");
+                    io.sleep(CONTROLLER_PAUSE).await;
+                    self.vacant.mark();
+                }
+            }
+        }
+    }
+}

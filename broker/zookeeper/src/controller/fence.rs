@@ -1,0 +1,95 @@
+//! Fences deposed controllers. Every write of a controller is a multi that first checks that `/controller_epoch` still has the
+//! version from its own election.
+
+use std::rc::Rc;
+
+use super::super::node::{self, ControllerNode, path};
+use crate::client::{Op, OpReply, ZkError, ZooKeeper};
+
+/// The right to write, as long as nobody has been elected since.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Fence {
+    pub epoch: i32,
+    version: i32,
+}
+
+/// Why a write of the controller failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteError {
+    /// Another broker is controller, or this one's session has ended.
+    Fenced,
+    /// The operation at this index, not counting the fence, has failed.
+    At(usize, ZkError),
+    /// The write may or may not have been applied.
+    Unknown,
+}
+
+impl Fence {
+    /// Tries to become the controller. None: somebody else is.
+    ///
+    /// # Errors
+    /// As [`ZkError`]. The next attempt shows whether this one has succeeded.
+    pub async fn elect(zk: &ZooKeeper, id: i32, now_ms: i64) -> Result<Option<Fence>, ZkError> {
+        let found = zk.get(path::CONTROLLER_EPOCH, false).await?;
+        let Some((data, stat)) = found else {
+            return match zk.create(Op::create(path::CONTROLLER_EPOCH, "0")).await {
+                Ok(_) | Err(ZkError::NodeExists) => Err(ZkError::ConnectionLoss),
+                Err(error) => Err(error),
+            };
+        };
+        let text = std::str::from_utf8(&data).ok();
+        let epoch: i32 = text.and_then(|text| text.trim().parse().ok()).ok_or(ZkError::Malformed)?;
+        if let Some(there) = zk.exists(path::CONTROLLER, false).await? {
+            // The response to this broker's own election may have been lost.
+            let is_own = there.owner == zk.credentials().id;
+            return Ok(is_own.then_some(Fence { epoch, version: stat.version }));
+        }
+        let elected = ControllerNode { version: 1, brokerid: id, timestamp: now_ms.to_string() };
+        let ops = [
+            Op::ephemeral(path::CONTROLLER, node::write(&elected)),
+            Op::set(path::CONTROLLER_EPOCH, (epoch + 1).to_string(), stat.version),
+        ];
+        match zk.multi(&ops).await {
+            Ok(replies) => match replies.last() {
+                Some(OpReply::Set(stat)) => Ok(Some(Fence { epoch: epoch + 1, version: stat.version })),
+                _ => Err(ZkError::Malformed),
+            },
+            Err(failure) if matches!(failure.error, ZkError::NodeExists | ZkError::BadVersion) => Ok(None),
+            Err(failure) => Err(failure.error),
+        }
+    }
+
+    /// Whether this is still the latest election. Sets a watch on `/controller_epoch`.
+    ///
+    /// # Errors
+    /// As [`ZkError`].
+    pub async fn is_current(self, zk: &ZooKeeper) -> Result<bool, ZkError> {
+        let epoch = zk.with_retries(|zk| zk.exists(path::CONTROLLER_EPOCH, true)).await?;
+        let controller = zk.with_retries(|zk| zk.exists(path::CONTROLLER, false)).await?;
+        Ok(epoch.is_some_and(|stat| stat.version == self.version)
+            && controller.is_some_and(|stat| stat.owner == zk.credentials().id))
+    }
+
+    /// A fenced write. The request is queued at once, so several can be in flight.
+    pub fn write(
+        self,
+        zk: &Rc<ZooKeeper>,
+        ops: Vec<Op>,
+    ) -> impl Future<Output = Result<Vec<OpReply>, WriteError>> + use<> {
+        let fenced: Vec<Op> =
+            std::iter::once(Op::check(path::CONTROLLER_EPOCH, self.version)).chain(ops).collect();
+        let response = zk.multi(&fenced);
+        async move {
+            match response.await {
+                Ok(replies) => Ok(replies.into_iter().skip(1).collect()),
+                Err(failure) => Err(match (failure.at, failure.error) {
+                    (Some(0), _) | (None, ZkError::SessionExpired | ZkError::Closed) => WriteError::Fenced,
+                    (Some(at), error) => WriteError::At(at - 1, error),
+                    // It was never sent.
+                    (None, error @ ZkError::TooLarge(_)) => WriteError::At(0, error),
+                    (None, _) => WriteError::Unknown,
+                }),
+            }
+        }
+    }
+}

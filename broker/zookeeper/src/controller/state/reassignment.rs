@@ -1,0 +1,146 @@
+//! Partition reassignment, in Kafka's steps: the new replicas are added as followers, and once all of them are in sync the old ones
+//! are removed.
+//!
+//! Replicas and leadership change together, in a new leader epoch, which a removed replica has therefore never seen.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use super::super::assignment::Assignment;
+use super::super::outbox::Name;
+use super::super::partition::Leadership;
+use super::State;
+
+pub use thalweg_metadata::MoveRefusal;
+
+/// A new assignment and the leadership that goes with it. Both are written in one transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ReassignmentStep {
+    pub name: Name,
+    pub before: Assignment,
+    pub assigned: Assignment,
+    pub new: Leadership,
+}
+
+impl State {
+    /// The step that reassigns a partition to `target`, or with None cancels its reassignment.
+    ///
+    /// # Errors
+    /// [`MoveRefusal`].
+    pub fn reassign(&self, name: &Name, target: Option<&[i32]>) -> Result<ReassignmentStep, MoveRefusal> {
+        let before = self.assigned(name).cloned().unwrap_or_default();
+        let wanted = match target {
+            Some(target) => before.toward(target),
+            None if before.is_reassigning() => before.toward(&before.origin()),
+            None => return Err(MoveRefusal::Rests),
+        };
+        if !wanted.adding.iter().all(|id| self.brokers.contains_key(id)) {
+            let live = self.brokers.keys().copied().collect();
+            return Err(MoveRefusal::NotAlive { adding: wanted.adding, live });
+        }
+        if before.replicas.is_empty() || self.topics.get(&name.0).is_none_or(|topic| topic.deletion.is_some())
+        {
+            return Err(MoveRefusal::Unknown);
+        }
+        self.step(name, wanted).ok_or(MoveRefusal::NoLeader)
+    }
+
+    /// The step that an entry of `/admin/reassign_partitions` needs; None if it is under way or done. As in Kafka, the target
+    /// may have brokers that are down.
+    ///
+    /// # Errors
+    /// Why the entry cannot be carried out.
+    pub fn planned(&self, name: &Name, target: &[i32]) -> Result<Option<ReassignmentStep>, &'static str> {
+        let distinct: BTreeSet<&i32> = target.iter().filter(|id| **id >= 0).collect();
+        if target.is_empty() || distinct.len() < target.len() {
+            return Err("the replicas must be distinct broker ids, at least one");
+        }
+        let assigned = self.assigned(name).filter(|_| !self.is_deleting(&name.0));
+        let assigned = assigned.ok_or("the partition does not exist")?;
+        if assigned.target() == target {
+            return Ok(None);
+        }
+        self.step(name, assigned.toward(target))
+            .map(Some)
+            .ok_or("none of the target replicas can become leader")
+    }
+
+    /// The final steps of the reassignments whose new replicas are all in sync.
+    pub fn completed_reassignments(&self) -> Vec<ReassignmentStep> {
+        let end = |name: &Name| {
+            let step = self.step(name, self.partition(name)?.assigned.clone())?;
+            (!step.assigned.is_reassigning()).then_some(step)
+        };
+        let stays = |name: &&Name| self.topics.get(&name.0).is_some_and(|topic| topic.deletion.is_none());
+        self.reassigning.iter().filter(stays).filter_map(end).collect()
+    }
+
+    /// The next step toward `wanted`. It is the final one if no replica has to catch up.
+    fn step(&self, name: &Name, wanted: Assignment) -> Option<ReassignmentStep> {
+        let partition = self.partition(name)?;
+        let (target, isr) = (wanted.target(), &partition.leadership.as_ref()?.isr);
+        // Members that leave the ISR delete their logs, so the remaining leader must be known to have its own.
+        let among = |members: &[i32]| {
+            let new = partition.among(members, &self.brokers, self.epoch)?;
+            (new.isr == *isr || partition.confirmed.contains(&new.leader)).then_some(new)
+        };
+        let is_complete =
+            !wanted.is_reassigning() || target.iter().all(|id| isr.contains(id)) && among(&target).is_some();
+        let assigned = if is_complete { Assignment::of(target) } else { wanted };
+        let new = among(&assigned.replicas)?;
+        Some(ReassignmentStep { name: name.clone(), before: partition.assigned.clone(), assigned, new })
+    }
+
+    /// Applies a step that was written to ZooKeeper, where the `state` node now has `version`.
+    pub fn reassigned(&mut self, step: ReassignmentStep, version: i32) {
+        let ReassignmentStep { name, assigned, new, .. } = step;
+        let is_reassigning = assigned.is_reassigning();
+        let Some(partition) = self.partition_mut(&name) else { return };
+        let before = std::mem::replace(&mut partition.assigned, assigned);
+        partition.failed.retain(|id| partition.assigned.replicas.contains(id));
+        partition.confirmed.retain(|id| partition.assigned.replicas.contains(id));
+        let led = partition.leadership.replace(Leadership { version, ..new });
+        if is_reassigning {
+            self.reassigning.insert(name.clone());
+        } else {
+            self.reassigning.remove(&name);
+        }
+        self.queue_reassignment(&name, &before, led.map(|led| led.leader));
+        self.unsettled.insert(name);
+    }
+
+    /// Queues the roles of the current replicas, and the deletion of those that were removed.
+    pub(super) fn queue_reassignment(
+        &mut self,
+        name: &Name,
+        before: &Assignment,
+        leader_before: Option<i32>,
+    ) {
+        self.queue_roles(name, leader_before, false);
+        let Some(now) = self.partition(name).map(|partition| partition.assigned.replicas.clone()) else {
+            return;
+        };
+        for (id, outbox) in &mut self.outboxes {
+            match (before.replicas.contains(id), now.contains(id)) {
+                (false, true) => outbox.role(name, true),
+                (true, false) => outbox.stop(name, true),
+                _ => (),
+            }
+        }
+    }
+
+    /// The ongoing reassignments of these partitions, or of all.
+    pub fn reassignments(&self, requested: Option<&[(String, i32)]>) -> Vec<(Name, Assignment)> {
+        let current = |name: Name| {
+            let assigned = self.partition(&name)?.assigned.clone();
+            assigned.is_reassigning().then_some((name, assigned))
+        };
+        match requested {
+            None => self.reassigning.iter().cloned().filter_map(current).collect(),
+            Some(requested) => requested
+                .iter()
+                .filter_map(|(topic, index)| current((Rc::from(topic.as_str()), *index)))
+                .collect(),
+        }
+    }
+}

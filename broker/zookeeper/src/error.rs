@@ -1,0 +1,75 @@
+//! Why a broker does not become a member.
+
+use thalweg_lifecycle::FatalError;
+use thalweg_security::client::SettingError;
+
+use crate::client::ZkError;
+
+#[derive(Debug, thiserror::Error)]
+pub enum ClusterError {
+    #[error(
+        "no ZooKeeper of zookeeper.connect={servers} has answered for {waited_ms} ms (zookeeper.connection.timeout.ms): start \
+         it, or correct the addresses"
+    )]
+    Unreachable { servers: String, waited_ms: u128 },
+    #[error(
+        "the broker is trying to join the wrong cluster: log.dirs belong to cluster {stored}, and the ZooKeeper of \
+         zookeeper.connect holds cluster {found}. Check zookeeper.connect and its chroot path; a new broker needs empty log.dirs"
+    )]
+    OtherCluster { stored: String, found: String },
+    #[error(
+        "log.dirs belong to cluster {stored}, and the ZooKeeper of zookeeper.connect holds no cluster (/cluster/id is missing). \
+         Check zookeeper.connect and its chroot path. If ZooKeeper has lost its data, restore that; cluster.mode=alone serves this \
+         broker's replicas without it, and a new cluster needs empty log.dirs"
+    )]
+    NoCluster { stored: String },
+    #[error(
+        "broker.id={id} is already registered by a running broker at {at}. Stop that broker, or give this one another broker.id \
+         and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=alone"
+    )]
+    IdTaken { id: i32, at: String },
+    #[error(
+        "the advertised address {address} is already registered by broker {by}. Give each broker an address of its own in \
+         advertised.listeners"
+    )]
+    AddressTaken { address: String, by: i32 },
+    #[error("ZooKeeper has something else than Kafka writes at {path}: {what}")]
+    Malformed { path: String, what: String },
+    #[error(
+        "the ACLs in the ZooKeeper node {} cannot be read: {why}. Repair or delete that node",
+        path.escape_debug()
+    )]
+    UnreadableAcls { path: String, why: String },
+    /// What KAFKA_OPTS names.
+    #[error("login to ZooKeeper: {0}")]
+    Login(String),
+    #[error("ZooKeeper refuses this broker's login: {0}")]
+    Refused(String),
+    #[error(
+        "zookeeper.set.acl=true protects nodes for who is known to ZooKeeper, and this broker has neither login nor certificate. Set \
+         KAFKA_OPTS=-Djava.security.auth.login.config=FILE with a section Client in that file; or zookeeper.ssl.client.enable=true with \
+         zookeeper.ssl.keystore.location"
+    )]
+    Unknown,
+    #[error("TLS to ZooKeeper (zookeeper.ssl.*): {0}")]
+    Tls(#[from] SettingError),
+    #[error("ZooKeeper: {0}")]
+    ZooKeeper(#[from] ZkError),
+}
+
+impl ClusterError {
+    /// The event code of the log line that reports this error, if it has one.
+    pub fn event(&self) -> Option<&'static str> {
+        match self {
+            Self::OtherCluster { .. } => Some("cluster_id_mismatch"),
+            Self::NoCluster { .. } => Some("cluster_id_missing"),
+            _ => None,
+        }
+    }
+}
+
+impl From<ClusterError> for FatalError {
+    fn from(error: ClusterError) -> FatalError {
+        FatalError::new(&error).with_event(error.event())
+    }
+}

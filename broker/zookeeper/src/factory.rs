@@ -1,0 +1,72 @@
+//! The ZooKeeper control plane before the shards run: the checks that only read, and the state that all shards share.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_config::{BrokerConfig, ConnectString, is_listener_setting};
+use thalweg_engine::recovery::preview;
+use thalweg_lifecycle::{BrokerContext, ControlPlaneFactory, FatalError, Lifecycle, with_reactor};
+use thalweg_runtime::Shard;
+use thalweg_runtime::budget::MemoryBudget;
+
+use crate::cluster::SessionStore;
+use crate::plane::{Ensemble, ZooKeeperPlane};
+
+/// See the module.
+pub struct ZooKeeperFactory(Arc<Ensemble>);
+
+impl ZooKeeperFactory {
+    /// `reason` says in the log why this broker is a cluster member.
+    pub fn new(servers: ConnectString, store: SessionStore, reason: String) -> ZooKeeperFactory {
+        ZooKeeperFactory(Arc::new(Ensemble::new(servers, store, reason)))
+    }
+}
+
+impl ControlPlaneFactory for ZooKeeperFactory {
+    fn replicates(&self) -> bool {
+        true
+    }
+
+    fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError> {
+        let options = self.0.join_options(context)?;
+        with_reactor(async |io| {
+            match context.stop.unless_requested(options.stored_settings(io, &context.config.cluster)).await {
+                Some(Ok(stored)) => Ok(stored.keys().any(|name| is_listener_setting(name))),
+                Some(Err(error)) => {
+                    tracing::warn!("Cannot read this broker's stored settings: {error}");
+                    Ok(false)
+                }
+                None => Ok(false),
+            }
+        })
+    }
+
+    /// Asks ZooKeeper whether this broker may join. Returns early on a stop request.
+    fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
+        let (options, config) = (self.0.join_options(context)?, &context.config);
+        with_reactor(async |io| {
+            preview::check_no_duplicates(io, &context.identity.dirs).await?;
+            let checked =
+                context.stop.unless_requested(options.check(io, &config.cluster, &addresses(config))).await;
+            Ok(checked.unwrap_or(Ok(()))?)
+        })
+    }
+
+    fn build(
+        &self,
+        shard: &Rc<Shard>,
+        context: &Arc<BrokerContext>,
+        budget: &Arc<MemoryBudget>,
+    ) -> Rc<dyn Lifecycle> {
+        Rc::new(ZooKeeperPlane::new(shard, context, &self.0, budget))
+    }
+}
+
+/// The advertised addresses, but for those whose port the system has yet to choose.
+fn addresses(config: &BrokerConfig) -> Vec<(String, u16)> {
+    let known = config.listeners.iter().filter_map(|listener| {
+        let (host, port) = listener.advertised.clone()?;
+        Some((host?, [port, listener.bind.port()].into_iter().find(|port| *port != 0)?))
+    });
+    known.collect()
+}

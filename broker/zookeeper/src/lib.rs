@@ -1,0 +1,27 @@
+//! The control plane of a cluster of Kafka 3.2 with ZooKeeper, in which Thalweg and Kafka brokers can be mixed.
+//!
+//! ```text
+//! selection -> factory -> plane      what the server sees: admin requests, the controller's requests, readiness
+//!                         cluster    this broker's session, registration, and watches of settings, ACLs and tokens
+//!                         controller active on one broker at a time: elections, ISR changes, reassignments
+//!                         node, client: the znodes' formats, and the ZooKeeper protocol
+//! ```
+//!
+//! Invariants: every znode is as Kafka 3.2.0 writes it. The session and the controller live on the controller shard. A broker
+//! takes partition roles only from the controller's requests, and serves no client from partial metadata.
+
+#![forbid(unsafe_code)]
+
+mod bounds;
+mod client;
+mod cluster;
+mod controller;
+mod error;
+mod factory;
+mod node;
+mod plane;
+mod selection;
+mod stale;
+pub mod testing;
+
+pub use selection::select;

@@ -1,0 +1,349 @@
+//! What lies in ZooKeeper, as Kafka 3.2.0 reads and writes it (`ZkData.scala`).
+//!
+//! Fields that are not known are passed over, as Kafka does; what an older version leaves out has its meaning.
+
+use std::collections::BTreeMap;
+
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use thalweg_config::Protocol;
+use thalweg_engine::format::topic_id;
+use thalweg_metadata::AdvertisedListener;
+use uuid::Uuid;
+
+use crate::error::ClusterError;
+
+/// Paths of the nodes.
+pub mod path {
+    pub const CONTROLLER: &str = "/controller";
+    pub const CONTROLLER_EPOCH: &str = "/controller_epoch";
+    pub const BROKERS: &str = "/brokers/ids";
+    pub const BROKER_SEQUENCE: &str = "/brokers/seqid";
+    pub const TOPICS: &str = "/brokers/topics";
+    pub const DELETE_TOPICS: &str = "/admin/delete_topics";
+    pub const REASSIGN_PARTITIONS: &str = "/admin/reassign_partitions";
+    pub const PREFERRED_ELECTION: &str = "/admin/preferred_replica_election";
+    pub const CONFIG_CHANGES: &str = "/config/changes";
+    pub const CLUSTER_ID: &str = "/cluster/id";
+    pub const PRODUCER_IDS: &str = "/latest_producer_id_block";
+    pub const ISR_CHANGES: &str = "/isr_change_notification";
+    pub const LOG_DIR_EVENTS: &str = "/log_dir_event_notification";
+    pub const FEATURE: &str = "/feature";
+
+    /// Every broker makes sure of these.
+    pub const PERSISTENT: [&str; 15] = [
+        "/cluster",
+        "/consumers",
+        BROKERS,
+        TOPICS,
+        CONFIG_CHANGES,
+        DELETE_TOPICS,
+        BROKER_SEQUENCE,
+        ISR_CHANGES,
+        PRODUCER_IDS,
+        LOG_DIR_EVENTS,
+        "/config/topics",
+        "/config/clients",
+        "/config/users",
+        "/config/brokers",
+        "/config/ips",
+    ];
+
+    pub fn broker(id: i32) -> String {
+        format!("{BROKERS}/{id}")
+    }
+
+    pub fn topic(name: &str) -> String {
+        format!("{TOPICS}/{name}")
+    }
+
+    pub fn partitions(topic: &str) -> String {
+        format!("{TOPICS}/{topic}/partitions")
+    }
+
+    pub fn partition(topic: &str, index: i32) -> String {
+        format!("{TOPICS}/{topic}/partitions/{index}")
+    }
+
+    pub fn state(topic: &str, index: i32) -> String {
+        format!("{TOPICS}/{topic}/partitions/{index}/state")
+    }
+
+    /// `entity`: `topics/T`, `brokers/1`, `brokers/<default>` and the like.
+    pub fn config(entity: &str) -> String {
+        format!("/config/{entity}")
+    }
+
+    pub fn topic_config(name: &str) -> String {
+        config(&format!("topics/{name}"))
+    }
+
+    pub fn delete_topic(name: &str) -> String {
+        format!("{DELETE_TOPICS}/{name}")
+    }
+}
+
+/// Reads a node's JSON.
+///
+/// # Errors
+/// [`ClusterError::Malformed`] with the path.
+pub fn read<T: DeserializeOwned>(path: &str, data: &[u8]) -> Result<T, ClusterError> {
+    serde_json::from_slice(data)
+        .map_err(|error| ClusterError::Malformed { path: path.to_owned(), what: error.to_string() })
+}
+
+/// The JSON of a node.
+pub fn write<T: Serialize>(node: &T) -> Vec<u8> {
+    match serde_json::to_vec(node) {
+        Ok(json) => json,
+        Err(error) => unreachable!("maps with text keys, numbers and texts are always JSON: {error}"),
+    }
+}
+
+/// `/controller`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ControllerNode {
+    pub version: i32,
+    pub brokerid: i32,
+    pub timestamp: String,
+}
+
+/// `/brokers/ids/N`, version 5
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerNode {
+    pub version: i32,
+    /// Of a plaintext listener, for clients that know nothing of `endpoints`.
+    pub host: Option<String>,
+    pub port: i32,
+    #[serde(default = "unknown_port")]
+    pub jmx_port: i32,
+    #[serde(default)]
+    pub timestamp: String,
+    /// `NAME://HOST:PORT` each
+    #[serde(default)]
+    pub endpoints: Vec<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub rack: Option<String>,
+    #[serde(default)]
+    pub listener_security_protocol_map: BTreeMap<String, String>,
+    #[serde(default)]
+    pub features: BTreeMap<String, BTreeMap<String, i16>>,
+}
+
+fn unknown_port() -> i32 {
+    -1
+}
+
+impl BrokerNode {
+    /// A registration with these endpoints.
+    pub fn new(endpoints: &[AdvertisedListener], rack: Option<String>, now_ms: i64) -> BrokerNode {
+        let plain = endpoints.iter().find(|endpoint| endpoint.protocol == Protocol::Plaintext);
+        let uri = |endpoint: &AdvertisedListener| {
+            let host = if endpoint.host.contains(':') {
+                format!("[{}]", endpoint.host)
+            } else {
+                endpoint.host.clone()
+            };
+            format!("{}://{host}:{}", endpoint.listener, endpoint.port)
+        };
+        let protocol =
+            |endpoint: &AdvertisedListener| (endpoint.listener.clone(), endpoint.protocol.name().to_owned());
+        BrokerNode {
+            version: 5,
+            host: plain.map(|endpoint| endpoint.host.clone()),
+            port: plain.map_or(-1, |endpoint| endpoint.port.into()),
+            jmx_port: -1,
+            timestamp: now_ms.to_string(),
+            endpoints: endpoints.iter().map(uri).collect(),
+            rack,
+            listener_security_protocol_map: endpoints.iter().map(protocol).collect(),
+            features: BTreeMap::new(),
+        }
+    }
+
+    /// Its listeners; those that cannot be read are left out.
+    pub fn endpoints(&self) -> Vec<AdvertisedListener> {
+        if self.endpoints.is_empty() {
+            let old = self.host.clone().zip(u16::try_from(self.port).ok());
+            let protocol = Protocol::Plaintext;
+            let old = old.map(|(host, port)| AdvertisedListener {
+                listener: protocol.name().to_owned(),
+                protocol,
+                host,
+                port,
+            });
+            return old.into_iter().collect();
+        }
+        let endpoint = |uri: &String| {
+            let (listener, address) = uri.split_once("://")?;
+            let (host, port) = address.rsplit_once(':')?;
+            let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+            let protocol = self.listener_security_protocol_map.get(listener);
+            let protocol = Protocol::parse(protocol.map_or(listener, String::as_str))?;
+            let (listener, host) = (listener.to_owned(), host.to_owned());
+            Some(AdvertisedListener { listener, protocol, host, port: port.parse().ok()? })
+        };
+        self.endpoints.iter().filter_map(endpoint).collect()
+    }
+}
+
+/// `/brokers/topics/T`, version 3
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TopicNode {
+    pub version: i32,
+    /// None before Kafka 2.8.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_id: Option<String>,
+    /// Replicas by partition, the preferred leader first.
+    pub partitions: BTreeMap<String, Vec<i32>>,
+    #[serde(default)]
+    pub adding_replicas: BTreeMap<String, Vec<i32>>,
+    #[serde(default)]
+    pub removing_replicas: BTreeMap<String, Vec<i32>>,
+}
+
+impl TopicNode {
+    pub fn new(id: Uuid, replicas: &[Vec<i32>]) -> TopicNode {
+        let partitions =
+            replicas.iter().enumerate().map(|(index, replicas)| (index.to_string(), replicas.clone()));
+        TopicNode {
+            version: 3,
+            topic_id: Some(topic_id::format(id)),
+            partitions: partitions.collect(),
+            ..TopicNode::default()
+        }
+    }
+
+    pub fn id(&self) -> Option<Uuid> {
+        self.topic_id.as_deref().and_then(|text| topic_id::parse(text).ok())
+    }
+}
+
+/// `/brokers/topics/T/partitions/P/state`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateNode {
+    pub version: i32,
+    /// -1: none.
+    pub leader: i32,
+    pub leader_epoch: i32,
+    pub controller_epoch: i32,
+    pub isr: Vec<i32>,
+    /// 1 after an unclean election, until the leader has recovered (KIP-704).
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub leader_recovery_state: i8,
+    /// The latest broker registration that the leader epoch accounts for. Kafka ignores it, and drops it when it writes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub thalweg_broker_epoch: Option<i64>,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]
+fn is_zero(value: &i8) -> bool {
+    *value == 0
+}
+
+/// `/cluster/id`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterIdNode {
+    pub version: String,
+    pub id: String,
+}
+
+/// `/config/...`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigNode {
+    pub version: i32,
+    #[serde(default)]
+    pub config: BTreeMap<String, String>,
+}
+
+/// `/config/changes/config_change_N`, version 2
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ConfigChangeNode {
+    pub version: i32,
+    pub entity_path: String,
+}
+
+/// `/log_dir_event_notification/log_dir_event_N`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LogDirEventNode {
+    pub version: i32,
+    pub broker: i32,
+    /// 1: a log directory has failed.
+    pub event: i32,
+}
+
+/// `/admin/reassign_partitions` and `/admin/preferred_replica_election`, which tools write.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlanNode {
+    #[serde(default)]
+    pub version: i32,
+    pub partitions: Vec<PlannedPartition>,
+}
+
+/// An entry of a [`PlanNode`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PlannedPartition {
+    pub topic: String,
+    pub partition: i32,
+    /// The target of a reassignment; an election has none.
+    #[serde(default)]
+    pub replicas: Vec<i32>,
+}
+
+/// `/latest_producer_id_block`
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProducerIdsNode {
+    pub version: i32,
+    pub broker: i32,
+    pub block_start: String,
+    pub block_end: String,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plain(listener: &str, host: &str, port: u16) -> AdvertisedListener {
+        let (listener, host) = (listener.to_owned(), host.to_owned());
+        AdvertisedListener { listener, protocol: Protocol::Plaintext, host, port }
+    }
+
+    /// As Kafka 3.2.0 wrote them.
+    #[test]
+    fn kafkas_nodes_are_understood_and_ours_are_alike() {
+        let text = r#"{"features":{},"listener_security_protocol_map":{"PLAINTEXT":"PLAINTEXT"},"endpoints":["PLAINTEXT://127.0.0.1:9226"],"jmx_port":-1,"port":9226,"host":"127.0.0.1","version":5,"timestamp":"1766260000000"}"#;
+        let broker: BrokerNode = read("/b", text.as_bytes()).unwrap();
+        let endpoint = plain("PLAINTEXT", "127.0.0.1", 9226);
+        assert_eq!(broker.endpoints(), std::slice::from_ref(&endpoint));
+        assert_eq!(BrokerNode::new(&[endpoint], None, 1_766_260_000_000), broker);
+
+        let text = r#"{"removing_replicas":{},"partitions":{"0":[1,2],"1":[2,1]},"topic_id":"a4Ge7KMDR5CQgJP3Lxs6Rw","adding_replicas":{},"version":3}"#;
+        let topic: TopicNode = read("/t", text.as_bytes()).unwrap();
+        assert_eq!(TopicNode::new(topic.id().unwrap(), &[vec![1, 2], vec![2, 1]]), topic);
+        let old: TopicNode = read("/t", br#"{"version":1,"partitions":{"0":[1]}}"#).unwrap();
+        assert_eq!(old.id(), None);
+
+        let text = r#"{"controller_epoch":1,"leader":1,"version":1,"leader_epoch":0,"isr":[1,2]}"#;
+        let state: StateNode = read("/s", text.as_bytes()).unwrap();
+        assert_eq!((state.leader, &state.isr[..], state.leader_recovery_state), (1, &[1, 2][..], 0));
+        assert!(!String::from_utf8(write(&state)).unwrap().contains("recovery"));
+        assert!(read::<StateNode>("/s", b"7").unwrap_err().to_string().contains("/s"));
+    }
+
+    #[test]
+    fn an_address_with_colons_is_in_brackets() {
+        let endpoint = plain("A", "::1", 9);
+        let node = BrokerNode::new(std::slice::from_ref(&endpoint), Some("r".into()), 0);
+        assert_eq!((&node.endpoints[0], node.endpoints()), (&"A://[::1]:9".to_owned(), vec![endpoint]));
+    }
+
+    /// Kafka 3.2.0 has no `host` and `port` there either.
+    #[test]
+    fn old_clients_are_told_only_of_a_plaintext_listener() {
+        let secured = AdvertisedListener { protocol: Protocol::SaslSsl, ..plain("B", "b", 2) };
+        let node = BrokerNode::new(std::slice::from_ref(&secured), None, 0);
+        assert_eq!((node.host.as_deref(), node.port, node.endpoints()), (None, -1, vec![secured.clone()]));
+        let node = BrokerNode::new(&[secured, plain("A", "a", 1)], None, 0);
+        assert_eq!((node.host.as_deref(), node.port), (Some("a"), 1));
+    }
+}

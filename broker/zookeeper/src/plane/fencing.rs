@@ -1,0 +1,79 @@
+//! Rejects the requests of a controller that has been replaced, and requests for an earlier registration of this broker.
+
+use std::rc::Rc;
+use std::sync::atomic::{AtomicI32, Ordering};
+use std::sync::{Mutex, PoisonError};
+
+use kafka_protocol::error::ResponseError;
+use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
+
+use super::member::ClusterMember;
+use crate::cluster::Epochs;
+
+/// The epochs of the controller requests that any shard has received.
+pub(super) struct ControllerEpochs {
+    highest: AtomicI32,
+    last_metadata: Mutex<Option<Epochs>>,
+}
+
+impl Default for ControllerEpochs {
+    fn default() -> ControllerEpochs {
+        ControllerEpochs { highest: AtomicI32::new(-1), last_metadata: Mutex::default() }
+    }
+}
+
+impl ControllerEpochs {
+    /// Notes the controller epoch of a request.
+    ///
+    /// # Errors
+    /// STALE_CONTROLLER_EPOCH if a later controller has sent a request.
+    pub fn check(&self, epoch: i32) -> Result<(), ResponseError> {
+        let highest = self.highest.fetch_max(epoch, Ordering::Relaxed);
+        if epoch < highest { Err(ResponseError::StaleControllerEpoch) } else { Ok(()) }
+    }
+
+    /// Whether an UpdateMetadata is the first of its controller to this registration, so that earlier ones may have been missed.
+    pub fn begins_metadata(&self, epochs: Epochs) -> bool {
+        self.last_metadata.lock().unwrap_or_else(PoisonError::into_inner).replace(epochs) != Some(epochs)
+    }
+}
+
+/// Whether a controller's request counts: it is the latest controller, and means this registration of the broker.
+///
+/// # Errors
+/// The code that the controller is told.
+pub async fn check(
+    member: &Rc<ClusterMember>,
+    controller_epoch: i32,
+    broker_epoch: i64,
+) -> Result<(), ResponseError> {
+    // Without a registration there is no telling a request for the next one, which may overtake ZooKeeper's answer, from one
+    // for a previous process, which may have had another disk.
+    let ours = detached_call_on(member, CONTROLLER_SHARD, move |there| async move {
+        match there.cluster.get() {
+            Some(cluster) if broker_epoch >= 0 => cluster.await_registration().await.unwrap_or(i64::MAX),
+            _ => -1,
+        }
+    });
+    if broker_epoch >= 0 && ours.await.is_ok_and(|ours| broker_epoch < ours) {
+        return Err(ResponseError::StaleBrokerEpoch);
+    }
+    member.ensemble.epochs.check(controller_epoch)
+}
+
+/// The epoch of this broker's registration; -1 while it has none. On the controller's shard.
+pub fn broker_epoch_on(member: &ClusterMember) -> i64 {
+    member.cluster.get().and_then(|cluster| cluster.broker_epoch()).unwrap_or(-1)
+}
+
+/// Notes that a LeaderAndIsr with these epochs has been applied: a broker with replicas is not ready before.
+pub async fn note_roles(member: &ClusterMember, controller_epoch: i32, broker_epoch: i64) {
+    let epochs = Epochs { controller: controller_epoch, broker: broker_epoch };
+    let noted = member.call_service(CONTROLLER_SHARD, move |there: Rc<ClusterMember>| async move {
+        if let Some(cluster) = there.cluster.get() {
+            cluster.note_roles(epochs);
+        }
+    });
+    // Without an answer the broker is stopping.
+    let _stopped = noted.await;
+}

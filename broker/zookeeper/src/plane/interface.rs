@@ -1,0 +1,311 @@
+//! The [`ControlPlane`] of a member of a ZooKeeper cluster. Each method takes its work to the controller shard, which has the
+//! ZooKeeper session; a shard that has ended means that the broker is shutting down.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::TopicPartition;
+use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle};
+use thalweg_metadata::acl::{Binding, Filter};
+use thalweg_metadata::delegation::TokenError;
+use thalweg_metadata::{
+    Admin, AdvertisedListener, Alteration, AlterationError, ChangeError, ControlPlane, Creation,
+    CreationError, DeletionError, Election, ElectionResult, Expansion, ExpansionError, InterBroker,
+    InternalTopic, IsrOutcome, IsrProposal, LookupError, MoveRefusal, PartitionName, Pending, QuotaChange,
+    Reassignment, ReassignmentTarget, TokenUpdate, TopicRef, TopicSpec, UserSetting,
+};
+use thalweg_protocol::control::{
+    AlterPartitionRequest, AlterPartitionResponse, LeaderAndIsrRequest, LeaderAndIsrTopicErrors,
+    StopReplicaPartitionError, StopReplicaRequest, UpdateMetadataRequest,
+};
+use thalweg_replication::ReplicaManager;
+use thalweg_runtime::budget::MemoryBudget;
+use thalweg_runtime::{CONTROLLER_SHARD, Shard, call_on, detached_call_on};
+use uuid::Uuid;
+
+use super::member::{ClusterMember, Ensemble};
+use super::{
+    acls, alter_partition, internal_topic, leader_and_isr, quotas, request, run, settings, stop_replica,
+    to_controller, tokens, update_metadata,
+};
+use crate::bounds::DELETION_CHECK_MAX;
+use crate::cluster::Cluster;
+use crate::node::BrokerNode;
+
+/// See the module.
+pub struct ZooKeeperPlane(Rc<ClusterMember>);
+
+impl ZooKeeperPlane {
+    pub fn new(
+        shard: &Rc<Shard>,
+        context: &Arc<BrokerContext>,
+        ensemble: &Arc<Ensemble>,
+        budget: &Arc<MemoryBudget>,
+    ) -> ZooKeeperPlane {
+        ZooKeeperPlane(ClusterMember::new(shard, context, ensemble, budget))
+    }
+
+    /// On the controller shard, once the broker has joined.
+    pub fn cluster(&self) -> Option<&Rc<Cluster>> {
+        self.0.cluster.get()
+    }
+
+    /// Runs `work` on the controller shard.
+    async fn call<R: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce(Rc<ClusterMember>) -> R + Send + 'static,
+    ) -> Option<R> {
+        call_on(&self.0, CONTROLLER_SHARD, |there| work(there)).await.ok()
+    }
+
+    /// As [`call`](Self::call), for work that must run to its end even if the caller goes away.
+    async fn detached_call<R: Send + 'static>(
+        &self,
+        work: impl AsyncFnOnce(Rc<ClusterMember>) -> R + Send + 'static,
+    ) -> Option<R> {
+        detached_call_on(&self.0, CONTROLLER_SHARD, |there| work(there)).await.ok()
+    }
+}
+
+/// The results of `count` items when the broker is shutting down.
+fn all_closing<T, E: From<ChangeError>>(count: usize) -> Vec<Result<T, E>> {
+    (0..count).map(|_| Err(ChangeError::Closing.into())).collect()
+}
+
+impl Lifecycle for ZooKeeperPlane {
+    fn attach(&self, replicas: &Rc<ReplicaManager>) {
+        assert!(self.0.replicas.set(Rc::downgrade(replicas)).is_ok(), "a shard has one replica manager");
+    }
+
+    fn run(&self, host: Rc<dyn Host>) -> Pending<'_, Result<(), FatalError>> {
+        Box::pin(async move { run::run(&self.0, &host).await })
+    }
+}
+
+impl ControlPlane for ZooKeeperPlane {
+    fn is_controller(&self) -> bool {
+        let image = self.0.metadata.image();
+        image.controller() == Some(image.broker.id)
+    }
+
+    /// A controller sends the metadata in parts, and to one broker before another.
+    fn image_is_authoritative(&self) -> bool {
+        false
+    }
+
+    fn existing_partitions(&self, topic: String) -> Pending<'_, Result<BTreeSet<i32>, LookupError>> {
+        let read = self.detached_call(async move |there| {
+            let read = there.cluster.get()?.existing_partitions(&topic);
+            there.io.timeout(DELETION_CHECK_MAX, read).await.ok()
+        });
+        Box::pin(async {
+            let read = read.await.flatten().ok_or(LookupError::Unavailable)?;
+            read.map_err(|error| LookupError::Unreadable(error.to_string()))
+        })
+    }
+
+    fn alter_isr(&self, partition: TopicPartition, proposal: IsrProposal) -> Pending<'_, IsrOutcome> {
+        Box::pin(async { alter_partition::propose(&self.0, partition, proposal).await })
+    }
+
+    fn report_offline_replicas(&self) -> Pending<'_, Result<(), String>> {
+        Box::pin(async {
+            let member = &self.0;
+            let cluster = member.cluster.get().ok_or("this broker has not joined its cluster")?;
+            cluster.tell_failure().await.map_err(|error| error.to_string())
+        })
+    }
+
+    fn next_producer_id(&self) -> Pending<'_, Result<i64, ChangeError>> {
+        let id = self.call(async |there| to_controller::next_producer_id(&there).await);
+        Box::pin(async { id.await.flatten().ok_or(ChangeError::Closing) })
+    }
+
+    fn auto_create_topics(&self, specs: Vec<TopicSpec>) -> Pending<'_, Vec<Result<Creation, CreationError>>> {
+        let count = specs.len();
+        let results = self.call(async move |there| to_controller::create_topics(&there, &specs).await);
+        Box::pin(async move { results.await.unwrap_or_else(|| all_closing(count)) })
+    }
+
+    fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec {
+        let member = &self.0;
+        internal_topic::spec(topic, &member.config, member.metadata.image().brokers().len())
+    }
+
+    fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()> {
+        Box::pin(async move {
+            let member = &self.0;
+            member.metadata.advertise(&listeners);
+            if let Some(cluster) = member.cluster.get() {
+                cluster.update_registration(BrokerNode::new(
+                    &listeners,
+                    member.config.rack.clone(),
+                    member.io.wall_clock_ms(),
+                ));
+            }
+        })
+    }
+}
+
+impl Admin for ZooKeeperPlane {
+    fn create_topics(
+        &self,
+        specs: Vec<TopicSpec>,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(Creation, i16), CreationError>>> {
+        Box::pin(async move {
+            let count = specs.len();
+            request::create_topics(&self.0, specs, validate_only, timeout)
+                .await
+                .unwrap_or_else(|| all_closing(count))
+        })
+    }
+
+    fn delete_topics(
+        &self,
+        topics: Vec<TopicRef>,
+        timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(String, Uuid), DeletionError>>> {
+        Box::pin(async move {
+            let count = topics.len();
+            request::delete_topics(&self.0, topics, timeout).await.unwrap_or_else(|| all_closing(count))
+        })
+    }
+
+    fn create_partitions(
+        &self,
+        expansions: Vec<Expansion>,
+        validate_only: bool,
+        timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(), ExpansionError>>> {
+        Box::pin(async move {
+            let count = expansions.len();
+            let results = request::create_partitions(&self.0, expansions, validate_only, timeout).await;
+            results.unwrap_or_else(|| all_closing(count))
+        })
+    }
+
+    fn alter_configs(
+        &self,
+        alterations: Vec<Alteration>,
+        validate_only: bool,
+    ) -> Pending<'_, Vec<Result<(), AlterationError>>> {
+        let count = alterations.len();
+        let results = self.call(async move |there| settings::alter(&there, alterations, validate_only).await);
+        Box::pin(async move { results.await.unwrap_or_else(|| all_closing(count)) })
+    }
+
+    fn set_users(&self, users: Vec<UserSetting>) -> Pending<'_, Result<(), ChangeError>> {
+        let result = self.call(async |there| settings::set_users(&there, users).await);
+        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+    }
+
+    /// ZooKeeper has a node for each user.
+    fn sets_users_atomically(&self) -> bool {
+        false
+    }
+
+    fn set_quotas(&self, changes: Vec<QuotaChange>) -> Pending<'_, Result<(), ChangeError>> {
+        let result = self.call(async |there| quotas::set(&there, changes).await);
+        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+    }
+
+    fn create_acls(&self, bindings: Vec<Binding>) -> Pending<'_, Result<(), ChangeError>> {
+        let result = self.detached_call(async |there| acls::create(&there, bindings).await);
+        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+    }
+
+    fn delete_acls(&self, filters: Vec<Filter>) -> Pending<'_, Result<Vec<Vec<Binding>>, ChangeError>> {
+        let result = self.detached_call(async |there| acls::delete(&there, filters).await);
+        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+    }
+
+    fn update_tokens(&self, update: TokenUpdate) -> Pending<'_, Result<(), TokenError>> {
+        let result = self.detached_call(async |there| tokens::update(&there, update).await);
+        Box::pin(async { result.await.ok_or(ChangeError::Closing)? })
+    }
+
+    fn refresh_settings(&self) -> Pending<'_, ()> {
+        Box::pin(async { settings::refresh(&self.0).await })
+    }
+
+    fn refresh_acls(&self) -> Pending<'_, ()> {
+        Box::pin(async { acls::refresh(&self.0).await })
+    }
+
+    fn elect_leaders(
+        &self,
+        election: Election,
+        partitions: Option<Vec<PartitionName>>,
+    ) -> Pending<'_, Option<Result<Vec<ElectionResult>, ResponseError>>> {
+        Box::pin(async move { request::elect_leaders(&self.0, election, partitions).await })
+    }
+
+    fn reassign(
+        &self,
+        targets: Vec<ReassignmentTarget>,
+    ) -> Pending<'_, Option<Result<Vec<Result<(), MoveRefusal>>, ResponseError>>> {
+        Box::pin(async { request::reassign(&self.0, targets).await })
+    }
+
+    fn reassignments(
+        &self,
+        partitions: Option<Vec<PartitionName>>,
+    ) -> Pending<'_, Option<Result<Vec<Reassignment>, ResponseError>>> {
+        Box::pin(async { request::moving(&self.0, partitions).await })
+    }
+}
+
+impl InterBroker for ZooKeeperPlane {
+    fn connects_to_brokers(&self) -> bool {
+        true
+    }
+
+    fn handle_leader_and_isr(
+        &self,
+        request: LeaderAndIsrRequest,
+    ) -> Pending<'_, Result<Vec<LeaderAndIsrTopicErrors>, ResponseError>> {
+        Box::pin(leader_and_isr::handle(Rc::clone(&self.0), request))
+    }
+
+    fn handle_stop_replica(
+        &self,
+        request: StopReplicaRequest,
+    ) -> Pending<'_, Result<Vec<StopReplicaPartitionError>, ResponseError>> {
+        Box::pin(stop_replica::handle(Rc::clone(&self.0), request))
+    }
+
+    fn handle_update_metadata(
+        &self,
+        request: UpdateMetadataRequest,
+    ) -> Pending<'_, Result<(), ResponseError>> {
+        Box::pin(update_metadata::handle(Rc::clone(&self.0), request))
+    }
+
+    fn handle_controlled_shutdown(
+        &self,
+        broker_id: i32,
+        broker_epoch: i64,
+    ) -> Pending<'_, Result<Vec<PartitionName>, ResponseError>> {
+        Box::pin(async move { request::stop_broker(&self.0, broker_id, broker_epoch).await })
+    }
+
+    fn handle_alter_partition(
+        &self,
+        proposals: AlterPartitionRequest,
+    ) -> Pending<'_, Result<AlterPartitionResponse, ResponseError>> {
+        Box::pin(async { request::alter_partition(&self.0, proposals).await })
+    }
+
+    fn handle_allocate_producer_ids(
+        &self,
+        broker_id: i32,
+        broker_epoch: i64,
+    ) -> Pending<'_, Result<(i64, i32), ResponseError>> {
+        Box::pin(async move { request::next_producer_ids(&self.0, broker_id, broker_epoch).await })
+    }
+}

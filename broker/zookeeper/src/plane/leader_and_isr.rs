@@ -1,0 +1,92 @@
+//! LeaderAndIsr (key 4), version 6: the controller says which partitions this broker leads, and which it follows.
+//!
+//! Answered when all of it is in force. Alone, a broker has no controller, and refuses.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::{PartitionId, TopicPartition};
+use thalweg_engine::log::LogOptions;
+use thalweg_lifecycle::bounds::LOG_CHANGES_MAX;
+use thalweg_metadata::Endpoint;
+use thalweg_protocol::control::{
+    LeaderAndIsrPartition, LeaderAndIsrPartitionError, LeaderAndIsrRequest, LeaderAndIsrTopic,
+    LeaderAndIsrTopicErrors,
+};
+use thalweg_replication::{Assignment, RoleAssignment, RoleChange};
+use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
+use thalweg_runtime::join_in_batches;
+
+use super::fencing;
+use super::member::ClusterMember;
+
+/// Resolves when this broker has taken all roles of the request.
+pub(super) async fn handle(
+    member: Rc<ClusterMember>,
+    asked: LeaderAndIsrRequest,
+) -> Result<Vec<LeaderAndIsrTopicErrors>, ResponseError> {
+    let options = log_options(&member, &asked).await?;
+    let changes = role_changes(&asked, &options);
+    let mut outcomes = member.replicas()?.apply_all(changes).await.into_iter();
+    let topics = asked.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().zip(outcomes.by_ref()).map(|(partition, outcome)| {
+            let error_code = outcome.err().map_or(0, |error| error.code());
+            LeaderAndIsrPartitionError { index: partition.index, error_code }
+        });
+        LeaderAndIsrTopicErrors { id: topic.id, partitions: partitions.collect() }
+    });
+    let topics = topics.collect();
+    fencing::note_roles(&member, asked.controller_epoch, asked.broker_epoch).await;
+    Ok(topics)
+}
+
+/// The options of each topic's logs, if the request is current.
+async fn log_options(
+    member: &Rc<ClusterMember>,
+    asked: &LeaderAndIsrRequest,
+) -> Result<Vec<Arc<LogOptions>>, ResponseError> {
+    fencing::check(member, asked.controller_epoch, asked.broker_epoch).await?;
+    let options =
+        asked.topics.iter().map(|topic| super::settings::log_options(member, &topic.name, topic.id));
+    let options = join_in_batches(options, LOG_CHANGES_MAX).await;
+    // ZooKeeper may have taken so long that this broker has registered again, and a topic of the request has been deleted.
+    fencing::check(member, asked.controller_epoch, asked.broker_epoch).await?;
+    Ok(options)
+}
+
+/// `options`: of each topic's logs.
+fn role_changes(asked: &LeaderAndIsrRequest, options: &[Arc<LogOptions>]) -> Vec<RoleChange> {
+    // A host is copied for each partition, and DNS has no longer one.
+    let reachable = asked.live_leaders.iter().filter(|live| live.host.len() <= USUAL_NAME_BYTES_MAX);
+    let leaders: HashMap<_, _> = reachable.map(|live| (live.broker_id, live)).collect();
+    let leader_at = |leader: i32| {
+        let live = leaders.get(&leader)?;
+        Some(Endpoint { host: live.host.clone(), port: u16::try_from(live.port).ok()? })
+    };
+    let topics = asked.topics.iter().zip(options);
+    let partitions =
+        topics.flat_map(|(topic, options)| topic.partitions.iter().map(move |p| (topic, options, p)));
+    let order =
+        |(topic, options, partition): (&LeaderAndIsrTopic, &Arc<LogOptions>, &LeaderAndIsrPartition)| {
+            let id = PartitionId { topic: topic.id, index: partition.index };
+            let role = RoleAssignment {
+                id,
+                name: TopicPartition { topic: topic.name.clone(), partition: partition.index },
+                assignment: Assignment {
+                    leader: partition.leader,
+                    leader_epoch: partition.leader_epoch,
+                    partition_epoch: partition.partition_epoch,
+                    isr: partition.isr.clone(),
+                    replicas: partition.replicas.clone(),
+                },
+                is_new: partition.is_new,
+                is_unclean: partition.leader_recovery_state != 0,
+                leader_endpoint: leader_at(partition.leader),
+                log_options: Arc::clone(options),
+            };
+            RoleChange::Assign(role)
+        };
+    partitions.map(order).collect()
+}

@@ -1,0 +1,121 @@
+//! The per-shard service of a cluster member. Only the one on the controller shard has a ZooKeeper session.
+
+use std::cell::OnceCell;
+use std::ops::Deref;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_config::{BrokerConfig, ConnectString};
+use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_lifecycle::{BrokerContext, Host};
+use thalweg_metadata::Metadata;
+use thalweg_replication::ReplicaManager;
+use thalweg_runtime::Shard;
+use thalweg_runtime::budget::MemoryBudget;
+use thalweg_security::client::zookeeper_login;
+
+use super::alter_partition::Alterations;
+use super::fencing::ControllerEpochs;
+use super::to_controller::ProducerIds;
+use crate::cluster::{Cluster, Member, SessionStore};
+use crate::error::ClusterError;
+
+/// The cluster that this broker belongs to, as all its shards know it.
+pub struct Ensemble {
+    servers: ConnectString,
+    store: SessionStore,
+    /// Why this broker is a cluster member, for the log.
+    pub(super) reason: String,
+    pub(super) epochs: ControllerEpochs,
+}
+
+impl Ensemble {
+    pub fn new(servers: ConnectString, store: SessionStore, reason: String) -> Ensemble {
+        Ensemble { servers, store, reason, epochs: ControllerEpochs::default() }
+    }
+
+    /// # Errors
+    /// If the ZooKeeper login cannot be read.
+    pub fn join_options(&self, context: &BrokerContext) -> Result<Member, ClusterError> {
+        let identity = &context.identity;
+        Ok(Member {
+            zookeeper: self.servers.clone(),
+            broker_id: (!identity.is_new.broker_id).then_some(identity.broker_id),
+            reserved_broker_id_max: context.config.reserved_broker_id_max,
+            cluster_id: (!identity.is_new.cluster_id).then(|| identity.cluster_id.clone()),
+            proposed_cluster_id: identity.cluster_id.clone(),
+            login: zookeeper_login().map_err(ClusterError::Login)?,
+            connector: Arc::clone(&context.connector),
+            store: self.store.clone(),
+        })
+    }
+}
+
+/// See the module.
+pub(super) struct ClusterMember {
+    shard: Rc<Shard>,
+    pub context: Arc<BrokerContext>,
+    pub config: Arc<BrokerConfig>,
+    pub metadata: Arc<Metadata>,
+    pub ensemble: Arc<Ensemble>,
+    pub budget: Arc<MemoryBudget>,
+    pub replicas: OnceCell<Weak<ReplicaManager>>,
+    /// Set on the controller shard at the start. The fields below are used only there.
+    pub host: OnceCell<Weak<dyn Host>>,
+    /// Set before the listeners open.
+    pub cluster: OnceCell<Rc<Cluster>>,
+    pub alterations: Alterations,
+    pub producer_ids: ProducerIds,
+    /// Held while changed settings are applied.
+    pub settings_turn: Semaphore,
+    /// Held while an UpdateMetadata is applied.
+    pub metadata_turn: Semaphore,
+    /// Held while changed ACLs are applied.
+    pub acls_turn: Semaphore,
+}
+
+impl Deref for ClusterMember {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
+}
+
+impl ClusterMember {
+    pub fn new(
+        shard: &Rc<Shard>,
+        context: &Arc<BrokerContext>,
+        ensemble: &Arc<Ensemble>,
+        budget: &Arc<MemoryBudget>,
+    ) -> Rc<ClusterMember> {
+        shard.register(ClusterMember {
+            shard: Rc::clone(shard),
+            context: Arc::clone(context),
+            config: Arc::clone(&context.config),
+            metadata: Arc::clone(&context.metadata),
+            ensemble: Arc::clone(ensemble),
+            budget: Arc::clone(budget),
+            replicas: OnceCell::new(),
+            host: OnceCell::new(),
+            cluster: OnceCell::new(),
+            alterations: Alterations::default(),
+            producer_ids: ProducerIds::default(),
+            settings_turn: Semaphore::new(1),
+            metadata_turn: Semaphore::new(1),
+            acls_turn: Semaphore::new(1),
+        })
+    }
+
+    /// # Errors
+    /// BROKER_NOT_AVAILABLE once the broker has shut down.
+    pub fn replicas(&self) -> Result<Rc<ReplicaManager>, ResponseError> {
+        self.replicas.get().and_then(Weak::upgrade).ok_or(ResponseError::BrokerNotAvailable)
+    }
+
+    /// None once the broker has shut down.
+    pub fn host(&self) -> Option<Rc<dyn Host>> {
+        self.host.get()?.upgrade()
+    }
+}

@@ -1,0 +1,161 @@
+//! When a cluster member answers clients, and when it reports itself as ready. On shard 0.
+//!
+//! Client requests are held until the controller has sent the complete metadata once; later ones are answered from the last
+//! metadata, as Kafka does. Readiness is stricter, and is lost again with the ZooKeeper session or the controller.
+
+use std::rc::Rc;
+
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::reactor::sync::Latch;
+use thalweg_lifecycle::{Host, NotReady};
+use thalweg_metadata::MetadataImage;
+use thalweg_runtime::first_of;
+
+use super::member::ClusterMember;
+use crate::bounds::{METADATA_SILENCE_MAX, NOT_READY_WARNING_AFTER};
+use crate::client::ZkError;
+use crate::cluster::{Cluster, Contact};
+
+pub const NO_SESSION: NotReady =
+    NotReady("ZooKeeper has been unreachable for longer than zookeeper.session.timeout.ms");
+pub const UNREGISTERED: NotReady = NotReady("it is not registered in ZooKeeper");
+pub const NO_CONTROLLER: NotReady = NotReady("the cluster has no active controller");
+pub const UNREACHED: NotReady = NotReady(
+    "the active controller has not reached it. Check advertised.listeners, the security settings of the inter-broker listener, and \
+     the controller's log",
+);
+pub const PARTIAL_METADATA: NotReady = NotReady("the controller has not sent the metadata of all topics yet");
+pub const NO_ROLES: NotReady =
+    NotReady("the controller has not told it which partitions to lead and follow yet");
+
+/// Holds client requests on every shard from now on, and admits them once the metadata is complete. Before the listeners open.
+pub(super) async fn start(member: &Rc<ClusterMember>, cluster: &Rc<Cluster>, host: &Rc<dyn Host>) {
+    // An image begins with this broker as its own controller.
+    member.metadata.set_controller(None);
+    host.set_not_ready(Some(UNREGISTERED));
+    host.hold_clients().await;
+    let admitted = Latch::new();
+    let admit = admit_clients(Rc::clone(member), Rc::clone(cluster), Rc::clone(host), admitted.clone());
+    member.io.spawn("first metadata", admit).detach();
+    member
+        .io
+        .spawn("readiness", report(Rc::clone(member), Rc::clone(cluster), Rc::clone(host), admitted))
+        .detach();
+}
+
+async fn admit_clients(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Host>, admitted: Latch) {
+    loop {
+        let changed = cluster.contact_changed();
+        if cluster.contact().metadata.is_some() {
+            break;
+        }
+        changed.await;
+    }
+    match await_all_topics(&member, &cluster).await {
+        Ok(()) => {}
+        Err(ZkError::Closed) => return,
+        Err(error) => tracing::warn!("Cannot check that the controller's metadata has every topic: {error}"),
+    }
+    host.admit_clients().await;
+    admitted.set();
+}
+
+/// Waits until the metadata has the topics that ZooKeeper has now. A controller's first UpdateMetadata may have only the live
+/// brokers, and older versions of Thalweg send the partitions in several parts, ordered by name.
+async fn await_all_topics(member: &ClusterMember, cluster: &Cluster) -> Result<(), ZkError> {
+    let mut missing = cluster.topic_names().await?;
+    let (mut progress, mut deadline) = (None, member.io.now());
+    loop {
+        let changed = cluster.contact_changed();
+        let image = member.metadata.snapshot();
+        // A part may end in the middle of a topic.
+        let last = image.topics().last().map(|topic| &topic.name);
+        missing.retain(|name| image.topic(name).is_none() || Some(name) == last);
+        let (topic, index) = loop {
+            let Some(name) = missing.first() else { return Ok(()) };
+            let known = image.topic(name).map_or(0, |topic| topic.partitions.len());
+            let next = i32::try_from(known).unwrap_or(i32::MAX);
+            if cluster.is_announced(name, next).await? {
+                break (name.clone(), next);
+            }
+            missing.pop_first();
+        };
+        if progress.replace((missing.len(), index)) != Some((missing.len(), index)) {
+            deadline = member.io.now().after(METADATA_SILENCE_MAX);
+        }
+        if member.io.timeout(deadline.since(member.io.now()), changed).await.is_err() {
+            tracing::warn!(
+                "The controller has sent no metadata for partition {topic}-{index} within {METADATA_SILENCE_MAX:?}, although \
+                 ZooKeeper has it. Serving clients without it; check the controller's log"
+            );
+            return Ok(());
+        }
+    }
+}
+
+/// Keeps what `/readyz` says up to date, and logs an obstacle that lasts. For as long as the shard runs.
+async fn report(member: Rc<ClusterMember>, cluster: Rc<Cluster>, host: Rc<dyn Host>, admitted: Latch) {
+    // Replicas that are added later must not make a broker that serves unready.
+    let mut was_ready_in = None;
+    let (mut reported, mut warn_at, mut has_warned) = (None, None, false);
+    loop {
+        let changed = cluster.contact_changed();
+        let (contact, now) = (cluster.contact(), member.io.now());
+        let is_holding = !admitted.is_set();
+        let needs_roles = || was_ready_in != contact.broker_epoch && has_replicas(&member.metadata.image());
+        let not_ready = obstacle(&contact, now, is_holding, needs_roles);
+        host.set_not_ready(not_ready);
+        if std::mem::replace(&mut reported, not_ready) != not_ready {
+            warn_at = not_ready.map(|_| now.after(NOT_READY_WARNING_AFTER));
+        }
+        match not_ready {
+            Some(why) if warn_at.take_if(|at| *at <= now).is_some() => {
+                has_warned = true;
+                tracing::warn!("This broker is not ready: {why}");
+            }
+            Some(_) => {}
+            None => {
+                was_ready_in = contact.broker_epoch;
+                if std::mem::take(&mut has_warned) {
+                    tracing::info!("This broker is ready");
+                }
+            }
+        }
+        let woken = async {
+            match is_holding {
+                true => first_of(changed, admitted.wait()).await,
+                false => changed.await,
+            }
+        };
+        match warn_at.into_iter().chain(contact.expires.filter(|at| *at > now)).min() {
+            Some(at) => first_of(woken, member.io.sleep_until(at)).await,
+            None => woken.await,
+        }
+    }
+}
+
+fn has_replicas(image: &MetadataImage) -> bool {
+    let mut partitions = image.topics().flat_map(|topic| &topic.partitions);
+    partitions.any(|partition| partition.placement.replicas.contains(&image.broker.id))
+}
+
+/// The first thing that keeps the broker from being ready.
+fn obstacle(
+    contact: &Contact,
+    now: Monotonic,
+    is_holding: bool,
+    needs_roles: impl FnOnce() -> bool,
+) -> Option<NotReady> {
+    if contact.expires.is_some_and(|at| at <= now) {
+        return Some(NO_SESSION);
+    }
+    let Some(broker_epoch) = contact.broker_epoch else { return Some(UNREGISTERED) };
+    let Some(controller_epoch) = contact.controller_epoch else { return Some(NO_CONTROLLER) };
+    if contact.metadata.is_none_or(|told| told.broker < broker_epoch || told.controller < controller_epoch) {
+        return Some(UNREACHED);
+    }
+    if is_holding {
+        return Some(PARTIAL_METADATA);
+    }
+    (contact.roles.is_none_or(|told| told.broker < broker_epoch) && needs_roles()).then_some(NO_ROLES)
+}

@@ -1,0 +1,96 @@
+//! A cluster member from its start to its controlled shutdown. On the controller shard.
+//!
+//! ```text
+//! join -> meta.properties -> settings -> services -> ACLs -> listeners -> registration -> (serving) -> controlled shutdown -> leave
+//! ```
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use thalweg_lifecycle::{FatalError, Host};
+use thalweg_runtime::on_all_shards;
+
+use super::member::ClusterMember;
+use super::{acls, alter_partition, readiness, settings, to_controller, tokens};
+use crate::cluster::Cluster;
+use crate::node::BrokerNode;
+
+/// Serves until the stop request, or until no log directory is left.
+pub(super) async fn run(member: &Rc<ClusterMember>, host: &Rc<dyn Host>) -> Result<(), FatalError> {
+    assert!(member.host.set(Rc::downgrade(host)).is_ok(), "a broker starts once");
+    let context = &member.context;
+    let shown = member.config.properties.get("zookeeper.connect").unwrap_or_default();
+    tracing::info!("This broker is a member of the cluster at ZooKeeper {shown}: {}", member.ensemble.reason);
+    let joining = Cluster::join(&member.io, &member.config.cluster, member.ensemble.join_options(context)?);
+    let Some(joined) = context.stop.unless_requested(joining).await.transpose()? else { return Ok(()) };
+    let cluster = member.cluster.get_or_init(|| joined);
+    let identity = context.identity.clone().in_cluster(cluster.id(), cluster.cluster_id());
+    member.metadata.identify(identity.broker_id, &identity.cluster_id);
+    identity.store(&member.io).await?;
+    readiness::start(member, cluster, host).await;
+    let served = serve(member, cluster, &**host).await;
+    cluster.leave().await;
+    served
+}
+
+async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -> Result<(), FatalError> {
+    let (io, stop) = (&member.io, &member.context.stop);
+    let replicas = member.replicas().map_err(FatalError::new)?;
+    // Before retention and compaction start, and before any topic inherits from the broker's settings.
+    let Some(()) = stop.unless_requested(settings::load(member)).await.transpose()? else { return Ok(()) };
+    let partitions = describe_logs(member).await;
+    host.start_services().await;
+    io.spawn("in-sync replicas", alter_partition::run(Rc::clone(member))).detach();
+    io.spawn("configurations", settings::follow(Rc::clone(member))).detach();
+    io.spawn("delegation tokens", tokens::follow(Rc::clone(member))).detach();
+    if member.config.authorizer.is_some() {
+        let Some(()) = stop.unless_requested(acls::load(member)).await.transpose()? else { return Ok(()) };
+        io.spawn("ACLs", acls::follow(Rc::clone(member))).detach();
+    }
+    let node = BrokerNode::new(&host.open_listeners().await?, member.config.rack.clone(), io.wall_clock_ms());
+    // Again: recovery may have taken long, and only now is every port known.
+    let Some(()) = stop.unless_requested(cluster.check_addresses(&node)).await.transpose()? else {
+        return Ok(());
+    };
+    let Some(()) = stop.unless_requested(cluster.register(node)).await else { return Ok(()) };
+    host.started(&partitions);
+    let failure = stop.unless_requested(replicas.watch_disks()).await;
+    match &failure {
+        Some(failure) => host.stopping(&failure.to_string()),
+        None => host.stopping(stop.requested().await),
+    }
+    replicas.membership().inspect(|membership| membership.begin_stopping());
+    to_controller::hand_over_leadership(member).await;
+    failure.map_or(Ok(()), |failure| {
+        Err(FatalError::new(format!(
+            "no directory of log.dirs can be written any more ({failure}), so this broker ends and others lead. Replace the disk and start it \
+             again with the same broker.id: an empty directory is filled by the other replicas"
+        )))
+    })
+}
+
+/// The logs that recovery has found, for the `started` line. The cluster's topics are not known before the registration.
+async fn describe_logs(member: &Rc<ClusterMember>) -> String {
+    let topics = on_all_shards(member, |there| async move {
+        there.storage.logs().iter().map(|log| log.name().topic.clone()).collect::<Vec<_>>()
+    });
+    describe(&topics.await.concat())
+}
+
+/// `logs`: the topic of each log.
+fn describe(logs: &[String]) -> String {
+    format!("{} topics with {} partitions on this broker", BTreeSet::from_iter(logs).len(), logs.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_started_line_counts_the_local_logs_and_their_topics() {
+        assert_eq!(
+            describe(&["a", "b", "a"].map(str::to_owned)),
+            "2 topics with 3 partitions on this broker"
+        );
+    }
+}

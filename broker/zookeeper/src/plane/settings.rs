@@ -1,0 +1,402 @@
+//! Configurations that lie in the cluster: of topics, of this broker and of all. On the shard that knows the cluster.
+//!
+//! They become metadata records like all else, so that what a key means is decided in one place.
+//!
+//! Invariant: a topic never gets the broker's defaults in place of settings that could not be read. A slow ZooKeeper is waited
+//! for, and a topic whose settings are unreadable or gone keeps every record.
+
+use std::borrow::Cow;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::canary::Canary;
+use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
+use thalweg_engine::log::LogOptions;
+use thalweg_lifecycle::reconfigure_logs;
+use thalweg_metadata::quota::is_quota;
+use thalweg_metadata::{
+    self as metadata, Alteration, AlterationError, CONTROLLER_SHARD, Change, ChangeError, ConfigResource,
+    MetadataImage,
+};
+use thalweg_runtime::{detached_call_on, join_in_batches};
+use uuid::Uuid;
+
+use super::member::ClusterMember;
+use super::quotas;
+use crate::bounds::REFRESH_MAX;
+use crate::client::ZkError;
+use crate::cluster::{Cluster, Settings, SettingsError};
+use crate::error::ClusterError;
+
+/// Topics whose settings are asked for at the same time.
+const READ_AT_ONCE: usize = 100;
+
+/// In place of a topic's settings that are not known: nothing is deleted, and an acknowledgement promises the most.
+const KEEP_EVERYTHING: [(&str, &str); 4] =
+    [("cleanup.policy", "delete"), ("durability", "disk"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
+
+/// What an entity of the cluster is called there.
+enum Entity<'a> {
+    Topic(&'a str),
+    /// By id; empty for all of them.
+    Broker(&'a str),
+    User(Cow<'a, str>),
+}
+
+/// A user's name in a path, as Kafka's `Sanitizer` writes it.
+pub(super) fn sanitized(user: &str) -> String {
+    let mut path = String::new();
+    for byte in user.bytes() {
+        match byte {
+            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => path.push(char::from(byte)),
+            byte => path.push_str(&format!("%{byte:02X}")),
+        }
+    }
+    path
+}
+
+/// The name that `sanitized` made a path of; None if it cannot be one.
+pub(super) fn plain(path: &str) -> Option<Cow<'_, str>> {
+    if !path.contains('%') {
+        return Some(path.into());
+    }
+    let (mut bytes, mut rest) = (Vec::new(), path.as_bytes());
+    while let Some((&byte, after)) = rest.split_first() {
+        rest = after;
+        bytes.push(match byte {
+            b'%' => {
+                let (digits, after) = rest.split_at_checked(2)?;
+                rest = after;
+                u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?
+            }
+            byte => byte,
+        });
+    }
+    String::from_utf8(bytes).ok().map(Cow::from)
+}
+
+impl Entity<'_> {
+    fn parse(entity: &str) -> Option<Entity<'_>> {
+        match entity.split_once('/')? {
+            ("topics", name) => Some(Entity::Topic(name)),
+            ("brokers", "<default>") => Some(Entity::Broker("")),
+            ("brokers", id) => Some(Entity::Broker(id)),
+            ("users", name) if name != "<default>" && !name.contains('/') => Some(Entity::User(plain(name)?)),
+            _ => None,
+        }
+    }
+
+    /// What is in force of it, as it was stored.
+    fn known(&self, image: &MetadataImage) -> Settings {
+        match self {
+            Entity::Topic(name) => image.topic(name).map_or_else(Settings::new, |topic| {
+                topic.config.stored().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
+            }),
+            Entity::Broker(id) => image.stored_settings(id),
+            Entity::User(name) => image.user_settings(name).cloned().unwrap_or_default(),
+        }
+    }
+
+    /// What turns `known` into `wanted`.
+    fn records(&self, known: &Settings, wanted: &Settings) -> Vec<MetadataRecord> {
+        let (resource_type, resource_name) = match self {
+            Entity::Topic(name) => (ConfigRecord::TOPIC, *name),
+            Entity::Broker(id) => (ConfigRecord::BROKER, *id),
+            Entity::User(name) => (ConfigRecord::USER, &**name),
+        };
+        let record = |name: &String, value: Option<&String>| {
+            let (resource_name, name) = (resource_name.to_owned(), name.clone());
+            ConfigRecord { resource_type, resource_name, name, value: value.cloned() }.into()
+        };
+        let gone = known.keys().filter(|name| !wanted.contains_key(*name)).map(|name| record(name, None));
+        // Those of users stand beside what is theirs alone.
+        let is_setting = |name: &str| !matches!(self, Entity::User(_)) || !is_quota(name);
+        let new = wanted.iter().filter(|(name, value)| is_setting(name) && known.get(*name) != Some(value));
+        gone.chain(new.map(|(name, value)| record(name, Some(value)))).collect()
+    }
+}
+
+/// Reads what is set for an entity, and brings it into force on all shards. The controller hears of it too.
+pub async fn learn(member: &Rc<ClusterMember>, entity: &str) {
+    if let Err(error) = try_learn(member, entity).await {
+        tracing::warn!("Cannot read the configuration of {entity}, so it stays as it was: {error}");
+    }
+}
+
+async fn try_learn(member: &Rc<ClusterMember>, entity: &str) -> Result<(), ClusterError> {
+    let applied = bring_into_force(member, entity).await;
+    let topic = match Entity::parse(entity) {
+        Some(Entity::Topic(name)) => Some(name),
+        Some(Entity::Broker(_)) => None,
+        Some(Entity::User(_)) | None => return applied,
+    };
+    if let Some(cluster) = member.cluster.get() {
+        cluster.settings_changed(topic, member.metadata.image().config.topic_defaults.may_lose);
+    }
+    applied
+}
+
+async fn bring_into_force(member: &Rc<ClusterMember>, entity: &str) -> Result<(), ClusterError> {
+    let Some(cluster) = member.cluster.get() else { return Ok(()) };
+    let (settings_of, quotas_of) = (Entity::parse(entity), quotas::entity_of(entity));
+    let wanted = match &settings_of {
+        None if quotas_of.is_none() => return Ok(()),
+        Some(Entity::Topic(name)) => {
+            let known = || member.metadata.image().topic(name).map(|topic| topic.id);
+            // One that is not known yet gets its settings when the controller announces it.
+            let Some(id) = known() else { return Ok(()) };
+            match cluster.topic_settings(name, id).await? {
+                Some(wanted) if known() == Some(id) => wanted,
+                _ => return Ok(()),
+            }
+        }
+        Some(Entity::Broker(id)) => broker_settings(member, cluster, entity, id).await?,
+        _ => cluster.settings(entity).await?,
+    };
+    let records = {
+        let image = member.metadata.image();
+        let settings = settings_of.map(|of| of.records(&of.known(&image), &wanted));
+        let quotas = quotas_of.map(|of| quotas::records(&of, &image, &wanted));
+        [settings.unwrap_or_default(), quotas.unwrap_or_default()].concat()
+    };
+    if records.is_empty() {
+        return Ok(());
+    }
+    match member.metadata.apply(&records) {
+        Ok(change) => reconfigure(member, &change).await,
+        Err(error) => tracing::error!("What is set for {entity} cannot be used: {error}"),
+    }
+    Ok(())
+}
+
+/// What is set for broker `id`, or for all, once it can be applied without reading a file.
+async fn broker_settings(
+    member: &Rc<ClusterMember>,
+    cluster: &Cluster,
+    entity: &str,
+    id: &str,
+) -> Result<Settings, ClusterError> {
+    let mut wanted = cluster.settings(entity).await?;
+    while id.is_empty() || id == cluster.id().to_string() {
+        let mut stored = member.metadata.image().config.stored();
+        stored.scope(id.is_empty()).clone_from(&wanted);
+        let Some(host) = member.host() else { break };
+        if !host.read_providers(stored).await {
+            break;
+        }
+        // Newer settings may have been applied meanwhile, and these must not replace them.
+        let before = std::mem::replace(&mut wanted, cluster.settings(entity).await?);
+        if before == wanted {
+            break;
+        }
+    }
+    Ok(wanted)
+}
+
+/// Applies the settings that `change` has altered to the listeners and to the logs of all shards.
+pub async fn reconfigure(member: &Rc<ClusterMember>, change: &Change) {
+    if change.is_broker_configured {
+        member.host().inspect(|host| host.broker_settings_changed());
+    }
+    let image = member.metadata.snapshot();
+    let topics = change.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned()).collect();
+    reconfigure_logs(member, &member.metadata, topics, image.config.cleaner.clone()).await;
+}
+
+/// Alters configurations for the whole cluster, or only says whether it would. One answer for each, in their order; what is
+/// answered is in force here, and on its way to the other brokers.
+pub async fn alter(
+    member: &Rc<ClusterMember>,
+    alterations: Vec<Alteration>,
+    validate_only: bool,
+) -> Vec<Result<(), AlterationError>> {
+    let mut answers = Vec::with_capacity(alterations.len());
+    for alteration in alterations {
+        answers.push(alter_one(member, &alteration, validate_only).await);
+    }
+    answers
+}
+
+async fn alter_one(
+    member: &Rc<ClusterMember>,
+    alteration: &Alteration,
+    validate_only: bool,
+) -> Result<(), AlterationError> {
+    let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
+    let failed = |error: ClusterError| AlterationError::from(ChangeError::Storage(error.to_string()));
+    let id = cluster.id().to_string();
+    let (entity, of) = match &alteration.resource {
+        ConfigResource::Topic(name) => (format!("topics/{name}"), Entity::Topic(name)),
+        ConfigResource::Broker => (format!("brokers/{id}"), Entity::Broker(&id)),
+        ConfigResource::Cluster => ("brokers/<default>".to_owned(), Entity::Broker("")),
+    };
+    if matches!(of, Entity::Topic(name) if member.metadata.image().topic(name).is_none()) {
+        // Its name may not even be a valid path.
+        return metadata::settings_after(alteration, &member.metadata.snapshot(), &[]).map(drop);
+    }
+    // The edits apply to what ZooKeeper has: the image lacks what was just altered at another broker.
+    let altered = cluster.alter_settings(&entity, |stored| {
+        let stored = match stored {
+            _ if Canary::SettingsOverwritten.is_active() => of.known(&member.metadata.image()),
+            Err(_) if alteration.replaces => Settings::new(),
+            stored => stored.map_err(failed)?,
+        };
+        let image = member.metadata.snapshot();
+        let after = metadata::settings_after(alteration, &image, &of.records(&of.known(&image), &stored))?;
+        Ok((!validate_only).then_some(after))
+    });
+    altered.await.map_err(|error| match error {
+        SettingsError::Refused(error) => error,
+        SettingsError::NoTopic => AlterationError::NoTopic(entity.trim_start_matches("topics/").to_owned()),
+        SettingsError::Cluster(error) => failed(error),
+    })?;
+    if validate_only {
+        return Ok(());
+    }
+    tracing::info!("Altered configuration of {entity}");
+    learn(member, &entity).await;
+    Ok(())
+}
+
+/// Sets what is kept of users, for the whole cluster.
+///
+/// # Errors
+/// When ZooKeeper did not take it.
+pub async fn set_users(
+    member: &Rc<ClusterMember>,
+    settings: Vec<(String, &'static str, Option<String>)>,
+) -> Result<(), ChangeError> {
+    let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
+    let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
+    // The settings of a user follow each other, and are one write.
+    for of_user in settings.chunk_by(|one, next| one.0 == next.0) {
+        let entity = format!("users/{}", sanitized(&of_user[0].0));
+        let edits: Vec<_> =
+            of_user.iter().map(|(_, name, value)| ((*name).to_owned(), value.clone())).collect();
+        cluster.edit_settings(&entity, &edits).await.map_err(failed)?;
+        learn(member, &entity).await;
+    }
+    Ok(())
+}
+
+/// Brings into force what is set for this broker and for users: before anybody is served, who could not log in, other brokers
+/// among them.
+///
+/// # Errors
+/// When the brokers' settings cannot be read. Topics inherit from them, so the file's values must not take their place.
+pub async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
+    let Some(cluster) = member.cluster.get().map(Rc::clone) else { return Ok(()) };
+    // First, so that a notice that is removed unread from now on leaves a gap.
+    cluster.read_changed_settings().await?;
+    let own = format!("brokers/{}", cluster.id());
+    for entity in ["brokers/<default>", &own] {
+        try_learn(member, entity).await?;
+    }
+    match quotas::paths(&cluster).await {
+        Ok(paths) => {
+            for path in paths {
+                learn(member, &path).await;
+            }
+        }
+        Err(error) => tracing::error!("Who the users are is not known, nor what clients may use: {error}"),
+    }
+    Ok(())
+}
+
+/// Follows all changes. For as long as the shard runs.
+pub async fn follow(member: Rc<ClusterMember>) {
+    let Some(cluster) = member.cluster.get().map(Rc::clone) else { return };
+    loop {
+        cluster.some_changed_settings().await;
+        learn_changed(&member, &cluster).await;
+    }
+}
+
+async fn learn_changed(member: &Rc<ClusterMember>, cluster: &Cluster) {
+    let _turn = member.settings_turn.acquire(1).await;
+    while let Some(entity) = cluster.next_changed_settings() {
+        learn(member, &entity).await;
+    }
+}
+
+/// Brings into force what was altered until now, wherever: a client that asks this broker after another one has answered finds what
+/// it has altered. As far as ZooKeeper answers.
+pub async fn refresh(member: &Rc<ClusterMember>) {
+    let refresh = |there: Rc<ClusterMember>| async move {
+        let Some(cluster) = there.cluster.get().map(Rc::clone) else { return };
+        let read = there.io.timeout(REFRESH_MAX, cluster.read_changed_settings());
+        if matches!(read.await, Ok(Ok(()))) {
+            learn_changed(&there, &cluster).await;
+        }
+    };
+    // Without an answer the broker is ending.
+    let _ended = detached_call_on(member, CONTROLLER_SHARD, refresh).await;
+}
+
+/// What is set for topics that the metadata does not have yet, by name and id. Waits for ZooKeeper; None if the broker stops.
+pub async fn of_topics(
+    member: &Rc<ClusterMember>,
+    topics: Vec<(String, Uuid)>,
+) -> Option<Vec<MetadataRecord>> {
+    let read = topics.iter().map(|(name, id)| async move {
+        Some(Entity::Topic(name).records(&Settings::new(), &of_topic(member, name, *id).await?))
+    });
+    let read: Option<Vec<_>> = join_in_batches(read, READ_AT_ONCE).await.into_iter().collect();
+    Some(read?.concat())
+}
+
+/// None if the broker stops.
+async fn of_topic(member: &ClusterMember, name: &str, id: Uuid) -> Option<Settings> {
+    match member.cluster.get()?.topic_settings(name, id).await {
+        Ok(Some(settings)) => return Some(settings),
+        // Deleted since the controller sent its request. It will say so.
+        Ok(None) => {}
+        Err(ClusterError::ZooKeeper(ZkError::Closed)) => return None,
+        Err(error) => tracing::error!(
+            "Cannot read the configuration of topic {name}: {error}. Retention and compaction are off for it until the node is \
+             repaired and the configuration is altered, or the broker restarts"
+        ),
+    }
+    Some(KEEP_EVERYTHING.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())).collect())
+}
+
+/// The options of the logs of the topic with this name and id. Waits for ZooKeeper if the metadata does not have the topic yet:
+/// a controller may tell replicas of a topic before it tells clients.
+pub async fn log_options(member: &Rc<ClusterMember>, name: &str, id: Uuid) -> Arc<LogOptions> {
+    let known = || {
+        let image = member.metadata.image();
+        image.topic(name).filter(|topic| topic.id == id).map(|topic| Arc::clone(&topic.config.log))
+    };
+    if let Some(options) = known() {
+        return options;
+    }
+    let topic = name.to_owned();
+    let read =
+        detached_call_on(
+            member,
+            CONTROLLER_SHARD,
+            move |there| async move { of_topic(&there, &topic, id).await },
+        );
+    let settings = read.await.ok().flatten();
+    let settings = match &settings {
+        Some(settings) => settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect(),
+        None => KEEP_EVERYTHING.to_vec(),
+    };
+    known().unwrap_or_else(|| {
+        Arc::clone(&member.metadata.image().config.stored_topic_config(settings, |_, _| {}).log)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_of_users_have_the_paths_that_kafka_gives_them() {
+        assert_eq!(sanitized("CN=a b,O=*é"), "CN%3Da%20b%2CO%3D%2A%C3%A9");
+        for name in ["alice", "CN=a b,O=*é", "a/b", "%"] {
+            assert_eq!(plain(&sanitized(name)).as_deref(), Some(name));
+        }
+        assert_eq!((plain("%4"), plain("%zz"), plain("%ff")), (None, None, None));
+    }
+}

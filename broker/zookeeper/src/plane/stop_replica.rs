@@ -1,0 +1,51 @@
+//! StopReplica (key 5), version 3: the controller has a replica given up, and its log deleted if it says so.
+
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::TopicPartition;
+use thalweg_protocol::control::{StopReplicaPartitionError, StopReplicaRequest};
+use thalweg_replication::RoleChange;
+
+use super::fencing;
+use super::member::ClusterMember;
+
+/// Resolves when all replicas of the request are stopped.
+pub(super) async fn handle(
+    member: Rc<ClusterMember>,
+    asked: StopReplicaRequest,
+) -> Result<Vec<StopReplicaPartitionError>, ResponseError> {
+    fencing::check(&member, asked.controller_epoch, asked.broker_epoch).await?;
+    let replicas = member.replicas()?;
+    let mut partitions = Vec::new();
+    let mut stops = Vec::new();
+    let named = asked.topics.iter().map(|topic| topic.name.clone()).collect();
+    let stored = replicas.stored_partitions(named).await;
+    for topic in &asked.topics {
+        for partition in &topic.partitions {
+            let id = stored
+                .get(&TopicPartition { topic: topic.name.clone(), partition: partition.index })
+                .copied();
+            let place = StopReplicaPartitionError {
+                topic: topic.name.clone(),
+                index: partition.index,
+                error_code: 0,
+            };
+            partitions.push((place, id.is_some()));
+            // One that is not here is given up already.
+            let Some(id) = id else { continue };
+            let stop =
+                RoleChange::Stop { id, leader_epoch: partition.leader_epoch, deletes: partition.delete };
+            stops.push(stop);
+        }
+    }
+    let mut outcomes = replicas.apply_all(stops).await.into_iter();
+    let partitions = partitions.into_iter().map(|(mut place, is_here)| {
+        if is_here {
+            let outcome = outcomes.next().unwrap_or(Err(ResponseError::KafkaStorageError));
+            place.error_code = outcome.err().map_or(0, |error| error.code());
+        }
+        place
+    });
+    Ok(partitions.collect())
+}

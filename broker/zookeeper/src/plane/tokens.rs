@@ -1,0 +1,127 @@
+//! Delegation tokens that lie in the cluster. On the shard that knows the cluster.
+//!
+//! They become metadata records like all else. As with Kafka, who changes a token may overwrite what another broker says of it at the
+//! same moment.
+
+use std::rc::Rc;
+
+use thalweg_engine::format::metadata_record::{
+    DelegationTokenRecord, MetadataRecord, RemoveDelegationTokenRecord,
+};
+use thalweg_metadata::delegation::TokenError;
+use thalweg_metadata::{ChangeError, TokenUpdate};
+
+use super::member::ClusterMember;
+use super::settings::{plain, sanitized};
+use crate::bounds::ZOOKEEPER_LOG_REPEAT_INTERVAL;
+use crate::client::ZkError;
+use crate::cluster::{Cluster, TokenNode};
+use crate::error::ClusterError;
+
+fn node(record: &DelegationTokenRecord) -> TokenNode {
+    TokenNode {
+        version: 1,
+        owner: sanitized(&record.owner),
+        renewers: record.renewers.iter().map(|renewer| sanitized(renewer)).collect(),
+        issue_timestamp: record.issue_timestamp,
+        max_timestamp: record.max_timestamp,
+        expiry_timestamp: record.expiration_timestamp,
+        token_id: record.token_id.clone(),
+    }
+}
+
+/// None if a name in there cannot be one.
+fn record(node: &TokenNode) -> Option<DelegationTokenRecord> {
+    let owner = plain(&node.owner)?.into_owned();
+    Some(DelegationTokenRecord {
+        // Kafka 3.2.0 does not know of others.
+        requester: owner.clone(),
+        owner,
+        renewers: node.renewers.iter().map(|name| Some(plain(name)?.into_owned())).collect::<Option<_>>()?,
+        issue_timestamp: node.issue_timestamp,
+        max_timestamp: node.max_timestamp,
+        expiration_timestamp: node.expiry_timestamp,
+        token_id: node.token_id.clone(),
+    })
+}
+
+/// Follows all changes. For as long as the shard runs.
+pub async fn follow(member: Rc<ClusterMember>) {
+    let Some(cluster) = member.cluster.get().map(Rc::clone).filter(|_| member.config.delegation.is_some())
+    else {
+        return;
+    };
+    cluster.lose_tokens();
+    loop {
+        cluster.some_changed_tokens().await;
+        let turn = cluster.tokens_turn().acquire(1).await;
+        let learnt = learn(&member, &cluster).await;
+        drop(turn);
+        match learnt {
+            Ok(()) => {}
+            Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
+            Err(error) => {
+                tracing::error!("Changed delegation tokens are not known, and those before count: {error}");
+                member.io.sleep(ZOOKEEPER_LOG_REPEAT_INTERVAL).await;
+            }
+        }
+    }
+}
+
+/// Brings into force what was changed until now, wherever. For who has the turn.
+async fn learn(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
+    // What was read of the notices would not come again.
+    learn_changed(member, cluster).await.inspect_err(|_| cluster.lose_tokens())
+}
+
+async fn learn_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
+    cluster.ensure_token_nodes().await?;
+    let (mut ids, are_all) = cluster.changed_tokens().await?;
+    if are_all {
+        ids.extend(member.metadata.image().tokens().iter().map(|token| token.record.token_id.clone()));
+    }
+    for id in ids {
+        let change = match cluster.token(&id).await? {
+            None => RemoveDelegationTokenRecord { token_id: id }.into(),
+            Some(node) => match record(&node) {
+                Some(record) => record.into(),
+                None => {
+                    tracing::warn!(
+                        id,
+                        "A delegation token of somebody without a readable name is passed over"
+                    );
+                    continue;
+                }
+            },
+        };
+        apply(member, &change);
+    }
+    Ok(())
+}
+
+fn apply(member: &ClusterMember, record: &MetadataRecord) {
+    let applied = member.metadata.apply(std::slice::from_ref(record));
+    assert!(applied.is_ok(), "a token contradicts nothing: {applied:?}");
+}
+
+/// Changes tokens for the whole cluster, as `decide` says.
+///
+/// # Errors
+/// [`TokenError`]; some of them may have changed.
+pub async fn update(member: &Rc<ClusterMember>, update: TokenUpdate) -> Result<(), TokenError> {
+    let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
+    let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
+    let _turn = cluster.tokens_turn().acquire(1).await;
+    learn(member, cluster).await.map_err(failed)?;
+    let records = update(member.metadata.image().tokens())?;
+    for change in records {
+        match &change {
+            MetadataRecord::DelegationToken(token) => cluster.set_token(&node(token)).await,
+            MetadataRecord::RemoveDelegationToken(token) => cluster.remove_token(&token.token_id).await,
+            other => unreachable!("{other:?} is about no token"),
+        }
+        .map_err(failed)?;
+        apply(member, &change);
+    }
+    Ok(())
+}

@@ -1,0 +1,234 @@
+//! UpdateMetadata (key 6), version 7: the controller says what has changed in the cluster, for what clients are told.
+//!
+//! Of partitions it has what changed, of brokers always all that live. Answered when every shard sees it.
+
+use std::collections::HashSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::format::metadata_record::{
+    BrokerEndpoint, MetadataRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
+    UnregisterBrokerRecord,
+};
+use thalweg_metadata::{CONTROLLER_SHARD, Change, MetadataImage, Topic};
+use thalweg_protocol::control::{
+    UpdateMetadataBroker, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
+};
+use thalweg_runtime::detached_call_on;
+use uuid::Uuid;
+
+use super::fencing;
+use super::member::ClusterMember;
+use crate::cluster::Epochs;
+
+/// In place of a leader: the topic is being deleted.
+const DELETED: i32 = -2;
+
+/// Resolves when every shard sees the new image.
+pub(super) async fn handle(
+    member: Rc<ClusterMember>,
+    asked: UpdateMetadataRequest,
+) -> Result<(), ResponseError> {
+    fencing::check(&member, asked.controller_epoch, asked.broker_epoch).await?;
+    update(&member, asked).await
+}
+
+async fn update(member: &Rc<ClusterMember>, asked: UpdateMetadataRequest) -> Result<(), ResponseError> {
+    let updated = detached_call_on(member, CONTROLLER_SHARD, |there| async move {
+        // What the controller said first is in force first.
+        let _turn = there.metadata_turn.acquire(1).await;
+        // What came first from another shard may be of a later controller.
+        there.ensemble.epochs.check(asked.controller_epoch)?;
+        check_growth(&there, &asked)?;
+        // From its first request on a topic is as it was created.
+        let new = new_topics(&there.metadata.image(), &asked);
+        let settings =
+            super::settings::of_topics(&there, new).await.ok_or(ResponseError::BrokerNotAvailable)?;
+        // ZooKeeper may have taken long.
+        there.ensemble.epochs.check(asked.controller_epoch)?;
+        there.metadata.set_controller(Some(asked.controller_id));
+        let mut records = records(&there.metadata.image(), &asked);
+        records.extend(settings);
+        let change = there.metadata.apply(&records).map_err(|error| {
+            tracing::error!("What controller {} says contradicts itself: {error}", asked.controller_id);
+            ResponseError::InvalidRequest
+        })?;
+        let epochs = Epochs { controller: asked.controller_epoch, broker: asked.broker_epoch };
+        if let Some(cluster) = there.cluster.get() {
+            cluster.note_metadata(epochs);
+        }
+        if there.ensemble.epochs.begins_metadata(epochs) {
+            let named: HashSet<&str> = asked.topics.iter().map(|topic| topic.name.as_str()).collect();
+            let absent = there
+                .metadata
+                .image()
+                .topics()
+                .filter(|topic| !named.contains(topic.name.as_str()))
+                .cloned()
+                .collect();
+            there.io.spawn("deleted topics", forget_deleted(Rc::clone(&there), absent)).detach();
+        }
+        let here = Rc::clone(&there);
+        there.io.spawn("configurations", async move { follow_up(&here, change).await }).detach();
+        Ok(())
+    });
+    updated.await.unwrap_or(Err(ResponseError::BrokerNotAvailable))
+}
+
+/// Every partition below the highest index of a topic gets a record, so a small request can add many.
+fn check_growth(member: &ClusterMember, asked: &UpdateMetadataRequest) -> Result<(), ResponseError> {
+    let (image, limit) = (member.metadata.image(), member.budget.controller_partitions_max);
+    let added = |topic: &UpdateMetadataTopic| {
+        let known = image.topic(&topic.name).filter(|known| known.id == topic.id);
+        let highest =
+            topic.partitions.iter().filter_map(|partition| usize::try_from(partition.index).ok()).max();
+        highest.map_or(0, |index| index + 1).saturating_sub(known.map_or(0, |known| known.partitions.len()))
+    };
+    if asked.topics.iter().map(added).sum::<usize>() <= limit {
+        return Ok(());
+    }
+    tracing::error!(
+        "UpdateMetadata of controller {} is refused: it adds more than {limit} partitions, which is the limit for this broker's memory",
+        asked.controller_id
+    );
+    Err(ResponseError::InvalidRequest)
+}
+
+/// A broker is not told of topics that were deleted while it was not registered. `absent` are those that the controller's first
+/// request lacks; only ZooKeeper can say that they are gone.
+async fn forget_deleted(member: Rc<ClusterMember>, absent: Vec<Arc<Topic>>) {
+    let Some(cluster) = member.cluster.get() else { return };
+    for topic in absent {
+        if !cluster.existing_partitions(&topic.name).await.is_ok_and(|partitions| partitions.is_empty()) {
+            continue;
+        }
+        let turn = member.metadata_turn.acquire(1).await;
+        let is_known = member.metadata.image().topic_by_id(topic.id).is_some();
+        if is_known
+            && let Ok(change) = member.metadata.apply(&[RemoveTopicRecord { topic_id: topic.id }.into()])
+        {
+            drop(turn);
+            follow_up(&member, change).await;
+        }
+    }
+}
+
+/// What clients need not wait for.
+async fn follow_up(member: &Rc<ClusterMember>, change: Change) {
+    // A topic that had no id and has been given one is the same topic.
+    let is_deleted =
+        |topic: &&Arc<Topic>| !topic.id.is_nil() || member.metadata.image().topic(&topic.name).is_none();
+    let removed: HashSet<String> =
+        change.removed.values().filter(is_deleted).map(|topic| topic.name.clone()).collect();
+    if !removed.is_empty()
+        && let Some(host) = member.host()
+    {
+        host.topics_deleted(removed).await;
+    }
+    let image = member.metadata.snapshot();
+    let created = change.created.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.clone()));
+    let created: Vec<String> = created.collect();
+    // A log that was created before the image had its partition, or while the settings changed, may have older ones.
+    let placed = change.partitions.iter().filter(|(_, what)| what.is_added || what.has_replicas);
+    let configured = placed.map(|(id, _)| id.topic).chain(change.created).collect();
+    super::settings::reconfigure(member, &Change { configured, ..Change::default() }).await;
+    // Somebody may have altered them meanwhile.
+    for topic in created {
+        super::settings::learn(member, &format!("topics/{topic}")).await;
+    }
+}
+
+fn new_topics(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<(String, Uuid)> {
+    let is_new = |topic: &&UpdateMetadataTopic| {
+        image.topic(&topic.name).is_none_or(|known| known.id != topic.id)
+            && topic.partitions.iter().all(|partition| partition.leader != DELETED)
+    };
+    asked.topics.iter().filter(is_new).map(|topic| (topic.name.clone(), topic.id)).collect()
+}
+
+/// What turns `image` into what the controller says.
+fn records(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<MetadataRecord> {
+    let live: HashSet<i32> = asked.live_brokers.iter().map(|broker| broker.id).collect();
+    let gone = image.brokers().values().filter(|broker| !live.contains(&broker.id));
+    let gone =
+        gone.map(|broker| UnregisterBrokerRecord { broker_id: broker.id, broker_epoch: broker.epoch }.into());
+    let mut records: Vec<MetadataRecord> = gone.collect();
+    records.extend(asked.live_brokers.iter().map(|broker| registration(broker).into()));
+    asked.topics.iter().for_each(|topic| update_topic(image, topic, &mut records));
+    records
+}
+
+fn registration(broker: &UpdateMetadataBroker) -> RegisterBrokerRecord {
+    let end_points = broker.endpoints.iter().map(|endpoint| BrokerEndpoint {
+        name: endpoint.listener.clone(),
+        host: endpoint.host.clone(),
+        port: u16::try_from(endpoint.port).unwrap_or(0),
+        security_protocol: endpoint.security_protocol,
+    });
+    RegisterBrokerRecord {
+        broker_id: broker.id,
+        is_migrating_zk_broker: false,
+        incarnation_id: Uuid::nil(),
+        broker_epoch: 0,
+        end_points: end_points.collect(),
+        features: Vec::new(),
+        rack: broker.rack.clone(),
+        fenced: false,
+        in_controlled_shutdown: false,
+        log_dirs: Vec::new(),
+    }
+}
+
+fn update_topic(image: &MetadataImage, topic: &UpdateMetadataTopic, records: &mut Vec<MetadataRecord>) {
+    let known = image.topic(&topic.name);
+    if topic.partitions.iter().any(|partition| partition.leader == DELETED) {
+        records.extend(known.map(|known| RemoveTopicRecord { topic_id: known.id }.into()));
+        return;
+    }
+    if let Some(other) = known.filter(|known| known.id != topic.id) {
+        records.push(RemoveTopicRecord { topic_id: other.id }.into());
+    }
+    let known = known.filter(|known| known.id == topic.id);
+    if known.is_none() {
+        records.push(TopicRecord { name: topic.name.clone(), topic_id: topic.id }.into());
+    }
+    let mut partitions: Vec<&UpdateMetadataPartition> = topic.partitions.iter().collect();
+    partitions.sort_by_key(|partition| partition.index);
+    let mut next = i32::try_from(known.map_or(0, |known| known.partitions.len())).unwrap_or(i32::MAX);
+    for partition in partitions {
+        // Those between have not got a leader yet.
+        records.extend((next..partition.index).map(|index| undecided(topic.id, index).into()));
+        next = next.max(partition.index.saturating_add(1));
+        records.push(state(topic.id, partition).into());
+    }
+}
+
+fn undecided(topic_id: Uuid, partition_id: i32) -> PartitionRecord {
+    PartitionRecord {
+        partition_id,
+        topic_id,
+        replicas: Vec::new(),
+        isr: Vec::new(),
+        removing_replicas: Vec::new(),
+        adding_replicas: Vec::new(),
+        leader: -1,
+        leader_recovery_state: 0,
+        leader_epoch: 0,
+        partition_epoch: 0,
+        directories: Vec::new(),
+        eligible_leader_replicas: None,
+        last_known_elr: None,
+    }
+}
+
+fn state(topic_id: Uuid, partition: &UpdateMetadataPartition) -> PartitionRecord {
+    PartitionRecord {
+        replicas: partition.replicas.clone(),
+        isr: partition.isr.clone(),
+        leader: partition.leader,
+        leader_epoch: partition.leader_epoch,
+        partition_epoch: partition.partition_epoch,
+        ..undecided(topic_id, partition.index)
+    }
+}

@@ -1,0 +1,30 @@
+//! Something that must be looked at again.
+
+use std::cell::Cell;
+
+use thalweg_engine::reactor::sync::Notify;
+
+/// Marked by whoever learns of a change, waited for by the one who looks. Marks between two looks are one.
+#[derive(Default)]
+pub(crate) struct Stale {
+    marked: Cell<bool>,
+    notify: Notify,
+}
+
+impl Stale {
+    pub(crate) fn mark(&self) {
+        self.marked.set(true);
+        self.notify.notify_all();
+    }
+
+    /// Ready when it was marked since the last time.
+    pub(crate) async fn marked(&self) {
+        loop {
+            let notified = self.notify.notified();
+            if self.marked.replace(false) {
+                return;
+            }
+            notified.await;
+        }
+    }
+}

@@ -1,0 +1,106 @@
+//! The server as its control plane sees it. On the controller shard.
+
+use std::cell::RefCell;
+use std::collections::HashSet;
+use std::rc::Rc;
+
+use thalweg_config::DynamicConfig;
+use thalweg_lifecycle::{FatalError, Host, NotReady};
+use thalweg_metadata::{AdvertisedListener, Pending};
+use thalweg_runtime::on_all_shards;
+
+use super::token_expiry;
+use crate::group;
+use crate::listener::{self, Started, Startup};
+use crate::shard::ServerShard;
+
+struct ServerHost {
+    shard: Rc<ServerShard>,
+    /// What the preflight checks have loaded for the listeners.
+    startup: RefCell<Startup>,
+    listeners: RefCell<Option<Started>>,
+}
+
+/// The control plane holds it weakly, so the caller keeps it for as long as requests are served.
+pub(crate) fn new(shard: &Rc<ServerShard>, startup: Startup) -> Rc<dyn Host> {
+    Rc::new(ServerHost {
+        shard: Rc::clone(shard),
+        startup: RefCell::new(startup),
+        listeners: RefCell::default(),
+    })
+}
+
+impl Host for ServerHost {
+    fn start_services(&self) -> Pending<'_, ()> {
+        Box::pin(async {
+            on_all_shards(&self.shard, |there| async move {
+                there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
+                there.storage.maintain();
+                there.groups.start();
+                there.transactions.start();
+                there.replicas.start();
+            })
+            .await;
+            self.shard.io.spawn("expired tokens", token_expiry::sweep(Rc::clone(&self.shard))).detach();
+        })
+    }
+
+    fn open_listeners(&self) -> Pending<'_, Result<Vec<AdvertisedListener>, FatalError>> {
+        Box::pin(async {
+            let listeners =
+                listener::start(&self.shard, self.startup.take()).await.map_err(FatalError::new)?;
+            let advertised = listeners.endpoints();
+            self.listeners.replace(Some(listeners));
+            Ok(advertised)
+        })
+    }
+
+    fn started(&self, partitions: &str) {
+        let (image, config) = (self.shard.metadata.image(), &self.shard.config);
+        self.listeners.take().inspect(Started::announce);
+        self.shard.metrics.set_serving(true);
+        let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
+        tracing::info!(
+            "[KafkaServer id={}] started: cluster {}, {} shards, log.dirs {}, {partitions}, durability {}",
+            image.broker.id,
+            image.broker.cluster_id,
+            self.shard.shards,
+            dirs.join(","),
+            config.topic_defaults.log.durability,
+        );
+    }
+
+    fn stopping(&self, reason: &str) {
+        self.shard.metrics.set_serving(false);
+        let id = self.shard.metadata.image().broker.id;
+        tracing::info!(event = "shutdown_requested", "[KafkaServer id={id}] shutting down ({reason})");
+    }
+
+    fn hold_clients(&self) -> Pending<'_, ()> {
+        Box::pin(async {
+            on_all_shards(&self.shard, |there| async move { there.connections.hold_clients() }).await;
+        })
+    }
+
+    fn admit_clients(&self) -> Pending<'_, ()> {
+        Box::pin(async {
+            on_all_shards(&self.shard, |there| async move { there.connections.admit_clients() }).await;
+        })
+    }
+
+    fn set_not_ready(&self, reason: Option<NotReady>) {
+        self.shard.metrics.set_not_ready(reason);
+    }
+
+    fn read_providers(&self, settings: DynamicConfig) -> Pending<'_, bool> {
+        Box::pin(async move { listener::read_providers(&self.shard, &settings).await })
+    }
+
+    fn broker_settings_changed(&self) {
+        self.shard.listeners.stored_settings_changed();
+    }
+
+    fn topics_deleted(&self, topics: HashSet<String>) -> Pending<'_, ()> {
+        Box::pin(group::topics_deleted(&self.shard.groups, topics))
+    }
+}
