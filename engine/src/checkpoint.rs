@@ -244,7 +244,7 @@ fn put_count(out: &mut Vec<u8>, count: usize) {
 pub fn decode(bytes: &[u8]) -> Result<Checkpoint, CheckpointFault> {
     let mut reader = Reader { bytes, at: 0 };
     if reader.u64()? != MAGIC {
-        return Err(reader.fault("no checkpoint magic"));
+        return Err(reader.fault("missing checkpoint magic number"));
     }
     let stored = reader.u32()?;
     let crc = crc32c(&bytes[PREFIX_BYTES..]);
@@ -253,7 +253,8 @@ pub fn decode(bytes: &[u8]) -> Result<Checkpoint, CheckpointFault> {
     }
     let version = reader.u16()?;
     if !(VERSION_MIN..=VERSION).contains(&version) {
-        return Err(reader.fault(format!("version {version}, this server reads {VERSION_MIN} to {VERSION}")));
+        return Err(reader
+            .fault(format!("unsupported version {version} (this broker reads {VERSION_MIN} to {VERSION})")));
     }
     let mut checkpoint = Checkpoint {
         journal: Uuid::from_bytes(reader.array()?),
@@ -268,7 +269,7 @@ pub fn decode(bytes: &[u8]) -> Result<Checkpoint, CheckpointFault> {
         checkpoint.partitions.push(decode_partition(&mut reader, version)?);
     }
     if reader.at != bytes.len() {
-        return Err(reader.fault("bytes after the end"));
+        return Err(reader.fault("unexpected trailing bytes"));
     }
     Ok(checkpoint)
 }
@@ -277,7 +278,7 @@ fn decode_partition(reader: &mut Reader<'_>, version: u16) -> Result<PartitionCh
     let id = PartitionId { topic: Uuid::from_bytes(reader.array()?), index: reader.i32()? };
     let name_bytes = reader.u32()? as usize;
     let Ok(topic) = std::str::from_utf8(reader.take(name_bytes)?) else {
-        return Err(reader.fault("a topic name that is not UTF-8"));
+        return Err(reader.fault("topic name is not valid UTF-8"));
     };
     let name = TopicPartition { topic: topic.to_string(), partition: id.index };
     let log_start = reader.i64()?;
@@ -339,7 +340,7 @@ fn decode_markers(reader: &mut Reader<'_>, producers: &mut [ProducerEntry]) -> R
         let producer_id = reader.i64()?;
         let marker = ProducerMarker { offset: reader.i64()?, coordinator_epoch: reader.i32()? };
         let Some(producer) = producers.find(|producer| producer.producer_id == producer_id) else {
-            return Err(reader.fault(format!("a marker of producer {producer_id}, which is not known")));
+            return Err(reader.fault(format!("transaction marker of unknown producer {producer_id}")));
         };
         producer.marker = Some(marker);
     }
@@ -379,7 +380,7 @@ struct Reader<'a> {
 impl<'a> Reader<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], CheckpointFault> {
         let taken = self.at.checked_add(count).and_then(|end| self.bytes.get(self.at..end));
-        let Some(taken) = taken else { return Err(self.fault("cut off")) };
+        let Some(taken) = taken else { return Err(self.fault("unexpected end of file")) };
         self.at += count;
         Ok(taken)
     }

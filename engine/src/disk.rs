@@ -142,11 +142,11 @@ impl DiskRoom {
         let (dir, reserve_bytes) = (self.dir.display(), self.reserve_bytes());
         if short {
             tracing::error!(
-                "{dir} has {free_bytes} bytes free, of which {reserve_bytes} are kept to write what is acknowledged: appends are refused until \
-                 there is room"
+                "Log directory {dir} is low on disk space: {free_bytes} bytes are free, and {reserve_bytes} \
+                 are reserved for flushing acknowledged records. Appends are rejected until space is freed"
             );
         } else {
-            tracing::info!("{dir} has room again");
+            tracing::info!("Log directory {dir} has free space again. Accepting appends");
         }
     }
 
@@ -229,7 +229,9 @@ impl DiskRoom {
                 self.total_bytes.set(total);
             }
             Err(_) if was_unknown => (),
-            Err(error) => tracing::warn!("free space of {} is not known: {error}", self.dir.display()),
+            Err(error) => {
+                tracing::warn!("Failed to read the free disk space of {}: {error}", self.dir.display())
+            }
         }
     }
 
@@ -282,10 +284,10 @@ impl DiskRoom {
         self.looked.set(None);
         let dir = self.dir.display();
         if was_full {
-            tracing::info!("{dir} has room again");
+            tracing::info!("Log directory {dir} has free space again. Accepting appends");
         } else {
             tracing::error!(
-                "{dir} is full: appends are refused until there is room; nothing acknowledged is lost"
+                "Log directory {dir} is full. Appends are rejected until space is freed. No acknowledged record is lost"
             );
         }
     }

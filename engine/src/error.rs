@@ -12,7 +12,7 @@ use crate::id::TopicPartition;
 
 /// A failed system call, with what was being done to which file. Cloneable: one failure ends many requests.
 #[derive(Debug, Clone, Error)]
-#[error("{action} {}: {source}", path.display())]
+#[error("failed to {action} {}: {source}", path.display())]
 pub struct IoFailure {
     pub action: &'static str,
     pub path: PathBuf,
@@ -69,29 +69,32 @@ pub struct Corruption {
 /// Why a partition does not take a batch that is well-formed.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum Rejection {
-    #[error("the batch has {bytes} bytes, max.message.bytes is {max}")]
+    #[error("the batch of {bytes} bytes is larger than max.message.bytes ({max})")]
     TooLarge { bytes: usize, max: usize },
     /// Records by their place in the batch (the first so many of them).
     #[error(
-        "The timestamp is more than message.timestamp.difference.max.ms={difference_max_ms} from the broker's {now_ms}."
+        "The record timestamp differs from the broker's time ({now_ms}) by more than \
+         message.timestamp.difference.max.ms={difference_max_ms}."
     )]
     Untimely { now_ms: i64, difference_max_ms: i64, records: Vec<i32> },
-    #[error("producer {producer_id}: sequence {got} where {expected} comes next")]
+    #[error("Out of order sequence number for producer {producer_id}: got {got}, expected {expected}")]
     OutOfOrderSequence { producer_id: i64, expected: i32, got: i32 },
-    #[error("producer {producer_id}: epoch {got} is older than {current}")]
+    #[error("Epoch of producer {producer_id} is {got}, which is older than its current epoch {current}")]
     InvalidProducerEpoch { producer_id: i64, current: i16, got: i16 },
-    #[error("producer {producer_id}: the transaction coordinator's epoch {got} is older than {current}")]
+    #[error(
+        "Invalid coordinator epoch for producer {producer_id}: {got} is older than the current epoch {current}"
+    )]
     CoordinatorFenced { producer_id: i64, current: i32, got: i32 },
-    #[error("producer {producer_id} is in a transaction, and this batch is not")]
+    #[error("Producer {producer_id} has an ongoing transaction, but the batch is not transactional")]
     NotInTransaction { producer_id: i64 },
-    #[error("producer {producer_id}: this partition is not in its transaction, or that has ended")]
+    #[error("Producer {producer_id} has no ongoing transaction that includes this partition")]
     NoTransaction { producer_id: i64 },
     /// Records without a key, by their place in the batch (the first so many of them).
     #[error("Compacted topic cannot accept message without key in topic partition {partition}.")]
     WithoutKey { partition: TopicPartition, records: Vec<i32> },
-    #[error("the records cannot be read: {what}")]
+    #[error("failed to decode the records: {what}")]
     Unreadable { what: String },
-    #[error("the batch ends past the last possible offset")]
+    #[error("the last offset of the batch would exceed the maximum offset")]
     OffsetsExhausted,
 }
 
@@ -100,28 +103,28 @@ pub enum Rejection {
 pub enum AppendError {
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    #[error("no space left in {}: {free_bytes} bytes are free, {reserve_bytes} are kept in reserve", dir.display())]
+    #[error("no space left in {}: {free_bytes} bytes are free and {reserve_bytes} are reserved", dir.display())]
     NoSpace { dir: PathBuf, free_bytes: u64, reserve_bytes: u64 },
     #[error(transparent)]
     Io(#[from] IoFailure),
     /// A write or sync failed before: nothing more is acknowledged on this directory
     /// until the server restarts.
-    #[error("{} stopped acknowledging after: {cause}; restart the server once the disk is mended", dir.display())]
+    #[error("log directory {} rejects writes after an I/O error: {cause}. Repair the disk and restart the broker", dir.display())]
     Fenced { dir: PathBuf, cause: IoFailure },
     #[error(transparent)]
     Corrupt(#[from] Corruption),
     #[error("the partition was removed")]
     Removed,
-    #[error("another broker leads the partition")]
+    #[error("this broker is not the leader of the partition")]
     Following,
-    #[error("the server is shutting down")]
+    #[error("the broker is shutting down")]
     Closing,
 }
 
 /// Why a read returned nothing.
 #[derive(Debug, Clone, Error)]
 pub enum ReadError {
-    #[error("the offset is not in [{log_start}, {high_watermark}]")]
+    #[error("the offset is out of range [{log_start}, {high_watermark}]")]
     OutOfRange { log_start: i64, high_watermark: i64 },
     #[error(transparent)]
     Io(#[from] IoFailure),
@@ -131,7 +134,7 @@ pub enum ReadError {
     Removed,
     /// A batch leaves whole. It is still there; a later read may find the room.
     #[error(
-        "a batch of {bytes} bytes is read whole, and there is memory for {available}: give the server more"
+        "not enough memory to read a batch of {bytes} bytes ({available} are available). Give the broker more memory"
     )]
     NoMemory { bytes: usize, available: u64 },
 }
@@ -143,13 +146,13 @@ pub enum StorageError {
     Io(#[from] IoFailure),
     #[error(transparent)]
     Corrupt(#[from] Corruption),
-    #[error("all log directories have failed; see the log for each one's cause")]
+    #[error("all log directories have failed. See the broker log for the causes")]
     NoDirectory,
-    #[error("log directory {} does not work; see the log for the cause", .0.display())]
+    #[error("log directory {} is offline. See the broker log for the cause", .0.display())]
     DirectoryFailed(PathBuf),
-    #[error("{} is of another topic: move it out of log.dirs", .0.display())]
+    #[error("{} belongs to another topic with the same name. Move it out of log.dirs", .0.display())]
     NameTaken(PathBuf),
-    #[error("the server is shutting down")]
+    #[error("the broker is shutting down")]
     Closing,
 }
 

@@ -42,16 +42,16 @@ pub struct Relocation {
 /// Why a log stays where it is.
 #[derive(Debug, Error)]
 pub(crate) enum RelocationError {
-    #[error("it was called off")]
+    #[error("the move was cancelled")]
     Stopped,
     #[error(transparent)]
     Io(#[from] IoFailure),
     #[error(transparent)]
     Corrupt(#[from] Corruption),
-    #[error("{} has no room for it", .0.display())]
+    #[error("not enough disk space in {}", .0.display())]
     NoRoom(PathBuf),
     /// Both directories have all of it, and the next start finds out which one counts.
-    #[error("{0}; which directory has it shows at the next start")]
+    #[error("{0}. The next start determines which log directory holds the partition")]
     Undecided(IoFailure),
 }
 
@@ -202,7 +202,7 @@ impl Copy {
             self.relocation.end_offset.set(part.end_offset);
         }
         if part.proven < segment.bytes && !self.rest_is_blank(&to, &part).await? {
-            let what = "no whole batch where one should be; the partition is not moved".to_owned();
+            let what = "expected a complete batch. The partition is not moved".to_owned();
             let (position, offset) = (part.proven, part.end_offset);
             return Err(Corruption { path: from, position, offset, what }.into());
         }

@@ -74,7 +74,8 @@ pub async fn read_file_within(io: &Io, path: &Path, bytes_max: u64) -> Result<Op
     };
     let bytes = file.len().map_err(|error| IoFailure::new("stat", path, error))?;
     if bytes > bytes_max {
-        let error = std::io::Error::other(format!("{bytes} bytes are more than {bytes_max}"));
+        let error =
+            std::io::Error::other(format!("the file has {bytes} bytes, more than the limit of {bytes_max}"));
         return Err(IoFailure::new("read", path, error));
     }
     let len = usize::try_from(bytes).unwrap_or(0);

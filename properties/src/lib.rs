@@ -91,7 +91,7 @@ fn property(line: usize, logical: &str) -> Result<Property, Malformed> {
     }
     // Neither Java's encoding nor sound text has this character.
     if logical.contains(char::REPLACEMENT_CHARACTER) {
-        return Err(malformed("the encoding that the file's byte-order mark names", "other bytes"));
+        return Err(malformed("text in the encoding of the file's byte-order mark", "invalid bytes"));
     }
     let unescape = |text| {
         unescape(text).ok_or_else(|| {

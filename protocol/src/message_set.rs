@@ -38,9 +38,9 @@ pub enum MessageError {
     Wire(#[from] WireError),
     #[error("byte {position}: magic {magic} is neither 0 nor 1")]
     Magic { position: usize, magic: i8 },
-    #[error("byte {position}: CRC-32 is {computed:#010x}, the message says {stored:#010x}")]
+    #[error("byte {position}: CRC-32 mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Crc { position: usize, stored: u32, computed: u32 },
-    #[error("byte {position}: {unused} bytes of the message are left over")]
+    #[error("byte {position}: {unused} trailing bytes in the message")]
     Unused { position: usize, unused: usize },
 }
 

@@ -97,8 +97,8 @@ pub fn check(key: &str, value: &str) -> Result<(), String> {
     }
     let cause = match key {
         _ if key.contains(".assertion.") => "client assertions are not supported, only a client secret",
-        _ if key.ends_with(".protocol") => "there is no such protocol",
-        _ => "there is no JVM to load it into, and it must not be ignored",
+        _ if key.ends_with(".protocol") => "this protocol is not supported",
+        _ => "Java classes cannot be loaded, and ignoring this one would be unsafe",
     };
     Err(match choices.first() {
         None => format!("{cause}. Remove the setting"),

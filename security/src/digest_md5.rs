@@ -38,7 +38,7 @@ pub struct Exchange {
 
 /// The server asks for something else than this mechanism, or for what is not here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("it does not ask for DIGEST-MD5 with {0}")]
+#[error("DIGEST-MD5 authentication requires {0}")]
 pub struct Unanswerable(&'static str);
 
 impl Exchange {
@@ -49,7 +49,7 @@ impl Exchange {
     pub fn of_challenge(login: &Login, uri: &str, challenge: &[u8]) -> Result<Exchange, Unanswerable> {
         let mut random = [0; 16];
         let filled = SystemRandom::new().fill(&mut random);
-        filled.map_err(|_unspecified| Unanswerable("random numbers, which the system does not have"))?;
+        filled.map_err(|_unspecified| Unanswerable("random numbers, but the system's generator failed"))?;
         Exchange::with_nonce(login, uri, challenge, hex(&random))
     }
 
@@ -60,7 +60,7 @@ impl Exchange {
         client_nonce: String,
     ) -> Result<Exchange, Unanswerable> {
         let given = Some(challenge).filter(|challenge| challenge.len() <= CHALLENGE_BYTES_MAX);
-        let mut given = given.and_then(directives).ok_or(Unanswerable("a challenge that can be read"))?;
+        let mut given = given.and_then(directives).ok_or(Unanswerable("a well-formed challenge"))?;
         let has = |name: &str, wanted: &str| {
             let value = given.get(name).map(|value| value.split(',').map(str::trim));
             value.map(|mut values| values.any(|value| value.eq_ignore_ascii_case(wanted)))
@@ -73,7 +73,7 @@ impl Exchange {
         }
         // Without it names are in ISO 8859-1.
         if has("charset", "utf-8") != Some(true) && !login.user.is_ascii() {
-            return Err(Unanswerable("charset=utf-8, which this user name needs"));
+            return Err(Unanswerable("charset=utf-8 for this user name"));
         }
         Ok(Exchange {
             login: login.clone(),
@@ -225,7 +225,7 @@ mod tests {
             ("qop=\"auth\"", "qop=\"auth-conf\"", "qop=auth"),
             ("nonce=", "other=", "nonce"),
             ("charset=utf-8", "", "charset"),
-            ("realm=\"", "realm=\"\"", "can be read"),
+            ("realm=\"", "realm=\"\"", "well-formed challenge"),
         ] {
             let challenge = CHALLENGE.replace(from, to);
             let refused = Exchange::of_challenge(&login("zoë", "hidden"), "a/b", challenge.as_bytes());

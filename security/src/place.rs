@@ -44,10 +44,10 @@ impl Place {
                     rest.strip_prefix("//").map_or(Some(rest), |rest| rest.find('/').map(|at| &rest[at..]));
                 let path = path.filter(|path| path.starts_with('/'));
                 path.map(|path| Place::File(path.into()))
-                    .ok_or_else(|| "a file is named as file:///PATH".to_owned())
+                    .ok_or_else(|| "a file URL must have the form file:///PATH".to_owned())
             }
             "http" | "https" if rest.len() > 2 && rest.starts_with("//") => Ok(Place::Web(url.to_owned())),
-            _ => Err("a URL begins with https://, http:// or file://".to_owned()),
+            _ => Err("the URL must begin with https://, http:// or file://".to_owned()),
         }
     }
 
@@ -79,7 +79,7 @@ impl Place {
         trusted: &TrustStore,
         patience: Patience,
     ) -> Result<String, String> {
-        let Place::Web(url) = self else { return Err("a file answers no requests".to_owned()) };
+        let Place::Web(url) = self else { return Err("cannot send a request to a file URL".to_owned()) };
         let request = agent(trusted, patience)
             .post(url)
             .header("Authorization", authorization)

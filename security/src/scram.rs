@@ -133,7 +133,7 @@ impl Exchange {
     ) -> Result<(Exchange, Vec<u8>), Denied> {
         let mut own = [0; 18];
         let random = SystemRandom::new().fill(&mut own);
-        random.map_err(|_unspecified| Denied::Malformed("the server has no random numbers"))?;
+        random.map_err(|_unspecified| Denied::Malformed("the broker's random number generator failed"))?;
         Exchange::begin_with(mechanism, token, &BASE64.encode(own), find)
     }
 

@@ -279,6 +279,9 @@ mod tests {
     #[test]
     fn classes_of_others_are_refused() {
         let error = rules(&[("sasl.server.callback.handler.class", "com.example.Handler")]).unwrap_err();
-        assert!(error.contains("com.example.Handler") && error.contains("no JVM"), "{error}");
+        assert!(
+            error.contains("com.example.Handler") && error.contains("Java classes cannot be loaded"),
+            "{error}"
+        );
     }
 }

@@ -36,14 +36,14 @@ impl BatchHeader {
             return BatchHeader::of_message(bytes, format, *size_min);
         }
         let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else {
-            return Err(format!("{} bytes where a batch header has {HEADER_BYTES}", bytes.len()));
+            return Err(format!("truncated batch header: {} of {HEADER_BYTES} bytes", bytes.len()));
         };
         if format != MAGIC {
-            return Err(format!("record format {format} where 0 to {MAGIC} are known"));
+            return Err(format!("unsupported record format {format} (supported: 0 to {MAGIC})"));
         }
         let length = i32_at(header, BATCH_LENGTH_AT);
         if length < BATCH_LENGTH_MIN {
-            return Err(format!("a batch length of {length}"));
+            return Err(format!("invalid batch length {length}"));
         }
         let base_offset = i64_at(header, BASE_OFFSET_AT);
         let delta = i32_at(header, LAST_OFFSET_DELTA_AT);
@@ -51,7 +51,9 @@ impl BatchHeader {
             .checked_add(i64::from(delta))
             .filter(|last| base_offset >= 0 && delta >= 0 && *last < i64::MAX)
         else {
-            return Err(format!("base offset {base_offset} with a last offset delta of {delta}"));
+            return Err(format!(
+                "invalid offset range: base offset {base_offset}, last offset delta {delta}"
+            ));
         };
         Ok(BatchHeader {
             format,
@@ -68,15 +70,15 @@ impl BatchHeader {
     fn of_message(bytes: &[u8], format: i8, size_min: i32) -> Result<BatchHeader, String> {
         let size = i32_at(bytes, BATCH_LENGTH_AT);
         if size < size_min {
-            return Err(format!("a batch length of {size}"));
+            return Err(format!("invalid batch length {size}"));
         }
         let header_bytes = LOG_OVERHEAD_BYTES + size_min.unsigned_abs() as usize;
         if bytes.len() < header_bytes {
-            return Err(format!("{} bytes where a message has {header_bytes}", bytes.len()));
+            return Err(format!("truncated message header: {} of {header_bytes} bytes", bytes.len()));
         }
         let offset = i64_at(bytes, BASE_OFFSET_AT);
         if !(0..i64::MAX).contains(&offset) {
-            return Err(format!("offset {offset}"));
+            return Err(format!("invalid offset {offset}"));
         }
         Ok(BatchHeader {
             format,
@@ -186,7 +188,9 @@ mod tests {
             assert_eq!((header.max_timestamp, header.total_bytes), (timestamp, stored.len()));
             assert!(header.is_sound(&stored));
             assert!(
-                BatchHeader::decode(&stored[..stored.len() - 1]).unwrap_err().contains("where a message has")
+                BatchHeader::decode(&stored[..stored.len() - 1])
+                    .unwrap_err()
+                    .contains("truncated message header")
             );
             *stored.last_mut().unwrap() ^= 1;
             assert!(!header.is_sound(&stored));
@@ -195,7 +199,7 @@ mod tests {
 
     #[test]
     fn nonsense_is_named() {
-        assert!(BatchHeader::decode(&[0; 61]).unwrap_err().contains("batch length of 0"));
+        assert!(BatchHeader::decode(&[0; 61]).unwrap_err().contains("invalid batch length 0"));
         assert!(BatchHeader::decode(&[2; 60]).unwrap_err().contains("60 bytes"));
         assert!(BatchHeader::decode(&[3; 61]).unwrap_err().contains("record format 3"));
         assert!(BatchHeader::decode(&[0; 16]).unwrap_err().contains("16 bytes"));

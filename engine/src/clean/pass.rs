@@ -29,16 +29,14 @@ pub(crate) enum CleanError {
     #[error(transparent)]
     Read(#[from] ReadError),
     /// The log is left alone until a restart: what is in it cannot be judged.
-    #[error("{0}; the log is not compacted until that is mended and the server restarted")]
+    #[error("{0}. The log is not compacted until the segment is repaired and the broker is restarted")]
     Uncleanable(Corruption),
-    #[error("the segment at {base_offset} would become too large")]
+    #[error("the compacted segment at offset {base_offset} would exceed the maximum segment size")]
     TooLarge { base_offset: i64 },
-    #[error(
-        "its segments need up to {bytes} bytes once more while they are rewritten, and the disk has no room for that"
-    )]
+    #[error("rewriting the segments needs up to {bytes} bytes of additional disk space. Free some space")]
     NoRoom { bytes: u64 },
     /// The log was removed or is not compacted any more, segments went, or the server stops.
-    #[error("it was interrupted")]
+    #[error("compaction was interrupted")]
     Interrupted,
 }
 

@@ -55,7 +55,9 @@ impl SegmentReader {
         let header = BatchHeader::decode(&header).map_err(|what| self.damage(what))?;
         let total = header.total_bytes;
         if total > left {
-            return Err(self.damage(format!("a batch of {total} bytes, {left} are left")));
+            return Err(
+                self.damage(format!("batch of {total} bytes exceeds the {left} bytes left in the segment"))
+            );
         }
         if total > LARGE_BATCH_BYTES {
             check_memory(self.log.io(), total.saturating_mul(CLEAN_COPIES))?;
@@ -74,10 +76,12 @@ impl SegmentReader {
         let BatchHeader { base_offset, last_offset, leader_epoch, .. } = *header;
         let places = self.end..self.segment.next_offset;
         if !places.contains(&base_offset) || !places.contains(&last_offset) {
-            return Err(self.damage(format!("offsets {base_offset} to {last_offset} among {places:?}")));
+            return Err(self.damage(format!(
+                "batch offsets {base_offset} to {last_offset} are outside the expected range {places:?}"
+            )));
         }
         if let Some(epoch) = self.log.epoch_expected(header) {
-            return Err(self.damage(format!("leader epoch {leader_epoch} where {epoch} wrote")));
+            return Err(self.damage(format!("batch has leader epoch {leader_epoch}, expected {epoch}")));
         }
         Ok(())
     }
@@ -105,7 +109,7 @@ impl SegmentReader {
         }
         let start = usize::try_from(self.position - self.window_start).unwrap_or(usize::MAX);
         if start + len > self.window.len() {
-            return Err(self.damage("the file ends early".into()));
+            return Err(self.damage("unexpected end of file".into()));
         }
         Ok(self.window.slice(start..start + len))
     }

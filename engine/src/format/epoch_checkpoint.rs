@@ -31,7 +31,9 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<EpochStart>, Malformed> {
             last.filter(|last| next.epoch <= last.epoch || next.start_offset < last.start_offset)
         {
             let (epoch, offset) = (last.epoch, last.start_offset);
-            return Err(line.expected(format!("an epoch above {epoch} from offset {offset} on")));
+            return Err(
+                line.expected(format!("an epoch above {epoch} with a start offset of at least {offset}"))
+            );
         }
         last = Some(next);
         Ok(next)

@@ -72,7 +72,7 @@ impl<'a> OffsetIndexView<'a> {
             None => Ok(view),
             Some(at) => {
                 let at = view.entries * ENTRY_BYTES + at;
-                Err(Malformed::byte(FORMAT, at, "zeros behind the last entry", "another byte"))
+                Err(Malformed::byte(FORMAT, at, "zeros after the last entry", "a non-zero byte"))
             }
         }
     }

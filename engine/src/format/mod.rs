@@ -93,10 +93,10 @@ pub enum AppendError {
     #[error("offset {offset} is not within 2^31 - 1 of base offset {base_offset}")]
     OffsetOutOfRange { base_offset: i64, offset: i64 },
     /// Entries ascend; this one does not.
-    #[error("entry {got} does not ascend over the last one, {last}")]
+    #[error("entry {got} is not greater than the previous entry {last}")]
     NotAscending { last: i64, got: i64 },
     /// Positions are 31 bits.
-    #[error("position {position} is beyond 2^31 - 1")]
+    #[error("position {position} exceeds 2^31 - 1")]
     PositionOutOfRange { position: u32 },
 }
 

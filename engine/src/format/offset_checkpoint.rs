@@ -28,7 +28,10 @@ pub struct PartitionOffset {
 /// The file for `offsets`, in their order. Topic names are legal: creation checked them.
 pub fn encode(offsets: &[PartitionOffset]) -> Vec<u8> {
     checkpoint::encode(offsets.iter().map(|PartitionOffset { topic, partition, offset }| {
-        debug_assert!(check_topic_name(topic).is_ok(), "{topic:?} cannot be a field of a line");
+        debug_assert!(
+            check_topic_name(topic).is_ok(),
+            "topic name {topic:?} cannot be written to a checkpoint file"
+        );
         format!("{topic} {partition} {offset}")
     }))
 }
@@ -37,7 +40,8 @@ pub fn encode(offsets: &[PartitionOffset]) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Result<Vec<PartitionOffset>, Malformed> {
     checkpoint::decode(FORMAT, bytes, |line| {
         let topic = line.text("topic")?;
-        check_topic_name(topic).map_err(|error| line.expected(format_args!("a legal topic ({error})")))?;
+        check_topic_name(topic)
+            .map_err(|error| line.expected(format_args!("a valid topic name ({error})")))?;
         Ok(PartitionOffset {
             topic: topic.to_owned(),
             partition: line.count("partition")?,
@@ -76,7 +80,7 @@ mod tests {
         let prefix = "malformed offset checkpoint at line 3: expected";
         assert_eq!(error(b"0\n1\nt 0\n"), format!("{prefix} offset, found \"t 0\""));
         assert_eq!(error(b"0\n1\nt -1 0\n"), format!("{prefix} partition, found \"t -1 0\""));
-        assert!(error("0\n1\nä 0 0\n".as_bytes()).starts_with(&format!("{prefix} a legal topic")));
+        assert!(error("0\n1\nä 0 0\n".as_bytes()).starts_with(&format!("{prefix} a valid topic name")));
         assert_eq!(error(b"0\n1\n\n"), format!("{prefix} topic, found \"\""));
         assert!(error(b"0\n1\nt 0 0\xff\n").contains("at byte 9: expected UTF-8"));
     }

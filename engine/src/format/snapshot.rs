@@ -70,7 +70,7 @@ pub fn encode(entries: &[ProducerEntry]) -> Vec<u8> {
 pub fn decode(bytes: &[u8]) -> Result<Vec<ProducerEntry>, Malformed> {
     let (Some(header), Some(count)) = (bytes.first_chunk::<COUNT_AT>(), be_i32(bytes, COUNT_AT)) else {
         let expected = format!("a header of {HEADER_BYTES} bytes");
-        return Err(Malformed::byte(FORMAT, bytes.len(), expected, "the end"));
+        return Err(Malformed::byte(FORMAT, bytes.len(), expected, "the end of the file"));
     };
     let [v0, v1, crc @ ..] = *header;
     let version = i16::from_be_bytes([v0, v1]);
@@ -121,7 +121,7 @@ fn decode_entry(n: usize, entry: &[u8]) -> Result<ProducerEntry, Malformed> {
     };
     read().ok_or_else(|| {
         let at = HEADER_BYTES + n * ENTRY_BYTES;
-        Malformed::byte(FORMAT, at, format!("an entry of {ENTRY_BYTES} bytes"), "the end")
+        Malformed::byte(FORMAT, at, format!("an entry of {ENTRY_BYTES} bytes"), "the end of the file")
     })
 }
 

@@ -64,7 +64,9 @@ fn decode_entry(at: usize, entry: &[u8; ENTRY_BYTES]) -> Result<AbortedTransacti
             last_stable_offset: be_i64(entry, 26)?,
         })
     };
-    read().ok_or_else(|| Malformed::byte(FORMAT, at, format!("an entry of {ENTRY_BYTES} bytes"), "the end"))
+    read().ok_or_else(|| {
+        Malformed::byte(FORMAT, at, format!("an entry of {ENTRY_BYTES} bytes"), "the end of the file")
+    })
 }
 
 #[cfg(test)]

@@ -39,24 +39,27 @@ pub struct Capabilities {
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(
-        "io_uring is switched off on this machine (kernel.io_uring_disabled = {0}): run `sysctl kernel.io_uring_disabled=0`"
+        "io_uring is disabled on this machine (kernel.io_uring_disabled = {0}). Run `sysctl kernel.io_uring_disabled=0`"
     )]
     SwitchedOff(u32),
     #[error(
-        "io_uring is forbidden to this process, most likely by a container's seccomp profile: allow io_uring_setup, \
-         io_uring_enter and io_uring_register in it (docker: --security-opt seccomp=FILE)"
+        "io_uring is not permitted for this process, most likely by a container's seccomp profile. Allow \
+         io_uring_setup, io_uring_enter and io_uring_register in the profile (docker: --security-opt \
+         seccomp=FILE)"
     )]
     Forbidden,
-    #[error("this kernel has no io_uring: Linux 5.19 or newer with CONFIG_IO_URING is needed, this is {0}")]
+    #[error(
+        "this kernel ({0}) does not support io_uring. Linux 5.19 or newer with CONFIG_IO_URING is required"
+    )]
     NoRing(String),
-    #[error("this kernel's io_uring lacks {missing}: Linux 5.19 or newer is needed, this is {release}")]
+    #[error("io_uring in this kernel ({release}) lacks {missing}. Linux 5.19 or newer is required")]
     TooOld { missing: String, release: String },
     #[error(
-        "the kernel refused memory for a ring ({0}): raise the limit on locked memory (`ulimit -l`, LimitMEMLOCK=) or \
-         free some memory"
+        "failed to allocate memory for io_uring: {0}. Raise the locked memory limit (`ulimit -l`, \
+         LimitMEMLOCK=) or free some memory"
     )]
     NoMemory(io::Error),
-    #[error("a ring could not be made: {0}")]
+    #[error("failed to set up io_uring: {0}")]
     Ring(io::Error),
 }
 
@@ -110,7 +113,8 @@ fn probe_ring(notes: &mut Vec<String>) -> Result<bool, StartError> {
         RingMode::best(8, 16).map_err(|error| explain_refusal(error, io_uring_disabled(), is_filtered()))?;
     if mode != RingMode::Deferred {
         notes.push(format!(
-            "Linux {} cannot defer completions to the shard's own thread (6.1 can): they interrupt it instead, which costs some speed",
+            "Linux {} does not support deferred io_uring completions (added in 6.1). Completions interrupt \
+             the shard threads, which reduces performance",
             release()
         ));
     }
@@ -123,7 +127,7 @@ fn probe_ring(notes: &mut Vec<String>) -> Result<bool, StartError> {
     let ring_truncates = probe.is_supported(opcode::Ftruncate::CODE);
     if !ring_truncates {
         notes.push(format!(
-            "Linux {} cannot truncate through io_uring (6.9 can): a thread does it",
+            "Linux {} cannot truncate files through io_uring (added in 6.9). Using a helper thread instead",
             release()
         ));
     }
@@ -133,9 +137,9 @@ fn probe_ring(notes: &mut Vec<String>) -> Result<bool, StartError> {
 fn check_features(ring: &IoUring) -> Result<(), StartError> {
     let features = ring.params();
     let missing = match () {
-        () if !features.is_feature_nodrop() => "completions that are never dropped (NODROP)",
-        () if !features.is_feature_fast_poll() => "waiting for sockets without threads (FAST_POLL)",
-        () if !features.is_feature_ext_arg() => "waiting with a time limit (EXT_ARG)",
+        () if !features.is_feature_nodrop() => "the feature IORING_FEAT_NODROP",
+        () if !features.is_feature_fast_poll() => "the feature IORING_FEAT_FAST_POLL",
+        () if !features.is_feature_ext_arg() => "the feature IORING_FEAT_EXT_ARG",
         () => return Ok(()),
     };
     Err(StartError::TooOld { missing: missing.into(), release: release() })
@@ -153,7 +157,7 @@ fn explain_refusal(error: io::Error, disabled: Option<u32>, filtered: bool) -> S
         Some(libc::ENOSYS) => StartError::NoRing(release()),
         Some(libc::ENOMEM) => StartError::NoMemory(error),
         Some(libc::EINVAL) => {
-            StartError::TooOld { missing: "a flag of its setup".into(), release: release() }
+            StartError::TooOld { missing: "a required setup flag".into(), release: release() }
         }
         _ => StartError::Ring(error),
     }
@@ -191,7 +195,7 @@ fn raise_open_files(notes: &mut Vec<String>) -> u64 {
     let (soft, hard) = match getrlimit(Resource::RLIMIT_NOFILE) {
         Ok(limits) => limits,
         Err(error) => {
-            notes.push(format!("the limit on open files cannot be read ({error}): 1024 is assumed"));
+            notes.push(format!("Failed to read the open file limit: {error}. Assuming 1024"));
             return 1024;
         }
     };
@@ -199,14 +203,15 @@ fn raise_open_files(notes: &mut Vec<String>) -> u64 {
         Ok(()) => hard,
         Err(error) => {
             notes.push(format!(
-                "the limit on open files could not be raised from {soft} to {hard} ({error}): {soft} is used"
+                "Failed to raise the open file limit from {soft} to {hard}: {error}. Using {soft}"
             ));
             soft
         }
     };
     if limit < OPEN_FILES_COMFORTABLE {
         notes.push(format!(
-            "only {limit} files may be open, connections included: raise the hard limit (`ulimit -Hn`, LimitNOFILE=); until then fewer clients are accepted"
+            "The open file limit is only {limit}, which restricts the number of client connections. Raise \
+             the hard limit (`ulimit -Hn`, LimitNOFILE=)"
         ));
     }
     limit
@@ -267,14 +272,16 @@ impl DirectWrites {
     fn note(self, dir: &Path) -> Option<String> {
         let what = match self {
             DirectWrites::Pages => return None,
-            DirectWrites::Absent => "has no O_DIRECT".to_owned(),
+            DirectWrites::Absent => "does not support O_DIRECT".to_owned(),
             DirectWrites::Blocks(bytes) => {
-                format!("takes direct writes of {bytes} bytes and no less, and here they have {PAGE_BYTES}")
+                format!(
+                    "requires direct writes to be aligned to {bytes} bytes, but the broker aligns them to {PAGE_BYTES}"
+                )
             }
         };
         Some(format!(
-            "the file system of {} {what}: writes go through the page cache and are synced one by one, which is slower; \
-             use ext4 or XFS on a disk with logical blocks of at most {PAGE_BYTES} bytes",
+            "The file system of {} {what}. Falling back to buffered writes with a sync after each, which is \
+             slower. Use ext4 or XFS on a disk with logical blocks of at most {PAGE_BYTES} bytes",
             dir.display()
         ))
     }
@@ -310,8 +317,11 @@ mod tests {
     fn what_a_file_system_makes_of_direct_writes_is_said() {
         let note = |writes: DirectWrites| writes.note(Path::new("/data")).unwrap_or_default();
         assert_eq!(note(DirectWrites::Pages), "");
-        assert!(note(DirectWrites::Absent).contains("/data has no O_DIRECT"));
-        assert!(note(DirectWrites::Blocks(16_384)).contains("/data takes direct writes of 16384 bytes"));
+        assert!(note(DirectWrites::Absent).contains("/data does not support O_DIRECT"));
+        assert!(
+            note(DirectWrites::Blocks(16_384))
+                .contains("/data requires direct writes to be aligned to 16384 bytes")
+        );
     }
 
     #[test]

@@ -165,7 +165,8 @@ impl Journal {
         if self.failure.borrow_mut().replace(failure.clone()).is_none() {
             tracing::error!(
                 event = "journal_failed",
-                "{} stops acknowledging: {failure}; restart the server once the disk is mended",
+                "Log directory {} rejects writes after a journal I/O error: {failure}. Repair the disk and \
+                 restart the broker",
                 self.dir().display()
             );
         }

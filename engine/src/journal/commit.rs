@@ -266,7 +266,7 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
     let version = u16::from_le_bytes([header[12], header[13]]);
     if !(VERSION_ONE_AT_A_TIME..=VERSION_WITH_OLD_FORMATS).contains(&version) {
         return Err(CommitFault::Damaged(format!(
-            "commit version {version}, known are {VERSION_ONE_AT_A_TIME} to {VERSION_WITH_OLD_FORMATS}"
+            "unsupported commit version {version} (supported: {VERSION_ONE_AT_A_TIME} to {VERSION_WITH_OLD_FORMATS})"
         )));
     }
     let id = CommitId { generation: u64_at(header, 32), sequence: u64_at(header, 40) };
@@ -284,7 +284,7 @@ pub fn decode_header(bytes: &[u8], journal: Uuid, available: u64) -> Result<Comm
     let table_end = HEADER_BYTES as u64 + u64::from(decoded.entries) * ENTRY_BYTES as u64;
     if decoded.used_bytes < table_end || decoded.used_bytes > available {
         return Err(CommitFault::Damaged(format!(
-            "commit {} claims {} bytes with {} entries where {available} are left",
+            "commit {} declares {} bytes and {} entries, but only {available} bytes are left",
             decoded.id, decoded.used_bytes, decoded.entries
         )));
     }
@@ -304,7 +304,7 @@ pub fn is_ruin(page: &[u8], journal: Uuid) -> bool {
 /// [`CommitFault::Damaged`] when header or table do not match their checksum.
 pub fn decode_table(header: &CommitHeader, bytes: &[u8]) -> Result<Vec<EntryHeader>, CommitFault> {
     let Some(table) = bytes.get(..header.table_end()) else {
-        return Err(CommitFault::Damaged(format!("commit {} ends within its table", header.id)));
+        return Err(CommitFault::Damaged(format!("commit {} ends inside its entry table", header.id)));
     };
     let crc = crc32c(&table[COVERED_FROM..]);
     if crc != header.crc {
@@ -318,7 +318,7 @@ pub fn decode_table(header: &CommitHeader, bytes: &[u8]) -> Result<Vec<EntryHead
     let payload: u64 = entries.iter().map(|entry| u64::from(entry.payload_bytes)).sum();
     if header.table_end() as u64 + payload != header.used_bytes {
         return Err(CommitFault::Damaged(format!(
-            "commit {}: its entries do not add up to its length",
+            "commit {}: the entry sizes do not add up to the commit length",
             header.id
         )));
     }
@@ -347,19 +347,25 @@ pub fn check_payload(entry: &EntryHeader, payload: &[u8]) -> Result<(), String> 
     let batch = match StoredBatch::first(payload) {
         Ok(Some(batch)) if batch.bytes.len() == payload.len() => batch,
         Ok(Some(batch)) => {
-            return Err(format!("batch of {} bytes in a slot of {}", batch.bytes.len(), payload.len()));
+            return Err(format!(
+                "batch has {} bytes, but its journal entry has {}",
+                batch.bytes.len(),
+                payload.len()
+            ));
         }
-        Ok(None) => return Err(format!("no batch: it has more than {} bytes", payload.len())),
-        Err(what) => return Err(format!("no batch: {what}")),
+        Ok(None) => {
+            return Err(format!("invalid batch: longer than its journal entry of {} bytes", payload.len()));
+        }
+        Err(what) => return Err(format!("invalid batch: {what}")),
     };
     let BatchHeader { base_offset, last_offset, leader_epoch, crc, .. } = batch.header;
     let stored = (base_offset, last_offset, leader_epoch, crc);
     let expected = (entry.base_offset, entry.last_offset(), entry.leader_epoch, entry.batch_crc);
     if stored != expected {
-        return Err(format!("batch header {stored:?}, the commit's table says {expected:?}"));
+        return Err(format!("batch header {stored:?} does not match the commit's entry {expected:?}"));
     }
     if !batch.is_sound() {
-        return Err(format!("batch CRC is not {:#010x}", entry.batch_crc));
+        return Err(format!("batch CRC does not match {:#010x}", entry.batch_crc));
     }
     Ok(())
 }

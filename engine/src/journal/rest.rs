@@ -167,17 +167,20 @@ impl RestReader {
 
     fn check_place(&self, header: &CommitHeader) -> Result<(), String> {
         if header.used_bytes > REST_COMMIT_BYTES_MAX {
-            return Err(format!("commit {} claims {} bytes", header.id, header.used_bytes));
+            return Err(format!(
+                "commit {} declares an invalid length of {} bytes",
+                header.id, header.used_bytes
+            ));
         }
         if (header.id, header.previous_crc) != (self.next, self.previous_crc) {
-            return Err(format!("commit {} where {} comes next", header.id, self.next));
+            return Err(format!("found commit {}, expected {}", header.id, self.next));
         }
         Ok(())
     }
 
     fn check_batch(&self, entry: &EntryHeader, batch: &[u8]) -> Result<(), String> {
         if entry.partition != self.partition {
-            return Err(format!("a batch of {}", entry.partition));
+            return Err(format!("batch belongs to another partition ({})", entry.partition));
         }
         commit::check_payload(entry, batch)
     }
@@ -194,7 +197,7 @@ impl RestReader {
 
 fn in_words(fault: CommitFault) -> String {
     match fault {
-        CommitFault::Absent => "no commit where one was written".to_owned(),
+        CommitFault::Absent => "a commit is missing".to_owned(),
         CommitFault::Damaged(what) => what,
     }
 }

@@ -110,7 +110,8 @@ impl Scan {
         }
         for found in mended {
             tracing::warn!(
-                "{}: the header of commit {} at byte {} is damaged; all of it follows from what is around it",
+                "Journal file {}: the header of commit {} at byte {} is damaged. Reconstructed it from the \
+                 surrounding data",
                 self.path_of(&found).display(),
                 found.header.id,
                 found.position
@@ -355,7 +356,7 @@ fn damage(header: &CommitHeader, bytes: &[u8]) -> Option<String> {
     match commit::decode_table(header, bytes) {
         Ok(_) => None,
         Err(CommitFault::Damaged(what)) => Some(what),
-        Err(CommitFault::Absent) => Some("no commit".to_string()),
+        Err(CommitFault::Absent) => Some("a commit is missing".to_string()),
     }
 }
 

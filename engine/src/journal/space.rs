@@ -220,7 +220,7 @@ impl Space {
     /// Removes a file that nothing is in: the disk is full. The journal grows again when there is room.
     pub async fn give_back(&self) -> bool {
         let Some(idle) = self.drop_idle() else { return false };
-        tracing::warn!("{} is removed to make room on a full disk", idle.path.display());
+        tracing::warn!("Deleting unused journal file {} to free space on a full disk", idle.path.display());
         self.io.unlink(&*idle.path).await.is_ok()
     }
 
@@ -305,7 +305,7 @@ impl Space {
         self.changed.notify_all();
         if let Err(failure) = &grown {
             if !self.growth_failed.replace(true) {
-                tracing::warn!("the journal of {} cannot grow: {failure}", self.dir.display());
+                tracing::warn!("Failed to extend the journal in {}: {failure}", self.dir.display());
             }
             // What there is of it only takes room.
             let _ = self.io.unlink(self.dir.join(id.file_name())).await;

@@ -147,7 +147,7 @@ impl CommitWriter {
 
     fn no_place(&self) -> IoFailure {
         let error = io::Error::from_raw_os_error(Errno::ENOSPC as i32);
-        IoFailure::new("find a place in the journal of", self.journal.dir(), error)
+        IoFailure::new("allocate journal space in", self.journal.dir(), error)
     }
 
     fn start(&mut self, group: Group, slot: Slot) {

@@ -69,7 +69,7 @@ impl Log {
                 }
                 // Of a full disk the volume tells, once for all its logs.
                 if !failure.is_no_space() {
-                    tracing::error!("{}: {failure}; it is tried again", log.name);
+                    tracing::error!("Failed to close a segment of {}: {failure}. Retrying", log.name);
                 }
                 log.io.sleep(Duration::from_millis(CLOSING_RETRY_MS)).await;
             }

@@ -193,7 +193,8 @@ impl ColdCache {
             file.read_at(AlignedBuf::recycled(COLD_CHUNK_BYTES), COLD_CHUNK_BYTES, offset).await;
         let read = read.map_err(|error| IoFailure::new("read", source.path, error))?;
         if read < wanted {
-            let error = std::io::Error::other(format!("the file ends {} bytes early", wanted - read));
+            let error =
+                std::io::Error::other(format!("unexpected end of file: {} bytes are missing", wanted - read));
             return Err(IoFailure::new("read", source.path, error));
         }
         let bytes = buf.freeze().slice(..wanted);

@@ -222,10 +222,12 @@ fn checked(bytes: &[u8], end: i64) -> Result<Option<StoredBatch<'_>>, String> {
     let Some(batch) = StoredBatch::first(bytes)? else { return Ok(None) };
     let BatchHeader { base_offset, last_offset, crc, .. } = batch.header;
     if !batch.is_sound() {
-        return Err(format!("the checksum of the batch at offset {base_offset} is not {crc:#010x}"));
+        return Err(format!("the CRC of the batch at offset {base_offset} does not match {crc:#010x}"));
     }
     if base_offset < end && last_offset >= end {
-        return Err(format!("offsets {base_offset} to {last_offset} where the log ends at {end}"));
+        return Err(format!(
+            "the batch with offsets {base_offset} to {last_offset} overlaps the log end offset {end}"
+        ));
     }
     Ok(Some(batch))
 }

@@ -41,7 +41,7 @@ impl Log {
         let at = self.position_of(end).await.map_err(append_error)?;
         let rebuilt = self.rebuild_producers(at.offset).await.map_err(append_error)?;
         tracing::info!(
-            "Truncating {} from offset {} to {}, where it agrees with its leader",
+            "Truncating {} from offset {} to {} to match the leader's log",
             self.name,
             self.end(),
             at.offset
@@ -176,7 +176,10 @@ impl Log {
         while let Err(failure) = volume.try_checkpointed().await {
             self.check_appendable()?;
             volume.check_acknowledging()?;
-            tracing::warn!("{}: {failure}; it is not cut before a checkpoint says so", self.name);
+            tracing::warn!(
+                "Failed to write the checkpoint that must precede the truncation of {}: {failure}. Retrying",
+                self.name
+            );
             self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
         let _one = self.materialising.acquire(1).await;

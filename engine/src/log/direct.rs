@@ -122,7 +122,7 @@ impl Log {
             gathering: Gathering::new(self.io.now()),
         }));
         tracing::debug!(
-            "{}: large appends go straight to its segments from {} on",
+            "Writing large appends to {} directly to its segments from offset {}",
             self.name,
             state.reach.end()
         );
@@ -157,7 +157,10 @@ impl Log {
             let Some(waiting) = self.take_waiting() else { break };
             let (room, began) = (Rc::clone(&self.volume().room), self.io.now());
             if let Err(failure) = room.awaited(self.write_durably(waiting.end)).await {
-                tracing::warn!("{}: {failure}; the journal takes what its segment does not", self.name);
+                tracing::warn!(
+                    "Direct write to a segment of {} failed: {failure}. Falling back to the journal",
+                    self.name
+                );
                 self.fall_back(waiting);
                 break;
             }

@@ -49,7 +49,7 @@ impl Log {
         let bytes = match self.read_index(segment).await? {
             Some(bytes) => bytes,
             None => {
-                tracing::info!("{}: rebuilding the index of segment {}", self.name, segment.base_offset);
+                tracing::info!("Rebuilding the index of {}, segment {}", self.name, segment.base_offset);
                 self.build_and_store(segment).await?
             }
         };
@@ -82,7 +82,7 @@ impl Log {
     /// An index that pointed to where no batch is: made again from the segment.
     pub(super) async fn mend_index(self: &Rc<Self>, segment: &ColdSegment) {
         tracing::warn!(
-            "{}: an index entry of segment {} is wrong; rebuilding it",
+            "Found an invalid index entry in {}, segment {}. Rebuilding the index",
             self.name,
             segment.base_offset
         );
@@ -94,7 +94,7 @@ impl Log {
             .is_some_and(|segment| matches!(segment.index, Index::Files));
         if is_stored && let Err(error) = self.build_and_store(segment).await {
             tracing::warn!(
-                "{}: the index of segment {} stays wrong: {error}",
+                "Failed to rebuild the index of {}, segment {}: {error}",
                 self.name,
                 segment.base_offset
             );
@@ -160,7 +160,10 @@ impl Log {
             // What cannot be walked cannot be indexed, and a read of the place reports it. An error would
             // leave the segment open for ever, and with it what the journal has of it.
             Err(error) => {
-                tracing::warn!("{}: segment {base_offset} gets no index for now: {error}", self.name);
+                tracing::warn!(
+                    "Failed to build the index of {}, segment {base_offset}: {error}. Continuing without it",
+                    self.name
+                );
                 IndexBytes::default()
             }
         }
@@ -181,7 +184,10 @@ impl Log {
                 && let Err(error) = self.complete_active_index(&segment).await
             {
                 // It is tried again when the segment is closed, and reported there.
-                tracing::debug!("{}: the index of segment {base_offset}: {error}", self.name);
+                tracing::debug!(
+                    "Failed to complete the index of {}, segment {base_offset}: {error}",
+                    self.name
+                );
             }
         }
     }

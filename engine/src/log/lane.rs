@@ -73,7 +73,10 @@ impl Log {
         let _turn = self.placing.acquire(1).await;
         match self.change_lane().await {
             Err(error) if wanted == Lane::Cached => {
-                tracing::info!("{}: it stays as durable as durability=disk for now: {error}", self.name);
+                tracing::info!(
+                    "Failed to lower the durability of {}: {error}. It keeps durability=disk for now",
+                    self.name
+                );
                 Ok(())
             }
             outcome => outcome,
@@ -96,7 +99,8 @@ impl Log {
             self.volume().try_checkpointed().await?;
             if self.failing.get() {
                 // The checkpoint is durable without this log: waiting for another one would have no end.
-                let error = io::Error::other("its last write failed, as a line before says");
+                let error =
+                    io::Error::other("the previous write failed (see the earlier error in the broker log)");
                 return Err(IoFailure::new("write", self.directory(), error).into());
             }
         }

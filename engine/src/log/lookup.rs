@@ -218,7 +218,7 @@ impl Log {
             };
             return Ok(Some(found));
         }
-        let codec = view.codec().ok_or_else(|| fault("an unknown compression codec"))?;
+        let codec = view.codec().ok_or_else(|| fault("unknown compression codec"))?;
         let unpacked = match codec {
             Codec::None => None,
             codec => Some(unpack(&self.io, codec, view.body()).await.map_err(|what| fault(&what))?),

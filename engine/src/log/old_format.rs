@@ -26,7 +26,8 @@ pub async fn first_batch<'a>(io: &Io, stored: &'a [u8]) -> Result<(Cow<'a, [u8]>
         return Ok((Cow::Borrowed(view.bytes()), view.total_bytes()));
     }
     let mut messages = Messages::new(stored);
-    let message = messages.next().ok_or("no message")?.map_err(|error| error.to_string())?;
+    let message =
+        messages.next().ok_or("missing or truncated message")?.map_err(|error| error.to_string())?;
     Ok((Cow::Owned(batch_of(io, &message).await?), messages.position()))
 }
 
@@ -40,7 +41,7 @@ pub fn is_old(records: &[u8]) -> bool {
 /// # Errors
 /// What is wrong with it, in words.
 pub async fn unpack_set(io: &Io, codec: Codec, message: &Message<'_>) -> Result<Vec<u8>, String> {
-    let packed = message.value.ok_or("a compressed message without a value")?;
+    let packed = message.value.ok_or("compressed message has no value")?;
     match (codec, message.format) {
         (Codec::Lz4, 0) => unpack(io, codec, &with_right_lz4_header(packed)).await,
         _ => unpack(io, codec, packed).await,
@@ -49,7 +50,7 @@ pub async fn unpack_set(io: &Io, codec: Codec, message: &Message<'_>) -> Result<
 
 async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
     if !(0..i64::MAX).contains(&message.offset) {
-        return Err(format!("offset {}", message.offset));
+        return Err(format!("invalid offset {}", message.offset));
     }
     let set = match message.codec {
         Some(Codec::None) => {
@@ -57,7 +58,7 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
             return Ok(stamped(message, batch.record(message.timestamp, message.key, message.value)));
         }
         Some(codec @ (Codec::Gzip | Codec::Snappy | Codec::Lz4)) => unpack_set(io, codec, message).await?,
-        _ => return Err("an unknown compression codec".to_owned()),
+        _ => return Err("unknown compression codec".to_owned()),
     };
     let (first, last) = ends_of(io, &set).await?;
     // Those of format 1 count from their own beginning, and the message outside says where that is.
@@ -65,7 +66,7 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
     let base_offset = first + shift;
     if base_offset < 0 || last + shift != message.offset {
         return Err(format!(
-            "a message of offset {} with others from {first} to {last} inside",
+            "compressed message at offset {} has inconsistent inner offsets {first} to {last}",
             message.offset
         ));
     }
@@ -73,9 +74,10 @@ async fn batch_of(io: &Io, message: &Message<'_>) -> Result<Vec<u8>, String> {
     for (index, inner) in Messages::new(&set).enumerate() {
         let inner = inner.map_err(|error| error.to_string())?;
         if inner.codec != Some(Codec::None) {
-            return Err("a compressed message inside another".to_owned());
+            return Err("nested compressed message".to_owned());
         }
-        let delta = i32::try_from(inner.offset - first).map_err(|_far| "offsets too far apart".to_owned())?;
+        let delta = i32::try_from(inner.offset - first)
+            .map_err(|_far| "the offset range of a compressed message is too large".to_owned())?;
         let timestamp = if message.format == 0 { NO_TIMESTAMP } else { inner.timestamp };
         batch.push_at(delta, timestamp, inner.key, inner.value, &[]);
         rest_after(io, index).await;
@@ -96,7 +98,7 @@ async fn ends_of(io: &Io, set: &[u8]) -> Result<(i64, i64), String> {
         ends = Some((first, offset));
         rest_after(io, index).await;
     }
-    ends.ok_or_else(|| "a compressed message with nothing inside".to_owned())
+    ends.ok_or_else(|| "compressed message is empty".to_owned())
 }
 
 async fn rest_after(io: &Io, index: usize) {

@@ -18,7 +18,7 @@ const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
 ///
 /// Works in slices and lets the shard's other tasks run in between.
 pub(crate) async fn pack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
-    let failed = |error: std::io::Error| format!("the records do not pack with {codec:?}: {error}");
+    let failed = |error: std::io::Error| format!("failed to compress the records with {codec:?}: {error}");
     match codec {
         Codec::None => Ok(body.to_vec()),
         Codec::Gzip => {
@@ -33,7 +33,9 @@ pub(crate) async fn pack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, 
                 .block_mode(lz4_flex::frame::BlockMode::Independent);
             let mut encoder = lz4_flex::frame::FrameEncoder::with_frame_info(frame, Vec::new());
             write_slices(io, &mut encoder, body).await.map_err(failed)?;
-            encoder.finish().map_err(|error| format!("the records do not pack with {codec:?}: {error}"))
+            encoder
+                .finish()
+                .map_err(|error| format!("failed to compress the records with {codec:?}: {error}"))
         }
         Codec::Zstd => {
             let level = zstd::DEFAULT_COMPRESSION_LEVEL;

@@ -87,7 +87,7 @@ impl ColdSegment {
     }
 }
 
-pub(super) const OFFSETS_GO_BACK: &str = "its offsets lie below those of the batch before it";
+pub(super) const OFFSETS_GO_BACK: &str = "the batch's offsets are lower than those of the previous batch";
 
 impl Log {
     /// Reads from `offset` on what consumers may see.
@@ -238,7 +238,7 @@ impl Log {
                         &segment,
                         segment.valid,
                         offset,
-                        "no batch where the log has one",
+                        "expected a record batch, found none",
                     ));
                 }
             }

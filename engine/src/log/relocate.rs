@@ -74,7 +74,11 @@ impl Log {
         if let Some(active) = self.cold_segment(self.end())
             && let Err(error) = self.complete_active_index(&active).await
         {
-            tracing::debug!("{}: the index of segment {}: {error}", self.name, active.base_offset);
+            tracing::debug!(
+                "Failed to complete the index of {}, segment {}: {error}",
+                self.name,
+                active.base_offset
+            );
         }
         self.materialise(Goal::Committed).await.map(drop)
     }

@@ -70,17 +70,17 @@ pub(crate) async fn purge(io: &Io, directory: &Path) {
     let entries = match io.list_dir(directory).await {
         Ok(entries) => entries,
         Err(error) => {
-            tracing::warn!("cannot list {}: {error}", directory.display());
+            tracing::warn!("Failed to list {}: {error}", directory.display());
             return;
         }
     };
     for entry in entries {
         let path = directory.join(&entry.name);
         if let Err(error) = io.unlink(&path).await {
-            tracing::warn!("cannot remove {}: {error}", path.display());
+            tracing::warn!("Failed to delete {}: {error}", path.display());
         }
     }
     if let Err(error) = io.remove_dir(directory).await {
-        tracing::warn!("cannot remove {}: {error}", directory.display());
+        tracing::warn!("Failed to delete {}: {error}", directory.display());
     }
 }

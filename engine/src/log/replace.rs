@@ -204,15 +204,15 @@ impl Log {
     /// files, or dropped, until a start has finished what was begun.
     fn note_half_replaced(&self, failure: &IoFailure) {
         tracing::error!(
-            "{}: {failure}, while compacted segments were put in place; its older records cannot be read until the \
-             next start, which finishes it",
+            "Failed to swap in the compacted segments of {}: {failure}. Its older records are unreadable \
+             until a restart completes the swap. Restart the broker",
             self.name
         );
         self.half_replaced.replace(Some(Corruption {
             path: failure.path.clone(),
             position: 0,
             offset: -1,
-            what: format!("{failure}, while compacted segments were put in place; restart the server"),
+            what: format!("swapping in compacted segments was interrupted ({failure}). Restart the broker"),
         }));
     }
 

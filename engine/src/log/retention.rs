@@ -155,7 +155,7 @@ impl Log {
         self.cold.forget(self.content.get(), Some(next));
         tracing::info!(
             event = "segments_deleted",
-            "{}: deleting {} segments below offset {next}",
+            "Deleting segments of {}: {} segments below offset {next}",
             self.name,
             gone.len()
         );
@@ -241,7 +241,7 @@ pub(super) async fn unlink_all(io: &Io, paths: Vec<PathBuf>) {
         let unlinked = if is_deleted { discard_file(io, &path).await } else { io.unlink(&path).await };
         match unlinked {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                tracing::warn!("cannot remove {}: {error}", path.display());
+                tracing::warn!("Failed to delete {}: {error}", path.display());
             }
             _ => (),
         }

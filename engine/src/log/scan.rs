@@ -96,7 +96,8 @@ impl SegmentScan {
         };
         if is_followed {
             tracing::error!(
-                "{}: the batch at byte {resume} is damaged (offsets {} to {}); the others are served",
+                "Segment {}: the batch at byte {resume} (offsets {} to {}) is damaged. The other batches \
+                 remain readable",
                 self.path.display(),
                 header.base_offset,
                 header.last_offset
@@ -156,7 +157,7 @@ impl SegmentScan {
         beside.push(format!(".{resume}.torn"));
         let beside = Path::new(&beside);
         tracing::warn!(
-            "{} is cut at byte {resume}: what follows is no whole batch; its bytes are kept in {}",
+            "Truncating {} at byte {resume}: the rest is not a complete batch. The removed bytes are saved in {}",
             self.path.display(),
             beside.display()
         );

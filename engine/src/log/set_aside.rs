@@ -61,7 +61,10 @@ impl Log {
         let Some(missing) = self.refuse_appends(cause) else { return };
         let generation = self.volume().generation();
         if let Err(error) = self.keep(missing, generation).await {
-            tracing::error!("{}: {error}; the journal has to keep what its segments lack", self.name);
+            tracing::error!(
+                "Failed to write a spill file for {}: {error}. Its unflushed records stay in the journal",
+                self.name
+            );
         }
     }
 
@@ -73,7 +76,10 @@ impl Log {
         }
         let missing = state.kept()..state.reach.committed();
         if state.aside.is_none() {
-            tracing::error!("{} takes no appends until its segments can be written: {cause}", self.name);
+            tracing::error!(
+                "Failed to flush {} to its segments: {cause}. Appends to it are rejected until a flush succeeds",
+                self.name
+            );
         }
         let aside = state.aside.get_or_insert_with(|| Aside {
             cause: cause.clone(),
@@ -113,7 +119,9 @@ impl Log {
         let id = RestId { generation, partition: self.id, start: missing.start, end: missing.end };
         let path = volume.dir().join(id.file_name());
         if !volume.room.has_beside_reserve(self.state.borrow().unsynced_bytes()) {
-            return Err(IoFailure::new("find room for", path, std::io::ErrorKind::StorageFull.into()).into());
+            return Err(
+                IoFailure::new("allocate space for", path, std::io::ErrorKind::StorageFull.into()).into()
+            );
         }
         let mut beside = path.clone().into_os_string();
         beside.push(".tmp");
@@ -180,7 +188,7 @@ impl Log {
         let is_whole = |aside: &mut Aside| aside.until <= offset;
         let aside = self.state.borrow_mut().aside.take_if(is_whole);
         if let Some(aside) = aside {
-            tracing::info!("{} takes appends again: its segments are written", self.name);
+            tracing::info!("Flushed {} to its segments. Accepting appends again", self.name);
             unlink_all(&self.io, aside.files).await;
         }
     }

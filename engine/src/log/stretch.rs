@@ -80,14 +80,18 @@ impl<'a> Stretch<'a> {
         let BatchHeader { base_offset, last_offset, total_bytes: total, max_timestamp, .. } = header;
         let left = segment.valid - position;
         if total as u64 > left {
-            return Err(fault(format!("a batch of {total} bytes where {left} are left")));
+            return Err(fault(format!(
+                "batch of {total} bytes exceeds the {left} bytes left in the segment"
+            )));
         }
         let offsets = segment.base_offset..log.cold_end(segment.base_offset);
         if !offsets.contains(&base_offset) || !offsets.contains(&last_offset) {
-            return Err(fault(format!("offsets {base_offset} to {last_offset} among {offsets:?}")));
+            return Err(fault(format!(
+                "batch offsets {base_offset} to {last_offset} are outside the expected range {offsets:?}"
+            )));
         }
         if let Some(epoch) = log.epoch_expected(&header) {
-            return Err(fault(format!("leader epoch {} where {epoch} wrote", header.leader_epoch)));
+            return Err(fault(format!("batch has leader epoch {}, expected {epoch}", header.leader_epoch)));
         }
         Ok(Some(Found { position, total, base_offset, last_offset, max_timestamp, header }))
     }

@@ -33,13 +33,14 @@ async fn read_bounded(io: &Io, mut reader: impl Read) -> Result<Vec<u8>, String>
     let mut out = Vec::new();
     loop {
         let mut slice = reader.by_ref().take(UNPACK_SLICE_BYTES);
-        let read =
-            slice.read_to_end(&mut out).map_err(|error| format!("the records do not unpack: {error}"))?;
+        let read = slice
+            .read_to_end(&mut out)
+            .map_err(|error| format!("failed to decompress the records: {error}"))?;
         if read == 0 {
             return Ok(out);
         }
         if out.len() > UNPACKED_BYTES_MAX {
-            return Err(format!("the records unpack to more than {UNPACKED_BYTES_MAX} bytes"));
+            return Err(format!("the decompressed records exceed {UNPACKED_BYTES_MAX} bytes"));
         }
         io.yield_now().await;
     }
@@ -51,10 +52,10 @@ async fn unpack_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {
         unpack_snappy_block(body, &mut out)?;
         return Ok(out);
     }
-    let mut rest = body.get(XERIAL_HEADER_BYTES..).ok_or("snappy: the framing is cut off")?;
+    let mut rest = body.get(XERIAL_HEADER_BYTES..).ok_or("snappy: truncated framing")?;
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let length = u32::from_be_bytes(*length) as usize;
-        let block = after.get(..length).ok_or("snappy: a block is cut off")?;
+        let block = after.get(..length).ok_or("snappy: truncated block")?;
         unpack_snappy_block(block, &mut out)?;
         rest = &after[length..];
         io.yield_now().await;
@@ -67,7 +68,7 @@ fn unpack_snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), String> {
     // Snappy packs at most about 1:22 (copies of 64 bytes take 3), so the claim is bounded
     // by the bytes that are there.
     if length > block.len().saturating_mul(32).saturating_add(64) || out.len() + length > UNPACKED_BYTES_MAX {
-        return Err(format!("snappy: a block claims {length} bytes"));
+        return Err(format!("snappy: invalid block length of {length} bytes"));
     }
     let start = out.len();
     out.resize(start + length, 0);
@@ -115,7 +116,7 @@ mod tests {
     fn a_bomb_is_refused() {
         let bomb = zstd::encode_all(std::io::repeat(0).take(UNPACKED_BYTES_MAX as u64 + 1), 1).unwrap();
         assert!(bomb.len() < 1 << 20);
-        assert!(unpack(Codec::Zstd, &bomb).unwrap_err().contains("more than"));
+        assert!(unpack(Codec::Zstd, &bomb).unwrap_err().contains("records exceed"));
     }
 
     #[test]

@@ -111,7 +111,8 @@ impl Io {
                 Err(error) if is_out_of_descriptors(&error) => {
                     if !std::mem::replace(&mut waits, true) {
                         tracing::warn!(
-                            "{} waits to be synced: {error}; close connections, or raise the limit (ulimit -n)",
+                            "Failed to sync directory {}: {error}. Retrying. Close connections or raise the \
+                             open file limit (ulimit -n)",
                             path.display()
                         );
                     }
@@ -181,7 +182,7 @@ impl File {
             // What follows a short direct write starts on a page again.
             let kept = if written >= rest { rest } else { written - written % self.open.unit };
             if kept == 0 {
-                return Err(io::Error::new(io::ErrorKind::WriteZero, "the file takes no more bytes"));
+                return Err(io::Error::new(io::ErrorKind::WriteZero, "the write made no progress"));
             }
             data.advance(kept);
             offset += kept as u64;

@@ -25,7 +25,7 @@ use crate::id::ShardId;
 
 /// The shard that was called has ended, before or during the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the shard that was called has ended")]
+#[error("the target shard of a cross-shard call has stopped")]
 pub struct ShardGone;
 
 /// A call on its way there.

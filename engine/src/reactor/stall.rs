@@ -75,7 +75,7 @@ impl StallDetector {
             name,
             millis,
             waited_millis,
-            "the shard's thread was held too long"
+            "Shard stalled: its thread was blocked for too long"
         );
     }
 

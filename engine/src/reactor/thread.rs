@@ -29,7 +29,7 @@ pub fn spawn_shard<T: Send + 'static>(
         if let Some(cpu) = cpu
             && let Err(error) = pin_to(cpu)
         {
-            tracing::warn!(cpu, %error, "the shard's thread could not be pinned; it runs on any CPU");
+            tracing::warn!(cpu, %error, "Failed to pin the shard thread to its CPU. It runs unpinned");
         }
         run()
     })

@@ -12,7 +12,7 @@ use crate::io::Monotonic;
 
 /// The time of [`Io::timeout`] was over first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the time limit was reached")]
+#[error("timed out")]
 pub struct Elapsed;
 
 /// When a timer fires; timers of the same moment fire in the order they were set.

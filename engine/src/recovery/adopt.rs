@@ -47,14 +47,16 @@ impl Directory {
         marked: bool,
     ) -> Result<(), IoFailure> {
         let stored_start =
-            self.stored_offset(seed, LOG_START_FILE_NAME, "logs start at their first segment").await?;
+            self.stored_offset(seed, LOG_START_FILE_NAME, "Each log starts at its first segment").await?;
         seed.log_start = stored_start.unwrap_or(0).max(on_disk.first().map_or(0, |first| first.base_offset));
         let Some(last) = on_disk.last() else {
             (seed.active_base, seed.end_offset) = (seed.log_start, seed.log_start);
             return Ok(());
         };
         seed.epochs = self.stored_epochs(&seed.directory).await?;
-        let cleaned = self.stored_offset(seed, CLEANER_FILE_NAME, "compaction starts over").await?;
+        let cleaned = self
+            .stored_offset(seed, CLEANER_FILE_NAME, "Compaction restarts from the beginning of each log")
+            .await?;
         seed.cleaned = cleaned.unwrap_or(0).min(last.base_offset);
         self.take_kafkas_high_watermark(seed).await?;
         let open;
@@ -86,7 +88,7 @@ impl Directory {
     /// In a cluster, consumers see a log that Kafka wrote up to the high watermark that Kafka stored. Opening the log keeps
     /// that between its start and its end.
     pub(super) async fn take_kafkas_high_watermark(&self, seed: &mut LogSeed) -> Result<(), IoFailure> {
-        let without = "high watermarks begin at the log start offset";
+        let without = "High watermarks start at the log start offset";
         seed.told = self.stored_offset(seed, HIGH_WATERMARK_FILE_NAME, without).await?.or(seed.told);
         Ok(())
     }
@@ -103,7 +105,9 @@ impl Directory {
         if on_disk.last().is_none_or(|last| last.base_offset <= stored.synced.segment) {
             return Ok(false);
         }
-        let flushed = self.stored_offset(seed, RECOVERY_POINT_FILE_NAME, "our checkpoint counts").await?;
+        let flushed = self
+            .stored_offset(seed, RECOVERY_POINT_FILE_NAME, "Using Thalweg's own checkpoint instead")
+            .await?;
         Ok(flushed.is_some_and(|flushed| flushed >= stored.synced.offset))
     }
 
@@ -180,7 +184,7 @@ impl Directory {
             if is_kafkas && !is_explained && !is_last {
                 tracing::error!(
                     event = "segment_corrupt",
-                    "{}; the segments after it are served",
+                    "{}. The later segments remain readable",
                     unexplained(seed, segment, scan.position)
                 );
                 scan.position = segment.bytes;
@@ -261,7 +265,10 @@ impl Directory {
                 Ok(EpochHistory::from_starts(starts.into_iter().map(start)))
             }
             Err(fault) => {
-                tracing::warn!("{}: {fault}; the epochs are taken from the batches", path.display());
+                tracing::warn!(
+                    "Failed to read {}: {fault}. Rebuilding the leader epochs from the batches",
+                    path.display()
+                );
                 Ok(EpochHistory::default())
             }
         }
@@ -278,7 +285,7 @@ impl Directory {
             let path = self.path.join(file_name);
             let decoded = read_file(&self.io, &path).await?.map(|bytes| offset_checkpoint::decode(&bytes));
             let decoded = decoded.transpose().inspect_err(|fault| {
-                tracing::warn!("{}: {fault}; {without}", path.display());
+                tracing::warn!("Failed to read {}: {fault}. {without}", path.display());
             });
             let entries = decoded.ok().flatten().into_iter().flatten();
             let by_name = entries.map(|PartitionOffset { topic, partition, offset }| {
@@ -309,7 +316,7 @@ impl Directory {
                 Ok((producers, open.collect()))
             }
             Err(fault) => {
-                tracing::warn!("{}: {fault}; producers start anew", path.display());
+                tracing::warn!("Failed to read {}: {fault}. Ignoring this producer snapshot", path.display());
                 Ok(Default::default())
             }
         }
@@ -320,8 +327,8 @@ impl Directory {
 fn unexplained(seed: &LogSeed, segment: &SegmentSeed, position: u64) -> Corruption {
     let path = FileKind::Log.path(&seed.directory, segment.base_offset);
     let what = format!(
-        "{} bytes follow that are no batch of a known record format, and no crash has left them; to do without \
-         them, cut the file there (truncate -s {position})",
+        "the remaining {} bytes are not a batch of a known record format, and were not left by a crash. To \
+         discard them, truncate the file (truncate -s {position})",
         segment.bytes - position
     );
     corruption(&path, position, seed.end_offset, what)

@@ -187,7 +187,7 @@ impl Directory {
         for entry in entries.iter().filter(|entry| entry.is_dir) {
             let Some(parsed) = PartitionDirectory::parse(&entry.name) else {
                 tracing::warn!(
-                    "{} is no partition directory; it is left alone",
+                    "Ignoring {}: it is not a partition directory",
                     self.path.join(&entry.name).display()
                 );
                 continue;
@@ -196,7 +196,10 @@ impl Directory {
             match parsed.stage {
                 DirectoryStage::Live => self.find_partition(path, parsed, checkpoints, marked).await?,
                 DirectoryStage::Delete(_) => self.removed.push(path),
-                _ => tracing::warn!("{} is not served by this version", path.display()),
+                _ => tracing::warn!(
+                    "Ignoring {}: this version does not support this kind of partition directory",
+                    path.display()
+                ),
             }
         }
         Ok(())
@@ -319,7 +322,8 @@ impl Directory {
             match transaction_index::decode(&read_file(&self.io, &file).await?.unwrap_or_default()) {
                 Ok(entries) => aborted.extend(entries),
                 Err(fault) => tracing::error!(
-                    "{}: {fault}; readers of committed records see what was aborted there",
+                    "Failed to read transaction index {}: {fault}. Consumers with read_committed will see \
+                     the aborted records of this segment",
                     file.display()
                 ),
             }
@@ -405,7 +409,9 @@ impl Directory {
             let beyond = self.found.get(id).into_iter().flatten().filter(|segment| segment.base_offset > end);
             for segment in beyond {
                 if self.holds_a_batch(&log.directory(), segment).await? {
-                    let what = format!("the log ends at {end}, and what lay between is not known");
+                    let what = format!(
+                        "the log ends at offset {end}, and the records from there to this segment are missing"
+                    );
                     let path = crate::log::FileKind::Log.path(&log.directory(), segment.base_offset);
                     broken.push((*id, Corruption { path, position: 0, offset: segment.base_offset, what }));
                     break;
@@ -477,7 +483,7 @@ pub(super) async fn reason_of_refusal(io: &Io, path: &Path) -> Result<Corruption
     let mark = path.join(REFUSED_MARK);
     let reason = read_file(io, &mark).await?.unwrap_or_default();
     let what = format!(
-        "refused by an earlier start: {}; remove this file to serve what its segments prove",
+        "an earlier start took the partition offline: {}. Delete this file to serve the valid records in its segments",
         String::from_utf8_lossy(&reason).trim()
     );
     Ok(Corruption { path: mark, position: 0, offset: -1, what })
@@ -579,7 +585,7 @@ async fn read_checkpoint(io: &Io, path: &Path) -> Result<Option<Result<Checkpoin
     Ok(Some(checkpoint::decode(&bytes).map_err(|fault| {
         tracing::error!(
             event = "checkpoint_corrupt",
-            "{} is corrupt at {fault}; the segments are looked through instead",
+            "Checkpoint {} is corrupt at {fault}. Scanning the segments instead",
             path.display()
         );
     })))
@@ -635,6 +641,9 @@ fn missing(seed: &LogSeed, synced: LogPosition, bytes: u64) -> Corruption {
         path: crate::log::FileKind::Log.path(&seed.directory, synced.segment),
         position: bytes,
         offset: -1,
-        what: format!("the file has {bytes} bytes, the checkpoint says {} were synced", synced.position),
+        what: format!(
+            "the file has {bytes} bytes, but the checkpoint records {} synced bytes",
+            synced.position
+        ),
     }
 }

@@ -246,8 +246,10 @@ impl Directory {
                 cut.entry(batch.entry.partition).or_insert((batch.entry.base_offset, 0)).1 += 1;
             } else {
                 let end = self.logs.get(&batch.entry.partition).map_or(0, |log| log.end());
-                let what =
-                    format!("the log ends at {end} and this batch starts at {}", batch.entry.base_offset);
+                let what = format!(
+                    "offset gap: the log ends at offset {end}, but this batch starts at {}",
+                    batch.entry.base_offset
+                );
                 let found = corruption(&batch.path, batch.position, batch.entry.base_offset, what);
                 self.refuse(batch.entry.partition, found);
             }
@@ -255,7 +257,8 @@ impl Directory {
         for (partition, (offset, batches)) in cut {
             let Some(log) = self.logs.get(&partition) else { continue };
             tracing::warn!(
-                "{} ends at {}: {batches} batches from offset {offset} on are cut, as they follow on what was not finished",
+                "Recovered {} up to offset {}. Discarding {batches} batches from offset {offset}, because \
+                 they follow an incomplete write",
                 log.name(),
                 log.end()
             );
@@ -290,7 +293,7 @@ impl Directory {
         let Some((path, position)) = scan.ruin_behind(last) else { return Ok(()) };
         let bytes = scan.bytes_of_ruin(path, position).await?;
         let name = format!("byte-{position}");
-        Ok(self.keep_torn(path, position, &name, &bytes, "a damaged commit header").await?)
+        Ok(self.keep_torn(path, position, &name, &bytes, "the commit header is damaged").await?)
     }
 
     /// A commit that was durable is not there, or not as it was written. Which partitions it held is not
@@ -299,7 +302,7 @@ impl Directory {
         let damage = corruption(scan.path_of(found), found.position, -1, what.to_string());
         tracing::error!(
             event = "journal_corrupt",
-            "{damage}; the partitions of shard {} in {} are refused",
+            "{damage}. The partitions of shard {} in {} are offline",
             shard.0,
             self.path.display()
         );
@@ -312,7 +315,7 @@ impl Directory {
 
     pub(super) fn refuse(&mut self, id: PartitionId, corruption: Corruption) {
         if let Some(log) = self.logs.get(&id) {
-            tracing::error!(event = "partition_corrupt", "partition {} is refused: {corruption}", log.name());
+            tracing::error!(event = "partition_corrupt", "Partition {} is offline: {corruption}", log.name());
             self.refused.entry(id).or_insert(corruption);
         }
     }
@@ -341,7 +344,8 @@ impl Directory {
             commit
         ));
         tracing::warn!(
-            "{} is cut at byte {position}: {what}; the last commit was not finished, its bytes are kept in {}",
+            "Truncating journal file {} at byte {position}: the last commit is incomplete ({what}). The \
+             removed bytes are saved in {}",
             path.display(),
             beside.display()
         );
@@ -352,11 +356,11 @@ impl Directory {
 /// What is wrong with a sound commit where `expected` should be, behind `last`.
 fn fault_of(found: &FoundCommit, expected: u64, last: Option<&FoundCommit>) -> Option<String> {
     if found.header.id.sequence != expected {
-        return Some(format!("commit {} where {expected} comes next", found.header.id));
+        return Some(format!("found commit {}, expected {expected}", found.header.id));
     }
     let last = last.filter(|last| last.header.id.sequence + 1 == expected)?;
     let broken = last.header.crc != found.header.previous_crc;
-    broken.then(|| format!("commit {} does not follow on from the one before it", found.header.id))
+    broken.then(|| format!("commit {} does not continue the previous commit", found.header.id))
 }
 
 fn start_error(error: AppendError) -> StartError {

@@ -29,7 +29,7 @@ impl Directory {
         let own = &on_disk[on_disk.partition_point(|segment| segment.base_offset < first)..];
         self.scan_on(seed, own, stored.synced, Remains::Leading).await?;
         tracing::debug!(
-            "{}: a checkpoint has it up to offset {}, its segments up to {}",
+            "{}: the checkpoint ends at offset {}, the segments at offset {}",
             seed.directory.display(),
             stored.synced.offset,
             seed.end_offset

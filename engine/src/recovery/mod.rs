@@ -67,7 +67,7 @@ impl RecoveryReport {
     fn leave_out(&mut self, dir: &Path, what: &str) {
         tracing::error!(
             event = "log_dir_offline",
-            "log directory {} is left out with its partitions: {what}",
+            "Log directory {} is offline, and so are its partitions: {what}",
             dir.display()
         );
         self.failed_dirs.push((dir.to_path_buf(), what.to_owned()));
@@ -79,7 +79,7 @@ impl RecoveryReport {
         }
         let what = |(dir, what): &(PathBuf, String)| format!("{}: {what}", dir.display());
         let what = self.failed_dirs.iter().map(what).collect::<Vec<_>>().join("; ");
-        Err(StartError::Unsupported(format!("no log directory can be used: {what}")))
+        Err(StartError::Unsupported(format!("all log directories have failed: {what}")))
     }
 }
 
@@ -179,7 +179,7 @@ fn check_no_partition_is_twice(directories: &[Directory]) -> Result<(), StartErr
 
 fn duplicate(one: &Path, other: &Path) -> StartError {
     StartError::Unsupported(format!(
-        "{} and {} are the same partition: move the one that is not wanted out of log.dirs",
+        "Duplicate log directories for one partition: {} and {}. Move the unwanted one out of log.dirs",
         one.display(),
         other.display()
     ))
@@ -189,8 +189,9 @@ fn duplicate(one: &Path, other: &Path) -> StartError {
 fn explained(error: &StartError) -> String {
     match error {
         StartError::Io(failure) if failure.is_no_space() => format!(
-            "{failure}. A start needs room to flush the journal to segments and to write a checkpoint. No record is lost: free \
-             some space on that disk without deleting files of this directory, and start again"
+            "{failure}. Startup needs disk space to flush the journal to segments and to write a \
+             checkpoint. No record is lost. Free some space on that disk without deleting files of this \
+             directory, and start again"
         ),
         error => error.to_string(),
     }

@@ -90,7 +90,7 @@ pub async fn log(
         Ok(preview) => Ok(preview),
         Err(Stop::Corrupt(corruption)) => Err(corruption),
         Err(Stop::Io(failure)) => {
-            tracing::debug!("No preview of {}: {failure}", directory.display());
+            tracing::debug!("Failed to read {} before recovery: {failure}", directory.display());
             Ok(None)
         }
     }
@@ -170,7 +170,7 @@ impl LogPreview {
         let batch =
             StoredBatch::first(bytes)?.ok_or("the file ends before the last checkpoint's position")?;
         if batch.header.base_offset != self.end {
-            return Err(format!("the batch starts at offset {}", batch.header.base_offset));
+            return Err(format!("the batch starts at unexpected offset {}", batch.header.base_offset));
         }
         if batch.header.last_offset >= self.log_start {
             if !batch.is_sound() {

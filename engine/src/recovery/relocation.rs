@@ -180,23 +180,35 @@ impl Found {
         }
         if self.used > 0 && !matches!(copy.arrival, Arrival::None) {
             for dir in std::mem::take(&mut self.blank) {
-                let what = format!("it is empty, and {} may be in it", copy.name);
+                let what = format!(
+                    "the directory is empty (is the disk mounted?), but may hold partition {}",
+                    copy.name
+                );
                 let failure = IoFailure::new("use", &dir, io::Error::other(what));
                 settled.failed.push((dir, failure));
                 self.is_all = false;
             }
         }
         if !self.is_all {
-            tracing::warn!("{} is left alone until all log.dirs can be used", copy.path.display());
+            tracing::warn!(
+                "Ignoring the partition copy {} until all log.dirs are online",
+                copy.path.display()
+            );
             return Ok(None);
         }
         let live = copy.path.with_file_name(&copy.name);
         if self.live.get(&copy.name).is_some_and(|others| others.contains(&live)) {
-            tracing::warn!("{} is left alone: {} is another topic's", copy.path.display(), live.display());
+            tracing::warn!(
+                "Ignoring the partition copy {}: {} belongs to another topic",
+                copy.path.display(),
+                live.display()
+            );
             return Ok(None);
         }
         if matches!(copy.arrival, Arrival::Damaged) {
-            let reason = format!("{ARRIVAL_NAME} is corrupt, so where the log began and ended is not known");
+            let reason = format!(
+                "{ARRIVAL_NAME} is corrupt, so the start and end offsets of the moved log are unknown"
+            );
             replace_file(io, &copy.path.join(REFUSED_MARK), Bytes::from(reason)).await?;
         }
         put_in_place(io, &copy.path, &live).await?;
@@ -222,7 +234,7 @@ impl Found {
 }
 
 async fn put_in_place(io: &Io, copy: &Path, live: &Path) -> Result<(), IoFailure> {
-    tracing::info!("{} takes the place of the partition that was moved there", copy.display());
+    tracing::info!("Completing an interrupted partition move: {} becomes the current log", copy.display());
     io.rename(copy, live).await.map_err(|error| IoFailure::new("rename", copy, error))?;
     let parent = copy.parent().unwrap_or(Path::new("."));
     io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))

@@ -50,12 +50,18 @@ impl Directory {
         let swap = |kind| SegmentFile { base_offset, kind, stage: FileStage::Swap };
         let log = path.join(swap(SegmentFileKind::Log).file_name());
         let Some(end) = self.end_of_replacement(&log, base_offset, bytes).await? else {
-            tracing::error!("{} is damaged and not used; the segments that it replaces stay", log.display());
+            tracing::error!(
+                "Discarding damaged compacted segment {}. The original segments are kept",
+                log.display()
+            );
             let mut aside = log.clone().into_os_string();
             aside.push(".torn");
             return self.rename(&log, Path::new(&aside)).await;
         };
-        tracing::info!("{}: finishing the replacement of segments {base_offset} to {end}", path.display());
+        tracing::info!(
+            "Completing an interrupted compaction in {}: replacing segments {base_offset} to {end}",
+            path.display()
+        );
         for file in files.iter().filter_map(|file| SegmentFile::parse(&file.name)) {
             let replaced =
                 file.stage == FileStage::Live && base_offset < file.base_offset && file.base_offset < end;

@@ -44,7 +44,10 @@ impl Directory {
                     &path,
                     0,
                     rest.start,
-                    format!("the log ends at {} and this begins later", log.end()),
+                    format!(
+                        "offset gap: the log ends at offset {}, but this spill file starts later",
+                        log.end()
+                    ),
                 )
             } else {
                 continue;
@@ -70,7 +73,7 @@ impl Directory {
                 Ok(Some(part)) => part,
                 Ok(None) if log.end() >= rest.end => return Ok(Ok(())),
                 Ok(None) => {
-                    let what = format!("it ends at {}", log.end());
+                    let what = format!("the spill file ends early, at offset {}", log.end());
                     return Ok(Err(corruption(&path, 0, rest.end, what)));
                 }
                 Err(ReadError::Corrupt(damage)) => return Ok(Err(damage)),

@@ -23,7 +23,10 @@ pub(super) async fn make_room(io: &Io, dir: &Path, entries: &mut Vec<DirEntry>) 
         && let Some(at) = entries.iter().position(is_removed_partition)
     {
         let path = dir.join(entries.swap_remove(at).name);
-        tracing::warn!("the disk is nearly full: removing {} first, of a deleted partition", path.display());
+        tracing::warn!(
+            "The disk is nearly full. Removing the deleted partition {} before recovery",
+            path.display()
+        );
         purge(io, &path).await;
     }
 }

@@ -65,11 +65,14 @@ impl Directory {
         let left_out = match log.leave_out(failure.clone(), self.generation + 1).await {
             Ok(left_out) => left_out,
             Err(error) => {
-                tracing::error!("{}: {error}", log.name());
+                tracing::error!("Failed to write a spill file for {}: {error}", log.name());
                 return Err(failure);
             }
         };
-        tracing::error!("{} is not served until a start can write it: {failure}", log.name());
+        tracing::error!(
+            "Partition {} is offline until a restart can write its segments: {failure}",
+            log.name()
+        );
         // An earlier start may have come as far as this and no further.
         self.stale_names.retain(|name| !left_out.file.ends_with(name));
         self.left_out.insert(log.id(), left_out);
@@ -171,7 +174,7 @@ impl Directory {
         let rests = rests.map(|rest| (rest.file_name(), rest.file_name() + REFUSED_SUFFIX));
         for (name, kept) in journals.chain(rests) {
             let (from, to) = (self.path.join(name), self.path.join(kept));
-            tracing::warn!("{} is kept as {}", from.display(), to.display());
+            tracing::warn!("Renaming {} to {} to keep it for inspection", from.display(), to.display());
             self.io.rename(&from, &to).await.map_err(|error| IoFailure::new("rename", &from, error))?;
         }
         Ok(())
@@ -186,8 +189,9 @@ impl Directory {
         }
         if let Some(file) = self.torn_journals.first() {
             tracing::warn!(
-                "{}: a power loss took a part of what os and memory had not on the disk yet. What is left of their journal is \
-                 kept as {}.{}.torn and others: delete these once nobody wants to look into them",
+                "Log directory {}: a power loss discarded records of topics with durability=os or memory \
+                 that were not synced yet. The rest of their journal is saved as {}.{}.torn and similar \
+                 files, which you can delete after inspection",
                 self.path.display(),
                 file.file_name(),
                 self.generation
@@ -204,7 +208,7 @@ impl Directory {
         let mut beside = path.as_os_str().to_owned();
         beside.push(".torn");
         tracing::warn!(
-            "{} does not follow on; it is kept as {}",
+            "{} does not continue the log. Renaming it to {}",
             path.display(),
             Path::new(&beside).display()
         );

@@ -153,7 +153,9 @@ impl Directory {
         if stored.is_none() && !has_segment && !is_known() {
             match is_unmarked(files) {
                 true => purge(&self.io, path).await,
-                false => tracing::warn!("{} has no segment; it is left alone", path.display()),
+                false => {
+                    tracing::warn!("Ignoring partition directory {}: it has no segments", path.display())
+                }
             }
             return Ok(None);
         }

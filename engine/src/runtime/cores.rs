@@ -34,12 +34,16 @@ impl Cores {
         let usable = std::thread::available_parallelism().map_or(1, usize::from);
         // More shards than CPUs share them; a pinned pair would only get in each other's way.
         if usable < allowed.len() || shards > allowed.len() {
-            tracing::debug!(shards, usable, "the shards run on any CPU");
+            tracing::debug!(
+                shards,
+                usable,
+                "Shard threads are not pinned: a CPU quota applies, or there are too few CPUs"
+            );
             return Cores { claimed: None, may_linger: false };
         }
         let claimed = enough(shards, allowed.into_iter().filter_map(claim));
         if claimed.is_none() {
-            tracing::info!("other brokers have CPUs of this machine: the shards run on any");
+            tracing::info!("Other brokers on this machine have claimed CPUs. Shard threads are not pinned");
         }
         Cores { claimed, may_linger: true }
     }

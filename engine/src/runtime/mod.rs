@@ -108,7 +108,10 @@ pub fn run<C: 'static>(
         match thread.join() {
             Ok(outcome) => stopped.push(outcome?),
             Err(_) => {
-                return Err(StartError::Shard { shard, what: "it panicked; see the message above".into() });
+                return Err(StartError::Shard {
+                    shard,
+                    what: "the thread panicked (see the message above)".into(),
+                });
             }
         }
     }
@@ -150,14 +153,14 @@ fn report(report: &RecoveryReport, leader_epoch: i32) {
     if report.clean {
         tracing::info!(
             event = "recovery_not_needed",
-            "{} partitions found, nothing to recover, leader epoch {leader_epoch}",
+            "Loaded {} partitions. No recovery is needed. Leader epoch {leader_epoch}",
             report.partitions
         );
     } else {
         tracing::info!(
             event = "recovery_completed",
-            "recovered {} partitions after an unclean stop: {} batches ({} bytes) replayed from the journals, {} of \
-             removed partitions dropped; leader epoch {leader_epoch}",
+            "Recovered {} partitions after an unclean shutdown: replayed {} batches ({} bytes) from the \
+             journals and skipped {} batches of deleted partitions. Leader epoch {leader_epoch}",
             report.partitions,
             report.replayed_batches,
             report.replayed_bytes,
@@ -165,7 +168,7 @@ fn report(report: &RecoveryReport, leader_epoch: i32) {
         );
     }
     for (name, corruption) in &report.refused {
-        tracing::error!(event = "partition_corrupt", "{name} is not served: {corruption}");
+        tracing::error!(event = "partition_corrupt", "Partition {name} is offline: {corruption}");
     }
 }
 
@@ -219,7 +222,7 @@ impl Drop for AbortOnUnwind {
             tracing::error!(
                 event = "panic",
                 shard = self.shard,
-                "a shard panicked; the process ends, and recovers at its next start"
+                "A shard panicked. Aborting the process; the next start recovers the logs"
             );
             std::process::abort();
         }

@@ -102,7 +102,7 @@ impl Storage {
             }
             for (log, failure) in failed_of(self.each(due, sync_cached).await) {
                 if !failure.is_no_space() {
-                    tracing::error!("{}: {failure}; it is tried again", log.name());
+                    tracing::error!("Failed to sync {}: {failure}. Retrying", log.name());
                 }
             }
             volume.checkpoint_stale.set(true);

@@ -72,7 +72,9 @@ impl Storage {
                     }
                 }
                 Ok(_) => (),
-                Err(error) => tracing::warn!("{}: what to compact is not known: {error}", log.name()),
+                Err(error) => {
+                    tracing::warn!("Failed to determine the range to compact in {}: {error}", log.name())
+                }
             }
         }
         dirtiest
@@ -90,14 +92,14 @@ impl Storage {
         match &outcome {
             Ok(cleaned) => tracing::info!(
                 event = "compaction_completed",
-                "{}: compacted up to offset {}: {} bytes where there were {}",
+                "Compacted {} up to offset {}: {} bytes remain of {}",
                 log.name(),
                 log.with_state(|state| state.cleaned()),
                 cleaned.bytes_after,
                 cleaned.bytes_before
             ),
             Err(CleanError::Interrupted) => (),
-            Err(error) => tracing::error!("{}: it is not compacted: {error}", log.name()),
+            Err(error) => tracing::error!("Failed to compact {}: {error}", log.name()),
         }
         outcome.map(drop)
     }

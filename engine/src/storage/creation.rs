@@ -50,7 +50,7 @@ impl Storage {
             }
             if let Err(error) = self.set_options(id, options).await {
                 tracing::warn!(
-                    "Appends to {name} are refused until its earlier records are durable: {error}"
+                    "Appends to {name} are rejected until its earlier records are durable: {error}"
                 );
             }
             return Ok(log);
@@ -103,7 +103,10 @@ impl Storage {
             there + begun + volume.reserved_logs.get()
         };
         working().filter(has_room).min_by_key(count).cloned().ok_or_else(|| match working().next() {
-            Some(full) => IoFailure::new("find room for a log in", full.dir(), Errno::ENOSPC.into()).into(),
+            Some(full) => {
+                IoFailure::new("allocate space for a new partition in", full.dir(), Errno::ENOSPC.into())
+                    .into()
+            }
             None => StorageError::NoDirectory,
         })
     }

@@ -149,7 +149,7 @@ impl Storage {
         let Some(volume) = volume else {
             tracing::error!(
                 event = "partition_offline",
-                "{} is not served: its log directory is left out",
+                "Partition {} is offline because its log directory is offline",
                 seed.directory.display()
             );
             return;
@@ -264,7 +264,10 @@ impl Storage {
                 continue;
             };
             if volume.failure().is_none() {
-                tracing::error!("checkpoint of {}: {failure}; trying again", volume.dir().display());
+                tracing::error!(
+                    "Failed to write the checkpoint in {}: {failure}. Retrying",
+                    volume.dir().display()
+                );
             }
             // One that is durable without the log that failed is good for all others.
             let is_written = volume.durable_checkpoint() != durable;
@@ -551,7 +554,8 @@ async fn open_volumes(io: &Io, seed: &StorageSeed) -> Result<Vec<Rc<Volume>>, Io
                 let (dir, shard) = (volume.dir.display(), seed.shard.0);
                 tracing::error!(
                     event = "log_dir_offline",
-                    "log directory {dir} is left out with its partitions of shard {shard}: {failure}"
+                    "Log directory {dir} is offline on shard {shard}, and so are that shard's partitions in \
+                     it: {failure}"
                 );
                 last = Some(failure);
             }
@@ -572,7 +576,10 @@ async fn write_backlog(volume: Rc<Volume>) {
             Err(failure) => {
                 // Of a full disk the volume has told, once for all its logs.
                 if !failure.is_no_space() {
-                    tracing::error!("{}: {failure}; it stays in the journal and is tried again", log.name());
+                    tracing::error!(
+                        "Failed to flush {} to its segments: {failure}. The records stay in the journal. Retrying",
+                        log.name()
+                    );
                 }
                 volume.io().sleep(Duration::from_millis(500)).await;
                 log.enqueue();

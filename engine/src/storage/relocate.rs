@@ -76,7 +76,10 @@ impl Storage {
     async fn call_off(&self, relocation: &Relocation) {
         let unlinked = self.io.unlink(relocation.directory.join(partition_metadata::FILE_NAME)).await;
         if let Err(error) = unlinked.and(self.io.sync_dir(relocation.directory.as_path()).await) {
-            tracing::debug!("{}: {error}", relocation.directory.display());
+            tracing::debug!(
+                "Failed to invalidate the partition copy {}: {error}",
+                relocation.directory.display()
+            );
         }
     }
 
@@ -85,7 +88,7 @@ impl Storage {
             if let Some(log) = self.log(id)
                 && let Err(error) = self.relocate(id, &dir).await
             {
-                tracing::error!("{}: its move to {} does not go on: {error}", log.name(), dir.display());
+                tracing::error!("Failed to resume moving {} to {}: {error}", log.name(), dir.display());
             }
         }
     }
@@ -108,18 +111,20 @@ impl Storage {
                     && !log.written_segments().is_empty()
                     && let Err(failure) = unmark(&self.io, &log.directory()).await
                 {
-                    tracing::warn!("{name}: {failure}; Kafka does not serve it before this file is gone");
+                    tracing::warn!(
+                        "Partition {name}: {failure}. Delete this file before you start Kafka on this log directory"
+                    );
                 }
-                tracing::info!(event = "partition_moved", "{name}: moved to {dir}");
+                tracing::info!(event = "partition_moved", "Partition {name} moved to {dir}");
             }
             Err(error @ RelocationError::Undecided(_)) => {
-                tracing::error!("{name}: moving it to {dir}: {error}");
+                tracing::error!("Failed to complete the move of {name} to {dir}: {error}");
                 return;
             }
             Err(error) => {
                 match &error {
-                    RelocationError::Stopped => tracing::info!("{name}: not moved to {dir}: {error}"),
-                    error => tracing::error!("{name}: not moved to {dir}: {error}"),
+                    RelocationError::Stopped => tracing::info!("Stopped moving {name} to {dir}: {error}"),
+                    error => tracing::error!("Failed to move {name} to {dir}: {error}"),
                 }
                 self.discard(&relocation).await;
             }
@@ -149,7 +154,7 @@ impl Storage {
                 // What is left waits to be committed.
                 self.io.sleep(Duration::from_millis(RELOCATION_PATIENCE_MS)).await;
             }
-            tracing::debug!("{}: {} bytes are copied, {lag} are left", log.name(), copy.bytes());
+            tracing::debug!("Moving {}: copied {} bytes, {lag} remaining", log.name(), copy.bytes());
             if lag <= RELOCATION_LAG_BYTES {
                 relocation.target.open_lane(log.options().lane()).await;
                 if log.hand_over(&mut copy, relocation, &head).await? {

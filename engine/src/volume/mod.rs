@@ -284,7 +284,11 @@ impl Volume {
                 match volume.open_journal(Lane::Cached).await {
                     Ok(journal) => drop(volume.cached.set(journal)),
                     Err(failure) => {
-                        tracing::warn!("durability=os acts as disk in {}: {failure}", volume.dir().display())
+                        tracing::warn!(
+                            "Failed to open the journal for durability=os in {}: {failure}. Using \
+                             durability=disk instead",
+                            volume.dir().display()
+                        )
                     }
                 }
                 volume.cached_settled.set(true);
@@ -338,7 +342,7 @@ impl Volume {
         if self.failure.borrow().is_none() {
             tracing::error!(
                 event = "volume_failed",
-                "{} stops acknowledging: {failure}; restart the server once the disk is mended",
+                "Log directory {} rejects writes after an I/O error: {failure}. Repair the disk and restart the broker",
                 self.dir().display()
             );
         }

@@ -106,7 +106,7 @@ impl Sharing {
         self.stage.set(self.judge(window, now));
         let changes = self.is_on() != had_shared;
         if changes {
-            tracing::debug!("logs {} their syncs", if self.is_on() { "share" } else { "no longer share" });
+            tracing::debug!("Logs {} their syncs", if self.is_on() { "share" } else { "no longer share" });
         }
         changes
     }

@@ -373,7 +373,9 @@ fn live_through(kind: OpKind, fault: Fault) {
                     assert!(acked.iter().all(|n| served.contains(n)), "{served:?} lacks some of {acked:?}");
                 }
                 // What a sync left out is read from the journal, by the next start.
-                Err(error) => assert!(error.starts_with("sync ") && kind == OpKind::Sync, "{error}"),
+                Err(error) => {
+                    assert!(error.starts_with("failed to sync ") && kind == OpKind::Sync, "{error}")
+                }
             }
         }
     }

@@ -60,7 +60,7 @@ fn a_batch_without_the_memory_for_it_is_refused_and_stays() {
     world.set_memory_bytes(LARGE_BATCH_BYTES as u64);
     let server = Server::start(&world, &engine_options(1));
     let refused = server.read_all(id).unwrap().unwrap_err();
-    assert!(refused.contains("give the server more"), "{refused}");
+    assert!(refused.contains("Give the broker more memory"), "{refused}");
     world.set_memory_bytes(u64::MAX);
     assert_eq!(ids(&server, id), (1..=10).collect::<Vec<_>>());
 }

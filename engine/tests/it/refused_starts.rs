@@ -127,7 +127,7 @@ fn a_start_on_a_full_disk_says_so_and_loses_nothing() {
     world.set_disk_bytes(total - free);
     for _ in 0..2 {
         let message = refusal(&world, &engine_options(1));
-        assert!(message.contains("/data") && message.contains("free some space"), "{message}");
+        assert!(message.contains("/data") && message.contains("Free some space"), "{message}");
     }
     world.set_disk_bytes(total);
     assert_eq!(ids(&Server::start(&world, &engine_options(1)), id).len(), 10);

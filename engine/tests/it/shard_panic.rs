@@ -43,7 +43,7 @@ fn a_panic_of_one_shard_ends_the_process_and_loses_nothing() {
         .unwrap();
     let said = String::from_utf8_lossy(&child.stderr).into_owned() + &String::from_utf8_lossy(&child.stdout);
     assert_eq!(child.status.signal(), Some(SIGABRT), "{said}");
-    assert!(said.contains("a shard panicked") && said.contains("on purpose"), "{said}");
+    assert!(said.contains("A shard panicked") && said.contains("on purpose"), "{said}");
     assert_eq!(recovered(dir.path()), BATCHES);
 }
 

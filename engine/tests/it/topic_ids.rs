@@ -120,6 +120,6 @@ fn a_directory_of_another_topic_is_not_taken_for_a_new_partition() {
     let storage = server.storage_of(id).clone();
     let created = async move { storage.create(&name, id, small_options().into()).await.map(drop) };
     let refused = server.run(id, created).unwrap().unwrap_err().to_string();
-    assert!(refused.contains("/data/t-0 is of another topic"), "{refused}");
+    assert!(refused.contains("/data/t-0 belongs to another topic"), "{refused}");
     assert_eq!(ids(&server, partition(topic_id::of_name("t"), 0)), [1]);
 }

@@ -46,33 +46,33 @@ pub struct ProduceLimits {
 /// Why a produced batch is refused; the module has the Kafka error of each.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum Reject {
-    #[error("no whole record batch in {have} bytes")]
+    #[error("no complete record batch in {have} bytes")]
     NoBatch { have: usize },
-    #[error("batch length {length} is impossible")]
+    #[error("invalid batch length {length}")]
     Length { length: i32 },
-    #[error("magic {magic} is no known message format")]
+    #[error("unknown message format (magic {magic})")]
     UnknownMagic { magic: i8 },
-    #[error("message format {magic} is not supported, only 2 is")]
+    #[error("message format {magic} is not supported; only format 2 is")]
     OldMagic { magic: i8 },
-    #[error("zstd needs Produce version 7")]
+    #[error("zstd requires Produce version 7 or later")]
     ZstdTooEarly,
-    #[error("codec id {id} is not assigned")]
+    #[error("unknown compression codec id {id}")]
     UnknownCodec { id: i16 },
     #[error("more than one record batch")]
     SeveralBatches,
-    #[error("{unused} bytes behind the record batch")]
+    #[error("{unused} trailing bytes after the record batch")]
     Trailing { unused: usize },
     #[error("base offset {base_offset} of a produced batch should be 0")]
     BaseOffset { base_offset: i64 },
-    #[error("batch has {bytes} bytes, at most {limit} are allowed")]
+    #[error("batch of {bytes} bytes exceeds the limit of {limit}")]
     TooLarge { bytes: usize, limit: usize },
-    #[error("CRC-32C is {computed:#010x}, the batch says {stored:#010x}")]
+    #[error("batch is corrupt: stored CRC-32C {stored:#010x}, computed {computed:#010x}")]
     Crc { stored: u32, computed: u32 },
     #[error("last offset delta {last_offset_delta} is negative")]
     OffsetRange { last_offset_delta: i32 },
-    #[error("{count} records do not fit a last offset delta of {last_offset_delta}")]
+    #[error("record count {count} does not match the last offset delta {last_offset_delta}")]
     Count { count: i32, last_offset_delta: i32 },
-    #[error("sequence {base_sequence} with producer id {producer_id}")]
+    #[error("invalid base sequence {base_sequence} for producer id {producer_id}")]
     Sequence { producer_id: i64, base_sequence: i32 },
     #[error("clients may not write control records")]
     Control,

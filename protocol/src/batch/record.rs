@@ -27,10 +27,10 @@ pub enum RecordError {
     #[error("record at byte {position}: length or count {length} is out of bounds")]
     Length { position: usize, length: i64 },
     /// The fields end before the record's length does.
-    #[error("record at byte {position}: {unused} bytes are left over")]
+    #[error("record at byte {position}: {unused} trailing bytes")]
     Unused { position: usize, unused: usize },
     /// The header's count is negative, or the body holds more or less than that.
-    #[error("batch says {count} records, {found} were found")]
+    #[error("batch declares {count} records but contains {found}")]
     Count { count: i32, found: i32 },
 }
 

@@ -11,19 +11,21 @@ use crate::checksum::crc32c;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
     /// The slice ends before the batch does; `needed` bytes are known to be necessary from the batch's start.
-    #[error("batch needs {needed} bytes, {have} are there")]
+    #[error("truncated batch: {have} of {needed} bytes")]
     Truncated { have: usize, needed: usize },
     /// The batch length is below that of an empty batch, or negative.
-    #[error("batch length {length} is impossible")]
+    #[error("invalid batch length {length}")]
     Length { length: i32 },
     /// Not magic 2.
-    #[error("magic {magic} is not the record format 2")]
+    #[error("unsupported magic {magic}, expected record format 2")]
     Magic { magic: i8 },
     /// The stored CRC-32C does not match the bytes.
-    #[error("CRC-32C is {computed:#010x}, the batch says {stored:#010x}")]
+    #[error("CRC-32C mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Crc { stored: u32, computed: u32 },
     /// Offsets or counts that no log can hold: a negative base offset, delta or count, or an overflow.
-    #[error("base offset {base_offset}, last offset delta {last_offset_delta}, count {count} cannot be")]
+    #[error(
+        "invalid batch header: base offset {base_offset}, last offset delta {last_offset_delta}, record count {count}"
+    )]
     Range { base_offset: i64, last_offset_delta: i32, count: i32 },
 }
 

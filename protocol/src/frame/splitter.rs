@@ -12,10 +12,10 @@ pub const HEADER_BYTES_MIN: usize = 8;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
     /// Negative, or too small for a request header.
-    #[error("request size {size} is impossible")]
+    #[error("invalid request size {size}")]
     Size { size: i32 },
     /// Above `socket.request.max.bytes`.
-    #[error("request size {size} is above socket.request.max.bytes={limit}")]
+    #[error("request size {size} is larger than socket.request.max.bytes={limit}")]
     TooLarge { size: i32, limit: usize },
 }
 

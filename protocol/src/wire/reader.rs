@@ -8,13 +8,13 @@ use uuid::Uuid;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum WireError {
     /// The input ends inside a field.
-    #[error("byte {position}: {needed} bytes are needed, {left} are left")]
+    #[error("byte {position}: expected {needed} bytes, but only {left} remain")]
     Truncated { position: usize, needed: usize, left: usize },
     /// A length or count below its null marker, a null where none is allowed, or a string that is too long.
-    #[error("byte {position}: length {length} is not allowed")]
+    #[error("byte {position}: invalid length {length}")]
     Length { position: usize, length: i64 },
     /// An array count beyond the bytes that are left.
-    #[error("byte {position}: {count} elements cannot be in {left} bytes")]
+    #[error("byte {position}: {count} elements do not fit in the remaining {left} bytes")]
     Count { position: usize, count: usize, left: usize },
     /// A malformed unsigned varint.
     #[error("byte {position}: {source}")]
@@ -23,7 +23,7 @@ pub enum WireError {
     #[error("byte {position}: string is not UTF-8")]
     Utf8 { position: usize },
     /// A message version that this codec does not know.
-    #[error("version {version} is not known")]
+    #[error("unsupported version {version}")]
     Version { version: i16 },
 }
 

@@ -11,10 +11,10 @@ pub enum EncodeError {
     #[error("{length} bytes or elements do not fit their length field")]
     TooLong { length: usize },
     /// A message version that this codec does not know.
-    #[error("version {version} is not known")]
+    #[error("unsupported version {version}")]
     Version { version: i16 },
     /// A topic given by name where the version wants an id, or the other way round.
-    #[error("version {version} does not name topics this way")]
+    #[error("version {version} does not support this kind of topic identifier (name or id)")]
     TopicKind { version: i16 },
 }
 

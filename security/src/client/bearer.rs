@@ -106,7 +106,7 @@ impl TokenSource {
     /// The message that begins a login, with a new token. Blocks as [`token`](Self::token).
     pub(super) fn message(&self) -> Result<Vec<u8>, Refusal> {
         let token =
-            self.token().map_err(|why| Refusal::sasl(format!("there is no token to log in with: {why}")))?;
+            self.token().map_err(|why| Refusal::sasl(format!("failed to obtain an OAuth token: {why}")))?;
         let extensions: String =
             self.extensions.iter().map(|(name, value)| format!("\x01{name}={value}")).collect();
         Ok(format!("n,,\x01auth=Bearer {}{extensions}\x01\x01", token.0).into_bytes())
@@ -116,7 +116,7 @@ impl TokenSource {
 impl Source {
     fn elsewhere(given: &Given<'_>, options: &LoginOptions) -> Result<Source, SettingError> {
         let url =
-            given.text(URL).ok_or_else(|| invalid(format!("{URL} is not set, and {HANDLER} asks there")))?;
+            given.text(URL).ok_or_else(|| invalid(format!("{URL} is not set, but {HANDLER} requires it")))?;
         let place = Place::parse(url).map_err(|why| invalid(format!("{URL}: {why}")))?;
         if matches!(place, Place::File(_)) {
             return Ok(Source::File(place));
@@ -127,13 +127,13 @@ impl Source {
         let (Some(id), Some(secret)) = (option(CLIENT_ID, "clientId"), option(CLIENT_SECRET, "clientSecret"))
         else {
             return Err(invalid(format!(
-                "{URL} is asked with clientId and clientSecret: set them in sasl.jaas.config"
+                "{URL} requires clientId and clientSecret. Set them in sasl.jaas.config"
             )));
         };
         let (id, secret) = match given.text(URLENCODE).map(str::to_lowercase).as_deref() {
             Some("true") => (encoded(id), encoded(secret)),
             Some("false") | None => (id.to_owned(), secret.to_owned()),
-            Some(other) => return Err(invalid(format!("{URLENCODE}={other}: it is true or false"))),
+            Some(other) => return Err(invalid(format!("{URLENCODE}={other}: expected true or false"))),
         };
         let scope =
             option(SCOPE, "scope").map(|scope| format!("&scope={}", encoded(scope))).unwrap_or_default();
@@ -186,7 +186,8 @@ impl Source {
         let principal = options.get("unsecuredLoginPrincipalClaimName").map_or("sub", |name| name.trim());
         if claims.get(principal).and_then(Value::as_str).is_none_or(|name| name.trim().is_empty()) {
             return Err(wrong(format!(
-                "it does not say who the client is: set unsecuredLoginStringClaim_{principal}; or for tokens of others {HANDLER}={}",
+                "the token has no principal. Set unsecuredLoginStringClaim_{principal}, or, to get tokens \
+                 from an identity provider, {HANDLER}={}",
                 ASKS[0]
             )));
         }
@@ -218,15 +219,13 @@ impl Source {
             Source::Server { place, authorization, form, truststore, patience } => {
                 let trusted = authorities(truststore.clone()).map_err(|error| error.to_string());
                 let trusted = if place.has_tls() { trusted? } else { TrustStore::default() };
-                let answer = place
-                    .ask(&authorization.0, form, &trusted, *patience)
-                    .map_err(|why| {
-                        format!("{URL}: {why}; a server must answer there to clientId and clientSecret of sasl.jaas.config")
-                    })?;
+                let answer = place.ask(&authorization.0, form, &trusted, *patience).map_err(|why| {
+                    format!("{URL}: {why}. Check the URL, and clientId and clientSecret in sasl.jaas.config")
+                })?;
                 let answer: Value =
                     serde_json::from_str(&answer).map_err(|error| format!("{URL}: {error}"))?;
                 let token = answer.get("access_token").and_then(Value::as_str);
-                token.map(str::to_owned).ok_or_else(|| format!("{URL}: its answer has no access_token"))
+                token.map(str::to_owned).ok_or_else(|| format!("{URL}: the response has no access_token"))
             }
         }
     }

@@ -87,7 +87,7 @@ impl Login {
     pub fn answer(&mut self, frame: &[u8]) -> Result<Step, Refusal> {
         let malformed = || {
             Refusal::sasl(
-                "the broker does not answer as Kafka does; set security.protocol as its listener has it",
+                "the broker's response is not valid Kafka protocol; set security.protocol to match its listener",
             )
         };
         let mut from = Answer(frame);
@@ -102,8 +102,8 @@ impl Login {
         if code != 0 {
             let why = message.unwrap_or_else(|| format!("Authentication failed with error {code}"));
             let see = match &self.state {
-                State::Token | State::Refused(_) => "the broker's log says what is wrong with the token",
-                _ => "see username and password in sasl.jaas.config",
+                State::Token | State::Refused(_) => "see the broker's log for why the token was rejected",
+                _ => "check username and password in sasl.jaas.config",
             };
             return Err(Refusal::sasl(format!("{why} ({see})")));
         }
@@ -116,7 +116,9 @@ impl Login {
                 self.state = State::Refused(String::from_utf8_lossy(token).into_owned());
                 Some(b"\x01".to_vec())
             }
-            State::Refused(why) => return Err(Refusal::sasl(format!("the token is refused: {why}"))),
+            State::Refused(why) => {
+                return Err(Refusal::sasl(format!("the broker rejected the token: {why}")));
+            }
             State::Chooses | State::Plain | State::Token => None,
         };
         Ok(match next {
@@ -139,15 +141,14 @@ impl Login {
             }
             ILLEGAL_STATE => {
                 return Err(Refusal::sasl(
-                    "the broker's listener asks for no authentication; set security.protocol to PLAINTEXT or SSL",
+                    "the broker's listener does not use SASL; set security.protocol to PLAINTEXT or SSL",
                 ));
             }
-            other => return Err(Refusal::sasl(format!("SaslHandshake is refused with error {other}"))),
+            other => return Err(Refusal::sasl(format!("SaslHandshake failed with error {other}"))),
         }
         let (state, message) = match mechanism {
             Mechanism::OAuthBearer => {
-                let tokens =
-                    tokens.as_ref().ok_or_else(|| Refusal::sasl("there is no token to log in with"))?;
+                let tokens = tokens.as_ref().ok_or_else(|| Refusal::sasl("no OAuth token is configured"))?;
                 (State::Token, tokens.message()?)
             }
             Mechanism::Plain => (State::Plain, format!("\0{user}\0{}", password.0).into_bytes()),

@@ -58,8 +58,9 @@ impl Refusal {
                     format!("the broker is not trusted: {why}; add its CA to ssl.truststore.location")
                 }
                 Some(why @ Untrusted::OtherHost { .. }) => format!(
-                    "the broker's certificate is for another host ({why}); connect by a name that it has, or have names not \
-                     checked with an empty ssl.endpoint.identification.algorithm"
+                    "the broker's certificate is for another host ({why}); connect with a host name in the \
+                     certificate, or disable host name verification with an empty \
+                     ssl.endpoint.identification.algorithm"
                 ),
                 Some(why) => format!("the broker is not trusted: {why}"),
                 None => format!("the broker's certificate is not valid: {other}"),
@@ -73,10 +74,13 @@ impl Refusal {
                 | Alert::UnknownCA
                 | Alert::AccessDenied),
             ) => format!(
-                "the broker wants another certificate of this client ({alert:?}); set ssl.keystore.location to one that it trusts"
+                "the broker requires a trusted client certificate ({alert:?}); set ssl.keystore.location to \
+                 a key store with one"
             ),
             Error::AlertReceived(Alert::ProtocolVersion) | Error::PeerIncompatible(_) => {
-                format!("the broker speaks another version of TLS ({error}); see ssl.enabled.protocols")
+                format!(
+                    "the broker supports none of the enabled TLS versions ({error}); check ssl.enabled.protocols"
+                )
             }
             Error::AlertReceived(Alert::HandshakeFailure) => format!(
                 "the broker rejects the handshake ({error}); it may require a client certificate, or share no cipher suite or \
@@ -88,7 +92,7 @@ impl Refusal {
                  needs TLSv1.3 in ssl.enabled.protocols on both sides"
             ),
             Error::InvalidMessage(_) => {
-                "the broker answers without TLS; set security.protocol as its listener has it".to_owned()
+                "the broker's listener does not use TLS; set security.protocol to match it".to_owned()
             }
             other => other.to_string(),
         };

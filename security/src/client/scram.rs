@@ -32,7 +32,7 @@ impl Exchange {
     pub fn begin(credentials: &Credentials) -> Result<(Exchange, Vec<u8>), Refusal> {
         let mut random = [0; 18];
         let filled = SystemRandom::new().fill(&mut random);
-        filled.map_err(|_unspecified| Refusal::sasl("the system has no random numbers"))?;
+        filled.map_err(|_unspecified| Refusal::sasl("the system's random number generator failed"))?;
         Ok(Exchange::begin_with(credentials, BASE64.encode(random)))
     }
 
@@ -53,14 +53,20 @@ impl Exchange {
     /// # Errors
     /// [`Refusal`].
     pub fn answer(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
-        let malformed = || Refusal::sasl("the broker does not follow SCRAM; set sasl.mechanism as it has it");
+        let malformed = || {
+            Refusal::sasl(
+                "the broker sent an invalid SCRAM message; check that sasl.mechanism matches its listener",
+            )
+        };
         let text = std::str::from_utf8(message).map_err(|_not_text| malformed())?;
         if let Some(expected) = self.expected.take() {
             let proof = text.strip_prefix("v=").and_then(|rest| rest.split(',').next());
             let proof = proof.and_then(|proof| BASE64.decode(proof).ok()).ok_or_else(malformed)?;
             return match is_same(&proof, &expected) {
                 true => Ok(None),
-                false => Err(Refusal::sasl("the broker does not know the password: it may be another one")),
+                false => Err(Refusal::sasl(
+                    "invalid SCRAM server signature: the broker does not know the password and may be an impostor",
+                )),
             };
         }
         let mut parts = text.split(',');
@@ -71,7 +77,8 @@ impl Exchange {
         let iterations: NonZeroU32 = iterations.parse().ok().ok_or_else(malformed)?;
         if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations.get()) {
             return Err(Refusal::sasl(format!(
-                "the broker asks for {iterations} iterations of SCRAM; {ITERATIONS_MIN} to {ITERATIONS_MAX} are sound"
+                "the broker requests {iterations} SCRAM iterations; the allowed range is {ITERATIONS_MIN} \
+                 to {ITERATIONS_MAX}"
             )));
         }
         let mechanism = self.credentials.mechanism;

@@ -148,7 +148,7 @@ impl Security {
         let name = given.text("security.protocol").unwrap_or("PLAINTEXT");
         let protocol = Protocol::parse(&name.to_uppercase()).ok_or_else(|| {
             let known = Protocol::ALL.map(Protocol::name).join(", ");
-            invalid(format!("security.protocol={name} is none of {known}"))
+            invalid(format!("security.protocol={name} is not one of {known}"))
         })?;
         if protocol != Protocol::Plaintext {
             given.check_classes()?;
@@ -204,7 +204,7 @@ impl<'a> Given<'a> {
         let kind = match self.text(&kind_key).unwrap_or("JKS").to_uppercase().as_str() {
             "PEM" => StoreKind::Pem,
             "JKS" | "JCEKS" | "PKCS12" => StoreKind::Java,
-            other => return Err(invalid(format!("{kind_key}={other}: a store is PEM, JKS or PKCS12"))),
+            other => return Err(invalid(format!("{kind_key}={other}: expected PEM, JKS or PKCS12"))),
         };
         let given: Vec<&str> = texts.iter().filter_map(|key| self.text(key)).collect();
         let source = match self.text(&format!("ssl.{name}.location")) {
@@ -214,7 +214,7 @@ impl<'a> Given<'a> {
             }
             _ if !given.is_empty() && kind == StoreKind::Pem => StoreSource::Text(Secret(given.join("\n"))),
             _ if !given.is_empty() => {
-                return Err(invalid(format!("{} is for {kind_key}=PEM", texts.join(" and "))));
+                return Err(invalid(format!("{} can only be used with {kind_key}=PEM", texts.join(" and "))));
             }
             Some(path) => StoreSource::File(path.into()),
             None => return Ok(None),
@@ -253,13 +253,14 @@ impl<'a> Given<'a> {
         let credentials = Credentials::of(mechanism, &options);
         if mechanism == Mechanism::Plain && credentials.as_ref().is_some_and(|given| given.is_delegated) {
             return Err(invalid(
-                "sasl.jaas.config: tokenauth is for SCRAM; set sasl.mechanism=SCRAM-SHA-512".to_owned(),
+                "sasl.jaas.config: tokenauth requires SCRAM; set sasl.mechanism=SCRAM-SHA-512".to_owned(),
             ));
         }
         credentials.ok_or_else(|| {
             invalid(
-                "there is no username and password to authenticate with: set sasl.jaas.config, as in \
-                 org.apache.kafka.common.security.plain.PlainLoginModule required username=\"...\" password=\"...\";"
+                "no username and password are configured: set sasl.jaas.config, for example to \
+                 org.apache.kafka.common.security.plain.PlainLoginModule required username=\"...\" \
+                 password=\"...\";"
                     .to_owned(),
             )
         })

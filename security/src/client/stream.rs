@@ -33,8 +33,9 @@ impl Stream {
         let mut stream = match security.tls() {
             None => Stream::Plain(socket),
             Some(config) => {
-                let name = ServerName::try_from(host.to_owned())
-                    .map_err(|error| Refusal::tls(format!("{host} cannot be in a certificate: {error}")))?;
+                let name = ServerName::try_from(host.to_owned()).map_err(|error| {
+                    Refusal::tls(format!("{host} is not a valid TLS server name: {error}"))
+                })?;
                 let session =
                     ClientConnection::new(config.clone(), name).map_err(|error| Refusal::of_tls(&error))?;
                 Stream::shake_hands(StreamOwned::new(session, socket))?
@@ -52,7 +53,8 @@ impl Stream {
             stream.conn.complete_io(&mut stream.sock).map_err(|error| match error.kind() {
                 io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(
                     error.kind(),
-                    "it was closed during the TLS handshake; if its listener has no TLS, set security.protocol as it has it",
+                    "the broker closed the connection during the TLS handshake; if its listener does not \
+                     use TLS, set security.protocol to match it",
                 ),
                 _ => Refusal::explained(error),
             })?;
@@ -75,7 +77,8 @@ impl Stream {
         let closed = |error: io::Error| match error.kind() {
             io::ErrorKind::UnexpectedEof | io::ErrorKind::ConnectionReset => io::Error::new(
                 error.kind(),
-                "it was closed during the login; if its listener has TLS or no SASL, set security.protocol as it has it",
+                "the broker closed the connection during authentication; if its listener uses TLS or does \
+                 not use SASL, set security.protocol to match it",
             ),
             _ => error,
         };
@@ -83,8 +86,7 @@ impl Stream {
         self.read_exact(&mut length).map_err(closed)?;
         let length = u32::from_be_bytes(length);
         if length > ANSWER_BYTES_MAX {
-            let advice =
-                "the broker's listener answers as one with TLS does; set security.protocol as it has it";
+            let advice = "the broker's listener appears to use TLS; set security.protocol to match it";
             return Err(Refusal::sasl(advice).into());
         }
         let mut frame = vec![0; length as usize];

@@ -44,7 +44,9 @@ impl TlsOptions {
         let speaks = |version: &str| enabled.split(',').any(|one| one.trim() == version);
         let versions = (speaks("TLSv1.2"), speaks("TLSv1.3"));
         if versions == (false, false) {
-            return Err(invalid(format!("ssl.enabled.protocols={enabled}: TLSv1.2 and TLSv1.3 are there")));
+            return Err(invalid(format!(
+                "ssl.enabled.protocols={enabled}: only TLSv1.2 and TLSv1.3 are supported"
+            )));
         }
         let cipher_suites = CipherSuites::parse(given.text("ssl.cipher.suites").unwrap_or_default());
         let versions =
@@ -122,8 +124,8 @@ pub fn checks_names(algorithm: Option<&str>) -> Result<bool, SettingError> {
         Some(https) if https.eq_ignore_ascii_case("https") => Ok(true),
         None => Ok(true),
         Some(other) => {
-            let what = "https, or empty to have host names not checked";
-            Err(invalid(format!("ssl.endpoint.identification.algorithm={other}: it is {what}")))
+            let what = "https, or an empty value to disable host name verification";
+            Err(invalid(format!("ssl.endpoint.identification.algorithm={other}: expected {what}")))
         }
     }
 }
@@ -171,7 +173,7 @@ fn java_truststore(java: &JavaOptions) -> Option<Store> {
 fn system_authorities() -> Result<Store, SettingError> {
     let found = SYSTEM_AUTHORITIES.into_iter().find(|path| std::path::Path::new(path).exists());
     let path = found.ok_or_else(|| {
-        invalid("ssl.truststore.location is not set, and this system has no list of authorities".to_owned())
+        invalid("ssl.truststore.location is not set, and this system has no CA certificate bundle".to_owned())
     })?;
     Ok(Store {
         kind: StoreKind::Pem,

@@ -28,8 +28,9 @@ fn of_options(java: &JavaOptions) -> Result<Option<Login>, String> {
     // As in a JVM the first counts.
     let Some(module) = modules.first().filter(|module| MODULES.contains(&&module.class[..])) else {
         return Err(format!(
-            "section {section} of the JAAS file names a login module that is not supported, such as Kerberos' (GSSAPI): set {wanted} \
-             or go without a login, with -Dzookeeper.sasl.client=false in KAFKA_OPTS"
+            "section {section} of the JAAS file names an unsupported login module, such as Kerberos \
+             (GSSAPI): set {wanted} or disable authentication with -Dzookeeper.sasl.client=false in \
+             KAFKA_OPTS"
         ));
     };
     let option = |name: &str| module.options.get(name).filter(|value| !value.is_empty()).cloned();

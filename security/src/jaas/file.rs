@@ -25,10 +25,11 @@ impl File {
         let named = expand(named.strip_prefix('=').unwrap_or(named), java)
             .map_err(|why| format!("-D{PROPERTY} in {VARIABLE}: {why}"))?;
         let path = named.strip_prefix("file://").or(named.strip_prefix("file:")).unwrap_or(&named);
-        let bytes = std::fs::read(path).map_err(|error| format!("{VARIABLE} names {path}: {error}"))?;
+        let bytes = std::fs::read(path)
+            .map_err(|error| format!("cannot read {path}, named in {VARIABLE}: {error}"))?;
         let text = decode(&bytes);
         if text.contains('\0') {
-            return Err(format!("JAAS file {path} has zero bytes; save it as UTF-8"));
+            return Err(format!("JAAS file {path} contains NUL bytes; save it as UTF-8"));
         }
         let sections = Parser::new(&text, Syntax::File(java)).file();
         let sections = sections.map_err(|error| format!("JAAS file {path}, {error}"))?;

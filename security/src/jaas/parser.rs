@@ -49,7 +49,7 @@ impl<'a> Parser<'a> {
             let modules = self.modules(&Token::Mark('}'), "the class of a login module, or '}'")?;
             self.mark(';', "';' after the '}' that ends the section")?;
             if sections.insert(name.clone(), modules).is_some() {
-                let what = format!("there is a second section {}; remove one", name.escape_debug());
+                let what = format!("duplicate section {}; remove one", name.escape_debug());
                 return Err(Malformed { at: start, what });
             }
         }

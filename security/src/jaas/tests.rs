@@ -67,7 +67,7 @@ fn an_error_has_line_and_column_and_no_value() {
         ("S { a.B required x=; };", "line 1, column 20", "value"),
         ("S { a.B hidden; };", "line 1, column 9", "control flag"),
         ("S { a.B required;", "line 1, column 18", "the end"),
-        ("/*\n*/ S {};\nS {};", "line 3, column 1", "second section S"),
+        ("/*\n*/ S {};\nS {};", "line 3, column 1", "duplicate section S"),
         ("S { a.B required x=\"a${hidden}\"; };", "line 1, column 20", "system property"),
     ] {
         let error = section(file, "").unwrap_err();

@@ -64,7 +64,7 @@ pub struct StoreError {
 fn failed(store: &Store, why: impl ToString) -> StoreError {
     let name = match &store.source {
         StoreSource::File(path) => path.display().to_string(),
-        StoreSource::Text(_) => "PEM text of the configuration".to_owned(),
+        StoreSource::Text(_) => "PEM text in the configuration".to_owned(),
     };
     StoreError { store: name, why: why.to_string() }
 }
@@ -213,7 +213,7 @@ fn contents(store: &Store, usage: Usage) -> Result<Contents, String> {
         _ => return Err("it is neither PEM nor a JKS or PKCS12 file".to_owned()),
     };
     for der in contents.trusted.iter().chain(contents.keys.iter().flat_map(|entry| &entry.chain)) {
-        Certificate::parse(der).map_err(|why| format!("it has a {why}"))?;
+        Certificate::parse(der).map_err(|why| format!("it contains a {why}"))?;
     }
     Ok(contents)
 }

@@ -41,7 +41,7 @@ pub enum Role {
 /// Why a peer's certificate is refused. Names in it are quoted and shortened.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Untrusted {
-    #[error("certificate {subject} is issued by {issuer}, and the trust store has neither")]
+    #[error("certificate {subject} is issued by {issuer}, and neither is in the trust store")]
     UnknownIssuer { subject: String, issuer: String },
     #[error("certificate {subject} {why}")]
     Invalid { subject: String, why: String },

@@ -75,7 +75,7 @@ impl Shapes {
 }
 
 const NOT_CA: &str = "is not a CA";
-const UNKNOWN: &str = "the trust store has neither";
+const UNKNOWN: &str = "neither is in the trust store";
 const KEY_USAGE: &str = "2.5.29.15";
 const EXTENDED_USAGE: &str = "2.5.29.37";
 

@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
         let Some(count) = self.length()? else { return Ok(None) };
         if count > self.remaining() / element_bytes_min.max(1) {
             let room = format!("{} bytes for {count} elements", self.remaining());
-            return Err(self.expected("an array that fits", room));
+            return Err(self.expected("an array that fits in the record", room));
         }
         (0..count).map(|_| element(self)).collect::<Result<_, _>>().map(Some)
     }
@@ -163,7 +163,7 @@ impl<'a> Reader<'a> {
             let end = self.at;
             let mut field = Reader { bytes: self.bytes.get(..end).unwrap_or_default(), at: start };
             if known(tag, &mut field)? && field.remaining() > 0 {
-                let found = format!("{} bytes more", field.remaining());
+                let found = format!("{} trailing bytes", field.remaining());
                 return Err(field.expected(format!("the end of tagged field {tag}"), found));
             }
         }

@@ -36,7 +36,7 @@ pub enum DecodeError {
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// A sound frame around a record, or a version of one, that is not known here.
-    #[error("metadata record of api key {api_key}, version {version}, is not known")]
+    #[error("unknown metadata record: api key {api_key}, version {version}")]
     Unknown { api_key: u32, version: u32 },
 }
 
@@ -46,7 +46,7 @@ pub enum EncodeError {
     #[error("{record} has no version {version}")]
     NoSuchVersion { record: &'static str, version: u32 },
     /// A field is set that the version cannot carry.
-    #[error("{record} carries what version {version} cannot hold: it needs version {needed}")]
+    #[error("{record} has fields that version {version} cannot encode; it needs version {needed}")]
     VersionTooLow { record: &'static str, version: u32, needed: u32 },
     /// Kafka bounds strings to 32,767 bytes.
     #[error("a string or array of length {length} is too long for a metadata record")]
@@ -91,7 +91,7 @@ macro_rules! records {
                 };
                 match from.remaining() {
                     0 => Ok(record),
-                    more => Err(from.expected("the end of the record", format!("{more} bytes more")).into()),
+                    more => Err(from.expected("the end of the record", format!("{more} trailing bytes")).into()),
                 }
             }
 

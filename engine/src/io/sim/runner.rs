@@ -27,11 +27,11 @@ pub enum RunError {
     #[error("the simulated machine crashed (seed {seed})")]
     Crashed { seed: u64 },
     /// Nothing is due, no timer is set, and what was waited for has not happened.
-    #[error("every shard waits for ever (seed {seed}, at {} ns)", at.0)]
+    #[error("deadlock: every shard is waiting (seed {seed}, at {} ns)", at.0)]
     Deadlock { seed: u64, at: Monotonic },
     #[error("not done within {limit:?} of virtual time (seed {seed})")]
     TimeLimit { seed: u64, limit: Duration },
-    #[error("a shard's driver broke (seed {seed})")]
+    #[error("a shard's I/O driver failed (seed {seed})")]
     Driver { seed: u64, source: io::Error },
 }
 

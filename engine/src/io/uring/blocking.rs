@@ -112,7 +112,7 @@ fn bound_address(listener: &OwnedFd) -> io::Result<SocketAddr> {
     let bound: SockaddrStorage = getsockname(listener.as_raw_fd())?;
     let v4 = bound.as_sockaddr_in().map(|v4| SocketAddr::V4((*v4).into()));
     let v6 = bound.as_sockaddr_in6().map(|v6| SocketAddr::V6((*v6).into()));
-    v4.or(v6).ok_or_else(|| io::Error::other("the listener has no internet address"))
+    v4.or(v6).ok_or_else(|| io::Error::other("the listener has no IP address"))
 }
 
 /// An open socket, borrowed.
@@ -135,7 +135,7 @@ pub(super) fn take_record(socket: SocketId) -> io::Result<(RecordType, Vec<u8>)>
         Some(TlsGetRecordType::Handshake) => RecordType::HANDSHAKE,
         Some(TlsGetRecordType::ApplicationData) => RecordType::DATA,
         Some(TlsGetRecordType::Unknown(other)) => RecordType(other),
-        other => return Err(io::Error::other(format!("a TLS record of type {other:?}"))),
+        other => return Err(io::Error::other(format!("unexpected TLS record of type {other:?}"))),
     };
     let length = received.bytes;
     body.truncate(length);

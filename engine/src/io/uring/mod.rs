@@ -127,7 +127,7 @@ impl UringDriver {
     /// Lets the thread, which is bound to one of these CPUs, leave it while others want it too.
     pub fn allow_cpus(&self, cpus: &[usize]) {
         if let Err(error) = self.inner.borrow_mut().scheduling.allow(cpus) {
-            tracing::debug!("the shard stays on its CPU: {error}");
+            tracing::debug!("Failed to change the CPU affinity of the shard: {error}");
         }
     }
 
@@ -135,7 +135,7 @@ impl UringDriver {
     /// told (before 5.15) keeps its own limit.
     pub fn allow_workers(&self, workers: u32) {
         if let Err(error) = self.inner.borrow().ring.allow_workers(workers) {
-            tracing::debug!("the ring keeps its number of workers: {error}");
+            tracing::debug!("Failed to change the number of io_uring workers: {error}");
         }
     }
 
@@ -392,7 +392,7 @@ impl Drop for Inner {
             tracing::error!(
                 operations = self.in_flight + self.offload.in_flight(),
                 ?drained,
-                "operations did not end; their memory is leaked"
+                "I/O operations did not complete before the driver was closed. Leaking their buffers"
             );
             self.leak();
         }

@@ -62,7 +62,9 @@ impl Scheduling {
         let before = self.manner();
         let manner = self.crowding.decide(now, self.times());
         if manner != before && !cpus.change(before, manner) {
-            tracing::debug!("the shard's thread stays scheduled as others have set it");
+            tracing::debug!(
+                "The scheduling of the shard thread was changed externally or cannot be set. No longer adjusting it"
+            );
             (self.cpus, self.crowding) = (None, Crowding::default());
         }
     }

@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 
 /// The sender was dropped without sending.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the task that was to answer has ended")]
+#[error("the task ended without sending a result")]
 pub struct SenderGone;
 
 struct Slot<T> {
