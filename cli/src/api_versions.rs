@@ -27,9 +27,9 @@ const SPEC: Spec = Spec {
         text(
             "bootstrap-server",
             "server(s) to use for bootstrapping",
-            "REQUIRED: where to connect first: HOST:PORT, or several with commas between.",
+            "REQUIRED: the brokers to connect to, as a comma-separated list of HOST:PORT.",
         ),
-        text("command-config", "command config property file", "File with properties of the client."),
+        text("command-config", "command config property file", "A client properties file."),
         HELP,
         VERSION,
     ],

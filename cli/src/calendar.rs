@@ -19,7 +19,9 @@ pub struct LocalTime(Zoned);
 pub enum PatternError {
     #[error("Illegal pattern character '{0}'")]
     Illegal(char),
-    #[error("the pattern letter '{0}' is not supported, since it depends on where weeks begin")]
+    #[error(
+        "the pattern letter '{0}' is not supported, because it depends on the locale's first day of the week"
+    )]
     Week(char),
     #[error("Unterminated quote")]
     Quote,

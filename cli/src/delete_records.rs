@@ -25,14 +25,16 @@ const SPEC: Spec = Spec {
         text(
             "bootstrap-server",
             "server(s) to use for bootstrapping",
-            "REQUIRED: where to connect first: HOST:PORT, or several with commas between.",
+            "REQUIRED: the brokers to connect to, as a comma-separated list of HOST:PORT.",
         ),
         text(
             "offset-json-file",
             "Offset json file path",
-            "REQUIRED: which records: {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1, \"offset\": 1}], \"version\": 1}. What is before the offset is deleted; -1 is the end of the log.",
+            "REQUIRED: a JSON file such as {\"partitions\": [{\"topic\": \"foo\", \"partition\": 1, \
+             \"offset\": 1}], \"version\": 1}. Records before the offset are deleted; -1 means the end of \
+             the log.",
         ),
-        text("command-config", "command config property file path", "File with properties of the client."),
+        text("command-config", "command config property file path", "A client properties file."),
         HELP,
         VERSION,
     ],
@@ -73,7 +75,7 @@ fn read(path: &str) -> Result<BTreeMap<Place, i64>, Failure> {
     let text = text_file::read(path).map_err(|error| Failure::message(format!("{path}: {error}")))?;
     let asked: Asked = serde_json::from_str(&text).map_err(|error| {
         Failure::message(match error.is_data() {
-            true => format!("{path} is no list of partitions and offsets: {error}"),
+            true => format!("{path} is not a valid list of partitions and offsets: {error}"),
             false => format!("The input string is not a valid JSON: {path}: {error}"),
         })
     })?;

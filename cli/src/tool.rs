@@ -89,7 +89,7 @@ pub fn run(arguments: &[String]) -> ExitCode {
         name => match TOOLS.iter().find(|tool| tool.name == name) {
             Some(tool) => run_tool(tool, rest),
             None => {
-                tell!("thalweg: no tool is called {name}; `thalweg help` lists them");
+                tell!("thalweg: unknown tool {name}; `thalweg help` lists the tools");
                 ExitCode::from(1)
             }
         },
@@ -100,7 +100,7 @@ fn complete(arguments: &[String]) -> ExitCode {
     match arguments.first().and_then(|shell| completion::script(shell)) {
         Some(script) => show(&script),
         None => {
-            tell!("thalweg: completion is for bash, zsh or fish: `source <(thalweg completion bash)`");
+            tell!("thalweg: completion supports bash, zsh and fish: `source <(thalweg completion bash)`");
             ExitCode::from(1)
         }
     }
@@ -196,7 +196,8 @@ pub fn version() -> String {
 
 fn overview() -> String {
     let mut text =
-        "USAGE: thalweg TOOL [OPTION...]\n\nThe tools, each also as scripts/kafka-TOOL.sh:\n".to_owned();
+        "USAGE: thalweg TOOL [OPTION...]\n\nTools (each is also available as scripts/kafka-TOOL.sh):\n"
+            .to_owned();
     for tool in TOOLS {
         text.push_str(&format!("  {:<22} {}\n", tool.name, tool.summary));
     }

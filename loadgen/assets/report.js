@@ -221,7 +221,7 @@ document.addEventListener("DOMContentLoaded", () => {
   // ---- words and tables ----
   document.title = data.title;
   $("title").textContent = data.title;
-  $("subtitle").textContent = `${data.points.length} points, ${data.brokers.join(", ")}; latency of every record, histograms of all repeats added up`;
+  $("subtitle").textContent = `${data.points.length} points, ${data.brokers.join(", ")}; latency of every record, histograms of all repeats merged`;
   if (several) for (const broker of data.brokers) {
     const label = make($("brokers"), "label"), box = make(label, "input");
     box.type = "checkbox"; box.checked = true; box.value = broker;
@@ -230,7 +230,7 @@ document.addEventListener("DOMContentLoaded", () => {
   }
   if (data.warnings.length) {
     $("warnings").hidden = false;
-    make($("warnings"), "strong", "Before believing the figures:");
+    make($("warnings"), "strong", "Warnings about these results:");
     const list = make($("warnings"), "ul");
     for (const text of data.warnings) make(list, "li", text);
   }
@@ -253,8 +253,8 @@ document.addEventListener("DOMContentLoaded", () => {
     make(details, "pre", [p.server_command, p.command].filter(Boolean).join("\n"));
   }
   const gib = (b) => `${(b / 1073741824).toFixed(1)} GiB`, disk = (d) => (d && d.filesystem ? `${d.filesystem} on ${d.device} ${d.model} ${gib(d.size_bytes)}` : "-");
-  row($("hosts"), ["broker", "its version", "its CPUs", "host", "kernel", "CPU", "cores", "memory", "disk", "load generator"], "th").querySelectorAll("th").forEach((t) => t.classList.add("text"));
-  for (const h of data.hosts) row($("hosts"), [h.broker, h.server_version || "-", h.server_cpus || "-", h.name, h.kernel, h.cpu, h.cores, gib(h.memory_bytes), disk(h.disk) + (!h.disk?.filesystem ? "" : h.is_disk_of_data ? ", of the data" : ", of the load generator's directory"), h.load_generator]).querySelectorAll("td").forEach((t) => t.classList.add("text"));
+  row($("hosts"), ["broker", "broker version", "broker CPUs", "host", "kernel", "CPU", "cores", "memory", "disk", "load generator"], "th").querySelectorAll("th").forEach((t) => t.classList.add("text"));
+  for (const h of data.hosts) row($("hosts"), [h.broker, h.server_version || "-", h.server_cpus || "-", h.name, h.kernel, h.cpu, h.cores, gib(h.memory_bytes), disk(h.disk) + (!h.disk?.filesystem ? "" : h.is_disk_of_data ? " (data directory)" : " (load generator's directory)"), h.load_generator]).querySelectorAll("td").forEach((t) => t.classList.add("text"));
 
   // ---- theme, size, print ----
   const setTheme = (dark) => { document.documentElement.classList.toggle("dark", dark); drawAll(); };

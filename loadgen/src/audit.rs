@@ -183,10 +183,10 @@ impl<'a> Doubtful<'a> {
             let name = || format!("producer {} transaction {}", transaction.producer, transaction.number);
             if transaction.committed == Some(false) {
                 out.aborted_present += found;
-                out.example(|| format!("{} was aborted, and {found} of its records are there", name()));
+                out.example(|| format!("{} was aborted, but {found} of its records were found", name()));
             } else if *found != records {
                 out.split_transactions += 1;
-                out.example(|| format!("{}: {found} of {records} records are there", name()));
+                out.example(|| format!("{}: found only {found} of {records} records", name()));
             }
         }
     }
@@ -269,7 +269,7 @@ fn check(claim: &mut Claims, range: &SeenRange, sequence: u64, offset: i64, out:
     };
     if again {
         out.duplicated += 1;
-        out.example(|| format!("{} is there a second time", place()));
+        out.example(|| format!("{} is duplicated", place()));
     } else if claim.last.is_some_and(|last| sequence < last) {
         out.reordered += 1;
         out.example(|| format!("{} after {}", place(), claim.last.unwrap_or_default()));

@@ -15,7 +15,7 @@ use crate::sweep::options::SweepOptions;
 use crate::units::{self, Rate};
 
 #[derive(Debug, Parser)]
-#[command(name = "thalweg-loadgen", version, about = "Load generator for any broker of Kafka's protocol")]
+#[command(name = "thalweg-loadgen", version, about = "Load generator for any Kafka-compatible broker")]
 pub struct Cli {
     #[command(subcommand)]
     pub command: Command,
@@ -25,15 +25,15 @@ pub struct Cli {
 pub enum Command {
     /// Produce and consume, and report throughput and latency
     Run(Box<RunOptions>),
-    /// Measure a matrix of options, and start the broker for it
+    /// Measure a matrix of options, optionally starting the broker for each point
     Sweep(Box<SweepOptions>),
-    /// Compare two stored runs or sweeps, and tell differences from noise
+    /// Compare two stored runs or sweeps, and separate differences from noise
     Compare(CompareOptions),
-    /// Write stored runs and sweeps as one HTML page, and their summary here
+    /// Write stored runs and sweeps as one HTML page, and print a summary
     Report(ReportOptions),
-    /// Read back what a ledger says was acknowledged, and check every byte of it
+    /// Read back the acknowledged records in a ledger, and verify every byte
     Verify(VerifyOptions),
-    /// Acknowledge whatever comes, store nothing: what this instrument is proven against
+    /// Run a fake broker that acknowledges every request, for calibrating the load generator
     #[command(hide = true)]
     FakeBroker(FakeBrokerOptions),
 }
@@ -50,10 +50,10 @@ pub enum Acks {
 
 #[derive(Debug, Args)]
 pub struct RunOptions {
-    /// Brokers to start from: HOST:PORT[,HOST:PORT...]
+    /// Bootstrap brokers: HOST:PORT[,HOST:PORT...]
     #[arg(long, value_name = "HOST:PORT")]
     pub bootstrap_server: String,
-    /// Properties of a Kafka client that say how to connect: security.protocol, ssl.*, sasl.*
+    /// Kafka client properties file with connection settings: security.protocol, ssl.*, sasl.*
     #[arg(long, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
     /// Topic to use; with --topics above 1, the prefix of topic-0, topic-1, ...
@@ -62,10 +62,10 @@ pub struct RunOptions {
     /// Number of topics
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub topics: u32,
-    /// Partitions of each topic that --create-topics makes
+    /// Partitions of each topic that --create-topics creates
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub partitions: u32,
-    /// Make the topics first (existing ones are used as they are)
+    /// Create the topics first (existing ones are used as they are)
     #[arg(long)]
     pub create_topics: bool,
     /// Delete the topics afterwards
@@ -74,7 +74,7 @@ pub struct RunOptions {
     /// Topic configuration for --create-topics; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub topic_config: Vec<(String, String)>,
-    /// Replicas of created topics; 0 is the broker's default
+    /// Replication factor of created topics; 0 is the broker's default
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(i16).range(0..))]
     pub replication_factor: i16,
 
@@ -107,52 +107,52 @@ pub struct RunOptions {
     pub acks: Acks,
     #[arg(long, value_enum, default_value = "none")]
     pub compression: Codec,
-    /// Distinct keys that the records carry, one after the other; 0 for none
+    /// Number of distinct record keys, used round-robin; 0 for no keys
     #[arg(long, default_value_t = 0)]
     pub keys: u64,
-    /// Of all producers together: max, 100000/s (records) or 50MB/s (bytes of record values)
+    /// Total rate of all producers: max, 100000/s (records) or 50MB/s (bytes of record values)
     #[arg(long, default_value = "max", value_parser = units::rate)]
     pub rate: Rate,
-    /// Traffic before the measurement
+    /// Warm-up time before the measurement
     #[arg(long, default_value = "5s", value_parser = units::duration)]
     pub warmup: Duration,
-    /// The measurement
+    /// Duration of the measurement
     #[arg(long, default_value = "30s", value_parser = units::duration)]
     pub duration: Duration,
-    /// How long to wait for answers after the last send
+    /// How long to wait for responses after the last send
     #[arg(long, default_value = "10s", value_parser = units::duration)]
     pub drain: Duration,
-    /// Measurements in a row, each with its own warm-up
+    /// Number of consecutive measurements, each with its own warm-up
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub repeats: u32,
 
-    /// Where consumers begin
+    /// Where consumers start reading
     #[arg(long, value_enum, default_value = "latest")]
     pub from: From,
     /// Consumers start over at the end of the log, until the window ends; needs --from earliest
     #[arg(long)]
     pub replay: bool,
-    /// Most bytes of one Fetch response
+    /// Maximum bytes of one Fetch response
     #[arg(long, default_value = "8MiB", value_parser = units::bytes)]
     pub fetch_max_bytes: u64,
-    /// Most bytes of one partition in a Fetch response
+    /// Maximum bytes of one partition in a Fetch response
     #[arg(long, default_value = "1MiB", value_parser = units::bytes)]
     pub partition_fetch_bytes: u64,
 
-    /// Prove that each acknowledged record comes back once, in order, byte for byte
+    /// Verify that each acknowledged record comes back once, in order, byte for byte
     #[arg(long)]
     pub verify: bool,
-    /// Append what is acknowledged to this file as it comes, for `verify --ledger` after a crash
+    /// Append each acknowledgement to this file, for `verify --ledger` after a crash
     #[arg(long, value_name = "FILE")]
     pub ledger: Option<PathBuf>,
-    /// Go on over broker restarts; batches in flight then count as unknown
+    /// Reconnect after broker restarts; batches in flight then count as unknown
     #[arg(long)]
     pub reconnect: bool,
-    /// Idempotent producers (KIP-98): reconnect, and send again what was in flight
+    /// Idempotent producers (KIP-98): reconnect and resend the batches in flight
     #[arg(long)]
     pub idempotent: bool,
 
-    /// Write in transactions of that many records (implies --idempotent), which consumers read committed; 0 for none
+    /// Write in transactions of this many records (implies --idempotent and read_committed consumers); 0 for none
     #[arg(long, value_name = "RECORDS", default_value_t = 0)]
     pub transaction: u64,
     /// Abort every N-th transaction; 0 for none
@@ -165,10 +165,10 @@ pub struct RunOptions {
     /// Serve the running counters and latencies to Prometheus at HOST:PORT
     #[arg(long, value_name = "HOST:PORT")]
     pub prometheus: Option<SocketAddr>,
-    /// What is measured, for reports: a broker's name and version
+    /// Label for reports, such as the broker's name and version
     #[arg(long, value_name = "NAME")]
     pub label: Option<String>,
-    /// Process whose CPU and memory are reported beside this one's
+    /// Id of the broker process whose CPU and memory use are reported
     #[arg(long, value_name = "PID")]
     pub server_pid: Option<i32>,
     /// Write the result, with full histograms, as JSON
@@ -181,10 +181,10 @@ pub struct RunOptions {
 
 #[derive(Debug, Args)]
 pub struct VerifyOptions {
-    /// Brokers to start from: HOST:PORT[,HOST:PORT...]
+    /// Bootstrap brokers: HOST:PORT[,HOST:PORT...]
     #[arg(long, value_name = "HOST:PORT")]
     pub bootstrap_server: String,
-    /// Properties of a Kafka client that say how to connect: security.protocol, ssl.*, sasl.*
+    /// Kafka client properties file with connection settings: security.protocol, ssl.*, sasl.*
     #[arg(long, value_name = "FILE")]
     pub command_config: Option<PathBuf>,
     /// Ledger that `run --ledger` wrote
@@ -193,7 +193,7 @@ pub struct VerifyOptions {
     /// Give up reading after this long
     #[arg(long, default_value = "10m", value_parser = units::duration)]
     pub timeout: Duration,
-    /// Write the verdict as JSON
+    /// Write the verification result as JSON
     #[arg(long, value_name = "FILE")]
     pub json: Option<PathBuf>,
 }
@@ -218,7 +218,7 @@ pub struct FakeBrokerOptions {
     /// ... and for this long
     #[arg(long, value_parser = units::duration, requires = "stall_after")]
     pub stall_for: Option<Duration>,
-    /// Delay of each answer; several are taken in turn
+    /// Delay of each response; several values are used round-robin
     #[arg(long, value_parser = units::duration)]
     pub delay: Vec<Duration>,
 }
@@ -232,8 +232,7 @@ fn cpu_list(text: &str) -> Result<CpuList, String> {
 }
 
 fn key_value(text: &str) -> Result<(String, String), String> {
-    let (key, value) =
-        text.split_once('=').ok_or("write it as KEY=VALUE, for example segment.bytes=1048576")?;
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, for example segment.bytes=1048576")?;
     Ok((key.to_string(), value.to_string()))
 }
 
@@ -288,15 +287,15 @@ impl RunOptions {
         let rules = [
             (
                 self.producers + self.consumers == 0,
-                "give --producers or --consumers (both are 0)".to_string(),
+                "specify --producers or --consumers (both are 0)".to_string(),
             ),
             (
                 self.producers > 100_000 || self.consumers > 100_000,
-                "at most 100000 producers or consumers".into(),
+                "at most 100000 producers or consumers are supported".into(),
             ),
             (
                 self.record_size == 0 || self.record_size > 100 << 20,
-                "--record-size must lie between 1B and 100MiB".into(),
+                "--record-size must be between 1B and 100MiB".into(),
             ),
             (self.batch_bytes > 200 << 20, "--batch-bytes must not exceed 200MiB".into()),
             (

@@ -27,9 +27,11 @@ pub enum ClusterError {
     Connect { address: String, source: io::Error },
     #[error("{api} to {address}: {source}")]
     Io { api: &'static str, address: SocketAddr, source: io::Error },
-    #[error("{api} response of {address}: {source}")]
+    #[error("invalid {api} response from {address}: {source}")]
     Wire { api: &'static str, address: SocketAddr, source: WireError },
-    #[error("{address} serves {api} versions {min} to {max}; this load generator speaks version {ours}")]
+    #[error(
+        "{address} supports {api} versions {min} to {max}, but this load generator requires version {ours}"
+    )]
     Version { address: SocketAddr, api: &'static str, ours: i16, min: i16, max: i16 },
     #[error("{what}: {name} ({code}) {message}", name = error::name(*code))]
     Refused { what: String, code: i16, message: String },
@@ -82,7 +84,7 @@ fn exchange(stream: &mut Stream, request: &[u8]) -> io::Result<Vec<u8>> {
     stream.read_exact(&mut length)?;
     let length = u64::from(u32::from_be_bytes(length));
     if length > REPLY_BYTES_MAX {
-        return Err(io::Error::other(format!("response claims {length} bytes")));
+        return Err(io::Error::other(format!("invalid response size of {length} bytes")));
     }
     let mut frame = Vec::new();
     stream.take(length).read_to_end(&mut frame)?;
@@ -131,10 +133,12 @@ impl<'a> Cluster<'a> {
             return source;
         }
         let protocol = self.access.protocol().name();
-        let advice = "if the listener has another one, --command-config FILE must say so";
+        let advice = "if the listener uses another protocol, set it in --command-config FILE";
         io::Error::new(
             source.kind(),
-            format!("closed without an answer to a client with security.protocol={protocol}; {advice}"),
+            format!(
+                "the broker closed the connection without a response (security.protocol={protocol}); {advice}"
+            ),
         )
     }
 
@@ -294,7 +298,7 @@ impl<'a> Cluster<'a> {
             let usable = found.filter(|t| t.error == 0 && !t.partitions.is_empty()).ok_or_else(|| {
                 let code = found.map_or(error::UNKNOWN_TOPIC_OR_PARTITION, |t| t.error);
                 let why = error::name(code);
-                ClusterError::Topic(format!("topic {name}: {why}; --create-topics makes it"))
+                ClusterError::Topic(format!("topic {name}: {why}; use --create-topics to create it"))
             })?;
             let mut partitions = usable.partitions.clone();
             partitions.sort_by_key(|p| p.index);

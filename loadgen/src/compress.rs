@@ -75,7 +75,7 @@ fn unpack(reader: impl Read) -> io::Result<Vec<u8>> {
     let mut out = Vec::new();
     reader.take(UNPACKED_BYTES_MAX + 1).read_to_end(&mut out)?;
     if out.len() as u64 > UNPACKED_BYTES_MAX {
-        return Err(io::Error::other("batch unpacks to more than 256 MiB"));
+        return Err(io::Error::other("decompressed batch exceeds 256 MiB"));
     }
     Ok(out)
 }
@@ -113,7 +113,7 @@ fn unsnappy(packed: &[u8]) -> io::Result<Vec<u8>> {
 fn unsnappy_block(block: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
     let claimed = snap::raw::decompress_len(block).map_err(io::Error::other)?;
     if claimed > block.len().saturating_mul(64) || (out.len() + claimed) as u64 > UNPACKED_BYTES_MAX {
-        return Err(io::Error::other("snappy block claims an impossible size"));
+        return Err(io::Error::other("invalid snappy block size"));
     }
     out.extend_from_slice(&snap::raw::Decoder::new().decompress_vec(block).map_err(io::Error::other)?);
     Ok(())

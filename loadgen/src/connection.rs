@@ -52,7 +52,7 @@ impl Connection {
             // Nobody waits any more if the run was ended meanwhile.
             let _unheard = tell.send(access.connect(address));
         })?;
-        let opened = told.await.map_err(|_gone| io::Error::other("the handshake was broken off"))??;
+        let opened = told.await.map_err(|_gone| io::Error::other("the handshake was aborted"))??;
         let (socket, session) = match opened {
             Stream::Plain(socket) => (socket, None),
             Stream::Tls(stream) => (stream.sock, Some(stream.conn)),
@@ -150,7 +150,7 @@ impl Frames {
         let Some(head) = self.buffer[self.start..].first_chunk::<4>() else { return Ok(None) };
         let length = u32::from_be_bytes(*head) as usize;
         if length > FRAME_BYTES_MAX {
-            return Err(io::Error::other(format!("response claims {length} bytes")));
+            return Err(io::Error::other(format!("invalid response size of {length} bytes")));
         }
         let range = self.start + 4..self.start + 4 + length;
         Ok((range.end <= self.buffer.len()).then_some(range))

@@ -197,7 +197,8 @@ impl Consumer {
         let bad = |e: WireError| io::Error::new(io::ErrorKind::InvalidData, format!("Fetch response: {e}"));
         let (correlation, mut d) = response::correlation(frame).map_err(bad)?;
         if correlation != self.correlation {
-            let text = format!("Fetch answered with id {correlation}, expected {}", self.correlation);
+            let text =
+                format!("Fetch response has correlation id {correlation}, expected {}", self.correlation);
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         let mut troubled = false;

@@ -66,7 +66,7 @@ pub struct RunEntry {
 pub enum LedgerError {
     #[error("{path}: {source}")]
     Io { path: PathBuf, source: io::Error },
-    #[error("{path}: entry at byte {at} is damaged ({what}); this is not a ledger, or its disk changed it")]
+    #[error("{path}: entry at byte {at} is damaged ({what}); the file is corrupt or is not a ledger")]
     Corrupt { path: PathBuf, at: u64, what: &'static str },
 }
 
@@ -182,7 +182,7 @@ pub fn read(path: &Path) -> Result<Ledger, LedgerError> {
         }
         let length = be_u32(&bytes[1..5]);
         if length > BODY_BYTES_MAX {
-            return Err(corrupt("impossible length"));
+            return Err(corrupt("invalid length"));
         }
         (&mut input).take(u64::from(length) + 4).read_to_end(&mut bytes).map_err(failed)?;
         if bytes.len() < 9 + length as usize {

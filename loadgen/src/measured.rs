@@ -117,15 +117,13 @@ impl Measured {
             (
                 starved > STARVED_MAX,
                 format!(
-                    "load generator starved: a worker waited {:.0} % of the time for a CPU that other work had",
+                    "load generator starved: a worker spent {:.0} % of the time waiting for a CPU used by other work",
                     starved * 100.0
                 ),
             ),
             (
                 late > SLIP_US_MAX,
-                format!(
-                    "load generator saturated: 1 % of sends began {late} us or more after they could have"
-                ),
+                format!("load generator saturated: 1 % of sends started {late} us or more late"),
             ),
             (
                 s.unsent_records > 0,
@@ -141,15 +139,15 @@ impl Measured {
             (
                 s.censored_records > 0,
                 format!(
-                    "{} records had no answer when the run ended; their latency is a lower bound",
+                    "{} records had no response when the run ended; their latency is a lower bound",
                     s.censored_records
                 ),
             ),
             (
                 s.unknown_records > 0,
-                format!("{} records were in flight when a connection broke", s.unknown_records),
+                format!("{} records were in flight when a connection was lost", s.unknown_records),
             ),
-            (self.interrupted, "interrupted: the window is shorter than asked for".to_string()),
+            (self.interrupted, "interrupted: the window is shorter than requested".to_string()),
             (
                 self.broker.is_none() && s.window_acked_records > 0 && s.commit.histogram().is_empty(),
                 "throughput from acknowledgements: the broker's end offsets could not be read".to_string(),
@@ -160,7 +158,7 @@ impl Measured {
             out.extend(
                 errors
                     .iter()
-                    .map(|(code, n)| format!("{api} refused {n} times: {} ({code})", error::name(*code))),
+                    .map(|(code, n)| format!("{api} failed {n} times: {} ({code})", error::name(*code))),
             );
         }
         out.extend(self.errors.iter().cloned());

@@ -33,7 +33,7 @@ pub struct Exporter {
 impl Exporter {
     pub fn start(listen: SocketAddr, server: Option<i32>) -> io::Result<Self> {
         let listener = TcpListener::bind(listen).map_err(|e| {
-            io::Error::new(e.kind(), format!("--prometheus {listen}: {e}; choose an address that is free"))
+            io::Error::new(e.kind(), format!("--prometheus {listen}: {e}; choose a free address"))
         })?;
         let address = listener.local_addr()?;
         let watched = Watched::default();
@@ -89,8 +89,8 @@ fn text(t: &Totals) -> String {
     one("acked_batch_bytes_total", "counter", "Bytes of acknowledged batches.", t.acked_batch_bytes as f64);
     one("consumed_records_total", "counter", "Records that consumers read.", t.consumed_records as f64);
     one("consumed_batch_bytes_total", "counter", "Bytes of batches read.", t.consumed_bytes as f64);
-    one("errors_total", "counter", "Records refused and failed fetches.", t.errors as f64);
-    one("in_flight_requests", "gauge", "Requests without an answer yet.", t.in_flight as f64);
+    one("errors_total", "counter", "Rejected records and failed fetches.", t.errors as f64);
+    one("in_flight_requests", "gauge", "Requests in flight.", t.in_flight as f64);
     if let Some(ns) = t.server_cpu_ns {
         one("server_cpu_seconds_total", "counter", "CPU of --server-pid.", ns as f64 / 1e9);
     }

@@ -121,8 +121,8 @@ fn check_lifetime(access: &Access, traffic: &Traffic) -> Result<(), RunError> {
     let needed = traffic.warmup + traffic.duration + traffic.drain;
     match access.lifetime() {
         Some(lifetime) if lifetime < needed && !traffic.may_reconnect() => Err(RunError::Options(format!(
-            "the broker closes authenticated connections after {lifetime:?} (connections.max.reauth.ms), and a measurement may \
-             take {needed:?}: shorten --duration, or go on over that with --reconnect"
+            "the broker closes authenticated connections after {lifetime:?} (connections.max.reauth.ms), \
+             and a measurement may take {needed:?}: shorten --duration or use --reconnect"
         ))),
         _ => Ok(()),
     }
@@ -178,7 +178,7 @@ fn prepare_topics(
     let asked = topics.len() * o.partitions as usize;
     if o.create_topics && placed.len() != asked {
         tell!(
-            "thalweg-loadgen: {} partitions are used, not {asked}: a topic was there already, and is used as it is",
+            "thalweg-loadgen: using {} partitions instead of {asked}, because a topic already exists",
             placed.len()
         );
     }
@@ -391,7 +391,8 @@ impl Repeat<'_> {
 pub fn collect(workers: Vec<JoinHandle<io::Result<Outcome>>>) -> Result<Vec<Outcome>, RunError> {
     let mut out = Vec::new();
     for w in workers {
-        let joined = w.join().map_err(|_panic| RunError::Worker("panicked; its message is above".into()))?;
+        let joined =
+            w.join().map_err(|_panic| RunError::Worker("panicked (see the message above)".into()))?;
         out.push(joined.map_err(|e| RunError::Worker(e.to_string()))?);
     }
     Ok(out)

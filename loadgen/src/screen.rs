@@ -147,7 +147,7 @@ impl Picture {
     /// Rates over the last second or so.
     fn numbers(&self) -> Vec<Line> {
         let (Some(first), Some(last)) = (self.recent.front(), self.recent.back()) else {
-            return vec![Line::of(Style::Plain, "waiting for the first answers")];
+            return vec![Line::of(Style::Plain, "waiting for the first responses")];
         };
         let seconds = (last.at_ns.saturating_sub(first.at_ns) as f64 / 1e9).max(1e-9);
         let rate = |f: fn(&Totals) -> u64| f(last).saturating_sub(f(first)) as f64 / seconds;

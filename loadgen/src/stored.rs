@@ -183,7 +183,7 @@ fn files(path: &Path) -> Result<Vec<PathBuf>, String> {
         }
     }
     out.sort();
-    if out.is_empty() { Err(format!("{}: no results in it yet", path.display())) } else { Ok(out) }
+    if out.is_empty() { Err(format!("{}: contains no results yet", path.display())) } else { Ok(out) }
 }
 
 /// The directory of the sweep that a result belongs to, or the file of a run itself.
@@ -201,7 +201,7 @@ fn read(file: &Path) -> Result<Point, String> {
     let failed = |e: &dyn std::fmt::Display| format!("{}: {e}", file.display());
     let size = fs::metadata(file).map_err(|e| failed(&e))?.len();
     if size > FILE_BYTES_MAX {
-        return Err(failed(&"too large for a result"));
+        return Err(failed(&"too large for a result file"));
     }
     let written = text_file::read(file).map_err(|e| failed(&e))?;
     if written.trim().is_empty() {
@@ -212,7 +212,7 @@ fn read(file: &Path) -> Result<Point, String> {
         return Err(failed(&"not a result of `thalweg-loadgen run --json`"));
     }
     if document["repeats"].as_array().is_some_and(Vec::is_empty) {
-        return Err(failed(&"holds no measurement"));
+        return Err(failed(&"contains no measurement"));
     }
     let text = |v: &Value| v.as_str().unwrap_or("").to_string();
     let number = |v: &Value| v.as_f64().unwrap_or(0.0);

@@ -91,7 +91,7 @@ impl Terminal {
     /// If input or output is no terminal, or it does not let itself be set.
     pub fn open() -> io::Result<Self> {
         if !io::stdout().is_terminal() || !io::stdin().is_terminal() {
-            return Err(io::Error::other("--live needs a terminal; without it a progress line is printed"));
+            return Err(io::Error::other("--live needs a terminal; omit it to get a progress line"));
         }
         let before = tcgetattr(io::stdin())?;
         let mut keys = before.clone();

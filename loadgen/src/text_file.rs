@@ -6,7 +6,7 @@ use std::path::Path;
 /// The text of a file. An error if it is in an encoding that its bytes do not tell.
 pub fn read(path: &Path) -> io::Result<String> {
     decode(std::fs::read(path)?)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "it is not in UTF-8: save it as UTF-8"))
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "the file is not UTF-8: save it as UTF-8"))
 }
 
 fn decode(mut bytes: Vec<u8>) -> Option<String> {

@@ -84,7 +84,8 @@ pub fn rate(text: &str) -> Result<Rate, String> {
     if text == "max" {
         return Ok(Rate::Max);
     }
-    let per_second = text.strip_suffix("/s").ok_or_else(|| format!("`{text}` is no rate; {HELP}"))?;
+    let per_second =
+        text.strip_suffix("/s").ok_or_else(|| format!("`{text}` is not a valid rate; {HELP}"))?;
     let (value, unit) = split_number(per_second).map_err(|e| format!("{e}; {HELP}"))?;
     let rate = match unit {
         "" => Rate::Records(value),
@@ -97,7 +98,7 @@ pub fn rate(text: &str) -> Result<Rate, String> {
 
 /// CPU numbers from a list such as `0,2-3`.
 pub fn cpus(text: &str) -> Result<Vec<usize>, String> {
-    let bad = || format!("`{text}` is no CPU list; write it as 0 or 0,2-3");
+    let bad = || format!("`{text}` is not a valid CPU list; write it as 0 or 0,2-3");
     let mut out = Vec::new();
     for part in text.split(',') {
         let (from, to) = part.split_once('-').unwrap_or((part, part));

@@ -106,7 +106,7 @@ pub fn read_back(
     let outcomes = collect(vec![worker])?;
     if plan.clock.now() >= timeout.as_nanos() as u64 {
         return Err(RunError::Worker(format!(
-            "reading back did not end within {timeout:?}; raise --timeout"
+            "reading the records back did not finish within {timeout:?}; raise --timeout"
         )));
     }
     let mut seen = Seen::default();
@@ -159,7 +159,7 @@ fn place(
 pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let mut ledger = ledger::read(&options.ledger)?;
     if ledger.runs.is_empty() {
-        return Err(RunError::Options(format!("{} holds no run", options.ledger.display())));
+        return Err(RunError::Options(format!("{} contains no run", options.ledger.display())));
     }
     let wanted = unify(&mut ledger)?;
     let access = Arc::new(Access::of(options.command_config.as_deref()).map_err(RunError::Options)?);
@@ -182,7 +182,7 @@ fn described(verdict: &Audit, ledger: &Ledger) -> String {
     lines.extend(verdict.examples.iter().map(|example| format!("  {example}")));
     if ledger.torn_bytes > 0 {
         let torn = ledger.torn_bytes;
-        lines.push(format!("  the ledger ends in a torn entry of {torn} bytes, which was left out"));
+        lines.push(format!("  the ledger ends in a torn entry of {torn} bytes, which was ignored"));
     }
     lines.join("\n") + "\n"
 }

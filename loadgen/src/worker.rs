@@ -78,7 +78,9 @@ fn pin(cpu: Option<usize>) -> io::Result<()> {
     let mut set = nix::sched::CpuSet::new();
     set.set(cpu)?;
     nix::sched::sched_setaffinity(nix::unistd::Pid::from_raw(0), &set).map_err(|e| {
-        io::Error::other(format!("cannot pin to CPU {cpu}: {e}; give --cpus CPUs of this machine"))
+        io::Error::other(format!(
+            "cannot pin to CPU {cpu}: {e}; set --cpus to CPUs that exist on this machine"
+        ))
     })
 }
 

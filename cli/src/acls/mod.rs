@@ -127,6 +127,8 @@ fn confirm(question: &str, out: &mut dyn Write) -> Result<bool, Failure> {
     writeln!(out, "{question}")?;
     out.flush()?;
     let mut answer = String::new();
-    io::stdin().read_line(&mut answer).map_err(|error| Failure::message(format!("no answer: {error}")))?;
+    io::stdin().read_line(&mut answer).map_err(|error| {
+        Failure::message(format!("cannot read the confirmation from standard input: {error}"))
+    })?;
     Ok(answer.trim_end_matches(['\r', '\n']).eq_ignore_ascii_case("y"))
 }

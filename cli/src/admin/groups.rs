@@ -125,7 +125,7 @@ fn assignment(member: &DescribedGroupMember) -> Result<Vec<Place>, ClientError> 
     let version = bytes.get_i16().clamp(0, 3);
     let decoded = ConsumerProtocolAssignment::decode(&mut bytes, version).map_err(|error| {
         ClientError::Unusable(format!(
-            "The assignment of member {} cannot be read: {error}",
+            "Failed to decode the assignment of member {}: {error}",
             member.member_id.as_str()
         ))
     })?;

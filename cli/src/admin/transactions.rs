@@ -115,7 +115,9 @@ pub fn describe(client: &mut Client, id: &str) -> Result<Description, ClientErro
     })?;
     let coordinator = client.transaction_coordinator(id)?.id;
     let Some(one) = answer.transaction_states.first() else {
-        return Err(ClientError::Unusable(format!("Broker {coordinator} says nothing of `{id}`")));
+        return Err(ClientError::Unusable(format!(
+            "The response from broker {coordinator} does not include transactional id `{id}`"
+        )));
     };
     let topics = one.topics.iter();
     let places =
@@ -231,7 +233,9 @@ pub fn abort(client: &mut Client, abortion: &Abortion) -> Result<(), ClientError
         let mut partitions =
             answer.markers.iter().flat_map(|marker| &marker.topics).flat_map(|topic| &topic.partitions);
         let Some(partition) = partitions.next() else {
-            return Err(ClientError::Unusable(format!("The leader of {place} says nothing of the marker")));
+            return Err(ClientError::Unusable(format!(
+                "The response from the leader of {place} has no result for the transaction marker"
+            )));
         };
         refusal(partition.error_code, |code| marker_refusal(abortion, code))
     })

@@ -183,7 +183,7 @@ impl Client {
         }
         let known = self.nodes.iter().map(|node| node.address.clone());
         let candidates: Vec<Address> = self.bootstrap.iter().cloned().chain(known).collect();
-        let mut last = ClientError::Bootstrap("no bootstrap server".to_owned());
+        let mut last = ClientError::Bootstrap("no bootstrap server is configured".to_owned());
         for address in candidates {
             match self.connected(&address) {
                 Ok(_) => return self.connected(&address),
@@ -355,7 +355,9 @@ fn topic(name: &str) -> MetadataRequestTopic {
 fn address(host: &str, port: i32) -> Result<Address, ClientError> {
     let port = u16::try_from(port).ok();
     let named = port.map(|port| Address { host: host.to_owned(), port });
-    named.ok_or_else(|| ClientError::Bootstrap(format!("the cluster names a broker at {host}:{port:?}")))
+    named.ok_or_else(|| {
+        ClientError::Bootstrap(format!("the cluster metadata has an invalid broker address {host}:{port:?}"))
+    })
 }
 
 /// There is no broker to ask, in the words of Kafka's admin client.

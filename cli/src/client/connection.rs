@@ -149,7 +149,7 @@ impl Connection {
         let header =
             ResponseHeader::decode(&mut frame, header_version).map_err(|error| self.nonsense(&error))?;
         if header.correlation_id != sent {
-            let why = format!("an answer to request {} where {sent} is due", header.correlation_id);
+            let why = format!("the response has correlation id {}, expected {sent}", header.correlation_id);
             return Err(ClientError::Nonsense { address: self.address.clone(), why });
         }
         // Too new a version of ApiVersions is answered in version 0.
@@ -170,7 +170,7 @@ impl Connection {
         let bounded = usize::try_from(length).ok().filter(|length| *length <= RESPONSE_BYTES_MAX);
         let Some(length) = bounded else {
             let why = format!(
-                "an answer of {length} bytes; if its listener has TLS, set security.protocol as it has it"
+                "invalid response size of {length} bytes; if the listener uses TLS, set security.protocol to match it"
             );
             return Err(ClientError::Nonsense { address: self.address.clone(), why });
         };
@@ -220,7 +220,8 @@ impl Connection {
         if !closed || self.is_proven {
             return source;
         }
-        let advice = "it was closed without an answer; if its listener has TLS or SASL, set security.protocol as it has it";
+        let advice = "the broker closed the connection without a response; if its listener uses TLS or SASL, set \
+             security.protocol to match it";
         io::Error::new(source.kind(), advice)
     }
 
@@ -238,7 +239,7 @@ fn set_timeouts(socket: &TcpStream, timeout: Option<Duration>) -> io::Result<()>
 /// # Errors
 /// The last address's.
 pub fn connect(address: &Address, timeout: Duration) -> io::Result<TcpStream> {
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve to an address");
     for candidate in (address.host.as_str(), address.port).to_socket_addrs()? {
         match TcpStream::connect_timeout(&candidate, timeout) {
             Ok(stream) => return Ok(stream),

@@ -17,14 +17,14 @@ pub enum ClientError {
     Unusable(String),
     #[error("Connection to {address} could not be established: {source}. Broker may not be available.")]
     Unreachable { address: Address, source: io::Error },
-    #[error("Connection to {address} broke: {source}")]
+    #[error("Connection to {address} was lost: {source}")]
     Broken { address: Address, source: io::Error },
     /// Without any broker's address, as Kafka tells it: all of them would refuse.
     #[error(transparent)]
     Unauthenticated(Refusal),
-    #[error("{address} does not answer as a Kafka broker: {why}")]
+    #[error("Invalid response from {address}, which may not be a Kafka broker: {why}")]
     Nonsense { address: Address, why: String },
-    #[error("The broker at {address} does not support the request that this needs (API key {api}).")]
+    #[error("The broker at {address} does not support a request that this command needs (API key {api}).")]
     Unsupported { api: i16, address: Address },
     #[error("Request {api} cannot be sent in version {version}: {why}")]
     Unsayable { api: i16, version: i16, why: String },

@@ -8,42 +8,49 @@ use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 
 pub const SPEC: Spec = Spec {
     options: &[
-        text("zookeeper", "urls", "Refused: there is no ZooKeeper here. Use --bootstrap-server."),
-        text("zk-tls-config-file", "ZooKeeper TLS configuration", "Refused: there is no ZooKeeper here."),
+        text("zookeeper", "urls", "Not supported: use --bootstrap-server."),
+        text("zk-tls-config-file", "ZooKeeper TLS configuration", "Not supported: use --bootstrap-server."),
         text(
             "bootstrap-server",
             "server to connect to",
-            "REQUIRED: where to connect first: HOST:PORT, or several with commas between.",
+            "REQUIRED: the brokers to connect to, as a comma-separated list of HOST:PORT.",
         ),
-        text("command-config", "command config property file", "File with properties of the client."),
+        text("command-config", "command config property file", "A client properties file."),
         flag("alter", "Change the configuration."),
         flag("describe", "Show the configuration."),
-        flag("all", "Show defaults and server.properties too, not only what was set with this tool."),
+        flag("all", "Also show defaults and server.properties, not only dynamic settings."),
         text(
             "entity-type",
             "entity type",
-            "What it is about: topics, clients, users, brokers, broker-loggers or ips.",
+            "The entity type: topics, clients, users, brokers, broker-loggers or ips.",
         ),
-        text("entity-name", "entity name", "Its name: topic, client.id, user, broker id or address."),
-        flag("entity-default", "The default for all that have no setting of their own."),
+        text(
+            "entity-name",
+            "entity name",
+            "The entity name: a topic, client.id, user, broker id or IP address.",
+        ),
+        flag(
+            "entity-default",
+            "The default entity, which applies to all entities without their own setting.",
+        ),
         text(
             "add-config",
             "k1=v1,k2=[v1,v2,v2],k3=v3",
-            "Settings to make; brackets around a value that has commas.",
+            "Settings to add, as KEY=VALUE,... Put square brackets around a value that contains commas.",
         ),
         text("add-config-file", "file", "File with properties to set."),
         text("delete-config", "k1,k2", "Settings to remove."),
-        flag("force", "Accepted for scripts: this tool never asks."),
+        flag("force", "Accepted for compatibility: this tool never prompts."),
         text("topic", "topic", "A topic: short for --entity-type topics --entity-name."),
         text("client", "client", "A client.id."),
-        flag("client-defaults", "The default of all clients."),
+        flag("client-defaults", "The default for all clients."),
         text("user", "user", "A user."),
-        flag("user-defaults", "The default of all users."),
+        flag("user-defaults", "The default for all users."),
         text("broker", "broker id", "A broker."),
-        flag("broker-defaults", "The default of all brokers."),
+        flag("broker-defaults", "The default for all brokers."),
         text("broker-logger", "broker id", "The loggers of a broker."),
-        text("ip", "address", "An address."),
-        flag("ip-defaults", "The default of all addresses."),
+        text("ip", "address", "An IP address."),
+        flag("ip-defaults", "The default for all IP addresses."),
         HELP,
         VERSION,
     ],
@@ -57,7 +64,7 @@ pub const SPEC: Spec = Spec {
 pub fn check(options: &Parsed, entities: &Entities) -> Result<(), Failure> {
     if options.has("zookeeper") || options.has("zk-tls-config-file") {
         return Err(Failure::message(
-            "There is no ZooKeeper here: use --bootstrap-server instead of --zookeeper.",
+            "ZooKeeper access is not supported: use --bootstrap-server instead of --zookeeper.",
         ));
     }
     if !options.has("bootstrap-server") {

@@ -8,19 +8,28 @@ pub const SPEC: Spec = Spec { options: OPTIONS, abbreviations: false };
 
 const OPTIONS: &[Opt] = &[
     text("topic", "topic", "The topic to read."),
-    text("include", "Java regex (String)", "A regular expression: every topic whose whole name matches is read."),
-    text("whitelist", "Java regex (String)", "DEPRECATED: the same as --include, which wins."),
-    integer("partition", "partition", "Read this partition alone, from its end unless --offset is given."),
-    text("offset", "consume offset", "Where to begin: an offset, earliest or latest.").or("latest"),
+    text(
+        "include",
+        "Java regex (String)",
+        "A regular expression: every topic whose whole name matches is read.",
+    ),
+    text("whitelist", "Java regex (String)", "DEPRECATED: use --include, which takes precedence."),
+    integer("partition", "partition", "Consume only this partition, from its end unless --offset is given."),
+    text("offset", "consume offset", "The start position: an offset, earliest or latest.").or("latest"),
     text("consumer-property", "consumer_prop", "KEY=VALUE for the consumer."),
-    text("consumer.config", "config file", "A file of properties for the consumer; --consumer-property wins."),
+    text(
+        "consumer.config",
+        "config file",
+        "A consumer properties file; --consumer-property takes precedence.",
+    ),
     text(
         "formatter",
         "class",
-        "How records are written: the name of Kafka's class. kafka.tools.DefaultMessageFormatter, \
+        "The class name of the message formatter: kafka.tools.DefaultMessageFormatter, \
          kafka.tools.LoggingMessageFormatter, kafka.tools.NoOpMessageFormatter, \
          kafka.coordinator.group.GroupMetadataManager$OffsetsMessageFormatter or \
-         $GroupMetadataMessageFormatter, kafka.coordinator.transaction.TransactionLog$TransactionLogMessageFormatter.",
+         $GroupMetadataMessageFormatter, \
+         kafka.coordinator.transaction.TransactionLog$TransactionLogMessageFormatter.",
     )
     .or("kafka.tools.DefaultMessageFormatter"),
     text(
@@ -30,14 +39,14 @@ const OPTIONS: &[Opt] = &[
          print.value (true or false), key.separator, line.separator, headers.separator, null.literal, \
          key.deserializer, value.deserializer, headers.deserializer (a class of Kafka's).",
     ),
-    flag("from-beginning", "Begin with the first record if the group has committed no offset."),
-    integer("max-messages", "num_messages", "End after so many records."),
-    integer("timeout-ms", "timeout_ms", "End when no record has come for so long."),
-    flag("skip-message-on-error", "Pass over a record that cannot be written instead of ending."),
+    flag("from-beginning", "Start at the earliest record if the group has no committed offset."),
+    integer("max-messages", "num_messages", "Exit after this many records."),
+    integer("timeout-ms", "timeout_ms", "Exit when no record arrives for this many milliseconds."),
+    flag("skip-message-on-error", "Skip a record that cannot be formatted instead of exiting."),
     text("bootstrap-server", "server to connect to", "REQUIRED: HOST:PORT,..."),
     text("key-deserializer", "deserializer for key", "The same as --property key.deserializer."),
     text("value-deserializer", "deserializer for values", "The same as --property value.deserializer."),
-    flag("enable-systest-events", "Write shutdown_complete at the end."),
+    flag("enable-systest-events", "Print shutdown_complete on exit."),
     text("isolation-level", "", "read_committed or read_uncommitted.").or("read_uncommitted"),
     text("group", "consumer group id", "The consumer group to join."),
     HELP,

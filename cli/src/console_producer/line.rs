@@ -38,7 +38,7 @@ impl LineSplitter {
         self.taken = 0;
         if self.pending.len() > LINE_BYTES_MAX {
             return Err(io::Error::other(format!(
-                "a line is longer than {LINE_BYTES_MAX} bytes, and so than any record may be"
+                "an input line exceeds the maximum record size of {LINE_BYTES_MAX} bytes"
             )));
         }
         let start = self.pending.len();
@@ -59,7 +59,9 @@ impl LineSplitter {
         match self.pending.as_slice() {
             [0xef, 0xbb, 0xbf, ..] => self.taken = 3,
             [0xff, 0xfe, ..] | [0xfe, 0xff, ..] => {
-                return Err(io::Error::other("it is UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`"));
+                return Err(io::Error::other(
+                    "the input is UTF-16: convert it with `iconv -f UTF-16 -t UTF-8`",
+                ));
             }
             _ => {}
         }

@@ -10,33 +10,41 @@ pub const SPEC: Spec = Spec { options: OPTIONS, abbreviations: false };
 const OPTIONS: &[Opt] = &[
     text("topic", "topic", "REQUIRED: the topic to write to."),
     text("bootstrap-server", "server to connect to", "REQUIRED unless --broker-list is given: HOST:PORT,..."),
-    text("broker-list", "broker-list", "DEPRECATED: the same as --bootstrap-server, which wins."),
+    text("broker-list", "broker-list", "DEPRECATED: use --bootstrap-server, which takes precedence."),
     flag("sync", "Send one record at a time, and wait for each."),
     text("compression-codec", "compression-codec", "none, gzip, snappy, lz4 or zstd; without a value gzip.")
         .optional(),
-    integer("batch-size", "size", "Bytes of a batch; --max-partition-memory-bytes wins.").or("16384"),
-    integer("message-send-max-retries", "", "How often a failed send is tried again (retries).").or("3"),
-    long("retry-backoff-ms", "", "Pause before a send is tried again (retry.backoff.ms).").or("100"),
+    integer("batch-size", "size", "The batch size in bytes; --max-partition-memory-bytes takes precedence.")
+        .or("16384"),
+    integer("message-send-max-retries", "", "The number of retries of a failed send (retries).").or("3"),
+    long("retry-backoff-ms", "", "The backoff before a retry (retry.backoff.ms).").or("100"),
     long("timeout", "timeout_ms", "How long a record waits for its batch to fill (linger.ms).").or("1000"),
     text("request-required-acks", "request required acks", "0, 1, -1 or all (acks).").or("-1"),
-    integer("request-timeout-ms", "request timeout ms", "How long a request waits for its answer.")
-        .or("1500"),
-    long("metadata-expiry-ms", "metadata expiration interval", "Age at which metadata is fetched anew.")
+    integer("request-timeout-ms", "request timeout ms", "How long to wait for a response.").or("1500"),
+    long("metadata-expiry-ms", "metadata expiration interval", "The age at which metadata is refreshed.")
         .or("300000"),
-    long("max-block-ms", "max block on send", "How long a record waits for metadata or for room.")
+    long("max-block-ms", "max block on send", "How long a send may block on metadata or buffer memory.")
         .or("60000"),
-    long("max-memory-bytes", "total memory in bytes", "Bytes of records that wait to be sent.")
+    long("max-memory-bytes", "total memory in bytes", "The memory in bytes for buffering unsent records.")
         .or("33554432"),
-    integer("max-partition-memory-bytes", "memory in bytes per partition", "Bytes of a batch (batch.size).")
-        .or("16384"),
+    integer(
+        "max-partition-memory-bytes",
+        "memory in bytes per partition",
+        "The batch size in bytes (batch.size).",
+    )
+    .or("16384"),
     text(
         "line-reader",
         "reader_class",
         "The class that reads records from stdin; only Kafka's own is built in.",
     )
     .or("kafka.tools.ConsoleProducer$LineMessageReader"),
-    integer("socket-buffer-size", "size", "Bytes of the socket's send buffer (send.buffer.bytes).")
-        .or("102400"),
+    integer(
+        "socket-buffer-size",
+        "size",
+        "The size of the socket's send buffer in bytes (send.buffer.bytes).",
+    )
+    .or("102400"),
     text(
         "property",
         "prop",
@@ -47,7 +55,7 @@ const OPTIONS: &[Opt] = &[
     text(
         "producer.config",
         "config file",
-        "A file of properties for the producer; --producer-property wins.",
+        "A producer properties file; --producer-property takes precedence.",
     ),
     HELP,
     VERSION,

@@ -11,23 +11,25 @@ pub const SPEC: Spec = Spec { options: OPTIONS, abbreviations: false };
 
 const OPTIONS: &[Opt] = &[
     text("bootstrap-server", "server to connect to", "REQUIRED unless --broker-list is given: HOST:PORT,..."),
-    text("broker-list", "broker-list", "DEPRECATED: the same as --bootstrap-server, which wins."),
+    text("broker-list", "broker-list", "DEPRECATED: use --bootstrap-server, which takes precedence."),
     text("topic", "topic", "REQUIRED: the topic to read."),
     long("messages", "count", "REQUIRED: how many records to read."),
-    text("group", "gid", "The group to join; one with a random number if not given."),
-    integer("fetch-size", "size", "Bytes of a partition in one answer.").or("1048576"),
-    flag("from-latest", "Begin with the last record if the group has committed no offset."),
-    integer("socket-buffer-size", "size", "Bytes of the socket's receive buffer.").or("2097152"),
-    integer("threads", "count", "DEPRECATED and without effect.").or("10"),
-    integer("num-fetch-threads", "count", "DEPRECATED and without effect.").or("1"),
-    text("consumer.config", "config file", "A file of properties for the consumer."),
-    flag("print-metrics", "Show what the client has counted at the end."),
+    text("group", "gid", "The consumer group to join. Default: a group with a random suffix."),
+    integer("fetch-size", "size", "The maximum bytes per partition in one fetch response.").or("1048576"),
+    flag("from-latest", "Start at the end of the log if the group has no committed offset."),
+    integer("socket-buffer-size", "size", "The size of the socket's receive buffer in bytes.").or("2097152"),
+    integer("threads", "count", "DEPRECATED: has no effect.").or("10"),
+    integer("num-fetch-threads", "count", "DEPRECATED: has no effect.").or("1"),
+    text("consumer.config", "config file", "A consumer properties file."),
+    flag("print-metrics", "Print the client's metrics at the end."),
     flag("show-detailed-stats", "Report at every --reporting-interval instead of once at the end."),
-    long("timeout", "milliseconds", "End when no record has come for so long.").optional().or("10000"),
+    long("timeout", "milliseconds", "Exit when no record arrives for this many milliseconds.")
+        .optional()
+        .or("10000"),
     integer("reporting-interval", "interval_ms", "Milliseconds between reports.").or("5000"),
-    text("date-format", "date format", "How times are written, as java.text.SimpleDateFormat takes it.")
+    text("date-format", "date format", "The time format, as a java.text.SimpleDateFormat pattern.")
         .or("yyyy-MM-dd HH:mm:ss:SSS"),
-    flag("hide-header", "Leave out the line that names the columns."),
+    flag("hide-header", "Do not print the header line."),
     HELP,
     VERSION,
 ];

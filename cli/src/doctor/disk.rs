@@ -32,7 +32,7 @@ pub fn look(dir: &Path) -> Vec<Finding> {
     let shown = dir.display();
     // One that a server is to make is as the directory that it will be in.
     let Some(place) = dir.ancestors().find(|place| place.exists()) else {
-        return vec![Fault(format!("{shown}: there is no such path"))];
+        return vec![Fault(format!("{shown} does not exist"))];
     };
     let kind = match statfs(place) {
         Ok(found) => found.filesystem_type(),
@@ -41,13 +41,14 @@ pub fn look(dir: &Path) -> Vec<Finding> {
     let mut findings = vec![file_system(dir, kind)];
     findings.extend(room(dir, place));
     findings.push(match durable_write(place) {
-        Err(error) => Fault(format!("{shown} cannot be written to: {error}")),
+        Err(error) => Fault(format!("{shown} is not writable: {error}")),
         Ok(median) if median > SLOW => Advice(format!(
-            "{shown}: a durable write takes {median:.1?}: producers wait for it. Use a faster disk, or durability=os for topics that may \
-             lose their last records with the power"
+            "{shown}: a durable write takes {median:.1?}, which adds to produce latency. Use a faster disk, \
+             or durability=os for topics that may lose their latest records on power loss"
         )),
         Ok(median) if median < TOO_FAST && kind != TMPFS_MAGIC => Advice(format!(
-            "{shown}: a durable write takes {median:.1?}, which no disk can do: what is acknowledged may be lost with the power"
+            "{shown}: a durable write takes {median:.1?}, which is too fast for a real disk. Acknowledged \
+             records may be lost on power loss"
         )),
         Ok(median) => Good(format!("{shown}: a durable write takes {median:.1?}")),
     });
@@ -58,26 +59,24 @@ fn file_system(dir: &Path, kind: FsType) -> Finding {
     let shown = dir.display();
     if dir.starts_with("/tmp") {
         return Advice(format!(
-            "{shown} is below /tmp, which many systems empty at their start: set log.dirs"
+            "{shown} is under /tmp, which many systems clear at boot. Set log.dirs to another directory"
         ));
     }
     match kind {
         EXT4_SUPER_MAGIC => Good(format!("{shown} is on ext4")),
         XFS_SUPER_MAGIC => Good(format!("{shown} is on XFS")),
-        TMPFS_MAGIC => {
-            Advice(format!("{shown} is in memory (tmpfs): it is gone with the machine's next start"))
-        }
+        TMPFS_MAGIC => Advice(format!("{shown} is in memory (tmpfs): its data is lost on reboot")),
         OVERLAYFS_SUPER_MAGIC => Advice(format!(
-            "{shown} is in the container's own layer: it goes with the container. Mount a volume there"
+            "{shown} is in the container's writable layer: its data is deleted with the container. Mount a volume there"
         )),
         NFS_SUPER_MAGIC => Advice(format!(
-            "{shown} is on NFS: a server that is away stops the broker. Use a disk of this machine"
+            "{shown} is on NFS: the broker blocks while the NFS server is unreachable. Use a local disk"
         )),
         BTRFS_SUPER_MAGIC => {
-            Advice(format!("{shown} is on Btrfs, which copies what is overwritten: ext4 and XFS are faster"))
+            Advice(format!("{shown} is on Btrfs, a copy-on-write file system: ext4 and XFS are faster"))
         }
         FsType(other) => {
-            Advice(format!("{shown} is on a file system ({other:#x}) that was not tried: ext4 and XFS were"))
+            Advice(format!("{shown} is on an untested file system ({other:#x}): ext4 and XFS are tested"))
         }
     }
 }
@@ -88,7 +87,7 @@ fn room(dir: &Path, place: &Path) -> Option<Finding> {
     let (shown, text) = (dir.display(), size(free));
     Some(match free {
         free if free < DISK_RESERVE_BYTES => {
-            Fault(format!("{shown} has {text} free: records are refused below {}", size(DISK_RESERVE_BYTES)))
+            Fault(format!("{shown} has {text} free: appends are rejected below {}", size(DISK_RESERVE_BYTES)))
         }
         free if free < 16 * DISK_RESERVE_BYTES => Advice(format!("{shown} has {text} free")),
         _ => Good(format!("{shown} has {text} free")),

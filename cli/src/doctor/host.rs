@@ -23,10 +23,10 @@ pub fn look(dirs: &[PathBuf]) -> Vec<Finding> {
             let ring = Good(format!("Linux {} with io_uring", release()));
             let files = match found.open_files_max {
                 most if most < OPEN_FILES_WANTED => Advice(format!(
-                    "at most {most} files and connections can be open: raise it with LimitNOFILE=1048576 (systemd), \
-                     `ulimit -Hn` or --ulimit nofile=1048576 (docker)"
+                    "the open file limit is {most}, including connections: raise it with \
+                     LimitNOFILE=1048576 (systemd), `ulimit -Hn` or --ulimit nofile=1048576 (docker)"
                 )),
-                most => Good(format!("{most} files and connections can be open")),
+                most => Good(format!("the open file limit is {most}")),
             };
             let notes = found.notes.into_iter().map(Advice);
             [ring, files].into_iter().chain(notes).collect()
@@ -41,12 +41,12 @@ pub fn look(dirs: &[PathBuf]) -> Vec<Finding> {
 pub fn look_at_tls() -> Finding {
     if KernelTls::ask().is_absent() {
         return Advice(
-            "the server encrypts connections with TLS itself, since the kernel cannot, although tls.kernel.enable is set: \
-             `modprobe tls` before a start changes that"
+            "tls.kernel.enable is set, but kernel TLS is not available, so the broker encrypts in user \
+             space: run `modprobe tls` before starting it"
                 .to_owned(),
         );
     }
-    Good("the kernel encrypts connections with TLS".to_owned())
+    Good("kernel TLS is available".to_owned())
 }
 
 fn release() -> String {
@@ -61,10 +61,10 @@ fn cores() -> Finding {
     let count = std::thread::available_parallelism().map_or(1, usize::from);
     match quota() {
         Some(cores) if cores < 1.0 => Advice(format!(
-            "this control group may use {cores:.1} processors: with less than one the server stands still for a part of each \
-             0.1 s; give it a whole one"
+            "the cgroup's CPU quota is {cores:.1} processors: below one, the broker is throttled for part \
+             of every 0.1 s. Allow at least one processor"
         )),
-        Some(cores) => Good(format!("{count} processors, of which this control group may use {cores:.1}")),
+        Some(cores) => Good(format!("{count} processors, with a cgroup CPU quota of {cores:.1}")),
         None => Good(format!("{count} processors")),
     }
 }
@@ -101,7 +101,7 @@ fn memory() -> Vec<Finding> {
         && read("/proc/sys/vm/swappiness").as_deref() != Some("1")
     {
         findings.push(Advice(
-            "there is swap: a broker whose memory is on a disk answers late. Turn it off, or run `sysctl vm.swappiness=1`".to_owned(),
+            "swap is enabled: swapping increases the broker's latency. Disable it, or run `sysctl vm.swappiness=1`".to_owned(),
         ));
     }
     findings

@@ -17,7 +17,7 @@ use crate::tool::Tool;
 
 pub const TOOL: Tool = Tool {
     name: "doctor",
-    summary: "Looks at kernel, limits, memory and disks for a Thalweg server, and says what to change.",
+    summary: "Checks the kernel, limits, memory and disks for a Thalweg broker, and recommends changes.",
     on_nothing: None,
     spec: &SPEC,
     run,
@@ -25,8 +25,12 @@ pub const TOOL: Tool = Tool {
 
 const SPEC: Spec = Spec {
     options: &[
-        text("config", "server.properties", "The server's configuration, which names its log directories."),
-        text("log-dirs", "Directories", "Log directories instead, with commas between."),
+        text(
+            "config",
+            "server.properties",
+            "The broker's properties file, from which the log directories are read.",
+        ),
+        text("log-dirs", "Directories", "A comma-separated list of log directories, instead of --config."),
         HELP,
         VERSION,
     ],
@@ -48,7 +52,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let dirs = match (options.value("log-dirs")?, &config) {
         (Some(dirs), _) => split(dirs),
         (None, Some(config)) => config.log_dirs(),
-        (None, None) => return Err(Failure::usage("Name a server's --config, or its --log-dirs.")),
+        (None, None) => return Err(Failure::usage("Specify the broker's --config or its --log-dirs.")),
     };
     let mut findings = host::look(&dirs);
     if config.is_some_and(|config| config.value("tls.kernel.enable") == Some("true")) {

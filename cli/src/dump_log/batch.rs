@@ -54,8 +54,8 @@ impl<'a> Segment<'a> {
     fn too_small(&self, position: u64, size: i32, blank: bool) -> DumpError {
         let why = if blank {
             format!(
-                " (from byte {position} on there are zeros: space that was allocated ahead of the batches, which a clean \
-                 stop of the broker cuts off)"
+                " (the file is zero-filled from byte {position}: this is preallocated space, which a clean \
+                 shutdown of the broker truncates)"
             )
         } else {
             String::new()
@@ -216,6 +216,6 @@ mod tests {
             error.contains("Found record size 0 smaller than minimum record overhead (14) in file 0.log."),
             "{error}"
         );
-        assert!(error.contains("allocated ahead"), "{error}");
+        assert!(error.contains("preallocated space"), "{error}");
     }
 }

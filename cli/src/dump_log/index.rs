@@ -38,7 +38,7 @@ pub fn dump(
         }
         let batch = segment.batch_at(entry.position.into(), end)?;
         let batch = batch.ok_or_else(|| {
-            corrupt("java.util.NoSuchElementException: no whole batch at an indexed position")
+            corrupt("java.util.NoSuchElementException: no complete batch at an indexed position")
         })?;
         let found = batch.last_offset()?;
         if found != entry.offset {

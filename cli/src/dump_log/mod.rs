@@ -150,7 +150,7 @@ fn dump(
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let Some((_, suffix)) = name.rsplit_once('.') else {
         return Err(corrupt(format!(
-            "{}: the name has no suffix that tells what the file is",
+            "{}: cannot determine the file type from the file name's suffix",
             path.display()
         )));
     };
@@ -172,9 +172,9 @@ fn dump(
 fn base_offset(path: &Path) -> Result<i64, DumpError> {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
     let number = name.split('.').next().unwrap_or_default();
-    number
-        .parse()
-        .map_err(|error| corrupt(format!("{}: the name begins with no offset: {error}", path.display())))
+    number.parse().map_err(|error| {
+        corrupt(format!("{}: the file name does not begin with an offset: {error}", path.display()))
+    })
 }
 
 /// The file of the same segment with another suffix.

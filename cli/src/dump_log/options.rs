@@ -8,11 +8,12 @@ const DECODER: &str = "kafka.serializer.StringDecoder";
 
 const OPTIONS: &[Opt] = &[
     text("files", "file1, file2, ...", "REQUIRED: the files to dump, separated by commas."),
-    flag("print-data-log", "Show what records hold. Every decoder option asks for it too."),
-    flag("deep-iteration", "Show records, not only batches. --print-data-log asks for it too."),
-    flag("verify-index-only", "Check indexes against the log and show only what does not agree."),
-    flag("index-sanity-check", "Only check indexes as a broker does when it starts."),
-    integer("max-message-size", "size", "Bytes of the largest batch, for checking an index.").or("5242880"),
+    flag("print-data-log", "Print the contents of records. Implied by every decoder option."),
+    flag("deep-iteration", "Print records as well as batches. Implied by --print-data-log."),
+    flag("verify-index-only", "Verify indexes against the log and print only mismatches."),
+    flag("index-sanity-check", "Run only the index sanity check that a broker runs at startup."),
+    integer("max-message-size", "size", "The size of the largest batch in bytes, for verifying an index.")
+        .or("5242880"),
     text(
         "value-decoder-class",
         "",
@@ -20,11 +21,13 @@ const OPTIONS: &[Opt] = &[
     )
     .optional()
     .or(DECODER),
-    text("key-decoder-class", "", "The same for keys.").optional().or(DECODER),
-    flag("offsets-decoder", "The records are those of __consumer_offsets."),
-    flag("transaction-log-decoder", "The records are those of __transaction_state."),
-    flag("cluster-metadata-decoder", "The records are those of __cluster_metadata."),
-    flag("skip-record-metadata", "Show of a record only its key and value."),
+    text("key-decoder-class", "", "The decoder for keys; takes the same classes as the decoder for values.")
+        .optional()
+        .or(DECODER),
+    flag("offsets-decoder", "Decode the records as __consumer_offsets records."),
+    flag("transaction-log-decoder", "Decode the records as __transaction_state records."),
+    flag("cluster-metadata-decoder", "Decode the records as __cluster_metadata records."),
+    flag("skip-record-metadata", "Print only the key and value of each record."),
     HELP,
     VERSION,
 ];

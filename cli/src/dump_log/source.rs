@@ -42,7 +42,7 @@ impl File {
         let file = File::open(path)?;
         if file.bytes > bytes_max {
             return Err(super::corrupt(format!(
-                "{} is larger than any file of its kind: {} bytes",
+                "{} is too large for its file type: {} bytes",
                 path.display(),
                 file.bytes
             )));
@@ -72,7 +72,7 @@ impl Source for &[u8] {
         let start = usize::try_from(position).unwrap_or(usize::MAX);
         match self.get(start..start.saturating_add(length)) {
             Some(bytes) => Ok(bytes.to_vec()),
-            None => Err(super::corrupt("the bytes end")),
+            None => Err(super::corrupt("unexpected end of data")),
         }
     }
 }

@@ -25,11 +25,11 @@ pub fn unpack(codec: Codec, body: &[u8]) -> Result<Vec<u8>, DumpError> {
 }
 
 fn malformed(why: &dyn std::fmt::Display) -> DumpError {
-    corrupt(format!("org.apache.kafka.common.KafkaException: the records do not unpack: {why}"))
+    corrupt(format!("org.apache.kafka.common.KafkaException: failed to decompress the records: {why}"))
 }
 
 fn too_much() -> DumpError {
-    malformed(&format!("they are more than {UNPACKED_BYTES_MAX} bytes"))
+    malformed(&format!("the decompressed size exceeds {UNPACKED_BYTES_MAX} bytes"))
 }
 
 fn bounded(reader: impl Read) -> Result<Vec<u8>, DumpError> {
@@ -44,11 +44,10 @@ fn snappy(body: &[u8]) -> Result<Vec<u8>, DumpError> {
         snappy_block(body, &mut out)?;
         return Ok(out);
     }
-    let mut rest =
-        body.get(XERIAL_HEADER_BYTES..).ok_or_else(|| malformed(&"snappy's framing is cut off"))?;
+    let mut rest = body.get(XERIAL_HEADER_BYTES..).ok_or_else(|| malformed(&"truncated snappy framing"))?;
     while let Some((length, after)) = rest.split_first_chunk::<4>() {
         let block = after.split_at_checked(u32::from_be_bytes(*length) as usize);
-        let (block, behind) = block.ok_or_else(|| malformed(&"a block of snappy's is cut off"))?;
+        let (block, behind) = block.ok_or_else(|| malformed(&"truncated snappy block"))?;
         snappy_block(block, &mut out)?;
         rest = behind;
     }
@@ -59,7 +58,7 @@ fn snappy_block(block: &[u8], out: &mut Vec<u8>) -> Result<(), DumpError> {
     let length = snap::raw::decompress_len(block).map_err(|error| malformed(&error))?;
     // Copies of 64 bytes take three, so a block claims at most about 22 times its size.
     if length > block.len().saturating_mul(32).saturating_add(64) {
-        return Err(malformed(&format!("a block of snappy's claims {length} bytes")));
+        return Err(malformed(&format!("invalid snappy block length of {length} bytes")));
     }
     if (out.len() + length) as u64 > UNPACKED_BYTES_MAX {
         return Err(too_much());

@@ -24,14 +24,37 @@ pub const TOOL: Tool = Tool {
 
 const SPEC: Spec = Spec {
     options: &[
-        text("broker-list", "HOST1:PORT1,...,HOST3:PORT3", "DEPRECATED: use --bootstrap-server, which wins if both are given."),
-        text("bootstrap-server", "HOST1:PORT1,...,HOST3:PORT3", "REQUIRED: where to connect first: HOST:PORT, or several with commas between."),
-        text("topic-partitions", "topic1:1,topic2:0-3,topic3,topic4:5-,topic5:-3", "Which partitions, with commas between: a regular expression for the topic (any, if left out), and behind a colon a partition, or a range whose upper end is not in it."),
+        text(
+            "broker-list",
+            "HOST1:PORT1,...,HOST3:PORT3",
+            "DEPRECATED: use --bootstrap-server, which takes precedence.",
+        ),
+        text(
+            "bootstrap-server",
+            "HOST1:PORT1,...,HOST3:PORT3",
+            "REQUIRED: the brokers to connect to, as a comma-separated list of HOST:PORT.",
+        ),
+        text(
+            "topic-partitions",
+            "topic1:1,topic2:0-3,topic3,topic4:5-,topic5:-3",
+            "A comma-separated list of TOPIC:PARTITIONS. TOPIC is a regular expression (default: any \
+             topic). PARTITIONS is a partition, or a range with an exclusive upper bound.",
+        ),
         text("topic", "topic", "A regular expression for the topics. Default: all."),
-        text("partitions", "partition ids", "Partitions of those topics, with commas between. Default: all."),
-        text("time", "<timestamp> / -1 or latest / -2 or earliest / -3 or max-timestamp", "The offset of the first record at or after this time in milliseconds, of an end of the log, or of the newest timestamp.").or("latest"),
-        text("command-config", "config file", "File with properties of the client."),
-        flag("exclude-internal-topics", "Leave out internal topics."),
+        text(
+            "partitions",
+            "partition ids",
+            "A comma-separated list of partitions of those topics. Default: all.",
+        ),
+        text(
+            "time",
+            "<timestamp> / -1 or latest / -2 or earliest / -3 or max-timestamp",
+            "Get the offset of the first record at or after this timestamp in milliseconds, the latest or \
+             earliest offset, or the offset of the highest timestamp.",
+        )
+        .or("latest"),
+        text("command-config", "config file", "A client properties file."),
+        flag("exclude-internal-topics", "Exclude internal topics."),
     ],
     abbreviations: false,
 };

@@ -5,20 +5,22 @@ use crate::options::{HELP, Parsed, Spec, VERSION, flag, long, text};
 
 pub const SPEC: Spec = Spec {
     options: &[
-        text("bootstrap-server", "server to connect to", "REQUIRED: where to connect first: HOST:PORT, or several with commas between."),
-        text("command-config", "command config property file", "File with properties of the client."),
+        text("bootstrap-server", "server to connect to", "REQUIRED: the brokers to connect to, as a comma-separated list of HOST:PORT."),
+        text("command-config", "command config property file", "A client properties file."),
         text("group", "consumer group", "The group; may be repeated."),
         text("topic", "topic", "A topic for --reset-offsets or --delete-offsets, or single partitions of it: `topic:0,1,2`. May be repeated."),
         flag("all-topics", "Reset in all topics that the group has committed offsets for."),
         flag("list", "List the groups."),
-        flag("describe", "Show where groups are, and how far behind the end of the log."),
-        flag("all-groups", "Every group."),
+        flag("describe", "Show the committed offsets and the lag of groups."),
+        flag("all-groups", "Apply to all groups."),
         flag("delete", "Delete groups with all their offsets."),
-        long("timeout", "timeout (ms)", "How long to wait for brokers and for a group to settle.").or("5000"),
-        flag("reset-offsets", "Move the committed offsets of groups without members. Takes a scope (--topic or --all-topics, unless --from-file names the partitions) and one of --to-offset, --shift-by, --to-datetime, --by-duration, --to-earliest, --to-latest, --to-current and --from-file."),
-        flag("delete-offsets", "Delete a group's committed offsets in some topics."),
-        flag("dry-run", "Show what --reset-offsets would do (what it does without --execute too)."),
-        flag("execute", "Let --reset-offsets commit the new offsets."),
+        long("timeout", "timeout (ms)", "How long to wait for brokers and for a group to stabilize.").or("5000"),
+        flag("reset-offsets", "Reset the committed offsets of groups without members. Requires a scope (--topic or \
+             --all-topics, unless --from-file names the partitions) and one of --to-offset, --shift-by, \
+             --to-datetime, --by-duration, --to-earliest, --to-latest, --to-current and --from-file."),
+        flag("delete-offsets", "Delete a group's committed offsets for the given topics."),
+        flag("dry-run", "Show what --reset-offsets would do. This is the default without --execute."),
+        flag("execute", "Commit the offsets that --reset-offsets computes."),
         flag("export", "Print the new offsets as CSV, to be read with --from-file."),
         long("to-offset", "offset", "Reset to this offset."),
         text("from-file", "path to CSV file", "Reset to the offsets in this file."),
@@ -26,11 +28,11 @@ pub const SPEC: Spec = Spec {
         text("by-duration", "duration", "Reset to the first record that is no older than this: PnDTnHnMnS."),
         flag("to-earliest", "Reset to the start of the log."),
         flag("to-latest", "Reset to the end of the log."),
-        flag("to-current", "Reset to where the group is: for --export."),
-        long("shift-by", "number-of-offsets", "Reset to so many records further on, or back if negative."),
+        flag("to-current", "Reset to the group's current offsets; useful with --export."),
+        long("shift-by", "number-of-offsets", "Shift the offsets by this many records; negative values move them back."),
         flag("members", "Describe the members of the group."),
-        flag("verbose", "Describe more: with --members also which partitions each has."),
-        flag("offsets", "Describe the offsets of the group, as without this option."),
+        flag("verbose", "Show more detail: with --members, also each member's assigned partitions."),
+        flag("offsets", "Describe the offsets of the group. This is the default."),
         text("state", "state", "With --describe: the state of the group. With --list: list the state too, or only groups in these states, as in `stable,empty`.").optional(),
         HELP,
         VERSION,
@@ -128,7 +130,7 @@ fn check_reset(options: &Parsed, grouped: bool) -> Result<(), Failure> {
     }
     if !options.has("dry-run") && !options.has("execute") {
         tell!(
-            "WARN: No action will be performed as the --execute option is missing. Add --dry-run if that is what is meant."
+            "WARN: No action will be performed as the --execute option is missing. Add --dry-run to make that explicit."
         );
     }
     if !grouped {

@@ -80,7 +80,7 @@ pub fn from_csv(text: &str, groups: &[String]) -> Result<File, Failure> {
         let before = file.entry(group.clone()).or_default().insert(place.clone(), Given { offset, line });
         if let Some(before) = before.filter(|before| before.offset != offset) {
             return Err(refused(format!(
-                "resets {place} to {offset}, and line {} to {}: remove one of them",
+                "resets {place} to {offset}, but line {} resets it to {}: remove one of them",
                 before.line, before.offset
             )));
         }
@@ -147,11 +147,12 @@ fn number<N: FromStr>(cell: &str, what: &str) -> Result<N, String> {
     let digits = cell.strip_suffix(".0").unwrap_or(cell);
     digits.parse().map_err(|_not_whole| match cell.contains(|letter: char| letter.is_ascii_digit()) {
         true => format!(
-            "has the {what} {cell}: write it in digits alone (in a spreadsheet, format the column as a number without \
-             decimals and thousands separators)"
+            "has an invalid {what} {cell}: use digits only (in a spreadsheet, format the column as a number \
+             without decimals and thousands separators)"
         ),
         false => format!(
-            "has no {what} but `{cell}`; if these are names of columns, call them topic, partition and offset"
+            "has `{cell}` instead of a numeric {what}; if this is a header line, name the columns topic, \
+             partition and offset"
         ),
     })
 }
@@ -248,7 +249,9 @@ mod tests {
         assert!(
             refused("\nt,0,5\n\nt,x,5\n").starts_with("Line 4 of the reset plan has no partition but `x`")
         );
-        assert!(refused("Thema;Teil;Stand\nt;0;5\n").ends_with("call them topic, partition and offset"));
+        assert!(
+            refused("Thema;Teil;Stand\nt;0;5\n").ends_with("name the columns topic, partition and offset")
+        );
         assert!(read("t,0,5\n", &[]).is_err() && read("t,0,5\n", &["g", "h"]).is_err());
         assert!(read("topic,partition,offset\nt,0,5\n", &["g", "h"]).is_err());
     }
@@ -258,12 +261,17 @@ mod tests {
         for offset in ["1.234", "\"1,234\"", "1 234", "1.23E+11", "5,0"] {
             let refusal = read(&format!("t;0;5\nt;1;{offset}\n"), &["g"]).unwrap_err();
             let value = offset.trim_matches('"');
-            assert!(refusal.starts_with(&format!(
-                "Line 2 of the reset plan has the offset {value}: write it in digits"
-            )));
+            assert!(
+                refusal.starts_with(&format!(
+                    "Line 2 of the reset plan has an invalid offset {value}: use digits"
+                ))
+            );
         }
         let twice = read("t,0,5\nt,1,7\nt,0,6\n", &["g"]).unwrap_err();
-        assert_eq!(twice, "Line 3 of the reset plan resets t-0 to 6, and line 1 to 5: remove one of them");
+        assert_eq!(
+            twice,
+            "Line 3 of the reset plan resets t-0 to 6, but line 1 resets it to 5: remove one of them"
+        );
         assert_eq!(read("t,0,5\nt,1,7\nt,0,5\n", &["g"]), Ok(plans("g")));
     }
 }

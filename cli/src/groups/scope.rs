@@ -70,7 +70,7 @@ pub fn check(client: &mut Client, file: &plan::File) -> Result<(), Failure> {
                 )));
             }
             Some(KafkaError { code: UnknownTopicOrPartition | InvalidTopicException, .. }) => {
-                return Err(refused(format!("there is no topic `{topic}`")));
+                return Err(refused(format!("the topic `{topic}` does not exist")));
             }
             // One that is being made has its partitions in a moment.
             Some(error) if error.code.is_retriable() => {}

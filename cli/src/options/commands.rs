@@ -103,7 +103,7 @@ impl Commands {
 
     fn help(&self, summary: &str) -> String {
         let explained = self.program.explained(self.spec, summary);
-        let mut help = format!("{}\n\n{explained}\ncommands, each with --help of its own:\n", self.usage());
+        let mut help = format!("{}\n\n{explained}\ncommands (each has its own --help):\n", self.usage());
         for command in self.commands {
             help.push_str(&format!("  {:<20} {}\n", command.name, command.summary));
         }

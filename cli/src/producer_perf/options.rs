@@ -16,28 +16,33 @@ pub const PROGRAM: Program = Program {
 
 const OPTIONS: &[Opt] = &[
     text("topic", "TOPIC", "The topic to write to."),
-    long("num-records", "NUM-RECORDS", "How many records to write."),
-    text("payload-delimiter", "PAYLOAD-DELIMITER", "What separates records in the payload file.").or("\\n"),
-    integer("throughput", "THROUGHPUT", "Records a second at most, about; -1 for as many as go."),
+    long("num-records", "NUM-RECORDS", "The number of records to produce."),
+    text("payload-delimiter", "PAYLOAD-DELIMITER", "The delimiter between records in the payload file.")
+        .or("\\n"),
+    integer(
+        "throughput",
+        "THROUGHPUT",
+        "The approximate maximum number of records per second; -1 for no limit.",
+    ),
     text(
         "producer-props",
         "PROP-NAME=PROP-VALUE",
-        "Properties of the producer; they win over --producer.config.",
+        "Producer properties; they take precedence over --producer.config.",
     ),
-    text("producer.config", "CONFIG-FILE", "A file of properties for the producer."),
-    flag("print-metrics", "Show what the client has counted at the end."),
-    text("transactional-id", "TRANSACTIONAL-ID", "The transactional id, if transactions are asked for.")
+    text("producer.config", "CONFIG-FILE", "A producer properties file."),
+    flag("print-metrics", "Print the client's metrics at the end."),
+    text("transactional-id", "TRANSACTIONAL-ID", "The transactional id, if transactions are enabled.")
         .or("performance-producer-default-transactional-id"),
     long(
         "transaction-duration-ms",
         "TRANSACTION-DURATION",
-        "Write in transactions of that length; 0 for none.",
+        "The duration of each transaction; 0 disables transactions.",
     )
     .or("0"),
     integer(
         "record-size",
         "RECORD-SIZE",
-        "Bytes of a record. Exactly one of this and --payload-file is needed.",
+        "The record size in bytes. Exactly one of this and --payload-file is required.",
     ),
     text("payload-file", "PAYLOAD-FILE", "A file of UTF-8 text with the records to choose from at random."),
 ];

@@ -85,7 +85,7 @@ fn assignors(value: &str, config: &mut ClientConfig) -> Result<(), String> {
     let names = names?;
     if names.contains(&"cooperative-sticky") && names.len() > 1 {
         return Err(
-            "the cooperative assignor cannot be offered together with others; name it alone".to_owned()
+            "the cooperative assignor cannot be combined with other assignors; specify only one".to_owned()
         );
     }
     config.set("partition.assignment.strategy", names.join(","));
@@ -98,7 +98,8 @@ fn assignor(class: &str) -> Result<&'static str, String> {
         "RoundRobinAssignor" => Ok("roundrobin"),
         "CooperativeStickyAssignor" => Ok("cooperative-sticky"),
         other => Err(format!(
-            "no assignor {other} is built in; there are RangeAssignor, RoundRobinAssignor and CooperativeStickyAssignor"
+            "unknown assignor {other}; the built-in assignors are RangeAssignor, RoundRobinAssignor and \
+             CooperativeStickyAssignor"
         )),
     }
 }
@@ -261,7 +262,7 @@ mod tests {
         assert!(
             strategy("partition.assignment.strategy=a.StickyAssignor")
                 .unwrap_err()
-                .contains("no assignor StickyAssignor")
+                .contains("unknown assignor StickyAssignor")
         );
     }
 

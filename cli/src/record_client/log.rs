@@ -45,7 +45,7 @@ pub fn pass_on(level: RDKafkaLogLevel, facility: &str, message: &str) {
         _ => return,
     };
     let advice = if is_shut_out {
-        "; if its listener has TLS or SASL, set security.protocol as it has it"
+        "; if its listener uses TLS or SASL, set security.protocol to match it"
     } else {
         ""
     };

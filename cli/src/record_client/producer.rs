@@ -68,7 +68,7 @@ const OWN: &[Key] = &[
     key(
         "metadata.max.idle.ms",
         Kind::Long { min: 5000 },
-        Meaning::Refused("a tool writes to one topic for as long as it lives, and forgets none; remove it"),
+        Meaning::Refused("this tool writes to a single topic, whose metadata never expires; remove it"),
     ),
     key("partitioner.class", Kind::Text, Meaning::Rewritten(partitioner)),
     key("key.serializer", Kind::Text, Meaning::Tool),
@@ -133,7 +133,7 @@ pub fn configure_plain(properties: Properties) -> Result<Translated, Failure> {
         Some(id) => Err(Failure::message(property::refusal(
             "transactional.id",
             id,
-            "nothing can be written with it outside of a transaction, and none is begun here; remove it",
+            "this tool does not use transactions; remove it",
         ))),
     }
 }

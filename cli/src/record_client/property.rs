@@ -86,7 +86,7 @@ pub struct Translated {
 }
 
 // By group, since all of them are answered alike.
-const REFUSED_PREFIXES: &[(&str, &str)] = &[("metrics.", "this client keeps no Java metrics; remove it")];
+const REFUSED_PREFIXES: &[(&str, &str)] = &[("metrics.", "this client has no Java metrics; remove it")];
 
 impl Properties {
     pub fn new() -> Properties {
@@ -179,7 +179,7 @@ fn unknown(client: &str, name: &str, value: &str) -> Result<(), Failure> {
 }
 
 pub(super) fn refusal(name: &str, value: &str, why: &str) -> String {
-    format!("thalweg: the property {name}={value} cannot be honoured: {why}")
+    format!("thalweg: the property {name}={value} is not supported: {why}")
 }
 
 fn invalid(name: &str, value: &str, why: &str) -> String {
@@ -407,7 +407,7 @@ pub const COMMON: &[Key] = &[
         "socket.connection.setup.timeout.max.ms",
         Kind::Long { min: 0 },
         Meaning::Refused(
-            "the time to connect does not grow here; set socket.connection.setup.timeout.ms alone",
+            "this client does not increase the connection timeout; set only socket.connection.setup.timeout.ms",
         ),
     ),
     key(
@@ -417,9 +417,9 @@ pub const COMMON: &[Key] = &[
     )
     .or("540000"),
     key("security.protocol", Kind::Text, Meaning::Tool),
-    key("security.providers", Kind::Text, Meaning::Refused("there is no JVM to give them to; remove it")),
-    key("interceptor.classes", Kind::Text, Meaning::Refused("there is no JVM to load them into; remove it")),
-    key("metric.reporters", Kind::Text, Meaning::Refused("there is no JVM to load them into; remove it")),
+    key("security.providers", Kind::Text, Meaning::Refused("Java classes cannot be loaded; remove it")),
+    key("interceptor.classes", Kind::Text, Meaning::Refused("Java classes cannot be loaded; remove it")),
+    key("metric.reporters", Kind::Text, Meaning::Refused("Java classes cannot be loaded; remove it")),
 ];
 
 #[cfg(test)]

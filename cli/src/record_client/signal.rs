@@ -30,7 +30,7 @@ impl Signals {
         let descriptor = signals
             .thread_block()
             .and_then(|()| SignalFd::with_flags(&signals, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC))
-            .map_err(|error| Failure::message(format!("thalweg: cannot watch for signals: {error}")))?;
+            .map_err(|error| Failure::message(format!("thalweg: cannot install signal handlers: {error}")))?;
         Ok(Signals { descriptor, seen: None })
     }
 

@@ -22,7 +22,7 @@ pub use options::COMMANDS;
 
 pub const TOOL: Tool = Tool {
     name: "transactions",
-    summary: "This tool shows the transactions of producers, and finds and aborts those that hang.",
+    summary: "This tool describes producers' transactions, and finds and aborts hanging transactions.",
     on_nothing: None,
     spec: &options::SPEC,
     run,
@@ -71,5 +71,5 @@ fn broker(client: &mut Client, options: &Parsed) -> Result<Option<i32>, Failure>
         return Ok(Some(id));
     }
     let live = live.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-    Err(Failure::message(format!("There is no broker {id} in the cluster now, only {live}.")))
+    Err(Failure::message(format!("Broker {id} is not in the cluster. Live brokers: {live}.")))
 }

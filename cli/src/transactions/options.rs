@@ -48,7 +48,7 @@ pub const COMMANDS: Commands = Commands {
         },
         Command {
             name: "describe-producers",
-            summary: "Describe the producers whose state a partition keeps.",
+            summary: "Describe the active producers of a partition.",
             program: Program {
                 name: "kafka-transactions.sh --bootstrap-server host:port describe-producers",
                 required: &["topic", "partition"],
@@ -68,7 +68,7 @@ pub const COMMANDS: Commands = Commands {
         },
         Command {
             name: "find-hanging",
-            summary: "Find transactions that are open in partitions, and of which no coordinator knows.",
+            summary: "Find hanging transactions: open in a partition, but unknown to the coordinator.",
             program: Program {
                 name: "kafka-transactions.sh --bootstrap-server host:port find-hanging",
                 ..Program::PLAIN
@@ -82,27 +82,30 @@ const fn spec(options: &'static [Opt]) -> Spec {
     Spec { options, abbreviations: true }
 }
 
-const COMMAND_CONFIG: Opt = text("command-config", "FILE", "File with properties of the client.");
-const BOOTSTRAP_SERVER: Opt =
-    text("bootstrap-server", "host:port", "Where to connect first; several with commas between.");
-const TRANSACTIONAL_ID: Opt = text("transactional-id", "TRANSACTIONAL_ID", "The transactional id.");
-const BROKER_ID: Opt =
-    integer("broker-id", "BROKER_ID", "Ask this broker, which has a replica, instead of the leaders.");
-const TOPIC: Opt = text("topic", "TOPIC", "The topic.");
-const PARTITION: Opt = integer("partition", "PARTITION", "The partition of the topic, by number.");
-const START_OFFSET: Opt =
-    long("start-offset", "START_OFFSET", "The first offset of the transaction, which is enough to name it.");
-const PRODUCER_ID: Opt =
-    long("producer-id", "PRODUCER_ID", "Without --start-offset: the producer, with both epochs.");
-const PRODUCER_EPOCH: Opt = short("producer-epoch", "PRODUCER_EPOCH", "The epoch of that producer.");
-const COORDINATOR_EPOCH: Opt = integer(
-    "coordinator-epoch",
-    "COORDINATOR_EPOCH",
-    "The epoch of its coordinator; -1 if there was none yet.",
+const COMMAND_CONFIG: Opt = text("command-config", "FILE", "A client properties file.");
+const BOOTSTRAP_SERVER: Opt = text(
+    "bootstrap-server",
+    "host:port",
+    "The brokers to connect to, as a comma-separated list of HOST:PORT.",
 );
+const TRANSACTIONAL_ID: Opt = text("transactional-id", "TRANSACTIONAL_ID", "The transactional id.");
+const BROKER_ID: Opt = integer(
+    "broker-id",
+    "BROKER_ID",
+    "Query this broker, which must host a replica, instead of the leaders.",
+);
+const TOPIC: Opt = text("topic", "TOPIC", "The topic.");
+const PARTITION: Opt = integer("partition", "PARTITION", "The partition number.");
+const START_OFFSET: Opt =
+    long("start-offset", "START_OFFSET", "The first offset of the transaction, which identifies it.");
+const PRODUCER_ID: Opt =
+    long("producer-id", "PRODUCER_ID", "Without --start-offset: the producer id; requires both epochs.");
+const PRODUCER_EPOCH: Opt = short("producer-epoch", "PRODUCER_EPOCH", "The epoch of that producer.");
+const COORDINATOR_EPOCH: Opt =
+    integer("coordinator-epoch", "COORDINATOR_EPOCH", "The coordinator epoch; -1 if there is none yet.");
 const MAX_TRANSACTION_TIMEOUT: Opt = integer(
     "max-transaction-timeout",
     "MAX_TRANSACTION_TIMEOUT",
-    "Minutes without a record after which an open transaction is looked at.",
+    "Minutes without a record after which an open transaction is checked for hanging.",
 )
 .or("15");

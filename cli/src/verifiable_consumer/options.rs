@@ -17,25 +17,29 @@ pub const PROGRAM: Program = Program {
 const OPTIONS: &[Opt] = &[
     text("topic", "TOPIC", "The topic to read."),
     text("group-id", "GROUP_ID", "The group to join."),
-    text("group-instance-id", "GROUP_INSTANCE_ID", "The name of this member, for static membership."),
-    integer("max-messages", "MAX-MESSAGES", "How many records to read; -1 for ever more.").or("-1"),
+    text("group-instance-id", "GROUP_INSTANCE_ID", "The group.instance.id, for static membership."),
+    integer("max-messages", "MAX-MESSAGES", "The number of records to consume; -1 for no limit.").or("-1"),
     integer(
         "session-timeout",
         "TIMEOUT_MS",
-        "After how long without a sign of life the group goes on without it.",
+        "The session timeout: how long the group waits for a heartbeat before removing this member.",
     )
     .or("30000"),
-    flag("verbose", "Write a line for each record."),
-    flag("enable-autocommit", "Let the consumer commit by itself."),
+    flag("verbose", "Print a line for each record."),
+    flag("enable-autocommit", "Enable automatic offset commits."),
     text(
         "reset-policy",
         "RESETPOLICY",
-        "Where to begin without a committed offset: earliest, latest or none.",
+        "Where to start without a committed offset: earliest, latest or none.",
     )
     .or("earliest"),
     text("assignment-strategy", "ASSIGNMENTSTRATEGY", "The class of the assignor.")
         .or("org.apache.kafka.clients.consumer.RangeAssignor"),
-    text("consumer.config", "CONFIG_FILE", "A file of properties for the consumer; options win."),
+    text(
+        "consumer.config",
+        "CONFIG_FILE",
+        "A consumer properties file; command-line options take precedence.",
+    ),
     text("bootstrap-server", "HOST1:PORT1[,HOST2:PORT2[...]]", "The brokers to connect to."),
-    text("broker-list", "HOST1:PORT1[,HOST2:PORT2[...]]", "DEPRECATED: the same as --bootstrap-server."),
+    text("broker-list", "HOST1:PORT1[,HOST2:PORT2[...]]", "DEPRECATED: use --bootstrap-server."),
 ];

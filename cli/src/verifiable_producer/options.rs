@@ -15,22 +15,27 @@ pub const PROGRAM: Program = Program {
 
 const OPTIONS: &[Opt] = &[
     text("topic", "TOPIC", "The topic to write to."),
-    integer("max-messages", "MAX-MESSAGES", "How many records to write; -1 for ever more.").or("-1"),
-    integer("throughput", "THROUGHPUT", "Records a second at most, about; -1 for as many as go.").or("-1"),
-    integer("acks", "ACKS", "What an acknowledgement waits for.").or("-1"),
-    text("producer.config", "CONFIG_FILE", "A file of properties for the producer."),
+    integer("max-messages", "MAX-MESSAGES", "The number of records to produce; -1 for no limit.").or("-1"),
+    integer(
+        "throughput",
+        "THROUGHPUT",
+        "The approximate maximum number of records per second; -1 for no limit.",
+    )
+    .or("-1"),
+    integer("acks", "ACKS", "The producer's acks setting.").or("-1"),
+    text("producer.config", "CONFIG_FILE", "A producer properties file."),
     long(
         "message-create-time",
         "CREATETIME",
-        "The timestamp to begin with, in ms since the epoch; -1 for now.",
+        "The initial record timestamp, in ms since the epoch; -1 for the current time.",
     )
     .or("-1"),
-    integer("value-prefix", "VALUE-PREFIX", "A number to write before each value, with a dot."),
+    integer("value-prefix", "VALUE-PREFIX", "A number to prefix to each value, followed by a dot."),
     integer(
         "repeating-keys",
         "REPEATING-KEYS",
-        "Give records keys that count from 0 up to this and begin anew.",
+        "Give records keys that count from 0 up to this number and then wrap around.",
     ),
     text("bootstrap-server", "HOST1:PORT1[,HOST2:PORT2[...]]", "The brokers to connect to."),
-    text("broker-list", "HOST1:PORT1[,HOST2:PORT2[...]]", "DEPRECATED: the same as --bootstrap-server."),
+    text("broker-list", "HOST1:PORT1[,HOST2:PORT2[...]]", "DEPRECATED: use --bootstrap-server."),
 ];

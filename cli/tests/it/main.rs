@@ -124,7 +124,7 @@ fn a_reset_plan_is_refused_at_the_line_that_names_what_is_not_there() {
         String::from_utf8(out).unwrap()
     };
     let absent = refused("\u{feff}planned;0;5\r\n\r\nabsent;0;5\r\n");
-    assert!(absent.contains("Line 3 of the reset plan: there is no topic `absent`"), "{absent}");
+    assert!(absent.contains("Line 3 of the reset plan: the topic `absent` does not exist"), "{absent}");
     let beyond = refused("planned,1,5\nplanned,2,5\n");
     assert!(
         beyond.contains("Line 2 of the reset plan: the topic `planned` has no partition 2, only 0 to 1"),

@@ -21,7 +21,7 @@ pub struct CompareOptions {
     /// A result of `run --json`, or the directory of a sweep
     #[arg(value_name = "A")]
     pub a: PathBuf,
-    /// What to compare with it: ratios are B / A
+    /// The result to compare with A: ratios are B / A
     #[arg(value_name = "B")]
     pub b: PathBuf,
     /// Write the comparison as JSON
@@ -144,11 +144,11 @@ impl Comparison {
             }
         }
         if self.points.iter().flat_map(|(_, d)| d).any(|d| d.verdict == Verdict::TooFewRepeats) {
-            out += "\none repeat says nothing of the noise: measure with --repeats 3 or more\n";
+            out += "\none repeat is not enough to estimate the noise: measure with --repeats 3 or more\n";
         }
         let tested = self.points.iter().map(|(_, d)| d.len()).sum::<usize>();
         out += &format!("\n{} of {tested} figures differ", self.differences().count());
-        out + " (at most one comparison in twenty of like with like finds any, if they were measured in turn)\n"
+        out + " (for identical brokers measured alternately, at most 1 comparison in 20 reports a difference)\n"
     }
 
     fn json(&self) -> Value {
@@ -175,7 +175,7 @@ fn pairs<'p>(a: &'p [Point], b: &'p [Point]) -> Result<Vec<(&'p Point, &'p Point
         .flat_map(|one| b.iter().filter(move |other| are_one(one, other)).map(move |other| (one, other)))
         .collect();
     if found.is_empty() {
-        return Err("the two have no point in common".into());
+        return Err("A and B have no point in common".into());
     }
     Ok(found)
 }
@@ -201,12 +201,12 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
             let us = point.searches[0]["p99_us_max"].as_f64();
             us.map_or_else(|| "without a bound".to_string(), |us| format!("{us} us"))
         };
-        unlike.push(format!("the p99 up to which a rate counts is {} in A and {} in B", bound(a), bound(b)));
+        unlike.push(format!("the p99 limit for a sustained rate is {} in A and {} in B", bound(a), bound(b)));
     }
     if unlike.is_empty() {
         return Ok(());
     }
-    Err(format!("unlike workloads are not compared: {} ({})", unlike.join(", "), a.name()))
+    Err(format!("cannot compare different workloads: {} ({})", unlike.join(", "), a.name()))
 }
 
 fn is_said_by_both(a: &Point, b: &Point, key: &str) -> bool {
@@ -247,7 +247,7 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
         for key in WORKLOAD.into_iter().filter(|key| !is_said_by_both(one, other, key)) {
             if one.config[key] != other.config[key] {
                 let silent = if one.config[key].is_null() { "A" } else { "B" };
-                say(format!("{silent} does not say what its {key} was"));
+                say(format!("{silent} does not record its {key}"));
             }
         }
         for key in ["warmup_seconds", "duration_seconds"] {
@@ -298,7 +298,8 @@ fn apart(a: &[Point], b: &[Point]) -> Option<String> {
     let (first, second) = if a.1 <= b.0 { ("A", "B") } else { ("B", "A") };
     (a.1 <= b.0 || b.1 <= a.0).then(|| {
         format!(
-            "{first} was measured before {second}, so that a change of the machine counts as one of the broker: measure in turn"
+            "{first} was measured before {second}, so changes in the machine's performance are attributed \
+             to the broker: alternate the measurements"
         )
     })
 }
@@ -311,15 +312,15 @@ fn troubles(point: &Point) -> Vec<String> {
         counts.filter_map(|(_, count)| count.as_u64()).sum::<u64>()
     };
     let counts = [
-        ("records were refused", refused("produce_errors")),
-        ("fetches were refused", refused("fetch_errors")),
+        ("records were rejected", refused("produce_errors")),
+        ("fetches failed", refused("fetch_errors")),
         ("records were due and never sent", sum("unsent_records")),
-        ("records had no answer when the run ended", sum("censored_records")),
+        ("records had no response when the run ended", sum("censored_records")),
     ];
     let mut out: Vec<String> =
         counts.into_iter().filter(|(_, n)| *n > 0).map(|(what, n)| format!("{n} {what}")).collect();
     if point.searches.iter().any(|search| search["sustained_records_per_second"] == 0.0) {
-        out.push("no rate was sustained; the figures are those of the lowest that was tried".into());
+        out.push("no rate was sustained; the figures are for the lowest rate tried".into());
     }
     out
 }
@@ -379,7 +380,7 @@ mod tests {
             assert!(refused.err().unwrap().contains(&format!("{key} is 1 in A and 2 in B")));
             let table =
                 Comparison::of(&[point("a", 1, "h", &[1.0])], &[with(key, json!(2))]).unwrap().table();
-            assert!(table.contains(&format!("warning: A does not say what its {key} was")), "{table}");
+            assert!(table.contains(&format!("warning: A does not record its {key}")), "{table}");
         }
     }
 
@@ -390,9 +391,9 @@ mod tests {
         b.repeats[0]["unsent_records"] = json!(5);
         b.repeats[0]["censored_records"] = json!(0);
         let table = Comparison::of(&[a], &[b]).unwrap().table();
-        assert!(table.contains("warning: B: 4 records were refused\n"), "{table}");
+        assert!(table.contains("warning: B: 4 records were rejected\n"), "{table}");
         assert!(table.contains("warning: B: 5 records were due and never sent"), "{table}");
-        assert!(!table.contains("no answer") && !table.contains("warning: A"), "{table}");
+        assert!(!table.contains("no response") && !table.contains("warning: A"), "{table}");
         let search = |rate: f64| Point {
             searches: vec![json!({ "sustained_records_per_second": rate })],
             ..point("s", 1, "h", &[1.0])

@@ -26,7 +26,7 @@ pub struct ReportOptions {
     /// Results of `run --json`, and directories of sweeps
     #[arg(value_name = "RUN", required = true)]
     pub runs: Vec<PathBuf>,
-    /// The page to write; without it only the terminal's summary
+    /// The page to write; without it, only the summary is printed
     #[arg(long, value_name = "FILE")]
     pub out: Option<PathBuf>,
     #[arg(long, default_value = "Thalweg load generator report")]

@@ -91,12 +91,12 @@ impl Receiver {
         let front = self.flight.queue.borrow().front().copied();
         let Some(sent) = front.filter(|s| s.correlation == correlation) else {
             return Err(invalid(format!(
-                "answer {correlation} is not the next one due: the broker reordered or invented it"
+                "unexpected correlation id {correlation}: the broker sent a response out of order or without a request"
             )));
         };
         let idempotent = self.assignment.plan.traffic.idempotent;
         if idempotent && is_retriable(ack.error) {
-            return Err(io::Error::other(format!("to be sent again: {}", error::name(ack.error))));
+            return Err(io::Error::other(format!("retriable error: {}", error::name(ack.error))));
         }
         self.flight.queue.borrow_mut().pop_front();
         if ack.error == 0 || (idempotent && ack.error == error::DUPLICATE_SEQUENCE_NUMBER) {
@@ -107,7 +107,7 @@ impl Receiver {
         self.refuse(&sent, ack.error);
         if idempotent {
             let name = error::name(ack.error);
-            return Err(invalid(format!("idempotent batch refused: {name} ({})", ack.error)));
+            return Err(invalid(format!("idempotent batch rejected: {name} ({})", ack.error)));
         }
         Ok(())
     }

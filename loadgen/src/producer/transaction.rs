@@ -159,7 +159,7 @@ impl Transactions {
                 | error::UNKNOWN_TOPIC_OR_PARTITION
                 | error::NETWORK_EXCEPTION => tokio::time::sleep(PAUSE).await,
                 code => {
-                    let text = format!("transaction refused: {} ({code})", error::name(code));
+                    let text = format!("transaction request failed: {} ({code})", error::name(code));
                     return Err(io::Error::new(io::ErrorKind::InvalidData, text));
                 }
             }

@@ -81,7 +81,7 @@ impl<'a> Sweep<'a> {
         };
         let lists = options.lists()?;
         if options.search_max && lists.contains_key("rate") {
-            return Err("--search-max looks for the rate itself: leave --rate out".into());
+            return Err("--search-max determines the rate: remove --rate".into());
         }
         scenario.override_lists(&lists)?;
         scenario.remove(&options.without)?;
@@ -93,7 +93,7 @@ impl<'a> Sweep<'a> {
             && let Some(point) = points.iter().find(|p| !p.server_settings().is_empty())
         {
             return Err(format!(
-                "point {} needs a broker of its own settings: give --server-bin instead of --bootstrap-server",
+                "point {} needs its own broker settings: use --server-bin instead of --bootstrap-server",
                 point.name()
             ));
         }
@@ -128,7 +128,7 @@ impl<'a> Sweep<'a> {
             run.traffic().map_err(refused)?;
             if run.producers == 0 {
                 let empty =
-                    "consumers alone find nothing in the new topics of a sweep; give --producers 1 or more";
+                    "a sweep creates empty topics, so consumers need producers; set --producers to 1 or more";
                 return Err(refused(empty.to_string()));
             }
         }
@@ -250,12 +250,14 @@ impl<'a> Sweep<'a> {
     fn end(&self, interrupted: bool, failures: &[String]) -> String {
         let out = self.out.display();
         if interrupted {
-            format!("interrupted; the same command goes on where it stopped ({out})\n")
+            format!("interrupted; run the same command to resume ({out})\n")
         } else if failures.is_empty() {
-            format!("done: {out}; look at it with: thalweg-loadgen report {out} --out report.html\n")
+            format!("done: {out}; create a report with: thalweg-loadgen report {out} --out report.html\n")
         } else {
             let failed = failures.len();
-            format!("{failed} measurements failed; the same command tries them again. Log: {out}/sweep.log\n")
+            format!(
+                "{failed} measurements failed; run the same command to retry them. Log: {out}/sweep.log\n"
+            )
         }
     }
 
@@ -269,7 +271,7 @@ impl<'a> Sweep<'a> {
         lines.extend(self.points.iter().map(|point| format!("  {} {}", point.id, point.name())));
         if due.len() < all.len() {
             let (done, left) = (all.len() - due.len(), minutes(self.seconds_of(due)));
-            lines.push(format!("{done} of {} are there already, about {left} to go", all.len()));
+            lines.push(format!("{done} of {} are already done, about {left} remaining", all.len()));
         }
         lines.join("\n") + "\n"
     }

@@ -10,29 +10,29 @@ use crate::units;
 
 #[derive(Debug, Args)]
 pub struct SweepOptions {
-    /// A shipped scenario or a TOML file; lists given here replace its lists
+    /// A built-in scenario or a TOML file; lists given here replace its lists
     #[arg(long, value_name = "NAME|FILE")]
     pub scenario: Option<String>,
-    /// Print the shipped scenarios and end
+    /// Print the built-in scenarios and exit
     #[arg(long)]
     pub list_scenarios: bool,
-    /// Directory for the results; an interrupted sweep goes on in it
+    /// Directory for the results; an interrupted sweep resumes from it
     #[arg(long, value_name = "DIR", required_unless_present_any = ["list_scenarios", "plan_only"])]
     pub out: Option<PathBuf>,
-    /// Forget the results that --out holds
+    /// Discard the existing results in --out
     #[arg(long)]
     pub fresh: bool,
-    /// Print the points and the time they take, and end
+    /// Print the points and the estimated time, and exit
     #[arg(long)]
     pub plan_only: bool,
 
     /// A running broker: HOST:PORT[,HOST:PORT...]
     #[arg(long, value_name = "HOST:PORT", conflicts_with = "server_bin")]
     pub bootstrap_server: Option<String>,
-    /// Properties of a Kafka client that say how to connect to it: security.protocol, ssl.*, sasl.*
+    /// Kafka client properties file with connection settings: security.protocol, ssl.*, sasl.*
     #[arg(long, value_name = "FILE", conflicts_with = "server_bin", value_parser = absolute)]
     pub command_config: Option<PathBuf>,
-    /// Its process, for CPU and memory
+    /// Process id of the running broker, for reporting its CPU and memory use
     #[arg(long, value_name = "PID", conflicts_with = "server_bin")]
     pub server_pid: Option<i32>,
     /// Broker program to start and stop: it must take FILE --override KEY=VALUE...
@@ -41,13 +41,13 @@ pub struct SweepOptions {
     /// CPUs to pin that broker to: 0 or 0,2-3
     #[arg(long, value_name = "LIST", requires = "server_bin")]
     pub server_cpus: Option<String>,
-    /// Its properties file; without one it gets an empty one
+    /// Properties file of that broker [default: an empty file]
     #[arg(long, value_name = "FILE", requires = "server_bin", value_parser = absolute)]
     pub server_config: Option<PathBuf>,
     /// A setting of that broker at every point; may be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "server_bin")]
     pub server_set: Vec<String>,
-    /// Directory for its data, emptied at each start [default: DIR/data]
+    /// Directory for that broker's data, emptied at each start [default: DIR/data]
     #[arg(long, value_name = "DIR", requires = "server_bin", value_parser = absolute)]
     pub data: Option<PathBuf>,
 
@@ -83,37 +83,37 @@ pub struct SweepOptions {
     /// Any other option of run, topic.KEY or server.KEY, with its values; may be repeated
     #[arg(long, value_name = "NAME=LIST")]
     pub set: Vec<String>,
-    /// Parameters to take out of the scenario, for a broker that has no such thing: durability,shards
+    /// Parameters to remove from the scenario, for a broker that does not support them: durability,shards
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub without: Vec<String>,
     /// Topic configuration at every point; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     pub topic_config: Vec<String>,
 
-    /// Traffic before each measurement [default: the scenario's, or 2s]
+    /// Warm-up time before each measurement [default: the scenario's, or 2s]
     #[arg(long, value_parser = checked_duration)]
     pub warmup: Option<String>,
-    /// Each measurement [default: the scenario's, or 10s]
+    /// Duration of each measurement [default: the scenario's, or 10s]
     #[arg(long, value_parser = checked_duration)]
     pub duration: Option<String>,
-    /// Measurements of each point [default: the scenario's, or 3]; more than
-    /// before adds to the sweep in --out
+    /// Measurements of each point [default: the scenario's, or 3]; a higher
+    /// number extends the existing sweep in --out
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub repeats: Option<u32>,
-    /// Rest before each measurement
+    /// Pause before each measurement
     #[arg(long, default_value = "500ms", value_parser = units::duration)]
     pub pause: Duration,
-    /// CPUs to pin the load to
+    /// CPUs to pin the load generator to
     #[arg(long, value_name = "LIST", value_parser = checked_cpus)]
     pub cpus: Option<String>,
-    /// What is measured, for reports: a broker's name and version
+    /// Label for reports, such as the broker's name and version
     #[arg(long, value_name = "NAME")]
     pub label: Option<String>,
 
-    /// Find for each point the highest rate at which the backlog does not grow; a scenario's own rates are left out
+    /// Find for each point the highest rate at which the backlog does not grow; a scenario's own rates are ignored
     #[arg(long)]
     pub search_max: bool,
-    /// With --search-max: and p99 stays under this
+    /// With --search-max: the p99 latency limit for a sustained rate
     #[arg(long, value_parser = units::duration, requires = "search_max")]
     pub p99_max: Option<Duration>,
 }
@@ -132,7 +132,7 @@ fn checked_cpus(text: &str) -> Result<String, String> {
 }
 
 fn pair(text: &str) -> Result<(&str, &str), String> {
-    text.split_once('=').ok_or_else(|| format!("`{text}`: write it as NAME=VALUE"))
+    text.split_once('=').ok_or_else(|| format!("`{text}`: expected NAME=VALUE"))
 }
 
 impl SweepOptions {
@@ -142,7 +142,9 @@ impl SweepOptions {
 
     pub fn check(&self) -> Result<(), String> {
         if self.bootstrap_server.is_none() && self.server_bin.is_none() {
-            return Err("give --server-bin FILE, or --bootstrap-server HOST:PORT of a running broker".into());
+            return Err(
+                "specify --server-bin FILE, or --bootstrap-server HOST:PORT of a running broker".into()
+            );
         }
         if let Some(program) = &self.server_bin
             && !program.is_file()

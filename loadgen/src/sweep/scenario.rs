@@ -158,7 +158,8 @@ fn check_name(name: &str) -> Result<(), String> {
         return Ok(());
     }
     Err(format!(
-        "`{name}` cannot be swept; there are {}, {}, shards, segment-bytes, durability, topic.KEY and server.KEY",
+        "`{name}` cannot be swept; valid parameters are {}, {}, shards, segment-bytes, durability, \
+         topic.KEY and server.KEY",
         RUN_OPTIONS.join(", "),
         RUN_SWITCHES.join(", ")
     ))
@@ -169,7 +170,7 @@ fn text(value: &Value) -> Result<String, String> {
         Value::String(s) => Ok(s.clone()),
         Value::Number(n) => Ok(n.to_string()),
         Value::Bool(b) => Ok(b.to_string()),
-        other => Err(format!("`{other}` is no value; write a number, a string or true/false")),
+        other => Err(format!("`{other}` is not a valid value; use a number, a string or true/false")),
     }
 }
 
@@ -181,13 +182,13 @@ impl Scenario {
         }
         let file = text_file::read(Path::new(name)).map_err(|e| {
             let shipped: Vec<&str> = SHIPPED.iter().map(|(name, _)| *name).collect();
-            format!("scenario {name}: {e}; shipped ones are {}", shipped.join(", "))
+            format!("scenario {name}: {e}; the built-in scenarios are {}", shipped.join(", "))
         })?;
         let scenario = Self::parse(&file).map_err(|e| format!("{name}: {e}"))?;
         if scenario.says_nothing() {
             return Err(format!(
-                "{name} says nothing of what to measure: add a [[sweep]] with lists like `matrix.partitions = [1, 16]`, \
-                 or leave --scenario out"
+                "{name} defines nothing to measure: add a [[sweep]] with lists like `matrix.partitions = \
+                 [1, 16]`, or omit --scenario"
             ));
         }
         Ok(scenario)
@@ -270,7 +271,7 @@ impl Scenario {
         name_by_what_varies(&mut out);
         let mut names = BTreeSet::new();
         if let Some(twice) = out.iter().map(Point::name).find(|name| !names.insert(name.clone())) {
-            return Err(format!("two different points are called `{twice}`: give each [[sweep]] a name"));
+            return Err(format!("two different points are named `{twice}`: give each [[sweep]] a name"));
         }
         if out.is_empty() { Err("the sweep has no points".into()) } else { Ok(out) }
     }
@@ -419,7 +420,7 @@ mod tests {
         let commented = "description = 'later'\n[fixed]\n[[sweep]]\n# matrix.partitions = [1, 16]\n";
         for text in ["", "\u{feff}\r\n", "# duration = '3s'\n", commented] {
             assert!(
-                load(text).is_err_and(|e| e.contains("mine.toml says nothing") && e.contains("[[sweep]]"))
+                load(text).is_err_and(|e| e.contains("mine.toml defines nothing") && e.contains("[[sweep]]"))
             );
         }
         assert_eq!(load("\u{feff}duration = '3s'\r\n").unwrap().duration.as_deref(), Some("3s"));

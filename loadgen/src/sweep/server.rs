@@ -80,14 +80,16 @@ impl Server {
             if let Ok(Some(status)) = self.child.try_wait() {
                 let written = fs::read(&self.launch.log).unwrap_or_default();
                 let words = last_error(written.get(self.log_before..).unwrap_or_default());
-                return Err(format!("the server ended while it started ({status}){words}; its log is {log}"));
+                return Err(format!("the server exited during startup ({status}){words}; its log is {log}"));
             }
             if Cluster::new(&self.bootstrap, None, Arc::default()).check_versions(&[wire::METADATA]).is_ok() {
                 return Ok(());
             }
             if Instant::now() > deadline {
                 self.discard();
-                return Err(format!("the server does not answer after {START_DEADLINE:?}; its log is {log}"));
+                return Err(format!(
+                    "the server did not respond within {START_DEADLINE:?}; its log is {log}"
+                ));
             }
             std::thread::sleep(Duration::from_millis(20));
         }
@@ -102,7 +104,7 @@ impl Server {
         while Instant::now() < deadline {
             match self.child.try_wait() {
                 Ok(Some(status)) if is_orderly(status) => return Ok(()),
-                Ok(Some(status)) => return Err(format!("the server ended with {status}; its log is {log}")),
+                Ok(Some(status)) => return Err(format!("the server exited with {status}; its log is {log}")),
                 Ok(None) => std::thread::sleep(Duration::from_millis(20)),
                 Err(e) => return Err(format!("waiting for the server: {e}")),
             }
@@ -177,8 +179,9 @@ fn spawn(launch: &Launch, arguments: &[String]) -> io::Result<Child> {
     let own = sched_getaffinity(this)?;
     let mut set = CpuSet::new();
     launch.cpus.iter().try_for_each(|cpu| set.set(*cpu))?;
-    sched_setaffinity(this, &set)
-        .map_err(|e| io::Error::other(format!("--server-cpus: {e}; give CPUs of this machine")))?;
+    sched_setaffinity(this, &set).map_err(|e| {
+        io::Error::other(format!("--server-cpus: {e}; specify CPUs that exist on this machine"))
+    })?;
     let child = command.spawn();
     sched_setaffinity(this, &own)?;
     child

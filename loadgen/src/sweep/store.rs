@@ -39,7 +39,7 @@ impl Store {
                     serde_json::from_slice(&bytes).map_err(|e| format!("{}: {e}", plan.display()))?;
                 if there != wanted {
                     return Err(format!(
-                        "{} holds another sweep ({} differ); give another --out, or --fresh to start over",
+                        "{} contains another sweep ({} differ); use another --out, or --fresh to start over",
                         directory.display(),
                         differing(&there, &wanted).join(", ")
                     ));

@@ -13,9 +13,9 @@ pub mod response;
 /// What a peer sent does not parse, with the field it broke at.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
 pub enum WireError {
-    #[error("response ends inside {0}")]
+    #[error("response is truncated in {0}")]
     Truncated(&'static str),
-    #[error("{field} is {value}, which no broker may send")]
+    #[error("invalid value {value} for {field}")]
     Invalid { field: &'static str, value: i64 },
     #[error("{0} is not UTF-8")]
     Utf8(&'static str),

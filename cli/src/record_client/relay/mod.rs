@@ -108,7 +108,7 @@ pub fn lead<C: ClientContext>(client: &Client<C>, servers: &str, route: Route) -
     let list = servers.iter().map(Address::to_string).collect::<Vec<_>>().join(",");
     let list = CString::new(list).map_err(|error| Failure::message(error.to_string()))?;
     if ROUTE.set(route).is_err() {
-        return Err(Failure::message("thalweg: a second client with TLS or SASL in one process"));
+        return Err(Failure::message("thalweg: only one client per process can use TLS or SASL"));
     }
     let native = client.native_ptr();
     // SAFETY: `native` is a live client for as long as `client` is borrowed, and its configuration is a field of it. librdkafka reads
@@ -123,7 +123,7 @@ pub fn lead<C: ClientContext>(client: &Client<C>, servers: &str, route: Route) -
     if added > 0 {
         Ok(())
     } else {
-        Err(Failure::message("thalweg: librdkafka takes none of the bootstrap servers"))
+        Err(Failure::message("thalweg: librdkafka rejected all bootstrap servers"))
     }
 }
 
