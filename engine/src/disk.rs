@@ -1,8 +1,9 @@
-//! What shards know of the disk under a log directory: its room, how long it takes to write, and whether it has failed.
+//! The state of the disk under a log directory: its free space, its write latency, and whether it has failed.
 //!
-//! What is acknowledged must fit when it is written to its segment: appends are refused while less than a
-//! reserve is free, or after a segment write found the disk full. Some go on then, by their [`Claim`]: without them
-//! nobody could make room. Free space is looked up off the shard's thread, so a decision rests on the latest result.
+//! Acknowledged records must fit when they are flushed to segments, so appends are rejected while less than a
+//! reserve is free, or after a segment write found the disk full. Some appends are still accepted then,
+//! depending on their [`Claim`], because freeing space depends on them. Free space is queried off the shard's
+//! thread, so decisions use the latest result.
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};

@@ -1,6 +1,6 @@
-//! Errors, cut by who must act: the operator (`Io`, `NoSpace`), whoever owns the data (`Corrupt`),
-//! the client (`Rejected`, `OutOfRange`), nobody (`Fenced`, `Removed`, `Closing`). Kafka's codes
-//! appear only in the server.
+//! The engine's errors, grouped by who must act: the operator (`Io`, `NoSpace`), the owner of the data
+//! (`Corrupt`), the client (`Rejected`, `OutOfRange`), or nobody (`Fenced`, `Removed`, `Closing`). Kafka's
+//! error codes appear only in the server.
 
 use std::io;
 use std::path::PathBuf;

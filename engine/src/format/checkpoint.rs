@@ -1,9 +1,9 @@
-//! The frame that Kafka's checkpoint files share: a version line (`0`), a line with the number of
-//! entries, one line per entry.
+//! The format that Kafka's checkpoint files share: a version line (`0`), a line with the number of entries,
+//! and one line per entry.
 //!
-//! An empty file, or one that ends behind the version, holds no entries: Kafka creates such files. Lines end
-//! with `\n`; `\r\n` is taken too. These files are written anew as a whole beside the old one and renamed
-//! over it; that is the caller's part.
+//! An empty file, or one that ends after the version, holds no entries: Kafka creates such files. Lines end
+//! with `\n`; `\r\n` is accepted too. The caller replaces these files atomically, by writing a new file and
+//! renaming it over the old one.
 
 use super::Malformed;
 use std::fmt;

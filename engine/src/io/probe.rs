@@ -1,8 +1,8 @@
-//! What this machine lacks, said before the first shard starts: one sentence each, with the setting that
-//! mends it and what is used instead.
+//! Startup checks of the kernel and file systems. Each missing capability is reported with its fix and the
+//! fallback that is used instead.
 //!
-//! Buffers are not registered with the ring. The limit on locked memory matters all the same: Linux 6.18 counts the rings
-//! themselves, of whoever lacks CAP_IPC_LOCK.
+//! Buffers are not registered with the ring. The locked memory limit still matters: Linux 6.18 counts the
+//! rings themselves against it, for processes without CAP_IPC_LOCK.
 
 use std::fs::OpenOptions;
 use std::io;

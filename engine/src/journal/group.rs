@@ -1,4 +1,4 @@
-//! What one commit carries, and who is told of its end.
+//! The entries of one group commit, and the observers that are notified when it completes.
 
 use std::cell::RefCell;
 use std::future::poll_fn;

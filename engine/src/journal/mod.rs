@@ -1,14 +1,15 @@
-//! The journal: group commit of everything that a shard appends to one directory.
+//! The journal: a write-ahead log with group commit, for everything that a shard appends to one log
+//! directory.
 //!
-//! A commit gathers whatever arrived while the one before was being written, of all partitions, and
-//! is one aligned write; so there is one sync per window however many partitions there are. Two
-//! commits may be in flight; they are acknowledged in order, and each says up to which one all before
-//! it were durable when it was made.
+//! A commit contains the entries of all partitions that arrived while the previous commit was being written,
+//! and is one aligned write. So there is one sync per window, regardless of the number of partitions. Two
+//! commits may be in flight. They are acknowledged in order, and each records the commit up to which all were
+//! durable when it was built.
 //!
-//! Owned by one shard. It does not know what a log is: an entry carries an observer that is told when it is
-//! durable. Bytes on disk: `commit`, `file`; queueing: `appender`, `group`; the writing task: `writer`,
-//! `window`; which file is written next: `space`; how many there should be: `demand`; reading back after a
-//! crash: `scan`; what a journal need not keep of a log that cannot be written: `rest`.
+//! Owned by one shard. It does not depend on logs: each entry carries an observer that is notified when the
+//! entry is durable. On-disk format: `commit`, `file`; queueing: `appender`, `group`; the writer task:
+//! `writer`, `window`; file allocation: `space`; the number of files: `demand`; reading after a crash:
+//! `scan`; spill files of logs that cannot be flushed: `rest`.
 
 mod appender;
 pub mod commit;

@@ -1,9 +1,9 @@
-//! What one partition has in no segment, in a file of its own: for a log that cannot be written, so that the
-//! journal need not keep its batches.
+//! Spill files ("rest" files): the unflushed batches of one partition whose segments cannot be written, so
+//! that the journal need not keep them.
 //!
-//! The file holds commits like a journal's, from its first byte on and without a gap, all of one partition;
-//! one without entries is its end. It gets its name when all of it is durable and never changes after that:
-//! whatever is wrong with it is damage.
+//! The file holds commits in the journal's format, contiguously from its first byte, all of one partition. A
+//! commit without entries marks the end. The file gets its final name once it is fully durable and never
+//! changes after that, so any fault in it is corruption.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,9 @@
-//! Reading a directory's journals after a start: which commits are there, in which order, and where they end.
+//! Scans a directory's journals at startup: which commits exist, in which order, and where they end.
 //!
-//! Recycled files hold commits of earlier laps and generations anywhere, so every page is looked at.
-//! Commits are then ordered by sequence. Each says up to which one all before it were durable when it was
-//! made: a damaged or missing one among those is corruption; behind them it is a write that a crash
-//! interrupted, and nobody was told of it.
+//! Recycled files can hold commits of earlier laps and generations anywhere, so every page is examined.
+//! Commits are then ordered by sequence. Each records the commit up to which all were durable when it was
+//! built. A damaged or missing commit up to that point is corruption; after it, it is a write that a crash
+//! interrupted and that was never acknowledged.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

@@ -1,11 +1,11 @@
-//! Which bytes of which file the next commit goes to.
+//! Journal space allocation: the file and position of the next commit.
 //!
-//! Invariants: a file is written front to back and then rests until everything in it is in synced segments
-//! under a durable checkpoint (`release`); only then it is written again. Files are pre-written with zeros
-//! before their first use, so that a durable write never has to journal file-system metadata.
+//! Invariants: a file is written front to back, and is not reused until all of its contents are in synced
+//! segments under a durable checkpoint (`release`). Files are pre-written with zeros before their first use,
+//! so that a durable write never has to journal file-system metadata.
 //!
-//! The cached lane's files are only allocated: its commits go to the page cache, and nothing of them is
-//! needed any more once the kernel has them as a part of their segment.
+//! The cached lane's files are only allocated: its commits go to the page cache, and are no longer needed
+//! once the kernel has their batches as part of a segment.
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};

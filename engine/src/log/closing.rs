@@ -1,8 +1,10 @@
-//! Closing segments that were rolled: their true size, then their indexes and the producers at their end.
+//! Closes rolled segments: truncates each to its true size, then writes its indexes and the producer
+//! snapshot.
 //!
-//! The size comes before anything is written to the next segment: it tells a start that nothing is missing between the two. The
-//! rest takes seconds on a disk that lags, so the log goes on meanwhile. Until then an older index may lie beside the segment,
-//! which a start would believe: no log counts as synced behind it.
+//! The size is set before anything is written to the next segment, because it shows recovery that nothing is
+//! missing between the two. The remaining steps take seconds on a slow disk, so appends continue meanwhile.
+//! Until they finish, a stale index may exist that recovery would trust, so the log does not count as synced
+//! beyond that segment.
 
 use std::rc::Rc;
 use std::time::Duration;

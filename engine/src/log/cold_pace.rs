@@ -1,10 +1,11 @@
-//! How fast consumers get old records from the disk while the shard takes new ones.
+//! Throttles reads of old records from disk while the shard receives appends.
 //!
-//! Left alone, a replay reads, checks and sends megabytes in one go, and appends wait behind them for core and disk. So beside
-//! producers its reads are spread out evenly, at a rate that is set. Without producers nothing waits.
+//! An unthrottled replay reads, verifies and sends megabytes at once, and appends wait behind it for CPU and
+//! disk. So while producers are active, its reads are spread evenly at a configured rate. Without producers,
+//! reads are not throttled.
 //!
-//! Invariant: this never keeps a consumer from catching up. All together get a multiple of what the shard takes, and each, however
-//! many they are, a multiple of what its own log takes.
+//! Invariant: throttling never keeps a consumer from catching up. All consumers together get a multiple of
+//! the shard's append rate, and each, however many there are, gets a multiple of its own log's append rate.
 
 use std::cell::Cell;
 use std::time::Duration;

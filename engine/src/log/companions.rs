@@ -1,4 +1,5 @@
-//! Kafka's files beside a segment: its indexes, its aborted transactions, the producers and the epochs at its end.
+//! A segment's index files ("companions") in Kafka's formats: its indexes and aborted transactions, and the
+//! producer snapshot and leader epochs at its end.
 
 use std::collections::HashMap;
 use std::ops::Range;

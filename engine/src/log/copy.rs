@@ -1,7 +1,9 @@
-//! The log as one of several copies: it takes batches as the partition's leader has them, and is told what consumers may see.
+//! The log as a follower replica: it appends the leader's batches unchanged, and takes the high watermark
+//! from the leader.
 //!
-//! Offsets, epochs and producers are the leader's business; here a batch has to be sound, and to follow on. What was appended
-//! this way is as durable as any other append before anybody is told of it, so a copy never claims more than it keeps.
+//! The leader validates offsets, epochs and producers; here a batch only has to be intact and to continue the
+//! log. These appends are as durable as any other before they are reported, so a replica never claims more
+//! than it has stored.
 
 use std::rc::Rc;
 

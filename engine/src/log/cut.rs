@@ -1,8 +1,10 @@
-//! Cutting a log back to where it agrees with its leader's, and beginning it anew further on.
+//! Log truncation ("cut"): back to the offset where the log diverges from the leader's, or fully, to restart
+//! at a later offset.
 //!
-//! What is cut off must not come back: journals still have its batches, and segments its bytes. So a durable checkpoint says
-//! where the log ends, and which commits have nothing of it, before a file is shortened; and only when the files are is anything
-//! appended again. A crash before the checkpoint leaves the log as it was, and it is cut once more.
+//! Truncated records must not reappear, although journals still have their batches and segments their bytes.
+//! So before any file is shortened, a durable checkpoint records where the log ends and which commits no
+//! longer apply to it. Appends resume only after the files are shortened. A crash before the checkpoint
+//! leaves the log unchanged, and it is truncated again.
 
 use std::path::PathBuf;
 use std::rc::Rc;

@@ -1,13 +1,14 @@
-//! Appends that wait for the disk and are large, alone or together: written once, to their segment.
+//! Direct appends: large appends with `durability=disk` are written once, straight to their segment.
 //!
-//! Small batches share the journal's writes. With much of a log on its way at a time (`load`) it is worth writes of its own, and in
-//! the journal it would cost the disk its bytes twice. So such a log leaves the journal: once everything that it has is in synced
-//! segments, and a durable checkpoint says that a start has to look for more there (`leads`). From then on one write at a time
-//! takes everything that has arrived meanwhile, is durable when it returns, and is acknowledged then. When there is less again,
-//! the log goes back. Where the disk is short of bytes, several logs that have less do the same together, and share their syncs
-//! (`volume::sharing`).
+//! Small batches share the journal's writes. A log with many bytes in flight (`load`) justifies its own
+//! writes, and the journal would write those bytes twice. Such a log bypasses the journal once all of its
+//! records are in synced segments and a durable checkpoint tells recovery to look for more there (`leads`).
+//! From then on, one durable write at a time takes everything that has arrived meanwhile, and is acknowledged
+//! when it returns. When the load drops, the log returns to the journal. Where disk bandwidth is the limit,
+//! several logs with less load do the same together and share their syncs (`volume::sharing`).
 //!
-//! Invariant: while a log writes this way, all that it has acknowledged is a durable prefix in its segments.
+//! Invariant: while a log writes this way, everything that it has acknowledged is a durable prefix of its
+//! segments.
 
 use std::ops::Range;
 use std::rc::Rc;

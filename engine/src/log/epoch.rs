@@ -1,9 +1,10 @@
-//! Which leader epoch wrote which offsets: the list that `leader-epoch-checkpoint` holds (KIP-101, KIP-279).
+//! The leader epoch cache: which epoch wrote which offsets, as stored in `leader-epoch-checkpoint` (KIP-101,
+//! KIP-279).
 //!
-//! Epochs rise, unless whoever counts them began anew: a ZooKeeper that was lost, a directory that went to another
-//! cluster. Then the newest counts, as in Kafka's `LeaderEpochFileCache`: entries that it contradicts are dropped, and
-//! their records keep the epochs that they have. So the list says of the log's later part what each batch has,
-//! and of the part before only what consumers are to be told.
+//! Epochs increase unless their counter was reset, because ZooKeeper's data was lost or the directory moved
+//! to another cluster. Then the newest entry wins, as in Kafka's `LeaderEpochFileCache`: entries that it
+//! contradicts are dropped, and their records keep their epochs. So the list matches the batches of the log's
+//! later part; for the earlier part it only determines what is reported to consumers.
 
 use thalweg_protocol::batch::MAGIC;
 

@@ -1,8 +1,8 @@
-//! Writing tail chunks to segment files.
+//! Flushes tail chunks to segment files ("materialise").
 //!
-//! One materialisation of a log runs at a time, and chunks go in order; therefore at most one write
-//! in flight covers a page, and `written` is always a prefix of the log. Nothing is written before it
-//! is committed to the journal, unless the write itself is the commit (`direct`).
+//! One flush per log runs at a time, and chunks are written in order. Therefore at most one write in flight
+//! covers a page, and `written` is always a prefix of the log. Nothing is written before it is committed to
+//! the journal, unless the write itself is the commit (`direct`).
 
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};

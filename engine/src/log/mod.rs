@@ -1,10 +1,10 @@
 //! One partition's log.
 //!
-//! Owned by one shard. Its state is in memory; `append` puts a batch at the end of it, `materialise` writes
-//! it to segments, `read` serves it, `roll` closes a segment, `retention` drops the oldest. Offsets below
-//! `committed` are as durable as the topic asks for and are all that a consumer ever sees.
+//! Owned by one shard. Its state is in memory: `append` adds a batch at the end, `materialise` flushes it to
+//! segments, `read` serves it, `roll` closes a segment, and `retention` deletes the oldest. Offsets below
+//! `committed` are as durable as the topic requires, and are all that a consumer ever sees.
 //!
-//! It deliberately does not know of topics' configuration keys, of requests, or of other partitions.
+//! It deliberately does not depend on topic configuration keys, requests or other partitions.
 
 mod append;
 mod closing;

@@ -1,12 +1,12 @@
-//! From where to where a log reaches, and how far what follows an append has come.
+//! A log's offsets: its start, its end, and the progress of each stage after an append.
 //!
 //! ```text
 //! synced <= written <= committed <= end        log start <= high watermark <= end
 //! ```
 //!
-//! Only a large append that goes straight to its segment is written before it is committed (`direct`). A log of which this
-//! broker has the only copy shows consumers what is committed, or with `durability=memory` all of it. With other copies it is
-//! up to the partition's leader, and the high watermark is *told*.
+//! Only a large append that goes straight to its segment is written before it is committed (`direct`). If
+//! this broker has the only replica, consumers see what is committed, or everything with `durability=memory`.
+//! With other replicas, the partition's leader determines the high watermark (`told`).
 
 use super::LogPosition;
 

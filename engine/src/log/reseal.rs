@@ -1,5 +1,4 @@
-//! A stored batch made anew: some fields of its header changed, its body replaced,
-//! length and CRC right again.
+//! Rebuilds a stored batch with changed header fields or a new body, and recomputes its length and CRC.
 
 use thalweg_protocol::batch::{
     ATTRIBUTE_CODEC_MASK, ATTRIBUTES_AT, BATCH_LENGTH_AT, BatchView, CRC_AT, Codec, HEADER_BYTES,

@@ -1,4 +1,5 @@
-//! Reading a segment from a file alone: what of it is whole, and what follows.
+//! Scans a segment file without any other state: finds its complete batches and classifies the bytes after
+//! them.
 
 use std::path::{Path, PathBuf};
 

@@ -1,12 +1,12 @@
-//! A log whose segments cannot be written, when the journal needs the room that it takes.
+//! Spilling ("set aside"): frees the journal space of a log whose segments cannot be written.
 //!
-//! What is in no synced segment is written to a file beside the partitions' directories (`journal/rest.rs`),
-//! and the log takes no appends: so it stays within what the file has, and no other log has to wait for it.
-//! Both end with the checkpoint that has all of the log. Until then a stop is an unclean one, and the next
-//! start begins with the file.
+//! The batches that are in no synced segment are written to a spill file in the log directory
+//! (`journal/rest.rs`), and the log rejects appends. So the file stays complete, and no other log has to wait
+//! for this one. Both end with the checkpoint that covers the whole log. Until then every shutdown is
+//! unclean, and the next recovery begins with the spill file.
 //!
-//! Invariants: the file is durable before its batches stop counting as needed, and stays until a
-//! durable checkpoint has them.
+//! Invariants: the file is durable before the journal releases its batches, and stays until a durable
+//! checkpoint covers them.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};

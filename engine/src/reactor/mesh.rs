@@ -1,12 +1,13 @@
-//! Calls between shards: run this future over there and bring me its result.
+//! Cross-shard calls: run a future on another shard and return its result.
 //!
-//! Requests and replies go by `mailbox`, and carry all that belongs to them: the two shards share nothing of a call. A request
-//! takes a credit of its sender for that target, returned when the reply has arrived. That bounds what is on its way, so no send
-//! waits, and two busy shards cannot block each other. Callers without a credit wait in order, as tasks.
+//! Requests and replies travel by `mailbox` and own all their data: the two shards share no state of a call.
+//! A request takes one of its sender's credits for that target, which is returned when the reply arrives.
+//! That bounds the messages in flight, so no send waits and two busy shards cannot block each other. Callers
+//! without a credit wait in order, as tasks.
 //!
-//! A caller that goes away leaves its slot and its credit until the reply comes; the future over there runs
-//! to its end. A shard that ends answers what it was asked, and will be asked, with [`ShardGone`]. A call
-//! holds its credit while it waits over there: long waits belong into registrations, not into calls.
+//! A dropped caller keeps its slot and credit until the reply arrives; the remote future runs to completion.
+//! A shard that stops fails all pending and later calls with [`ShardGone`]. A call holds its credit while it
+//! waits on the other shard, so long waits belong in registrations, not in calls.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};

@@ -1,8 +1,8 @@
-//! Taking a log from its segments alone: written by Kafka, or by us when a checkpoint is lost.
+//! Recovers a log from its segments only: one written by Kafka, or by Thalweg when a checkpoint is lost.
 //!
-//! Batches are believed as far as each one's CRC holds and offsets go up. What follows the last good batch is
-//! zeros of a preallocation, or what a crash left of a write: that is cut, and all of it kept beside the segment as
-//! `*.torn`. Where neither can be, the partition is refused and its files stay as they are ([`Remains`]).
+//! Batches are accepted while their CRCs match and their offsets increase. What follows the last valid batch
+//! is preallocated zeros or a torn write: it is truncated, and saved beside the segment as `*.torn`. If it
+//! can be neither, the partition is taken offline and its files stay unchanged ([`Remains`]).
 
 use std::path::Path;
 

@@ -1,8 +1,9 @@
-//! Logs whose segments may have more than a checkpoint and the journals say.
+//! Recovers logs whose segments may contain more than the checkpoint and the journals record.
 //!
-//! With `os` and `memory` the kernel has what the process gave it, so the journal had no need to keep it; after a power loss any
-//! part of that may be missing. Large appends of `disk` are in segments alone, durably. Each log is taken up to the first batch that is not whole; what lies behind is kept beside the
-//! segment, and cut off before anything is appended: a later start must not take it for a continuation.
+//! With `os` and `memory`, the journal does not keep what was handed to the kernel, and after a power loss
+//! any part of that may be missing. Large appends with `disk` are durable in segments only. Each log is
+//! recovered up to its first incomplete batch. The remainder is saved beside the segment and truncated before
+//! anything is appended, so that a later recovery cannot mistake it for a continuation.
 
 use super::adopt::Remains;
 use super::directory::Directory;

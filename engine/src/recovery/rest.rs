@@ -1,4 +1,5 @@
-//! Batches of logs that could not be written: the journals need not have them, `thalweg-rest.*` does.
+//! Replays spill files (`thalweg-rest.*`): batches of logs that could not be flushed, which the journals may
+//! no longer have.
 
 use std::rc::Rc;
 

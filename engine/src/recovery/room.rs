@@ -1,4 +1,4 @@
-//! Room on the disk for what a start writes: everything in the journals may have to go into segments.
+//! Frees disk space for recovery, which may have to flush everything in the journals to segments.
 
 use std::path::Path;
 

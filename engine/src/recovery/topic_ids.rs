@@ -1,10 +1,11 @@
-//! Which topic each partition's directory belongs to, found out in all log directories before any is read.
+//! Determines the topic id of each partition directory, across all log directories and before any log is
+//! read.
 //!
-//! Kafka has no ids for topics before version 2.8, and gives the partitions theirs one after the other. So partitions
-//! of one name without an id have that of the others, and where none has one, it comes from the name. The first
-//! version of Thalweg gave each partition an id of its own instead. No such topic was ever served, so those ids are
-//! taken back. Where partitions differ for another reason, each keeps what it says, and it is for the server to
-//! judge.
+//! Kafka has no topic ids before version 2.8, and assigns them to partitions one at a time. So a partition
+//! without an id takes that of the other partitions of its topic, and if none has one, the id is derived from
+//! the name. The first version of Thalweg gave each partition its own id instead. No such topic was ever
+//! served, so those ids are discarded. Where ids differ for another reason, each partition keeps its own, and
+//! the server decides.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};

@@ -1,8 +1,8 @@
-//! Room that is given up when a full disk has none left for a checkpoint: without one, not even
-//! a deletion can go through.
+//! The reserve file ("ballast"): space that is released when a full disk has none left for a checkpoint.
+//! Without a checkpoint, not even a deletion can complete.
 //!
-//! A file of a shard in a log directory, allocated and empty of meaning. Recovery removes it before it writes
-//! anything, and it is made again once there is room.
+//! Each shard has one per log directory; it is allocated and holds no data. Recovery deletes it before
+//! writing anything, and it is created again once there is space.
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};

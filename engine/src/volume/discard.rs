@@ -1,6 +1,5 @@
-//! Removing large files little by little. Freeing a gigabyte at once keeps a device busy for
-//! hundreds of milliseconds where it is told of every block (`mount -o discard`), and the
-//! journal's commits wait behind that.
+//! Deletes large files incrementally. With `mount -o discard`, freeing a gigabyte at once keeps a device busy
+//! for hundreds of milliseconds, and journal commits wait behind that.
 
 use std::io;
 use std::path::Path;

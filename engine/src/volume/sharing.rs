@@ -1,9 +1,10 @@
-//! Whether logs that wait for the disk share their syncs.
+//! Decides whether logs with `durability=disk` share their syncs.
 //!
-//! A log that writes its appends to its segment alone saves the disk the journal's copy, but the first write into fresh blocks
-//! changes the file system's metadata, which takes writes too. Several logs that are synced together pay for that once. So with
-//! less on its way than would be worth leaving the journal by itself, a log may leave it in company. That pays where the disk
-//! is short of bytes, and not where it is short of writes, as one with a moving head: what it is worth shows only when it is tried.
+//! A log that writes its appends only to its segment saves the journal's copy, but the first write to fresh
+//! blocks changes file-system metadata, which also costs writes. Several logs that are synced together pay
+//! that cost once. So logs with too little load to bypass the journal individually may bypass it as a group.
+//! That helps when the disk is limited by bandwidth, but not when it is limited by IOPS, as a spinning disk
+//! is. The benefit is therefore measured by trying it.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

@@ -1,8 +1,7 @@
-//! The thread that has a shard's next slabs backed with memory before they are needed, when its
-//! core has nothing else to do.
+//! The prefault thread: backs a shard's next slabs with memory before they are needed, when its core is idle.
 //!
-//! It may not run for seconds, whatever it is in the middle of. So nobody may wait for it: it takes no lock
-//! that a shard takes, and slabs change hands by single atomic steps.
+//! It can be descheduled for seconds at any point, so nothing may wait for it: it takes no lock that a shard
+//! takes, and slabs are handed over by single atomic operations.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

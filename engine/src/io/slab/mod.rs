@@ -1,13 +1,12 @@
-//! Memory of a shard's buffers: slabs of 2 MiB, each cut into regions of one size
-//! while any of them is in use.
+//! A shard's buffer pool: slabs of 2 MiB, each divided into regions of one size while any of them is in use.
 //!
-//! Fresh memory is the dearest thing on the way of a request: the kernel zeroes it page by page, and under a
-//! hypervisor the first touch of a page may wait for the host. So what was used once is used again, whatever
-//! its size was, and a busy shard's next slabs are mapped and touched before they are needed, by a thread
-//! that runs only when its core has nothing else to do. A slab's memory goes back to the kernel when it was
-//! not needed for a while, a few slabs at a time.
+//! Fresh memory is the largest cost on the request path: the kernel zeroes it page by page, and under a
+//! hypervisor the first touch of a page may wait for the host. So slabs are reused for any region size, and a
+//! busy shard's next slabs are mapped and touched in advance by the prefault thread (`keeper`), which runs
+//! only when its core is idle. Slabs that stay unused for a while are returned to the kernel, a few at a
+//! time.
 //!
-//! Regions return to the pool they came from, from whatever thread drops them last.
+//! Regions return to the pool they came from, from whichever thread drops them last.
 
 mod arena;
 mod keeper;

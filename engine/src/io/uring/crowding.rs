@@ -1,10 +1,12 @@
-//! What a busy shard does when others want its core: clients on the same machine, or the kernel's workers.
+//! Scheduling policy for a CPU-contended ("crowded") shard: one that competes for its core with local clients
+//! or kernel workers.
 //!
-//! Shards wait for each other's answers. One that is bound to a core which somebody else has keeps the others idle, and one that takes
-//! its core back for each message spends its time on switching. So a crowded shard runs on any CPU, and lets its neighbours finish
-//! first: more has gathered by then. That is wrong beside a neighbour that never finishes, which shows in long waits.
+//! Shards wait for each other's responses. A shard pinned to an occupied core keeps the others idle, and one
+//! that preempts its neighbour for each message spends its time on context switches. So a contended shard
+//! runs on any CPU and lets its neighbours finish first, which also yields larger batches. That is wrong
+//! beside a neighbour that never finishes, which is detected by long waits.
 //!
-//! Pure: `scheduling` asks and tells the kernel.
+//! This module is pure: `scheduling` makes the system calls.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! A shard's thread and the kernel's scheduler: what that has counted, and carrying out what `crowding` decides.
+//! Reads the kernel's scheduler statistics for a shard's thread, and applies the decisions of `crowding` (the
+//! CPU contention policy).
 //!
-//! What an operator sets for the thread (`taskset`, `chrt`) stands: from then on nothing is decided here.
+//! An operator's settings for the thread (`taskset`, `chrt`) take precedence: once one is detected, this
+//! module changes nothing.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;
