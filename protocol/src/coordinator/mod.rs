@@ -1,8 +1,8 @@
 //! The records that coordinators store, in Kafka's formats. The broker and the command-line tools share these codecs.
 //!
-//! - [`group`]: the records of `__consumer_offsets`.
-//! - [`transaction`]: the records of `__transaction_state`.
-//! - [`consumer`]: the subscriptions and assignments that consumers exchange through their group.
+//! - [`group`] covers the records of `__consumer_offsets`.
+//! - [`transaction`] covers the records of `__transaction_state`.
+//! - [`consumer`] covers the subscriptions and assignments that consumers exchange through their group.
 //!
 //! Decoded values borrow from their input. No input panics, and no count sizes an allocation before its elements are read.
 
