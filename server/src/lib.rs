@@ -1,12 +1,13 @@
 //! Kafka's protocol on the Thalweg engine: `server.properties` in, a broker out.
 //!
 //! ```text
-//! broker (start, stop) -> config, metadata
-//! connection -> dispatch -> api (one file per request) -> shard -> engine
+//! broker (startup, shutdown) -> listener, metrics -> connection -> dispatch -> api (one file per request)
+//! api -> authorizer, quota, security, conversion, errors, counters, response_memory -> the crates under broker/
 //! ```
 //!
-//! Invariants: Kafka's error codes are chosen at this crate's edge, never in the engine; a shard's state is
-//! never shared with another, only configuration and the metadata image are.
+//! Invariants: a module uses only modules to its right, and only `main` names a control plane (`layering.rs` tests both); a handler
+//! receives only the services of its family; the engine never chooses one of Kafka's error codes; shards share only what is in an
+//! `Arc`, such as the configuration and the metadata image.
 
 #![forbid(unsafe_code)]
 
@@ -15,6 +16,7 @@ use thalweg_coordinator::{group, transaction};
 pub use thalweg_metadata as metadata;
 use thalweg_metadata::delegation;
 use thalweg_replication as replica;
+use thalweg_runtime::budget;
 
 pub mod api;
 pub mod authorizer;
@@ -27,11 +29,11 @@ mod coordinator_tests;
 mod counters;
 pub mod dispatch;
 pub mod errors;
+#[cfg(test)]
+mod layering;
 pub mod listener;
 mod loggers;
 pub mod metrics;
 pub mod quota;
 mod response_memory;
 pub mod security;
-pub mod shard;
-use thalweg_runtime::budget;

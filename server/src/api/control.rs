@@ -3,9 +3,8 @@
 use bytes::{BufMut, BytesMut};
 use thalweg_protocol::control::Message;
 
-use super::control_limits;
 use super::request::{Frame, Reply, Request, RequestError};
-use crate::shard::ServerShard;
+use super::{InterBrokerServices, control_limits};
 
 /// Size field, correlation id, count of tagged fields.
 const HEAD_BYTES: usize = 9;
@@ -14,9 +13,12 @@ const HEAD_BYTES: usize = 9;
 ///
 /// # Errors
 /// [`RequestError::Malformed`].
-pub(super) fn decode<M: Message>(shard: &ServerShard, request: &Request) -> Result<M, RequestError> {
+pub(super) fn decode<M: Message>(
+    services: &InterBrokerServices,
+    request: &Request,
+) -> Result<M, RequestError> {
     let body = request.frame.get(request.body_at..).unwrap_or_default();
-    control_limits::check(M::API_KEY, request.version, body, shard.budget.controller_partitions_max)
+    control_limits::check(M::API_KEY, request.version, body, services.controller_partitions_max)
         .map_err(|excess| RequestError::Malformed(excess.to_string()))?;
     Ok(M::decode_version(body, request.version)?)
 }

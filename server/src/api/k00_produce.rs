@@ -25,14 +25,13 @@ use thalweg_protocol::produce::{
 };
 use thalweg_runtime::{join_all, long_call_on, scatter};
 
-use super::{Api, Frame, Reply, Request, RequestError};
+use super::{Api, DataServices, Frame, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::conversion::ConversionError;
 use crate::errors;
 use crate::metadata::{MetadataImage, Topic};
 use crate::replica::{Awaited, Until};
-use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
 
 pub const API: Api = Api {
@@ -41,7 +40,7 @@ pub const API: Api = Api {
     versions: (0, 13),
     flexible: 9,
     overlaps: true,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
 /// Client id of Kafka's own tools, which may write to internal topics.
@@ -90,7 +89,7 @@ enum AppendFailure {
 }
 
 /// Each request that waits for its append is one such future in memory, so what is rare is kept out of it, in a box.
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let malformed = |error: thalweg_protocol::wire::WireError| RequestError::Malformed(error.to_string());
     let produce =
         ProduceRequest::decode(request.frame.clone(), request.body_at, request.version).map_err(malformed)?;
@@ -101,7 +100,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             produce.topic_count()
         )));
     }
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     if !may_write_transaction(&access, &produce) {
         let error = ResponseError::TransactionalIdAuthorizationFailed;
         let refused = || PartitionResult::Refused(error.into());
@@ -109,27 +108,27 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         return if produce.acks() == 0 { silent(&results) } else { answer(&request, &produce, &results) };
     }
     let converted = match request.version < FORMAT_2_FROM {
-        true => Box::pin(convert_up(&shard, &produce)).await,
+        true => Box::pin(convert_up(&services, &produce)).await,
         false => Vec::new(),
     };
-    let (mut results, mut appends) = plan(&shard, &request, &produce, &access, converted);
-    request.client.affinity.note(shard.id, appends.iter().map(|(home, _)| *home));
+    let (mut results, mut appends) = plan(&services, &request, &produce, &access, converted);
+    request.client.affinity.note(services.id, appends.iter().map(|(home, _)| *home));
     request.client.affinity.carried(request.frame.len());
     if let Some(id) = produce.transactional_id()
-        && let Err(error) = Box::pin(join_transaction(&shard, id, request.version, &mut appends)).await
+        && let Err(error) = Box::pin(join_transaction(&services, id, request.version, &mut appends)).await
     {
         let waiting = results.iter_mut().filter(|result| matches!(result, PartitionResult::Waiting));
         waiting.for_each(|result| *result = PartitionResult::Refused(error.into()));
         appends.clear();
     }
-    let appended = append(&shard, appends, &mut results).await;
+    let appended = append(&services, appends, &mut results).await;
     if !appended.is_empty() {
-        wait_for_replicas(&shard, appended, produce.timeout_ms(), &mut results).await;
+        wait_for_replicas(&services, appended, produce.timeout_ms(), &mut results).await;
     }
     let mut with_records = 0;
     for result in &mut results {
         if let PartitionResult::Refused(refusal) = result {
-            shard.metrics.counters.refused_produces.count(refusal.code);
+            services.counters.refused_produces.count(refusal.code);
             // A record's error is many times as long as the record.
             with_records += usize::from(refusal.records.is_some());
             if with_records > PARTITIONS_WITH_RECORD_ERRORS_MAX {
@@ -153,7 +152,7 @@ const RAISES_EPOCH_FROM: i16 = 12;
 
 /// Sees to it that what is about to be appended may begin its producer's transaction where it goes.
 async fn join_transaction(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     id: &str,
     version: i16,
     appends: &mut [(ShardId, Append)],
@@ -175,7 +174,8 @@ async fn join_transaction(
     let partitions: Vec<PartitionId> = transactional.iter().map(|(_, append)| append.partition).collect();
     let id = StrBytes::from_string(id.to_owned());
     let joined =
-        transaction::verification_guards(&shard.transactions, id, producer, &partitions, raises_epoch).await;
+        transaction::verification_guards(&services.transactions, id, producer, &partitions, raises_epoch)
+            .await;
     let passes = joined.map_err(|error| errors::in_produce(error, raises_epoch))?;
     transactional.into_iter().zip(passes).for_each(|((_, append), pass)| append.pass = pass);
     Ok(())
@@ -185,10 +185,10 @@ async fn join_transaction(
 const FORMAT_2_FROM: i16 = 3;
 
 /// The batches of all partitions, in order, those of old formats converted.
-async fn convert_up(shard: &ServerShard, produce: &ProduceRequest) -> Vec<Result<Bytes, Refusal>> {
+async fn convert_up(services: &DataServices, produce: &ProduceRequest) -> Vec<Result<Bytes, Refusal>> {
     let partitions = produce.topics().flat_map(|topic| topic.partitions());
     let records = partitions.map(|partition| partition.records.unwrap_or_default()).collect();
-    let converted = shard.conversions.up(&shard.io, records).await;
+    let converted = services.conversions.up(&services.io, records).await;
     converted.into_iter().map(|batch| batch.map_err(Refusal::from)).collect()
 }
 
@@ -213,15 +213,15 @@ enum PartitionResult {
 /// Validates every partition. Returns their states, and the appends of those that wait, in order. `converted`:
 /// the partitions' batches, or nothing where they are as the request has them.
 fn plan(
-    shard: &ServerShard,
+    services: &DataServices,
     request: &Request,
     produce: &ProduceRequest,
     access: &Access,
     converted: Vec<Result<Bytes, Refusal>>,
 ) -> (Vec<PartitionResult>, Vec<(ShardId, Append)>) {
     let partitions = produce.partition_count();
-    let image = shard.metadata.image();
-    let isr_size_max = shard.replicas.isr_size_max();
+    let image = services.metadata.image();
+    let isr_size_max = services.replicas.isr_size_max();
     let mut converted = converted.into_iter();
     let mut results = Vec::with_capacity(partitions);
     let mut appends = Vec::with_capacity(partitions);
@@ -236,7 +236,7 @@ fn plan(
             };
             results.push(match checked {
                 Ok(append) => {
-                    appends.push((shard.owning_shard(append.partition), append));
+                    appends.push((services.owning_shard(append.partition), append));
                     PartitionResult::Waiting
                 }
                 Err(refusal) => PartitionResult::Refused(refusal),
@@ -311,21 +311,21 @@ fn limits(options: &LogOptions, version: i16) -> ProduceLimits {
 
 /// Appends, and puts what came of it in the places that wait. Returns those where other replicas have to have it, too.
 async fn append(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     mut appends: Vec<(ShardId, Append)>,
     results: &mut [PartitionResult],
 ) -> Vec<(usize, Awaited)> {
     let awaits = |(_, append): &(ShardId, Append)| Some((append.partition, append.in_sync_min?));
-    let mut awaiting = shard.replicas.collect_awaited(appends.iter().map(awaits)).into_iter();
+    let mut awaiting = services.replicas.collect_awaited(appends.iter().map(awaits)).into_iter();
     let mut appended_places = Vec::new();
     let outcomes = match appends.pop() {
         // The common request has one partition.
         Some((home, append)) if appends.is_empty() => {
-            vec![long_call_on(shard, home, append, append_one).await]
+            vec![long_call_on(services, home, append, append_one).await]
         }
         Some(last) => {
             appends.push(last);
-            scatter(shard, appends, append_all).await
+            scatter(services, appends, append_all).await
         }
         None => Vec::new(),
     };
@@ -356,17 +356,17 @@ async fn append(
 }
 
 async fn append_all(
-    shard: Rc<ServerShard>,
+    services: Rc<DataServices>,
     appends: Vec<Append>,
 ) -> Vec<Result<(Appended, i32), AppendFailure>> {
-    join_all(appends.into_iter().map(|append| append_one(Rc::clone(&shard), append)).collect()).await
+    join_all(appends.into_iter().map(|append| append_one(Rc::clone(&services), append)).collect()).await
 }
 
 /// Also returns the leader epoch in which the append began.
-async fn append_one(shard: Rc<ServerShard>, append: Append) -> Result<(Appended, i32), AppendFailure> {
-    let log = shard.replicas.leader_log(append.partition).map_err(AppendFailure::NotLed)?;
+async fn append_one(services: Rc<DataServices>, append: Append) -> Result<(Appended, i32), AppendFailure> {
+    let log = services.replicas.leader_log(append.partition).map_err(AppendFailure::NotLed)?;
     if let Some(minimum) = append.in_sync_min.filter(|minimum| *minimum > 1) {
-        let in_sync = shard.replicas.isr_size(append.partition);
+        let in_sync = services.replicas.isr_size(append.partition);
         if in_sync < minimum {
             return Err(AppendFailure::TooFewInSync { minimum, in_sync });
         }
@@ -415,14 +415,14 @@ fn too_few(minimum: usize, in_sync: usize) -> String {
 
 /// What is appended counts once every in-sync replica has it.
 async fn wait_for_replicas(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     appended: Vec<(usize, Awaited)>,
     timeout_ms: i32,
     results: &mut [PartitionResult],
 ) {
     let (places, awaited): (Vec<usize>, Vec<Awaited>) = appended.into_iter().unzip();
     let patience = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let outcomes = shard.replicas.wait_for_all(awaited, patience).await;
+    let outcomes = services.replicas.wait_for_all(awaited, patience).await;
     for (place, outcome) in places.into_iter().zip(outcomes) {
         if let Err(error) = outcome {
             results[place] = PartitionResult::Refused(error.into());

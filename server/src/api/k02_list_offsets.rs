@@ -26,12 +26,11 @@ use thalweg_runtime::{join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError, oldest};
+use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
 use crate::replica::DEBUGGING_REPLICA;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 2,
@@ -39,7 +38,7 @@ pub const API: Api = Api {
     versions: (0, 10),
     flexible: 6,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
 const PARTITION: &Shape = &[fixed(4), fixed(4).since(4), fixed(8), fixed(4).until(0)];
@@ -74,14 +73,15 @@ struct Answer {
 
 const NOWHERE: Answer = Answer { offset: -1, timestamp: -1, leader_epoch: -1 };
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let body = if request.version < OLDEST {
         read_old(&request.checked_body(SHAPE)?)?
     } else {
         request.decode(SHAPE)?
     };
-    let (mut results, questions) = plan(&shard, &Access::of(&shard, &request), &body, request.version);
-    let mut answers = scatter(&shard, questions, answer_all).await.into_iter();
+    let (mut results, questions) =
+        plan(&services, &request.access(&services.authorizer), &body, request.version);
+    let mut answers = scatter(&services, questions, answer_all).await.into_iter();
     for result in results.iter_mut().filter(|result| result.is_none()) {
         *result = Some(answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
     }
@@ -133,15 +133,15 @@ fn reply_old(request: &Request, response: &ListOffsetsResponse) -> Result<Reply,
 type Planned = Option<Result<Answer, ResponseError>>;
 
 fn plan(
-    shard: &ServerShard,
+    services: &DataServices,
     access: &Access,
     body: &ListOffsetsRequest,
     version: i16,
 ) -> (Vec<Planned>, Vec<(ShardId, Question)>) {
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let (mut results, mut questions) = (Vec::new(), Vec::new());
     let is_debugging = body.replica_id.0 == DEBUGGING_REPLICA;
-    let is_replica = shard.replicas.is_replica_id(body.replica_id.0);
+    let is_replica = services.replicas.is_replica_id(body.replica_id.0);
     let isolation = if is_replica { Isolation::Replica } else { isolation(body.isolation_level) };
     let mut seen = HashSet::new();
     for topic in &body.topics {
@@ -169,7 +169,7 @@ fn plan(
             });
             results.push(match question {
                 Ok(question) => {
-                    questions.push((shard.owning_shard(question.partition), question));
+                    questions.push((services.owning_shard(question.partition), question));
                     None
                 }
                 Err(error) => Some(Err(error)),
@@ -191,17 +191,21 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), ResponseError> {
     if version >= first { Ok(()) } else { Err(ResponseError::UnsupportedVersion) }
 }
 
-async fn answer_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Result<Answer, ResponseError>> {
-    join_in_batches(questions.into_iter().map(|question| answer(Rc::clone(&shard), question)), LOOKUPS_MAX)
+async fn answer_all(
+    services: Rc<DataServices>,
+    questions: Vec<Question>,
+) -> Vec<Result<Answer, ResponseError>> {
+    join_in_batches(questions.into_iter().map(|question| answer(Rc::clone(&services), question)), LOOKUPS_MAX)
         .await
 }
 
-async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, ResponseError> {
-    let is_led = !question.is_debugging || shard.replicas.is_leader(question.partition);
-    let refusal = |error| shard.replicas.role_error(question.partition, question.current_leader_epoch, error);
+async fn answer(services: Rc<DataServices>, question: Question) -> Result<Answer, ResponseError> {
+    let is_led = !question.is_debugging || services.replicas.is_leader(question.partition);
+    let refusal =
+        |error| services.replicas.role_error(question.partition, question.current_leader_epoch, error);
     let log = match is_led {
-        true => shard.replicas.leader_log(question.partition).map_err(refusal)?,
-        false => match shard.replicas.local_log(question.partition)? {
+        true => services.replicas.leader_log(question.partition).map_err(refusal)?,
+        false => match services.replicas.local_log(question.partition)? {
             Some(log) => log,
             None => return Ok(Answer { offset: 0, ..NOWHERE }),
         },
@@ -211,7 +215,7 @@ async fn answer(shard: Rc<ServerShard>, question: Question) -> Result<Answer, Re
     }
     crate::replica::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
     let is_catching_up = question.is_monotonic
-        && shard.replicas.is_catching_up(question.partition)
+        && services.replicas.is_catching_up(question.partition)
         && !Canary::LatestOffsetGoesBack.is_active();
     match question.timestamp {
         LATEST if is_catching_up => Err(ResponseError::OffsetNotAvailable),

@@ -20,13 +20,12 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::bounds::AUTO_CREATIONS_MAX;
 use crate::metadata::{
     self, Broker, CreationFault, Endpoint, MetadataImage, Partition, Topic, TopicSpec, check_topic_name,
 };
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 3,
@@ -34,7 +33,7 @@ pub const API: Api = Api {
     versions: (0, 13),
     flexible: 9,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[fixed(16).since(10), string()];
@@ -49,19 +48,19 @@ const TOPIC_IDS_FROM: i16 = 12;
 /// First version in which a listener that is not advertised has an error of its own.
 const LISTENER_ERROR_FROM: i16 = 6;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let mut asked: MetadataRequest = request.decode(SHAPE)?;
     forget_repeated(&mut asked);
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let topics = match wanted(&asked, request.version) {
-        Wanted::All => all_topics(&shard, &access, &request, &asked),
-        Wanted::Listed(topics) => listed_topics(&shard, &access, &request, &asked, topics).await,
+        Wanted::All => all_topics(&services, &access, &request, &asked),
+        Wanted::Listed(topics) => listed_topics(&services, &access, &request, &asked, topics).await,
         Wanted::Malformed(topics) => topics
             .iter()
             .map(|topic| refused(topic, ResponseError::InvalidRequest, request.version))
             .collect(),
     };
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let operations = match asked.include_cluster_authorized_operations {
         true => cluster_operations(&access),
         false => NO_OPERATIONS,
@@ -122,30 +121,30 @@ fn brokers(image: &MetadataImage, listener: &str) -> Vec<MetadataResponseBroker>
 
 /// Those that the client may know of.
 fn all_topics(
-    shard: &ServerShard,
+    services: &AdminServices,
     access: &Access,
     request: &Request,
     asked: &MetadataRequest,
 ) -> Vec<MetadataResponseTopic> {
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let is_seen =
         |topic: &&Arc<Topic>| access.would_allow(Operation::Describe, ResourceKind::Topic, &topic.name);
     image.topics().filter(is_seen).map(|topic| described(&image, topic, access, request, asked)).collect()
 }
 
 async fn listed_topics(
-    shard: &ServerShard,
+    services: &AdminServices,
     access: &Access,
     request: &Request,
     asked: &MetadataRequest,
     topics: &[MetadataRequestTopic],
 ) -> Vec<MetadataResponseTopic> {
-    let may_create = asked.allow_auto_topic_creation && shard.config.auto_create_topics;
+    let may_create = asked.allow_auto_topic_creation && services.config.auto_create_topics;
     let refusals = match may_create {
-        true => create_missing(shard, access, topics).await,
+        true => create_missing(services, access, topics).await,
         false => HashMap::new(),
     };
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let seen = |name: &str| match access.allows_topic(Operation::Describe, name) {
         true => Ok(()),
         false => Err(ResponseError::TopicAuthorizationFailed),
@@ -168,13 +167,13 @@ async fn listed_topics(
 
 /// Creates the named topics that do not exist and may. Returns why some were not.
 async fn create_missing(
-    shard: &ServerShard,
+    services: &AdminServices,
     access: &Access,
     topics: &[MetadataRequestTopic],
 ) -> HashMap<String, ResponseError> {
     let (mut specs, mut refusals): (Vec<TopicSpec>, _) = (Vec::new(), HashMap::new());
     {
-        let image = shard.metadata.image();
+        let image = services.metadata.image();
         let creatable = |name: &str| {
             image.topic(name).is_none() && check_topic_name(name).is_ok() && !Topic::is_internal_name(name)
         };
@@ -199,7 +198,7 @@ async fn create_missing(
         return refusals;
     }
     let names: Vec<String> = specs.iter().map(|spec| spec.name.clone()).collect();
-    let answers = shard.control_plane.auto_create_topics(specs).await;
+    let answers = services.control_plane.auto_create_topics(specs).await;
     let refusal = |(name, answer): (String, Result<_, metadata::CreationError>)| match answer {
         Ok(_) => None,
         // Somebody else was quicker.

@@ -6,9 +6,8 @@ use std::rc::Rc;
 
 use thalweg_protocol::control::LeaderAndIsrResponse;
 
-use super::{Api, Reply, Request, RequestError, control};
+use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 use crate::errors;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 4,
@@ -16,13 +15,14 @@ pub const API: Api = Api {
     versions: (6, 6),
     flexible: 4,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::InterBroker(|services, request| Box::pin(handle(services, request))),
 };
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let response = match shard.control_plane.handle_leader_and_isr(control::decode(&shard, &request)?).await {
-        Ok(topics) => LeaderAndIsrResponse { error_code: errors::NONE, topics },
-        Err(error) => LeaderAndIsrResponse { error_code: error.code(), topics: Vec::new() },
-    };
+async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
+    let response =
+        match services.control_plane.handle_leader_and_isr(control::decode(&services, &request)?).await {
+            Ok(topics) => LeaderAndIsrResponse { error_code: errors::NONE, topics },
+            Err(error) => LeaderAndIsrResponse { error_code: error.code(), topics: Vec::new() },
+        };
     control::reply(&request, &response)
 }

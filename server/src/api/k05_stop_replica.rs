@@ -4,9 +4,8 @@ use std::rc::Rc;
 
 use thalweg_protocol::control::StopReplicaResponse;
 
-use super::{Api, Reply, Request, RequestError, control};
+use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 use crate::errors;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 5,
@@ -14,13 +13,14 @@ pub const API: Api = Api {
     versions: (3, 3),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::InterBroker(|services, request| Box::pin(handle(services, request))),
 };
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let response = match shard.control_plane.handle_stop_replica(control::decode(&shard, &request)?).await {
-        Ok(partitions) => StopReplicaResponse { error_code: errors::NONE, partitions },
-        Err(error) => StopReplicaResponse { error_code: error.code(), partitions: Vec::new() },
-    };
+async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
+    let response =
+        match services.control_plane.handle_stop_replica(control::decode(&services, &request)?).await {
+            Ok(partitions) => StopReplicaResponse { error_code: errors::NONE, partitions },
+            Err(error) => StopReplicaResponse { error_code: error.code(), partitions: Vec::new() },
+        };
     control::reply(&request, &response)
 }

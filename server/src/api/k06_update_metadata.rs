@@ -6,9 +6,8 @@ use std::rc::Rc;
 
 use thalweg_protocol::control::UpdateMetadataResponse;
 
-use super::{Api, Reply, Request, RequestError, control};
+use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 use crate::errors;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 6,
@@ -16,11 +15,11 @@ pub const API: Api = Api {
     versions: (7, 7),
     flexible: 6,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::InterBroker(|services, request| Box::pin(handle(services, request))),
 };
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let outcome = shard.control_plane.handle_update_metadata(control::decode(&shard, &request)?).await;
+async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
+    let outcome = services.control_plane.handle_update_metadata(control::decode(&services, &request)?).await;
     let error_code = outcome.err().map_or(errors::NONE, |error| error.code());
     control::reply(&request, &UpdateMetadataResponse { error_code })
 }

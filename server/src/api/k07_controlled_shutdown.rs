@@ -8,9 +8,8 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_protocol::control::{ControlledShutdownRequest, ControlledShutdownResponse, RemainingPartition};
 
-use super::{Api, Reply, Request, RequestError, control};
+use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 use crate::errors;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 7,
@@ -18,12 +17,13 @@ pub const API: Api = Api {
     versions: (0, 3),
     flexible: 3,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::InterBroker(|services, request| Box::pin(handle(services, request))),
 };
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: ControlledShutdownRequest = control::decode(&shard, &request)?;
-    let stopped = shard.control_plane.handle_controlled_shutdown(asked.broker_id, asked.broker_epoch).await;
+async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
+    let asked: ControlledShutdownRequest = control::decode(&services, &request)?;
+    let stopped =
+        services.control_plane.handle_controlled_shutdown(asked.broker_id, asked.broker_epoch).await;
     let (error_code, remaining) = match stopped {
         Ok(remaining) => (errors::NONE, remaining),
         Err(ResponseError::NotController) => (ResponseError::StaleControllerEpoch.code(), Vec::new()),

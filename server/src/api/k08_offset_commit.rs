@@ -17,13 +17,12 @@ use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 use thalweg_protocol::wire::{Reader, WireError};
 
 use super::shape;
-use super::{Api, Reply, Request, RequestError};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{COLD_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 use crate::errors;
 use crate::group::{self, Commit, CommittedOffset, GroupError, Identity};
 use crate::metadata::MetadataImage;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 8,
@@ -31,7 +30,7 @@ pub const API: Api = Api {
     versions: (0, 9),
     flexible: 8,
     overlaps: true,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 /// First version in which a group that does not exist has an error of its own.
@@ -110,18 +109,18 @@ impl<'a> CommitRequest<'a> {
     }
 }
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let frame = request.frame.clone();
     let body = frame.get(request.body_at..).unwrap_or_default();
     let asked = CommitRequest::decode(body, request.version)?;
     let text = |text: &str| slice(&request, text);
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     if !access.allows_group(Operation::Read, asked.group) {
         let partitions = asked.topics.iter().map(|(_, partitions)| partitions.len()).sum();
         let codes = vec![Some(ResponseError::GroupAuthorizationFailed.code()); partitions];
         return respond(&request, &asked, &codes, &text);
     }
-    let (mut codes, commits) = plan(&shard, &access, &asked, &text);
+    let (mut codes, commits) = plan(&services, &access, &asked, &text);
     if !codes.contains(&None) {
         return respond(&request, &asked, &codes, &text);
     }
@@ -130,7 +129,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         instance_id: asked.instance_id.map(text),
         generation: asked.generation,
     };
-    let outcome = group::commit(&shard.groups, text(asked.group), who, commits).await;
+    let outcome = group::commit(&services.groups, text(asked.group), who, commits).await;
     let code = outcome.err().map_or(errors::NONE, |error| code_of(error, request.version));
     for planned in &mut codes {
         // What is too large, or unknown, says so only if the group takes commits at all.
@@ -167,14 +166,14 @@ fn code_of(error: GroupError, version: i16) -> i16 {
 /// The code of each partition, in the request's order, where it is decided already; and
 /// the commits of the others.
 fn plan(
-    shard: &ServerShard,
+    services: &GroupServices,
     access: &Access,
     asked: &CommitRequest<'_>,
     text: &dyn Fn(&str) -> StrBytes,
 ) -> (Vec<Option<i16>>, Vec<Commit>) {
-    let (image, now_ms) = (shard.metadata.image(), shard.io.wall_clock_ms());
+    let (image, now_ms) = (services.metadata.image(), services.io.wall_clock_ms());
     let expire_ms = (asked.retention_ms != -1).then(|| now_ms.saturating_add(asked.retention_ms));
-    let metadata_max = shard.config.groups.offset_metadata_max;
+    let metadata_max = services.config.groups.offset_metadata_max;
     let (mut codes, mut commits) = (Vec::new(), Vec::new());
     for (name, partitions) in &asked.topics {
         let is_allowed = access.allows_topic(Operation::Read, name);

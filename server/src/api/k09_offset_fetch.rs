@@ -19,11 +19,10 @@ use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::errors;
 use crate::group::{self, CommittedOffset, Fetched, OffsetQuery, Unstable};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 9,
@@ -31,7 +30,7 @@ pub const API: Api = Api {
     versions: (0, 9),
     flexible: 6,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
@@ -84,18 +83,22 @@ impl Sight<'_> {
     }
 }
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(ENCODED_FROM);
     let body: OffsetFetchRequest = request.decode_as(SHAPE, version)?;
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let response = match version {
-        BATCHED_FROM.. => several(&shard, &access, body).await,
-        _ => single(&shard, &access, body, request.version).await,
+        BATCHED_FROM.. => several(&services, &access, body).await,
+        _ => single(&services, &access, body, request.version).await,
     };
     request.reply_as(&response, version, API.is_flexible(version))
 }
 
-async fn several(shard: &Rc<ServerShard>, access: &Access, body: OffsetFetchRequest) -> OffsetFetchResponse {
+async fn several(
+    services: &Rc<GroupServices>,
+    access: &Access,
+    body: OffsetFetchRequest,
+) -> OffsetFetchResponse {
     let mut seen = HashSet::new();
     let (mut asked, mut questions, mut groups) = (Vec::new(), Vec::new(), Vec::new());
     for group in body.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
@@ -110,7 +113,7 @@ async fn several(shard: &Rc<ServerShard>, access: &Access, body: OffsetFetchRequ
         questions.push((group.group_id.0.clone(), OffsetQuery { partitions, stable: body.require_stable }));
         asked.push((group.group_id, sight));
     }
-    let fetched = group::fetch_several(&shard.groups, questions).await;
+    let fetched = group::fetch_several(&services.groups, questions).await;
     groups.extend(asked.into_iter().zip(fetched).map(|((id, sight), fetched)| {
         described_group(id, fetched.map(|fetched| sight.rows(fetched)).map_err(errors::of_group))
     }));
@@ -138,7 +141,7 @@ fn described_group(group: GroupId, rows: Result<Vec<Row>, ResponseError>) -> Off
 }
 
 async fn single(
-    shard: &Rc<ServerShard>,
+    services: &Rc<GroupServices>,
     access: &Access,
     body: OffsetFetchRequest,
     version: i16,
@@ -147,7 +150,7 @@ async fn single(
         let mut partitions = body.topics.as_deref().map(wanted_single);
         let sight = Sight::of(access, &mut partitions);
         let wanted = OffsetQuery { partitions, stable: body.require_stable };
-        let fetched = group::fetch(&shard.groups, body.group_id.0, wanted).await;
+        let fetched = group::fetch(&services.groups, body.group_id.0, wanted).await;
         fetched.map(|fetched| sight.rows(fetched)).map_err(errors::of_group)
     } else {
         Err(ResponseError::GroupAuthorizationFailed)

@@ -15,11 +15,10 @@ use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
+use crate::authorizer::Operation;
 use crate::errors;
 use crate::metadata::MetadataImage;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 10,
@@ -27,7 +26,7 @@ pub const API: Api = Api {
     versions: (0, 6),
     flexible: 3,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[string().until(3), fixed(1).since(1), plain_array(&string()).since(4)];
@@ -38,10 +37,10 @@ const SEVERAL_FROM: i16 = 4;
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let mut body: FindCoordinatorRequest = request.decode(SHAPE)?;
     forget_repeated(&mut body);
-    let (access, key_type) = (Access::of(&shard, &request), body.key_type);
+    let (access, key_type) = (request.access(&services.authorizer), body.key_type);
     let allowed = |key: &str| match key_type {
         GROUP if !access.allows_group(Operation::Describe, key) => {
             Err(ResponseError::GroupAuthorizationFailed)
@@ -56,17 +55,17 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let kept_in = match body.key_type {
         // Who may not ask has nothing made.
         _ if is_refused => Err(ResponseError::CoordinatorNotAvailable),
-        GROUP => match shard.groups.ensure_topic().await {
+        GROUP => match services.groups.ensure_topic().await {
             Ok(()) => Ok(crate::metadata::OFFSETS_TOPIC),
             Err(error) => Err(errors::of_group(error)),
         },
-        TRANSACTION => match shard.transactions.ensure_topic().await {
+        TRANSACTION => match services.transactions.ensure_topic().await {
             Ok(()) => Ok(crate::metadata::TRANSACTIONS_TOPIC),
             Err(error) => Err(errors::of_transaction(error)),
         },
         _ => Err(ResponseError::InvalidRequest),
     };
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let find = |key: &str| {
         allowed(key)?;
         coordinator_of(&image, kept_in?, key, &request.client.listener.name)

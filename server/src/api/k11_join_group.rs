@@ -13,12 +13,11 @@ use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroup
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, bytes, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::bounds::{CLIENT_TEXT_BYTES_MAX, LOGGED_BYTES_MAX};
 use crate::errors;
 use crate::group::{self, GroupError, Join, Joined, JoinedMember};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 11,
@@ -26,7 +25,7 @@ pub const API: Api = Api {
     versions: (0, 9),
     flexible: 6,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 const PROTOCOL: &Shape = &[string(), bytes()];
@@ -41,9 +40,9 @@ pub const SHAPE: &Shape = &[
     string().since(8),
 ];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let body: JoinGroupRequest = request.decode(SHAPE)?;
-    if !Access::of(&shard, &request).allows_group(Operation::Read, &body.group_id) {
+    if !request.access(&services.authorizer).allows_group(Operation::Read, &body.group_id) {
         return request.reply(&refused(ResponseError::GroupAuthorizationFailed, request.version));
     }
     if too_long(&body) {
@@ -53,8 +52,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         let shown: String = reason.chars().take(LOGGED_BYTES_MAX).collect();
         tracing::debug!(group = %body.group_id.0, member = %body.member_id, "joins: {shown}");
     }
-    let (group, join) = (body.group_id.0.clone(), join(&shard, &request, body));
-    let joined = group::join(&shard.groups, group, join, &request.client.gone).await;
+    let (group, join) = (body.group_id.0.clone(), join(&services, &request, body));
+    let joined = group::join(&services.groups, group, join, &request.client.gone).await;
     request.reply(&respond(joined, request.version))
 }
 
@@ -66,11 +65,11 @@ fn too_long(body: &JoinGroupRequest) -> bool {
         || body.protocols.iter().any(|protocol| too_long(&protocol.name))
 }
 
-fn join(shard: &ServerShard, request: &Request, body: JoinGroupRequest) -> Join {
+fn join(services: &GroupServices, request: &Request, body: JoinGroupRequest) -> Join {
     let is_dynamic = body.group_instance_id.is_none();
     let rebalance_timeout_ms =
         if request.version == 0 { body.session_timeout_ms } else { body.rebalance_timeout_ms };
-    let fresh = u128::from(shard.io.random()) << 64 | u128::from(shard.io.random());
+    let fresh = u128::from(services.io.random()) << 64 | u128::from(services.io.random());
     Join {
         member_id: body.member_id,
         instance_id: body.group_instance_id,

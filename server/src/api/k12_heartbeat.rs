@@ -9,11 +9,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 
 use super::shape::{Shape, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::errors;
 use crate::group::{self, Identity};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 12,
@@ -21,14 +20,14 @@ pub const API: Api = Api {
     versions: (0, 4),
     flexible: 4,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[string(), fixed(4), string(), string().since(3)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let body: HeartbeatRequest = request.decode(SHAPE)?;
-    if !Access::of(&shard, &request).allows_group(Operation::Read, &body.group_id) {
+    if !request.access(&services.authorizer).allows_group(Operation::Read, &body.group_id) {
         let code = ResponseError::GroupAuthorizationFailed.code();
         return request.reply(&HeartbeatResponse::default().with_error_code(code));
     }
@@ -37,6 +36,6 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         instance_id: body.group_instance_id,
         generation: body.generation_id,
     };
-    let alive = group::heartbeat(&shard.groups, body.group_id.0, who).await;
+    let alive = group::heartbeat(&services.groups, body.group_id.0, who).await;
     request.reply(&HeartbeatResponse::default().with_error_code(errors::group_code(alive.err())))
 }

@@ -9,12 +9,11 @@ use kafka_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIde
 use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 
 use super::shape::{Shape, array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::bounds::LOGGED_BYTES_MAX;
 use crate::errors;
 use crate::group::{self, GroupError, Identity};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 13,
@@ -22,7 +21,7 @@ pub const API: Api = Api {
     versions: (0, 5),
     flexible: 4,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 const MEMBER: &Shape = &[string(), string(), string().since(5)];
@@ -31,9 +30,9 @@ pub const SHAPE: &Shape = &[string(), string().until(2), array(MEMBER).since(3)]
 /// First version that names several members.
 const BATCHED_FROM: i16 = 3;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let body: LeaveGroupRequest = request.decode(SHAPE)?;
-    if !Access::of(&shard, &request).allows_group(Operation::Read, &body.group_id) {
+    if !request.access(&services.authorizer).allows_group(Operation::Read, &body.group_id) {
         let code = ResponseError::GroupAuthorizationFailed.code();
         return request.reply(&LeaveGroupResponse::default().with_error_code(code));
     }
@@ -51,7 +50,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         instance_id: member.group_instance_id.clone(),
         generation: -1,
     });
-    let left = group::leave(&shard.groups, body.group_id.0, leaving.collect()).await;
+    let left = group::leave(&services.groups, body.group_id.0, leaving.collect()).await;
     request.reply(&respond(members, left, request.version))
 }
 

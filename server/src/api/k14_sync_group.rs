@@ -9,11 +9,10 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
 
 use super::shape::{Shape, array, bytes, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::errors;
 use crate::group::{self, GroupError, Identity, Sync, Synced};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 14,
@@ -21,7 +20,7 @@ pub const API: Api = Api {
     versions: (0, 5),
     flexible: 4,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 const ASSIGNMENT: &Shape = &[string(), bytes()];
@@ -38,22 +37,22 @@ pub const SHAPE: &Shape = &[
 /// First version that must say which protocol it speaks.
 const PROTOCOL_FROM: i16 = 5;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let body: SyncGroupRequest = request.decode(SHAPE)?;
     let nameless = body.protocol_type.is_none() || body.protocol_name.is_none();
     let nameless = request.version >= PROTOCOL_FROM && nameless;
-    if !nameless && !Access::of(&shard, &request).allows_group(Operation::Read, &body.group_id) {
+    if !nameless && !request.access(&services.authorizer).allows_group(Operation::Read, &body.group_id) {
         let refused = respond(Synced::refused(GroupError::NotAvailable), request.version);
         return request.reply(&refused.with_error_code(ResponseError::GroupAuthorizationFailed.code()));
     }
     let synced = match nameless {
         true => Synced::refused(GroupError::InconsistentProtocol),
-        false => synced(&shard, &request, body).await,
+        false => synced(&services, &request, body).await,
     };
     request.reply(&respond(synced, request.version))
 }
 
-async fn synced(shard: &Rc<ServerShard>, request: &Request, body: SyncGroupRequest) -> Synced {
+async fn synced(services: &Rc<GroupServices>, request: &Request, body: SyncGroupRequest) -> Synced {
     let sync = Sync {
         member: Identity {
             member_id: body.member_id,
@@ -64,7 +63,7 @@ async fn synced(shard: &Rc<ServerShard>, request: &Request, body: SyncGroupReque
         protocol: body.protocol_name,
         assignments: body.assignments.into_iter().map(|given| (given.member_id, given.assignment)).collect(),
     };
-    group::sync(&shard.groups, body.group_id.0, sync, &request.client.gone).await
+    group::sync(&services.groups, body.group_id.0, sync, &request.client.gone).await
 }
 
 fn respond(synced: Synced, version: i16) -> SyncGroupResponse {

@@ -16,11 +16,10 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::k03_metadata::NO_OPERATIONS;
 use super::shape::{Shape, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation, ResourceKind};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::{Operation, ResourceKind};
 use crate::errors;
 use crate::group::{self, Described, DescribedMember, GroupError, Phase};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 15,
@@ -28,7 +27,7 @@ pub const API: Api = Api {
     versions: (0, 6),
     flexible: 5,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[plain_array(&string()), fixed(1).since(3)];
@@ -36,15 +35,15 @@ pub const SHAPE: &Shape = &[plain_array(&string()), fixed(1).since(3)];
 /// First version in which a group that does not exist is an error.
 const NOT_FOUND_FROM: i16 = 6;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let mut body: DescribeGroupsRequest = request.decode(SHAPE)?;
     let mut seen = HashSet::new();
     body.groups.retain(|group| seen.insert(group.clone()));
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let (allowed, refused): (Vec<GroupId>, Vec<GroupId>) =
         body.groups.into_iter().partition(|group| access.allows_group(Operation::Describe, group));
     let described =
-        group::describe(&shard.groups, allowed.iter().map(|group| group.0.clone()).collect()).await;
+        group::describe(&services.groups, allowed.iter().map(|group| group.0.clone()).collect()).await;
     let operations = |group: &str| match body.include_authorized_operations {
         true => access.operations(ResourceKind::Group, group),
         false => NO_OPERATIONS,

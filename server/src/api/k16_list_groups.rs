@@ -11,12 +11,11 @@ use kafka_protocol::messages::{GroupId, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::errors;
 use crate::group::Phase;
 use crate::group::{self, Listed};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 16,
@@ -24,24 +23,24 @@ pub const API: Api = Api {
     versions: (0, 5),
     flexible: 3,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[plain_array(&string()).since(4), plain_array(&string()).since(5)];
 
 const CLASSIC: &str = "classic";
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let mut asked: ListGroupsRequest = request.decode(SHAPE)?;
     let states = [Phase::Empty, Phase::PreparingRebalance, Phase::CompletingRebalance, Phase::Stable];
     shorten(&mut asked.states_filter, &states.map(Phase::name));
     shorten(&mut asked.types_filter, &[CLASSIC]);
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let sees_all = access.would_allow(Operation::Describe, ResourceKind::Cluster, CLUSTER);
     let is_seen = |group: &Listed| {
         sees_all || access.would_allow(Operation::Describe, ResourceKind::Group, &group.group)
     };
-    let response = match group::list(&shard.groups).await {
+    let response = match group::list(&services.groups).await {
         Ok((groups, missing)) => {
             let listed = groups.into_iter().filter(|group| is_wanted(group, &asked) && is_seen(group));
             let listed: Vec<_> = listed.map(|group| respond(group, request.version)).collect();

@@ -11,9 +11,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::k36_sasl_authenticate::log_failure;
 use super::shape::{Shape, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{Api, AuthenticationServices, Handler, Reply, Request, RequestError};
 use crate::config::Mechanism;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 17,
@@ -21,12 +20,12 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: i16::MAX,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[string()];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: SaslHandshakeRequest = request.decode(SHAPE)?;
     let answer = |error: Option<ResponseError>, mechanisms: &[Mechanism]| {
         let names = mechanisms.iter().map(|mechanism| StrBytes::from_static_str(mechanism.name()));
@@ -42,7 +41,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     match Mechanism::parse(&asked.mechanism).filter(|chosen| sasl.mechanisms.contains(chosen)) {
         None => {
             log_failure(
-                &shard,
+                &services,
                 &request.client,
                 &asked.mechanism,
                 "",

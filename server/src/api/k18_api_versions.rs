@@ -14,8 +14,9 @@ use kafka_protocol::messages::api_versions_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, string};
-use super::{APIS, Api, HandlerFuture, Reply, Request, RequestError, encode_reply};
-use crate::shard::ServerShard;
+use super::{
+    APIS, Api, AuthenticationServices, Handler, HandlerFuture, Reply, Request, RequestError, encode_reply,
+};
 
 pub const API: Api = Api {
     key: 18,
@@ -23,12 +24,12 @@ pub const API: Api = Api {
     versions: (0, 4),
     flexible: 3,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[string().since(3), string().since(3)];
 
-async fn handle(_shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(_services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
     let body: ApiVersionsRequest = request.decode(SHAPE)?;
     let response = if request.version >= 3 && !is_software_valid(&body) {
         ApiVersionsResponse::default().with_error_code(ResponseError::InvalidRequest.code())

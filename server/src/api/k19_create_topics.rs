@@ -16,12 +16,11 @@ use kafka_protocol::messages::create_topics_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError, oldest};
-use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
+use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::config::{BrokerConfig, TopicConfig, describe_topic};
 use crate::metadata::{Creation, CreationError, TopicSpec};
 use crate::quota;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 19,
@@ -29,7 +28,7 @@ pub const API: Api = Api {
     versions: (0, 7),
     flexible: 5,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const ASSIGNMENT: &Shape = &[fixed(4), plain_array(&fixed(4))];
@@ -40,7 +39,7 @@ pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1).since(1)];
 /// What version 0 lacks at its end: `validate_only`.
 const NOT_ONLY_VALIDATE: &[u8] = &[0];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: CreateTopicsRequest = match request.version {
         0 => request.decode_extended(SHAPE, OLDEST, NOT_ONLY_VALIDATE)?,
         1 => request.decode_as(SHAPE, OLDEST)?,
@@ -50,7 +49,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     for topic in &asked.topics {
         *named.entry(topic.name.as_str()).or_default() += 1;
     }
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let unique = |topic: &&CreatableTopic| named[topic.name.as_str()] == 1;
     let creates_all = access.would_allow(Operation::Create, ResourceKind::Cluster, CLUSTER);
     let may_create =
@@ -60,12 +59,12 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let specs: Vec<TopicSpec> = once.iter().map(|topic| spec(topic)).collect();
     let timeout = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
     let create = async |specs: Vec<TopicSpec>, dry: bool| {
-        shard.control_plane.create_topics(specs, dry || asked.validate_only, timeout).await
+        services.control_plane.create_topics(specs, dry || asked.validate_only, timeout).await
     };
     let answers = if asked.validate_only {
         create(specs, true).await
     } else {
-        let strictly = (request.version >= STRICT_FROM, shard.io.now());
+        let strictly = (request.version >= STRICT_FROM, services.io.now());
         let partitions = |_: &TopicSpec, (creation, _): &(Creation, i16)| creation.partitions;
         quota::change(&request.client.quota_state, strictly, specs, partitions, create).await
     };
@@ -74,7 +73,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         .iter()
         .zip(answers)
         .map(|(topic, answer)| {
-            let result = result(&shard.metadata.image().config, topic, answer);
+            let result = result(&services.metadata.image().config, topic, answer);
             if shows_config(&topic.name) || result.error_code != 0 { result } else { without_config(result) }
         })
         .collect();

@@ -17,10 +17,9 @@ use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError, oldest};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 use crate::metadata::{ChangeError, DeletionError, TopicRef};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 20,
@@ -28,13 +27,13 @@ pub const API: Api = Api {
     versions: (0, 6),
     flexible: 4,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), fixed(16)];
 pub const SHAPE: &Shape = &[array(TOPIC).since(6), plain_array(&string()).until(5), fixed(4)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: DeleteTopicsRequest = request.decode_as(SHAPE, request.version.max(OLDEST))?;
     let named = asked.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
     let mut topics: Vec<DeleteTopicState> = asked.topics.into_iter().chain(named).collect();
@@ -44,23 +43,23 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         topics.retain(|topic| names.insert(topic.name.clone()));
     }
     let (mut wanted, mut refusals) = (Vec::new(), Vec::with_capacity(topics.len()));
-    let (access, mut seen) = (Access::of(&shard, &request), HashSet::new());
+    let (access, mut seen) = (request.access(&services.authorizer), HashSet::new());
     for topic in &topics {
         let first = seen.insert((topic.name.clone(), topic.topic_id));
-        let checked = checked(&shard, topic, first, request.version).and_then(|topic| {
-            if !may_delete(&shard, &access, &topic) {
+        let checked = checked(&services, topic, first, request.version).and_then(|topic| {
+            if !may_delete(&services, &access, &topic) {
                 return Err((ResponseError::TopicAuthorizationFailed, "Topic authorization failed."));
             }
             let (quota_state, is_strict) = (&request.client.quota_state, request.version >= STRICT_FROM);
-            let count = partitions(&shard, &topic);
-            let paid = count == 0 || quota_state.pay(count, is_strict, shard.io.now());
+            let count = partitions(&services, &topic);
+            let paid = count == 0 || quota_state.pay(count, is_strict, services.io.now());
             paid.then_some(topic)
                 .ok_or((ResponseError::ThrottlingQuotaExceeded, "The throttling quota has been exceeded."))
         });
         refusals.push(checked.map(|topic| wanted.push(topic)).err());
     }
     let limit = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
-    let mut answers = shard.control_plane.delete_topics(wanted, limit).await.into_iter();
+    let mut answers = services.control_plane.delete_topics(wanted, limit).await.into_iter();
     let results = topics.into_iter().zip(refusals).map(|(topic, refusal)| match refusal {
         Some((error, message)) => refused(topic, error, message.to_owned()),
         None => result(topic, answers.next().unwrap_or(Err(ChangeError::Closing.into()))),
@@ -74,11 +73,11 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 }
 
 /// Of one that there is not, which has an id and no name, nothing is given away.
-fn may_delete(shard: &ServerShard, access: &Access, topic: &TopicRef) -> bool {
+fn may_delete(services: &AdminServices, access: &Access, topic: &TopicRef) -> bool {
     match topic {
         TopicRef::Name(name) => access.allows_topic(Operation::Delete, name),
         TopicRef::Id(id) => {
-            let image = shard.metadata.image();
+            let image = services.metadata.image();
             // The answer tells its name.
             let needed = [Operation::Describe, Operation::Delete];
             image.topic_by_id(*id).is_none_or(|topic| {
@@ -92,13 +91,13 @@ fn may_delete(shard: &ServerShard, access: &Access, topic: &TopicRef) -> bool {
 const STRICT_FROM: i16 = 5;
 
 /// Those that go with a topic; none if there is no such topic, or another broker deletes it.
-fn partitions(shard: &ServerShard, topic: &TopicRef) -> usize {
-    let image = shard.metadata.image();
+fn partitions(services: &AdminServices, topic: &TopicRef) -> usize {
+    let image = services.metadata.image();
     let topic = match topic {
         TopicRef::Name(name) => image.topic(name),
         TopicRef::Id(id) => image.topic_by_id(*id),
     };
-    topic.filter(|_| shard.control_plane.is_controller()).map_or(0, |topic| topic.partitions.len())
+    topic.filter(|_| services.control_plane.is_controller()).map_or(0, |topic| topic.partitions.len())
 }
 
 /// The oldest version of the codec.
@@ -106,12 +105,12 @@ const OLDEST: i16 = 1;
 
 /// What to delete, if the request makes sense.
 fn checked(
-    shard: &ServerShard,
+    services: &AdminServices,
     topic: &DeleteTopicState,
     first: bool,
     version: i16,
 ) -> Result<TopicRef, (ResponseError, &'static str)> {
-    if !shard.config.delete_topics {
+    if !services.config.delete_topics {
         let error =
             if version < 3 { ResponseError::InvalidRequest } else { ResponseError::TopicDeletionDisabled };
         return Err((error, "Topic deletion is disabled."));

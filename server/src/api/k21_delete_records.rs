@@ -19,12 +19,11 @@ use thalweg_engine::volume::Volume;
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, DataServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::errors;
 use crate::metadata::MetadataImage;
 use crate::replica::{Awaited, Until};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 21,
@@ -32,7 +31,7 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
 const PARTITION: &Shape = &[fixed(4), fixed(8)];
@@ -46,20 +45,20 @@ type Answer = Result<i64, ResponseError>;
 /// The same on the leader, with its epoch.
 type Deleted = Result<(i64, i32), ResponseError>;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let body: DeleteRecordsRequest = request.decode(SHAPE)?;
     let (mut answers, mut questions) = (Vec::new(), Vec::new());
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     for topic in &body.topics {
         let is_allowed = access.allows_topic(Operation::Delete, &topic.name);
         for partition in &topic.partitions {
             let known = match is_allowed {
-                true => checked(&shard.metadata.image(), &topic.name, partition.partition_index),
+                true => checked(&services.metadata.image(), &topic.name, partition.partition_index),
                 false => Err(ResponseError::TopicAuthorizationFailed),
             };
             match known {
                 Ok(id) => {
-                    questions.push((shard.owning_shard(id), (id, partition.offset)));
+                    questions.push((services.owning_shard(id), (id, partition.offset)));
                     answers.push(None);
                 }
                 Err(error) => answers.push(Some(Err(error))),
@@ -68,11 +67,11 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     }
     let questions: Vec<(ShardId, Question)> = questions;
     let partitions: Vec<PartitionId> = questions.iter().map(|(_, (id, _))| *id).collect();
-    let deleted = scatter(&shard, questions, delete_all).await.into_iter();
+    let deleted = scatter(&services, questions, delete_all).await.into_iter();
     let mut deleted: Vec<Deleted> =
         deleted.map(|one| one.unwrap_or(Err(ResponseError::NotLeaderOrFollower))).collect();
     if !Canary::DeleteRecordsOnLeaderOnly.is_active() {
-        wait_for_followers(&shard, &partitions, &mut deleted, body.timeout_ms).await;
+        wait_for_followers(&services, &partitions, &mut deleted, body.timeout_ms).await;
     }
     let mut deleted = deleted.into_iter().map(|one| one.map(|(start, _)| start));
     let mut answers = answers.into_iter().map(|answer: Option<Answer>| {
@@ -87,7 +86,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 }
 
 async fn wait_for_followers(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     partitions: &[PartitionId],
     deleted: &mut [Deleted],
     timeout_ms: i32,
@@ -97,7 +96,7 @@ async fn wait_for_followers(
         Some(Awaited { partition: *partition, leader_epoch, until: Until::DeletedBelow(start) })
     });
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let outcomes = shard.replicas.wait_for_all(awaited.collect(), timeout).await;
+    let outcomes = services.replicas.wait_for_all(awaited.collect(), timeout).await;
     for (deleted, outcome) in deleted.iter_mut().filter(|deleted| deleted.is_ok()).zip(outcomes) {
         *deleted = outcome.and(*deleted);
     }
@@ -115,11 +114,11 @@ fn checked(image: &MetadataImage, name: &str, index: i32) -> Result<PartitionId,
 }
 
 /// Moves the logs' starts, and makes that durable once per directory.
-async fn delete_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Deleted> {
+async fn delete_all(services: Rc<DataServices>, questions: Vec<Question>) -> Vec<Deleted> {
     let mut answers = Vec::with_capacity(questions.len());
     let mut touched: Vec<Rc<Volume>> = Vec::new();
     for (id, before) in questions {
-        let log = match shard.replicas.leader_log(id) {
+        let log = match services.replicas.leader_log(id) {
             Ok(log) => log,
             Err(error) => {
                 answers.push((None, Err(error)));

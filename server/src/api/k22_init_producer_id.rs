@@ -11,10 +11,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
 use super::shape::{Shape, fixed, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::errors;
-use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
 
 pub const API: Api = Api {
@@ -23,7 +22,7 @@ pub const API: Api = Api {
     versions: (0, 5),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[string(), fixed(4), fixed(8).since(3), fixed(2).since(3)];
@@ -31,7 +30,7 @@ pub const SHAPE: &Shape = &[string(), fixed(4), fixed(8).since(3), fixed(2).sinc
 /// First version whose clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: InitProducerIdRequest = request.decode(SHAPE)?;
     let refused = |error: ResponseError| {
         InitProducerIdResponse::default()
@@ -40,7 +39,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             .with_producer_epoch(-1)
     };
     if let Err(error) =
-        allowed(&Access::of(&shard, &request), asked.transactional_id.as_ref().map(|id| id.as_str()))
+        allowed(&request.access(&services.authorizer), asked.transactional_id.as_ref().map(|id| id.as_str()))
     {
         return request.reply(&refused(error));
     }
@@ -52,7 +51,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         Some(id) => {
             let was = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
             let was = Some(was).filter(|was| was.id != -1);
-            match transaction::initialize(&shard.transactions, id.0, asked.transaction_timeout_ms, was).await
+            match transaction::initialize(&services.transactions, id.0, asked.transaction_timeout_ms, was)
+                .await
             {
                 Ok(producer) => InitProducerIdResponse::default()
                     .with_producer_id(ProducerId(producer.id))
@@ -63,7 +63,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
                 }
             }
         }
-        None => match shard.control_plane.next_producer_id().await {
+        None => match services.control_plane.next_producer_id().await {
             Ok(id) => {
                 InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(0)
             }

@@ -21,9 +21,8 @@ use thalweg_protocol::wire::{Reader, WireError};
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError, oldest};
+use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 23,
@@ -31,7 +30,7 @@ pub const API: Api = Api {
     versions: (0, 4),
     flexible: 4,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
 const PARTITION: &Shape = &[fixed(4), fixed(4).since(2), fixed(4)];
@@ -47,14 +46,14 @@ struct Question {
 /// Result of one partition in the request's order; `None` waits for its shard.
 type Planned = Option<Result<EpochEnd, ResponseError>>;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let body = if request.version < OLDEST {
         read_old(&request.checked_body(SHAPE)?)?
     } else {
         request.decode(SHAPE)?
     };
-    let (mut results, questions) = plan(&shard, &Access::of(&shard, &request), &body);
-    let mut answers = scatter(&shard, questions, answer_all).await.into_iter();
+    let (mut results, questions) = plan(&services, &request.access(&services.authorizer), &body);
+    let mut answers = scatter(&services, questions, answer_all).await.into_iter();
     for result in results.iter_mut().filter(|result| result.is_none()) {
         *result = Some(answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
     }
@@ -102,11 +101,11 @@ fn reply_old(request: &Request, response: &OffsetForLeaderEpochResponse) -> Resu
 }
 
 fn plan(
-    shard: &ServerShard,
+    services: &DataServices,
     access: &Access,
     body: &OffsetForLeaderEpochRequest,
 ) -> (Vec<Planned>, Vec<(ShardId, Question)>) {
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let (mut results, mut questions) = (Vec::new(), Vec::new());
     // Followers ask too.
     let sees_all = access.would_allow(Operation::ClusterAction, ResourceKind::Cluster, CLUSTER);
@@ -126,7 +125,7 @@ fn plan(
                 current_leader_epoch: asked.current_leader_epoch,
                 leader_epoch: asked.leader_epoch,
             };
-            questions.push((shard.owning_shard(partition), question));
+            questions.push((services.owning_shard(partition), question));
             results.push(None);
         }
     }
@@ -134,15 +133,16 @@ fn plan(
 }
 
 async fn answer_all(
-    shard: Rc<ServerShard>,
+    services: Rc<DataServices>,
     questions: Vec<Question>,
 ) -> Vec<Result<EpochEnd, ResponseError>> {
-    questions.iter().map(|question| answer(&shard, question)).collect()
+    questions.iter().map(|question| answer(&services, question)).collect()
 }
 
-fn answer(shard: &ServerShard, question: &Question) -> Result<EpochEnd, ResponseError> {
-    let refusal = |error| shard.replicas.role_error(question.partition, question.current_leader_epoch, error);
-    let log = shard.replicas.leader_log(question.partition).map_err(refusal)?;
+fn answer(services: &DataServices, question: &Question) -> Result<EpochEnd, ResponseError> {
+    let refusal =
+        |error| services.replicas.role_error(question.partition, question.current_leader_epoch, error);
+    let log = services.replicas.leader_log(question.partition).map_err(refusal)?;
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }

@@ -16,10 +16,9 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
+use crate::authorizer::Operation;
 use crate::errors;
-use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
 
 pub const API: Api = Api {
@@ -28,7 +27,7 @@ pub const API: Api = Api {
     versions: (0, 5),
     flexible: 3,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
@@ -46,9 +45,9 @@ const BATCHED_FROM: i16 = 4;
 /// First version whose clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let body: AddPartitionsToTxnRequest = request.decode(SHAPE)?;
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     if request.version >= BATCHED_FROM {
         if !access.allows_cluster(Operation::ClusterAction) {
             let code = ResponseError::ClusterAuthorizationFailed.code();
@@ -57,7 +56,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         let mut results = Vec::with_capacity(body.transactions.len());
         for transaction in body.transactions {
             let id = transaction.transactional_id.clone();
-            let topics = add(&shard, transaction, request.version, |_| true).await;
+            let topics = add(&services, transaction, request.version, |_| true).await;
             results.push(
                 AddPartitionsToTxnResult::default().with_transactional_id(id).with_topic_results(topics),
             );
@@ -76,17 +75,17 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         .with_producer_epoch(body.v3_and_below_producer_epoch)
         .with_topics(body.v3_and_below_topics);
     let may_write = |topic: &str| access.allows_topic(Operation::Write, topic);
-    let topics = add(&shard, only, request.version, may_write).await;
+    let topics = add(&services, only, request.version, may_write).await;
     request.reply(&AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics))
 }
 
 async fn add(
-    shard: &Rc<ServerShard>,
+    services: &Rc<TransactionServices>,
     asked: AddPartitionsToTxnTransaction,
     version: i16,
     may_write: impl Fn(&str) -> bool,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let is_known = |topic: &AddPartitionsToTxnTopic, index| image.partition(&topic.name, index).is_some();
     let all_known =
         asked.topics.iter().all(|topic| topic.partitions.iter().all(|index| is_known(topic, *index)));
@@ -105,8 +104,8 @@ async fn add(
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.0.clone(), *index)));
     let (id, partitions) = (asked.transactional_id.0, partitions.collect());
     let added = match asked.verify_only {
-        true => transaction::verify(&shard.transactions, id, producer, partitions).await,
-        false => transaction::add_partitions(&shard.transactions, id, producer, partitions).await,
+        true => transaction::verify(&services.transactions, id, producer, partitions).await,
+        false => transaction::add_partitions(&services.transactions, id, producer, partitions).await,
     };
     let code = errors::transaction_code(added.err(), version >= FENCED_FROM);
     answer(&asked.topics, |_, _| code)

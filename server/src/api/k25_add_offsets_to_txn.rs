@@ -6,10 +6,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 
 use super::shape::{Shape, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
+use crate::authorizer::Operation;
 use crate::errors;
-use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
 
 pub const API: Api = Api {
@@ -18,7 +17,7 @@ pub const API: Api = Api {
     versions: (0, 4),
     flexible: 3,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[string(), fixed(8), fixed(2), string()];
@@ -26,10 +25,10 @@ pub const SHAPE: &Shape = &[string(), fixed(8), fixed(2), string()];
 /// First version whose clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: AddOffsetsToTxnRequest = request.decode(SHAPE)?;
     let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let refusal = if !access.allows_transaction(Operation::Write, &asked.transactional_id) {
         Some(ResponseError::TransactionalIdAuthorizationFailed)
     } else if !access.allows_group(Operation::Read, &asked.group_id) {
@@ -40,10 +39,10 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     if let Some(error) = refusal {
         return request.reply(&AddOffsetsToTxnResponse::default().with_error_code(error.code()));
     }
-    let code = match shard.groups.ensure_topic().await {
+    let code = match services.groups.ensure_topic().await {
         Ok(()) => {
             let added = transaction::add_group(
-                &shard.transactions,
+                &services.transactions,
                 asked.transactional_id.0,
                 producer,
                 &asked.group_id,

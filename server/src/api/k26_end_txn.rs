@@ -8,10 +8,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 
 use super::shape::{Shape, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
+use crate::authorizer::Operation;
 use crate::errors;
-use crate::shard::ServerShard;
 use crate::transaction::{self, Producer};
 
 pub const API: Api = Api {
@@ -20,7 +19,7 @@ pub const API: Api = Api {
     versions: (0, 5),
     flexible: 3,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[string(), fixed(8), fixed(2), fixed(1)];
@@ -30,16 +29,16 @@ const FENCED_FROM: i16 = 2;
 /// First version whose producers get another epoch with each end.
 const RAISES_EPOCH_FROM: i16 = 5;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: EndTxnRequest = request.decode(SHAPE)?;
-    if !Access::of(&shard, &request).allows_transaction(Operation::Write, &asked.transactional_id) {
+    if !request.access(&services.authorizer).allows_transaction(Operation::Write, &asked.transactional_id) {
         let code = ResponseError::TransactionalIdAuthorizationFailed.code();
         return request.reply(&EndTxnResponse::default().with_error_code(code));
     }
     let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
     let raises_epoch = request.version >= RAISES_EPOCH_FROM;
     let ended = transaction::end(
-        &shard.transactions,
+        &services.transactions,
         asked.transactional_id.0,
         producer,
         asked.committed,

@@ -17,10 +17,9 @@ use thalweg_engine::log::TransactionMarker;
 use thalweg_protocol::wire::{Reader, WireError};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError, oldest};
-use crate::authorizer::{Access, Operation};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices, oldest};
+use crate::authorizer::Operation;
 use crate::errors;
-use crate::shard::ServerShard;
 use crate::transaction::{self, MarkerError};
 
 pub const API: Api = Api {
@@ -29,20 +28,20 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: 1,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 const MARKER: &Shape = &[fixed(8), fixed(2), fixed(1), array(TOPIC), fixed(4)];
 pub const SHAPE: &Shape = &[array(MARKER)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let is_old = request.version < OLDEST;
     let asked = if is_old { read_old(&request.checked_body(SHAPE)?)? } else { request.decode(SHAPE)? };
     let mut markers = Vec::with_capacity(asked.markers.len());
-    let is_allowed = Access::of(&shard, &request).allows_cluster(Operation::ClusterAction);
+    let is_allowed = request.access(&services.authorizer).allows_cluster(Operation::ClusterAction);
     for marker in asked.markers {
-        markers.push(if is_allowed { write(&shard, marker).await } else { refused(marker) });
+        markers.push(if is_allowed { write(&services, marker).await } else { refused(marker) });
     }
     let response = WriteTxnMarkersResponse::default().with_markers(markers);
     if is_old { reply_old(&request, &response) } else { request.reply(&response) }
@@ -91,7 +90,7 @@ fn reply_old(request: &Request, response: &WriteTxnMarkersResponse) -> Result<Re
     })
 }
 
-async fn write(shard: &Rc<ServerShard>, asked: WritableTxnMarker) -> WritableTxnMarkerResult {
+async fn write(services: &Rc<TransactionServices>, asked: WritableTxnMarker) -> WritableTxnMarkerResult {
     let marker = TransactionMarker {
         producer_id: asked.producer_id.0,
         epoch: asked.producer_epoch,
@@ -103,7 +102,8 @@ async fn write(shard: &Rc<ServerShard>, asked: WritableTxnMarker) -> WritableTxn
         .iter()
         .flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.0.clone(), *index)))
         .collect();
-    let mut written = transaction::write_markers(&shard.transactions, marker, &partitions).await.into_iter();
+    let mut written =
+        transaction::write_markers(&services.transactions, marker, &partitions).await.into_iter();
     let topics = asked.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.into_iter().zip(written.by_ref()).map(|(index, written)| {
             WritableTxnMarkerPartitionResult::default()

@@ -15,12 +15,11 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
+use crate::authorizer::Operation;
 use crate::errors;
 use crate::group::{self, CommittedOffset, Identity};
 use crate::metadata::MetadataImage;
-use crate::shard::ServerShard;
 use crate::transaction::{self, OffsetCommitError, Producer, TransactionalProducer};
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 
@@ -30,7 +29,7 @@ pub const API: Api = Api {
     versions: (0, 5),
     flexible: 3,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 const PARTITION: &Shape = &[fixed(4), fixed(8), fixed(4).since(2), string()];
@@ -49,10 +48,10 @@ pub const SHAPE: &Shape = &[
 /// First version that announces nothing before.
 const RAISES_EPOCH_FROM: i16 = 5;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: TxnOffsetCommitRequest = request.decode(SHAPE)?;
     let (mut codes, mut commits) = (Vec::new(), Vec::new());
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let of_all = if !access.allows_transaction(Operation::Write, &asked.transactional_id) {
         Some(ResponseError::TransactionalIdAuthorizationFailed)
     } else if !access.allows_group(Operation::Read, &asked.group_id) {
@@ -61,12 +60,12 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         None
     };
     {
-        let (image, now_ms) = (shard.metadata.image(), shard.io.wall_clock_ms());
+        let (image, now_ms) = (services.metadata.image(), services.io.wall_clock_ms());
         for topic in &asked.topics {
             let may_read = || access.allows_topic(Operation::Read, &topic.name);
             let denied = of_all.or_else(|| (!may_read()).then_some(ResponseError::TopicAuthorizationFailed));
             for partition in &topic.partitions {
-                let metadata_max = shard.config.groups.offset_metadata_max;
+                let metadata_max = services.config.groups.offset_metadata_max;
                 let refusal = denied.or_else(|| refusal(&image, &topic.name, partition, metadata_max));
                 codes.push(refusal.map(|refusal| refusal.code()));
                 if refusal.is_none() {
@@ -80,7 +79,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         }
     }
     if !commits.is_empty() {
-        let code = commit(&shard, &asked, commits, request.version >= RAISES_EPOCH_FROM).await;
+        let code = commit(&services, &asked, commits, request.version >= RAISES_EPOCH_FROM).await;
         codes.iter_mut().for_each(|planned| *planned = Some(planned.unwrap_or(code)));
     }
     let mut codes = codes.into_iter();
@@ -96,7 +95,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 }
 
 async fn commit(
-    shard: &Rc<ServerShard>,
+    services: &Rc<TransactionServices>,
     asked: &TxnOffsetCommitRequest,
     commits: Vec<group::Commit>,
     bumps_epoch: bool,
@@ -111,7 +110,7 @@ async fn commit(
         producer: Producer { id: asked.producer_id.0, epoch: asked.producer_epoch },
         bumps_epoch,
     };
-    match transaction::commit_offsets(&shard.transactions, asked.group_id.0.clone(), who, writer, commits)
+    match transaction::commit_offsets(&services.transactions, asked.group_id.0.clone(), who, writer, commits)
         .await
     {
         Ok(()) => errors::NONE,

@@ -13,9 +13,8 @@ use thalweg_protocol::wire::Reader;
 
 use super::acl::{ACL, Fields, is_known};
 use super::shape::Shape;
-use super::{Api, Reply, Request, RequestError, oldest};
-use crate::authorizer::{Access, Binding, Operation};
-use crate::shard::ServerShard;
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
+use crate::authorizer::{Binding, Operation};
 
 pub const API: Api = Api {
     key: 29,
@@ -23,28 +22,28 @@ pub const API: Api = Api {
     versions: (0, 3),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = ACL;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let body = request.checked_body(SHAPE)?;
     let refused = |error: ResponseError, message| {
         DescribeAclsResponse::default().with_error_code(error.code()).with_error_message(Some(message))
     };
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let response = if !access.is_restricted() {
         let message = StrBytes::from_static_str("No Authorizer is configured on the broker");
         refused(ResponseError::SecurityDisabled, message)
     } else if !access.allows_cluster(Operation::Describe) {
         refused(ResponseError::ClusterAuthorizationFailed, super::acl::cluster_denied_message())
     } else {
-        shard.control_plane.refresh_acls().await;
+        services.control_plane.refresh_acls().await;
         let flexible = API.is_flexible(request.version);
         let filter =
             Fields::read(&mut Reader::new(&body, flexible), request.version)?.filter(request.version);
-        let image = shard.metadata.image();
+        let image = services.metadata.image();
         let matches = |binding: &&Binding| filter.as_ref().is_some_and(|filter| filter.matches(binding));
         let found = image.acls().iter().map(|(_, binding)| binding).filter(matches);
         DescribeAclsResponse::default().with_resources(by_resource(

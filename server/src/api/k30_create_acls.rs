@@ -12,9 +12,8 @@ use thalweg_runtime::occupancy::Occupancy;
 
 use super::acl::{ACL, Fields, refusal};
 use super::shape::{Shape, array};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Binding};
-use crate::shard::ServerShard;
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use crate::authorizer::Binding;
 
 pub const API: Api = Api {
     key: 30,
@@ -22,20 +21,20 @@ pub const API: Api = Api {
     versions: (0, 3),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[array(ACL)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let body = request.checked_body(SHAPE)?;
     let mut reader = Reader::new(&body, API.is_flexible(request.version));
     let count = reader.nullable_count()?.unwrap_or(0);
-    let results = match refusal(&Access::of(&shard, &request)) {
+    let results = match refusal(&request.access(&services.authorizer)) {
         Some((error, message)) => vec![refused(error, message); count],
         None => {
             let asked = (0..count).map(|_| Fields::read(&mut reader, request.version));
-            create(&shard, &asked.collect::<Result<Vec<_>, _>>()?, request.version).await
+            create(&services, &asked.collect::<Result<Vec<_>, _>>()?, request.version).await
         }
     };
     // Versions 0 and 1 are answered alike.
@@ -43,17 +42,17 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     request.reply_as(&response, request.version.max(1), API.is_flexible(request.version))
 }
 
-async fn create(shard: &Rc<ServerShard>, asked: &[Fields<'_>], version: i16) -> Vec<AclCreationResult> {
+async fn create(services: &Rc<AdminServices>, asked: &[Fields<'_>], version: i16) -> Vec<AclCreationResult> {
     let bytes = |Binding { resource, entry }: &Binding| {
         resource.name.len() + entry.principal.len() + entry.host.len()
     };
     let mut occupancy =
-        Occupancy::of(shard.metadata.image().acls().iter().map(|(_, binding)| bytes(binding)));
+        Occupancy::of(services.metadata.image().acls().iter().map(|(_, binding)| bytes(binding)));
     let mut admitted = |binding| {
         if occupancy.admit(bytes(&binding)) { Ok(binding) } else { Err(Occupancy::FULL.to_owned()) }
     };
     let judged: Vec<_> = asked.iter().map(|fields| fields.binding(version).and_then(&mut admitted)).collect();
-    let created = shard.control_plane.create_acls(judged.iter().flatten().cloned().collect()).await;
+    let created = services.control_plane.create_acls(judged.iter().flatten().cloned().collect()).await;
     let result = |judged: Result<_, String>| match (judged, &created) {
         (Err(message), _) => refused(ResponseError::InvalidRequest, StrBytes::from_string(message)),
         (Ok(_), Ok(())) => AclCreationResult::default(),

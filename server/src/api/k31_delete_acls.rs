@@ -13,10 +13,9 @@ use thalweg_protocol::wire::Reader;
 
 use super::acl::{ACL, Fields, refusal};
 use super::shape::{Shape, array};
-use super::{Api, Reply, Request, RequestError, oldest};
-use crate::authorizer::{Access, Binding};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
+use crate::authorizer::Binding;
 use crate::bounds::ACL_MATCH_FILTERS_MAX;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 31,
@@ -24,34 +23,38 @@ pub const API: Api = Api {
     versions: (0, 3),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[array(ACL)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let body = request.checked_body(SHAPE)?;
     let mut reader = Reader::new(&body, API.is_flexible(request.version));
     let count = reader.nullable_count()?.unwrap_or(0);
-    let results = match refusal(&Access::of(&shard, &request)) {
+    let results = match refusal(&request.access(&services.authorizer)) {
         Some((error, message)) => vec![refused(error, message); count],
         None => {
             let asked = (0..count).map(|_| Fields::read(&mut reader, request.version));
-            delete(&shard, &asked.collect::<Result<Vec<_>, _>>()?, request.version).await
+            delete(&services, &asked.collect::<Result<Vec<_>, _>>()?, request.version).await
         }
     };
     let response = DeleteAclsResponse::default().with_filter_results(results);
     if request.version == 0 { reply_old(&request, &response) } else { request.reply(&response) }
 }
 
-async fn delete(shard: &Rc<ServerShard>, asked: &[Fields<'_>], version: i16) -> Vec<DeleteAclsFilterResult> {
+async fn delete(
+    services: &Rc<AdminServices>,
+    asked: &[Fields<'_>],
+    version: i16,
+) -> Vec<DeleteAclsFilterResult> {
     let filters: Vec<_> = asked.iter().map(|fields| fields.filter(version)).collect();
     if filters.iter().flatten().filter(|filter| filter.is_by_match()).count() > ACL_MATCH_FILTERS_MAX {
         let message =
             format!("More than {ACL_MATCH_FILTERS_MAX} filters with the pattern type MATCH in one request");
         return vec![refused(ResponseError::InvalidRequest, StrBytes::from_string(message)); asked.len()];
     }
-    let deleted = shard.control_plane.delete_acls(filters.iter().flatten().cloned().collect()).await;
+    let deleted = services.control_plane.delete_acls(filters.iter().flatten().cloned().collect()).await;
     let mut deleted = match deleted {
         Ok(deleted) => deleted.into_iter(),
         Err(error) => {

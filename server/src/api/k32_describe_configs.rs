@@ -17,14 +17,13 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, GROUP, Refusal, TOPIC, allowed};
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError, oldest};
-use crate::authorizer::{Access, Operation};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
+use crate::authorizer::Operation;
 use crate::config::{
     ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,
 };
 use crate::loggers;
 use crate::metadata::check_topic_name;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 32,
@@ -32,7 +31,7 @@ pub const API: Api = Api {
     versions: (0, 4),
     flexible: 4,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const RESOURCE: &Shape = &[fixed(1), string(), plain_array(&string())];
@@ -47,23 +46,23 @@ const OLDEST: i16 = 1;
 /// First version with types and documentation.
 const KINDS_FROM: i16 = 3;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: DescribeConfigsRequest = match request.version {
         0 => request.decode_extended(SHAPE, OLDEST, NO_SYNONYMS)?,
         _ => request.decode(SHAPE)?,
     };
-    shard.control_plane.refresh_settings().await;
+    services.control_plane.refresh_settings().await;
     let documented = asked.include_documentation && request.version >= KINDS_FROM;
     let shown = Shown {
         synonyms: asked.include_synonyms,
         documentation: documented,
         kinds: request.version >= KINDS_FROM,
     };
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let answer = |resource: &DescribeConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let allowed = allowed(&access, Operation::DescribeConfigs, kind, name);
-        result(resource, allowed.and_then(|()| describe(&shard, resource)), &shown)
+        result(resource, allowed.and_then(|()| describe(&services, resource)), &shown)
     };
     let results = merged(asked.resources).iter().map(answer).collect();
     let response = DescribeConfigsResponse::default().with_results(results);
@@ -131,21 +130,21 @@ struct Shown {
     kinds: bool,
 }
 
-fn describe(shard: &ServerShard, resource: &DescribeConfigsResource) -> Result<Vec<Described>, Refusal> {
+fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Result<Vec<Described>, Refusal> {
     let name = resource.resource_name.as_str();
     match resource.resource_type {
         TOPIC => {
             check_topic_name(name).map_err(|message| (ResponseError::InvalidTopicException, message))?;
-            match shard.metadata.image().topic(name) {
-                Some(topic) => Ok(describe_topic(&shard.metadata.image().config, &topic.config)),
+            match services.metadata.image().topic(name) {
+                Some(topic) => Ok(describe_topic(&services.metadata.image().config, &topic.config)),
                 None => Err((ResponseError::UnknownTopicOrPartition, String::new())),
             }
         }
-        BROKER if name.is_empty() => Ok(describe_cluster_default(&shard.metadata.image().config)),
+        BROKER if name.is_empty() => Ok(describe_cluster_default(&services.metadata.image().config)),
         BROKER => {
-            let id = shard.metadata.image().broker.id;
+            let id = services.metadata.image().broker.id;
             match name.parse() {
-                Ok(asked) if id == asked => Ok(describe_broker(&shard.metadata.image().config, id)),
+                Ok(asked) if id == asked => Ok(describe_broker(&services.metadata.image().config, id)),
                 Ok(asked) => {
                     let asked: i32 = asked;
                     Err((
@@ -160,7 +159,7 @@ fn describe(shard: &ServerShard, resource: &DescribeConfigsResource) -> Result<V
             }
         }
         BROKER_LOGGER => {
-            let id = shard.metadata.image().broker.id;
+            let id = services.metadata.image().broker.id;
             let refuse = |message| Err((ResponseError::InvalidRequest, message));
             match name.parse::<i32>() {
                 Ok(asked) if asked == id => Ok(loggers::levels()

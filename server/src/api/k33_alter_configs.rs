@@ -11,11 +11,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::config_resource::{Refusal, allowed, each_once, resource};
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
-use crate::listener;
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::metadata::{Alteration, ConfigEdit, EditKind};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 33,
@@ -23,17 +21,17 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const CONFIG: &Shape = &[string(), string()];
 const RESOURCE: &Shape = &[fixed(1), string(), array(CONFIG)];
 pub const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: AlterConfigsRequest = request.decode(SHAPE)?;
-    let broker = shard.metadata.image().broker.id;
-    let access = Access::of(&shard, &request);
+    let broker = services.metadata.image().broker.id;
+    let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {
         allowed(&access, Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
     };
@@ -43,7 +41,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         let planned = once.and_then(|()| allowed(resource)).and_then(|()| alteration(resource, broker));
         refusals.push(planned.map(|planned| alterations.push(planned)).err());
     }
-    let mut answers = listener::alter_configs(&shard, alterations, asked.validate_only).await.into_iter();
+    let mut answers = services.alter_configs(alterations, asked.validate_only).await.into_iter();
     let responses = asked.resources.iter().zip(refusals).map(|(resource, refusal)| {
         let answered = || answers.next()?.err().map(|error| (error.code(), error.to_string()));
         response(resource, refusal.or_else(answered))

@@ -19,10 +19,9 @@ use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, DataServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::errors;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 34,
@@ -30,7 +29,7 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
@@ -40,17 +39,17 @@ pub const SHAPE: &Shape = &[array(DIR)];
 /// A partition and the directory that it is to be in.
 type Question = (PartitionId, PathBuf);
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
     let asked: AlterReplicaLogDirsRequest = request.decode_as(SHAPE, version)?;
-    let is_allowed = Access::of(&shard, &request).allows_cluster(Operation::Alter);
+    let is_allowed = request.access(&services.authorizer).allows_cluster(Operation::Alter);
     let (mut places, mut questions) = (Vec::new(), Vec::new());
     for dir in asked.dirs {
         let path = Path::new(dir.path.as_str());
         for topic in dir.topics {
             for index in topic.partitions {
                 let checked = match is_allowed {
-                    true => checked(&shard, path, &topic.name, index),
+                    true => checked(&services, path, &topic.name, index),
                     false => Err(ResponseError::ClusterAuthorizationFailed),
                 };
                 places.push((topic.name.clone(), index, checked.as_ref().err().copied()));
@@ -58,7 +57,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             }
         }
     }
-    let mut answers = scatter(&shard, questions, answer_all).await.into_iter();
+    let mut answers = scatter(&services, questions, answer_all).await.into_iter();
     let mut topics: BTreeMap<TopicName, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for (name, index, refusal) in places {
         let answered = || answers.next().flatten().unwrap_or(Some(ResponseError::NotLeaderOrFollower));
@@ -76,21 +75,22 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 
 /// As in Kafka, a wrong path is said before a wrong partition, and a path that is not absolute is wrong.
 fn checked(
-    shard: &ServerShard,
+    services: &DataServices,
     path: &Path,
     topic: &str,
     index: i32,
 ) -> Result<(ShardId, Question), ResponseError> {
     let is_path = |dir: &&PathBuf| std::path::absolute(dir).is_ok_and(|dir| dir == path);
-    let dir = shard.config.log_dirs.iter().find(is_path).ok_or(ResponseError::LogDirNotFound)?;
-    let id = shard.metadata.image().partition(topic, index).ok_or(ResponseError::UnknownTopicOrPartition)?;
-    Ok((shard.owning_shard(id), (id, dir.clone())))
+    let dir = services.config.log_dirs.iter().find(is_path).ok_or(ResponseError::LogDirNotFound)?;
+    let id =
+        services.metadata.image().partition(topic, index).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    Ok((services.owning_shard(id), (id, dir.clone())))
 }
 
-async fn answer_all(shard: Rc<ServerShard>, questions: Vec<Question>) -> Vec<Option<ResponseError>> {
+async fn answer_all(services: Rc<DataServices>, questions: Vec<Question>) -> Vec<Option<ResponseError>> {
     let mut answers = Vec::with_capacity(questions.len());
     for (id, dir) in questions {
-        let begun = shard.storage.relocate(id, &dir).await;
+        let begun = services.storage.relocate(id, &dir).await;
         answers.push(begun.err().map(|error| {
             tracing::warn!(partition = %id, %error, "Not moved to {}", dir.display());
             ResponseError::KafkaStorageError

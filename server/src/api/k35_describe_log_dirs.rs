@@ -21,9 +21,8 @@ use thalweg_engine::id::{METADATA_TOPIC_ID, ShardId};
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::errors;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 35,
@@ -31,7 +30,7 @@ pub const API: Api = Api {
     versions: (0, 4),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
@@ -50,7 +49,7 @@ struct Found {
     partitions: Vec<(String, DescribeLogDirsPartition)>,
 }
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
     let asked: DescribeLogDirsRequest = request.decode_as(SHAPE, version)?;
     let wanted: Wanted = asked.topics.map(|topics| {
@@ -60,8 +59,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         }
         Arc::new(wanted)
     });
-    let questions = (0..shard.shards).map(|home| (ShardId(home), wanted.clone())).collect();
-    let answers = scatter(&shard, questions, look_all).await;
+    let questions = (0..services.shards).map(|home| (ShardId(home), wanted.clone())).collect();
+    let answers = scatter(&services, questions, look_all).await;
     let mut dirs: BTreeMap<PathBuf, Found> = BTreeMap::new();
     for (dir, part) in answers.into_iter().flatten().flatten() {
         let found = dirs.entry(dir).or_default();
@@ -69,27 +68,27 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         found.space = found.space.or(part.space);
         found.partitions.extend(part.partitions);
     }
-    let results = shard.config.log_dirs.iter().map(|dir| result(dir, dirs.remove(dir)));
+    let results = services.config.log_dirs.iter().map(|dir| result(dir, dirs.remove(dir)));
     let response = DescribeLogDirsResponse::default().with_results(results.collect());
     request.reply_as(&response, version, API.is_flexible(request.version))
 }
 
-async fn look_all(shard: Rc<ServerShard>, questions: Vec<Wanted>) -> Vec<Vec<(PathBuf, Found)>> {
-    questions.into_iter().map(|wanted| look(&shard, &wanted)).collect()
+async fn look_all(services: Rc<DataServices>, questions: Vec<Wanted>) -> Vec<Vec<(PathBuf, Found)>> {
+    questions.into_iter().map(|wanted| look(&services, &wanted)).collect()
 }
 
-fn look(shard: &ServerShard, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
+fn look(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
     let is_wanted = |topic: &str, index: i32| match wanted {
         None => true,
         Some(wanted) => wanted.get(topic).is_some_and(|indexes| indexes.contains(&index)),
     };
     let mut dirs: BTreeMap<PathBuf, Found> = BTreeMap::new();
-    for volume in shard.storage.volumes() {
+    for volume in services.storage.volumes() {
         let found =
             Found { failed: volume.failure().is_some(), space: volume.room.space(), partitions: Vec::new() };
         dirs.insert(volume.dir().to_path_buf(), found);
     }
-    for log in shard.storage.logs() {
+    for log in services.storage.logs() {
         let name = log.name();
         if log.id().topic == METADATA_TOPIC_ID || !is_wanted(&name.topic, name.partition) {
             continue;

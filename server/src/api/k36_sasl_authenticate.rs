@@ -12,14 +12,15 @@ use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, bytes};
-use super::{Api, Client, Frame, HandlerFuture, Reply, Request, RequestError};
+use super::{
+    Api, AuthenticationServices, Client, Frame, Handler, HandlerFuture, Reply, Request, RequestError,
+};
 use crate::config::{Mechanism, SaslSettings};
 
 use crate::metadata::MetadataImage;
 use crate::security::{
     self, Authenticator, Denied, KeyRing, LoginFailure, Refusal, Step, TokenIdentity, scram,
 };
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 36,
@@ -27,12 +28,12 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[bytes()];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: SaslAuthenticateRequest = request.decode(SHAPE)?;
     let refused = |error: ResponseError, message: String| {
         let response = SaslAuthenticateResponse::default()
@@ -43,7 +44,9 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let security = request.client.listener.security();
     let sasl = security.settings.sasl.as_ref();
     let taken = match sasl {
-        Some(sasl) => take(&shard, &request.client, sasl, &asked.auth_bytes).await.map(|taken| (sasl, taken)),
+        Some(sasl) => {
+            take(&services, &request.client, sasl, &asked.auth_bytes).await.map(|taken| (sasl, taken))
+        }
         None => None,
     };
     match taken {
@@ -66,7 +69,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             request.reply(&response)
         }
         Some((sasl, Err(denied))) => {
-            shard.io.sleep(sasl.failure_delay).await;
+            services.io.sleep(sasl.failure_delay).await;
             Ok(refused(ResponseError::SaslAuthenticationFailed, denied.to_string())?.then_close())
         }
     }
@@ -77,33 +80,39 @@ fn millis(limit: Duration) -> i64 {
 }
 
 async fn take(
-    shard: &ServerShard,
+    services: &AuthenticationServices,
     client: &Client,
     sasl: &SaslSettings,
     token: &[u8],
 ) -> Option<Result<Step, Denied>> {
     let step = || {
-        let image = shard.metadata.image();
+        let image = services.metadata.image();
         let security = client.listener.security();
         let keys = security.token_keys.as_deref();
-        let authenticator = OnListener { shard, client, image: &image, sasl, keys };
+        let authenticator = OnListener { services, client, image: &image, sasl, keys };
         let claim = client.session.claim(token);
-        let taken = client.session.take(token, sasl, shard.io.recent(), &authenticator);
+        let taken = client.session.take(token, sasl, services.io.recent(), &authenticator);
         if let (Some(Err(denied)), Some((mechanism, user))) = (&taken, claim) {
-            log_failure(shard, client, mechanism.name(), &user, &denied.to_string());
+            log_failure(services, client, mechanism.name(), &user, &denied.to_string());
         }
         taken
     };
-    shard.connections.login_pace().run(&shard.io, step).await
+    services.login_pace.run(&services.io, step).await
 }
 
-pub(super) fn log_failure(shard: &ServerShard, client: &Client, mechanism: &str, user: &str, reason: &str) {
+pub(super) fn log_failure(
+    services: &AuthenticationServices,
+    client: &Client,
+    mechanism: &str,
+    user: &str,
+    reason: &str,
+) {
     let listener = &client.listener.name;
-    LoginFailure { peer: client.peer, listener, mechanism, user, reason }.log(shard.io.recent());
+    LoginFailure { peer: client.peer, listener, mechanism, user, reason }.log(services.io.recent());
 }
 
 struct OnListener<'a> {
-    shard: &'a ServerShard,
+    services: &'a AuthenticationServices,
     client: &'a Client,
     image: &'a MetadataImage,
     sasl: &'a SaslSettings,
@@ -116,7 +125,7 @@ impl Authenticator for OnListener<'_> {
     }
 
     fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(scram::Credential, TokenIdentity)> {
-        let config = self.shard.config.delegation.as_ref()?;
+        let config = self.services.config.delegation.as_ref()?;
         let token = self.image.tokens().get(id).filter(|token| !token.is_expired(self.now_ms()))?;
         // Principals are written with their type.
         let user = token.record.owner.strip_prefix("User:")?.to_owned();
@@ -130,7 +139,7 @@ impl Authenticator for OnListener<'_> {
         // Now, because the client need not send the message that ends the exchange.
         if let Err(Refusal { user, why, .. }) = &judged {
             log_failure(
-                self.shard,
+                self.services,
                 self.client,
                 Mechanism::OAuthBearer.name(),
                 user,
@@ -141,18 +150,22 @@ impl Authenticator for OnListener<'_> {
     }
 
     fn now_ms(&self) -> i64 {
-        self.shard.io.wall_clock_ms()
+        self.services.io.wall_clock_ms()
     }
 }
 
 /// A token without a request around it, answered in the same way.
-pub fn answer_bare(shard: &Rc<ServerShard>, client: &Rc<Client>, token: Bytes) -> HandlerFuture {
-    let (shard, client) = (Rc::clone(shard), Rc::clone(client));
+pub fn answer_bare(
+    services: &Rc<AuthenticationServices>,
+    client: &Rc<Client>,
+    token: Bytes,
+) -> HandlerFuture {
+    let (services, client) = (Rc::clone(services), Rc::clone(client));
     Box::pin(async move {
         let security = client.listener.security();
         let sasl = security.settings.sasl.as_ref();
         let taken = match sasl {
-            Some(sasl) => take(&shard, &client, sasl, &token).await,
+            Some(sasl) => take(&services, &client, sasl, &token).await,
             None => None,
         };
         match taken {
@@ -163,7 +176,7 @@ pub fn answer_bare(shard: &Rc<ServerShard>, client: &Rc<Client>, token: Bytes) -
                 Ok(Reply::Frame(Frame::from(frame.freeze())))
             }
             denied => {
-                shard.io.sleep(sasl.map_or(Duration::ZERO, |sasl| sasl.failure_delay)).await;
+                services.io.sleep(sasl.map_or(Duration::ZERO, |sasl| sasl.failure_delay)).await;
                 let why = denied.and_then(Result::err).map_or_else(String::new, |denied| denied.to_string());
                 Err(RequestError::Unauthenticated(why))
             }

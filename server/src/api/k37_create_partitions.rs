@@ -17,11 +17,10 @@ use kafka_protocol::messages::create_partitions_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::metadata::Expansion;
 use crate::quota;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 37,
@@ -29,20 +28,20 @@ pub const API: Api = Api {
     versions: (0, 3),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const ASSIGNMENT: &Shape = &[plain_array(&fixed(4))];
 const TOPIC: &Shape = &[string(), fixed(4), array(ASSIGNMENT)];
 pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: CreatePartitionsRequest = request.decode(SHAPE)?;
     let mut named: HashMap<&str, usize> = HashMap::new();
     for topic in &asked.topics {
         *named.entry(topic.name.as_str()).or_default() += 1;
     }
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let once = asked.topics.iter().filter(|topic| named[topic.name.as_str()] == 1);
     let (once, refused): (Vec<_>, Vec<_>) =
         once.partition(|topic| access.allows_topic(Operation::Alter, &topic.name));
@@ -50,15 +49,15 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let limit = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
     let validate_only = asked.validate_only;
     let create = async |expansions: Vec<Expansion>, dry: bool| {
-        shard.control_plane.create_partitions(expansions, dry, limit).await
+        services.control_plane.create_partitions(expansions, dry, limit).await
     };
     let answers = if validate_only {
         create(expansions, true).await
     } else {
-        let strictly = (request.version >= STRICT_FROM, shard.io.now());
+        let strictly = (request.version >= STRICT_FROM, services.io.now());
         let added = |expansion: &Expansion, (): &()| {
             let there =
-                shard.metadata.image().topic(&expansion.topic).map_or(0, |topic| topic.partitions.len());
+                services.metadata.image().topic(&expansion.topic).map_or(0, |topic| topic.partitions.len());
             usize::try_from(expansion.count).unwrap_or(0).saturating_sub(there)
         };
         quota::change(&request.client.quota_state, strictly, expansions, added, create).await

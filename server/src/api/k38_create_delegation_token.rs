@@ -11,10 +11,9 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::format::metadata_record::DelegationTokenRecord;
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError, token};
-use crate::authorizer::{Access, Operation, ResourceKind};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
+use crate::authorizer::{Operation, ResourceKind};
 use crate::delegation::{self, Wish};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 38,
@@ -22,16 +21,16 @@ pub const API: Api = Api {
     versions: (0, 3),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const RENEWER: &Shape = &[string(), string()];
 pub const SHAPE: &Shape = &[string().since(3), string().since(3), array(RENEWER), fixed(8)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
     let asked: CreateDelegationTokenRequest = request.decode_as(SHAPE, version)?;
-    let response = match create(&shard, &request, &asked).await {
+    let response = match create(&services, &request, &asked).await {
         Ok((token, proof)) => {
             let (kind, name) = token::parts(&token.owner);
             let (requester_kind, requester) = token::parts(&token.requester);
@@ -68,17 +67,17 @@ fn without_requester(response: CreateDelegationTokenResponse) -> CreateDelegatio
 }
 
 async fn create(
-    shard: &Rc<ServerShard>,
+    services: &Rc<AdminServices>,
     request: &Request,
     asked: &CreateDelegationTokenRequest,
 ) -> Result<(DelegationTokenRecord, Vec<u8>), ResponseError> {
-    let (requester, config) = token::requester(shard, request)?;
+    let (requester, config) = token::requester(services, request)?;
     let named = asked.owner_principal_name.as_ref().filter(|name| !name.is_empty());
     let owner = named.map_or_else(
         || requester.clone(),
         |name| format!("{}:{}", asked.owner_principal_type.as_deref().unwrap_or("User"), name.as_str()),
     );
-    let access = Access::of(shard, request);
+    let access = request.access(&services.authorizer);
     if owner != requester && !access.allows(Operation::CreateTokens, ResourceKind::User, &owner) {
         return Err(ResponseError::DelegationTokenAuthorizationFailed);
     }
@@ -89,10 +88,10 @@ async fn create(
     }
     let renewers = asked.renewers.iter().map(|renewer| format!("User:{}", renewer.principal_name.as_str()));
     let wish = Wish { owner, requester, renewers: renewers.collect(), lifetime_ms: asked.max_lifetime_ms };
-    let random = (u128::from(shard.io.random()) << 64 | u128::from(shard.io.random())).to_be_bytes();
-    let token = delegation::create(wish, config, random, shard.io.wall_clock_ms());
+    let random = (u128::from(services.io.random()) << 64 | u128::from(services.io.random())).to_be_bytes();
+    let token = delegation::create(wish, config, random, services.io.wall_clock_ms());
     let record = token.clone();
-    let adding = shard.control_plane.change_tokens(move |tokens| {
+    let adding = services.control_plane.change_tokens(move |tokens| {
         delegation::check_room(tokens, &record)?;
         Ok((vec![record.into()], ()))
     });

@@ -8,9 +8,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTokenResponse};
 
 use super::shape::{Shape, bytes, fixed};
-use super::{Api, Reply, Request, RequestError, token};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::delegation::Turn;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 40,
@@ -18,16 +17,16 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[bytes(), fixed(8)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
     let asked: ExpireDelegationTokenRequest = request.decode_as(SHAPE, version)?;
     let turned =
-        token::turn(&shard, &request, asked.hmac.clone(), Turn::Expire(asked.expiry_time_period_ms)).await;
+        token::turn(&services, &request, asked.hmac.clone(), Turn::Expire(asked.expiry_time_period_ms)).await;
     let response = ExpireDelegationTokenResponse::default()
         .with_error_code(turned.as_ref().err().map_or(0, ResponseError::code))
         .with_expiry_timestamp_ms(turned.unwrap_or(-1));

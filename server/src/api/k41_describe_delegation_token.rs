@@ -15,11 +15,10 @@ use kafka_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegatio
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, string};
-use super::{Api, Reply, Request, RequestError, token};
-use crate::authorizer::{Access, Operation, ResourceKind};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
+use crate::authorizer::{Operation, ResourceKind};
 use crate::config::Secret;
 use crate::delegation::{DelegationToken, proof};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 41,
@@ -27,16 +26,16 @@ pub const API: Api = Api {
     versions: (0, 3),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const OWNER: &Shape = &[string(), string()];
 pub const SHAPE: &Shape = &[array(OWNER)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
     let asked: DescribeDelegationTokenRequest = request.decode_as(SHAPE, version)?;
-    let response = match describe(&shard, &request, &asked) {
+    let response = match describe(&services, &request, &asked) {
         Ok(tokens) => DescribeDelegationTokenResponse::default().with_tokens(tokens),
         Err(error) => DescribeDelegationTokenResponse::default().with_error_code(error.code()),
     };
@@ -44,19 +43,19 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
 }
 
 fn describe(
-    shard: &ServerShard,
+    services: &AdminServices,
     request: &Request,
     asked: &DescribeDelegationTokenRequest,
 ) -> Result<Vec<DescribedDelegationToken>, ResponseError> {
-    let (principal, config) = token::requester(shard, request)?;
+    let (principal, config) = token::requester(services, request)?;
     let owners = asked.owners.as_ref().map(|owners| {
         let owner = |owner: &DescribeDelegationTokenOwner| {
             format!("{}:{}", owner.principal_type.as_str(), owner.principal_name.as_str())
         };
         owners.iter().map(owner).collect::<HashSet<String>>()
     });
-    let access = Access::of(shard, request);
-    let image = shard.metadata.image();
+    let access = request.access(&services.authorizer);
+    let image = services.metadata.image();
     let shown = image.tokens().iter().filter(|token| {
         let may_describe = || {
             let (id, owner) = (&token.record.token_id, &token.record.owner);

@@ -10,11 +10,10 @@ use kafka_protocol::messages::DeleteGroupsRequest;
 use kafka_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 
 use super::shape::{Shape, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::errors;
 use crate::group;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 42,
@@ -22,19 +21,20 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[plain_array(&string())];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let mut asked: DeleteGroupsRequest = request.decode(SHAPE)?;
     let mut seen = std::collections::HashSet::new();
     asked.groups_names.retain(|group| seen.insert(group.clone()));
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let (allowed, refused): (Vec<_>, Vec<_>) =
         asked.groups_names.into_iter().partition(|group| access.allows_group(Operation::Delete, group));
-    let deleted = group::delete(&shard.groups, allowed.iter().map(|group| group.0.clone()).collect()).await;
+    let deleted =
+        group::delete(&services.groups, allowed.iter().map(|group| group.0.clone()).collect()).await;
     let results = allowed.into_iter().zip(deleted).map(|(group, result)| {
         DeletableGroupResult::default().with_group_id(group).with_error_code(errors::group_code(result.err()))
     });

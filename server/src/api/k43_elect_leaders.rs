@@ -16,10 +16,9 @@ use kafka_protocol::messages::elect_leaders_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::metadata::{Election, ElectionResult, MetadataImage, Partition};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 43,
@@ -27,7 +26,7 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 2,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
@@ -47,24 +46,24 @@ fn election(kind: i8) -> Option<Election> {
 /// First version with a code for the whole request.
 const CODE_FROM: i16 = 1;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: ElectLeadersRequest = request.decode(SHAPE)?;
-    if !Access::of(&shard, &request).allows_cluster(Operation::Alter) {
+    if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
         return request.reply(&refused(&asked, request.version));
     }
     let election = election(asked.election_type);
     let unknown_kind = election.is_none();
-    let mut controls = shard.control_plane.is_controller();
+    let mut controls = services.control_plane.is_controller();
     if let Some(election) = election.filter(|_| controls) {
         let partitions = asked.topic_partitions.as_deref().map(named);
-        match shard.control_plane.elect_leaders(election, partitions).await {
+        match services.control_plane.elect_leaders(election, partitions).await {
             Some(Ok(elected)) => return request.reply(&told(elected)),
             // Another broker is the controller since.
             Some(Err(_)) => controls = false,
             None => (),
         }
     }
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let answer = |index: i32, topic: &str| match unknown_kind {
         _ if !controls => (ResponseError::NotController, None),
         true => (ResponseError::InvalidRequest, Some("Unknown election type.")),

@@ -18,12 +18,10 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::config_resource::{BROKER_LOGGER, Refusal, allowed, each_once, own_id, resource};
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
-use crate::listener;
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::loggers::{self, LoggerError};
 use crate::metadata::{self, Alteration, ConfigEdit, EditKind};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 44,
@@ -31,7 +29,7 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: 1,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const CONFIG: &Shape = &[string(), fixed(1), string()];
@@ -44,10 +42,10 @@ const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: IncrementalAlterConfigsRequest = request.decode(SHAPE)?;
-    let broker = shard.metadata.image().broker.id;
-    let access = Access::of(&shard, &request);
+    let broker = services.metadata.image().broker.id;
+    let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {
         allowed(&access, Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
     };
@@ -63,7 +61,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         });
         outcomes.push(planned.unwrap_or_else(Outcome::Refused));
     }
-    let mut answers = listener::alter_configs(&shard, alterations, asked.validate_only).await.into_iter();
+    let mut answers = services.alter_configs(alterations, asked.validate_only).await.into_iter();
     let responses = asked.resources.iter().zip(outcomes).map(|(resource, outcome)| {
         let refusal = match outcome {
             Outcome::Refused(refusal) => Some(refusal),

@@ -17,10 +17,9 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
 use crate::metadata::{MetadataImage, MoveRefusal, ReassignmentTarget};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 45,
@@ -28,7 +27,7 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const PARTITION: &Shape = &[fixed(4), plain_array(&fixed(4))];
@@ -38,9 +37,9 @@ pub const SHAPE: &Shape = &[fixed(4), fixed(1).since(1), array(TOPIC)];
 /// Kafka's code and sentence for a partition that is not moved.
 type Refusal = (ResponseError, String);
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: AlterPartitionReassignmentsRequest = request.decode(SHAPE)?;
-    let judged = if shard.control_plane.is_controller() { judge(&shard, &asked).await } else { None };
+    let judged = if services.control_plane.is_controller() { judge(&services, &asked).await } else { None };
     let Some(judged) = judged else {
         let refused = AlterPartitionReassignmentsResponse::default()
             .with_error_code(ResponseError::NotController.code())
@@ -73,7 +72,7 @@ fn answer(index: i32, judged: Result<(), Refusal>) -> ReassignablePartitionRespo
 
 /// One verdict for each partition, in the order of the request. None: another broker is the controller.
 async fn judge(
-    shard: &ServerShard,
+    services: &AdminServices,
     asked: &AlterPartitionReassignmentsRequest,
 ) -> Option<Vec<Result<(), Refusal>>> {
     let partitions = asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
@@ -83,10 +82,10 @@ async fn judge(
     });
     let wanted: Vec<Result<ReassignmentTarget, Refusal>> = wanted.collect();
     let valid: Vec<ReassignmentTarget> = wanted.iter().flatten().cloned().collect();
-    let moved = match shard.control_plane.reassign(valid.clone()).await {
+    let moved = match services.control_plane.reassign(valid.clone()).await {
         Some(moved) => moved.ok()?,
         None => {
-            let image = shard.metadata.image();
+            let image = services.metadata.image();
             valid.iter().map(|wanted| stay(&image, wanted)).collect()
         }
     };

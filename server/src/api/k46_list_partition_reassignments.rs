@@ -18,10 +18,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::k03_metadata::broker_ids;
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
 use crate::metadata::{MetadataImage, Reassignment, Topic};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 46,
@@ -29,20 +28,20 @@ pub const API: Api = Api {
     versions: (0, 0),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 pub const SHAPE: &Shape = &[fixed(4), array(TOPIC)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: ListPartitionReassignmentsRequest = request.decode(SHAPE)?;
-    if !shard.control_plane.is_controller() {
+    if !services.control_plane.is_controller() {
         return request.reply(&not_controller());
     }
     let partitions = asked.topics.as_deref().map(named);
-    let topics = match shard.control_plane.reassignments(partitions).await {
-        None => ongoing(&shard.metadata.image(), &asked),
+    let topics = match services.control_plane.reassignments(partitions).await {
+        None => ongoing(&services.metadata.image(), &asked),
         Some(Ok(moving)) => by_topic(moving),
         // Another broker is the controller since.
         Some(Err(_)) => return request.reply(&not_controller()),

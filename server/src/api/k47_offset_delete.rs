@@ -13,11 +13,10 @@ use kafka_protocol::messages::offset_delete_response::{
 };
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::errors;
 use crate::group::{self, GroupError};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 47,
@@ -25,22 +24,22 @@ pub const API: Api = Api {
     versions: (0, 0),
     flexible: i16::MAX,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), array(&[fixed(4)])];
 pub const SHAPE: &Shape = &[string(), array(TOPIC)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: OffsetDeleteRequest = request.decode(SHAPE)?;
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     if !access.allows_group(Operation::Delete, &asked.group_id) {
         let code = ResponseError::GroupAuthorizationFailed.code();
         return request.reply(&OffsetDeleteResponse::default().with_error_code(code));
     }
     let (mut known, mut partitions) = (Vec::new(), Vec::new());
     {
-        let image = shard.metadata.image();
+        let image = services.metadata.image();
         for topic in &asked.topics {
             let is_allowed = access.allows_topic(Operation::Read, &topic.name);
             for partition in &topic.partitions {
@@ -56,7 +55,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             }
         }
     }
-    match group::delete_offsets(&shard.groups, asked.group_id.0.clone(), partitions).await {
+    match group::delete_offsets(&services.groups, asked.group_id.0.clone(), partitions).await {
         Ok(results) => request.reply(&respond(asked, &known, results)),
         Err(error) => {
             request.reply(&OffsetDeleteResponse::default().with_error_code(errors::of_group(error).code()))

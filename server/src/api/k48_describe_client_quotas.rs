@@ -11,9 +11,8 @@ use kafka_protocol::messages::describe_client_quotas_response::{EntityData, Entr
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::quota::Entity;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 48,
@@ -21,7 +20,7 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: 1,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const COMPONENT: &Shape = &[string(), fixed(1), string()];
@@ -37,13 +36,13 @@ enum Wanted<'a> {
 
 type Filter<'a> = Vec<(&'static str, Wanted<'a>)>;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: DescribeClientQuotasRequest = request.decode(SHAPE)?;
     let response = DescribeClientQuotasResponse::default();
     let response = match filter(&asked.components) {
         Ok(filter) => {
-            shard.control_plane.refresh_settings().await;
-            let image = shard.metadata.image();
+            services.control_plane.refresh_settings().await;
+            let image = services.metadata.image();
             let all = image.quotas().iter().filter(|(entity, _)| matches(entity, &filter, asked.strict));
             let entries = all.map(|(entity, quotas)| {
                 let value = |(key, value): (&String, &f64)| {

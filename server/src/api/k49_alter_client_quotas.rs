@@ -14,10 +14,9 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_runtime::occupancy::Occupancy;
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::metadata::QuotaChange;
 use crate::quota::{Entity, Misfit, check_address, value_of};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 49,
@@ -25,7 +24,7 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: 1,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const ENTITY: &Shape = &[string(), string()];
@@ -33,10 +32,10 @@ const OP: &Shape = &[string(), fixed(8), fixed(1)];
 const ENTRY: &Shape = &[array(ENTITY), array(OP)];
 pub const SHAPE: &Shape = &[array(ENTRY), fixed(1)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: AlterClientQuotasRequest = request.decode(SHAPE)?;
     let judged: Vec<Result<QuotaChange, String>> = {
-        let image = shard.metadata.image();
+        let image = services.metadata.image();
         let bytes = |entity: &Entity| entity.parts().iter().filter_map(|(_, name)| name.map(str::len)).sum();
         let mut occupancy = Occupancy::of(image.quotas().iter().map(|(entity, _)| bytes(entity)));
         let mut admitted = |change: QuotaChange| {
@@ -52,7 +51,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     };
     let changes: Vec<QuotaChange> = judged.iter().flatten().cloned().collect();
     let idle = asked.validate_only || changes.is_empty();
-    let stored = if idle { Ok(()) } else { shard.control_plane.set_quotas(changes).await };
+    let stored = if idle { Ok(()) } else { services.control_plane.set_quotas(changes).await };
     let answer = |(asked, judged): (Asked, Result<QuotaChange, String>)| {
         let outcome = judged.map_err(|message| (ResponseError::InvalidRequest, message));
         let outcome = outcome.and_then(|_| match &stored {

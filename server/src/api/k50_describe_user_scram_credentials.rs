@@ -12,10 +12,9 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::metadata::MetadataImage;
 use crate::security::scram::{Credential, mechanism_of, type_of};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 50,
@@ -23,16 +22,16 @@ pub const API: Api = Api {
     versions: (0, 0),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const USER: &Shape = &[string()];
 pub const SHAPE: &Shape = &[array(USER)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: DescribeUserScramCredentialsRequest = request.decode(SHAPE)?;
-    shard.control_plane.refresh_settings().await;
-    let image = shard.metadata.image();
+    services.control_plane.refresh_settings().await;
+    let image = services.metadata.image();
     let names: Vec<String> =
         asked.users.unwrap_or_default().iter().map(|user| user.name.to_string()).collect();
     let mut counts: HashMap<&str, usize> = HashMap::new();

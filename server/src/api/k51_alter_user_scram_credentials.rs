@@ -18,14 +18,13 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_runtime::occupancy::Occupancy;
 
 use super::shape::{Shape, array, bytes, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
 use crate::config::Mechanism;
 use crate::errors;
 use crate::metadata::MetadataImage;
 use crate::security::scram::{Credential, mechanism_of_type};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 51,
@@ -33,7 +32,7 @@ pub const API: Api = Api {
     versions: (0, 0),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const DELETION: &Shape = &[string(), fixed(1)];
@@ -51,17 +50,17 @@ type Judged = Result<Change, Refusal>;
 /// All changes of each user, in the order of the request.
 type Plan<'a> = Vec<(&'a StrBytes, Result<Vec<Change>, Refusal>)>;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: AlterUserScramCredentialsRequest = request.decode(SHAPE)?;
-    let plan = if !Access::of(&shard, &request).allows_cluster(Operation::Alter) {
+    let plan = if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
         refuse_all(&asked, (ResponseError::ClusterAuthorizationFailed, "Cluster authorization failed."))
-    } else if shard.control_plane.is_controller() {
-        plan(&asked, &shard.metadata.image())
+    } else if services.control_plane.is_controller() {
+        plan(&asked, &services.metadata.image())
     } else {
         refuse_all(&asked, (ResponseError::NotController, errors::NOT_CONTROLLER))
     };
     // Each user gets a result of its own, so users are stored together only if that is atomic.
-    let together = if shard.control_plane.sets_users_atomically() { plan.len().max(1) } else { 1 };
+    let together = if services.control_plane.sets_users_atomically() { plan.len().max(1) } else { 1 };
     let mut results = Vec::with_capacity(plan.len());
     for users in plan.chunks(together) {
         let settings: Vec<_> = users
@@ -72,7 +71,8 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
                 })
             })
             .collect();
-        let stored = if settings.is_empty() { Ok(()) } else { shard.control_plane.set_users(settings).await };
+        let stored =
+            if settings.is_empty() { Ok(()) } else { services.control_plane.set_users(settings).await };
         results.extend(users.iter().map(|(user, changes)| {
             let (code, message) = match (changes, &stored) {
                 (Err((error, message)), _) => (error.code(), Some(StrBytes::from_static_str(message))),

@@ -7,8 +7,7 @@ use std::rc::Rc;
 
 use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
 
-use super::{Api, Reply, Request, RequestError, control};
-use crate::shard::ServerShard;
+use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError, control};
 
 pub const API: Api = Api {
     key: 56,
@@ -16,12 +15,12 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::InterBroker(|services, request| Box::pin(handle(services, request))),
 };
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AlterPartitionRequest = control::decode(&shard, &request)?;
-    let altered = shard.control_plane.handle_alter_partition(asked).await.unwrap_or_else(|error| {
+async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
+    let asked: AlterPartitionRequest = control::decode(&services, &request)?;
+    let altered = services.control_plane.handle_alter_partition(asked).await.unwrap_or_else(|error| {
         AlterPartitionResponse { throttle_time_ms: 0, error_code: error.code(), topics: Vec::new() }
     });
     control::reply(&request, &altered)

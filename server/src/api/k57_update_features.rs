@@ -12,8 +12,7 @@ use kafka_protocol::messages::update_features_response::{UpdatableFeatureResult,
 use kafka_protocol::protocol::StrBytes;
 
 use super::shape::{Shape, array, fixed, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::shard::ServerShard;
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
 pub const API: Api = Api {
     key: 57,
@@ -21,7 +20,7 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const UPDATE: &Shape = &[string(), fixed(2), fixed(1)];
@@ -33,7 +32,7 @@ const ONE_RESULT_FROM: i16 = 2;
 const UPGRADE_TYPE_FROM: i16 = 1;
 const UPGRADE: i8 = 1;
 
-async fn handle(_shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(_services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: UpdateFeaturesRequest = request.decode(SHAPE)?;
     let response = UpdateFeaturesResponse::default().with_error_message(None);
     let mut refusals = asked.feature_updates.iter().map(|update| refusal(update, request.version));

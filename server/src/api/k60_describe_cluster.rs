@@ -12,10 +12,9 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::k03_metadata::{NO_OPERATIONS, cluster_operations};
 use super::shape::{Shape, fixed};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Access;
 use crate::metadata::{Broker, Endpoint, MetadataImage};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 60,
@@ -23,7 +22,7 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[fixed(1), fixed(1).since(1), fixed(1).since(2)];
@@ -31,11 +30,13 @@ pub const SHAPE: &Shape = &[fixed(1), fixed(1).since(1), fixed(1).since(2)];
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: DescribeClusterRequest = request.decode(SHAPE)?;
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let response = match asked.endpoint_type {
-        BROKERS => cluster(&image, &Access::of(&shard, &request), &asked, &request.client.listener.name),
+        BROKERS => {
+            cluster(&image, &request.access(&services.authorizer), &asked, &request.client.listener.name)
+        }
         CONTROLLERS => refused(ResponseError::UnsupportedEndpointType, "There is no controller listener."),
         _ => refused(ResponseError::InvalidRequest, "Unknown endpoint type."),
     };

@@ -17,9 +17,8 @@ use thalweg_engine::log::ProducerEntry;
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation};
-use crate::shard::ServerShard;
+use super::{Api, DataServices, Handler, Reply, Request, RequestError};
+use crate::authorizer::Operation;
 
 pub const API: Api = Api {
     key: 61,
@@ -27,7 +26,7 @@ pub const API: Api = Api {
     versions: (0, 0),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
@@ -36,7 +35,7 @@ pub const SHAPE: &Shape = &[array(TOPIC)];
 /// Producers, each with the first offset of its open transaction.
 type Answer = Result<Vec<(ProducerEntry, Option<i64>)>, ResponseError>;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let mut asked: DescribeProducersRequest = request.decode(SHAPE)?;
     let mut seen = HashSet::new();
     for topic in &mut asked.topics {
@@ -45,12 +44,12 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let mut questions: Vec<(ShardId, PartitionId)> = Vec::new();
     let mut known = Vec::new();
     {
-        let (access, image) = (Access::of(&shard, &request), shard.metadata.image());
+        let (access, image) = (request.access(&services.authorizer), services.metadata.image());
         for topic in &asked.topics {
             let is_allowed = access.allows_topic(Operation::Read, &topic.name);
             for index in &topic.partition_indexes {
                 let id = image.partition(&topic.name, *index).filter(|_| is_allowed);
-                questions.extend(id.map(|id| (shard.owning_shard(id), id)));
+                questions.extend(id.map(|id| (services.owning_shard(id), id)));
                 known.push(match id {
                     Some(_) => Ok(()),
                     None if is_allowed => Err(ResponseError::UnknownTopicOrPartition),
@@ -59,7 +58,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
             }
         }
     }
-    let mut answers = scatter(&shard, questions, look_all).await.into_iter();
+    let mut answers = scatter(&services, questions, look_all).await.into_iter();
     let mut results = known.into_iter().map(|known| match known {
         Ok(()) => answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
         Err(error) => Err(error),
@@ -72,10 +71,10 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     request.reply(&DescribeProducersResponse::default().with_topics(topics.collect()))
 }
 
-async fn look_all(shard: Rc<ServerShard>, questions: Vec<PartitionId>) -> Vec<Answer> {
+async fn look_all(services: Rc<DataServices>, questions: Vec<PartitionId>) -> Vec<Answer> {
     let look = |id| {
         // A follower knows them as well, and may be asked (`--broker-id`).
-        let log = shard.storage.log(id).map_or_else(|| shard.replicas.leader_log(id), Ok)?;
+        let log = services.storage.log(id).map_or_else(|| services.replicas.leader_log(id), Ok)?;
         let with_transaction = |producer: ProducerEntry| {
             let open = log.transaction_of(producer.producer_id);
             (producer, open)

@@ -14,11 +14,10 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_runtime::join_in_batches;
 
 use super::shape::{Shape, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
-use crate::shard::ServerShard;
 use crate::transaction::{self, Transaction};
 
 pub const API: Api = Api {
@@ -27,21 +26,21 @@ pub const API: Api = Api {
     versions: (0, 0),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[plain_array(&string())];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let mut asked: DescribeTransactionsRequest = request.decode(SHAPE)?;
     let mut seen = HashSet::new();
     asked.transactional_ids.retain(|id| seen.insert(id.clone()));
-    let (access, shard) = (&Access::of(&shard, &request), &shard);
+    let (access, services) = (&request.access(&services.authorizer), &services);
     let describe = |id: TransactionalId| async move {
         let found = match access.allows_transaction(Operation::Describe, &id) {
-            true => {
-                transaction::describe(&shard.transactions, id.0.clone()).await.map_err(errors::of_transaction)
-            }
+            true => transaction::describe(&services.transactions, id.0.clone())
+                .await
+                .map_err(errors::of_transaction),
             false => Err(ResponseError::TransactionalIdAuthorizationFailed),
         };
         match found {

@@ -10,11 +10,10 @@ use kafka_protocol::protocol::StrBytes;
 use regex_lite::{Regex, RegexBuilder};
 
 use super::shape::{Shape, fixed, plain_array, string};
-use super::{Api, Reply, Request, RequestError};
-use crate::authorizer::{Access, Operation, ResourceKind};
+use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
+use crate::authorizer::{Operation, ResourceKind};
 use crate::bounds::{MATCHED_BYTES_PER_TURN, PATTERN_BYTES_MAX};
 use crate::errors;
-use crate::shard::ServerShard;
 use crate::transaction::Listed;
 use crate::transaction::{self, Filter, Phase, Scope};
 
@@ -24,7 +23,7 @@ pub const API: Api = Api {
     versions: (0, 2),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape =
@@ -33,7 +32,7 @@ pub const SHAPE: &Shape =
 /// States of Kafka that are never seen from outside.
 const PASSING: &[&str] = &["Dead", "PrepareEpochFence"];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: ListTransactionsRequest = request.decode(SHAPE)?;
     let pattern = asked.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
     let pattern = match pattern.map(compile).transpose() {
@@ -54,13 +53,13 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     let is_unknown = |name: &StrBytes| phase_of(name).is_none() && !PASSING.contains(&&**name);
     let unknown = asked.state_filters.iter().filter(|name| is_unknown(name)).cloned().collect();
     let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown);
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let is_seen = |id: &str| access.would_allow(Operation::Describe, ResourceKind::TransactionalId, id);
-    let response = match transaction::list(&shard.transactions, filter).await {
+    let response = match transaction::list(&services.transactions, filter).await {
         Ok(listed) => {
             let mut listed: Vec<_> = listed.into_iter().filter(|(id, _, _)| is_seen(id)).collect();
             if let Some(pattern) = &pattern {
-                listed = matching(&shard, listed, pattern).await;
+                listed = matching(&services, listed, pattern).await;
             }
             let states = listed.into_iter().map(|(id, producer_id, phase)| {
                 TransactionState::default()
@@ -80,7 +79,7 @@ fn compile(pattern: &str) -> Result<Regex, regex_lite::Error> {
 }
 
 /// Those whose id matches. Other tasks of the shard run in between.
-async fn matching(shard: &ServerShard, listed: Vec<Listed>, pattern: &Regex) -> Vec<Listed> {
+async fn matching(services: &TransactionServices, listed: Vec<Listed>, pattern: &Regex) -> Vec<Listed> {
     let (mut matching, mut bytes) = (Vec::new(), 0);
     for transaction in listed {
         bytes += transaction.0.len();
@@ -89,7 +88,7 @@ async fn matching(shard: &ServerShard, listed: Vec<Listed>, pattern: &Regex) -> 
         }
         if bytes >= MATCHED_BYTES_PER_TURN {
             bytes = 0;
-            shard.io.yield_now().await;
+            services.io.yield_now().await;
         }
     }
     matching

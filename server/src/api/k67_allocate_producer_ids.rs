@@ -5,8 +5,7 @@ use std::rc::Rc;
 use kafka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsResponse, ProducerId};
 
 use super::shape::{Shape, fixed};
-use super::{Api, Reply, Request, RequestError};
-use crate::shard::ServerShard;
+use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError};
 
 pub const API: Api = Api {
     key: 67,
@@ -14,19 +13,22 @@ pub const API: Api = Api {
     versions: (0, 0),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::InterBroker(|services, request| Box::pin(handle(services, request))),
 };
 
 pub const SHAPE: &Shape = &[fixed(4), fixed(8)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: AllocateProducerIdsRequest = request.decode(SHAPE)?;
-    let response =
-        match shard.control_plane.handle_allocate_producer_ids(asked.broker_id.0, asked.broker_epoch).await {
-            Ok((first, count)) => AllocateProducerIdsResponse::default()
-                .with_producer_id_start(ProducerId(first))
-                .with_producer_id_len(count),
-            Err(error) => AllocateProducerIdsResponse::default().with_error_code(error.code()),
-        };
+    let response = match services
+        .control_plane
+        .handle_allocate_producer_ids(asked.broker_id.0, asked.broker_epoch)
+        .await
+    {
+        Ok((first, count)) => AllocateProducerIdsResponse::default()
+            .with_producer_id_start(ProducerId(first))
+            .with_producer_id_len(count),
+        Err(error) => AllocateProducerIdsResponse::default().with_error_code(error.code()),
+    };
     request.reply(&response)
 }

@@ -12,9 +12,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, TOPIC};
 use super::shape::{Shape, fixed, plain_array};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::metadata::MetadataImage;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 74,
@@ -22,7 +21,7 @@ pub const API: Api = Api {
     versions: (0, 1),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const TYPE: super::shape::Field = fixed(1);
@@ -31,7 +30,7 @@ pub const SHAPE: &Shape = &[plain_array(&TYPE).since(1)];
 const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: ListConfigResourcesRequest = request.decode(SHAPE)?;
     let all = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     let wanted = match request.version {
@@ -43,7 +42,7 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
     if !wanted.iter().all(|kind| all.contains(kind)) {
         return request.reply(&response.with_error_code(ResponseError::UnsupportedVersion.code()));
     }
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let kinds = all.into_iter().filter(|kind| wanted.contains(kind));
     let resources = kinds.flat_map(|kind| names(&image, kind).map(move |name| entry(kind, name)));
     request.reply(&response.with_config_resources(resources.collect()))

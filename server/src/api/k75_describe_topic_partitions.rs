@@ -17,11 +17,10 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::k03_metadata::{NO_OPERATIONS, broker_ids};
 use super::shape::{Shape, array, fixed, optional, string};
-use super::{Api, Reply, Request, RequestError};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::bounds::DESCRIBED_PARTITIONS_MAX;
 use crate::metadata::{MetadataImage, Partition, Topic, check_topic_name};
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 75,
@@ -29,19 +28,19 @@ pub const API: Api = Api {
     versions: (0, 0),
     flexible: 0,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
 const TOPIC: &Shape = &[string()];
 const CURSOR: &Shape = &[string(), fixed(4)];
 pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), optional(CURSOR)];
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let asked: DescribeTopicPartitionsRequest = request.decode(SHAPE)?;
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let from = asked.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
     let first = from.map_or("", |(name, _)| name);
-    let access = Access::of(&shard, &request);
+    let access = request.access(&services.authorizer);
     let is_seen = |name: &&str| access.would_allow(Operation::Describe, ResourceKind::Topic, name);
     let names: BTreeSet<&str> = match asked.topics.is_empty() {
         true => image.topics().map(|topic| topic.name.as_str()).filter(is_seen).collect(),

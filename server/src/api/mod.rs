@@ -74,6 +74,7 @@ pub mod k75_describe_topic_partitions;
 mod oldest;
 pub mod parse;
 mod request;
+mod services;
 pub mod shape;
 mod token;
 
@@ -83,8 +84,10 @@ use std::rc::Rc;
 
 pub use affinity::ShardAffinity;
 pub use request::{Client, Frame, Reply, Request, RequestError, encode_reply};
-
-use crate::shard::ServerShard;
+pub use services::{
+    AdminServices, AuthenticationServices, ConfigWriter, DataServices, GroupServices, InterBrokerServices,
+    TransactionServices,
+};
 
 /// What a handler returns: the reply, or a reason to close this connection.
 pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, RequestError>>>>;
@@ -101,8 +104,18 @@ pub struct Api {
     /// Requests of this API that follow each other on a connection may run at the same time. Any other starts
     /// when all earlier requests of its connection have been answered, and holds up the later ones.
     pub overlaps: bool,
-    /// `|shard, request| Box::pin(handle(shard, request))`.
-    pub handle: fn(Rc<ServerShard>, Request) -> HandlerFuture,
+    pub handler: Handler,
+}
+
+/// The function that handles an API, by the services that it receives.
+#[derive(Clone, Copy)]
+pub enum Handler {
+    Data(fn(Rc<DataServices>, Request) -> HandlerFuture),
+    Group(fn(Rc<GroupServices>, Request) -> HandlerFuture),
+    Transaction(fn(Rc<TransactionServices>, Request) -> HandlerFuture),
+    Admin(fn(Rc<AdminServices>, Request) -> HandlerFuture),
+    Authentication(fn(Rc<AuthenticationServices>, Request) -> HandlerFuture),
+    InterBroker(fn(Rc<InterBrokerServices>, Request) -> HandlerFuture),
 }
 
 impl Api {

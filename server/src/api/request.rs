@@ -13,6 +13,7 @@ use thalweg_protocol::wire::WireError;
 
 use super::shape::Shape;
 use super::{Api, ShardAffinity, shape};
+use crate::authorizer::{Access, Authorizer};
 use crate::bounds;
 use crate::quota::QuotaState;
 use crate::security::ActiveListener;
@@ -115,6 +116,11 @@ impl Reply {
 }
 
 impl Request {
+    /// What the sender may do, by the ACLs as they are now.
+    pub fn access(&self, authorizer: &Authorizer) -> Access {
+        authorizer.access(|| self.client.session.who(self.client.peer.ip()), self.api.name, self.received)
+    }
+
     /// Decodes the body through `kafka-protocol`, after `shape` has bounded every array count by the bytes
     /// that are there: that crate reserves memory by the count it reads.
     ///

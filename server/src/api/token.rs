@@ -6,11 +6,10 @@ use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 
-use super::Request;
+use super::{AdminServices, Request};
 use crate::config::{DelegationConfig, Protocol};
 use crate::delegation::{self, TokenError, Turn};
 use crate::security::ANONYMOUS;
-use crate::shard::ServerShard;
 
 /// Who asks, as ACLs name them, and how tokens are made.
 ///
@@ -18,7 +17,7 @@ use crate::shard::ServerShard;
 /// DELEGATION_TOKEN_REQUEST_NOT_ALLOWED for who has not proved who they are, or only by a token; then
 /// DELEGATION_TOKEN_AUTH_DISABLED where there are none.
 pub fn requester<'a>(
-    shard: &'a ServerShard,
+    services: &'a AdminServices,
     request: &Request,
 ) -> Result<(String, &'a DelegationConfig), ResponseError> {
     let session = &request.client.session;
@@ -28,7 +27,7 @@ pub fn requester<'a>(
     if protocol == Protocol::Plaintext || session.is_delegated() || is_anonymous {
         return Err(ResponseError::DelegationTokenRequestNotAllowed);
     }
-    let config = shard.config.delegation.as_deref();
+    let config = services.config.delegation.as_deref();
     Ok((principal, config.ok_or(ResponseError::DelegationTokenAuthDisabled)?))
 }
 
@@ -58,16 +57,16 @@ pub fn parts(principal: &str) -> (StrBytes, StrBytes) {
 /// # Errors
 /// Kafka's.
 pub async fn turn(
-    shard: &Rc<ServerShard>,
+    services: &Rc<AdminServices>,
     request: &Request,
     shown: Bytes,
     wanted: Turn,
 ) -> Result<i64, ResponseError> {
-    let (principal, _) = requester(shard, request)?;
+    let (principal, _) = requester(services, request)?;
     let asks = principal.clone();
-    let (config, now_ms) = (shard.config.delegation.clone(), shard.io.wall_clock_ms());
+    let (config, now_ms) = (services.config.delegation.clone(), services.io.wall_clock_ms());
     let config = config.ok_or(ResponseError::DelegationTokenAuthDisabled)?;
-    let turning = shard.control_plane.change_tokens(move |tokens| {
+    let turning = services.control_plane.change_tokens(move |tokens| {
         let (record, ends_ms) = delegation::turn(tokens, &config, &principal, &shown, wanted, now_ms)?;
         Ok((vec![record], ends_ms))
     });

@@ -4,12 +4,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine::io::Monotonic;
+use thalweg_metadata::Metadata;
 use thalweg_metadata::acl::{Acls, CLUSTER, Operation, ResourceKind, Verdict, Who};
 
 use super::refusal;
-use crate::api::Request;
 use crate::config::AuthorizerConfig;
-use crate::shard::ServerShard;
 
 /// See the module. Costs nothing where there is no authorizer.
 pub struct Access(Option<Rules>);
@@ -24,17 +23,36 @@ struct Rules {
     received: Monotonic,
 }
 
-impl Access {
-    pub fn of(shard: &ServerShard, request: &Request) -> Access {
-        Access(shard.config.authorizer.as_ref().map(|config| Rules {
-            config: Arc::clone(config),
-            acls: Arc::clone(shard.metadata.image().acls()),
-            who: request.client.session.who(request.client.peer.ip()),
-            api: request.api.name,
-            received: request.received,
-        }))
+/// Decides on requests by the ACLs of the current metadata image.
+#[derive(Clone)]
+pub struct Authorizer {
+    config: Option<Arc<AuthorizerConfig>>,
+    metadata: Arc<Metadata>,
+}
+
+impl Authorizer {
+    pub fn new(config: Option<Arc<AuthorizerConfig>>, metadata: Arc<Metadata>) -> Authorizer {
+        Authorizer { config, metadata }
     }
 
+    /// Whether `authorizer.class.name` is set.
+    pub fn is_enabled(&self) -> bool {
+        self.config.is_some()
+    }
+
+    /// The access of one request. `who` is called only if the authorizer is enabled; `api` and `received` are for the log.
+    pub fn access(&self, who: impl FnOnce() -> Rc<Who>, api: &'static str, received: Monotonic) -> Access {
+        Access(self.config.as_ref().map(|config| Rules {
+            config: Arc::clone(config),
+            acls: Arc::clone(self.metadata.image().acls()),
+            who: who(),
+            api,
+            received,
+        }))
+    }
+}
+
+impl Access {
     /// Whether anything can be refused.
     pub fn is_restricted(&self) -> bool {
         self.0.is_some()

@@ -9,7 +9,7 @@
 mod access;
 mod refusal;
 
-pub use access::Access;
+pub use access::{Access, Authorizer};
 pub use thalweg_metadata::acl::{
     Acls, Binding, CLUSTER, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Resource,
     ResourceKind, Who, any_or,

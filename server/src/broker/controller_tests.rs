@@ -25,11 +25,11 @@ use thalweg_runtime::Shard;
 use thalweg_standalone::StandaloneFactory;
 use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper, factory};
 
+use super::services::ShardServices;
 use crate::broker::Broker;
 use crate::config::resolve;
 use crate::metadata::Endpoint;
 use crate::security::Connector;
-use crate::shard::ServerShard;
 
 /// Virtual time that anything may take.
 const LIMIT: Duration = Duration::from_secs(120);
@@ -46,7 +46,7 @@ enum Mode {
 struct Rig {
     runner: SimRunner,
     zookeeper: Rc<SimulatedZooKeeper>,
-    brokers: Vec<Rc<ServerShard>>,
+    brokers: Vec<Rc<ShardServices>>,
     /// What every broker has beside the rig's own.
     settings: Vec<(&'static str, &'static str)>,
 }

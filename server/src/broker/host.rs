@@ -9,20 +9,20 @@ use thalweg_lifecycle::{FatalError, Host, NotReady};
 use thalweg_metadata::{AdvertisedListener, Pending};
 use thalweg_runtime::on_all_shards;
 
+use super::services::ShardServices;
 use super::token_expiry;
 use crate::group;
 use crate::listener::{self, Started, Startup};
-use crate::shard::ServerShard;
 
 struct ServerHost {
-    shard: Rc<ServerShard>,
+    shard: Rc<ShardServices>,
     /// What the preflight checks have loaded for the listeners.
     startup: RefCell<Startup>,
     listeners: RefCell<Option<Started>>,
 }
 
 /// The control plane holds it weakly, so the caller keeps it for as long as requests are served.
-pub(crate) fn new(shard: &Rc<ServerShard>, startup: Startup) -> Rc<dyn Host> {
+pub(crate) fn new(shard: &Rc<ShardServices>, startup: Startup) -> Rc<dyn Host> {
     Rc::new(ServerHost {
         shard: Rc::clone(shard),
         startup: RefCell::new(startup),
@@ -48,7 +48,7 @@ impl Host for ServerHost {
     fn open_listeners(&self) -> Pending<'_, Result<Vec<AdvertisedListener>, FatalError>> {
         Box::pin(async {
             let listeners =
-                listener::start(&self.shard, self.startup.take()).await.map_err(FatalError::new)?;
+                listener::start(&self.shard.listeners, self.startup.take()).await.map_err(FatalError::new)?;
             let advertised = listeners.endpoints();
             self.listeners.replace(Some(listeners));
             Ok(advertised)
@@ -93,7 +93,7 @@ impl Host for ServerHost {
     }
 
     fn read_providers(&self, settings: DynamicConfig) -> Pending<'_, bool> {
-        Box::pin(async move { listener::read_providers(&self.shard, &settings).await })
+        Box::pin(async move { listener::read_providers(&self.shard.listeners, &settings).await })
     }
 
     fn broker_settings_changed(&self) {

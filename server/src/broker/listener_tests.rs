@@ -112,7 +112,7 @@ impl Rig {
         };
         let edits = settings.iter().map(edit).collect();
         let alteration = Alteration { resource: ConfigResource::Broker, edits, replaces: false };
-        let answer = listener::alter_configs(&self.shard, vec![alteration], false).await.remove(0);
+        let answer = listener::alter_configs(&self.shard.listeners, vec![alteration], false).await.remove(0);
         answer.map_err(|error| error.to_string())
     }
 

@@ -23,6 +23,7 @@ mod replication_tests;
 #[cfg(test)]
 pub(crate) mod rig;
 mod serve;
+mod services;
 mod signal;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,9 @@ use std::process::ExitCode;
 pub use arguments::{Command, USAGE};
 pub use dir_lock::LockError;
 pub use serve::{Broker, ServeError};
+pub use services::ShardServices;
+#[cfg(test)]
+pub(crate) use services::Shared;
 use thalweg_lifecycle::Selector;
 use thalweg_lifecycle::identity::{self, IdentityError};
 

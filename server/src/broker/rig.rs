@@ -23,9 +23,9 @@ use thalweg_zookeeper::testing::{Op, SessionStore, SimulatedZooKeeper, cluster, 
 use uuid::Uuid;
 
 use super::Broker;
+use super::services::ShardServices;
 use crate::config::resolve;
 use crate::metadata::Endpoint;
-use crate::shard::ServerShard;
 
 /// Virtual time that anything may take.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -45,7 +45,7 @@ pub type Topic = (&'static str, u128, i32);
 /// See the module.
 pub struct Rig {
     pub broker: Rc<Broker>,
-    pub shard: Rc<ServerShard>,
+    pub shard: Rc<ShardServices>,
     pub zookeeper: Rc<SimulatedZooKeeper>,
 }
 

@@ -22,6 +22,7 @@ use thalweg_lifecycle::{
 use thalweg_runtime::{Shard, on_all_shards};
 
 use super::host;
+use super::services::{ShardServices, Shared};
 use crate::budget::MemoryBudget;
 use crate::config::{BrokerConfig, StoredListeners};
 use crate::listener::{self, Blocking, Setup, Startup, name_listeners};
@@ -30,7 +31,6 @@ use crate::metrics::{self, ShardMetrics, Source};
 use crate::quota::Meters;
 use crate::replica::Membership;
 use crate::security::Connector;
-use crate::shard::ServerShard;
 
 /// Why the server could not serve, or did not end well.
 #[derive(Debug, thiserror::Error)]
@@ -180,8 +180,8 @@ impl Broker {
         }
     }
 
-    /// The server's half of one shard.
-    pub fn shard(&self, shard: &Rc<Shard>) -> Rc<ServerShard> {
+    /// Builds the services of one shard.
+    pub fn shard(&self, shard: &Rc<Shard>) -> Rc<ShardServices> {
         let (config, metadata) = (Arc::clone(&self.context.config), Arc::clone(&self.context.metadata));
         let metrics = Arc::clone(&self.metrics[usize::from(shard.id.0)]);
         let connector = Arc::clone(&self.context.connector);
@@ -191,22 +191,14 @@ impl Broker {
             Arc::new(MemoryBudget::new(memory_bytes, config.coordinator_memory_bytes))
         });
         let control_plane = self.control_plane.build(shard, &self.context, budget);
-        ServerShard::new(
-            shard,
-            control_plane,
-            config,
-            metadata,
-            membership,
-            connector,
-            metrics,
-            meters,
-            Arc::clone(budget),
-        )
+        let shared =
+            Shared { config, metadata, membership, connector, metrics, meters, budget: Arc::clone(budget) };
+        ShardServices::new(shard, control_plane, shared)
     }
 
     /// The main task of each shard. It returns when the broker has shut down.
-    pub async fn run(&self, shard: Rc<ServerShard>) {
-        shard.io.spawn("metrics", metrics::answer(Rc::clone(&shard))).detach();
+    pub async fn run(&self, shard: Rc<ShardServices>) {
+        shard.io.spawn("metrics", metrics::answer(Rc::clone(&shard.sampler))).detach();
         if shard.id != CONTROLLER_SHARD {
             return shard.ended.wait().await;
         }
@@ -216,7 +208,7 @@ impl Broker {
     }
 
     /// The controller shard's part. Whatever happens, every shard shuts its storage down and ends.
-    async fn lead(&self, shard: &Rc<ServerShard>) -> Result<(), ServeError> {
+    async fn lead(&self, shard: &Rc<ShardServices>) -> Result<(), ServeError> {
         let startup = std::mem::take(&mut *self.startup.lock().unwrap_or_else(PoisonError::into_inner));
         // It lives until the end, since requests that are being drained may still need it.
         let host = host::new(shard, startup);
@@ -254,9 +246,9 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
 
 /// Ends every shard: first the connections of all, then the storage of all, so that no shard
 /// waits for one that is gone.
-async fn end(shard: &Rc<ServerShard>) -> Result<(), ServeError> {
+async fn end(shard: &Rc<ShardServices>) -> Result<(), ServeError> {
     let started = shard.io.now();
-    on_all_shards(shard, |there| async move { there.connections.shutdown(&there).await }).await;
+    on_all_shards(shard, |there| async move { there.connections.shutdown().await }).await;
     let closed = on_all_shards(shard, |there| async move {
         there.storage.shutdown().await.map_err(|error| format!("shard {}: {error}", there.id.0))
     })

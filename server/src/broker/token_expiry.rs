@@ -5,10 +5,10 @@ use std::rc::Rc;
 use thalweg_metadata::Tokens;
 use thalweg_metadata::delegation::removal;
 
-use crate::shard::ServerShard;
+use super::services::ShardServices;
 
 /// Removes tokens whose time is up, where the controller is. For as long as the shard runs.
-pub async fn sweep(shard: Rc<ServerShard>) {
+pub async fn sweep(shard: Rc<ShardServices>) {
     let Some(config) = &shard.config.delegation else { return };
     loop {
         shard.io.sleep(config.check_every).await;

@@ -12,11 +12,10 @@ use thalweg_engine::io::{ListenOptions, ListenerId};
 use thalweg_engine::reactor::{Socket, Task};
 
 use super::admission::Gate;
-use super::{Arrival, LOG_LIMITER, adopt, relocation};
+use super::{Arrival, Connections, LOG_LIMITER, adopt, relocation};
 use crate::bounds::ACCEPT_PAUSE;
 use crate::config::Listener;
 use crate::security::ActiveListener;
-use crate::shard::ServerShard;
 
 /// A listener that could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -44,23 +43,23 @@ struct Sockets {
 }
 
 impl Acceptor {
-    pub(super) fn close(&mut self, shard: &ServerShard) {
+    pub(super) fn close(&mut self, connections: &Connections) {
         if let Some(Sockets { ids, tasks, .. }) = self.sockets.take() {
             drop(tasks);
-            ids.into_iter().for_each(|id| shard.io.driver().close_listener(id));
+            ids.into_iter().for_each(|id| connections.io.driver().close_listener(id));
         }
     }
 
-    fn open(&mut self, shard: &Rc<ServerShard>) -> Result<SocketAddr, ListenError> {
+    fn open(&mut self, connections: &Rc<Connections>) -> Result<SocketAddr, ListenError> {
         if let Some(sockets) = &self.sockets {
             return Ok(sockets.bound);
         }
         let settings = &self.listener.security().settings;
-        let (ids, bound) = bind(shard, settings)?;
+        let (ids, bound) = bind(connections, settings)?;
         let start = |id: &ListenerId| {
-            shard.io.spawn(
+            connections.io.spawn(
                 "acceptor",
-                accept(Rc::clone(shard), *id, Arc::clone(&self.listener), Rc::clone(&self.gate)),
+                accept(Rc::clone(connections), *id, Arc::clone(&self.listener), Rc::clone(&self.gate)),
             )
         };
         let tasks = ids.iter().map(start).collect();
@@ -71,10 +70,10 @@ impl Acceptor {
 
 /// Accepts on `listeners` and on no others from now on. Returns the bound address of each, or why it cannot be bound.
 pub fn listen(
-    shard: &Rc<ServerShard>,
+    connections: &Rc<Connections>,
     listeners: &[Arc<ActiveListener>],
 ) -> Vec<Result<SocketAddr, ListenError>> {
-    let mut old = shard.connections.acceptors.take();
+    let mut old = connections.acceptors.take();
     let mut acceptors = Vec::new();
     for listener in listeners {
         let kept = old.iter().position(|acceptor| Arc::ptr_eq(&acceptor.listener, listener));
@@ -89,32 +88,32 @@ pub fn listen(
             .as_ref()
             .is_some_and(|open| open.configured != listener.security().settings.address())
         {
-            acceptor.close(shard);
+            acceptor.close(connections);
         }
         // The only listener is the clients' too.
-        let inter_broker = &shard.config.listeners[shard.config.inter_broker_listener].name;
+        let inter_broker = &connections.config.listeners[connections.config.inter_broker_listener].name;
         acceptor.gate.is_protected.set(listener.name == *inter_broker && listeners.len() > 1);
         acceptors.push(acceptor);
     }
     // First, since a port may pass from one listener to another.
-    old.iter_mut().for_each(|acceptor| acceptor.close(shard));
-    if shard.connections.closing.is_set() {
+    old.iter_mut().for_each(|acceptor| acceptor.close(connections));
+    if connections.closing.is_set() {
         return Vec::new();
     }
-    let bound = acceptors.iter_mut().map(|acceptor| acceptor.open(shard)).collect();
-    shard.connections.acceptors.replace(acceptors);
+    let bound = acceptors.iter_mut().map(|acceptor| acceptor.open(connections)).collect();
+    connections.acceptors.replace(acceptors);
     bound
 }
 
 /// Of the listeners that are open.
-pub fn bound_addresses(shard: &ServerShard) -> Vec<SocketAddr> {
-    let acceptors = shard.connections.acceptors.borrow();
+pub fn bound_addresses(connections: &Connections) -> Vec<SocketAddr> {
+    let acceptors = connections.acceptors.borrow();
     acceptors.iter().filter_map(|acceptor| Some(acceptor.sockets.as_ref()?.bound)).collect()
 }
 
 /// The listener whose connections are exempt from `max.connections`.
-pub(super) fn protected(shard: &ServerShard) -> Option<Arc<ActiveListener>> {
-    let acceptors = shard.connections.acceptors.borrow();
+pub(super) fn protected(connections: &Connections) -> Option<Arc<ActiveListener>> {
+    let acceptors = connections.acceptors.borrow();
     acceptors
         .iter()
         .find(|acceptor| acceptor.gate.is_protected.get())
@@ -125,33 +124,36 @@ pub(super) fn protected(shard: &ServerShard) -> Option<Arc<ActiveListener>> {
 ///
 /// # Errors
 /// As bind(2).
-pub fn probe(shard: &ServerShard, listener: &Listener) -> Result<(), ListenError> {
-    let (own, mut trial) = (bound_addresses(shard), listener.clone());
+pub fn probe(connections: &Connections, listener: &Listener) -> Result<(), ListenError> {
+    let (own, mut trial) = (bound_addresses(connections), listener.clone());
     if own.contains(&listener.bind) {
         return Ok(());
     }
     if own.iter().any(|bound| bound.port() == listener.bind.port()) {
         trial.bind.set_port(0);
     }
-    bind(shard, &trial)?.0.into_iter().for_each(|id| shard.io.driver().close_listener(id));
+    bind(connections, &trial)?.0.into_iter().for_each(|id| connections.io.driver().close_listener(id));
     Ok(())
 }
 
-fn bind(shard: &ServerShard, listener: &Listener) -> Result<(Vec<ListenerId>, SocketAddr), ListenError> {
+fn bind(
+    connections: &Connections,
+    listener: &Listener,
+) -> Result<(Vec<ListenerId>, SocketAddr), ListenError> {
     let options = ListenOptions {
-        send_buffer_bytes: shard.config.socket_send_buffer_bytes,
-        receive_buffer_bytes: shard.config.socket_receive_buffer_bytes,
-        backlog: shard.config.socket_backlog,
+        send_buffer_bytes: connections.config.socket_send_buffer_bytes,
+        receive_buffer_bytes: connections.config.socket_receive_buffer_bytes,
+        backlog: connections.config.socket_backlog,
     };
     let listen = |address: SocketAddr| {
         let failed =
             |source| ListenError { name: listener.name.clone(), address: address.to_string(), source };
-        shard.io.driver().listen(address, options).map_err(failed)
+        connections.io.driver().listen(address, options).map_err(failed)
     };
     let (id, bound) = listen(listener.address())?;
     let ipv6_only = || std::fs::read("/proc/sys/net/ipv6/bindv6only").is_ok_and(|set| set.starts_with(b"1"));
     let Some(ipv4) = ipv4_beside(bound).filter(|_| ipv6_only()) else { return Ok((vec![id], bound)) };
-    let (beside, _) = listen(ipv4).inspect_err(|_| shard.io.driver().close_listener(id))?;
+    let (beside, _) = listen(ipv4).inspect_err(|_| connections.io.driver().close_listener(id))?;
     Ok((vec![id, beside], bound))
 }
 
@@ -162,52 +164,52 @@ fn ipv4_beside(bound: SocketAddr) -> Option<SocketAddr> {
     everywhere.then(|| SocketAddr::from((Ipv4Addr::UNSPECIFIED, bound.port())))
 }
 
-async fn accept(shard: Rc<ServerShard>, id: ListenerId, listener: Arc<ActiveListener>, gate: Rc<Gate>) {
+async fn accept(connections: Rc<Connections>, id: ListenerId, listener: Arc<ActiveListener>, gate: Rc<Gate>) {
     let mut failing = false;
     loop {
-        match shard.io.accept(id).await {
+        match connections.io.accept(id).await {
             Ok((socket, peer)) => {
                 failing = false;
                 // Not before the accept: other listeners and new limits may take the room while that is pending.
-                wait_for_room(&shard, &gate).await;
-                hand_over(&shard, socket, peer, &listener, &gate);
+                wait_for_room(&connections, &gate).await;
+                hand_over(&connections, socket, peer, &listener, &gate);
             }
             Err(error) => {
                 // Said once: with too many open files every attempt fails until a connection closes.
                 if !std::mem::replace(&mut failing, true) {
                     tracing::error!(event = "accept_failed", %error, "cannot accept connections; trying again (ulimit -n?)");
                 }
-                shard.io.sleep(ACCEPT_PAUSE).await;
+                connections.io.sleep(ACCEPT_PAUSE).await;
             }
         }
     }
 }
 
 /// Waits while the listener or the broker has as many connections as it may, or gets them faster than it may.
-async fn wait_for_room(shard: &ServerShard, gate: &Gate) {
-    let admission = &shard.connections.admission;
+async fn wait_for_room(connections: &Connections, gate: &Gate) {
+    let admission = &connections.admission;
     let mut is_logged = false;
     loop {
-        let config = Arc::clone(&shard.metadata.image().config);
+        let config = Arc::clone(&connections.metadata.image().config);
         let Some(limit) = admission.limit_reached(&config, gate) else {
-            match admission.throttle(&config, gate, shard.io.now()) {
-                Some(pause) => shard.io.sleep(pause).await,
+            match admission.throttle(&config, gate, connections.io.now()) {
+                Some(pause) => connections.io.sleep(pause).await,
                 None => return,
             }
             continue;
         };
         let name = &gate.name;
         if !std::mem::replace(&mut is_logged, true)
-            && LOG_LIMITER.due(format!("{limit} {name}"), shard.io.now()).is_some()
+            && LOG_LIMITER.due(format!("{limit} {name}"), connections.io.now()).is_some()
         {
             tracing::warn!(open = admission.open(), "{limit} is reached: not accepting on listener {name}");
         }
-        shard.io.sleep(ACCEPT_PAUSE).await;
+        connections.io.sleep(ACCEPT_PAUSE).await;
     }
 }
 
 fn hand_over(
-    shard: &Rc<ServerShard>,
+    connections: &Rc<Connections>,
     socket: Socket,
     peer: SocketAddr,
     listener: &Arc<ActiveListener>,
@@ -215,45 +217,45 @@ fn hand_over(
 ) {
     if listener.is_suspended() {
         let why = format_args!("the stored settings of listener {} cannot be applied", listener.name);
-        return log_refusal(shard, "suspended listener", peer, &why);
+        return log_refusal(connections, "suspended listener", peer, &why);
     }
-    if let Some(quota_delay) = quota_delay(shard, peer.ip()) {
+    if let Some(quota_delay) = quota_delay(connections, peer.ip()) {
         tracing::debug!(%peer, ms = quota_delay.as_millis(), "connection refused: its address opens more than its quota");
-        if let Some(held) = shard.connections.admission.hold() {
-            let io = shard.io.clone();
+        if let Some(held) = connections.admission.hold() {
+            let io = connections.io.clone();
             let close = async move {
                 io.sleep(quota_delay).await;
                 drop((socket, held));
             };
-            shard.io.spawn("refused connection", close).detach();
+            connections.io.spawn("refused connection", close).detach();
         }
         return;
     }
-    let (admission, image) = (&shard.connections.admission, shard.metadata.image());
+    let (admission, image) = (&connections.admission, connections.metadata.image());
     let (target, ticket) = match admission.admit(&image.config, gate, peer.ip()) {
         Ok(admitted) => admitted,
-        Err(refused) => return log_refusal(shard, "max.connections.per.ip", peer, &refused),
+        Err(refused) => return log_refusal(connections, "max.connections.per.ip", peer, &refused),
     };
     if admission.excess(&image.config) > 0 {
-        shard.connections.limits_changed();
+        connections.limits_changed();
     }
     let arrival = Arrival {
         socket: socket.into_id(),
         peer,
         listener: Arc::clone(listener),
-        connection_id: shard.next_connection_id(),
+        connection_id: connections.next_connection_id(),
         ticket,
         carried: None,
     };
-    if target == shard.id {
-        return adopt(shard, arrival);
+    if target == connections.id {
+        return adopt(connections, arrival);
     }
-    relocation::hand_over(shard, target, arrival);
+    relocation::hand_over(connections, target, arrival);
 }
 
 /// One line a minute per `kind`: refused clients retry at once.
-fn log_refusal(shard: &ServerShard, kind: &str, peer: SocketAddr, why: &dyn std::fmt::Display) {
-    match LOG_LIMITER.due(kind.to_owned(), shard.io.now()) {
+fn log_refusal(connections: &Connections, kind: &str, peer: SocketAddr, why: &dyn std::fmt::Display) {
+    match LOG_LIMITER.due(kind.to_owned(), connections.io.now()) {
         Some(0) => tracing::info!(event = "connection_refused", %peer, "connection refused: {why}"),
         Some(more) => {
             tracing::info!(event = "connection_refused", %peer, "connection refused: {why} ({more} more since the last such line)")
@@ -263,13 +265,13 @@ fn log_refusal(shard: &ServerShard, kind: &str, peer: SocketAddr, why: &dyn std:
 }
 
 /// How long an address has to rest that opens connections faster than its quota lets it.
-fn quota_delay(shard: &ServerShard, ip: IpAddr) -> Option<Duration> {
-    if shard.metadata.quotas_version() == 0 {
+fn quota_delay(connections: &Connections, ip: IpAddr) -> Option<Duration> {
+    if connections.metadata.quotas_version() == 0 {
         return None;
     }
     let ip = ip.to_canonical();
-    let limit = shard.metadata.image().quotas().connection_rate(ip)?;
-    shard.connections.admission.quota_delay(shard.config.quotas.clients, limit, ip, shard.io.now())
+    let limit = connections.metadata.image().quotas().connection_rate(ip)?;
+    connections.admission.quota_delay(connections.config.quotas.clients, limit, ip, connections.io.now())
 }
 
 #[cfg(test)]

@@ -80,8 +80,8 @@ mod tests {
                 let spec = TopicSpec { configs, ..TopicSpec::with_defaults(durability.to_owned()) };
                 shard.control_plane.auto_create_topics(vec![spec]).await.remove(0).unwrap();
             }
-            crate::listener::start(&shard, Default::default()).await.unwrap();
-            super::super::bound_addresses(&shard)[0]
+            crate::listener::start(&shard.listeners, Default::default()).await.unwrap();
+            super::super::bound_addresses(&shard.connections)[0]
         });
         let client = world.connect(address).unwrap();
         // First appends make journals.

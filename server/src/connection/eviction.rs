@@ -9,42 +9,41 @@ use std::sync::Arc;
 use thalweg_engine::io::Monotonic;
 use thalweg_runtime::on_all_shards;
 
-use super::{LOG_LIMITER, acceptor};
+use super::{Connections, LOG_LIMITER, acceptor};
 use crate::api::Client;
 use crate::bounds::{ACCEPT_PAUSE, DRAIN_MAX};
 use crate::security::ActiveListener;
-use crate::shard::ServerShard;
 
 /// When a connection last received something, and its id. The lowest is closed first.
 type Rank = (Monotonic, u64);
 
 /// Keeps the broker at its limit. On shard 0, for as long as it runs.
-pub async fn close_excess(shard: Rc<ServerShard>) {
-    let excess = || shard.connections.admission.excess(&shard.metadata.image().config);
+pub async fn close_excess(connections: Rc<Connections>) {
+    let excess = || connections.admission.excess(&connections.metadata.image().config);
     loop {
-        let changed = shard.connections.limits_changed.notified();
+        let changed = connections.limits_changed.notified();
         let count = excess();
-        if count == 0 || !close_least_recently_used(&shard, count).await {
+        if count == 0 || !close_least_recently_used(&connections, count).await {
             changed.await;
             continue;
         }
         // A closed connection leaves the count when its shard has dropped its task. The pause also bounds the scans.
-        shard.io.sleep(ACCEPT_PAUSE).await;
+        connections.io.sleep(ACCEPT_PAUSE).await;
     }
 }
 
 /// Returns whether there was any to close.
-async fn close_least_recently_used(shard: &Rc<ServerShard>, count: usize) -> bool {
-    let protected = acceptor::protected(shard);
+async fn close_least_recently_used(connections: &Rc<Connections>, count: usize) -> bool {
+    let protected = acceptor::protected(connections);
     let of_shard =
-        move |there: Rc<ServerShard>| std::future::ready(lowest_ranks(&there, protected.as_ref(), count));
-    let mut ranks = on_all_shards(shard, of_shard).await.concat();
+        move |there: Rc<Connections>| std::future::ready(lowest_ranks(&there, protected.as_ref(), count));
+    let mut ranks = on_all_shards(connections, of_shard).await.concat();
     ranks.sort_unstable();
     let mut ids: Vec<u64> = ranks.into_iter().take(count).map(|(_, id)| id).collect();
     if ids.is_empty() {
         return false;
     }
-    if LOG_LIMITER.due("excess connections".to_owned(), shard.io.now()).is_some() {
+    if LOG_LIMITER.due("excess connections".to_owned(), connections.io.now()).is_some() {
         tracing::warn!(
             "Closing the {} least recently used client connections to stay within max.connections",
             ids.len()
@@ -52,16 +51,20 @@ async fn close_least_recently_used(shard: &Rc<ServerShard>, count: usize) -> boo
     }
     ids.sort_unstable();
     let ids = Arc::new(ids);
-    let close = move |there: Rc<ServerShard>| {
+    let close = move |there: Rc<Connections>| {
         abort(&there, |client| ids.binary_search(&client.connection_id).is_ok());
         std::future::ready(())
     };
-    on_all_shards(shard, close).await;
+    on_all_shards(connections, close).await;
     true
 }
 
-fn lowest_ranks(shard: &ServerShard, protected: Option<&Arc<ActiveListener>>, count: usize) -> Vec<Rank> {
-    let served = shard.connections.served.borrow();
+fn lowest_ranks(
+    connections: &Connections,
+    protected: Option<&Arc<ActiveListener>>,
+    count: usize,
+) -> Vec<Rank> {
+    let served = connections.served.borrow();
     let clients = served.iter().map(|(_, served)| &served.client);
     let clients =
         clients.filter(|client| protected.is_none_or(|listener| !Arc::ptr_eq(listener, &client.listener)));
@@ -76,12 +79,10 @@ fn lowest_ranks(shard: &ServerShard, protected: Option<&Arc<ActiveListener>>, co
 
 /// Ends the connections of removed listeners on all shards. Running requests have [`DRAIN_MAX`] to be answered: one of them may
 /// be the request that removed the listener.
-pub async fn close_removed(shard: &Rc<ServerShard>) {
-    on_all_shards(shard, |there| async move {
+pub async fn close_removed(connections: &Rc<Connections>) {
+    on_all_shards(connections, |there| async move {
         let is_removed = |client: &Client| client.listener.is_removed();
-        for (_, served) in
-            there.connections.served.borrow().iter().filter(|(_, served)| is_removed(&served.client))
-        {
+        for (_, served) in there.served.borrow().iter().filter(|(_, served)| is_removed(&served.client)) {
             served.client.gone.set();
         }
         let io = there.io.clone();
@@ -94,8 +95,8 @@ pub async fn close_removed(shard: &Rc<ServerShard>) {
     .await;
 }
 
-fn abort(shard: &ServerShard, is_chosen: impl Fn(&Client) -> bool) {
-    let mut served = shard.connections.served.borrow_mut();
+fn abort(connections: &Connections, is_chosen: impl Fn(&Client) -> bool) {
+    let mut served = connections.served.borrow_mut();
     let keys: Vec<usize> =
         served.iter().filter(|(_, served)| is_chosen(&served.client)).map(|(key, _)| key).collect();
     let aborted: Vec<_> = keys.into_iter().map(|key| served.remove(key)).collect();

@@ -21,6 +21,7 @@ mod serve;
 
 use std::cell::{Cell, RefCell};
 use std::net::SocketAddr;
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -36,27 +37,39 @@ use budget::RequestBudget;
 pub use eviction::{close_excess, close_removed};
 use relocation::{ConnectionState, PendingInput};
 use serve::{End, Outcome};
+use thalweg_metadata::Metadata;
 use thalweg_net::LogLimiter;
+use thalweg_runtime::{BlockingWorker, Shard};
 
+use crate::api::k01_fetch::FetchSessions;
 use crate::api::{Client, ShardAffinity};
 use crate::bounds::HANDSHAKE_MAX;
 use crate::bounds::{DRAIN_MAX, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES, TLS_CLOSE_TIMEOUT};
 use crate::config::BrokerConfig;
+use crate::counters::Counters;
+use crate::dispatch::Dispatcher;
 use crate::quota::QuotaState;
 use crate::response_memory::ResponseMemory;
 use crate::security::ActiveListener;
-use crate::security::{Encryption, LoginPace, Transport};
-use crate::shard::ServerShard;
+use crate::security::{Encryption, Transport};
 
 /// Those of all shards, as they have one log.
 static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
 /// What one shard knows of its connections.
 pub struct Connections {
+    shard: Rc<Shard>,
+    config: Arc<BrokerConfig>,
+    metadata: Arc<Metadata>,
+    dispatcher: Rc<Dispatcher>,
+    counters: Arc<Counters>,
+    fetch_sessions: Rc<FetchSessions>,
+    /// Computes the TLS handshakes of this shard's clients.
+    handshakes: BlockingWorker,
+    last_connection_id: Cell<u64>,
     budget: Rc<RequestBudget>,
     /// Apart, so that clients that have not authenticated take nothing from those that have.
     login_budget: Rc<RequestBudget>,
-    login_pace: LoginPace,
     response_memory: Rc<ResponseMemory>,
     /// Who moves a large receive buffer to a larger one.
     moving: Semaphore,
@@ -88,16 +101,43 @@ struct Arrival {
     carried: Option<Box<ConnectionState>>,
 }
 
+/// What [`Connections`] is built from.
+pub struct Dependencies {
+    pub config: Arc<BrokerConfig>,
+    pub metadata: Arc<Metadata>,
+    pub dispatcher: Dispatcher,
+    pub counters: Arc<Counters>,
+    pub fetch_sessions: Rc<FetchSessions>,
+    pub response_memory: Rc<ResponseMemory>,
+}
+
+impl Deref for Connections {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
+}
+
 impl Connections {
-    /// `sockets_max`: connections that the process can have, of all shards.
-    pub fn new(config: &BrokerConfig, shards: u16, sockets_max: usize) -> Connections {
+    pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<Connections> {
+        let Dependencies { config, metadata, dispatcher, counters, fetch_sessions, response_memory } =
+            dependencies;
+        let (shards, sockets_max) = (shard.shards, shard.storage.connections_max());
         let configured = config.queued_request_bytes_max.and_then(|bytes| usize::try_from(bytes).ok());
         let budget_bytes = configured.map_or(SHARD_REQUEST_BYTES, |bytes| bytes / usize::from(shards).max(1));
-        Connections {
+        shard.register(Connections {
+            shard: Rc::clone(shard),
+            config,
+            metadata,
+            dispatcher: Rc::new(dispatcher),
+            counters,
+            fetch_sessions,
+            handshakes: BlockingWorker::new("TLS handshake"),
+            last_connection_id: Cell::new(0),
             budget: RequestBudget::new(budget_bytes),
             login_budget: RequestBudget::new(SHARD_LOGIN_BYTES),
-            login_pace: LoginPace::default(),
-            response_memory: Rc::default(),
+            response_memory,
             moving: Semaphore::new(1),
             admission: Admission::new(shards, sockets_max),
             holds_clients: Cell::new(false),
@@ -108,7 +148,7 @@ impl Connections {
             served: RefCell::default(),
             limits_changed: Notify::new(),
             acceptors: RefCell::default(),
-        }
+        })
     }
 
     /// Memory of the responses that the shard's connections build and have not sent yet.
@@ -146,8 +186,10 @@ impl Connections {
         self.encrypted.each_ref().map(|(by, connections)| (*by, connections.members()))
     }
 
-    pub fn login_pace(&self) -> &LoginPace {
-        &self.login_pace
+    /// A number that no other connection of this process has. Only the acceptor's shard numbers connections.
+    fn next_connection_id(&self) -> u64 {
+        self.last_connection_id.set(self.last_connection_id.get() + 1);
+        self.last_connection_id.get()
     }
 
     /// What a connection's requests are charged to, before its client's first login and after.
@@ -166,11 +208,11 @@ impl Connections {
 
     /// Stops accepting (on shard 0), lets running requests end and replies leave for at most
     /// [`DRAIN_MAX`], then closes this shard's connections.
-    pub async fn shutdown(&self, shard: &ServerShard) {
-        self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(shard));
+    pub async fn shutdown(&self) {
+        self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(self));
         self.closing.set();
         self.served.borrow().iter().for_each(|(_, served)| served.client.gone.set());
-        if shard.io.timeout(DRAIN_MAX, self.open.wait()).await.is_err() {
+        if self.io.timeout(DRAIN_MAX, self.open.wait()).await.is_err() {
             tracing::info!(connections = self.open(), "closing connections that did not take their replies");
         }
         let left = std::mem::take(&mut *self.served.borrow_mut());
@@ -179,16 +221,16 @@ impl Connections {
 }
 
 /// Takes over a connection that was handed to this shard.
-fn adopt(shard: &Rc<ServerShard>, arrival: Arrival) {
+fn adopt(connections: &Rc<Connections>, arrival: Arrival) {
     let Arrival { socket, peer, listener, connection_id, ticket, carried } = arrival;
-    let socket = shard.io.adopt(socket);
-    if shard.connections.closing.is_set() || listener.is_removed() {
+    let socket = connections.io.adopt(socket);
+    if connections.closing.is_set() || listener.is_removed() {
         return;
     }
-    let carried = carried.unwrap_or_else(|| Box::new(ConnectionState::new(&shard.config, &listener)));
-    let (session, input) = carried.unpack(shard);
+    let carried = carried.unwrap_or_else(|| Box::new(ConnectionState::new(&connections.config, &listener)));
+    let (session, input) = carried.unpack(connections);
     let (quota_state, affinity, gone) = (QuotaState::default(), ShardAffinity::default(), Latch::new());
-    let last_received = Cell::new(shard.io.recent());
+    let last_received = Cell::new(connections.io.recent());
     let client = Rc::new(Client {
         connection_id,
         peer,
@@ -199,13 +241,13 @@ fn adopt(shard: &Rc<ServerShard>, arrival: Arrival) {
         affinity,
         gone,
     });
-    let mut served = shard.connections.served.borrow_mut();
+    let mut served = connections.served.borrow_mut();
     let (entry, served_client) = (served.vacant_entry(), Rc::clone(&client));
-    let (key, shard_here, member) = (entry.key(), Rc::clone(shard), shard.connections.open.enter());
-    let task = shard.io.spawn("connection", async move {
+    let (key, here, member) = (entry.key(), Rc::clone(connections), connections.open.enter());
+    let task = connections.io.spawn("connection", async move {
         let _member = member;
-        run_connection(&shard_here, socket, client, input, ticket).await;
-        if let Some(served) = shard_here.connections.served.borrow_mut().try_remove(key) {
+        run_connection(&here, socket, client, input, ticket).await;
+        if let Some(served) = here.served.borrow_mut().try_remove(key) {
             served.task.detach();
         }
     });
@@ -214,39 +256,39 @@ fn adopt(shard: &Rc<ServerShard>, arrival: Arrival) {
 
 /// Serves a connection until it ends, or sends it on to the shard where it goes on.
 async fn run_connection(
-    shard: &Rc<ServerShard>,
+    connections: &Rc<Connections>,
     socket: Socket,
     client: Rc<Client>,
     input: PendingInput,
     ticket: Ticket,
 ) {
-    let transport = match open_transport(shard, socket, &client.listener).await {
+    let transport = match open_transport(connections, socket, &client.listener).await {
         Ok(transport) => transport,
-        Err(why) => return log_end(shard, &End::Handshake(why), &client),
+        Err(why) => return log_end(connections, &End::Handshake(why), &client),
     };
-    let encrypted = &shard.connections.encrypted;
+    let encrypted = &connections.encrypted;
     let _counted =
         encrypted.iter().find(|(by, _)| transport.encryption() == Some(*by)).map(|(_, group)| group.enter());
     if let Some(name) = transport.client_name() {
         client.session.certify(name.clone());
     }
-    match serve::serve(Rc::clone(shard), &transport, Rc::clone(&client), input).await {
+    match serve::serve(Rc::clone(connections), &transport, Rc::clone(&client), input).await {
         Outcome::Ended(end) => {
             // A client that does not listen is not waited for.
-            let _told = shard.io.timeout(TLS_CLOSE_TIMEOUT, transport.close()).await;
-            log_end(shard, &end, &client);
+            let _told = connections.io.timeout(TLS_CLOSE_TIMEOUT, transport.close()).await;
+            log_end(connections, &end, &client);
         }
         Outcome::Moves(to, input) => {
             if let Some(socket) = transport.into_plain() {
-                relocation::depart(shard, to, socket, &client, input, ticket);
+                relocation::depart(connections, to, socket, &client, input, ticket);
             }
         }
     }
 }
 
-fn log_end(shard: &ServerShard, end: &End, client: &Client) {
+fn log_end(connections: &Connections, end: &End, client: &Client) {
     let (peer, connection) = (client.peer, client.connection_id);
-    match end.warning_kind().and_then(|kind| LOG_LIMITER.due(kind, shard.io.now())) {
+    match end.warning_kind().and_then(|kind| LOG_LIMITER.due(kind, connections.io.now())) {
         Some(0) => tracing::warn!(event = "connection_closed", %peer, connection, "connection closed: {end}"),
         Some(more) => {
             tracing::warn!(event = "connection_closed", %peer, connection, more, "connection closed, as others since this was last said: {end}");
@@ -260,7 +302,7 @@ fn log_end(shard: &ServerShard, end: &End, client: &Client) {
 /// # Errors
 /// Why the handshake failed.
 async fn open_transport(
-    shard: &ServerShard,
+    connections: &Connections,
     socket: Socket,
     listener: &ActiveListener,
 ) -> Result<Transport, String> {
@@ -269,7 +311,7 @@ async fn open_transport(
         return Ok(Transport::Plain(socket));
     };
     // A handshake needs several times the memory of a connection. The box frees it afterwards.
-    let handshake = Box::pin(acceptor.accept(socket, &shard.handshakes));
-    let accepted = shard.io.timeout(HANDSHAKE_MAX, handshake).await;
+    let handshake = Box::pin(acceptor.accept(socket, &connections.handshakes));
+    let accepted = connections.io.timeout(HANDSHAKE_MAX, handshake).await;
     accepted.map_err(|_elapsed| format!("no TLS handshake within {} s", HANDSHAKE_MAX.as_secs()))?
 }

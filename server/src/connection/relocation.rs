@@ -16,13 +16,12 @@ use thalweg_runtime::call_on;
 
 use super::admission::Ticket;
 use super::inbox::Inbox;
-use super::{Arrival, adopt};
+use super::{Arrival, Connections, adopt};
 use crate::api::Client;
 use crate::api::k01_fetch::OpenSession;
 use crate::config::BrokerConfig;
 use crate::security::ActiveListener;
 use crate::security::{Session, SessionSnapshot};
-use crate::shard::ServerShard;
 
 /// What a client has sent and was not started yet.
 pub struct PendingInput {
@@ -50,9 +49,9 @@ impl ConnectionState {
         }
     }
 
-    pub fn unpack(self, shard: &ServerShard) -> (Session, PendingInput) {
+    pub fn unpack(self, connections: &Connections) -> (Session, PendingInput) {
         if let Some(session) = self.fetch_session {
-            shard.fetch_sessions.take_over(session);
+            connections.fetch_sessions.take_over(session);
         }
         (Session::resume(self.session_snapshot), self.input)
     }
@@ -60,7 +59,7 @@ impl ConnectionState {
 
 /// Sends a connection to the shard `to`, where it goes on.
 pub fn depart(
-    shard: &Rc<ServerShard>,
+    connections: &Rc<Connections>,
     to: ShardId,
     socket: Socket,
     client: &Client,
@@ -70,7 +69,7 @@ pub fn depart(
     let (peer, connection_id) = (client.peer, client.connection_id);
     tracing::debug!(%peer, connection = connection_id, "connection moves to shard {}", to.0);
     ticket.move_to(to);
-    let fetch_session = shard.fetch_sessions.give_up(client.affinity.fetch_session());
+    let fetch_session = connections.fetch_sessions.give_up(client.affinity.fetch_session());
     let carried = Some(Box::new(ConnectionState {
         input,
         session_snapshot: client.session.hand_over(),
@@ -78,20 +77,20 @@ pub fn depart(
     }));
     let socket = socket.into_id();
     hand_over(
-        shard,
+        connections,
         to,
         Arrival { socket, peer, listener: Arc::clone(&client.listener), connection_id, ticket, carried },
     );
 }
 
 /// Has another shard take over a connection.
-pub fn hand_over(shard: &Rc<ServerShard>, to: ShardId, arrival: Arrival) {
-    let (caller, peer) = (Rc::clone(shard), arrival.peer);
+pub fn hand_over(connections: &Rc<Connections>, to: ShardId, arrival: Arrival) {
+    let (caller, peer) = (Rc::clone(connections), arrival.peer);
     let carry = async move {
         let adopted = call_on(&caller, to, move |there| async move { adopt(&there, arrival) }).await;
         if adopted.is_err() {
             tracing::debug!(%peer, "a connection ended with its shard");
         }
     };
-    shard.io.spawn("hand-over", carry).detach();
+    connections.io.spawn("hand-over", carry).detach();
 }

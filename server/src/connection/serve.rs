@@ -19,6 +19,7 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::Sleep;
 use thalweg_protocol::frame::FrameError;
 
+use super::Connections;
 use super::budget::{Charge, Hold};
 use super::coalescing::Coalescing;
 use super::foreign_protocol::ForeignProtocol;
@@ -35,7 +36,6 @@ use crate::counters::Stopwatch;
 use crate::dispatch::{self, DispatchError};
 use crate::response_memory::Unsent;
 use crate::security::Transport;
-use crate::shard::ServerShard;
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
@@ -127,7 +127,7 @@ struct SendProgress {
 
 /// What a connection knows between two turns.
 struct Connection {
-    shard: Rc<ServerShard>,
+    connections: Rc<Connections>,
     client: Rc<Client>,
     inbox: Inbox,
     pipeline: Pipeline,
@@ -160,12 +160,12 @@ struct Connection {
 /// Requests that were received whole before the client closed are carried out: a producer
 /// with acks=0 sends and closes.
 pub async fn serve(
-    shard: Rc<ServerShard>,
+    connections: Rc<Connections>,
     socket: &Transport,
     client: Rc<Client>,
     input: PendingInput,
 ) -> Outcome {
-    let mut connection = Connection::new(shard, client, input);
+    let mut connection = Connection::new(connections, client, input);
     let closing = connection.client.gone.clone();
     let mut closing = pin!(closing.wait());
     let mut receiving = pin!(None);
@@ -188,11 +188,11 @@ pub async fn serve(
             }
             if receiving.is_none() && connection.wants_more() {
                 if connection.room() > 0 {
-                    let shard = Rc::clone(&connection.shard);
-                    receiving.set(Some(receive(shard, socket, connection.lend())));
+                    let connections = Rc::clone(&connection.connections);
+                    receiving.set(Some(receive(connections, socket, connection.lend())));
                     freed.set(None);
                 } else if freed.is_none() {
-                    freed.set(Some(connection.shard.connections.budget(connection.login.is_none()).freed()));
+                    freed.set(Some(connection.connections.budget(connection.login.is_none()).freed()));
                 }
             }
             if ready(freed.as_mut(), cx).is_some() {
@@ -210,7 +210,7 @@ pub async fn serve(
             if muted.is_none()
                 && let Some(until) = connection.muted_until()
             {
-                muted.set(Some(connection.shard.io.sleep_until(until)));
+                muted.set(Some(connection.connections.io.sleep_until(until)));
             }
             if ready(muted.as_mut(), cx).is_some() {
                 muted.set(None);
@@ -218,7 +218,7 @@ pub async fn serve(
             }
             let started = connection.start_requests();
             if connection.is_held && held.is_none() {
-                held.set(Some(Box::pin(is_admitted(Rc::clone(&connection.shard)))));
+                held.set(Some(Box::pin(is_admitted(Rc::clone(&connection.connections)))));
             }
             if let Some(is_admitted) = ready(held.as_mut(), cx) {
                 held.set(None);
@@ -236,7 +236,7 @@ pub async fn serve(
             progressed |= started;
             if sending.is_none()
                 && !connection.ready.is_empty()
-                && coalescing.should_send(&connection.pipeline, &connection.shard.io, cx)
+                && coalescing.should_send(&connection.pipeline, &connection.connections.io, cx)
             {
                 let taken = Rc::clone(&connection.taken);
                 sending.set(Some(send(socket, std::mem::take(&mut connection.ready), taken)));
@@ -280,21 +280,21 @@ fn ready<F: Future>(future: Pin<&mut Option<F>>, cx: &mut Context<'_>) -> Option
 }
 
 /// Whether the broker gets its metadata within the time that a request is held.
-async fn is_admitted(shard: Rc<ServerShard>) -> bool {
-    shard.io.timeout(HELD_REQUEST_MAX, shard.connections.clients_admitted()).await.is_ok()
+async fn is_admitted(connections: Rc<Connections>) -> bool {
+    connections.io.timeout(HELD_REQUEST_MAX, connections.clients_admitted()).await.is_ok()
 }
 
 async fn receive(
-    shard: Rc<ServerShard>,
+    connections: Rc<Connections>,
     socket: &Transport,
     mut loan: Loan,
 ) -> (io::Result<usize>, BytesMut) {
     if loan.is_moving() {
         // One at a time: many that grow at once would add up to a long turn all the same.
-        let _alone = shard.connections.moving().acquire(1).await;
+        let _alone = connections.moving().acquire(1).await;
         while loan.is_moving() {
             loan.move_slice();
-            shard.io.yield_now().await;
+            connections.io.yield_now().await;
         }
     }
     let buffer = loan.into_buffer();
@@ -307,29 +307,29 @@ async fn send(socket: &Transport, pieces: Vec<Bytes>, taken: Rc<Cell<usize>>) ->
 }
 
 impl Connection {
-    fn new(shard: Rc<ServerShard>, client: Rc<Client>, input: PendingInput) -> Connection {
+    fn new(connections: Rc<Connections>, client: Rc<Client>, input: PendingInput) -> Connection {
         let PendingInput { inbox, client_id } = input;
         let security = client.listener.security();
         let sasl = security.settings.sasl.as_ref();
         let login = sasl
             .filter(|_| !client.session.is_established())
-            .map(|sasl| PendingLogin::new(sasl, shard.io.now()));
+            .map(|sasl| PendingLogin::new(sasl, connections.io.now()));
         let mut connection = Connection {
             inbox,
-            pipeline: Pipeline::timed(Stopwatch::new(&shard.io, &shard.metrics.counters)),
-            charge: Charge::new(shard.connections.budget(login.is_none())),
+            pipeline: Pipeline::timed(Stopwatch::new(&connections.io, &connections.counters)),
+            charge: Charge::new(connections.budget(login.is_none())),
             login,
             client_id,
             ready: Vec::new(),
-            unsent: Unsent::new(shard.connections.response_memory()),
+            unsent: Unsent::new(connections.response_memory()),
             taken: Rc::default(),
-            progress: SendProgress { since: shard.io.now(), bytes: 0 },
-            active: shard.io.now(),
+            progress: SendProgress { since: connections.io.now(), bytes: 0 },
+            active: connections.io.now(),
             end: None,
             is_broken: false,
             is_held: false,
             moves_to: None,
-            shard,
+            connections,
             client,
         };
         connection.recharge();
@@ -341,7 +341,7 @@ impl Connection {
     fn supervise_login(&mut self) -> bool {
         if self.client.session.is_established() {
             self.login = None;
-            self.charge = Charge::new(self.shard.connections.budget(true));
+            self.charge = Charge::new(self.connections.budget(true));
             self.recharge();
             return true;
         }
@@ -406,7 +406,7 @@ impl Connection {
 
     /// Until when the client's requests wait, since it has used more than it may. What has come before its end is carried out.
     fn muted_until(&self) -> Option<Monotonic> {
-        let until = self.client.quota_state.muted_until(self.shard.io.recent());
+        let until = self.client.quota_state.muted_until(self.connections.io.recent());
         until.filter(|_| self.end.is_none())
     }
 
@@ -429,8 +429,8 @@ impl Connection {
             Ok(0) if self.inbox.is_inside_frame() => self.end_with(self.diagnose(End::ClosedInside)),
             Ok(0) => self.end_with(End::Closed),
             Ok(bytes) => {
-                self.shard.metrics.counters.received_bytes.add(bytes as u64);
-                self.active = self.shard.io.recent();
+                self.connections.counters.received_bytes.add(bytes as u64);
+                self.active = self.connections.io.recent();
                 self.client.last_received.set(self.active);
             }
         }
@@ -472,7 +472,7 @@ impl Connection {
             return Ok(self.start_bare_token());
         }
         let api = dispatch::api_of(frame)?;
-        if self.shard.connections.holds_clients() && dispatch::needs_metadata(api) {
+        if self.connections.holds_clients() && dispatch::needs_metadata(api) {
             match self.end {
                 Some(_) => self.inbox.discard(),
                 None => self.is_held = true,
@@ -485,7 +485,7 @@ impl Connection {
         let Some(frame) = self.pop() else { return Ok(false) };
         let bytes = frame.len();
         dispatch::note_client_id(&mut self.client_id, &frame);
-        let handler = dispatch::start(&self.shard, &self.client, api, frame)?;
+        let handler = dispatch::start(&self.connections.dispatcher, &self.client, api, frame)?;
         self.pipeline.start(api, bytes, handler);
         Ok(true)
     }
@@ -503,7 +503,7 @@ impl Connection {
         }
         let Some(token) = self.pop() else { return false };
         let bytes = token.len();
-        let handler = k36_sasl_authenticate::answer_bare(&self.shard, &self.client, token);
+        let handler = self.connections.dispatcher.start_bare_token(&self.client, token);
         self.pipeline.start(&k36_sasl_authenticate::API, bytes, handler);
         true
     }
@@ -525,12 +525,12 @@ impl Connection {
                 self.end_with(End::Unauthenticated);
             }
             if self.unsent.bytes() == 0 {
-                self.progress = SendProgress { since: self.shard.io.recent(), bytes: 0 };
+                self.progress = SendProgress { since: self.connections.io.recent(), bytes: 0 };
             }
             self.unsent.add(drained);
             if drained > 0 {
                 // A long poll may have taken longer than a client may be silent: its turn begins now.
-                self.active = self.shard.io.recent();
+                self.active = self.connections.io.recent();
             }
             if self.is_broken {
                 self.unsent.reset_to(0);
@@ -552,14 +552,14 @@ impl Connection {
         if bytes > 0 {
             self.unsent.subtract(bytes);
             self.progress.bytes += bytes;
-            self.shard.metrics.counters.sent_bytes.add(bytes as u64);
-            self.active = self.shard.io.recent();
+            self.connections.counters.sent_bytes.add(bytes as u64);
+            self.active = self.connections.io.recent();
         }
     }
 
     fn sent(&mut self, result: io::Result<()>) {
         self.unsent.reset_to(self.ready.iter().map(Bytes::len).sum());
-        self.active = self.shard.io.recent();
+        self.active = self.connections.io.recent();
         if let Err(error) = result {
             self.end_with(End::Send(error));
             self.ready.clear();
@@ -582,19 +582,22 @@ impl Connection {
 
     /// When to look at the connection's progress again; rarely, so that a timer costs a request nothing.
     fn timer(&self) -> Sleep {
-        let now = self.shard.io.now();
+        let now = self.connections.io.now();
         let soon = now.after(STALLED_REQUEST_MAX);
-        let idle_at = self.shard.config.connections_idle_max.map(|idle_max| self.active.after(idle_max));
+        let idle_at =
+            self.connections.config.connections_idle_max.map(|idle_max| self.active.after(idle_max));
         let look_at = match idle_at {
             Some(idle_at) if idle_at > now => idle_at.min(soon),
             Some(_) | None => soon,
         };
-        self.shard.io.sleep_until(self.login.as_ref().map_or(look_at, |login| look_at.min(login.deadline())))
+        self.connections
+            .io
+            .sleep_until(self.login.as_ref().map_or(look_at, |login| look_at.min(login.deadline())))
     }
 
     /// Why the connection must end now although nothing happened on it.
     fn overdue(&mut self) -> Option<End> {
-        let now = self.shard.io.now();
+        let now = self.connections.io.now();
         if self.login.as_ref().is_some_and(|login| now >= login.deadline()) {
             return Some(End::Login(LoginExcess::Timeout));
         }
@@ -611,7 +614,7 @@ impl Connection {
                 return Some(End::SlowReader);
             }
         }
-        let idle_max = self.shard.config.connections_idle_max?;
+        let idle_max = self.connections.config.connections_idle_max?;
         (quiet >= idle_max && self.waits_for_client()).then_some(End::Idle(idle_max))
     }
 }

@@ -25,6 +25,7 @@ use thalweg_engine::volume::SharedSyncs;
 use thalweg_runtime::Shard;
 use uuid::Uuid;
 
+use crate::broker::{ShardServices, Shared};
 use crate::budget::MemoryBudget;
 use crate::config::{Properties, resolve};
 use crate::group::testing::{self, GROUPS_RESPONSE_BYTES_MAX, LOAD_BACKOFF_MAX};
@@ -34,7 +35,6 @@ use crate::metadata::{
     self, Alteration, BrokerInfo, ConfigEdit, ConfigResource, EditKind, Metadata, MetadataImage, TopicRef,
 };
 use crate::security::Connector;
-use crate::shard::ServerShard;
 use thalweg_standalone::testing::StandalonePlane;
 
 /// Virtual time that anything may take.
@@ -49,7 +49,7 @@ const SETTINGS: [(&str, &str); 3] = [
 /// A server without its network.
 pub(crate) struct Rig {
     pub(crate) runner: SimRunner,
-    pub(crate) shard: Rc<ServerShard>,
+    pub(crate) shard: Rc<ShardServices>,
     _host: Rc<dyn thalweg_lifecycle::Host>,
 }
 
@@ -122,17 +122,16 @@ impl Rig {
         let connector = Arc::new(Connector::plain("PLAINTEXT"));
         let shard = Shard::attached(context, MeshEnd::wire(1).remove(0));
         let plane = thalweg_standalone::testing::plane(&shard, &config, &metadata);
-        let shard = ServerShard::new(
-            &shard,
-            Rc::<StandalonePlane>::clone(&plane),
+        let shared = Shared {
             config,
             metadata,
-            None,
+            membership: None,
             connector,
             metrics,
             meters,
-            Arc::new(budget),
-        );
+            budget: Arc::new(budget),
+        };
+        let shard = ShardServices::new(&shard, Rc::<StandalonePlane>::clone(&plane), shared);
         let host = crate::broker::host::new(&shard, Default::default());
         let rig = Rig { runner, shard, _host: Rc::clone(&host) };
         rig.run(async move |shard| {
@@ -144,7 +143,7 @@ impl Rig {
 
     pub(crate) fn run<T: 'static, F: Future<Output = T> + 'static>(
         &self,
-        work: impl FnOnce(Rc<ServerShard>) -> F,
+        work: impl FnOnce(Rc<ShardServices>) -> F,
     ) -> T {
         self.runner.run(0, LIMIT, work(Rc::clone(&self.shard))).unwrap()
     }

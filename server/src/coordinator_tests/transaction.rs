@@ -10,19 +10,19 @@ use thalweg_engine::log::{Appended, Log, Origin, TransactionPass};
 use thalweg_protocol::batch::BatchBuilder;
 
 use super::Rig;
+use crate::broker::ShardServices;
 use crate::metadata::TopicSpec;
-use crate::shard::ServerShard;
 use crate::transaction::{Producer, TransactionError, add_partitions, end, initialize};
 
 const TOPIC: StrBytes = StrBytes::from_static_str("t");
 const ID: StrBytes = StrBytes::from_static_str("id");
 
-fn log(shard: &ServerShard) -> Rc<Log> {
+fn log(shard: &ShardServices) -> Rc<Log> {
     shard.storage.log(shard.metadata.image().partition(&TOPIC, 0).unwrap()).unwrap()
 }
 
 async fn write(
-    shard: &ServerShard,
+    shard: &ShardServices,
     producer: Producer,
     sequence: i32,
     value: &[u8],
@@ -33,7 +33,7 @@ async fn write(
 }
 
 /// A transaction with one record, in a topic of that durability.
-async fn begin(shard: &Rc<ServerShard>, durability: &str) -> Producer {
+async fn begin(shard: &Rc<ShardServices>, durability: &str) -> Producer {
     shard.transactions.ensure_topic().await.unwrap();
     let configs = vec![("durability".to_owned(), Some(durability.to_owned()))];
     let spec = TopicSpec { configs, ..TopicSpec::with_defaults(TOPIC.to_string()) };

@@ -23,6 +23,7 @@ use thalweg_protocol::control::{
     UpdateMetadataResponse,
 };
 
+use super::Dispatcher;
 use super::throttling;
 use crate::api::acl::cluster_denied_message as message;
 use crate::api::{
@@ -32,8 +33,7 @@ use crate::api::{
     k50_describe_user_scram_credentials, k56_alter_partition, k57_update_features, k67_allocate_producer_ids,
     k74_list_config_resources,
 };
-use crate::authorizer::{Access, Operation};
-use crate::shard::ServerShard;
+use crate::authorizer::Operation;
 
 type Refuse = fn(&Request) -> Result<Reply, RequestError>;
 
@@ -103,12 +103,14 @@ pub fn concerns(request: &Request) -> bool {
 ///
 /// # Errors
 /// As that.
-pub async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+pub async fn handle(dispatcher: Rc<Dispatcher>, request: Request) -> Result<Reply, RequestError> {
     match needed(&request) {
-        Some((_, operation, refuse)) if !Access::of(&shard, &request).allows_cluster(*operation) => {
+        Some((_, operation, refuse))
+            if !request.access(&dispatcher.authorizer).allows_cluster(*operation) =>
+        {
             refuse(&request)
         }
-        _ => throttling::handle(&shard, request).await,
+        _ => throttling::handle(&dispatcher, request).await,
     }
 }
 
@@ -184,7 +186,7 @@ mod tests {
         };
         for api in APIS {
             let is_here = NEEDED.iter().any(|(needed, ..)| needed.key == api.key);
-            let asks = is_here || source(api.key).contains("Access::of(");
+            let asks = is_here || source(api.key).contains(".access(&services.authorizer)");
             assert_eq!(asks, !OPEN.contains(&api.name), "{}", api.name);
         }
     }

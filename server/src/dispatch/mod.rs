@@ -12,12 +12,59 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
+use thalweg_engine::reactor::Io;
 use thalweg_protocol::frame::{HEADER_BYTES_MIN, RequestHeader, RequestPeek};
 use thalweg_protocol::wire::{Reader, WireError};
 
-use crate::api::{self, Api, Client, HandlerFuture, Request, k18_api_versions};
+use crate::api::{
+    self, AdminServices, Api, AuthenticationServices, Client, DataServices, GroupServices, Handler,
+    HandlerFuture, InterBrokerServices, Request, TransactionServices, k18_api_versions,
+    k36_sasl_authenticate,
+};
+use crate::authorizer::Authorizer;
 use crate::bounds::LOGGED_BYTES_MAX;
-use crate::shard::ServerShard;
+use crate::quota::QuotaManager;
+
+/// The services of each family of handlers.
+pub struct Handlers {
+    pub data: Rc<DataServices>,
+    pub group: Rc<GroupServices>,
+    pub transaction: Rc<TransactionServices>,
+    pub admin: Rc<AdminServices>,
+    pub authentication: Rc<AuthenticationServices>,
+    pub inter_broker: Rc<InterBrokerServices>,
+}
+
+/// Routes the requests of one shard. It passes each handler the services of its family, and gives no other access to them.
+pub struct Dispatcher {
+    io: Io,
+    authorizer: Authorizer,
+    quotas: QuotaManager,
+    handlers: Handlers,
+}
+
+impl Dispatcher {
+    pub fn new(io: Io, authorizer: Authorizer, quotas: QuotaManager, handlers: Handlers) -> Dispatcher {
+        Dispatcher { io, authorizer, quotas, handlers }
+    }
+
+    /// Handles a SASL token that arrives without a request header, as it does after SaslHandshake version 0.
+    pub fn start_bare_token(&self, client: &Rc<Client>, token: Bytes) -> HandlerFuture {
+        k36_sasl_authenticate::answer_bare(&self.handlers.authentication, client, token)
+    }
+
+    fn invoke(&self, request: Request) -> HandlerFuture {
+        let handlers = &self.handlers;
+        match request.api.handler {
+            Handler::Data(handle) => handle(Rc::clone(&handlers.data), request),
+            Handler::Group(handle) => handle(Rc::clone(&handlers.group), request),
+            Handler::Transaction(handle) => handle(Rc::clone(&handlers.transaction), request),
+            Handler::Admin(handle) => handle(Rc::clone(&handlers.admin), request),
+            Handler::Authentication(handle) => handle(Rc::clone(&handlers.authentication), request),
+            Handler::InterBroker(handle) => handle(Rc::clone(&handlers.inter_broker), request),
+        }
+    }
+}
 
 /// Why a frame ends its connection.
 #[derive(Debug, thiserror::Error)]
@@ -83,7 +130,7 @@ pub fn needs_metadata(api: &Api) -> bool {
 /// # Errors
 /// As [`api_of`], and if the header is malformed.
 pub fn start(
-    shard: &Rc<ServerShard>,
+    dispatcher: &Rc<Dispatcher>,
     client: &Rc<Client>,
     api: &'static Api,
     frame: Bytes,
@@ -93,7 +140,7 @@ pub fn start(
         // The header of an unknown version cannot be trusted beyond its fixed fields, and is not needed.
         return Ok(k18_api_versions::fallback(peek.correlation_id));
     }
-    if !client.session.admits(api.key, shard.io.recent()) {
+    if !client.session.admits(api.key, dispatcher.io.recent()) {
         return Err(DispatchError::Unauthenticated { name: api.name, client_id: client_id_of(&frame) });
     }
     let header = RequestHeader::parse(&frame)?;
@@ -105,12 +152,12 @@ pub fn start(
         body_at: header.body_at,
         frame,
         client: Rc::clone(client),
-        received: shard.io.recent(),
+        received: dispatcher.io.recent(),
     };
-    if shard.config.authorizer.is_some() && cluster_authorization::concerns(&request) {
-        return Ok(Box::pin(cluster_authorization::handle(Rc::clone(shard), request)));
+    if dispatcher.authorizer.is_enabled() && cluster_authorization::concerns(&request) {
+        return Ok(Box::pin(cluster_authorization::handle(Rc::clone(dispatcher), request)));
     }
-    Ok(throttling::handle(shard, request))
+    Ok(throttling::handle(dispatcher, request))
 }
 
 /// The client id for a log line, shortened; empty where the header cannot be read.

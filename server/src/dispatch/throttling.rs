@@ -4,43 +4,43 @@ use std::future::poll_fn;
 use std::rc::Rc;
 use std::time::Duration;
 
+use super::Dispatcher;
 use super::throttle_time;
 use crate::api::{HandlerFuture, Reply, Request, RequestError, k00_produce, k01_fetch};
 use crate::quota::{ClientQuotas, Kind, Usage};
-use crate::shard::ServerShard;
 
 /// Inter-broker requests are never throttled: LeaderAndIsr, StopReplica, UpdateMetadata, ControlledShutdown, WriteTxnMarkers,
 /// AlterPartition, AllocateProducerIds.
 const EXEMPT: [i16; 7] = [4, 5, 6, 7, 27, 56, 67];
 
 /// Starts a request's handler, and enforces the client's quotas if it has any.
-pub(super) fn handle(shard: &Rc<ServerShard>, request: Request) -> HandlerFuture {
+pub(super) fn handle(dispatcher: &Rc<Dispatcher>, request: Request) -> HandlerFuture {
     let client = &request.client;
     // Quotas keep no state for a client that has not authenticated.
     if !EXEMPT.contains(&request.api.key)
         && client.session.is_established()
         && let Some(quotas) =
-            shard.quotas.find(&client.quota_state, || client.session.user(), &request.client_id)
+            dispatcher.quotas.find(&client.quota_state, || client.session.user(), &request.client_id)
     {
-        return Box::pin(handle_metered(Rc::clone(shard), request, quotas));
+        return Box::pin(handle_metered(Rc::clone(dispatcher), request, quotas));
     }
-    (request.api.handle)(Rc::clone(shard), request)
+    dispatcher.invoke(request)
 }
 
 async fn handle_metered(
-    shard: Rc<ServerShard>,
+    dispatcher: Rc<Dispatcher>,
     request: Request,
     quotas: Rc<ClientQuotas>,
 ) -> Result<Reply, RequestError> {
     let (api, version, request_bytes) = (request.api, request.version, request.frame.len());
     let client = Rc::clone(&request.client);
     client.quota_state.begin_request(&quotas, api.overlaps);
-    let mut handler = (request.api.handle)(Rc::clone(&shard), request);
+    let mut handler = dispatcher.invoke(request);
     let mut cpu_time = Duration::ZERO;
     let outcome = poll_fn(|cx| {
-        let began = shard.io.now();
+        let began = dispatcher.io.now();
         let polled = handler.as_mut().poll(cx);
-        cpu_time += shard.io.now().since(began);
+        cpu_time += dispatcher.io.now().since(began);
         polled
     });
     let outcome = outcome.await;
@@ -52,6 +52,6 @@ async fn handle_metered(
         _ => Kind::Mutation,
     };
     let usage = Usage { kind, request_bytes, cpu_time, has_response: !matches!(reply, Reply::Silent) };
-    let throttle = shard.quotas.charge(&client.quota_state, &quotas, &reported, &usage);
+    let throttle = dispatcher.quotas.charge(&client.quota_state, &quotas, &reported, &usage);
     Ok(if throttle.is_zero() { reply } else { throttle_time::set(reply, api, version, throttle) })
 }

@@ -1,6 +1,8 @@
 //! A request that alters this broker's listeners: it is stored only if it can be applied, and applied before it is answered.
 
 use std::collections::BTreeSet;
+use std::future::Future;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -10,52 +12,62 @@ use thalweg_security::placeholder;
 
 use super::reconfiguration::{apply, endpoints};
 use super::setup::Setup;
-use super::{Blocking, SetupError, validation};
+use super::{Blocking, Listeners, SetupError, validation};
+use crate::api::ConfigWriter;
 use crate::config::{BrokerConfig, DynamicConfig, StoredListeners, is_listener_setting, is_password};
 use crate::connection;
 use crate::metadata::{
     self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigEdit, ConfigResource, EditKind,
 };
-use crate::shard::ServerShard;
+
+impl ConfigWriter for Listeners {
+    fn alter_configs(
+        self: Rc<Self>,
+        alterations: Vec<Alteration>,
+        validate_only: bool,
+    ) -> Pin<Box<dyn Future<Output = Vec<Result<(), AlterationError>>>>> {
+        Box::pin(async move { alter_configs(&self, alterations, validate_only).await })
+    }
+}
 
 /// Alters configurations, or checks whether they could be (`validate_only`). One answer per alteration, in their order.
 pub async fn alter_configs(
-    shard: &Rc<ServerShard>,
+    listeners: &Rc<Listeners>,
     alterations: Vec<Alteration>,
     validate_only: bool,
 ) -> Vec<Result<(), AlterationError>> {
     let (mut answers, mut others) = (Vec::new(), Vec::new());
-    let mut stored = shard.metadata.image().config.stored();
+    let mut stored = listeners.metadata.image().config.stored();
     for alteration in alterations {
         if !matches!(alteration.resource, ConfigResource::Topic(_)) {
             metadata::edit_stored(&mut stored, &alteration);
-            read_providers(shard, &stored).await;
+            read_providers(listeners, &stored).await;
         }
         let is_named = alteration
             .edits
             .iter()
             .any(|edit| is_listener_setting(&edit.name) || placeholder::is_key(&edit.name));
         if alteration.resource == ConfigResource::Broker && (is_named || alteration.replaces) {
-            answers.push(Some(alter_on_first_shard(shard, alteration, validate_only).await));
+            answers.push(Some(alter_on_first_shard(listeners, alteration, validate_only).await));
         } else {
             answers.push(None);
             others.push(alteration);
         }
     }
-    let mut stored = shard.control_plane.alter_configs(others, validate_only).await.into_iter();
+    let mut stored = listeners.control_plane.alter_configs(others, validate_only).await.into_iter();
     answers.into_iter().filter_map(|answer| answer.or_else(|| stored.next())).collect()
 }
 
 /// Has the files that placeholders in `stored` name read off the shard, before these settings are validated or applied. Returns whether
 /// there are any.
-pub async fn read_providers(shard: &Rc<ServerShard>, stored: &DynamicConfig) -> bool {
+pub async fn read_providers(listeners: &Rc<Listeners>, stored: &DynamicConfig) -> bool {
     if !stored.uses_providers() {
         return false;
     }
     let stored = stored.clone();
-    let read = move |there: Rc<ServerShard>| async move {
+    let read = move |there: Rc<Listeners>| async move {
         // Until the listeners are open no client waits for the shard.
-        let blocking = there.listeners.applied().map_or(Blocking::Inline, |applied| applied.blocking);
+        let blocking = there.applied().map_or(Blocking::Inline, |applied| applied.blocking);
         let file = Arc::clone(&there.config);
         let read = move || {
             file.read_providers(stored);
@@ -66,65 +78,65 @@ pub async fn read_providers(shard: &Rc<ServerShard>, stored: &DynamicConfig) -> 
         }
     };
     // Without an answer the broker is stopping.
-    let _stopped = thalweg_runtime::detached_call_on(shard, CONTROLLER_SHARD, read).await;
+    let _stopped = thalweg_runtime::detached_call_on(listeners, CONTROLLER_SHARD, read).await;
     true
 }
 
 /// As a task of its own, since the client's connection may end before it does.
 async fn alter_on_first_shard(
-    shard: &Rc<ServerShard>,
+    listeners: &Rc<Listeners>,
     alteration: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
-    let run = move |there: Rc<ServerShard>| async move {
+    let run = move |there: Rc<Listeners>| async move {
         let ((answer, answered), io) = (oneshot(), there.io.clone());
         let task = async move { answer.send(alter(&there, alteration, validate_only).await) };
         io.spawn("listener change", task).detach();
         answered.await.ok()
     };
-    let answered = detached_call_on(shard, CONTROLLER_SHARD, run).await;
+    let answered = detached_call_on(listeners, CONTROLLER_SHARD, run).await;
     answered.ok().flatten().unwrap_or(Err(ChangeError::Closing.into()))
 }
 
 async fn alter(
-    shard: &Rc<ServerShard>,
+    listeners: &Rc<Listeners>,
     asked: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
-    let _lock = shard.listeners.lock.acquire(1).await;
-    let applied = shard.listeners.applied().ok_or(ChangeError::Closing)?;
-    let before = StoredListeners::of(&shard.config, &shard.metadata.image().config.stored());
-    let after = stored_after(shard, &asked)?;
+    let _lock = listeners.lock.acquire(1).await;
+    let applied = listeners.applied().ok_or(ChangeError::Closing)?;
+    let before = StoredListeners::of(&listeners.config, &listeners.metadata.image().config.stored());
+    let after = stored_after(listeners, &asked)?;
     if before.is_empty() && after.is_empty() {
-        return store(shard, asked, validate_only).await;
+        return store(listeners, asked, validate_only).await;
     }
-    let (file, old) = (Arc::clone(&shard.config), before.clone());
+    let (file, old) = (Arc::clone(&listeners.config), before.clone());
     let encoded =
         applied.blocking.run(move || encode_passwords(asked, &file, &old)).await.map_err(refused)?;
-    let after = stored_after(shard, &encoded)?;
+    let after = stored_after(listeners, &encoded)?;
     let changed: BTreeSet<String> = before.differences(&after).into_iter().map(str::to_owned).collect();
-    if !shard.config.applies_stored_listeners {
+    if !listeners.config.applies_stored_listeners {
         if let Some(name) = changed.iter().find(|name| after.get(name).is_some()) {
             let why = format!(
                 "{name} would have no effect: with dynamic.listener.config.enable=false it can only be deleted"
             );
             return Err(AlterationError::Value(why));
         }
-        return store(shard, encoded, validate_only).await;
+        return store(listeners, encoded, validate_only).await;
     }
-    let (file, old) = (Arc::clone(&shard.config), Arc::clone(&applied.setup));
+    let (file, old) = (Arc::clone(&listeners.config), Arc::clone(&applied.setup));
     let build = move || {
         let new = Setup::build(&file, after, old.connector.is_some(), Some(&old))?;
         validation::check(&old, &new, &changed).map(|()| new)
     };
     let setup = applied.blocking.run(build).await.map_err(refused)?;
-    check_addresses(shard, &setup).map_err(refused)?;
-    store(shard, encoded, validate_only).await?;
+    check_addresses(listeners, &setup).map_err(refused)?;
+    store(listeners, encoded, validate_only).await?;
     if validate_only {
         return Ok(());
     }
-    let outcome = apply(shard, Arc::new(setup), applied.blocking).await;
-    shard.listeners.stored_settings_changed();
+    let outcome = apply(listeners, Arc::new(setup), applied.blocking).await;
+    listeners.stored_settings_changed();
     outcome.map(drop).map_err(|error| {
         AlterationError::Value(format!(
             "The change is stored, and the broker keeps trying to apply it: {error}"
@@ -132,10 +144,10 @@ async fn alter(
     })
 }
 
-fn stored_after(shard: &ServerShard, alteration: &Alteration) -> Result<StoredListeners, AlterationError> {
-    let image = shard.metadata.snapshot();
+fn stored_after(listeners: &Listeners, alteration: &Alteration) -> Result<StoredListeners, AlterationError> {
+    let image = listeners.metadata.snapshot();
     let broker = metadata::settings_after(alteration, &image, &[])?;
-    Ok(StoredListeners::of(&shard.config, &DynamicConfig { broker, ..image.config.stored() }))
+    Ok(StoredListeners::of(&listeners.config, &DynamicConfig { broker, ..image.config.stored() }))
 }
 
 /// `kafka-configs.sh` sends all passwords again with every change. One that is the same keeps its stored text, and is no change.
@@ -160,11 +172,11 @@ fn encode_passwords(
 }
 
 /// Every listener can be bound, and no other broker advertises one of its addresses.
-fn check_addresses(shard: &ServerShard, setup: &Setup) -> Result<(), SetupError> {
+fn check_addresses(listeners: &Listeners, setup: &Setup) -> Result<(), SetupError> {
     for listener in &setup.listeners {
-        connection::probe(shard, &listener.settings)?;
+        connection::probe(&listeners.connections, &listener.settings)?;
     }
-    let image = shard.metadata.image();
+    let image = listeners.metadata.image();
     let configured = setup.listeners.iter().map(|listener| (&listener.settings, listener.settings.bind));
     for own in endpoints(configured) {
         let others = image.brokers().values().filter(|broker| broker.id != image.broker.id);
@@ -187,24 +199,24 @@ fn refused(error: SetupError) -> AlterationError {
 }
 
 async fn store(
-    shard: &ServerShard,
+    listeners: &Listeners,
     alteration: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
-    let mut answers = shard.control_plane.alter_configs(vec![alteration], validate_only).await;
+    let mut answers = listeners.control_plane.alter_configs(vec![alteration], validate_only).await;
     answers.pop().unwrap_or(Err(ChangeError::Closing.into()))
 }
 
 /// Stores the passwords again that are not encoded with `password.encoder.secret`, so that the old secret can be dropped.
-pub(super) async fn reencode_passwords(shard: Rc<ServerShard>) {
-    let _lock = shard.listeners.lock.acquire(1).await;
-    let Some(applied) = shard.listeners.applied() else { return };
-    let mut stored = shard.metadata.image().config.dynamic.broker.clone();
+pub(super) async fn reencode_passwords(listeners: Rc<Listeners>) {
+    let _lock = listeners.lock.acquire(1).await;
+    let Some(applied) = listeners.applied() else { return };
+    let mut stored = listeners.metadata.image().config.dynamic.broker.clone();
     stored.retain(|name, _| is_password(name));
     if stored.is_empty() {
         return;
     }
-    let encoder = shard.config.password_encoder.clone();
+    let encoder = listeners.config.password_encoder.clone();
     let edit = move |(name, stored): (String, String)| {
         Some(ConfigEdit { name, kind: EditKind::Set, value: Some(encoder.reencode(&stored)?) })
     };
@@ -213,7 +225,7 @@ pub(super) async fn reencode_passwords(shard: Rc<ServerShard>) {
     let stored = match edits {
         Ok(edits) if edits.is_empty() => return,
         Ok(edits) => {
-            store(&shard, Alteration { resource: ConfigResource::Broker, edits, replaces: false }, false)
+            store(&listeners, Alteration { resource: ConfigResource::Broker, edits, replaces: false }, false)
                 .await
         }
         Err(error) => Err(refused(error)),
@@ -224,5 +236,5 @@ pub(super) async fn reencode_passwords(shard: Rc<ServerShard>) {
             tracing::warn!("Failed to re-encode stored passwords; keep password.encoder.old.secret: {error}")
         }
     }
-    shard.listeners.stored_settings_changed();
+    listeners.stored_settings_changed();
 }

@@ -14,19 +14,30 @@ mod setup;
 mod validation;
 
 use std::cell::RefCell;
+use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
 pub use alteration::{alter_configs, read_providers};
 pub use reconfiguration::{StartError, Started, Startup, start};
 pub use setup::{Setup, SetupError, name_listeners};
+use thalweg_config::BrokerConfig;
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
-use thalweg_runtime::run_blocking;
+use thalweg_metadata::{ControlPlane, Metadata};
+use thalweg_net::Connector;
+use thalweg_runtime::{Shard, run_blocking};
 
+use crate::connection::Connections;
 use crate::security::{ActiveListener, ListenerSecurity};
 
 /// What shard 0 knows of the listeners.
 pub struct Listeners {
+    shard: Rc<Shard>,
+    config: Arc<BrokerConfig>,
+    metadata: Arc<Metadata>,
+    control_plane: Rc<dyn ControlPlane>,
+    connections: Rc<Connections>,
+    connector: Arc<Connector>,
     /// None until the start has applied one.
     applied: RefCell<Option<Rc<Applied>>>,
     /// Held from the validation of a change until it is applied.
@@ -42,18 +53,41 @@ struct Applied {
     blocking: Blocking,
 }
 
-impl Default for Listeners {
-    fn default() -> Listeners {
-        Listeners {
-            applied: RefCell::default(),
-            lock: Semaphore::new(1),
-            stored_changed: Notify::new(),
-            applied_changed: Notify::new(),
-        }
+/// What [`Listeners`] is built from.
+pub struct Dependencies {
+    pub config: Arc<BrokerConfig>,
+    pub metadata: Arc<Metadata>,
+    pub control_plane: Rc<dyn ControlPlane>,
+    pub connections: Rc<Connections>,
+    /// Follows the settings of the inter-broker listener.
+    pub connector: Arc<Connector>,
+}
+
+impl Deref for Listeners {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
     }
 }
 
 impl Listeners {
+    pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<Listeners> {
+        let Dependencies { config, metadata, control_plane, connections, connector } = dependencies;
+        shard.register(Listeners {
+            shard: Rc::clone(shard),
+            config,
+            metadata,
+            control_plane,
+            connections,
+            connector,
+            applied: RefCell::default(),
+            lock: Semaphore::new(1),
+            stored_changed: Notify::new(),
+            applied_changed: Notify::new(),
+        })
+    }
+
     /// Tells that the metadata image has other stored settings of this broker.
     pub fn stored_settings_changed(&self) {
         self.stored_changed.notify_all();

@@ -10,12 +10,11 @@ use thalweg_runtime::first_of;
 
 use super::alteration::reencode_passwords;
 use super::setup::{Setup, SetupError};
-use super::{ActiveListener, Applied, Blocking};
+use super::{ActiveListener, Applied, Blocking, Listeners};
 use crate::bounds::{CERTIFICATE_CHECK_INTERVAL, LISTENER_RETRY_EVERY};
 use crate::config::{Listener, StoredListeners, split_prefix};
 use crate::connection;
 use crate::metadata::AdvertisedListener;
-use crate::shard::ServerShard;
 
 /// What the checks before a start leave for the listeners.
 #[derive(Default)]
@@ -62,16 +61,16 @@ impl Started {
 ///
 /// # Errors
 /// [`StartError`].
-pub async fn start(shard: &Rc<ServerShard>, startup: Startup) -> Result<Started, StartError> {
+pub async fn start(listeners: &Rc<Listeners>, startup: Startup) -> Result<Started, StartError> {
     let Startup { blocking, mut of_file } = startup;
-    let _lock = shard.listeners.lock.acquire(1).await;
-    if !shard.config.applies_stored_listeners {
+    let _lock = listeners.lock.acquire(1).await;
+    if !listeners.config.applies_stored_listeners {
         tracing::warn!(
             "dynamic.listener.config.enable=false: stored listener and security settings are not applied"
         );
     }
     loop {
-        let stored = wanted(shard);
+        let stored = wanted(listeners);
         let failed = |source| match stored.is_empty() {
             true => StartError::File(source),
             false => StartError::Stored { names: listed(stored.names()), source },
@@ -79,10 +78,10 @@ pub async fn start(shard: &Rc<ServerShard>, startup: Startup) -> Result<Started,
         let setup = match of_file.take() {
             Some(setup) if stored.is_empty() => setup,
             previous => {
-                build(shard, stored.clone(), previous.map(Arc::new), blocking).await.map_err(failed)?
+                build(listeners, stored.clone(), previous.map(Arc::new), blocking).await.map_err(failed)?
             }
         };
-        if wanted(shard) != stored {
+        if wanted(listeners) != stored {
             continue;
         }
         if !stored.is_empty() {
@@ -91,11 +90,14 @@ pub async fn start(shard: &Rc<ServerShard>, startup: Startup) -> Result<Started,
                 listed(stored.names())
             );
         }
-        let started = apply(shard, Arc::new(setup), blocking).await.map_err(failed)?;
-        shard.io.spawn("stored passwords", reencode_passwords(Rc::clone(shard))).detach();
-        shard.io.spawn("listener settings", follow(Rc::clone(shard))).detach();
-        shard.io.spawn("certificates", watch_stores(Rc::clone(shard))).detach();
-        shard.io.spawn("excess connections", connection::close_excess(Rc::clone(shard))).detach();
+        let started = apply(listeners, Arc::new(setup), blocking).await.map_err(failed)?;
+        listeners.io.spawn("stored passwords", reencode_passwords(Rc::clone(listeners))).detach();
+        listeners.io.spawn("listener settings", follow(Rc::clone(listeners))).detach();
+        listeners.io.spawn("certificates", watch_stores(Rc::clone(listeners))).detach();
+        listeners
+            .io
+            .spawn("excess connections", connection::close_excess(Rc::clone(&listeners.connections)))
+            .detach();
         return Ok(started);
     }
 }
@@ -104,20 +106,21 @@ fn listed<'a>(names: impl Iterator<Item = &'a str>) -> String {
     names.map(|name| name.escape_debug().to_string()).collect::<Vec<_>>().join(", ")
 }
 
-fn wanted(shard: &ServerShard) -> StoredListeners {
-    match shard.config.applies_stored_listeners {
-        true => StoredListeners::of(&shard.config, &shard.metadata.image().config.stored()),
+fn wanted(listeners: &Listeners) -> StoredListeners {
+    match listeners.config.applies_stored_listeners {
+        true => StoredListeners::of(&listeners.config, &listeners.metadata.image().config.stored()),
         false => StoredListeners::default(),
     }
 }
 
 async fn build(
-    shard: &ServerShard,
+    listeners: &Listeners,
     stored: StoredListeners,
     previous: Option<Arc<Setup>>,
     blocking: Blocking,
 ) -> Result<Setup, SetupError> {
-    let (file, connects_to_brokers) = (Arc::clone(&shard.config), shard.control_plane.connects_to_brokers());
+    let (file, connects_to_brokers) =
+        (Arc::clone(&listeners.config), listeners.control_plane.connects_to_brokers());
     blocking.run(move || Setup::build(&file, stored, connects_to_brokers, previous.as_deref())).await
 }
 
@@ -126,11 +129,11 @@ async fn build(
 /// # Errors
 /// A listener that cannot be bound. Everything else is applied, and that one is not advertised.
 pub(super) async fn apply(
-    shard: &Rc<ServerShard>,
+    listeners: &Rc<Listeners>,
     setup: Arc<Setup>,
     blocking: Blocking,
 ) -> Result<Started, SetupError> {
-    let previous = shard.listeners.applied();
+    let previous = listeners.applied();
     let old = previous.as_ref().map_or(&[][..], |applied| &applied.active);
     let active = activate(old, &setup);
     let removed: Vec<_> = old.iter().filter(|old| !active.iter().any(|new| Arc::ptr_eq(old, new))).collect();
@@ -139,26 +142,26 @@ pub(super) async fn apply(
         listener.mark_removed();
     }
     if let Some(connector) = &setup.connector {
-        shard.connector.adopt(connector);
+        listeners.connector.adopt(connector);
     }
-    let before = connection::bound_addresses(shard);
+    let before = connection::bound_addresses(&listeners.connections);
     let (mut open, mut failure) = (Vec::new(), None);
-    for (listener, bound) in setup.listeners.iter().zip(connection::listen(shard, &active)) {
+    for (listener, bound) in setup.listeners.iter().zip(connection::listen(&listeners.connections, &active)) {
         match bound {
             Ok(bound) => open.push((listener.settings.clone(), bound)),
             Err(error) => failure = failure.or(Some(error)),
         }
     }
     let started = Started(open);
-    shard.listeners.applied.replace(Some(Rc::new(Applied { setup, active, blocking })));
-    shard.listeners.applied_changed.notify_all();
+    listeners.applied.replace(Some(Rc::new(Applied { setup, active, blocking })));
+    listeners.applied_changed.notify_all();
     // At the start this does not wait, so no client is accepted before the broker knows its own addresses.
-    advertise(shard, &started, previous.is_some()).await;
-    if previous.is_some() && before != connection::bound_addresses(shard) {
+    advertise(listeners, &started, previous.is_some()).await;
+    if previous.is_some() && before != connection::bound_addresses(&listeners.connections) {
         started.announce();
     }
     if !removed.is_empty() {
-        connection::close_removed(shard).await;
+        connection::close_removed(&listeners.connections).await;
     }
     failure.map_or(Ok(started), |error| Err(error.into()))
 }
@@ -180,10 +183,10 @@ fn activate(old: &[Arc<ActiveListener>], setup: &Setup) -> Vec<Arc<ActiveListene
     active
 }
 
-async fn advertise(shard: &ServerShard, started: &Started, is_running: bool) {
+async fn advertise(listeners: &Listeners, started: &Started, is_running: bool) {
     match is_running {
-        true => shard.control_plane.advertise(started.endpoints()).await,
-        false => shard.metadata.advertise(&started.endpoints()),
+        true => listeners.control_plane.advertise(started.endpoints()).await,
+        false => listeners.metadata.advertise(&started.endpoints()),
     }
 }
 
@@ -206,12 +209,12 @@ pub(super) fn endpoints<'a>(
 
 /// Applies stored settings that no request to this broker has applied: those that were written to ZooKeeper directly, and those
 /// that failed before. For as long as the shard runs.
-async fn follow(shard: Rc<ServerShard>) {
+async fn follow(listeners: Rc<Listeners>) {
     let (complaints, mut has_failed) = (LogLimiter::new(), false);
     loop {
-        let changed = shard.listeners.stored_changed.notified();
-        shard.connections.limits_changed();
-        match catch_up(&shard, has_failed).await {
+        let changed = listeners.stored_changed.notified();
+        listeners.connections.limits_changed();
+        match catch_up(&listeners, has_failed).await {
             Ok(()) => {
                 if std::mem::take(&mut has_failed) {
                     tracing::info!(
@@ -221,39 +224,40 @@ async fn follow(shard: Rc<ServerShard>) {
                 changed.await;
             }
             Err(error) => {
-                let is_due = complaints.due(String::new(), shard.io.now()).is_some();
+                let is_due = complaints.due(String::new(), listeners.io.now()).is_some();
                 if !std::mem::replace(&mut has_failed, true) || is_due {
                     tracing::error!(
                         "Failed to apply the stored listener settings: {error}. Listeners that refuse new connections until that \
                          is fixed: [{}]. Retrying every {LISTENER_RETRY_EVERY:?}",
-                        suspended(&shard)
+                        suspended(&listeners)
                     );
                 }
-                first_of(changed, shard.io.sleep(LISTENER_RETRY_EVERY)).await;
+                first_of(changed, listeners.io.sleep(LISTENER_RETRY_EVERY)).await;
             }
         }
     }
 }
 
-async fn catch_up(shard: &Rc<ServerShard>, has_failed: bool) -> Result<(), SetupError> {
-    let _lock = shard.listeners.lock.acquire(1).await;
-    let (Some(applied), stored) = (shard.listeners.applied(), wanted(shard)) else { return Ok(()) };
+async fn catch_up(listeners: &Rc<Listeners>, has_failed: bool) -> Result<(), SetupError> {
+    let _lock = listeners.lock.acquire(1).await;
+    let (Some(applied), stored) = (listeners.applied(), wanted(listeners)) else { return Ok(()) };
     let mut setup = Arc::clone(&applied.setup);
     if setup.stored != stored {
         let changed = applied.setup.stored.differences(&stored);
-        let built = build(shard, stored.clone(), Some(setup), applied.blocking).await;
-        setup = Arc::new(built.inspect_err(|_| suspend(shard, &applied, &stored, &changed))?);
+        let built = build(listeners, stored.clone(), Some(setup), applied.blocking).await;
+        setup = Arc::new(built.inspect_err(|_| suspend(listeners, &applied, &stored, &changed))?);
         tracing::info!("Applying changed listener settings: {}", listed(changed.into_iter()));
-    } else if !has_failed && connection::bound_addresses(shard).len() == applied.active.len() {
+    } else if !has_failed && connection::bound_addresses(&listeners.connections).len() == applied.active.len()
+    {
         return Ok(());
     }
-    apply(shard, setup, applied.blocking).await.map(drop)
+    apply(listeners, setup, applied.blocking).await.map(drop)
 }
 
 /// The previous settings may admit clients that the new ones are meant to keep out, so they must not serve new connections.
-fn suspend(shard: &ServerShard, applied: &Applied, stored: &StoredListeners, changed: &BTreeSet<&str>) {
+fn suspend(listeners: &Listeners, applied: &Applied, stored: &StoredListeners, changed: &BTreeSet<&str>) {
     for listener in &applied.active {
-        let value = |name: &str| stored.get(name).or_else(|| shard.config.properties.get(name));
+        let value = |name: &str| stored.get(name).or_else(|| listeners.config.properties.get(name));
         let is_affected = changed.iter().any(|name| affects(listener, name, value(name)));
         listener.set_suspended(is_affected);
     }
@@ -280,22 +284,22 @@ fn affects(listener: &ActiveListener, name: &str, value: Option<&str>) -> bool {
     }
 }
 
-fn suspended(shard: &ServerShard) -> String {
-    let applied = shard.listeners.applied();
+fn suspended(listeners: &Listeners) -> String {
+    let applied = listeners.applied();
     let active = applied.iter().flat_map(|applied| &applied.active);
     listed(active.filter(|listener| listener.is_suspended()).map(|listener| listener.name.as_str()))
 }
 
 /// Reloads stores whose files have changed. For as long as the shard runs.
-async fn watch_stores(shard: Rc<ServerShard>) {
+async fn watch_stores(listeners: Rc<Listeners>) {
     loop {
-        let changed = shard.listeners.applied_changed.notified();
-        if !shard.listeners.applied().is_some_and(|applied| applied.setup.has_tls()) {
+        let changed = listeners.applied_changed.notified();
+        if !listeners.applied().is_some_and(|applied| applied.setup.has_tls()) {
             changed.await;
             continue;
         }
-        shard.io.sleep(CERTIFICATE_CHECK_INTERVAL).await;
-        let Some(applied) = shard.listeners.applied() else { continue };
+        listeners.io.sleep(CERTIFICATE_CHECK_INTERVAL).await;
+        let Some(applied) = listeners.applied() else { continue };
         let setup = Arc::clone(&applied.setup);
         let refresh = move || {
             setup.refresh();

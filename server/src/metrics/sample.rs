@@ -5,18 +5,23 @@
 use std::collections::HashMap;
 use std::path::PathBuf;
 use std::rc::Rc;
+use std::sync::Arc;
 
+use thalweg_coordinator::GroupCoordinator;
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine::log::{Log, Traffic};
 use thalweg_engine::meter::Durations;
 use thalweg_engine::reactor::Stalls;
 use thalweg_engine::volume::Volume;
+use thalweg_metadata::Metadata;
+use thalweg_runtime::Shard;
 use uuid::Uuid;
 
+use super::ShardMetrics;
 use crate::bounds::TOPICS_PER_TURN;
+use crate::connection::Connections;
 use crate::group::{self, Positions};
 use crate::security::Encryption;
-use crate::shard::ServerShard;
 
 /// See the module.
 #[derive(Default)]
@@ -61,42 +66,51 @@ pub(super) struct Partition {
     pub high_watermark: i64,
 }
 
+/// The parts of a shard that are sampled.
+pub struct Sampler {
+    pub shard: Rc<Shard>,
+    pub metadata: Arc<Metadata>,
+    pub metrics: Arc<ShardMetrics>,
+    pub connections: Rc<Connections>,
+    pub groups: Rc<GroupCoordinator>,
+}
+
 /// Answers whoever looks at this shard, for as long as it runs.
-pub async fn answer(shard: Rc<ServerShard>) {
+pub async fn answer(sampler: Rc<Sampler>) {
     let mut traffic = TrafficSums::default();
     loop {
-        shard.metrics.sample_request.requested().await;
-        let sample = look(&shard, &mut traffic).await;
-        shard.metrics.sample_request.respond(sample);
+        sampler.metrics.sample_request.requested().await;
+        let sample = look(&sampler, &mut traffic).await;
+        sampler.metrics.sample_request.respond(sample);
     }
 }
 
 /// `traffic` is what there was before, and takes up what came since.
-pub(super) async fn look(shard: &Rc<ServerShard>, traffic: &mut TrafficSums) -> Sample {
+pub(super) async fn look(sampler: &Sampler, traffic: &mut TrafficSums) -> Sample {
     let mut partitions = Vec::new();
-    for some in shard.storage.logs().chunks(TOPICS_PER_TURN) {
+    for some in sampler.shard.storage.logs().chunks(TOPICS_PER_TURN) {
         let users = some.iter().filter(|log| log.id().topic != METADATA_TOPIC_ID);
         partitions.extend(users.map(|log| {
             traffic.add(log);
             partition(log)
         }));
-        shard.io.yield_now().await;
+        sampler.shard.io.yield_now().await;
     }
     {
-        let image = shard.metadata.image();
+        let image = sampler.metadata.image();
         traffic.by_topic.retain(|topic, _| image.topic_by_id(*topic).is_some());
     }
     Sample {
-        connections: shard.connections.open(),
-        encrypted: shard.connections.encrypted().into(),
-        unsent_bytes: shard.connections.response_memory().used_bytes(),
-        stalls: shard.io.stalls(),
-        cache_bytes: shard.storage.cache_bytes(),
-        cache_hits_and_misses: shard.storage.cache_hits_and_misses(),
-        directories: directories(shard),
+        connections: sampler.connections.open(),
+        encrypted: sampler.connections.encrypted().into(),
+        unsent_bytes: sampler.connections.response_memory().used_bytes(),
+        stalls: sampler.shard.io.stalls(),
+        cache_bytes: sampler.shard.storage.cache_bytes(),
+        cache_hits_and_misses: sampler.shard.storage.cache_hits_and_misses(),
+        directories: directories(sampler),
         partitions,
         traffic: traffic.clone(),
-        groups: group::positions(&shard.groups).await,
+        groups: group::positions(&sampler.groups).await,
     }
 }
 
@@ -112,12 +126,12 @@ impl TrafficSums {
     }
 }
 
-fn directories(shard: &ServerShard) -> Vec<Directory> {
+fn directories(sampler: &Sampler) -> Vec<Directory> {
     let directory = |volume: &Rc<Volume>| Directory {
         path: volume.dir().to_path_buf(),
         failure: volume.failure().map(|failure| failure.to_string()),
         awaited_writes: volume.room.awaited_writes.read(),
         space: volume.room.space(),
     };
-    shard.storage.volumes().iter().map(directory).collect()
+    sampler.shard.storage.volumes().iter().map(directory).collect()
 }

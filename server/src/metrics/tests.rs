@@ -111,7 +111,7 @@ fn source() -> (Rig, Source) {
         commit(&shard.groups, text(GROUP), nobody, vec![(text("busy"), 0, offset)]).await.unwrap();
         let produce = shard.metrics.counters.requests(k00_produce::API.key).unwrap();
         produce.answered.observe(Duration::from_millis(3));
-        let mut sample = look(&shard, &mut TrafficSums::default()).await;
+        let mut sample = look(&shard.sampler, &mut TrafficSums::default()).await;
         // The simulated disk has another one.
         sample.directories[0].path.clone_from(&shard.config.log_dirs[0]);
         shard.metrics.set_serving(true);

@@ -7,8 +7,8 @@ use thalweg_engine::log::Isolation;
 
 use super::entry::{Entry, converts_down, resolve};
 use super::read::{Found, Reader, read_all};
+use crate::api::DataServices;
 use crate::conversion;
-use crate::shard::ServerShard;
 
 /// First version whose clients read record format 2, and the first below it that read format 1.
 pub const FORMAT_2_FROM: i16 = 4;
@@ -17,7 +17,7 @@ const FORMAT_1_FROM: i16 = 2;
 /// Makes message sets of what was read, of `bytes_max` together: the last message may be larger than what is
 /// left. The caller holds a [turn](crate::conversion::Conversions::turn_down).
 pub async fn convert_down(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     version: i16,
     entries: &[Entry],
     bytes_max: usize,
@@ -30,7 +30,7 @@ pub async fn convert_down(
             found.records.clear();
             continue;
         }
-        match convert_one(shard, version, entry, found, left).await {
+        match convert_one(services, version, entry, found, left).await {
             Ok(set) => {
                 left = left.saturating_sub(set.len());
                 found.records = vec![set.into()];
@@ -43,13 +43,13 @@ pub async fn convert_down(
 /// The message set of one partition. Of some batches nothing is left behind the offset that was asked for, after a
 /// compaction: a client of these versions would ask for it again and again, so that the next ones are read too.
 async fn convert_one(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     version: i16,
     entry: &Entry,
     found: &mut Found,
     left: usize,
 ) -> Result<Vec<u8>, ResponseError> {
-    if !converts_down(&shard.metadata.image(), &entry.topic) {
+    if !converts_down(&services.metadata.image(), &entry.topic) {
         return Err(ResponseError::UnsupportedVersion);
     }
     let format = i8::from(version >= FORMAT_1_FROM);
@@ -58,7 +58,8 @@ async fn convert_one(
     let reader = Reader { isolation: Isolation::Uncommitted, follower: None, from_any: false, near: None };
     loop {
         let batches = std::mem::take(&mut found.records);
-        let converted = conversion::down(&shard.io, &batches, format, onward.fetch_offset, bytes_max).await;
+        let converted =
+            conversion::down(&services.io, &batches, format, onward.fetch_offset, bytes_max).await;
         let set = converted.map_err(|what| {
             tracing::warn!(topic = ?entry.topic, partition = entry.index, "fetch in an old record format: {what}");
             ResponseError::CorruptMessage
@@ -67,9 +68,9 @@ async fn convert_one(
             return Ok(set);
         }
         onward.fetch_offset = found.next_offset;
-        let places = resolve(&shard.metadata.image(), std::slice::from_ref(&onward), version, |_| true);
+        let places = resolve(&services.metadata.image(), std::slice::from_ref(&onward), version, |_| true);
         let asked = std::slice::from_ref(&onward);
-        read_all(shard, asked, &places, bytes_max, &reader, std::slice::from_mut(found)).await;
+        read_all(services, asked, &places, bytes_max, &reader, std::slice::from_mut(found)).await;
         if let Some(error) = found.error() {
             return Err(error);
         }

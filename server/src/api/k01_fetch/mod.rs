@@ -39,13 +39,12 @@ use thalweg_runtime::first_of;
 pub use watch::FetchWatches;
 use watch::Watch;
 
-use super::{Api, Reply, Request, RequestError, shape};
-use crate::authorizer::{Access, Operation};
+use super::{Api, DataServices, Handler, Reply, Request, RequestError, shape};
+use crate::authorizer::Operation;
 use crate::bounds::{
     COLD_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
 };
 use crate::response_memory::Reservation;
-use crate::shard::ServerShard;
 
 pub const API: Api = Api {
     key: 1,
@@ -53,20 +52,20 @@ pub const API: Api = Api {
     versions: (0, 18),
     flexible: 12,
     overlaps: false,
-    handle: |shard, request| Box::pin(handle(shard, request)),
+    handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
 };
 
 /// First version whose consumers may be sent to a follower (KIP-392).
 const ANY_REPLICA_FROM: i16 = 11;
 
-async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, RequestError> {
+async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let mut fetch = decode(&request)?;
     if fetch.replica.replica_id < 0 {
         fetch.max_bytes = fetch.max_bytes.min(request.client.quota_state.fetch_bytes_max());
     } else {
         request.client.quota_state.exempt();
     }
-    let context = match shard.fetch_sessions.open(&fetch, shard.io.now(), || shard.io.random()) {
+    let context = match services.fetch_sessions.open(&fetch, services.io.now(), || services.io.random()) {
         Ok(context) => context,
         Err(error) => return respond::refused(&request, error),
     };
@@ -75,18 +74,18 @@ async fn handle(shard: Rc<ServerShard>, request: Request) -> Result<Reply, Reque
         shape::check_repeated_names(context.entries.iter().map(|entry| entry.topic.name_bytes()).sum())?;
     }
     request.client.affinity.note_fetch_session(context.session_id);
-    let (found, _reserved) = find(&shard, &request, &fetch, &context.entries).await;
+    let (found, _reserved) = find(&services, &request, &fetch, &context.entries).await;
     let bytes = found.iter().map(Found::record_bytes).sum();
     request.client.affinity.carried(bytes);
-    if fetch.replica.replica_id < 0 && !request.client.quota_state.fetch(bytes, shard.io.recent()) {
-        return respond::without_records(&request, shard.fetch_sessions.postpone(&context));
+    if fetch.replica.replica_id < 0 && !request.client.quota_state.fetch(bytes, services.io.recent()) {
+        return respond::without_records(&request, services.fetch_sessions.postpone(&context));
     }
     let refusals = found.iter().filter_map(Found::error);
-    refusals.for_each(|error| shard.metrics.counters.refused_fetches.count(error));
+    refusals.for_each(|error| services.counters.refused_fetches.count(error));
     let Context { session_id, entries, .. } = &context;
     let visible = match session_id {
         0 => Visible::all(entries.len()),
-        id => shard.fetch_sessions.update(*id, entries, &found, context.is_new),
+        id => services.fetch_sessions.update(*id, entries, &found, context.is_new),
     };
     respond::encode(&request, &fetch, &context, found, &visible)
 }
@@ -104,37 +103,37 @@ fn decode(request: &Request) -> Result<FetchRequest, RequestError> {
 
 /// Probes and reads until there is enough to answer, or the time is up.
 async fn find(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     request: &Request,
     fetch: &FetchRequest,
     entries: &[Entry],
 ) -> (Vec<Found>, Option<Reservation>) {
     let deadline =
         request.received.after(Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0)));
-    let bytes_min = usize::try_from(fetch.min_bytes).unwrap_or(0).min(bytes_max(shard, fetch));
-    let mut patience = Patience { shard, request, deadline };
+    let bytes_min = usize::try_from(fetch.min_bytes).unwrap_or(0).min(bytes_max(services, fetch));
+    let mut patience = Patience { services, request, deadline };
     let mut seen: Option<Vec<Bounds>> = None;
-    let reader = reader(shard, request, fetch);
-    let access = Access::of(shard, request);
+    let reader = reader(services, request, fetch);
+    let access = request.access(&services.authorizer);
     let is_broker = reader.follower.is_some();
     let may_follow = is_broker && access.allows_cluster(Operation::ClusterAction);
     let may_read = |topic: &str| may_follow || (!is_broker && access.allows_topic(Operation::Read, topic));
     loop {
         // Metadata may change while we wait: a topic deleted meanwhile is an error to tell.
-        let places = resolve(&shard.metadata.image(), entries, request.version, may_read);
+        let places = resolve(&services.metadata.image(), entries, request.version, may_read);
         if seen.is_none() {
             request
                 .client
                 .affinity
-                .note(shard.id, places.iter().flatten().map(|place| shard.owning_shard(*place)));
+                .note(services.id, places.iter().flatten().map(|place| services.owning_shard(*place)));
         }
-        let mut found = probe_all(shard, entries, &places, &reader).await;
+        let mut found = probe_all(services, entries, &places, &reader).await;
         let bounds: Vec<Bounds> = found.iter().filter_map(|found| found.bounds.ok()).collect();
         // A watch also ends when a log closes: there is nothing to wait for then.
         let in_vain = seen.as_ref() == Some(&bounds);
         let is_last = in_vain || entries.is_empty() || has_news(&found) || patience.is_over();
         if is_last || may_hold(entries, &found, bytes_min) {
-            let reserved = read_within(shard, request, fetch, entries, &places, &reader, &mut found).await;
+            let reserved = read_within(services, request, fetch, entries, &places, &reader, &mut found).await;
             let bytes: usize = found.iter().map(Found::record_bytes).sum();
             // Only whole batches leave, so what a limit ends may be a little less than was asked for.
             let is_enough = bytes >= bytes_min || found.iter().any(|found| found.has_rest);
@@ -145,25 +144,25 @@ async fn find(
         seen = Some(bounds);
         // Growth between the probe and the watch resolves the watch at once: it
         // waits for a level, not an edge.
-        let watch = Watch::start(shard, &places, &found, reader.isolation);
+        let watch = Watch::start(services, &places, &found, reader.isolation);
         drop(found);
         patience.wait(watch).await;
     }
 }
 
-fn reader(shard: &ServerShard, request: &Request, fetch: &FetchRequest) -> Reader {
+fn reader(services: &DataServices, request: &Request, fetch: &FetchRequest) -> Reader {
     let follower = Some(fetch.replica.replica_id).filter(|id| *id >= 0);
     let isolation = if follower.is_some() { Isolation::Replica } else { isolation(fetch.isolation_level) };
     let from_any = follower.is_none() && request.version >= ANY_REPLICA_FROM;
-    Reader { isolation, follower, from_any, near: near(shard, fetch.rack_id()) }
+    Reader { isolation, follower, from_any, near: near(services, fetch.rack_id()) }
 }
 
 /// The brokers in a consumer's rack, if leaders are to send it there.
-fn near(shard: &ServerShard, rack: &str) -> Option<Arc<[i32]>> {
-    if rack.is_empty() || !shard.config.reads_nearest {
+fn near(services: &DataServices, rack: &str) -> Option<Arc<[i32]>> {
+    if rack.is_empty() || !services.config.reads_nearest {
         return None;
     }
-    let image = shard.metadata.image();
+    let image = services.metadata.image();
     let there = image.brokers().values().filter(|broker| broker.rack.as_deref() == Some(rack));
     Some(there.filter(|broker| !broker.is_fenced).map(|broker| broker.id).collect())
 }
@@ -175,7 +174,7 @@ fn has_news(found: &[Found]) -> bool {
 
 /// Reads what there is, with the memory that this may take reserved.
 async fn read_within(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     request: &Request,
     fetch: &FetchRequest,
     entries: &[Entry],
@@ -186,11 +185,11 @@ async fn read_within(
     let first = found.iter().find(|found| found.is_readable())?.bounds.ok()?;
     let is_old = request.version < FORMAT_2_FROM;
     // Nobody knows how much records unpack to: few find out at a time, and the next ones once that is counted.
-    let _turn = if is_old { Some(shard.conversions.turn_down().await) } else { None };
-    let (bytes_max, mut reserved) = reserve(shard, request, fetch, first.batch_bytes_max).await;
-    read_all(shard, entries, places, bytes_max, reader, found).await;
+    let _turn = if is_old { Some(services.conversions.turn_down().await) } else { None };
+    let (bytes_max, mut reserved) = reserve(services, request, fetch, first.batch_bytes_max).await;
+    read_all(services, entries, places, bytes_max, reader, found).await;
     if is_old {
-        convert_down(shard, request.version, entries, bytes_max, found).await;
+        convert_down(services, request.version, entries, bytes_max, found).await;
     }
     reserved.resize(found.iter().map(Found::record_bytes).sum());
     Some(reserved)
@@ -198,41 +197,41 @@ async fn read_within(
 
 /// How long a fetch may still wait.
 struct Patience<'a> {
-    shard: &'a ServerShard,
+    services: &'a DataServices,
     request: &'a Request,
     deadline: Monotonic,
 }
 
 impl Patience<'_> {
     fn is_over(&self) -> bool {
-        self.shard.io.now() >= self.deadline || self.request.client.gone.is_set()
+        self.services.io.now() >= self.deadline || self.request.client.gone.is_set()
     }
 
     /// Waits for the watch, the deadline or the end of the connection.
     async fn wait(&mut self, watch: Watch) {
         let gone = self.request.client.gone.wait();
-        let until = self.shard.io.sleep_until(self.deadline);
+        let until = self.services.io.sleep_until(self.deadline);
         first_of(watch.grown(), first_of(gone, until)).await;
     }
 }
 
 /// Record bytes that client and broker allow.
-fn bytes_max(shard: &ServerShard, fetch: &FetchRequest) -> usize {
-    usize::try_from(fetch.max_bytes).unwrap_or(0).min(shard.config.fetch_bytes_max)
+fn bytes_max(services: &DataServices, fetch: &FetchRequest) -> usize {
+    usize::try_from(fetch.max_bytes).unwrap_or(0).min(services.config.fetch_bytes_max)
 }
 
 /// Record bytes that this response may hold: what client and broker allow, less where the shard's clients are
 /// slow. Waits while they have left no memory at all. What is reserved has room for the first batch, which
 /// comes whole: many responses may wait for the disk at the same time.
 async fn reserve(
-    shard: &ServerShard,
+    services: &DataServices,
     request: &Request,
     fetch: &FetchRequest,
     batch_bytes_max: usize,
 ) -> (usize, Reservation) {
-    let memory = shard.connections.response_memory();
+    let memory = &services.response_memory;
     first_of(memory.available(), request.client.gone.wait()).await;
-    let bytes_max =
-        bytes_max(shard, fetch).min(memory.room().clamp(FETCH_RESPONSE_BYTES_MIN, FETCH_RESPONSE_BYTES_MAX));
+    let bytes_max = bytes_max(services, fetch)
+        .min(memory.room().clamp(FETCH_RESPONSE_BYTES_MIN, FETCH_RESPONSE_BYTES_MAX));
     (bytes_max, memory.reserve(bytes_max.max(batch_bytes_max).min(SHARD_UNSENT_BYTES)))
 }

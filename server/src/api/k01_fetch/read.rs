@@ -18,9 +18,9 @@ use thalweg_protocol::fetch::EpochEndOffset;
 use thalweg_runtime::{join_in_batches, scatter};
 
 use super::entry::{Entry, Place};
+use crate::api::DataServices;
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
-use crate::shard::ServerShard;
 
 /// Bounds of a log when it was looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -107,7 +107,7 @@ struct Look {
 
 /// Looks at every entry that has a place.
 pub async fn probe_all(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     entries: &[Entry],
     places: &[Place],
     reader: &Reader,
@@ -122,9 +122,9 @@ pub async fn probe_all(
             log_start: entry.log_start,
             reader: reader.clone(),
         };
-        Some((shard.owning_shard(partition), look))
+        Some((services.owning_shard(partition), look))
     });
-    let mut answers = scatter(shard, looks.collect(), look_all).await.into_iter();
+    let mut answers = scatter(services, looks.collect(), look_all).await.into_iter();
     let mut probed = |place: &Place| match place {
         Err(error) => Err(*error),
         Ok(_) => answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
@@ -132,33 +132,38 @@ pub async fn probe_all(
     places.iter().map(|place| Found::new(probed(place))).collect()
 }
 
-async fn look_all(shard: Rc<ServerShard>, looks: Vec<Look>) -> Vec<Result<Bounds, ResponseError>> {
-    looks.iter().map(|look| self::look(&shard, look)).collect()
+async fn look_all(services: Rc<DataServices>, looks: Vec<Look>) -> Vec<Result<Bounds, ResponseError>> {
+    looks.iter().map(|look| self::look(&services, look)).collect()
 }
 
-fn look(shard: &Rc<ServerShard>, look: &Look) -> Result<Bounds, ResponseError> {
+fn look(services: &Rc<DataServices>, look: &Look) -> Result<Bounds, ResponseError> {
     let Reader { isolation, follower, from_any, near } = &look.reader;
-    let refusal = |error| shard.replicas.role_error(look.partition, look.current_leader_epoch, error);
-    let log = shard.replicas.readable_log(look.partition, *from_any).map_err(refusal)?;
+    let refusal = |error| services.replicas.role_error(look.partition, look.current_leader_epoch, error);
+    let log = services.replicas.readable_log(look.partition, *from_any).map_err(refusal)?;
     if let Some(corruption) = log.corruption() {
         return Err(errors::of_read(&corruption.into()));
     }
     crate::replica::check_leader_epoch(look.current_leader_epoch, log.leader_epoch())?;
     let diverging = diverging(&log, look);
     // A broker that is no replica is not told to truncate (KAFKA-13837). Otherwise `fetched` refuses it.
-    if diverging != Ok(None) && follower.is_some_and(|id| !shard.replicas.has_follower(look.partition, id)) {
+    if diverging != Ok(None) && follower.is_some_and(|id| !services.replicas.has_follower(look.partition, id))
+    {
         return Err(ResponseError::NotLeaderOrFollower);
     }
     let diverging = diverging?;
     let (high_watermark, log_start) = (log.high_watermark(), log.log_start());
     let visible_end = log.visible_end(*isolation);
     let near = near.as_ref().filter(|_| diverging.is_none());
-    let nearest =
-        near.and_then(|near| shard.replicas.preferred_read_replica(look.partition, near, look.fetch_offset));
+    let nearest = near
+        .and_then(|near| services.replicas.preferred_read_replica(look.partition, near, look.fetch_offset));
     let mut readable = diverging.is_none() && nearest.is_none() && look.fetch_offset < visible_end;
     if let Some(follower) = follower.filter(|_| diverging.is_none()) {
-        shard.replicas.record_follower_fetch(look.partition, follower, look.log_start..look.fetch_offset)?;
-        readable = readable && !shard.replicas.is_follower_throttled(look.partition, follower);
+        services.replicas.record_follower_fetch(
+            look.partition,
+            follower,
+            look.log_start..look.fetch_offset,
+        )?;
+        readable = readable && !services.replicas.is_follower_throttled(look.partition, follower);
     }
     let readable_bytes = if readable { log.readable_bytes(look.fetch_offset, *isolation) } else { Some(0) };
     let last_stable = log.last_stable();
@@ -227,7 +232,7 @@ struct Brought {
 
 /// Reads the readable entries, in request order, until `bytes_max` is used up.
 pub async fn read_all(
-    shard: &Rc<ServerShard>,
+    services: &Rc<DataServices>,
     entries: &[Entry],
     places: &[Place],
     bytes_max: usize,
@@ -246,9 +251,9 @@ pub async fn read_all(
             let current_leader_epoch = entries[*at].current_leader_epoch;
             let read =
                 Read { partition, request: *request, isolation, from_any, follower, current_leader_epoch };
-            Some((shard.owning_shard(partition), read))
+            Some((services.owning_shard(partition), read))
         });
-        let brought = scatter(shard, reads.collect(), bring_all).await;
+        let brought = scatter(services, reads.collect(), bring_all).await;
         for ((at, _), brought) in leased.iter().zip(brought) {
             let brought = brought.unwrap_or(Err(ResponseError::NotLeaderOrFollower));
             settle(&mut found[*at], brought);
@@ -299,19 +304,19 @@ fn settle(found: &mut Found, brought: Result<Brought, ResponseError>) {
     }
 }
 
-async fn bring_all(shard: Rc<ServerShard>, reads: Vec<Read>) -> Vec<Result<Brought, ResponseError>> {
-    join_in_batches(reads.into_iter().map(|read| bring(Rc::clone(&shard), read)), LOOKUPS_MAX).await
+async fn bring_all(services: Rc<DataServices>, reads: Vec<Read>) -> Vec<Result<Brought, ResponseError>> {
+    join_in_batches(reads.into_iter().map(|read| bring(Rc::clone(&services), read)), LOOKUPS_MAX).await
 }
 
-async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseError> {
-    let log = shard.replicas.readable_log(read.partition, read.from_any)?;
+async fn bring(services: Rc<DataServices>, read: Read) -> Result<Brought, ResponseError> {
+    let log = services.replicas.readable_log(read.partition, read.from_any)?;
     match log.read_isolated(read.request, read.isolation).await {
         Ok(slice) => {
             // The log may have been truncated and written again since the fetch offset was validated.
             crate::replica::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
             if let Some(follower) = read.follower {
                 let bytes = slice.bytes.iter().map(Bytes::len).sum();
-                shard.replicas.record_sent_bytes(read.partition, follower, bytes);
+                services.replicas.record_sent_bytes(read.partition, follower, bytes);
             }
             Ok(Brought {
                 aborted: match read.isolation {
@@ -329,7 +334,7 @@ async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseEr
         Err(error) => {
             tracing::warn!(partition = %log.name(), offset = read.request.offset, "fetch: {error}");
             if matches!(error, ReadError::Corrupt(_)) {
-                shard.replicas.report_corruption(read.partition, error.to_string());
+                services.replicas.report_corruption(read.partition, error.to_string());
             }
             Err(errors::of_read(&error))
         }
@@ -337,9 +342,9 @@ async fn bring(shard: Rc<ServerShard>, read: Read) -> Result<Brought, ResponseEr
 }
 
 /// The home of a place, for those who wait there.
-pub fn home(shard: &ServerShard, place: &Place) -> Option<(ShardId, PartitionId)> {
+pub fn home(services: &DataServices, place: &Place) -> Option<(ShardId, PartitionId)> {
     let partition = place.ok()?;
-    Some((shard.owning_shard(partition), partition))
+    Some((services.owning_shard(partition), partition))
 }
 
 #[cfg(test)]

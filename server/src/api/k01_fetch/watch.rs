@@ -19,7 +19,7 @@ use thalweg_runtime::call_on;
 
 use super::entry::Place;
 use super::read::{Found, home};
-use crate::shard::ServerShard;
+use crate::api::DataServices;
 
 /// One shard's share of all watches.
 #[derive(Default)]
@@ -36,7 +36,7 @@ type Mark = (PartitionId, LogRole, i64, Isolation);
 
 /// Waits for growth.
 pub struct Watch {
-    shard: Rc<ServerShard>,
+    services: Rc<DataServices>,
     number: u64,
     here: Vec<Mark>,
     elsewhere: Vec<ShardId>,
@@ -45,11 +45,16 @@ pub struct Watch {
 
 impl Watch {
     /// Watches every place that was probed without an error, beyond the end that was seen.
-    pub fn start(shard: &Rc<ServerShard>, places: &[Place], found: &[Found], isolation: Isolation) -> Watch {
-        let number = shard.fetch_watches.next.get();
-        shard.fetch_watches.next.set(number + 1);
+    pub fn start(
+        services: &Rc<DataServices>,
+        places: &[Place],
+        found: &[Found],
+        isolation: Isolation,
+    ) -> Watch {
+        let number = services.fetch_watches.next.get();
+        services.fetch_watches.next.set(number + 1);
         let mut watch = Watch {
-            shard: Rc::clone(shard),
+            services: Rc::clone(services),
             number,
             here: Vec::new(),
             elsewhere: Vec::new(),
@@ -57,9 +62,15 @@ impl Watch {
         };
         let mut marks: HashMap<ShardId, Vec<Mark>> = HashMap::new();
         for (place, found) in places.iter().zip(found) {
-            let (Some((home, partition)), Ok(bounds)) = (home(shard, place), &found.bounds) else { continue };
+            let (Some((home, partition)), Ok(bounds)) = (home(services, place), &found.bounds) else {
+                continue;
+            };
             let mark = (partition, bounds.role, bounds.visible_end, isolation);
-            if home == shard.id { watch.here.push(mark) } else { marks.entry(home).or_default().push(mark) }
+            if home == services.id {
+                watch.here.push(mark)
+            } else {
+                marks.entry(home).or_default().push(mark)
+            }
         }
         for (target, marks) in marks {
             watch.register(target, marks);
@@ -69,11 +80,11 @@ impl Watch {
 
     fn register(&mut self, target: ShardId, marks: Vec<Mark>) {
         if self.elsewhere.is_empty() {
-            self.shard.fetch_watches.own.borrow_mut().insert(self.number, self.grown.clone());
+            self.services.fetch_watches.own.borrow_mut().insert(self.number, self.grown.clone());
         }
         self.elsewhere.push(target);
-        let (origin, number) = (self.shard.id, self.number);
-        let caller = Rc::clone(&self.shard);
+        let (origin, number) = (self.services.id, self.number);
+        let caller = Rc::clone(&self.services);
         let grown = self.grown.clone();
         let call =
             async move {
@@ -85,12 +96,12 @@ impl Watch {
                     grown.set();
                 }
             };
-        self.shard.io.spawn("fetch watch", call).detach();
+        self.services.io.spawn("fetch watch", call).detach();
     }
 
     /// Resolves when one of the partitions grew, has another role, or is gone.
     pub async fn grown(self) {
-        let mut here = pin_all(waits(&self.shard, &self.here));
+        let mut here = pin_all(waits(&self.services, &self.here));
         let mut elsewhere = std::pin::pin!(self.grown.wait());
         std::future::poll_fn(|cx| {
             let any = here.iter_mut().any(|wait| wait.as_mut().poll(cx).is_ready());
@@ -105,9 +116,9 @@ impl Drop for Watch {
         if self.elsewhere.is_empty() {
             return;
         }
-        self.shard.fetch_watches.own.borrow_mut().remove(&self.number);
+        self.services.fetch_watches.own.borrow_mut().remove(&self.number);
         for target in self.elsewhere.drain(..) {
-            let (origin, number, caller) = (self.shard.id, self.number, Rc::clone(&self.shard));
+            let (origin, number, caller) = (self.services.id, self.number, Rc::clone(&self.services));
             let call = async move {
                 let forgotten = call_on(&caller, target, move |there| async move {
                     let task = there.fetch_watches.foreign.borrow_mut().remove(&(origin, number));
@@ -117,16 +128,16 @@ impl Drop for Watch {
                     tracing::debug!(?target, "a fetch watch ended with its shard");
                 }
             };
-            self.shard.io.spawn("fetch watch", call).detach();
+            self.services.io.spawn("fetch watch", call).detach();
         }
     }
 }
 
 /// Starts the task that waits on behalf of `origin`. Calls between two shards start in order, so the
 /// call that ends it comes later.
-fn wait_there(shard: &Rc<ServerShard>, origin: ShardId, number: u64, marks: Vec<Mark>) {
-    let here = Rc::clone(shard);
-    let task = shard.io.spawn("fetch watch", async move {
+fn wait_there(services: &Rc<DataServices>, origin: ShardId, number: u64, marks: Vec<Mark>) {
+    let here = Rc::clone(services);
+    let task = services.io.spawn("fetch watch", async move {
         any_of(waits(&here, &marks)).await;
         let told = call_on(&here, origin, move |there| async move {
             if let Some(grown) = there.fetch_watches.own.borrow().get(&number) {
@@ -137,13 +148,13 @@ fn wait_there(shard: &Rc<ServerShard>, origin: ShardId, number: u64, marks: Vec<
             tracing::debug!(?origin, "a fetch ended with its shard");
         }
     });
-    let replaced = shard.fetch_watches.foreign.borrow_mut().insert((origin, number), task);
+    let replaced = services.fetch_watches.foreign.borrow_mut().insert((origin, number), task);
     drop(replaced);
 }
 
-fn waits(shard: &ServerShard, marks: &[Mark]) -> Vec<impl Future<Output = ()> + use<>> {
+fn waits(services: &DataServices, marks: &[Mark]) -> Vec<impl Future<Output = ()> + use<>> {
     let logs = marks.iter().map(|(partition, role, offset, isolation)| {
-        (shard.storage.log(*partition), *role, *offset, *isolation)
+        (services.storage.log(*partition), *role, *offset, *isolation)
     });
     logs.map(|(log, role, offset, isolation)| async move {
         // Without a log there is nothing to wait for, and something to tell.

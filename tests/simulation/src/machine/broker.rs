@@ -19,8 +19,8 @@ use thalweg_engine::storage::{Storage, StorageSeed};
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_runtime::Shard;
 use thalweg_server::broker::Broker;
+use thalweg_server::broker::ShardServices;
 use thalweg_server::config::resolve;
-use thalweg_server::shard::ServerShard;
 use thalweg_zookeeper::testing::{SessionStore, factory};
 
 use super::process::Process;
@@ -28,7 +28,7 @@ use super::process::Process;
 /// How a process ended by itself.
 pub type Exit = Result<(), String>;
 
-type Shards = Rc<RefCell<Vec<Rc<ServerShard>>>>;
+type Shards = Rc<RefCell<Vec<Rc<ShardServices>>>>;
 
 /// A shard's partitions if it shut down cleanly.
 type ShardExit = Result<Option<CleanStop>, String>;
@@ -92,7 +92,7 @@ impl BrokerProcess {
     }
 
     /// Its shards, for checks that look at logs directly.
-    pub fn shards(&self) -> Vec<Rc<ServerShard>> {
+    pub fn shards(&self) -> Vec<Rc<ShardServices>> {
         self.shards.borrow().clone()
     }
 

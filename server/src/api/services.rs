@@ -1,0 +1,120 @@
+//! What each family of handlers may use. A shard has one instance of each struct, built at startup.
+//!
+//! A handler that needs something else gets a new field here, or belongs to another family.
+
+use std::cell::OnceCell;
+use std::future::Future;
+use std::ops::Deref;
+use std::pin::Pin;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+
+use thalweg_config::BrokerConfig;
+use thalweg_coordinator::{GroupCoordinator, TransactionCoordinator};
+use thalweg_engine::reactor::Io;
+use thalweg_metadata::{Alteration, AlterationError, ChangeError, ControlPlane, Metadata};
+use thalweg_replication::ReplicaManager;
+use thalweg_runtime::Shard;
+
+use super::k01_fetch::{FetchSessions, FetchWatches};
+use crate::authorizer::Authorizer;
+use crate::conversion::Conversions;
+use crate::counters::Counters;
+use crate::response_memory::ResponseMemory;
+use crate::security::LoginPace;
+
+/// For Produce, Fetch and the other APIs that work on partitions. Their handlers call this service on each partition's shard.
+pub struct DataServices {
+    pub(crate) shard: Rc<Shard>,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) metadata: Arc<Metadata>,
+    pub(crate) authorizer: Authorizer,
+    pub(crate) replicas: Rc<ReplicaManager>,
+    /// Verifies that a partition belongs to its producer's transaction.
+    pub(crate) transactions: Rc<TransactionCoordinator>,
+    pub(crate) conversions: Conversions,
+    /// Shared with the connections, because a session moves with its connection.
+    pub(crate) fetch_sessions: Rc<FetchSessions>,
+    pub(crate) fetch_watches: FetchWatches,
+    pub(crate) response_memory: Rc<ResponseMemory>,
+    pub(crate) counters: Arc<Counters>,
+}
+
+impl Deref for DataServices {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
+}
+
+/// For group membership and committed offsets.
+pub struct GroupServices {
+    pub(crate) io: Io,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) metadata: Arc<Metadata>,
+    pub(crate) authorizer: Authorizer,
+    pub(crate) groups: Rc<GroupCoordinator>,
+}
+
+/// For transactions and producer ids, and for FindCoordinator, which serves both coordinators.
+pub struct TransactionServices {
+    pub(crate) io: Io,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) metadata: Arc<Metadata>,
+    pub(crate) authorizer: Authorizer,
+    pub(crate) transactions: Rc<TransactionCoordinator>,
+    pub(crate) groups: Rc<GroupCoordinator>,
+    /// Allocates the ids of idempotent producers.
+    pub(crate) control_plane: Rc<dyn ControlPlane>,
+}
+
+/// For the APIs that describe or change the cluster's metadata.
+pub struct AdminServices {
+    pub(crate) io: Io,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) metadata: Arc<Metadata>,
+    pub(crate) authorizer: Authorizer,
+    pub(crate) control_plane: Rc<dyn ControlPlane>,
+    /// Weak and set last, because the listeners own the connections, which own this struct.
+    pub(crate) config_writer: OnceCell<Weak<dyn ConfigWriter>>,
+}
+
+/// Stores changes of dynamic settings, and applies those that reconfigure this broker's listeners.
+pub trait ConfigWriter {
+    /// Returns one result per alteration, in their order.
+    fn alter_configs(
+        self: Rc<Self>,
+        alterations: Vec<Alteration>,
+        validate_only: bool,
+    ) -> Pin<Box<dyn Future<Output = Vec<Result<(), AlterationError>>>>>;
+}
+
+impl AdminServices {
+    pub(super) async fn alter_configs(
+        &self,
+        alterations: Vec<Alteration>,
+        validate_only: bool,
+    ) -> Vec<Result<(), AlterationError>> {
+        match self.config_writer.get().and_then(Weak::upgrade) {
+            Some(writer) => writer.alter_configs(alterations, validate_only).await,
+            None => alterations.iter().map(|_| Err(ChangeError::Closing.into())).collect(),
+        }
+    }
+}
+
+/// For the APIs that a client may use before it has authenticated.
+pub struct AuthenticationServices {
+    pub(crate) io: Io,
+    pub(crate) config: Arc<BrokerConfig>,
+    /// Holds the SCRAM credentials and the delegation tokens.
+    pub(crate) metadata: Arc<Metadata>,
+    pub(crate) login_pace: LoginPace,
+}
+
+/// For the requests between the controller and the brokers. Dispatch authorizes them.
+pub struct InterBrokerServices {
+    pub(crate) control_plane: Rc<dyn ControlPlane>,
+    /// The most partitions that one such request may name.
+    pub(crate) controller_partitions_max: usize,
+}

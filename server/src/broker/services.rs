@@ -1,0 +1,235 @@
+//! Builds the services of one shard, each from exactly the services that it depends on.
+//!
+//! ```text
+//! listeners -> connections -> dispatcher -> handlers' services -> coordinators -> replicas -> control plane
+//! ```
+//! Invariants: only startup and shutdown see [`ShardServices`]; strong references follow the arrows, so they form no cycle; nothing
+//! is shared between shards except what is in an `Arc`.
+
+use std::cell::OnceCell;
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_config::BrokerConfig;
+use thalweg_coordinator::{GroupCoordinator, TransactionCoordinator};
+use thalweg_engine::reactor::sync::Latch;
+use thalweg_lifecycle::Lifecycle;
+use thalweg_metadata::{ControlPlane, Metadata};
+use thalweg_net::Connector;
+use thalweg_replication::{Membership, ReplicaManager};
+use thalweg_runtime::Shard;
+use thalweg_runtime::budget::MemoryBudget;
+
+use crate::api::k01_fetch::{FetchSessions, FetchWatches};
+use crate::api::{
+    AdminServices, AuthenticationServices, DataServices, GroupServices, InterBrokerServices,
+    TransactionServices,
+};
+use crate::authorizer::Authorizer;
+use crate::connection::{self, Connections};
+use crate::conversion::Conversions;
+use crate::dispatch::{Dispatcher, Handlers};
+use crate::listener::{self, Listeners};
+use crate::metrics::{Sampler, ShardMetrics};
+use crate::quota::{Meters, QuotaManager};
+use crate::security::LoginPace;
+
+/// What a shard shares with other threads.
+pub struct Shared {
+    pub config: Arc<BrokerConfig>,
+    pub metadata: Arc<Metadata>,
+    /// None for a broker that does not replicate.
+    pub membership: Option<Arc<Membership>>,
+    pub connector: Arc<Connector>,
+    pub metrics: Arc<ShardMetrics>,
+    pub meters: Arc<Meters>,
+    pub budget: Arc<MemoryBudget>,
+}
+
+/// Owns the services of one shard, and lets the startup code start and stop them.
+pub struct ShardServices {
+    shard: Rc<Shard>,
+    pub config: Arc<BrokerConfig>,
+    pub metadata: Arc<Metadata>,
+    pub connector: Arc<Connector>,
+    pub metrics: Arc<ShardMetrics>,
+    pub budget: Arc<MemoryBudget>,
+    pub control_plane: Rc<dyn ControlPlane>,
+    /// The same control plane, for startup and shutdown.
+    pub lifecycle: Rc<dyn Lifecycle>,
+    pub replicas: Rc<ReplicaManager>,
+    pub groups: Rc<GroupCoordinator>,
+    pub transactions: Rc<TransactionCoordinator>,
+    pub connections: Rc<Connections>,
+    pub listeners: Rc<Listeners>,
+    pub sampler: Rc<Sampler>,
+    /// Set when this shard has shut down.
+    pub ended: Latch,
+}
+
+impl Deref for ShardServices {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.shard
+    }
+}
+
+impl ShardServices {
+    /// Called once per shard, before its reactor runs any task.
+    pub fn new(shard: &Rc<Shard>, lifecycle: Rc<dyn Lifecycle>, shared: Shared) -> Rc<ShardServices> {
+        let backend = Backend::new(shard, &lifecycle, &shared);
+        let handlers = backend.handlers(shard, &shared);
+        let admin = Rc::clone(&handlers.admin);
+        let connections = connections(shard, &shared, handlers);
+        let Backend { control_plane, replicas, groups, transactions } = backend;
+        let Shared { config, metadata, connector, metrics, budget, .. } = shared;
+        let dependencies = listener::Dependencies {
+            config: Arc::clone(&config),
+            metadata: Arc::clone(&metadata),
+            control_plane: Rc::clone(&control_plane),
+            connections: Rc::clone(&connections),
+            connector: Arc::clone(&connector),
+        };
+        let listeners = Listeners::new(shard, dependencies);
+        admin.config_writer.get_or_init(|| Rc::<Listeners>::downgrade(&listeners));
+        let sampler = Rc::new(Sampler {
+            shard: Rc::clone(shard),
+            metadata: Arc::clone(&metadata),
+            metrics: Arc::clone(&metrics),
+            connections: Rc::clone(&connections),
+            groups: Rc::clone(&groups),
+        });
+        shard.register(ShardServices {
+            shard: Rc::clone(shard),
+            config,
+            metadata,
+            connector,
+            metrics,
+            budget,
+            control_plane,
+            lifecycle,
+            replicas,
+            groups,
+            transactions,
+            connections,
+            listeners,
+            sampler,
+            ended: Latch::new(),
+        })
+    }
+}
+
+/// The services below the protocol layer.
+struct Backend {
+    control_plane: Rc<dyn ControlPlane>,
+    replicas: Rc<ReplicaManager>,
+    groups: Rc<GroupCoordinator>,
+    transactions: Rc<TransactionCoordinator>,
+}
+
+impl Backend {
+    fn new(shard: &Rc<Shard>, lifecycle: &Rc<dyn Lifecycle>, shared: &Shared) -> Backend {
+        let control_plane: Rc<dyn ControlPlane> = Rc::<dyn Lifecycle>::clone(lifecycle);
+        let dependencies = thalweg_replication::Dependencies {
+            config: Arc::clone(&shared.config),
+            metadata: Arc::clone(&shared.metadata),
+            connector: Arc::clone(&shared.connector),
+            control_plane: Rc::clone(&control_plane),
+            membership: shared.membership.clone(),
+        };
+        let replicas = ReplicaManager::new(shard, dependencies);
+        lifecycle.attach(&replicas);
+        let dependencies = thalweg_coordinator::Dependencies {
+            shard: Rc::clone(shard),
+            config: Arc::clone(&shared.config),
+            metadata: Arc::clone(&shared.metadata),
+            replicas: Rc::clone(&replicas),
+            control_plane: Rc::clone(&control_plane),
+            budget: Arc::clone(&shared.budget),
+        };
+        let groups = GroupCoordinator::new(dependencies.clone());
+        let transactions =
+            TransactionCoordinator::new(dependencies, Rc::clone(&groups), Arc::clone(&shared.connector));
+        Backend { control_plane, replicas, groups, transactions }
+    }
+
+    fn handlers(&self, shard: &Rc<Shard>, shared: &Shared) -> Handlers {
+        let (config, metadata) = (|| Arc::clone(&shared.config), || Arc::clone(&shared.metadata));
+        Handlers {
+            data: shard.register(DataServices {
+                shard: Rc::clone(shard),
+                config: config(),
+                metadata: metadata(),
+                authorizer: authorizer(shared),
+                replicas: Rc::clone(&self.replicas),
+                transactions: Rc::clone(&self.transactions),
+                conversions: Conversions::default(),
+                fetch_sessions: Rc::new(FetchSessions::new(&shared.config, shard.shards, &shared.budget)),
+                fetch_watches: FetchWatches::default(),
+                response_memory: Rc::default(),
+                counters: Arc::clone(&shared.metrics.counters),
+            }),
+            group: Rc::new(GroupServices {
+                io: shard.io.clone(),
+                config: config(),
+                metadata: metadata(),
+                authorizer: authorizer(shared),
+                groups: Rc::clone(&self.groups),
+            }),
+            transaction: Rc::new(TransactionServices {
+                io: shard.io.clone(),
+                config: config(),
+                metadata: metadata(),
+                authorizer: authorizer(shared),
+                transactions: Rc::clone(&self.transactions),
+                groups: Rc::clone(&self.groups),
+                control_plane: Rc::clone(&self.control_plane),
+            }),
+            admin: Rc::new(AdminServices {
+                io: shard.io.clone(),
+                config: config(),
+                metadata: metadata(),
+                authorizer: authorizer(shared),
+                control_plane: Rc::clone(&self.control_plane),
+                config_writer: OnceCell::new(),
+            }),
+            authentication: Rc::new(AuthenticationServices {
+                io: shard.io.clone(),
+                config: config(),
+                metadata: metadata(),
+                login_pace: LoginPace::default(),
+            }),
+            inter_broker: Rc::new(InterBrokerServices {
+                control_plane: Rc::clone(&self.control_plane),
+                controller_partitions_max: shared.budget.controller_partitions_max,
+            }),
+        }
+    }
+}
+
+fn authorizer(shared: &Shared) -> Authorizer {
+    Authorizer::new(shared.config.authorizer.clone(), Arc::clone(&shared.metadata))
+}
+
+fn connections(shard: &Rc<Shard>, shared: &Shared, handlers: Handlers) -> Rc<Connections> {
+    let Shared { config, metadata, metrics, meters, .. } = shared;
+    let counters = || Arc::clone(&metrics.counters);
+    let quotas = QuotaManager::new(
+        shard.io.clone(),
+        config.quotas,
+        Arc::clone(metadata),
+        Arc::clone(meters),
+        counters(),
+    );
+    let dependencies = connection::Dependencies {
+        config: Arc::clone(config),
+        metadata: Arc::clone(metadata),
+        counters: counters(),
+        fetch_sessions: Rc::clone(&handlers.data.fetch_sessions),
+        response_memory: Rc::clone(&handlers.data.response_memory),
+        dispatcher: Dispatcher::new(shard.io.clone(), authorizer(shared), quotas, handlers),
+    };
+    Connections::new(shard, dependencies)
+}
