@@ -212,9 +212,12 @@ impl ReplicaManager {
     async fn stop(&self, id: PartitionId, leader_epoch: i32, deletes: bool) -> Result<(), ResponseError> {
         let _role_lock = self.role_locks.lock(id).await;
         let replica = self.table.get(id);
-        let last_epoch = replica.as_ref().map(|replica| replica.leader_epoch()).max(self.offline_epoch(id));
+        let (current, refused) =
+            (replica.as_ref().map(|replica| replica.leader_epoch()), self.offline_epoch(id));
+        // Kafka's controller cancels a reassignment in the epoch in which the new replica has refused its role.
+        let last_fenced = current.max(refused.map(|epoch| epoch - 1));
         // Below 0: the controller does not know the epoch, or the topic is being deleted.
-        if last_epoch.is_some_and(|last_epoch| (0..=last_epoch).contains(&leader_epoch)) {
+        if last_fenced.is_some_and(|last| (0..=last).contains(&leader_epoch)) {
             return Err(ResponseError::FencedLeaderEpoch);
         }
         if let Some(replica) = replica {
@@ -228,7 +231,11 @@ impl ReplicaManager {
         // Every role with an epoch below the request's was sent before it.
         let superseded =
             if leader_epoch == TOPIC_DELETED { i32::MAX } else { leader_epoch.saturating_sub(1) };
-        self.deleted.borrow_mut().insert(id, superseded.max(last_epoch.unwrap_or(-1)), self.io.now());
+        self.deleted.borrow_mut().insert(
+            id,
+            superseded.max(current.max(refused).unwrap_or(-1)),
+            self.io.now(),
+        );
         let outcome = self.delete(id).await;
         match &outcome {
             Ok(()) => drop(self.undeleted.borrow_mut().remove(&id)),
@@ -268,6 +275,7 @@ impl Tombstones {
         if self.0.len().is_power_of_two() {
             self.0.retain(|_, (_, until)| *until > now);
         }
+        let last_epoch = self.0.get(&id).map_or(last_epoch, |(known, _)| last_epoch.max(*known));
         self.0.insert(id, (last_epoch, now.after(REPLICA_TOMBSTONES_KEPT)));
     }
 

@@ -153,6 +153,16 @@ fn a_delayed_request_does_not_delete_a_replica_that_has_refused_a_newer_role() {
     });
 }
 
+/// Kafka's controller cancels a reassignment without a new leader epoch, and does not repeat a fenced request.
+#[test]
+fn a_replica_is_deleted_in_the_epoch_of_the_role_that_it_has_refused() {
+    run(async |broker| {
+        broker.world.inject(Fault::error(Errno::EACCES).on(OpKind::MakeDir).path("orders-0"));
+        assert_eq!(broker.try_assign(follower(5)).await, Err(KafkaStorageError));
+        assert_eq!(broker.stop(5, true).await, Ok(()));
+    });
+}
+
 /// The log would come back with the directory, and be in the way of the next topic of that name.
 #[test]
 fn a_replica_that_may_be_in_a_directory_that_was_offline_at_the_start_is_not_reported_as_deleted() {
