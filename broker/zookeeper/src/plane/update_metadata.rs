@@ -155,7 +155,10 @@ fn records(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<Metadata
         gone.map(|broker| UnregisterBrokerRecord { broker_id: broker.id, broker_epoch: broker.epoch }.into());
     let mut records: Vec<MetadataRecord> = gone.collect();
     records.extend(asked.live_brokers.iter().map(|broker| registration(broker).into()));
-    asked.topics.iter().for_each(|topic| update_topic(image, topic, &mut records));
+    // The replay copies a topic each time it turns to it, so a request that alternated between two would take quadratic time.
+    let mut topics: Vec<_> = asked.topics.iter().collect();
+    topics.sort_by_key(|topic| &topic.name);
+    topics.into_iter().for_each(|topic| update_topic(image, topic, &mut records));
     records
 }
 
