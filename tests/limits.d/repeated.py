@@ -10,7 +10,7 @@ from client import MEMORY_BYTES_MAX, Broker, expect
 from layout import unsigned_varint
 
 LEADER_AND_ISR, STOP_REPLICA, UPDATE_METADATA, JOIN_GROUP, ALTER_PARTITION = 4, 5, 6, 11, 56
-COORDINATOR_NOT_AVAILABLE, GROUP_MAX_SIZE_REACHED = 15, 81
+COORDINATOR_NOT_AVAILABLE = 15
 PARTITIONS = 200
 
 
@@ -30,7 +30,7 @@ def members_of_many_groups_are_bounded_in_bytes(broker: Broker) -> None:
         def join(number: int) -> int:
             return int(connection.ask(JOIN_GROUP, 1, wire.string(f"members-{number}") + rest).i16())
 
-        until_refused("members", join, metadata_bytes, GROUP_MAX_SIZE_REACHED)
+        until_refused("members", join, metadata_bytes, COORDINATOR_NOT_AVAILABLE)
 
 
 def offsets_of_many_groups_are_bounded_in_bytes(broker: Broker) -> None:

@@ -3,7 +3,7 @@
 //! Asked only before something unusually large is read: each answer opens a few small files of the kernel.
 
 use std::fs::read_to_string;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// One version of control groups: where its hierarchy for memory is mounted, what a line of /proc/self/cgroup has in front of
 /// the group there, and the files of a group: its limit, what it uses, and what of that.
@@ -31,28 +31,46 @@ const VERSIONS: [Version; 2] = [
 
 /// Bytes; more than anybody has where it is not known.
 pub(crate) fn available_bytes() -> u64 {
-    let machine = read_to_string("/proc/meminfo").ok().and_then(|meminfo| of_machine(&meminfo));
+    let machine = read_to_string("/proc/meminfo").ok().and_then(|meminfo| field(&meminfo, "MemAvailable:"));
     let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
     let groups = VERSIONS.iter().filter_map(|version| version.available_bytes(&own));
     groups.chain(machine).min().unwrap_or(u64::MAX)
 }
 
+/// The memory of the machine, or the lowest limit of this process's control groups. Unlike what is available, it does not depend on
+/// what else runs or is cached at the moment. Bytes; `u64::MAX` where it is not known.
+pub fn memory_limit_bytes() -> u64 {
+    let machine = read_to_string("/proc/meminfo").ok().and_then(|meminfo| field(&meminfo, "MemTotal:"));
+    let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
+    let groups = VERSIONS.iter().filter_map(|version| version.limit_bytes(&own));
+    groups.chain(machine).min().unwrap_or(u64::MAX)
+}
+
 impl Version {
+    /// The directories of this process's group and of those above it.
+    fn groups(&self, own: &str) -> Vec<PathBuf> {
+        let group = Path::new(self.mount).join(own.lines().find_map(self.own).unwrap_or_default());
+        group.ancestors().take_while(|group| group.starts_with(self.mount)).map(Path::to_path_buf).collect()
+    }
+
+    fn limit_bytes(&self, own: &str) -> Option<u64> {
+        let limit = |group: &PathBuf| read_to_string(group.join(self.files[0])).ok()?.trim().parse().ok();
+        self.groups(own).iter().filter_map(limit).min()
+    }
+
     /// What the group of this process leaves it, and those above it; None without a bound.
     fn available_bytes(&self, own: &str) -> Option<u64> {
-        let own = own.lines().find_map(self.own).unwrap_or_default();
-        let group = Path::new(self.mount).join(own);
-        let groups = group.ancestors().take_while(|group| group.starts_with(self.mount));
-        let of_group = |group: &Path| {
+        let of_group = |group: &PathBuf| {
             let [max, current, stat] = self.files.map(|name| read_to_string(group.join(name)).ok());
             of_group(&max?, &current?, &stat?, self.idle)
         };
-        groups.filter_map(of_group).min()
+        self.groups(own).iter().filter_map(of_group).min()
     }
 }
 
-fn of_machine(meminfo: &str) -> Option<u64> {
-    let kib = meminfo.lines().find_map(|line| line.strip_prefix("MemAvailable:")?.trim().strip_suffix(" kB"));
+/// A line of /proc/meminfo, in bytes.
+fn field(meminfo: &str, name: &str) -> Option<u64> {
+    let kib = meminfo.lines().find_map(|line| line.strip_prefix(name)?.trim().strip_suffix(" kB"));
     kib?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
@@ -69,8 +87,8 @@ mod tests {
 
     #[test]
     fn what_the_kernel_says_is_understood() {
-        assert_eq!(of_machine("MemTotal:  8 kB\nMemAvailable:    3 kB\n"), Some(3072));
-        assert_eq!(of_machine("MemTotal:  8 kB\n"), None);
+        assert_eq!(field("MemTotal:  8 kB\nMemAvailable:    3 kB\n", "MemAvailable:"), Some(3072));
+        assert_eq!(field("MemTotal:  8 kB\n", "MemAvailable:"), None);
         assert_eq!(of_group("1000\n", "700\n", "anon 5\ninactive_file 200\n", "inactive_file "), Some(500));
         assert_eq!(of_group("max\n", "700\n", "", "inactive_file "), None);
         assert_eq!(of_group("600\n", "700\n", "", "inactive_file "), Some(0));
@@ -78,6 +96,6 @@ mod tests {
 
     #[test]
     fn this_machine_has_some() {
-        assert!(available_bytes() > 0);
+        assert!((1..=memory_limit_bytes()).contains(&available_bytes()));
     }
 }

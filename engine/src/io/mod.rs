@@ -21,6 +21,7 @@ pub use driver::{
     OpenMode, Outcome, Park, Query, SocketId,
 };
 pub(crate) use memory::available_bytes;
+pub use memory::memory_limit_bytes;
 pub use probe::{Capabilities, Probe, StartError};
 pub use tls::{KernelTls, RecordType, TlsCipher, TlsKey, TlsVersion};
 pub use uring::UringDriver;

@@ -66,6 +66,7 @@ pub(super) fn check(
     name_listeners(&mut config.listeners);
     let control_plane = select(control_planes, &config, &identity, &stop)?;
     let memory_limit = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
+    let memory_limit = Some(memory_limit.min(thalweg_engine::io::memory_limit_bytes()));
     let broker = Arc::new(Broker { memory_limit, ..Broker::new(config, identity, control_plane, stop) });
     let context = &broker.context;
     metrics::listen(context.config.metrics.listener.as_ref(), broker.metrics_source());
@@ -102,10 +103,10 @@ pub struct Broker {
     startup: Mutex<Startup>,
     metrics: Vec<Arc<ShardMetrics>>,
     meters: Arc<Meters>,
-    /// The first shard that starts asks its driver for the memory.
+    /// Computed by the first shard that starts.
     budget: OnceLock<Arc<MemoryBudget>>,
-    /// What the process may allocate, bytes.
-    memory_limit: u64,
+    /// What the process may allocate, bytes. None in a simulation, whose driver knows it.
+    memory_limit: Option<u64>,
     failure: Mutex<Option<ServeError>>,
 }
 
@@ -136,7 +137,7 @@ impl Broker {
             metrics: ShardMetrics::of_shards(config.shards),
             meters: Arc::default(),
             budget: OnceLock::new(),
-            memory_limit: u64::MAX,
+            memory_limit: None,
             failure: Mutex::default(),
             context: Arc::new(BrokerContext {
                 config,
@@ -187,7 +188,7 @@ impl Broker {
         let connector = Arc::clone(&self.context.connector);
         let (membership, meters) = (self.membership.clone(), Arc::clone(&self.meters));
         let budget = self.budget.get_or_init(|| {
-            let memory_bytes = shard.io.driver().memory_available().min(self.memory_limit);
+            let memory_bytes = self.memory_limit.unwrap_or_else(|| shard.io.driver().memory_available());
             Arc::new(MemoryBudget::new(memory_bytes, config.coordinator_memory_bytes))
         });
         let control_plane = self.control_plane.build(shard, &self.context, budget);

@@ -47,9 +47,28 @@ fn full_memory_refuses_new_groups_then_new_offsets_and_never_an_existing_one() {
 fn full_memory_refuses_new_members_and_lets_existing_ones_join_again() {
     let rig = Rig::with_memory(&SimWorld::new(SimOptions::new(1)), MEMORY_BYTES);
     let joined = ["a", "b", "c", "d"].map(|group| rig.try_join(group, &StrBytes::new(), 60_000));
-    assert_eq!(joined.each_ref().map(|joined| joined.error), [None, None, None, Some(GroupError::Full)]);
+    assert_eq!(
+        joined.each_ref().map(|joined| joined.error),
+        [None, None, None, Some(GroupError::NotAvailable)]
+    );
     let rejoined = |bytes| rig.try_join("a", &joined[0].member_id, bytes).error;
-    assert_eq!([60_000, 130_000, 200_000].map(rejoined), [None, None, Some(GroupError::Full)]);
+    assert_eq!([60_000, 130_000, 200_000].map(rejoined), [None, None, Some(GroupError::NotAvailable)]);
+    assert_eq!(rejoined(130_000), None, "the member is still in its group");
+}
+
+/// It would consume without ever committing, and skip or repeat records after each rebalance.
+#[test]
+fn a_group_with_members_makes_its_first_commit_when_new_groups_are_refused() {
+    let rig = Rig::with_memory(&SimWorld::new(SimOptions::new(1)), MEMORY_BYTES);
+    rig.create_long_topic();
+    let Joined { member_id, generation, .. } = rig.try_join("g", &StrBytes::new(), 0);
+    let member = Identity { member_id, generation, ..Identity::default() };
+    let request =
+        Sync { member: member.clone(), protocol_type: None, protocol: None, assignments: Vec::new() };
+    rig.run(async |shard| sync(&shard.groups, text("g"), request, &Latch::new()).await);
+    assert!((0..1000).any(|group| rig.try_commit(&group.to_string(), 0, 0).is_err()));
+    let offsets = (0..20).map(|partition| (long_topic(), partition, committed(""))).collect();
+    assert_eq!(rig.run(async |shard| commit(&shard.groups, text("g"), member, offsets).await), Ok(()));
 }
 
 /// The assignment stays when a member joins again, so its size is no credit.
@@ -64,5 +83,5 @@ fn an_assignment_does_not_make_room_for_more_metadata() {
         rig.run(async |shard| sync(&shard.groups, text("g"), request, &Latch::new()).await).error,
         None
     );
-    assert_eq!(rig.try_join("g", &member_id, 10_000).error, Some(GroupError::Full));
+    assert_eq!(rig.try_join("g", &member_id, 10_000).error, Some(GroupError::NotAvailable));
 }

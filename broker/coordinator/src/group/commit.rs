@@ -106,7 +106,9 @@ pub(super) fn check_memory(
     commits: &[Commit],
 ) -> Result<(), GroupError> {
     let offsets = slot.offsets.borrow();
-    let claimant = if offsets.is_empty() { Claimant::New } else { Claimant::Established };
+    // A group that may consume has to be able to commit.
+    let is_new = offsets.is_empty() && slot.group.borrow().member_count() == 0;
+    let claimant = if is_new { Claimant::New } else { Claimant::Established };
     let fits =
         groups.budget.offsets.admits(claimant, offsets.growth(commits), &slot.name, groups.io.recent());
     if fits { Ok(()) } else { Err(GroupError::NotAvailable) }

@@ -77,7 +77,7 @@ pub(super) async fn install(
     for (producer_id, Pending { key: (group, topic, index), base_offset, committed }) in open {
         if let Some(slot) = partition.slot(&group) {
             let commit = (StrBytes::from_string(topic), index, committed);
-            partition.state.pending.restore(&slot, producer_id, commit, base_offset);
+            partition.state.pending.restore(groups, &slot, producer_id, commit, base_offset);
         }
     }
     partition.state.pending.catch_up(groups);

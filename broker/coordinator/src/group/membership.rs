@@ -7,7 +7,7 @@ use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::Latch;
 use thalweg_runtime::budget::Claimant;
 
-use super::classic::{Identity, Join, Joined, Sync, Synced, Ticket};
+use super::classic::{Action, Identity, Join, Joined, Sync, Synced, Ticket};
 use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
 use super::error::GroupError;
 use super::response::{Response, respond, submit_and_wait};
@@ -60,12 +60,14 @@ fn join_local(groups: &Rc<GroupCoordinator>, id: PartitionId, group: &str, ticke
     };
     let has_members = slot.group.borrow().member_count() > 0;
     let room = groups.budget.members.room(if has_members { Claimant::Established } else { Claimant::New });
-    if slot.group.borrow().growth(&join) > room {
+    let fits = slot.group.borrow().growth(&join) <= room;
+    groups.apply(&partition, &slot, |state, clock, out| {
+        if fits {
+            return state.join(clock, ticket, join, out);
+        }
+        // A retriable error, and the member stays: GROUP_MAX_SIZE_REACHED would end a running consumer.
         groups.budget.members.log_refusal(group, groups.io.recent());
-    }
-    groups.apply(&partition, &slot, |group, clock, out| {
-        group.bound_members(room);
-        group.join(clock, ticket, join, out);
+        out.push(Action::RespondToJoin(ticket, Joined::refused(join.member_id, GroupError::NotAvailable)));
     });
 }
 

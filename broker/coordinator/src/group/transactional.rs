@@ -78,8 +78,15 @@ impl PendingOffsets {
     }
 
     /// Restores an offset that the load found at log offset `at` without a marker.
-    pub fn restore(&self, slot: &Rc<Slot>, producer_id: i64, (topic, index, committed): Commit, at: i64) {
-        slot.offsets.borrow_mut().begin(&topic, index);
+    pub fn restore(
+        &self,
+        groups: &GroupCoordinator,
+        slot: &Rc<Slot>,
+        producer_id: i64,
+        (topic, index, committed): Commit,
+        at: i64,
+    ) {
+        groups.update_offsets(slot, |offsets| offsets.begin(&topic, index));
         let (commit, slot) = (self.next_number(), Rc::clone(slot));
         self.add(producer_id, PendingOffset { commit, slot, topic, index, committed, at: Some(at) });
     }

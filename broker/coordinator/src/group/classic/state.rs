@@ -26,7 +26,7 @@ use thalweg_runtime::occupancy;
 use super::action::{Action, Clock, Identity, StoreId};
 use super::member::Member;
 use super::pending::Pending;
-use crate::bounds::{GROUP_MEMBER_BYTES_MAX, SUBSCRIBED_TOPICS_MAX};
+use crate::bounds::SUBSCRIBED_TOPICS_MAX;
 use crate::group::error::GroupError;
 use crate::group::record::{GroupMetadata, MemberMetadata};
 
@@ -207,11 +207,6 @@ impl Group {
     /// The part of [`held_bytes`](Self::held_bytes) that is assignments.
     pub fn assigned_bytes(&self) -> usize {
         self.members.values().map(|member| member.assignment.len()).sum()
-    }
-
-    /// Lets the members grow by `room` bytes, within the group's own limit.
-    pub fn bound_members(&mut self, room: usize) {
-        self.limits.member_bytes_max = GROUP_MEMBER_BYTES_MAX.min(self.held_bytes() + room);
     }
 
     pub fn phase(&self) -> Phase {
