@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::resolve::{ConfigError, Reader, all_keys};
+use crate::error::ConfigError;
+use crate::keys::all_keys;
+use crate::reader::Reader;
 
 /// Kafka's authorizers. Both behave like the first.
 const KNOWN: [&str; 2] =
@@ -26,7 +28,7 @@ pub struct AuthorizerConfig {
 }
 
 /// None: every request is allowed.
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<Option<Arc<AuthorizerConfig>>, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<Option<Arc<AuthorizerConfig>>, ConfigError> {
     let Some(class) = reader.text("authorizer.class.name")? else { return Ok(None) };
     let conflict = |what: String| Err(ConfigError::Conflict(what));
     if !KNOWN.contains(&class.as_str()) {

@@ -5,8 +5,9 @@ use std::time::Duration;
 use thalweg_security::client::TlsOptions;
 use thalweg_security::java_options::JavaOptions;
 
-use super::resolve::{ConfigError, Reader};
 use crate::connect_string::ConnectString;
+use crate::error::ConfigError;
+use crate::reader::Reader;
 
 /// `cluster.mode`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,7 +51,7 @@ pub struct ControllerConfig {
     pub deletes_topics: bool,
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError> {
     let mode = match reader.text("cluster.mode")?.as_deref() {
         Some("standalone" | "alone") => ClusterMode::Standalone,
         Some("zookeeper") => ClusterMode::ZooKeeper,
@@ -76,7 +77,7 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError>
             .and_then(|ms| u64::try_from(ms).ok())
             .map(Duration::from_millis),
         in_flight_max: reader.size("zookeeper.max.in.flight.requests")?,
-        zookeeper_tls: super::zookeeper_tls::resolve(reader, &JavaOptions::of_process())?,
+        zookeeper_tls: crate::zookeeper_tls::resolve(reader, &JavaOptions::of_process())?,
         protects_nodes: reader.flag("zookeeper.set.acl")?,
         may_control: reader.flag("cluster.controller.enable")?,
         controller: controller(reader)?,
@@ -96,7 +97,7 @@ fn controller(reader: &Reader<'_>) -> Result<ControllerConfig, ConfigError> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::resolve;
+    use crate::resolve;
 
     /// Otherwise a leader that is cut off could shrink the ISR to itself before it is replaced, and leave nobody to elect.
     #[test]

@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use thalweg_security::Secret;
 
-use super::resolve::{ConfigError, Reader};
+use crate::error::ConfigError;
+use crate::reader::Reader;
 
 /// Present if delegation tokens are enabled.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,7 +20,7 @@ pub struct DelegationConfig {
     pub check_every: Duration,
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<Option<DelegationConfig>, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<Option<DelegationConfig>, ConfigError> {
     let secret = reader.text("delegation.token.secret.key")?;
     let Some(secret) = secret.or(reader.text("delegation.token.master.key")?) else { return Ok(None) };
     Ok(Some(DelegationConfig {

@@ -5,12 +5,14 @@
 
 use std::collections::BTreeSet;
 
-use super::dynamic::is_dynamic;
-use super::key::{Key, Kind};
-use super::listener_keys::base_key;
-use super::resolve::all_keys;
-use super::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
-use super::{BrokerConfig, TopicConfig, broker_keys, unsupported_keys};
+use crate::broker::dynamic::is_dynamic;
+use crate::keys::all_keys;
+use crate::keys::broker_keys;
+use crate::keys::key::{Key, Kind};
+use crate::keys::listener_keys::base_key;
+use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
+use crate::keys::unsupported_keys;
+use crate::{BrokerConfig, TopicConfig};
 
 /// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -149,7 +151,7 @@ fn is_hidden(key: &Key) -> bool {
     key.name.starts_with("remote.log.")
         || key.name.ends_with(".throttled.rate")
         || names.contains(&key.name)
-        || super::security_keys::is_later(key.name)
+        || crate::keys::security_keys::is_later(key.name)
 }
 
 fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Described {

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
-use super::resolve::{ConfigError, Reader};
 use crate::bounds::{REPLICA_FETCH_BACKOFF_MIN, REPLICA_FETCH_BYTES_MAX};
+use crate::error::ConfigError;
+use crate::reader::Reader;
 
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +23,7 @@ pub struct FollowerConfig {
     pub pause: Duration,
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError> {
     let millis = |name| reader.unsigned(name).map(Duration::from_millis);
     let config = FollowerConfig {
         response_bytes_max: reader.int("replica.fetch.response.max.bytes")?.min(REPLICA_FETCH_BYTES_MAX),
@@ -44,8 +45,8 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError
 
 #[cfg(test)]
 mod tests {
-    use super::super::resolve;
     use super::*;
+    use crate::resolve;
 
     #[test]
     fn a_leader_may_not_wait_for_longer_than_its_follower_does() {

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::resolve::Reader;
-use super::value::InvalidValue;
+use crate::keys::value::InvalidValue;
+use crate::reader::Reader;
 
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub struct GroupConfig {
     pub topic_segment_bytes: i32,
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<GroupConfig, InvalidValue> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<GroupConfig, InvalidValue> {
     let millis = |name| reader.unsigned(name).map(Duration::from_millis);
     Ok(GroupConfig {
         session_timeout_min_ms: reader.int("group.min.session.timeout.ms")?,

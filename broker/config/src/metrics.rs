@@ -1,7 +1,8 @@
 //! Settings of the HTTP server for metrics and the status page.
 
-use super::resolve::{ConfigError, Reader};
-use super::value::InvalidValue;
+use crate::error::ConfigError;
+use crate::keys::value::InvalidValue;
+use crate::reader::Reader;
 
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -12,7 +13,7 @@ pub struct MetricsConfig {
     pub topics_max: usize,
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<MetricsConfig, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<MetricsConfig, ConfigError> {
     const KEY: &str = "metrics.listener";
     let text = reader.text(KEY)?;
     let listener = text.map(|text| {

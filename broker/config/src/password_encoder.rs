@@ -3,7 +3,8 @@
 use thalweg_security::Secret;
 use thalweg_security::password_encoder::{self, PasswordError, Scheme};
 
-use super::resolve::{ConfigError, Reader};
+use crate::error::ConfigError;
+use crate::reader::Reader;
 
 /// See the module.
 #[derive(Debug, Clone, Default)]
@@ -22,7 +23,7 @@ pub enum EncoderError {
     Password(#[from] PasswordError),
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<PasswordEncoder, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<PasswordEncoder, ConfigError> {
     let old = reader.text("password.encoder.old.secret")?.map(Secret);
     let Some(secret) = reader.text("password.encoder.secret")?.map(Secret) else {
         return Ok(PasswordEncoder { current: None, old });

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use thalweg_engine::format::java_properties::{self, Malformed};
 use thalweg_security::placeholder::{PlaceholderError, Providers, Resolved};
 
-use super::key::{Check, Kind};
+use crate::keys::key::{Check, Kind};
 
 /// Keys and values as they were written. Sorted, so that every message about them is stable.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Properties {
 
     /// The value for a description. Free text keeps its placeholders, since it may be a secret; a number, a flag or a choice cannot.
     pub fn described(&self, name: &str) -> Option<&str> {
-        let is_text = super::broker_key(name).is_none_or(|key| {
+        let is_text = crate::broker_key(name).is_none_or(|key| {
             matches!(key.kind, Kind::String | Kind::List | Kind::Class | Kind::Password)
                 && key.check == Check::Any
         });

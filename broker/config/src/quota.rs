@@ -1,6 +1,7 @@
 //! The sample windows over which client rates are measured.
 
-use super::resolve::{ConfigError, Reader};
+use crate::error::ConfigError;
+use crate::reader::Reader;
 
 /// The period over which a rate is measured: a number of samples of equal length.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +35,7 @@ pub struct QuotaConfig {
     pub changes: Windows,
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<QuotaConfig, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<QuotaConfig, ConfigError> {
     let windows = |samples, seconds| {
         let samples = u32::try_from(reader.number(samples)?).unwrap_or(1);
         Ok::<_, ConfigError>(Windows { samples, size_ms: reader.unsigned(seconds)? * 1000 })

@@ -3,12 +3,12 @@
 
 use thalweg_engine::format::java_properties;
 
-use super::broker_keys;
-use super::properties::Properties;
-use super::value::trim;
+use crate::keys::broker_keys;
+use crate::keys::value::trim;
+use crate::properties::Properties;
 
 /// A warning for each suspicious value that has an effect. None of them is a secret.
-pub(super) fn warnings(properties: &Properties) -> impl Iterator<Item = String> {
+pub(crate) fn warnings(properties: &Properties) -> impl Iterator<Item = String> {
     let is_shown = |name: &str| broker_keys::find(name).is_some_and(|key| !key.is_sensitive());
     let known = properties.iter().filter(move |(name, _)| is_shown(name));
     let warnings = known.filter_map(|(name, _)| {

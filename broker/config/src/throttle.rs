@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use super::resolve::{ConfigError, Reader};
-use super::value::Value;
+use crate::error::ConfigError;
+use crate::keys::value::Value;
+use crate::reader::Reader;
 
 /// Bytes per second in total for all throttled replicas; None for no limit.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -14,7 +15,7 @@ pub struct ReplicationRates {
     pub follower: Option<u64>,
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<ReplicationRates, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<ReplicationRates, ConfigError> {
     let rate =
         |name| Ok::<_, ConfigError>(reader.optional_number(name)?.and_then(|rate| u64::try_from(rate).ok()));
     Ok(ReplicationRates {
@@ -35,7 +36,7 @@ pub enum ThrottledReplicas {
 
 impl ThrottledReplicas {
     /// `*`, or PARTITION:BROKER each.
-    pub(super) fn of(value: Option<&Value>) -> ThrottledReplicas {
+    pub(crate) fn of(value: Option<&Value>) -> ThrottledReplicas {
         let Some(Value::List(items)) = value else { return ThrottledReplicas::None };
         if items == &["*"] {
             return ThrottledReplicas::All;

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use thalweg_engine::log::{Durability, LogOptions, TimestampType};
 use thalweg_protocol::batch::Codec;
 
-use super::key::Key;
-use super::throttle::ThrottledReplicas;
-use super::topic_keys::{self, TOPIC_KEYS};
-use super::value::{InvalidValue, Value};
+use crate::keys::key::Key;
+use crate::keys::topic_keys::{self, TOPIC_KEYS};
+use crate::keys::value::{InvalidValue, Value};
+use crate::throttle::ThrottledReplicas;
 
 /// Why a topic cannot have that configuration. The texts are Kafka's, which clients show.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,7 +49,7 @@ pub struct TopicConfig {
 impl TopicConfig {
     /// The broker's defaults: `values` for the topic keys that its own keys set,
     /// Kafka's defaults for the others.
-    pub(super) fn defaults(
+    pub(crate) fn defaults(
         set: BTreeMap<&'static str, Value>,
         producer_id_expiration_ms: u64,
     ) -> TopicConfig {
@@ -122,7 +122,7 @@ impl TopicConfig {
     }
 
     /// Whether the two bounds on when a record is compacted go together.
-    pub(super) fn check_compaction_lag(&self) -> Result<(), InvalidTopicConfig> {
+    pub(crate) fn check_compaction_lag(&self) -> Result<(), InvalidTopicConfig> {
         let (min, max) = (self.number("min.compaction.lag.ms"), self.number("max.compaction.lag.ms"));
         match min > max {
             true => Err(InvalidTopicConfig::CompactionLag { min, max }),

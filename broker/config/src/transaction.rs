@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use super::resolve::Reader;
-use super::value::InvalidValue;
+use crate::keys::value::InvalidValue;
+use crate::reader::Reader;
 
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -22,7 +22,7 @@ pub struct TransactionConfig {
     pub topic_segment_bytes: i32,
 }
 
-pub(super) fn resolve(reader: &Reader<'_>) -> Result<TransactionConfig, InvalidValue> {
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<TransactionConfig, InvalidValue> {
     let millis = |name| reader.unsigned(name).map(Duration::from_millis);
     Ok(TransactionConfig {
         timeout_max_ms: reader.int("transaction.max.timeout.ms")?,

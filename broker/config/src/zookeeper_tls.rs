@@ -5,9 +5,10 @@ use thalweg_security::java_options::JavaOptions;
 use thalweg_security::keystore::{Store, StoreKind, StoreSource};
 use thalweg_security::{CipherSuites, Secret};
 
-use super::Properties;
-use super::resolve::{ConfigError, Reader};
-use super::value::items;
+use crate::Properties;
+use crate::error::ConfigError;
+use crate::keys::value::items;
+use crate::reader::Reader;
 
 const NAMES: &str = "zookeeper.ssl.endpoint.identification.algorithm";
 
@@ -30,7 +31,7 @@ const SYSTEM_PROPERTIES: [(&str, &str); 14] = [
 ];
 
 /// None without TLS.
-pub(super) fn resolve(reader: &Reader<'_>, java: &JavaOptions) -> Result<Option<TlsOptions>, ConfigError> {
+pub(crate) fn resolve(reader: &Reader<'_>, java: &JavaOptions) -> Result<Option<TlsOptions>, ConfigError> {
     let setting = |(key, property): (&'static str, &str)| {
         let fallback = java.property(property).map(|value| match key {
             NAMES if value.eq_ignore_ascii_case("false") => "",
@@ -110,8 +111,8 @@ fn store(reader: &Reader<'_>, name: &str) -> Result<Option<Store>, ConfigError> 
 
 #[cfg(test)]
 mod tests {
-    use super::super::resolve;
     use super::{JavaOptions, Reader, StoreSource};
+    use crate::resolve;
 
     #[test]
     fn system_properties_count_where_a_key_is_not_set() {

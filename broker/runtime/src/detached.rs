@@ -3,46 +3,14 @@
 //! An ordinary call holds one of the mesh credits that all requests share until it returns. A detached call holds only a ticket: its
 //! start and its completion are two short calls, and in between it is a task on the target.
 
-use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
 use std::future::Future;
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use thalweg_engine::id::ShardId;
 use thalweg_engine::reactor::ShardGone;
-use thalweg_engine::reactor::sync::Latch;
 
 use crate::shard::{Shard, Sharded};
-
-/// The detached calls that a shard is waiting for.
-#[derive(Default)]
-pub(crate) struct DetachedCalls {
-    tickets: RefCell<HashMap<u64, Latch>>,
-    next: Cell<u64>,
-}
-
-/// Released when the call completes or its caller is dropped.
-struct Ticket<'a> {
-    calls: &'a DetachedCalls,
-    number: u64,
-    completed: Latch,
-}
-
-impl DetachedCalls {
-    fn ticket(&self) -> Ticket<'_> {
-        let (number, completed) = (self.next.get(), Latch::new());
-        self.next.set(number + 1);
-        self.tickets.borrow_mut().insert(number, completed.clone());
-        Ticket { calls: self, number, completed }
-    }
-}
-
-impl Drop for Ticket<'_> {
-    fn drop(&mut self) {
-        self.calls.tickets.borrow_mut().remove(&self.number);
-    }
-}
 
 /// Runs `work` with the instance of `service` on `target` and returns its output. On another shard the work runs to its end even if
 /// the caller is dropped.
@@ -77,9 +45,7 @@ pub async fn detached_call_on<S: Sharded, R: Send + 'static, Fut: Future<Output 
 
 async fn notify(shard: &Shard, origin: ShardId, number: u64) {
     let notified = shard.mesh().call(origin, move |there| async move {
-        if let Some(completed) = there.detached_calls.tickets.borrow().get(&number) {
-            completed.set();
-        }
+        there.detached_calls.complete(number);
     });
     if notified.await.is_err() {
         tracing::debug!(?origin, "Dropped the result of a cross-shard call: the calling shard has shut down");

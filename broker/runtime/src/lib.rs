@@ -26,6 +26,9 @@ mod log_limiter;
 pub mod occupancy;
 mod shard;
 pub mod testing;
+#[cfg(test)]
+mod tests;
+mod ticket;
 
 pub use blocking::{BlockingWorker, run_blocking};
 pub use call::{call_on, long_call_on, on_all_shards, scatter};

@@ -14,7 +14,7 @@ use thalweg_engine::reactor::{Io, Mesh, MeshEnd, ShardGone};
 use thalweg_engine::runtime::ShardContext;
 use thalweg_engine::storage::Storage;
 
-use crate::detached::DetachedCalls;
+use crate::ticket::DetachedCalls;
 
 /// The shard that runs what a broker has only one of: the control plane and the listeners.
 pub const CONTROLLER_SHARD: ShardId = ShardId(0);

@@ -3,7 +3,7 @@
 //! Names, types, defaults and bounds are those of Apache Kafka 3.2.0's `KafkaConfig`, so that a file moves
 //! over unchanged; a few keys are Thalweg's own. A key belongs here only if something reads it.
 
-use super::key::{BATCH_BYTES_MAX, Check, Key, Kind};
+use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind};
 
 /// By name.
 pub static BROKER_KEYS: &[Key] = &[
@@ -193,5 +193,5 @@ pub static BROKER_KEYS: &[Key] = &[
 
 /// The row of `name`.
 pub fn find(name: &str) -> Option<&'static Key> {
-    BROKER_KEYS.iter().chain(super::security_keys::all()).find(|key| key.name == name)
+    BROKER_KEYS.iter().chain(crate::keys::security_keys::all()).find(|key| key.name == name)
 }

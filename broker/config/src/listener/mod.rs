@@ -3,6 +3,13 @@
 //! Rules and refusals follow Apache Kafka 3.2.0 (`KafkaConfig.validateValues`, `EndPoint`). Host names are resolved once, here;
 //! nothing is bound.
 
+pub(crate) mod bearer;
+pub(crate) mod controller_listener;
+pub(crate) mod login_module;
+pub(crate) mod principal;
+pub(crate) mod security;
+pub(crate) mod token_renewal;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs};
 use std::path::Path;
@@ -10,8 +17,8 @@ use std::path::Path;
 use thalweg_security::Mechanism;
 pub use thalweg_security::Protocol;
 
-use super::security::{SaslSettings, TlsSettings};
-use super::value::items;
+use crate::keys::value::items;
+use crate::listener::security::{SaslSettings, TlsSettings};
 
 /// One listener of this broker.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,14 +46,14 @@ impl Listener {
 
 /// `NAME://HOST:PORT`
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Address {
+pub(crate) struct Address {
     name: String,
     pub host: Option<String>,
     pub port: u16,
 }
 
 /// The key that `name` is one listener's own of, or one mechanism's there: `listener.name.NAME.MECHANISM.KEY`.
-pub(super) fn key_of_all(name: &str) -> Option<&str> {
+pub(crate) fn key_of_all(name: &str) -> Option<&str> {
     let (_, own) = name.strip_prefix("listener.name.")?.split_once('.')?;
     let (first, rest) = own.split_once('.')?;
     let is_mechanism = Mechanism::ALL.iter().any(|mechanism| mechanism.name().eq_ignore_ascii_case(first));
@@ -59,7 +66,7 @@ pub(super) fn key_of_all(name: &str) -> Option<&str> {
 }
 
 /// The settings that listeners are made of; texts as in the file.
-pub(super) struct Settings<'a> {
+pub(crate) struct Settings<'a> {
     pub listeners: &'a str,
     pub advertised: Option<&'a str>,
     pub protocol_map: &'a str,
@@ -71,7 +78,7 @@ pub(super) struct Settings<'a> {
 ///
 /// # Errors
 /// A sentence that names the key, its value and what is allowed.
-pub(super) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize), String> {
+pub(crate) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize), String> {
     let protocols = protocol_map(settings.protocol_map)?;
     let bound = addresses("listeners", settings.listeners)?;
     require_distinct("listeners", settings.listeners, &bound)?;
@@ -100,7 +107,7 @@ pub(super) fn resolve(settings: &Settings<'_>) -> Result<(Vec<Listener>, usize),
 }
 
 /// An empty host is `[::]`, which takes IPv4 too, or `0.0.0.0` where the kernel has no IPv6.
-pub(super) fn bind_address(address: &Address) -> Result<SocketAddr, String> {
+pub(crate) fn bind_address(address: &Address) -> Result<SocketAddr, String> {
     let Some(host) = &address.host else {
         let ipv6 = Path::new("/proc/net/if_inet6").exists();
         let any =
@@ -113,7 +120,7 @@ pub(super) fn bind_address(address: &Address) -> Result<SocketAddr, String> {
     resolved.next().ok_or_else(|| format!("{host} resolves to no address"))
 }
 
-pub(super) fn addresses(key: &str, text: &str) -> Result<Vec<Address>, String> {
+pub(crate) fn addresses(key: &str, text: &str) -> Result<Vec<Address>, String> {
     let items = items(text);
     if items.is_empty() {
         return Err(format!("{key} is empty: at least one NAME://HOST:PORT is needed"));

@@ -1,15 +1,16 @@
 //! Security settings fail closed: one that cannot be enforced, or that is set under a name that is never read, prevents startup.
 //!
 //! A setting for a feature that is not in use, such as a listener that does not exist, restricts nothing in Kafka either and gets a
-//! warning. What the values mean is in [`security`](super::security).
+//! warning. What the values mean is in [`security`](crate::listener::security).
 
 use thalweg_security::java_options::JavaOptions;
 use thalweg_security::{Mechanism, Protocol, builtin};
 
-use super::resolve::{ConfigError, Reader};
-use super::security::{OfListener, conflict};
-use super::value::{InvalidValue, items, trim};
-use super::{BrokerConfig, Key, Listener, Properties, broker_key};
+use crate::error::ConfigError;
+use crate::keys::value::{InvalidValue, items, trim};
+use crate::listener::security::{OfListener, conflict};
+use crate::reader::Reader;
+use crate::{BrokerConfig, Key, Listener, Properties, broker_key};
 
 const LISTENER: &str = "listener.name.";
 
@@ -71,7 +72,7 @@ fn prefixed<'a>(properties: &'a Properties, listener: &str) -> impl Iterator<Ite
 }
 
 /// Checks the keys without a prefix.
-pub(super) fn check_broker(properties: &Properties) -> Result<(), ConfigError> {
+pub(crate) fn check_broker(properties: &Properties) -> Result<(), ConfigError> {
     properties.iter().try_for_each(|(name, value)| check_builtin(name, name, value))
 }
 
@@ -80,7 +81,7 @@ fn check_builtin(name: &str, key: &str, value: &str) -> Result<(), ConfigError> 
 }
 
 /// Checks the keys with the prefix of `listener`, whether its protocol uses them or not.
-pub(super) fn check_listener(properties: &Properties, listener: &str) -> Result<(), ConfigError> {
+pub(crate) fn check_listener(properties: &Properties, listener: &str) -> Result<(), ConfigError> {
     let own = format!("{LISTENER}{}.", listener.to_lowercase());
     for Prefixed { name, value, mechanism, key, scope } in prefixed(properties, listener) {
         key.parse(value).map_err(|error| InvalidValue { key: name.to_owned(), ..error })?;
@@ -105,7 +106,7 @@ pub(super) fn check_listener(properties: &Properties, listener: &str) -> Result<
 }
 
 /// The controller's requests go to the inter-broker listener, which must not protect them less than they are meant to be.
-pub(super) fn check_control_plane(config: &BrokerConfig) -> Result<(), ConfigError> {
+pub(crate) fn check_control_plane(config: &BrokerConfig) -> Result<(), ConfigError> {
     const KEY: &str = "control.plane.listener.name";
     let name = config.properties.get(KEY).map_or("", trim);
     let Some(meant) = config.listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(name))
@@ -127,7 +128,7 @@ pub(super) fn check_control_plane(config: &BrokerConfig) -> Result<(), ConfigErr
 }
 
 /// A line for each security setting that is valid and does less than it appears to.
-pub(super) fn warnings(config: &BrokerConfig) -> Vec<String> {
+pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let properties = &config.properties;
     let is_of = |name: &str, listener: &Listener| {
         name.to_lowercase().starts_with(&format!("{LISTENER}{}.", listener.name.to_lowercase()))
@@ -142,7 +143,11 @@ pub(super) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let policy = (has_tls && JavaOptions::of_process().property("java.security.properties").is_some()).then(|| {
         "-Djava.security.properties in KAFKA_OPTS: no effect. Restrict TLS with ssl.enabled.protocols and ssl.cipher.suites".to_owned()
     });
-    orphans.chain(policy).chain(of_listeners).chain(super::controller_listener::warning(properties)).collect()
+    orphans
+        .chain(policy)
+        .chain(of_listeners)
+        .chain(crate::listener::controller_listener::warning(properties))
+        .collect()
 }
 
 fn listener_warnings(properties: &Properties, listener: &Listener) -> Vec<String> {

@@ -4,7 +4,7 @@
 
 use std::fmt;
 
-use super::key::{Check, Key, Kind};
+use crate::keys::key::{Check, Key, Kind};
 
 /// A value that its key takes.
 #[derive(Debug, Clone, PartialEq)]
@@ -139,11 +139,11 @@ fn parse_double(text: &str) -> Option<f64> {
 
 /// As Java's `trim`. Rust's takes more off, such as the second byte of an à in UTF-8, which is read as a blank of
 /// ISO 8859-1 and belongs to a path's name.
-pub(super) fn trim(text: &str) -> &str {
+pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|letter| letter <= ' ')
 }
 
-pub(super) fn split_list(text: &str) -> Vec<String> {
+pub(crate) fn split_list(text: &str) -> Vec<String> {
     if text.is_empty() {
         return Vec::new();
     }
@@ -151,7 +151,7 @@ pub(super) fn split_list(text: &str) -> Vec<String> {
 }
 
 /// The items of a list that are not empty, such as the one after a trailing comma.
-pub(super) fn items(text: &str) -> Vec<String> {
+pub(crate) fn items(text: &str) -> Vec<String> {
     split_list(text).into_iter().filter(|item| !item.is_empty()).collect()
 }
 
@@ -180,8 +180,8 @@ fn are_throttled_replicas(items: &[String]) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::topic_keys::find;
     use super::*;
+    use crate::keys::topic_keys::find;
 
     fn refusal(key: &str, text: &str) -> String {
         find(key).unwrap().parse(text).unwrap_err().to_string()

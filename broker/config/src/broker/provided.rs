@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use thalweg_security::placeholder::{self, PlaceholderError};
 
-use super::{BrokerConfig, DynamicConfig, Properties, is_listener_setting};
 use crate::bounds::PROVIDED_RESULTS_MAX;
+use crate::{BrokerConfig, DynamicConfig, Properties, is_listener_setting};
 
 /// Dynamic settings that have a placeholder or declare a provider.
 type Inputs = BTreeMap<String, String>;
@@ -33,7 +33,7 @@ impl std::fmt::Debug for Provided {
 
 impl Provided {
     /// `dynamic` over `file`, with placeholders resolved.
-    pub(super) fn merge(&self, file: &Properties, dynamic: &DynamicConfig) -> Resolution {
+    pub(crate) fn merge(&self, file: &Properties, dynamic: &DynamicConfig) -> Resolution {
         let (inputs, plain): (Inputs, Inputs) = settings(dynamic).into_iter().partition(is_input);
         let known = self.lock().iter().find(|(known, _)| *known == inputs).map(|(_, result)| result.clone());
         let mut merged = known.unwrap_or_else(|| self.read(file, inputs))?;

@@ -3,13 +3,18 @@
 //! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
 //! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus this
 //! server's own defaults of topic keys. Of listeners' settings only names and types are checked here, and nothing is read from
-//! them: [`super::StoredListeners`] resolves them.
+//! them: [`crate::StoredListeners`] resolves them.
 
 use std::collections::BTreeMap;
 
-use super::listener_keys::{base_key, is_listener_setting, is_security_setting, is_store_key, split_prefix};
-use super::resolve::{self, ConfigError};
-use super::{BrokerConfig, Properties, broker_keys, unsupported_keys};
+use crate::broker::resolve;
+use crate::error::ConfigError;
+use crate::keys::broker_keys;
+use crate::keys::listener_keys::{
+    base_key, is_listener_setting, is_security_setting, is_store_key, split_prefix,
+};
+use crate::keys::unsupported_keys;
+use crate::{BrokerConfig, Properties};
 
 /// By name.
 const DYNAMIC_KEYS: &[&str] = &[

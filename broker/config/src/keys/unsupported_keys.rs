@@ -3,7 +3,7 @@
 //! They are parsed and validated as in Kafka, so an invalid value is still reported. Setting one logs a warning. When a feature is
 //! implemented, its keys move to the other table.
 
-use super::key::{Check, Key, Kind};
+use crate::keys::key::{Check, Key, Kind};
 
 const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not supported.";
 const QUORUM: &str =

@@ -1,7 +1,7 @@
 //! One row of a configuration table: what a key is called, which values it takes, and what it does.
 
 /// Largest batch that the engine takes, bytes: more cannot be allowed.
-pub(super) const BATCH_BYTES_MAX: i64 = thalweg_engine::bounds::BATCH_BYTES_MAX as i64;
+pub(crate) const BATCH_BYTES_MAX: i64 = thalweg_engine::bounds::BATCH_BYTES_MAX as i64;
 
 /// A value's type, as DescribeConfigs names it (`DescribeConfigsResponse.ConfigType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -86,7 +86,7 @@ pub struct Key {
 }
 
 impl Key {
-    pub(super) const fn new(
+    pub(crate) const fn new(
         name: &'static str,
         kind: Kind,
         default: Option<&'static str>,
@@ -95,11 +95,11 @@ impl Key {
         Key { name, kind, default, check: Check::Any, doc, synonym: None }
     }
 
-    pub(super) const fn check(self, check: Check) -> Key {
+    pub(crate) const fn check(self, check: Check) -> Key {
         Key { check, ..self }
     }
 
-    pub(super) const fn synonym(self, broker_key: &'static str) -> Key {
+    pub(crate) const fn synonym(self, broker_key: &'static str) -> Key {
         Key { synonym: Some(broker_key), ..self }
     }
 

@@ -6,11 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use thalweg_security::placeholder;
 
-use super::BrokerConfig;
-use super::dynamic::DynamicConfig;
-use super::listener_keys::{is_listener_setting, is_password, is_security_setting, is_store_key};
-use super::password_encoder::EncoderError;
-use super::resolve::{ConfigError, resolve};
+use crate::BrokerConfig;
+use crate::broker::dynamic::DynamicConfig;
+use crate::broker::resolve::resolve;
+use crate::error::ConfigError;
+use crate::keys::listener_keys::{is_listener_setting, is_password, is_security_setting, is_store_key};
+use crate::password_encoder::EncoderError;
 
 /// See the module. Passwords are encoded.
 #[derive(Clone, Default, PartialEq, Eq)]

@@ -4,7 +4,7 @@
 //! `durability`. Keys without an effect here say so; they are checked and kept all the same, so that
 //! tools which set them work.
 
-use super::key::{BATCH_BYTES_MAX, Check, Key, Kind};
+use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind};
 
 /// By name.
 pub static TOPIC_KEYS: &[Key] = &[
@@ -100,7 +100,7 @@ mod tests {
 
     #[test]
     fn what_has_no_effect_is_named_in_the_docs() {
-        let docs = include_str!("../../../docs/kafka.md");
+        let docs = include_str!("../../../../docs/kafka.md");
         for key in TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).filter(|key| key.doc.starts_with("No effect")) {
             assert!(docs.contains(&format!("`{}`", key.name)), "{}", key.name);
         }

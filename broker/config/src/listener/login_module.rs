@@ -11,8 +11,8 @@ use std::collections::BTreeMap;
 use thalweg_security::jaas::{self, Module};
 use thalweg_security::{Mechanism, Secret};
 
-use super::resolve::ConfigError;
-use super::security::{OfListener, conflict};
+use crate::error::ConfigError;
+use crate::listener::security::{OfListener, conflict};
 
 const KEY: &str = "sasl.jaas.config";
 const SECTION: &str = "KafkaServer";
@@ -33,7 +33,7 @@ enum Source {
 
 impl OfListener<'_> {
     /// Empty if there are none, which is enough for SCRAM.
-    pub(super) fn login_modules(
+    pub(crate) fn login_modules(
         &self,
         listener: &str,
         mechanism: Mechanism,
@@ -59,7 +59,7 @@ impl OfListener<'_> {
     }
 
     /// The `user_NAME` options of `PlainLoginModule`. Kafka reads those of no other module.
-    pub(super) fn plain_users(&self, listener: &str) -> Result<BTreeMap<String, Secret>, ConfigError> {
+    pub(crate) fn plain_users(&self, listener: &str) -> Result<BTreeMap<String, Secret>, ConfigError> {
         let modules = self.login_modules(listener, Mechanism::Plain)?;
         let options = jaas::options(modules.iter().filter(|module| module.class == jaas::PLAIN));
         let user =
@@ -68,7 +68,7 @@ impl OfListener<'_> {
     }
 
     /// A warning if the JAAS file counts in place of a setting.
-    pub(super) fn overruled_login_module(&self, listener: &str, mechanism: Mechanism) -> Option<String> {
+    pub(crate) fn overruled_login_module(&self, listener: &str, mechanism: Mechanism) -> Option<String> {
         self.text(KEY).ok()??;
         let Ok(Source::File { path, .. }) = self.source(listener, mechanism) else { return None };
         Some(format!(
@@ -107,8 +107,8 @@ impl OfListener<'_> {
 mod tests {
     use thalweg_security::java_options::JavaOptions;
 
-    use super::super::resolve::Reader;
     use super::*;
+    use crate::reader::Reader;
 
     /// The users of PLAIN on the listener OUT, and whether there is a warning. `@` stands for the module's class and flag.
     fn users(file: &str, settings: &[(&str, &str)]) -> Result<(String, bool), String> {

@@ -9,13 +9,13 @@ use thalweg_security::java_options::JavaOptions;
 use thalweg_security::keystore::{Store, StoreKind, StoreSource};
 use thalweg_security::{CipherSuites, Mechanism, Protocol, Secret};
 
-use super::bearer::TokenRules;
-use super::listener::Listener;
-use super::principal::PrincipalMapping;
-use super::resolve::{ConfigError, Reader};
-use super::token_renewal::TokenRenewal;
-use super::value::items;
-use super::{BrokerConfig, Properties};
+use crate::Properties;
+use crate::error::ConfigError;
+use crate::keys::value::items;
+use crate::listener::Listener;
+use crate::listener::bearer::TokenRules;
+use crate::listener::principal::PrincipalMapping;
+use crate::reader::Reader;
 
 /// Whether a client must present a certificate (`ssl.client.auth`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub struct SaslSettings {
 }
 
 /// Reads settings of one listener: its own, or those of all.
-pub(super) struct OfListener<'a> {
+pub(crate) struct OfListener<'a> {
     pub reader: &'a Reader<'a>,
     /// `listener.name.NAME.`
     pub prefix: String,
@@ -237,7 +237,7 @@ impl<'a> OfListener<'a> {
         Ok(Reader::new(&own).size(KEY)?)
     }
 
-    fn credentials(&self, listener: &Listener) -> Result<Credentials, ConfigError> {
+    pub(crate) fn credentials(&self, listener: &Listener) -> Result<Credentials, ConfigError> {
         const KEY: &str = "sasl.mechanism.inter.broker.protocol";
         let asked = self.reader.text(KEY)?.unwrap_or_default();
         let Some(mechanism) = Mechanism::parse(&asked) else {
@@ -273,12 +273,12 @@ impl<'a> OfListener<'a> {
     }
 }
 
-pub(super) fn conflict(what: String) -> ConfigError {
+pub(crate) fn conflict(what: String) -> ConfigError {
     ConfigError::Conflict(what)
 }
 
 /// What a listener needs for its protocol.
-pub(super) fn resolve(
+pub(crate) fn resolve(
     reader: &Reader<'_>,
     listener: &str,
     protocol: Protocol,
@@ -289,30 +289,10 @@ pub(super) fn resolve(
     Ok((tls, sasl))
 }
 
-/// This broker's credentials for inter-broker connections; None if the inter-broker listener has no SASL.
-///
-/// # Errors
-/// The missing setting. A standalone broker does not need it.
-pub fn broker_credentials(config: &BrokerConfig) -> Result<Option<Credentials>, ConfigError> {
-    let listener = &config.listeners[config.inter_broker_listener];
-    let reader = Reader::new(&config.properties);
-    let credentials = || OfListener::new(&reader, &listener.name).credentials(listener);
-    listener.protocol.has_sasl().then(credentials).transpose()
-}
-
-/// When this broker refreshes its token for inter-broker connections.
-///
-/// # Errors
-/// The first value that is not allowed.
-pub fn broker_token_renewal(config: &BrokerConfig) -> Result<TokenRenewal, ConfigError> {
-    let listener = &config.listeners[config.inter_broker_listener];
-    OfListener::new(&Reader::new(&config.properties), &listener.name).token_renewal()
-}
-
 #[cfg(test)]
 mod tests {
-    use super::super::resolve;
     use super::*;
+    use crate::{BrokerConfig, broker_credentials, resolve};
 
     fn config(settings: &[(&str, &str)]) -> BrokerConfig {
         let between = [

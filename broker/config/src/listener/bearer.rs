@@ -7,9 +7,9 @@ use thalweg_security::jaas::{self, LoginOptions};
 use thalweg_security::keystore::Store;
 use thalweg_security::place::Place;
 
-use super::resolve::ConfigError;
-use super::security::{OfListener, conflict};
-use super::value::{Value, items};
+use crate::error::ConfigError;
+use crate::keys::value::{Value, items};
+use crate::listener::security::{OfListener, conflict};
 
 const ME: Mechanism = Mechanism::OAuthBearer;
 const HANDLER: &str = "sasl.server.callback.handler.class";
@@ -64,7 +64,7 @@ pub struct KeySource {
 
 impl OfListener<'_> {
     /// Refuses one of Kafka's handlers that is set for a mechanism which it cannot serve.
-    pub(super) fn check_handler(&self, mechanism: Mechanism) -> Result<(), ConfigError> {
+    pub(crate) fn check_handler(&self, mechanism: Mechanism) -> Result<(), ConfigError> {
         let key = format!("{}.{HANDLER}", mechanism.name().to_lowercase());
         let package = match mechanism {
             Mechanism::Plain => ".plain.",
@@ -81,7 +81,7 @@ impl OfListener<'_> {
         }
     }
 
-    pub(super) fn token_rules(&self, listener: &str) -> Result<TokenRules, ConfigError> {
+    pub(crate) fn token_rules(&self, listener: &str) -> Result<TokenRules, ConfigError> {
         let class = self.of_mechanism(ME, HANDLER)?;
         let options = self.bearer_options(listener)?;
         match class.filter(|class| [SIGNED, SIGNED_LATER].contains(&class.as_str())) {
@@ -106,7 +106,7 @@ impl OfListener<'_> {
     }
 
     /// Of the login module for this mechanism, if there is one. A setting for all mechanisms may be for another.
-    pub(super) fn bearer_options(&self, listener: &str) -> Result<Option<LoginOptions>, ConfigError> {
+    pub(crate) fn bearer_options(&self, listener: &str) -> Result<Option<LoginOptions>, ConfigError> {
         let own =
             self.login_modules(listener, ME)?.into_iter().find(|module| module.class == jaas::OAUTHBEARER);
         Ok(own.map(|module| module.options))
@@ -164,7 +164,7 @@ impl OfListener<'_> {
 
     /// A setting of one mechanism. It is looked up with the prefix `listener.name.NAME.MECHANISM.`, then the listener's prefix, then
     /// none.
-    pub(super) fn of_mechanism(
+    pub(crate) fn of_mechanism(
         &self,
         mechanism: Mechanism,
         name: &str,
@@ -177,14 +177,14 @@ impl OfListener<'_> {
     }
 
     /// The same as its type has it, for one with a default.
-    pub(super) fn value_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Result<Value, ConfigError> {
+    pub(crate) fn value_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Result<Value, ConfigError> {
         let text = self.of_mechanism(mechanism, name)?.unwrap_or_default();
-        let Some(key) = super::broker_key(name) else { unreachable!("{name} is not in the table of keys") };
+        let Some(key) = crate::broker_key(name) else { unreachable!("{name} is not in the table of keys") };
         Ok(key.parse(&text)?)
     }
 
     /// The same for one that is a number, at least 0.
-    pub(super) fn number_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Result<u64, ConfigError> {
+    pub(crate) fn number_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Result<u64, ConfigError> {
         match self.value_of_mechanism(mechanism, name)? {
             Value::Number(number) => Ok(u64::try_from(number).unwrap_or(0)),
             other => unreachable!("{name} is a number, not {other:?}"),

@@ -1,9 +1,9 @@
 //! `controller.listener.names`: the listeners of a KRaft controller are not opened. Kafka serves no records there, so they are often
 //! PLAINTEXT beside secured listeners for clients.
 
-use super::Properties;
-use super::resolve::ConfigError;
-use super::value::items;
+use crate::Properties;
+use crate::error::ConfigError;
+use crate::keys::value::items;
 
 const KEY: &str = "controller.listener.names";
 
@@ -13,7 +13,7 @@ fn is_controllers(properties: &Properties, address: &str) -> bool {
 }
 
 /// The values of `listeners` and `advertised.listeners` without the controller's.
-pub(super) fn exclude(
+pub(crate) fn exclude(
     properties: &Properties,
     listeners: &str,
     advertised: Option<&str>,
@@ -34,7 +34,7 @@ pub(super) fn exclude(
 }
 
 /// Names the listeners that are not opened.
-pub(super) fn warning(properties: &Properties) -> Option<String> {
+pub(crate) fn warning(properties: &Properties) -> Option<String> {
     let mut closed = items(properties.get("listeners")?);
     closed.retain(|address| is_controllers(properties, address));
     (!closed.is_empty())
@@ -43,8 +43,8 @@ pub(super) fn warning(properties: &Properties) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::resolve;
     use super::*;
+    use crate::resolve;
 
     /// The names of the open listeners, and the warnings.
     fn open(settings: &[(&str, &str)]) -> Result<(Vec<String>, Vec<String>), String> {

@@ -2,7 +2,7 @@
 //!
 //! The lists are those of Kafka 3.2.0's `DynamicListenerConfig` and `SslConfigs`.
 
-use super::{Key, broker_key};
+use crate::{Key, broker_key};
 
 /// Only for one listener, with its prefix.
 const STORE_KEYS: &[&str] = &[
@@ -91,7 +91,7 @@ pub fn split_prefix(name: &str) -> Option<(&str, &str)> {
 }
 
 /// The row of the key that a prefixed one overrides.
-pub(super) fn base_key(name: &str) -> Option<&'static Key> {
+pub(crate) fn base_key(name: &str) -> Option<&'static Key> {
     let (_, key) = split_prefix(name)?;
     broker_key(MECHANISM_KEYS.iter().copied().find(|known| key.ends_with(known)).unwrap_or(key))
 }
@@ -115,7 +115,7 @@ pub fn is_listener_setting(name: &str) -> bool {
 }
 
 /// Whether skipping a stored value of `name` could weaken security.
-pub(super) fn is_security_setting(name: &str) -> bool {
+pub(crate) fn is_security_setting(name: &str) -> bool {
     match split_prefix(name) {
         Some(_) => is_listener_setting(name),
         None => {

@@ -7,9 +7,9 @@ use std::time::Duration;
 use thalweg_security::Mechanism;
 use thalweg_security::client::{Credentials, TokenSource};
 
-use super::resolve::ConfigError;
-use super::security::{OfListener, conflict};
-use super::value::Value;
+use crate::error::ConfigError;
+use crate::keys::value::Value;
+use crate::listener::security::{OfListener, conflict};
 
 const ME: Mechanism = Mechanism::OAuthBearer;
 
@@ -29,7 +29,7 @@ pub struct TokenRenewal {
 
 impl OfListener<'_> {
     /// Where the tokens come from, by the login module and the settings of this listener.
-    pub(super) fn token_credentials(&self, listener: &str) -> Result<Credentials, ConfigError> {
+    pub(crate) fn token_credentials(&self, listener: &str) -> Result<Credentials, ConfigError> {
         let mut properties = BTreeMap::new();
         for key in TokenSource::KEYS {
             properties.extend(self.of_mechanism(ME, key)?.map(|value| (key.to_owned(), value)));
@@ -44,7 +44,7 @@ impl OfListener<'_> {
         Ok(Credentials::of_tokens(source))
     }
 
-    pub(super) fn token_renewal(&self) -> Result<TokenRenewal, ConfigError> {
+    pub(crate) fn token_renewal(&self) -> Result<TokenRenewal, ConfigError> {
         let number = |name| self.number_of_mechanism(ME, name);
         Ok(TokenRenewal {
             window_factor: self.fraction("sasl.login.refresh.window.factor")?,
@@ -66,8 +66,9 @@ impl OfListener<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{broker_credentials, broker_token_renewal, resolve};
     use super::*;
+    use crate::resolve;
+    use crate::{broker_credentials, broker_token_renewal};
 
     const LOGIN: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule required";
     const ASKS: (&str, &str) = (

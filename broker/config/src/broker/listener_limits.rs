@@ -3,9 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use super::listener_keys::split_prefix;
-use super::value::{InvalidValue, Value};
-use super::{BrokerConfig, Properties, broker_keys};
+use crate::keys::broker_keys;
+use crate::keys::listener_keys::split_prefix;
+use crate::keys::value::{InvalidValue, Value};
+use crate::{BrokerConfig, Properties};
 
 const CONNECTIONS: &str = "max.connections";
 const RATE: &str = "max.connection.creation.rate";
@@ -17,7 +18,7 @@ pub struct ListenerLimits {
     rates: BTreeMap<String, u32>,
 }
 
-pub(super) fn resolve(properties: &Properties) -> Result<ListenerLimits, InvalidValue> {
+pub(crate) fn resolve(properties: &Properties) -> Result<ListenerLimits, InvalidValue> {
     let mut limits = ListenerLimits::default();
     for (name, text) in properties.iter() {
         let Some((listener, key @ (CONNECTIONS | RATE))) = split_prefix(name) else { continue };

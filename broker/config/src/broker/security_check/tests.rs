@@ -1,8 +1,9 @@
 //! Every security key of Kafka 3.2.0 and 4.4.0, without a prefix, with a listener's and with a mechanism's.
 
-use super::super::resolve::all_keys;
-use super::super::{broker_credentials, broker_token_renewal, resolve};
 use super::*;
+use crate::keys::all_keys;
+use crate::resolve;
+use crate::{broker_credentials, broker_token_renewal};
 use Fate::{Obeyed, Refused, Unused};
 
 /// What becomes of a value that is not the default.

@@ -1,7 +1,7 @@
 //! Security keys that restrict what is used, or that name a Java class, and those that Kafka added after 3.2.0. They continue the table of
-//! [`broker_keys`](super::broker_keys): each is obeyed, or takes only the values of [`thalweg_security::builtin`].
+//! [`broker_keys`](crate::keys::broker_keys): each is obeyed, or takes only the values of [`thalweg_security::builtin`].
 
-use super::key::{Check, Key, Kind};
+use crate::keys::key::{Check, Key, Kind};
 
 const NO_CLASS: &str = "Java classes cannot be loaded, so the broker refuses to start with any value.";
 const KAFKAS_CLASS: &str =
@@ -64,11 +64,11 @@ static LATER_KEYS: &[Key] = &[
     Key::new("ssl.allow.san.changes", Kind::Boolean, Some("false"), "Whether a dynamic update may install a certificate that lacks some of the subject alternative names."),
 ];
 
-pub(super) fn all() -> impl Iterator<Item = &'static Key> {
+pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
     KEYS.iter().chain(LATER_KEYS)
 }
 
 /// Whether Kafka 3.2.0 lacks this key.
-pub(super) fn is_later(name: &str) -> bool {
+pub(crate) fn is_later(name: &str) -> bool {
     name == "early.start.listeners" || LATER_KEYS.iter().any(|key| key.name == name)
 }

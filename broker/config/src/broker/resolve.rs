@@ -8,46 +8,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_engine::clean::CleanerOptions;
-use thalweg_security::placeholder::{self, PlaceholderError};
+use thalweg_security::placeholder;
 
-use super::dynamic::{DynamicConfig, is_dynamic};
-use super::key::Key;
-use super::properties::Properties;
-use super::suspicious_values;
-use super::topic_keys::TOPIC_KEYS;
-use super::value::{InvalidValue, Value, split_list};
-use super::{
-    BrokerConfig, TopicConfig, authorizer, broker_keys, cluster, delegation, follower, group, listener,
-    metrics, transaction, unsupported_keys,
+use crate::broker::dynamic::{DynamicConfig, is_dynamic};
+use crate::broker::quorum;
+use crate::broker::security_check;
+use crate::error::ConfigError;
+use crate::keys::broker_keys;
+use crate::keys::topic_keys::TOPIC_KEYS;
+use crate::keys::unsupported_keys;
+use crate::keys::value::{InvalidValue, Value, split_list};
+use crate::listener::controller_listener;
+use crate::listener::security;
+use crate::properties::Properties;
+use crate::reader::Reader;
+use crate::suspicious_values;
+use crate::{
+    BrokerConfig, TopicConfig, authorizer, cluster, delegation, follower, group, listener, metrics,
+    transaction,
 };
-use super::{controller_listener, quorum, quota, security, security_check, security_keys, throttle};
+use crate::{quota, throttle};
 
 const MINUTE_MS: i64 = 60_000;
 const HOUR_MS: i64 = 60 * MINUTE_MS;
-
-/// Why the server refuses to start with these properties. Names the key, its value and what is allowed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigError {
-    #[error(transparent)]
-    Value(#[from] InvalidValue),
-    #[error("{0}")]
-    Listeners(String),
-    /// Values that are valid individually but conflict with each other.
-    #[error("{0}")]
-    Conflict(String),
-    #[error(transparent)]
-    Placeholder(#[from] PlaceholderError),
-}
-
-impl ConfigError {
-    /// This error without the text that config providers have supplied to `properties`.
-    #[must_use]
-    pub fn redacted(self, properties: &Properties) -> ConfigError {
-        let message = self.to_string();
-        let redacted = properties.redact(&message);
-        if redacted == message { self } else { ConfigError::Conflict(redacted) }
-    }
-}
 
 /// Kafka's selector that sends consumers to a replica in their rack.
 const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
@@ -117,10 +100,10 @@ fn broker_config(
         rack: reader.text("broker.rack")?,
         listeners,
         inter_broker_listener,
-        listener_limits: super::listener_limits::resolve(&properties)?,
+        listener_limits: crate::broker::listener_limits::resolve(&properties)?,
         listener_error,
         applies_stored_listeners: reader.flag("dynamic.listener.config.enable")?,
-        password_encoder: super::password_encoder::resolve(&reader)?,
+        password_encoder: crate::password_encoder::resolve(&reader)?,
         cluster: cluster::resolve(&reader)?,
         authorizer: authorizer::resolve(&reader)?,
         delegation: delegation::resolve(&reader)?.map(Arc::new),
@@ -129,7 +112,7 @@ fn broker_config(
         journal_bytes: reader.unsigned("journal.bytes")?,
         write_behind_bytes: u64::try_from(reader.number("write.behind.bytes")?).ok(),
         coordinator_memory_bytes: usize::try_from(reader.number("coordinator.memory.bytes")?).ok(),
-        provided: super::provided::Provided::default(),
+        provided: crate::broker::provided::Provided::default(),
         cache_bytes: reader.unsigned("cache.bytes")?,
         cold_read_rate: u64::try_from(reader.number("cold.read.bytes.per.second")?).ok(),
         idle_poll: Duration::from_micros(reader.unsigned("idle.poll.us")?),
@@ -181,7 +164,7 @@ fn broker_config(
 ///
 /// # Errors
 /// The first value that is not allowed.
-pub(super) fn reconfigured(
+pub(crate) fn reconfigured(
     config: &BrokerConfig,
     properties: &Properties,
 ) -> Result<BrokerConfig, ConfigError> {
@@ -192,7 +175,7 @@ pub(super) fn reconfigured(
     }
     let reader = Reader::new(properties);
     Ok(BrokerConfig {
-        listener_limits: super::listener_limits::resolve(properties)?,
+        listener_limits: crate::broker::listener_limits::resolve(properties)?,
         connections_max: reader.size("max.connections")?,
         connections_per_ip_max: connections_per_ip(&reader)?,
         connections_per_ip_overrides: connections_per_ip_overrides(&reader, |host| {
@@ -211,86 +194,6 @@ pub(super) fn reconfigured(
         topic_defaults: Arc::new(topic_defaults(&reader)?),
         ..config.clone()
     })
-}
-
-/// Reads typed values through the table, so that a key that is not in it cannot be read.
-pub(super) struct Reader<'a> {
-    properties: &'a Properties,
-}
-
-impl<'a> Reader<'a> {
-    pub(super) fn new(properties: &'a Properties) -> Reader<'a> {
-        Reader { properties }
-    }
-
-    /// As it is written, of a key that is in no table.
-    pub(super) fn raw(&self, name: &str) -> Option<&str> {
-        self.properties.get(name)
-    }
-
-    fn is_set(&self, name: &str) -> bool {
-        self.properties.get(name).is_some()
-    }
-
-    fn value(&self, name: &str) -> Result<Option<Value>, InvalidValue> {
-        let Some(key) = broker_keys::find(name) else { unreachable!("{name} is not in the table of keys") };
-        match self.properties.get(name) {
-            Some(text) => key.parse(text).map(Some),
-            None => Ok(key.default_value()),
-        }
-    }
-
-    /// A text; empty counts as not set.
-    pub(super) fn text(&self, name: &str) -> Result<Option<String>, InvalidValue> {
-        Ok(self.value(name)?.map(|value| value.to_string()).filter(|text| !text.is_empty()))
-    }
-
-    pub(super) fn flag(&self, name: &str) -> Result<bool, InvalidValue> {
-        Ok(self.value(name)? == Some(Value::Boolean(true)))
-    }
-
-    pub(super) fn optional_number(&self, name: &str) -> Result<Option<i64>, InvalidValue> {
-        match self.value(name)? {
-            Some(Value::Number(number)) => Ok(Some(number)),
-            None => Ok(None),
-            Some(other) => unreachable!("{name} is a number, not {other:?}"),
-        }
-    }
-
-    pub(super) fn number(&self, name: &str) -> Result<i64, InvalidValue> {
-        let number = self.optional_number(name)?;
-        Ok(number.unwrap_or_else(|| unreachable!("{name} has a default")))
-    }
-
-    fn fraction(&self, name: &str) -> Result<f64, InvalidValue> {
-        match self.value(name)? {
-            Some(Value::Double(number)) => Ok(number),
-            other => unreachable!("{name} is a fraction with a default, not {other:?}"),
-        }
-    }
-
-    pub(super) fn int(&self, name: &str) -> Result<i32, InvalidValue> {
-        Ok(i32::try_from(self.number(name)?).unwrap_or(i32::MAX))
-    }
-
-    /// A number that the table bounds from below by 0 or more.
-    pub(super) fn unsigned(&self, name: &str) -> Result<u64, InvalidValue> {
-        Ok(u64::try_from(self.number(name)?).unwrap_or(0))
-    }
-
-    pub(super) fn size(&self, name: &str) -> Result<usize, InvalidValue> {
-        Ok(usize::try_from(self.number(name)?).unwrap_or(0))
-    }
-
-    /// The first of `names` that has a value, in milliseconds; each name with the milliseconds of its unit.
-    fn first_ms(&self, names: &[(&str, i64)]) -> Result<Option<(String, i64)>, InvalidValue> {
-        for (name, unit_ms) in names {
-            if let Some(number) = self.optional_number(name)? {
-                return Ok(Some(((*name).to_owned(), number.saturating_mul(*unit_ms))));
-            }
-        }
-        Ok(None)
-    }
 }
 
 fn refuse<T>(key: &str, value: impl ToString, allowed: impl Into<String>) -> Result<T, ConfigError> {
@@ -544,11 +447,6 @@ fn lower_first(sentence: &str) -> String {
     letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
 }
 
-/// Every key of a broker, supported or not.
-pub(super) fn all_keys() -> impl Iterator<Item = &'static Key> {
-    broker_keys::BROKER_KEYS.iter().chain(security_keys::all()).chain(unsupported_keys::UNSUPPORTED_KEYS)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -564,7 +462,7 @@ mod tests {
     #[test]
     fn no_key_stands_twice_and_every_default_is_valid() {
         let mut seen = BTreeSet::new();
-        for key in all_keys() {
+        for key in crate::keys::all_keys() {
             assert!(seen.insert(key.name), "{} stands twice", key.name);
             if let Some(default) = key.default {
                 assert!(key.parse(default).is_ok(), "{}={default}", key.name);

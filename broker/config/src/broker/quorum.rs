@@ -3,10 +3,10 @@
 
 use std::net::{SocketAddr, ToSocketAddrs, UdpSocket};
 
-use super::cluster::ClusterMode;
-use super::resolve::ConfigError;
-use super::value::split_list;
-use super::{BrokerConfig, listener};
+use crate::cluster::ClusterMode;
+use crate::error::ConfigError;
+use crate::keys::value::split_list;
+use crate::{BrokerConfig, listener};
 
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
@@ -14,7 +14,7 @@ const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
 
 /// # Errors
 /// If the configuration is that of one node among several.
-pub(super) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
+pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     let list = |key| {
         let items = config.properties.get(key).map(split_list).unwrap_or_default();
         items.into_iter().filter(|item| !item.is_empty()).collect::<Vec<_>>()
@@ -70,8 +70,8 @@ fn is_own(address: &str, config: &BrokerConfig) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::resolve;
     use super::*;
+    use crate::resolve;
 
     /// From the `server.properties` of Kafka 4.
     const SINGLE_NODE: [(&str, &str); 7] = [

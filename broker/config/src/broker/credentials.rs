@@ -1,0 +1,29 @@
+//! What this broker authenticates with on inter-broker connections.
+
+use thalweg_security::client::Credentials;
+
+use super::BrokerConfig;
+use crate::error::ConfigError;
+use crate::listener::security::OfListener;
+use crate::listener::token_renewal::TokenRenewal;
+use crate::reader::Reader;
+
+/// This broker's credentials for inter-broker connections; None if the inter-broker listener has no SASL.
+///
+/// # Errors
+/// The missing setting. A standalone broker does not need it.
+pub fn broker_credentials(config: &BrokerConfig) -> Result<Option<Credentials>, ConfigError> {
+    let listener = &config.listeners[config.inter_broker_listener];
+    let reader = Reader::new(&config.properties);
+    let credentials = || OfListener::new(&reader, &listener.name).credentials(listener);
+    listener.protocol.has_sasl().then(credentials).transpose()
+}
+
+/// When this broker refreshes its token for inter-broker connections.
+///
+/// # Errors
+/// The first value that is not allowed.
+pub fn broker_token_renewal(config: &BrokerConfig) -> Result<TokenRenewal, ConfigError> {
+    let listener = &config.listeners[config.inter_broker_listener];
+    OfListener::new(&Reader::new(&config.properties), &listener.name).token_renewal()
+}

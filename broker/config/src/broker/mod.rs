@@ -1,0 +1,173 @@
+//! [`BrokerConfig`]: how it is resolved from properties, validated as a whole, and changed by dynamic settings.
+
+pub(crate) mod credentials;
+pub(crate) mod dynamic;
+pub(crate) mod listener_limits;
+pub(crate) mod provided;
+pub(crate) mod quorum;
+pub(crate) mod resolve;
+pub(crate) mod security_check;
+pub(crate) mod stored_listeners;
+
+use std::collections::{BTreeMap, HashMap};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thalweg_engine::clean::CleanerOptions;
+
+use self::dynamic::DynamicConfig;
+use self::listener_limits::ListenerLimits;
+use crate::{
+    AuthorizerConfig, ClusterConfig, ConfigError, DelegationConfig, FollowerConfig, GroupConfig,
+    InvalidTopicConfig, Listener, MetricsConfig, PasswordEncoder, Properties, QuotaConfig, ReplicationRates,
+    TopicConfig, TransactionConfig,
+};
+
+/// The broker's configuration, resolved and valid.
+#[derive(Debug, Clone)]
+pub struct BrokerConfig {
+    /// `broker.id`; None (-1) takes the one that the log directories hold, or a generated one.
+    pub broker_id: Option<i32>,
+    /// `broker.id.generation.enable`: whether an id may be generated.
+    pub broker_id_generation: bool,
+    /// `reserved.broker.max.id`: generated ids are above this.
+    pub reserved_broker_id_max: i32,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// `listeners` with their advertised addresses; at least one. These come from the file; the server applies the stored listener
+    /// settings on top of them.
+    pub listeners: Vec<Listener>,
+    /// The listener that `inter.broker.listener.name` (or `security.inter.broker.protocol`) names.
+    pub inter_broker_listener: usize,
+    pub listener_limits: ListenerLimits,
+    /// Why the file alone does not secure the listeners. They have no TLS and SASL settings then, and do not open unless stored
+    /// settings supply what is missing.
+    pub listener_error: Option<ConfigError>,
+    /// `dynamic.listener.config.enable`.
+    pub applies_stored_listeners: bool,
+    pub password_encoder: PasswordEncoder,
+    pub cluster: ClusterConfig,
+    /// None: every request is allowed.
+    pub authorizer: Option<Arc<AuthorizerConfig>>,
+    /// None: there are no delegation tokens.
+    pub delegation: Option<Arc<DelegationConfig>>,
+    /// `log.dirs`, or `log.dir`; at least one, none twice.
+    pub log_dirs: Vec<PathBuf>,
+    /// `num.shards`, or what follows from `num.io.threads` and the processors that are there; at least 1.
+    pub shards: u16,
+    /// `journal.bytes`: bound of one journal; a shard has up to two in each directory.
+    pub journal_bytes: u64,
+    /// `write.behind.bytes`: what `os` and `memory` may leave to the kernel to write; None (-1): a share of the memory.
+    pub write_behind_bytes: Option<u64>,
+    /// `coordinator.memory.bytes`: for groups and transactions; None (-1): a share of the memory.
+    pub coordinator_memory_bytes: Option<usize>,
+    pub provided: provided::Provided,
+    /// `cache.bytes`: bound of the engine's memory for tails and read-ahead, over all shards.
+    pub cache_bytes: u64,
+    /// `cold.read.bytes.per.second`; None for no bound (-1).
+    pub cold_read_rate: Option<u64>,
+    /// `idle.poll.us`: how long a shard that has been busy looks for work before its
+    /// thread sleeps; zero never.
+    pub idle_poll: Duration,
+    /// `tls.kernel.enable`: whether the kernel may encrypt connections with TLS.
+    pub kernel_tls: bool,
+
+    /// `num.partitions`.
+    pub partitions_default: i32,
+    /// `default.replication.factor`.
+    pub replication_factor_default: i16,
+    /// `auto.create.topics.enable`.
+    pub auto_create_topics: bool,
+    /// `delete.topic.enable`.
+    pub delete_topics: bool,
+
+    /// `socket.send.buffer.bytes`; None leaves it to the system (-1).
+    pub socket_send_buffer_bytes: Option<usize>,
+    /// `socket.receive.buffer.bytes`; None leaves it to the system (-1).
+    pub socket_receive_buffer_bytes: Option<usize>,
+    /// `socket.listen.backlog.size`.
+    pub socket_backlog: i32,
+    /// `socket.request.max.bytes`: a longer request closes its connection.
+    pub request_bytes_max: usize,
+    /// `max.connections`.
+    pub connections_max: usize,
+    /// `max.connections.per.ip`.
+    pub connections_per_ip_max: usize,
+    /// `max.connections.per.ip.overrides`, with host names resolved at start.
+    pub connections_per_ip_overrides: HashMap<IpAddr, usize>,
+    /// Addresses of the host names in there; no name is looked up while the server
+    /// runs, as that may take seconds.
+    pub resolved_hosts: Arc<HashMap<String, Vec<IpAddr>>>,
+    /// `max.connection.creation.rate`: new connections per second.
+    pub connection_rate_max: u32,
+    /// `connections.max.idle.ms`; None never closes an idle connection (a negative value).
+    pub connections_idle_max: Option<Duration>,
+    /// `queued.max.request.bytes`: bytes of requests that are received and have no response yet;
+    /// None for no bound of its own.
+    pub queued_request_bytes_max: Option<u64>,
+    /// `fetch.max.bytes`: upper bound of a Fetch response.
+    pub fetch_bytes_max: usize,
+    /// `max.incremental.fetch.session.cache.slots`.
+    pub fetch_sessions_max: usize,
+
+    /// Consumer groups and their offsets.
+    pub groups: GroupConfig,
+    pub metrics: MetricsConfig,
+    pub quotas: QuotaConfig,
+    pub transactions: TransactionConfig,
+
+    /// `log.retention.check.interval.ms`.
+    pub retention_check_interval: Duration,
+    /// `replica.lag.time.max.ms`.
+    pub replica_lag_max: Duration,
+    pub follower: FollowerConfig,
+    /// `replica.selector.class` sends consumers to a replica in their rack.
+    pub reads_nearest: bool,
+    /// `leader.replication.throttled.rate` and the follower's.
+    pub replication_rates: ReplicationRates,
+    /// `log.cleaner.*`
+    pub cleaner: CleanerOptions,
+    /// `metadata.log.max.record.bytes.between.snapshots`.
+    pub metadata_snapshot_bytes: u64,
+    /// What a topic without overrides gets.
+    pub topic_defaults: Arc<TopicConfig>,
+    /// What was set in the file and on the command line.
+    pub properties: Properties,
+    /// Dynamic settings, which override `properties`. Passwords are encoded.
+    pub dynamic: DynamicConfig,
+    /// Dynamic settings that are invalid in this version or with this file. Kept, without effect.
+    pub unusable: DynamicConfig,
+}
+
+impl BrokerConfig {
+    /// The configuration of a topic with these overrides. Topics without any share the defaults.
+    ///
+    /// # Errors
+    /// As Kafka validates.
+    pub fn topic_config(
+        &self,
+        overrides: &BTreeMap<String, String>,
+    ) -> Result<Arc<TopicConfig>, InvalidTopicConfig> {
+        if overrides.is_empty() {
+            return Ok(Arc::clone(&self.topic_defaults));
+        }
+        let settings = overrides.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        self.topic_defaults.with_overrides(settings).map(Arc::new)
+    }
+
+    /// As [`topic_config`](Self::topic_config) for overrides that were valid once; one that is not any more
+    /// is kept, has no effect, and is named to `skipped`.
+    pub fn stored_topic_config<'a>(
+        &self,
+        stored: impl IntoIterator<Item = (&'a str, &'a str)>,
+        skipped: impl FnMut(&str, &InvalidTopicConfig),
+    ) -> Arc<TopicConfig> {
+        let mut stored = stored.into_iter().peekable();
+        if stored.peek().is_none() {
+            return Arc::clone(&self.topic_defaults);
+        }
+        Arc::new(self.topic_defaults.with_stored_overrides(stored, skipped))
+    }
+}

@@ -1,0 +1,109 @@
+//! Cross-shard calls between two shards on a simulated disk.
+
+use std::ops::Deref;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use thalweg_engine::id::ShardId;
+use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+use thalweg_engine::reactor::{MeshEnd, ShardGone};
+use thalweg_engine::recovery::{RecoveryOptions, recover};
+use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
+use thalweg_engine::storage::Storage;
+
+use crate::{Shard, call_on, detached_call_on, on_all_shards, scatter};
+
+/// Virtual time that anything may take.
+const LIMIT: Duration = Duration::from_secs(600);
+
+/// A different type for each `KIND`.
+struct Service<const KIND: u8>(Rc<Shard>);
+
+impl<const KIND: u8> Deref for Service<KIND> {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.0
+    }
+}
+
+async fn identify<const KIND: u8>(service: Rc<Service<KIND>>) -> (u8, u16) {
+    (KIND, service.id.0)
+}
+
+fn register<const KIND: u8>(shards: &[Rc<Shard>]) -> Vec<Rc<Service<KIND>>> {
+    shards.iter().map(|shard| shard.register(Service(Rc::clone(shard)))).collect()
+}
+
+fn two_shards() -> (SimRunner, Vec<Rc<Shard>>) {
+    let world = SimWorld::new(SimOptions::new(1));
+    world.make_dirs("/data").unwrap();
+    let options = EngineOptions {
+        dirs: vec!["/data".into()],
+        shards: 2,
+        journal_bytes_max: 64 << 20,
+        write_behind_bytes: None,
+        direct_bytes_min: thalweg_engine::bounds::DIRECT_BYTES_MIN,
+        shared_syncs: Default::default(),
+        cache_bytes: 16 << 20,
+        cold_read_rate: None,
+        in_cluster: false,
+        idle_poll: Duration::ZERO,
+        default_log_options: Default::default(),
+        retention_check_interval: LIMIT,
+        cleaner: Default::default(),
+    };
+    let recovery = RecoveryOptions {
+        dirs: options.dirs.clone(),
+        failed_dirs: Vec::new(),
+        shards: 2,
+        options: Arc::default(),
+        memory_bytes_max: options.cache_bytes,
+    };
+    let runner = SimRunner::new(&world, 2);
+    let io = runner.io(0).clone();
+    let recovered = runner.run(0, LIMIT, async move { recover(&io, &recovery).await.unwrap() }).unwrap();
+    let mut shards = Vec::new();
+    for (index, (seed, end)) in seeds(&options, &recovered).into_iter().zip(MeshEnd::wire(2)).enumerate() {
+        let io = runner.io(index).clone();
+        let open = async move {
+            let (id, storage) = (seed.shard, Storage::open(&io, seed).await.unwrap());
+            ShardContext { id, shards: 2, io, storage }
+        };
+        shards.push(Shard::attached(runner.run(index, LIMIT, open).unwrap(), end));
+    }
+    (runner, shards)
+}
+
+#[test]
+fn a_call_reaches_the_service_of_the_callers_type_on_its_target() {
+    let (runner, shards) = two_shards();
+    let (first, second) = (register::<1>(&shards), register::<2>(&shards));
+    let (one, two) = (Rc::clone(&first[0]), Rc::clone(&second[0]));
+    let calls = async move {
+        assert_eq!(call_on(&one, ShardId(1), identify).await, Ok((1, 1)));
+        assert_eq!(detached_call_on(&two, ShardId(1), identify).await, Ok((2, 1)));
+        assert_eq!(on_all_shards(&two, identify).await, [(2, 0), (2, 1)]);
+        let requests = vec![(ShardId(1), 'a'), (ShardId(0), 'b'), (ShardId(1), 'c')];
+        let responses = scatter(&one, requests, |there, items| async move {
+            items.into_iter().map(|item| (there.id.0, item)).collect()
+        });
+        assert_eq!(responses.await, [Some((1, 'a')), Some((0, 'b')), Some((1, 'c'))]);
+    };
+    runner.run(0, LIMIT, calls).unwrap();
+    shards.iter().for_each(|shard| shard.io.shutdown());
+}
+
+#[test]
+fn a_shard_does_not_keep_its_services_alive_and_a_call_to_a_dropped_one_fails() {
+    let (runner, shards) = two_shards();
+    let caller = register::<1>(&shards).remove(0);
+    let calls = async move {
+        assert_eq!(call_on(&caller, ShardId(1), identify).await, Err(ShardGone));
+        assert_eq!(detached_call_on(&caller, ShardId(1), identify).await, Err(ShardGone));
+        assert_eq!(on_all_shards(&caller, identify).await, [(1, 0)]);
+    };
+    runner.run(0, LIMIT, calls).unwrap();
+    shards.iter().for_each(|shard| shard.io.shutdown());
+}
