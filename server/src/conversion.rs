@@ -37,7 +37,7 @@ pub enum ConversionError {
     /// The bytes changed on their way.
     #[error("{0}")]
     Corrupt(MessageError),
-    #[error("codec {id} does not exist in the record formats 0 and 1")]
+    #[error("compression codec {id} is not supported in message formats v0 and v1")]
     Codec { id: i8 },
     #[error("{0}")]
     Invalid(String),
@@ -72,14 +72,14 @@ impl Conversions {
 
     async fn batch_of_set(io: &Io, set: &[u8]) -> Result<Bytes, ConversionError> {
         let mut messages = Messages::new(set);
-        let first = messages.clone().next().ok_or_else(|| invalid("no message"))??;
+        let first = messages.clone().next().ok_or_else(|| invalid("the message set is empty"))??;
         let codec = match first.codec {
             Some(Codec::None) => return Ok(batch_of(io, messages).await?.into()),
             Some(codec @ (Codec::Gzip | Codec::Snappy | Codec::Lz4)) => codec,
             _ => return Err(ConversionError::Codec { id: first.codec.map_or(-1, |codec| codec as i8) }),
         };
         if messages.nth(1).is_some() {
-            return Err(invalid("a compressed message is the only one of its set"));
+            return Err(invalid("a compressed message must be the only message in its message set"));
         }
         let inner = unpack_set(io, codec, &first).await.map_err(invalid)?;
         let batch = batch_of(io, Messages::new(&inner)).await?;
@@ -136,7 +136,9 @@ async fn batch_of(io: &Io, messages: Messages<'_>) -> Result<Vec<u8>, Conversion
     for message in messages {
         let Message { codec, timestamp, key, value, .. } = message?;
         if codec != Some(Codec::None) {
-            return Err(invalid("a compressed message among others"));
+            return Err(invalid(
+                "a compressed message is nested in another or mixed with uncompressed messages",
+            ));
         }
         batch.push(timestamp, key, value, &[]);
         if batch.total_bytes() - turned >= CONVERTED_BYTES_PER_TURN {
@@ -144,7 +146,7 @@ async fn batch_of(io: &Io, messages: Messages<'_>) -> Result<Vec<u8>, Conversion
             io.yield_now().await;
         }
     }
-    if batch.count() == 0 { Err(invalid("no message")) } else { Ok(batch.build()) }
+    if batch.count() == 0 { Err(invalid("the message set is empty")) } else { Ok(batch.build()) }
 }
 
 async fn append_messages(
@@ -158,7 +160,7 @@ async fn append_messages(
     let unpacked = match view.codec() {
         Some(Codec::None) => None,
         Some(codec) => Some(unpack(io, codec, view.body()).await?),
-        None => return Err("an unknown compression codec".to_owned()),
+        None => return Err("unknown compression codec".to_owned()),
     };
     let timestamp_type = view.timestamp_type();
     let body = unpacked.as_deref().unwrap_or(view.body());

@@ -49,7 +49,9 @@ impl<'a> Fields<'a> {
         let fields = Fields::read_all(from, version)?;
         let Fields { kind, pattern, operation, permission, .. } = fields;
         match [kind, pattern, operation, permission].contains(&0) {
-            true => Err(RequestError::Malformed("an ACL with unknown elements".to_owned())),
+            true => Err(RequestError::Malformed(
+                "an ACL has an unknown resource type, pattern type, operation or permission type".to_owned(),
+            )),
             false => Ok(fields),
         }
     }

@@ -19,10 +19,11 @@ pub(super) enum Excess {
     #[error(transparent)]
     Wire(#[from] WireError),
     #[error(
-        "more than {limit} {what}, which is the limit for this broker's memory. If the controller sent it, add memory"
+        "the request has more than {limit} {what}, the limit for this broker's memory. If the controller sent it, \
+         give the broker more memory"
     )]
     Memory { what: &'static str, limit: usize },
-    #[error("more than {limit} {what}")]
+    #[error("the request has more than {limit} {what}")]
     Fixed { what: &'static str, limit: usize },
 }
 
@@ -79,7 +80,10 @@ pub(super) fn check(key: i16, version: i16, body: &[u8], partitions_max: usize) 
         reader: Reader::new(body, true),
         topics: Allowance::of_memory(partitions_max, "topics"),
         partitions: Allowance::of_memory(partitions_max, "partitions"),
-        name_bytes: Allowance::of_memory(for_each(USUAL_NAME_BYTES_MAX), "bytes of partitions' topic names"),
+        name_bytes: Allowance::of_memory(
+            for_each(USUAL_NAME_BYTES_MAX),
+            "bytes of topic names, counted per partition",
+        ),
         broker_ids: Allowance::of_memory(for_each(BROKER_IDS_PER_PARTITION), "broker ids"),
         addresses: Allowance::fixed(CLUSTER_ADDRESSES_MAX, "brokers and listeners"),
         address_bytes: Allowance::fixed(CLUSTER_ADDRESS_BYTES_MAX, "bytes of hosts, listeners and racks"),
@@ -236,7 +240,7 @@ mod tests {
         assert_eq!(excesses([100, 249, 1, 5], 100), [None; 5]);
         assert_eq!(excesses([101, 1, 0, 0], 100), [Some("topics"); 5]);
         assert_eq!(excesses([3, 1, 34, 0], 100), [Some("partitions"); 5]);
-        assert_eq!(excesses([1, 300, 100, 0], 100), [Some("bytes of partitions' topic names"); 5]);
+        assert_eq!(excesses([1, 300, 100, 0], 100), [Some("bytes of topic names, counted per partition"); 5]);
         assert_eq!(excesses([2, 1, 50, 40], 100)[..4], [Some("broker ids"); 4]);
         assert_eq!(excesses([1, 1, 1, REPLICAS_MAX + 1], 1000)[..4], [Some("replicas of a partition"); 4]);
         assert_eq!(excess(&brokers(CLUSTER_ADDRESSES_MAX / 2, 1), 7, 100), Some("brokers and listeners"));

@@ -96,7 +96,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     let partitions = produce.partition_count();
     if partitions.max(produce.topic_count()) > PRODUCE_PARTITIONS_MAX {
         return Err(RequestError::Malformed(format!(
-            "{partitions} partitions of {} topics in one Produce",
+            "{partitions} partitions of {} topics in one Produce request exceed the limit of {PRODUCE_PARTITIONS_MAX}",
             produce.topic_count()
         )));
     }
@@ -408,8 +408,8 @@ impl From<AppendFailure> for Refusal {
 
 fn too_few(minimum: usize, in_sync: usize) -> String {
     match in_sync {
-        1 => format!("min.insync.replicas={minimum}, there is one replica"),
-        _ => format!("min.insync.replicas={minimum}, {in_sync} replicas are in sync"),
+        1 => format!("min.insync.replicas={minimum}, but only 1 replica is in sync"),
+        _ => format!("min.insync.replicas={minimum}, but only {in_sync} replicas are in sync"),
     }
 }
 

@@ -248,7 +248,7 @@ async fn answer(services: Rc<DataServices>, question: Question) -> Result<Answer
 async fn look_up(log: &Rc<Log>, timestamp: i64, isolation: Isolation) -> Result<Answer, ResponseError> {
     let found = log.look_up_time((timestamp != MAX_TIMESTAMP).then_some(timestamp), isolation).await;
     let found = found.map_err(|error| {
-        tracing::warn!(partition = %log.name(), timestamp, "lookup by timestamp: {error}");
+        tracing::warn!(partition = %log.name(), timestamp, "Failed to look up an offset by timestamp: {error}");
         errors::of_read(&error)
     })?;
     Ok(found.map_or(NOWHERE, |found| Answer {

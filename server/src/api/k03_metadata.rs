@@ -207,7 +207,7 @@ async fn create_missing(
     };
     let refused: Vec<_> = names.into_iter().zip(answers).filter_map(refusal).collect();
     if let Some((topic, error)) = refused.first() {
-        tracing::info!(topic, others = refused.len() - 1, "Not created automatically: {error}");
+        tracing::info!(topic, others = refused.len() - 1, "Automatic topic creation failed: {error}");
     }
     refusals.extend(refused.into_iter().map(|(name, error)| (name, error.code())));
     refusals

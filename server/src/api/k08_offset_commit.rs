@@ -67,14 +67,19 @@ impl<'a> CommitRequest<'a> {
     /// What is malformed.
     pub fn decode(body: &'a [u8], version: i16) -> Result<CommitRequest<'a>, RequestError> {
         if body.len() > COLD_REQUEST_BYTES_MAX {
-            return Err(RequestError::Malformed(format!("{} bytes of commits", body.len())));
+            return Err(RequestError::Malformed(format!(
+                "the OffsetCommit request is too large ({} bytes)",
+                body.len()
+            )));
         }
         let mut reader = Reader::new(body, API.is_flexible(version));
         let malformed = |error: WireError| RequestError::Malformed(error.to_string());
         let request = CommitRequest::read(&mut reader, version).map_err(malformed)?;
         let elements: usize = request.topics.iter().map(|(_, partitions)| 1 + partitions.len()).sum();
         if elements > REQUEST_ELEMENTS_MAX {
-            return Err(RequestError::Malformed(format!("{elements} partitions in one OffsetCommit")));
+            return Err(RequestError::Malformed(format!(
+                "{elements} topics and partitions in one OffsetCommit request exceed the limit of {REQUEST_ELEMENTS_MAX}"
+            )));
         }
         shape::check_repeated_names(
             request.topics.iter().map(|(name, partitions)| name.len() * partitions.len()).sum(),

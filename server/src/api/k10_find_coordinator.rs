@@ -123,11 +123,12 @@ fn coordinator_of(
 fn reason(error: ResponseError) -> StrBytes {
     StrBytes::from_static_str(match error {
         ResponseError::CoordinatorNotAvailable => {
-            "this listener is not advertised, or the coordinator's topic cannot be made: the server's log says which"
+            "The coordinator is not available: this listener is not advertised, or the internal topic cannot be \
+             created. See the broker's log."
         }
         ResponseError::GroupAuthorizationFailed => "Group authorization failed.",
         ResponseError::TransactionalIdAuthorizationFailed => "Transactional Id authorization failed.",
-        _ => "unknown coordinator type",
+        _ => "Unknown coordinator type.",
     })
 }
 

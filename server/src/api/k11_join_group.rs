@@ -50,7 +50,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     }
     if let Some(reason) = &body.reason {
         let shown: String = reason.chars().take(LOGGED_BYTES_MAX).collect();
-        tracing::debug!(group = %body.group_id.0, member = %body.member_id, "joins: {shown}");
+        tracing::debug!(group = %body.group_id.0, member = %body.member_id, "Member is joining the group. Client reason: {shown}");
     }
     let (group, join) = (body.group_id.0.clone(), join(&services, &request, body));
     let joined = group::join(&services.groups, group, join, &request.client.gone).await;

@@ -43,7 +43,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     for member in &members {
         let reason: String =
             member.reason.as_deref().unwrap_or_default().chars().take(LOGGED_BYTES_MAX).collect();
-        tracing::debug!(group = %body.group_id.0, member = %member.member_id, "leaves: {reason}");
+        tracing::debug!(group = %body.group_id.0, member = %member.member_id, "Member is leaving the group. Client reason: {reason}");
     }
     let leaving = members.iter().map(|member| Identity {
         member_id: member.member_id.clone(),

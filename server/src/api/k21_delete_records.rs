@@ -138,7 +138,7 @@ async fn delete_all(services: Rc<DataServices>, questions: Vec<Question>) -> Vec
     let mut failed: Vec<Rc<Volume>> = Vec::new();
     for volume in touched {
         if let Err(error) = volume.try_checkpointed().await {
-            tracing::error!(%error, "the start of logs in {} could not be kept", volume.dir().display());
+            tracing::error!(%error, "DeleteRecords failed: cannot persist the new log start offsets in {}", volume.dir().display());
             failed.push(volume);
         }
     }

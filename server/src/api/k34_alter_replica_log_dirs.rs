@@ -92,7 +92,7 @@ async fn answer_all(services: Rc<DataServices>, questions: Vec<Question>) -> Vec
     for (id, dir) in questions {
         let begun = services.storage.relocate(id, &dir).await;
         answers.push(begun.err().map(|error| {
-            tracing::warn!(partition = %id, %error, "Not moved to {}", dir.display());
+            tracing::warn!(partition = %id, %error, "Failed to move the partition to log directory {}", dir.display());
             ResponseError::KafkaStorageError
         }));
     }

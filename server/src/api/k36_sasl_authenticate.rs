@@ -50,9 +50,9 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
         None => None,
     };
     match taken {
-        None if !request.client.session.is_established() => {
-            Err(RequestError::Unauthenticated("no SaslHandshake has come before it".to_owned()))
-        }
+        None if !request.client.session.is_established() => Err(RequestError::Unauthenticated(
+            "received SaslAuthenticate without a preceding SaslHandshake".to_owned(),
+        )),
         None => {
             let message = "SaslAuthenticate request received after successful authentication";
             refused(ResponseError::IllegalSaslState, message.to_owned())

@@ -151,13 +151,13 @@ fn told(refusal: MoveRefusal, ((topic, index), target): &ReassignmentTarget) -> 
         }
         MoveRefusal::NoLeader => {
             let message = format!(
-                "{topic}-{index}: none of the brokers {:?} that it would stay with is live and has all its records.",
+                "Partition {topic}-{index} would have no leader: none of the remaining replicas {:?} is alive and in sync.",
                 target.as_deref().unwrap_or_default()
             );
             (ResponseError::EligibleLeadersNotAvailable, message)
         }
         MoveRefusal::Unwritten => {
-            let message = "ZooKeeper did not take it in time. Ask again.".to_owned();
+            let message = "Timed out writing the reassignment to ZooKeeper. Retry the request.".to_owned();
             (ResponseError::RequestTimedOut, message)
         }
     }

@@ -60,13 +60,13 @@ pub enum RequestError {
     #[error("malformed request: {0}")]
     Malformed(String),
     /// A Produce with acks=0 failed: closing is the only way to tell the client.
-    #[error("a produce with acks=0 failed: {0}")]
+    #[error("a Produce request with acks=0 failed: {0}")]
     Unanswerable(String),
     /// Without a request around its token there is no answer to say it in.
     #[error("{0}")]
     Unauthenticated(String),
     /// The answer could not be encoded; a defect of the server.
-    #[error("cannot encode the answer: {0}")]
+    #[error("cannot encode the response: {0}")]
     Encode(String),
 }
 
@@ -172,7 +172,7 @@ impl Request {
         let body = self.frame.slice(self.body_at.min(self.frame.len())..);
         if body.len() > bounds::COLD_REQUEST_BYTES_MAX {
             return Err(RequestError::Malformed(format!(
-                "{} bytes for {}, at most {} are read",
+                "{} bytes in one {} request exceed the limit of {}",
                 body.len(),
                 self.api.name,
                 bounds::COLD_REQUEST_BYTES_MAX

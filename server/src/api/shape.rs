@@ -82,10 +82,11 @@ impl Field {
 enum Fault {
     #[error(transparent)]
     Wire(#[from] WireError),
-    #[error("more than {REQUEST_ELEMENTS_MAX} elements in all its arrays")]
+    #[error("the request has more than {REQUEST_ELEMENTS_MAX} array elements in total")]
     Elements,
     #[error(
-        "long names with long lists below them: more than {REPEATED_NAME_BYTES_MAX} bytes, with each name counted for every element"
+        "the request has more than {REPEATED_NAME_BYTES_MAX} bytes of names, counting each name once per element \
+         listed under it"
     )]
     Names,
 }

@@ -71,6 +71,6 @@ pub async fn turn(
         Ok((vec![record], ends_ms))
     });
     let ends_ms = turning.await.map_err(|error| code(&error))?;
-    tracing::info!("{asks} has changed when a delegation token ends");
+    tracing::info!("{asks} changed the expiry time of a delegation token");
     Ok(ends_ms)
 }

@@ -23,8 +23,7 @@ pub fn log(
 ) {
     let Some(more) = due((api, operation, kind), now) else { return };
     let name: String = name.chars().take(LOGGED_BYTES_MAX).collect();
-    let others =
-        if more > 0 { format!(", and {more} like it since this was last said") } else { String::new() };
+    let others = if more > 0 { format!(" ({more} similar messages suppressed)") } else { String::new() };
     tracing::info!(
         "Principal = {} is Denied Operation = {} from host = {} on resource = {}:LITERAL:{} for request = {api}{others}",
         who.principal,

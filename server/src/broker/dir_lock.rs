@@ -42,10 +42,10 @@ impl Drop for DirLock {
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     #[error(
-        "log directory {} is in use by another server (Thalweg or Kafka): stop that one, or choose another log.dirs", dir.display()
+        "log directory {} is in use by another broker (Thalweg or Kafka). Stop that broker, or change log.dirs", dir.display()
     )]
     Taken { dir: PathBuf },
-    #[error("{} cannot be locked: {source}", path.display())]
+    #[error("failed to acquire a lock on file {}: {source}", path.display())]
     Io { path: PathBuf, source: std::io::Error },
 }
 

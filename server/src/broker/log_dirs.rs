@@ -22,7 +22,10 @@ pub(super) fn take_dirs(all: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<DirLock>),
             }
             Err(error @ BrokerError::Lock(LockError::Taken { .. })) => return Err(error),
             Err(error) => {
-                tracing::error!(event = "log_dir_offline", "{error}; it is left out with its partitions");
+                tracing::error!(
+                    event = "log_dir_offline",
+                    "{error}. The log directory and its partitions are offline"
+                );
                 failed = Some(error);
             }
         }
@@ -70,7 +73,7 @@ mod tests {
         let (dirs, locks) = take_dirs(&[bad.clone(), good.clone()]).unwrap();
         assert_eq!((&dirs[..], locks.len()), (&[good.clone()][..], 1));
         let taken = take_dirs(&[bad.clone(), good]).unwrap_err().to_string();
-        assert!(taken.contains("in use by another server"), "{taken}");
+        assert!(taken.contains("in use by another broker"), "{taken}");
         assert!(take_dirs(&[bad]).is_err());
     }
 

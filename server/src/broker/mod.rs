@@ -65,7 +65,7 @@ pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selec
     match run(&file, &overrides, control_planes) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            tracing::error!(event = error.event(), "The server ends: {error}");
+            tracing::error!(event = error.event(), "Exiting due to a fatal error: {error}");
             ExitCode::FAILURE
         }
     }
@@ -82,11 +82,11 @@ pub enum BrokerError {
     Lock(#[from] LockError),
     #[error(transparent)]
     Identity(#[from] IdentityError),
-    #[error("log directory {} cannot be created: {source}; create it, or choose another in log.dirs", dir.display())]
+    #[error("cannot create log directory {}: {source}. Create it, or change log.dirs", dir.display())]
     Directory { dir: PathBuf, source: std::io::Error },
-    #[error("signals cannot be waited for: {0}")]
+    #[error("cannot set up signal handling: {0}")]
     Signals(std::io::Error),
-    #[error("the processors that may be used cannot be found out: {0}")]
+    #[error("cannot determine the number of available CPUs: {0}")]
     Cores(std::io::Error),
     #[error(transparent)]
     Serve(#[from] ServeError),

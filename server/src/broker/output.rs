@@ -38,7 +38,7 @@ pub fn start() {
     let lines = tracing_subscriber::fmt::layer().with_ansi(false).event_format(Line);
     loggers::attach(Box::new(move |filter| {
         if let Err(error) = handle.reload(filter) {
-            tracing::warn!(%error, "The levels of the loggers could not be changed");
+            tracing::warn!(%error, "Failed to change the log levels");
         }
     }));
     // Fails only if there is a subscriber already, as in a test.

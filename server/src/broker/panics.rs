@@ -7,7 +7,7 @@ pub fn end_the_process() {
         told(panic);
         tracing::error!(
             event = "panic",
-            "A thread panicked; the process ends, and recovers at its next start"
+            "A thread panicked. Aborting the process; the broker recovers its logs at the next start"
         );
         std::process::abort();
     }));

@@ -20,7 +20,7 @@ pub(super) fn restrict(log_dir: &Path) {
     if let Some((error, path)) = failures.first() {
         tracing::warn!(
             files = failures.len(),
-            "{} may hold credentials, and cannot be made private: {error}. Run chmod go= on {}",
+            "Failed to restrict the permissions of {}, which may contain credentials: {error}. Run chmod go= on {}",
             path.display(),
             log_dir.display()
         );

@@ -27,7 +27,7 @@ pub fn listen() -> std::io::Result<StopRequest> {
             if signal == Signal::SIGQUIT {
                 tracing::warn!(
                     event = "sigquit_ignored",
-                    "SIGQUIT: there is no thread dump, since there is no JVM. The server goes on"
+                    "Ignoring SIGQUIT: Thalweg has no JVM and writes no thread dump"
                 );
             } else {
                 requested.request(signal.as_str());

@@ -22,8 +22,8 @@ pub async fn sweep(shard: Rc<ShardServices>) {
             Ok((ids.iter().map(|id| removal(id)).collect(), ids))
         };
         match shard.control_plane.change_tokens(expired).await {
-            Ok(ids) => ids.iter().for_each(|id| tracing::info!(id, "A delegation token has expired")),
-            Err(error) => tracing::warn!("Expired delegation tokens are still there: {error}"),
+            Ok(ids) => ids.iter().for_each(|id| tracing::info!(id, "Removed an expired delegation token")),
+            Err(error) => tracing::warn!("Failed to remove expired delegation tokens: {error}"),
         }
     }
 }

@@ -177,7 +177,7 @@ async fn accept(connections: Rc<Connections>, id: ListenerId, listener: Arc<Acti
             Err(error) => {
                 // Said once: with too many open files every attempt fails until a connection closes.
                 if !std::mem::replace(&mut failing, true) {
-                    tracing::error!(event = "accept_failed", %error, "cannot accept connections; trying again (ulimit -n?)");
+                    tracing::error!(event = "accept_failed", %error, "Error while accepting connections; retrying. Check the open file limit (ulimit -n)");
                 }
                 connections.io.sleep(ACCEPT_PAUSE).await;
             }
@@ -202,7 +202,10 @@ async fn wait_for_room(connections: &Connections, gate: &Gate) {
         if !std::mem::replace(&mut is_logged, true)
             && LOG_LIMITER.due(format!("{limit} {name}"), connections.io.now()).is_some()
         {
-            tracing::warn!(open = admission.open(), "{limit} is reached: not accepting on listener {name}");
+            tracing::warn!(
+                open = admission.open(),
+                "Listener {name} is not accepting new connections: {limit} is reached"
+            );
         }
         connections.io.sleep(ACCEPT_PAUSE).await;
     }
@@ -220,7 +223,7 @@ fn hand_over(
         return log_refusal(connections, "suspended listener", peer, &why);
     }
     if let Some(quota_delay) = quota_delay(connections, peer.ip()) {
-        tracing::debug!(%peer, ms = quota_delay.as_millis(), "connection refused: its address opens more than its quota");
+        tracing::debug!(%peer, ms = quota_delay.as_millis(), "Rejected connection: the address exceeds its connection_creation_rate quota");
         if let Some(held) = connections.admission.hold() {
             let io = connections.io.clone();
             let close = async move {
@@ -256,11 +259,11 @@ fn hand_over(
 /// One line a minute per `kind`: refused clients retry at once.
 fn log_refusal(connections: &Connections, kind: &str, peer: SocketAddr, why: &dyn std::fmt::Display) {
     match LOG_LIMITER.due(kind.to_owned(), connections.io.now()) {
-        Some(0) => tracing::info!(event = "connection_refused", %peer, "connection refused: {why}"),
+        Some(0) => tracing::info!(event = "connection_refused", %peer, "Rejected connection: {why}"),
         Some(more) => {
-            tracing::info!(event = "connection_refused", %peer, "connection refused: {why} ({more} more since the last such line)")
+            tracing::info!(event = "connection_refused", %peer, "Rejected connection: {why} ({more} similar messages suppressed)")
         }
-        None => tracing::debug!(%peer, "connection refused: {why}"),
+        None => tracing::debug!(%peer, "Rejected connection: {why}"),
     }
 }
 

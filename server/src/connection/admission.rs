@@ -92,7 +92,7 @@ impl Ticket {
 
 /// Why an address gets no connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("{ip} has {limit} connections, which is its limit (max.connections.per.ip)")]
+#[error("address {ip} already has the configured maximum of {limit} connections (max.connections.per.ip)")]
 pub struct TooMany {
     ip: IpAddr,
     limit: usize,
@@ -124,7 +124,7 @@ impl Admission {
             Some("the listener's max.connections")
         } else if open >= self.sockets_max.saturating_add(is_protected.into()) {
             // A protected listener gets one more, for which another connection is closed.
-            Some("the process's limit on open files (ulimit -n)")
+            Some("the open file limit (ulimit -n)")
         } else {
             None
         }

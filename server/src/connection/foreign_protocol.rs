@@ -5,11 +5,13 @@
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ForeignProtocol {
     /// What was asked for is not shown: an address may hold a secret.
-    #[error("an HTTP request: this port is for clients of Kafka's protocol only")]
+    #[error("received an HTTP request, but this port serves only the Kafka protocol")]
     Http,
-    #[error("a TLS handshake: this listener is PLAINTEXT; set security.protocol=PLAINTEXT in the client")]
+    #[error(
+        "received a TLS handshake on a listener without TLS. Set security.protocol=PLAINTEXT in the client"
+    )]
     Tls,
-    #[error("plain text, {0:?}: this port is for clients of Kafka's protocol only")]
+    #[error("received plain text {0:?}, but this port serves only the Kafka protocol")]
     Text(String),
 }
 

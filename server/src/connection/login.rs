@@ -9,12 +9,13 @@ use crate::config::SaslSettings;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum LoginExcess {
     #[error(
-        "Invalid receive (size = {bytes} larger than sasl.server.max.receive.size={limit}) before authentication: set security.protocol in the client as the listener has it"
+        "Invalid receive (size = {bytes} larger than sasl.server.max.receive.size={limit}) before authentication. \
+         Check that the client's security.protocol matches the listener"
     )]
     Size { bytes: usize, limit: usize },
-    #[error("more than {LOGIN_MESSAGES_MAX} requests before authentication")]
+    #[error("the client sent more than {LOGIN_MESSAGES_MAX} requests before authentication")]
     Messages,
-    #[error("its client did not authenticate within {} s", LOGIN_TIMEOUT.as_secs())]
+    #[error("the client did not authenticate within {} s", LOGIN_TIMEOUT.as_secs())]
     Timeout,
 }
 

@@ -213,7 +213,10 @@ impl Connections {
         self.closing.set();
         self.served.borrow().iter().for_each(|(_, served)| served.client.gone.set());
         if self.io.timeout(DRAIN_MAX, self.open.wait()).await.is_err() {
-            tracing::info!(connections = self.open(), "closing connections that did not take their replies");
+            tracing::info!(
+                connections = self.open(),
+                "Closing connections whose clients did not read their pending responses before shutdown"
+            );
         }
         let left = std::mem::take(&mut *self.served.borrow_mut());
         drop(left);
@@ -289,11 +292,11 @@ async fn run_connection(
 fn log_end(connections: &Connections, end: &End, client: &Client) {
     let (peer, connection) = (client.peer, client.connection_id);
     match end.warning_kind().and_then(|kind| LOG_LIMITER.due(kind, connections.io.now())) {
-        Some(0) => tracing::warn!(event = "connection_closed", %peer, connection, "connection closed: {end}"),
+        Some(0) => tracing::warn!(event = "connection_closed", %peer, connection, "Connection closed: {end}"),
         Some(more) => {
-            tracing::warn!(event = "connection_closed", %peer, connection, more, "connection closed, as others since this was last said: {end}");
+            tracing::warn!(event = "connection_closed", %peer, connection, more, "Connection closed (similar messages suppressed): {end}");
         }
-        None => tracing::debug!(%peer, connection, "connection closed: {end}"),
+        None => tracing::debug!(%peer, connection, "Connection closed: {end}"),
     }
 }
 
@@ -313,5 +316,5 @@ async fn open_transport(
     // A handshake needs several times the memory of a connection. The box frees it afterwards.
     let handshake = Box::pin(acceptor.accept(socket, &connections.handshakes));
     let accepted = connections.io.timeout(HANDSHAKE_MAX, handshake).await;
-    accepted.map_err(|_elapsed| format!("no TLS handshake within {} s", HANDSHAKE_MAX.as_secs()))?
+    accepted.map_err(|_elapsed| format!("the TLS handshake timed out after {} s", HANDSHAKE_MAX.as_secs()))?
 }

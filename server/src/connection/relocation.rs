@@ -67,7 +67,7 @@ pub fn depart(
     mut ticket: Ticket,
 ) {
     let (peer, connection_id) = (client.peer, client.connection_id);
-    tracing::debug!(%peer, connection = connection_id, "connection moves to shard {}", to.0);
+    tracing::debug!(%peer, connection = connection_id, "Moving the connection to shard {}", to.0);
     ticket.move_to(to);
     let fetch_session = connections.fetch_sessions.give_up(client.affinity.fetch_session());
     let carried = Some(Box::new(ConnectionState {
@@ -89,7 +89,7 @@ pub fn hand_over(connections: &Rc<Connections>, to: ShardId, arrival: Arrival) {
     let carry = async move {
         let adopted = call_on(&caller, to, move |there| async move { adopt(&there, arrival) }).await;
         if adopted.is_err() {
-            tracing::debug!(%peer, "a connection ended with its shard");
+            tracing::debug!(%peer, "Connection closed: the shard that it was moving to has stopped");
         }
     };
     connections.io.spawn("hand-over", carry).detach();

@@ -40,25 +40,25 @@ use crate::security::Transport;
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
 pub enum End {
-    #[error("the client closed it")]
+    #[error("the client disconnected")]
     Closed,
-    #[error("the client closed it in the middle of a request")]
+    #[error("the client disconnected in the middle of a request")]
     ClosedInside,
-    #[error("the server is shutting down, or its listener was removed")]
+    #[error("the broker is shutting down, or the listener was removed")]
     Shutdown,
-    #[error("nothing came or went for {} ms (connections.max.idle.ms)", .0.as_millis())]
+    #[error("idle for {} ms (connections.max.idle.ms)", .0.as_millis())]
     Idle(Duration),
-    #[error("a large request made no progress for {} s while memory for requests was spent", STALLED_REQUEST_MAX.as_secs())]
+    #[error("a large request made no progress for {} s while request memory was exhausted", STALLED_REQUEST_MAX.as_secs())]
     Stalled,
     #[error(
-        "it took less than {TAKEN_BYTES_MIN} bytes of its replies in {} s while memory for replies was spent",
+        "the client read fewer than {TAKEN_BYTES_MIN} bytes of its responses in {} s while response memory was exhausted",
         STALLED_REQUEST_MAX.as_secs()
     )]
     SlowReader,
-    #[error("its client is not authenticated")]
+    #[error("the client is not authenticated")]
     Unauthenticated,
     #[error(
-        "its request has waited for {} s, and this broker has not received the cluster's metadata from the controller yet",
+        "a request timed out after {} s: this broker has not received the cluster metadata from the controller yet",
         HELD_REQUEST_MAX.as_secs()
     )]
     NoMetadata,
@@ -66,9 +66,9 @@ pub enum End {
     Login(LoginExcess),
     #[error("{0}")]
     Handshake(String),
-    #[error("receive: {0}")]
+    #[error("receive failed: {0}")]
     Receive(io::Error),
-    #[error("send: {0}")]
+    #[error("send failed: {0}")]
     Send(io::Error),
     #[error(transparent)]
     ForeignProtocol(ForeignProtocol),

@@ -72,10 +72,13 @@ pub enum DispatchError {
     #[error("malformed request header: {0}")]
     Header(#[from] WireError),
     #[error(
-        "{name} before its client is authenticated (client id {client_id:?}): set security.protocol in the client as the listener has it"
+        "Unexpected Kafka request of type {name} before SASL authentication (client id {client_id:?}). Check that the \
+         client's security.protocol matches the listener"
     )]
     Unauthenticated { name: &'static str, client_id: String },
-    #[error("{name} version {version} is not supported, only {first} to {last} (client id {client_id:?})")]
+    #[error(
+        "{name} version {version} is not supported; the supported versions are {first} to {last} (client id {client_id:?})"
+    )]
     Version { name: &'static str, version: i16, first: i16, last: i16, client_id: String },
     #[error(
         "{}API key {key} (version {version}) is not supported (client id {client_id:?})",

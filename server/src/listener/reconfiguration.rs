@@ -306,7 +306,7 @@ async fn watch_stores(listeners: Rc<Listeners>) {
             Ok(())
         };
         if let Err(error) = applied.blocking.run(refresh).await {
-            tracing::warn!("Failed to look for new certificates: {error}");
+            tracing::warn!("Failed to check for updated certificates: {error}");
         }
     }
 }

@@ -74,13 +74,15 @@ fn check_inter_broker(old: &Setup, new: &Setup) -> Result<(), String> {
     if old_client.handshake(&old_server).is_err() {
         return Ok(());
     }
-    let new_client =
-        new.trial_client.as_ref().ok_or("its new stores cannot be used to connect to other brokers")?;
+    let new_client = new
+        .trial_client
+        .as_ref()
+        .ok_or("the new keystore and truststore cannot be used for inter-broker connections")?;
     let advice = "Add the new certificate authority to the truststore of every broker first, and remove the old one last";
     let tried = old_client.handshake(&new_server).and_then(|()| new_client.handshake(&old_server));
     let tried = tried.and_then(|()| new_client.handshake(&new_server));
     tried.map_err(|error| {
-        format!("brokers with the old and the new stores could not connect ({error}). {advice}")
+        format!("a broker with the old keystore and truststore and a broker with the new ones could not connect ({error}). {advice}")
     })
 }
 
@@ -107,13 +109,15 @@ impl Names {
     fn check_successor(&self, new: &Names, settings: &TlsSettings) -> Result<(), String> {
         if self.subject != new.subject && !settings.allows_subject_change {
             return Err(format!(
-                "Keystore DistinguishedName does not match: existing={:?}, new={:?}. ssl.allow.dn.changes=true allows that",
+                "Keystore DistinguishedName does not match: existing={:?}, new={:?}. Set ssl.allow.dn.changes=true to \
+                 allow the change",
                 self.subject, new.subject
             ));
         }
         match self.alternatives.difference(&new.alternatives).next() {
             Some(lost) if !settings.allows_alternative_name_change => Err(format!(
-                "Keystore SubjectAltNames do not match: the new certificate lacks {lost}. ssl.allow.san.changes=true allows that"
+                "Keystore SubjectAltNames do not match: the new certificate lacks {lost}. Set \
+                 ssl.allow.san.changes=true to allow the change"
             )),
             _ => Ok(()),
         }

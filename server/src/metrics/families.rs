@@ -31,16 +31,17 @@ pub(super) fn write(view: &View<'_>) -> String {
 
 fn process_and_broker(out: &mut Exposition, view: &View<'_>) {
     let version = [("version", env!("CARGO_PKG_VERSION"))];
-    out.family(Kind::Gauge, "thalweg_build_info", "Always 1; its label says what runs.").sample(&version, 1);
+    out.family(Kind::Gauge, "thalweg_build_info", "Always 1. The label holds the Thalweg version.")
+        .sample(&version, 1);
     let broker = &view.image.broker;
     let labels = [("broker_id", &*broker.id.to_string()), ("cluster_id", &*broker.cluster_id)];
-    out.family(Kind::Gauge, "thalweg_broker_info", "Always 1; its labels say which broker this is.")
+    out.family(Kind::Gauge, "thalweg_broker_info", "Always 1. The labels hold the broker id and cluster id.")
         .sample(&labels, 1);
     let started = view.source.started.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
-    out.gauge("thalweg_start_time_seconds", "When the process started, since 1970.", started.as_secs_f64());
+    out.gauge("thalweg_start_time_seconds", "Process start time, as Unix time.", started.as_secs_f64());
     let is_ready = view.is_serving && view.source.not_ready().is_none();
-    out.gauge("thalweg_ready", "1 while clients are served.", u8::from(is_ready));
-    let mut memory = out.family(Kind::Gauge, "thalweg_resident_memory_bytes", "Memory of the process.");
+    out.gauge("thalweg_ready", "1 if the broker is ready to serve clients.", u8::from(is_ready));
+    let mut memory = out.family(Kind::Gauge, "thalweg_resident_memory_bytes", "Resident memory (RSS).");
     if let Some(bytes) = process::resident_bytes() {
         memory.sample(&[], bytes);
     }
@@ -55,7 +56,7 @@ fn requests(out: &mut Exposition, view: &View<'_>) {
     let mut family = out.family(
         Kind::Counter,
         "thalweg_requests_total",
-        "Requests that were answered, and those that ended their connection.",
+        "Requests by API and outcome: answered with a response, or closed the connection.",
     );
     for api in &apis {
         family.sample(&[("api", api.name), ("outcome", "answered")], api.answered.count());
@@ -64,7 +65,7 @@ fn requests(out: &mut Exposition, view: &View<'_>) {
     let mut family = out.family(
         Kind::Histogram,
         "thalweg_request_duration_seconds",
-        "From a request's start until its reply is ready; a Fetch waits for new records.",
+        "Time from the start of a request until its response is ready. For Fetch, this includes the wait for new records.",
     );
     apis.iter().for_each(|api| family.histogram(&[("api", api.name)], &api.answered));
 }
@@ -73,7 +74,7 @@ fn refusals(out: &mut Exposition, view: &View<'_>) {
     let mut family = out.family(
         Kind::Counter,
         "thalweg_refused_partitions_total",
-        "Partitions that a request was refused for, by Kafka's error.",
+        "Partition-level errors in Produce and Fetch responses, by Kafka error name.",
     );
     let mut counted = BTreeMap::new();
     for shard in &view.source.shards {
@@ -106,7 +107,7 @@ fn quotas(out: &mut Exposition, view: &View<'_>) {
     let mut family = out.family(
         Kind::Counter,
         "thalweg_throttled_seconds_total",
-        "How long clients were told to wait since they had used more than their quota.",
+        "Throttle time imposed on clients that exceeded a quota.",
     );
     for quota in crate::quota::Kind::ALL {
         let rested = view.source.shards.iter().map(|shard| shard.counters.throttled_ms(quota).get());
@@ -119,13 +120,13 @@ fn connections(out: &mut Exposition, view: &View<'_>) {
         view.source.shards.iter().map(|shard| of(&shard.counters)).sum()
     };
     let received = sum(|counters| counters.received_bytes.get());
-    out.counter("thalweg_received_bytes_total", "Bytes from clients and other brokers.", received);
+    out.counter("thalweg_received_bytes_total", "Bytes received from clients and other brokers.", received);
     let sent = sum(|counters| counters.sent_bytes.get());
-    out.counter("thalweg_sent_bytes_total", "Bytes that they took.", sent);
+    out.counter("thalweg_sent_bytes_total", "Bytes sent to clients and other brokers.", sent);
     let open = view.sum(|sample| sample.connections as u64);
     out.gauge("thalweg_connections", "Open connections.", open);
     let mut family =
-        out.family(Kind::Gauge, "thalweg_tls_connections", "Those of them with TLS, by who encrypts.");
+        out.family(Kind::Gauge, "thalweg_tls_connections", "Open TLS connections, by where encryption runs.");
     for by in Encryption::ALL {
         let open = view.sum(|sample| {
             let open = sample.encrypted.iter().filter(|(other, _)| *other == by);
@@ -134,23 +135,23 @@ fn connections(out: &mut Exposition, view: &View<'_>) {
         family.sample(&[("encrypted_by", by.name())], open);
     }
     let unsent = view.sum(|sample| sample.unsent_bytes as u64);
-    out.gauge("thalweg_unsent_bytes", "Replies that clients have not taken yet.", unsent);
+    out.gauge("thalweg_unsent_bytes", "Response bytes waiting for clients to read them.", unsent);
 }
 
 fn logs(out: &mut Exposition, view: &View<'_>) {
     let size: u64 = view.sum(|sample| sample.partitions.iter().map(|partition| partition.size_bytes).sum());
-    out.gauge("thalweg_log_size_bytes", "Segments of all partitions.", size);
+    out.gauge("thalweg_log_size_bytes", "Size of the log segments of all partitions.", size);
     let all = view.all_traffic();
-    let records = "Records from producers and coordinators.";
+    let records = "Records appended by producers and coordinators.";
     out.counter("thalweg_appended_records_total", records, all.appended_records);
-    out.counter("thalweg_appended_bytes_total", "Bytes of these records, as stored.", all.appended_bytes);
-    out.counter("thalweg_fetched_bytes_total", "Bytes of records that consumers read.", all.read_bytes);
+    out.counter("thalweg_appended_bytes_total", "Bytes of records appended, as stored.", all.appended_bytes);
+    out.counter("thalweg_fetched_bytes_total", "Record bytes fetched by consumers.", all.read_bytes);
     let cache = view.sum(|sample| sample.cache_bytes as u64);
-    out.gauge("thalweg_cache_bytes", "Records in memory, bounded by cache.bytes.", cache);
+    out.gauge("thalweg_cache_bytes", "Size of the record cache, limited by cache.bytes.", cache);
     let mut family = out.family(
         Kind::Counter,
         "thalweg_cache_reads_total",
-        "Pieces of segments that consumers behind the newest records found in memory (hit) or waited for (miss).",
+        "Segment reads by lagging consumers, served from the cache (hit) or from disk (miss).",
     );
     family.sample(&[("outcome", "hit")], view.sum(|sample| sample.cache_hits_and_misses.0));
     family.sample(&[("outcome", "miss")], view.sum(|sample| sample.cache_hits_and_misses.1));
@@ -158,25 +159,28 @@ fn logs(out: &mut Exposition, view: &View<'_>) {
 
 fn topics_by_name(out: &mut Exposition, view: &View<'_>) {
     let known = view.image.topics().count();
-    out.gauge("thalweg_topics", "Topics of the cluster.", known);
+    out.gauge("thalweg_topics", "Topics in the cluster.", known);
     let topics = topics::busiest(view, view.image.config.metrics.topics_max);
     let mut each = |kind, name, help, of: fn(&topics::TopicUse<'_>) -> u64| {
         let mut family = out.family(kind, name, help);
         topics.iter().for_each(|topic| family.sample(&[("topic", &topic.topic.name)], of(topic)));
     };
-    each(Kind::Gauge, "thalweg_topic_size_bytes", "Segments of a topic on this broker.", |topic| {
-        topic.size_bytes
-    });
-    each(Kind::Counter, "thalweg_topic_appended_records_total", "Records from producers.", |topic| {
+    each(
+        Kind::Gauge,
+        "thalweg_topic_size_bytes",
+        "Size of a topic's log segments on this broker.",
+        |topic| topic.size_bytes,
+    );
+    each(Kind::Counter, "thalweg_topic_appended_records_total", "Records appended to a topic.", |topic| {
         topic.traffic.appended_records
     });
     each(
         Kind::Counter,
         "thalweg_topic_appended_bytes_total",
-        "Bytes of these records, as stored.",
+        "Bytes of records appended, as stored.",
         |topic| topic.traffic.appended_bytes,
     );
-    each(Kind::Counter, "thalweg_topic_fetched_bytes_total", "Bytes that consumers read.", |topic| {
+    each(Kind::Counter, "thalweg_topic_fetched_bytes_total", "Record bytes fetched from a topic.", |topic| {
         topic.traffic.read_bytes
     });
 }
@@ -192,36 +196,43 @@ fn groups(out: &mut Exposition, view: &View<'_>) {
     let mut family = out.family(
         Kind::Gauge,
         "thalweg_group_lag_records",
-        "Records between what a group has committed and the end of a topic.",
+        "Consumer lag: records between a group's committed offsets and the end of a topic.",
     );
     for lag in &lags.lags {
         family.sample(&[("group", lag.group), ("topic", lag.topic)], lag.records);
     }
     out.gauge(
         "thalweg_group_offsets_without_lag",
-        "Committed offsets of partitions that have no replica on this broker, which has no lag of them.",
+        "Committed offsets left out of the lag because their partition has no replica on this broker.",
         lags.unknown,
     );
     let left_out = view.sum(|sample| sample.groups.left_out as u64);
-    out.gauge("thalweg_groups_without_lag", "Groups that were not looked at: there are too many.", left_out);
+    out.gauge(
+        "thalweg_groups_without_lag",
+        "Groups left out of the lag because there are too many.",
+        left_out,
+    );
 }
 
 fn directories(out: &mut Exposition, view: &View<'_>) {
     let all: Vec<_> =
         view.directories().into_iter().map(|(path, dir)| (path.display().to_string(), dir)).collect();
-    let mut failed =
-        out.family(Kind::Gauge, "thalweg_directory_failed", "1 for a log directory that takes no records.");
+    let mut failed = out.family(
+        Kind::Gauge,
+        "thalweg_directory_failed",
+        "1 if a log directory has failed and rejects writes.",
+    );
     all.iter().for_each(|(path, dir)| failed.sample(&[("directory", path)], u8::from(dir.failure.is_some())));
-    let mut free = out.family(Kind::Gauge, "thalweg_disk_free_bytes", "Free on the disk of a log directory.");
+    let mut free = out.family(Kind::Gauge, "thalweg_disk_free_bytes", "Free disk space of a log directory.");
     let space = || all.iter().filter_map(|(path, dir)| Some((path, dir.space?)));
     space().for_each(|(path, (bytes, _))| free.sample(&[("directory", path)], bytes));
     let mut total =
-        out.family(Kind::Gauge, "thalweg_disk_size_bytes", "Size of the disk of a log directory.");
+        out.family(Kind::Gauge, "thalweg_disk_size_bytes", "Total disk space of a log directory.");
     space().for_each(|(path, (_, bytes))| total.sample(&[("directory", path)], bytes));
     let mut writes = out.family(
         Kind::Histogram,
         "thalweg_disk_write_duration_seconds",
-        "Writes that acknowledgements wait for, until they are on stable storage.",
+        "Latency of the disk writes that acknowledgements wait for, until the data is on stable storage.",
     );
     all.iter().for_each(|(path, dir)| writes.histogram(&[("directory", path)], &dir.awaited_writes));
 }
@@ -231,7 +242,7 @@ fn shards(out: &mut Exposition, view: &View<'_>) {
     let mut overdue = out.family(
         Kind::Gauge,
         "thalweg_shard_stuck",
-        "1 for a shard that does not answer whoever looks at it.",
+        "1 if a shard does not respond to the metrics collector.",
     );
     for (name, answer) in names.iter().zip(&view.responses) {
         overdue.sample(&[("shard", name)], u8::from(answer.is_overdue));
@@ -240,22 +251,19 @@ fn shards(out: &mut Exposition, view: &View<'_>) {
         let responses = names.iter().zip(&view.responses);
         responses.filter_map(|(name, answer)| Some((name, answer.sample.as_ref()?.stalls)))
     };
-    let mut busy = out.family(
-        Kind::Counter,
-        "thalweg_shard_busy_seconds_total",
-        "Time that a shard's thread was at work.",
-    );
+    let mut busy =
+        out.family(Kind::Counter, "thalweg_shard_busy_seconds_total", "Time that a shard's thread was busy.");
     stalls().for_each(|(name, stalls)| busy.sample(&[("shard", name)], stalls.busy.as_secs_f64()));
     let mut count = out.family(
         Kind::Counter,
         "thalweg_shard_stalls_total",
-        "How often one piece of work held a shard's thread for too long; the log names it.",
+        "Stalls: times that one task blocked a shard's thread for too long. The broker's log names the task.",
     );
     stalls().for_each(|(name, stalls)| count.sample(&[("shard", name)], stalls.over_warn));
     let mut longest = out.family(
         Kind::Gauge,
         "thalweg_shard_longest_stall_seconds",
-        "The longest of them since the start.",
+        "Longest stall of a shard since the broker started.",
     );
     stalls().for_each(|(name, stalls)| longest.sample(&[("shard", name)], stalls.longest.as_secs_f64()));
 }
@@ -263,16 +271,15 @@ fn shards(out: &mut Exposition, view: &View<'_>) {
 fn replicas(out: &mut Exposition, view: &View<'_>) {
     let Replicas { here, led, under_replicated, under_minimum, offline } = Replicas::of(&view.image);
     out.gauge("thalweg_partitions", "Partitions that have a replica on this broker.", here);
-    out.gauge("thalweg_leaders", "Those that it leads.", led);
-    let help = "Partitions led here of which a replica is not in sync.";
+    out.gauge("thalweg_leaders", "Partitions that this broker leads.", led);
+    let help = "Partitions that this broker leads with at least one replica out of sync.";
     out.gauge("thalweg_under_replicated_partitions", help, under_replicated);
-    let help =
-        "Partitions led here with fewer replicas in sync than min.insync.replicas: acks=all is refused.";
+    let help = "Partitions that this broker leads with an ISR smaller than min.insync.replicas. They reject acks=all.";
     out.gauge("thalweg_under_min_isr_partitions", help, under_minimum);
-    out.gauge("thalweg_offline_partitions", "Partitions of the cluster that nobody leads.", offline);
+    out.gauge("thalweg_offline_partitions", "Partitions in the cluster that have no leader.", offline);
     out.gauge(
         "thalweg_active_controller",
-        "1 on the broker that is the controller.",
+        "1 if this broker is the active controller.",
         u8::from(view.is_controller()),
     );
 }

@@ -8,10 +8,10 @@ pub(super) fn complaints(view: &View<'_>) -> Vec<String> {
         return Vec::new();
     }
     let overdue = view.responses.iter().enumerate().filter(|(_, answer)| answer.is_overdue);
-    let stuck = overdue.map(|(shard, _)| format!("shard {shard} does not answer"));
+    let stuck = overdue.map(|(shard, _)| format!("shard {shard} is not responding"));
     let directories = view.directories();
     let failed = directories.iter().filter_map(|(path, directory)| {
-        Some(format!("log directory {} takes no records: {}", path.display(), directory.failure?))
+        Some(format!("log directory {} is offline: {}", path.display(), directory.failure?))
     });
     stuck.chain(failed).collect()
 }

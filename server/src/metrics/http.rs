@@ -38,7 +38,11 @@ impl Response {
 /// As recv(2) and send(2); nobody needs to know.
 pub(super) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> io::Result<()> {
     let Some(head) = read_head(stream)? else {
-        return send(stream, &Response::text("431 Request Header Fields Too Large", "too long\n"), true);
+        return send(
+            stream,
+            &Response::text("431 Request Header Fields Too Large", "request headers are too large\n"),
+            true,
+        );
     };
     let mut words =
         head.split(|byte| *byte == b' ').map(|word| std::str::from_utf8(word).unwrap_or_default());
@@ -46,7 +50,7 @@ pub(super) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> i
     let response = match method {
         _ if !hosts.admit(&head) => Response::text("403 Forbidden", FOREIGN_HOST),
         "GET" | "HEAD" => respond(source, target.split('?').next().unwrap_or_default()),
-        _ => Response::text("405 Method Not Allowed", "only GET\n"),
+        _ => Response::text("405 Method Not Allowed", "only GET and HEAD are supported\n"),
     };
     send(stream, &response, method != "HEAD")?;
     stream.flush()
@@ -71,8 +75,8 @@ pub(super) fn respond(source: &Source, path: &str) -> Response {
             None => Response::text("200 OK", "ok\n"),
             Some(why) => Response::text("503 Service Unavailable", why + "\n"),
         },
-        "/readyz" => Response::text("503 Service Unavailable", "the broker starts or stops\n"),
-        _ => Response::text("404 Not Found", "there are /, /metrics, /healthz and /readyz\n"),
+        "/readyz" => Response::text("503 Service Unavailable", "the broker is starting or shutting down\n"),
+        _ => Response::text("404 Not Found", "not found; try /, /metrics, /healthz or /readyz\n"),
     }
 }
 

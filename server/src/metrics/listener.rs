@@ -32,8 +32,8 @@ pub fn listen(listener: Option<&(String, u16)>, source: Source) {
     match started {
         Ok(address) => tracing::info!("Metrics at http://{address}/metrics"),
         Err(error) => tracing::warn!(
-            "metrics.listener={host}:{port} cannot be used: {error}. The broker goes on without metrics; choose another port, or \
-             none (metrics.listener=)"
+            "Cannot listen on metrics.listener={host}:{port}: {error}. Continuing without metrics. Choose another \
+             port, or disable the endpoint with an empty value"
         ),
     }
 }
@@ -62,7 +62,7 @@ fn accept(socket: &TcpListener, source: &Arc<Source>, hosts: &Hosts) {
             Ok(connection) => connections.push_back(connection),
             // No descriptor or no thread is left, perhaps for a moment.
             Err(error) => {
-                tracing::debug!(%error, "nobody is served at metrics.listener for a moment");
+                tracing::debug!(%error, "Failed to accept a connection on metrics.listener; retrying");
                 std::thread::sleep(ACCEPT_PAUSE);
             }
         }
@@ -85,7 +85,7 @@ fn serve(stream: TcpStream, source: &Arc<Source>, hosts: Hosts) -> io::Result<Ht
     let (socket, source) = (Arc::clone(&stream), Arc::clone(source));
     let thread = thread("metrics-client").spawn(move || {
         if let Err(error) = http::serve(&socket, &source, &hosts) {
-            tracing::debug!(%error, "a client at metrics.listener was not answered");
+            tracing::debug!(%error, "Failed to serve a request on metrics.listener");
         }
         // The listener still has the socket.
         let _ = socket.shutdown(Shutdown::Both);

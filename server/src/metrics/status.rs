@@ -60,12 +60,15 @@ fn broker(view: &View<'_>) -> Value {
 fn complaints(view: &View<'_>) -> Vec<String> {
     let Replicas { under_replicated, under_minimum, offline, .. } = Replicas::of(&view.image);
     let partitions = [
-        (offline, "partitions of the cluster have no leader: they can be neither written nor read"),
-        (under_minimum, "partitions that this broker leads refuse acks=all: too few replicas are in sync"),
-        (under_replicated, "partitions that this broker leads lack a replica in sync"),
+        (offline, "Offline partitions in the cluster (no leader, so no reads or writes)"),
+        (
+            under_minimum,
+            "Partitions led by this broker that are below min.insync.replicas and reject acks=all",
+        ),
+        (under_replicated, "Under-replicated partitions led by this broker"),
     ];
     let partitions = partitions.into_iter().filter(|(count, _)| *count > 0);
-    let partitions = partitions.map(|(count, what)| format!("{count} {what}"));
+    let partitions = partitions.map(|(count, what)| format!("{what}: {count}"));
     view.source.not_ready().into_iter().chain(health::complaints(view)).chain(partitions).collect()
 }
 
@@ -129,8 +132,8 @@ fn settings(view: &View<'_>) -> Vec<Value> {
         let otherwise = otherwise.and_then(|synonym| synonym.value.clone());
         let source = match key.source {
             ConfigSource::StaticBroker => None,
-            ConfigSource::DynamicBroker => Some("set while it ran"),
-            ConfigSource::DynamicDefaultBroker => Some("set for all brokers"),
+            ConfigSource::DynamicBroker => Some("dynamic, this broker"),
+            ConfigSource::DynamicDefaultBroker => Some("dynamic, cluster default"),
             ConfigSource::Default | ConfigSource::Topic | ConfigSource::DynamicBrokerLogger => return None,
         };
         let differs = key.sensitive || key.value != otherwise;

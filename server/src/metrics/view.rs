@@ -111,7 +111,7 @@ impl View<'_> {
                 let part = sample.directories.iter().find(|part| part.path == *path);
                 let failure = match part {
                     Some(part) => part.failure.as_deref(),
-                    None => Some("it could not be opened at the start"),
+                    None => Some("it could not be opened at startup"),
                 };
                 directory.failure = directory.failure.or(failure);
                 directory.space = directory.space.or(part.and_then(|part| part.space));

@@ -116,7 +116,7 @@ impl QuotaState {
     }
 }
 
-#[expect(clippy::cast_possible_truncation, reason = "it saturates")]
+#[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
 fn whole(number: f64) -> i32 {
     number as i32
 }

@@ -70,18 +70,18 @@ impl Rate {
     }
 }
 
-#[expect(clippy::cast_precision_loss, reason = "Kafka reckons with such numbers")]
+#[expect(clippy::cast_precision_loss, reason = "Kafka also computes rates as doubles")]
 fn as_float(sum: i64) -> f64 {
     sum as f64
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a time of 2^53 ms is none")]
+#[expect(clippy::cast_precision_loss, reason = "times stay far below 2^53 ms")]
 fn millis(ms: u64) -> f64 {
     ms as f64
 }
 
 /// Rounded, and as an answer can say it.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is bounded by both ends")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is clamped first")]
 pub fn as_millis(ms: f64) -> u64 {
     (ms + 0.5).floor().clamp(0.0, f64::from(i32::MAX)) as u64
 }

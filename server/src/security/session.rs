@@ -201,7 +201,7 @@ impl Session {
         let first = self.mechanism.get().copied();
         let outcome = match std::mem::replace(&mut *state, State::Begins) {
             _ if token.len() > settings.message_bytes_max => {
-                Err(Denied::Malformed("the message is longer than sasl.server.max.receive.size"))
+                Err(Denied::Malformed("the SASL message is larger than sasl.server.max.receive.size"))
             }
             State::Chosen { mechanism, .. } if first.is_some_and(|first| first != mechanism) => {
                 Err(Denied::MechanismChanged { was: first.unwrap_or(mechanism).name(), is: mechanism.name() })

@@ -26,7 +26,7 @@ pub const UNREACHED: NotReady = NotReady(
 );
 pub const PARTIAL_METADATA: NotReady = NotReady("the controller has not sent the metadata of all topics yet");
 pub const NO_ROLES: NotReady =
-    NotReady("the controller has not told it which partitions to lead and follow yet");
+    NotReady("the controller has not sent its leader and follower assignments (LeaderAndIsr) yet");
 
 /// Holds client requests on every shard from now on, and admits them once the metadata is complete. Before the listeners open.
 pub(super) async fn start(member: &Rc<ClusterMember>, cluster: &Rc<Cluster>, host: &Rc<dyn Host>) {

@@ -61,7 +61,7 @@ async fn convert_one(
         let converted =
             conversion::down(&services.io, &batches, format, onward.fetch_offset, bytes_max).await;
         let set = converted.map_err(|what| {
-            tracing::warn!(topic = ?entry.topic, partition = entry.index, "fetch in an old record format: {what}");
+            tracing::warn!(topic = ?entry.topic, partition = entry.index, "Failed to down-convert records for a consumer that uses an old message format: {what}");
             ResponseError::CorruptMessage
         })?;
         if !set.is_empty() || !found.has_rest || found.next_offset <= onward.fetch_offset {

@@ -94,7 +94,7 @@ fn decode(request: &Request) -> Result<FetchRequest, RequestError> {
     if request.frame.len() > COLD_REQUEST_BYTES_MAX {
         let bytes = request.frame.len();
         return Err(RequestError::Malformed(format!(
-            "{bytes} bytes for Fetch, at most {COLD_REQUEST_BYTES_MAX} are read"
+            "the Fetch request has {bytes} bytes, more than the limit of {COLD_REQUEST_BYTES_MAX}"
         )));
     }
     let decoded = FetchRequest::decode(request.frame.clone(), request.body_at, request.version);

@@ -332,7 +332,7 @@ async fn bring(services: Rc<DataServices>, read: Read) -> Result<Brought, Respon
             })
         }
         Err(error) => {
-            tracing::warn!(partition = %log.name(), offset = read.request.offset, "fetch: {error}");
+            tracing::warn!(partition = %log.name(), offset = read.request.offset, "Error processing fetch operation: {error}");
             if matches!(error, ReadError::Corrupt(_)) {
                 services.replicas.report_corruption(read.partition, error.to_string());
             }

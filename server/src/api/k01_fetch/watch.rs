@@ -125,7 +125,7 @@ impl Drop for Watch {
                     drop(task);
                 });
                 if forgotten.await.is_err() {
-                    tracing::debug!(?target, "a fetch watch ended with its shard");
+                    tracing::debug!(?target, "Could not cancel a fetch watch: the target shard has stopped");
                 }
             };
             self.services.io.spawn("fetch watch", call).detach();
@@ -145,7 +145,7 @@ fn wait_there(services: &Rc<DataServices>, origin: ShardId, number: u64, marks: 
             }
         });
         if told.await.is_err() {
-            tracing::debug!(?origin, "a fetch ended with its shard");
+            tracing::debug!(?origin, "Could not wake a delayed fetch: its shard has stopped");
         }
     });
     let replaced = services.fetch_watches.foreign.borrow_mut().insert((origin, number), task);

@@ -37,9 +37,12 @@ enum Public {
 /// # Errors
 /// Why the text is no key set.
 pub fn parse_set(json: &str) -> Result<Vec<Key>, String> {
-    let set: Value = serde_json::from_str(json).map_err(|error| format!("it is no JSON: {error}"))?;
-    let keys =
-        set.get("keys").and_then(Value::as_array).ok_or("it is no JSON Web Key Set: it has no \"keys\"")?;
+    let set: Value =
+        serde_json::from_str(json).map_err(|error| format!("the key set is not valid JSON: {error}"))?;
+    let keys = set
+        .get("keys")
+        .and_then(Value::as_array)
+        .ok_or("not a JSON Web Key Set: the member \"keys\" is missing")?;
     Ok(keys.iter().filter_map(|key| Key::parse(key.as_object()?)).take(TOKEN_KEYS_MAX).collect())
 }
 

@@ -47,7 +47,7 @@ impl KeyRing {
     fn open(listener: &str, source: KeySource) -> Result<Arc<KeyRing>, String> {
         let keys = read(&source)?;
         if keys.is_empty() {
-            return Err(format!("it {NO_KEYS}"));
+            return Err(format!("the key set {NO_KEYS}"));
         }
         let keys = ArcSwap::from_pointee(keys);
         let (wanted, asked) = sync_channel(1);
@@ -67,7 +67,7 @@ impl KeyRing {
     /// [`Refusal`].
     pub fn verify(&self, token: &Token<'_>) -> Result<(), Refusal> {
         if token.header.contains_key("crit") {
-            return Err("its header asks for something that nobody here knows (crit)".into());
+            return Err("the token header requires an unsupported extension (crit)".into());
         }
         let keys = self.keys.load();
         let mut fitting = keys.iter().filter(|key| key.is_for(token)).peekable();
@@ -75,17 +75,17 @@ impl KeyRing {
             // If they are already being read, these will be the new ones.
             let _is_asked = self.wanted.try_send(());
             return Err(
-                "no key of sasl.oauthbearer.jwks.endpoint.url is the one that it names (kid, alg)".into()
+                "no key from sasl.oauthbearer.jwks.endpoint.url matches the token's key id and algorithm (kid, alg)".into()
             );
         }
         match fitting.any(|key| key.has_signed(token)) {
             true => Ok(()),
-            false => Err("its signature is wrong, or of a kind that is not taken".into()),
+            false => Err("the token signature is invalid or uses an unsupported algorithm".into()),
         }
     }
 }
 
-const NO_KEYS: &str = "has no public key for signatures, of RSA, P-256 or P-384";
+const NO_KEYS: &str = "contains no RSA, P-256 or P-384 public key for signatures";
 
 /// Until the ring is gone.
 fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
@@ -97,15 +97,15 @@ fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
                 // An empty set counts too: that is how a provider withdraws its only key.
                 if keys.is_empty() {
                     tracing::warn!(
-                        "Listener {}: all tokens are refused: sasl.oauthbearer.jwks.endpoint.url {NO_KEYS}",
+                        "Listener {} rejects all tokens: the key set at sasl.oauthbearer.jwks.endpoint.url {NO_KEYS}",
                         ring.listener
                     );
                 }
-                tracing::debug!("Listener {}: {} keys for tokens are read", ring.listener, keys.len());
+                tracing::debug!("Listener {}: loaded {} JWKS keys", ring.listener, keys.len());
                 ring.keys.store(Arc::new(keys));
             }
             Err(error) => tracing::warn!(
-                "Listener {}: the keys for tokens cannot be read again, and the old ones stay: {error}",
+                "Listener {}: failed to refresh the JWKS keys, keeping the previous ones: {error}",
                 ring.listener
             ),
         }

@@ -81,7 +81,7 @@ pub fn validate(
             (TokenRules::Signed(rules), Some(keys)) => {
                 (&rules.principal, keys.verify(&token).and_then(|()| signed::validate(&token, rules, now_ms)))
             }
-            (TokenRules::Signed(rules), None) => (&rules.principal, Err("there are no keys".into())),
+            (TokenRules::Signed(rules), None) => (&rules.principal, Err("no JWKS keys are loaded".into())),
         };
         let user = || token.text(claim).ok().flatten().unwrap_or_default().to_owned();
         proved.map_err(|refusal| Refusal { user: user(), ..refusal })
@@ -112,7 +112,7 @@ pub(super) fn parse(bytes: &[u8]) {
     let _keys = key::parse_set(text);
     let ours = key::parse_set(A_KEY).unwrap_or_default();
     if let Ok(token) = Token::parse(text) {
-        assert!(!ours.iter().any(|key| key.has_signed(&token)), "nobody signs with it");
+        assert!(!ours.iter().any(|key| key.has_signed(&token)), "no input can be signed with this key");
     }
 }
 

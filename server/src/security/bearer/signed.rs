@@ -13,13 +13,14 @@ pub fn validate(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<T
     if let Some(expected) = &rules.issuer
         && token.text("iss")? != Some(expected)
     {
-        return Err("it is from somebody else (iss) than sasl.oauthbearer.expected.issuer".into());
+        return Err("the token issuer (iss) does not match sasl.oauthbearer.expected.issuer".into());
     }
     // Whatever claim says who the client is, this one has to be there.
-    token.text("sub")?.ok_or("it has no claim sub")?;
+    token.text("sub")?.ok_or("the token has no subject claim (sub)")?;
     check_scopes(token, &rules.scope)?;
     let user = token.text(&rules.principal)?.map(str::trim).filter(|user| !user.is_empty());
-    let user = user.ok_or_else(|| format!("its claim {} does not say who the client is", rules.principal))?;
+    let user =
+        user.ok_or_else(|| format!("the token's principal claim {} is missing or empty", rules.principal))?;
     Ok(TokenIdentity { user: user.to_owned(), until_ms })
 }
 
@@ -28,18 +29,18 @@ fn valid_until(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<i6
     let (now, skew) = (now_ms / 1000, rules.clock_skew.as_secs() as i64);
     let seconds = |name| Ok::<_, Refusal>(token.seconds(name)?.map(|seconds| seconds as i64));
     let expires = seconds("exp")?.filter(|seconds| *seconds >= 0);
-    let expires = expires.ok_or("its claim exp does not say for how long it is valid")?;
+    let expires = expires.ok_or("the token has no valid expiration time (exp)")?;
     let issued = seconds("iat")?.filter(|seconds| *seconds >= 0);
-    let issued = issued.ok_or("its claim iat does not say when it was given out")?;
+    let issued = issued.ok_or("the token has no valid issue time (iat)")?;
     let begins = seconds("nbf")?;
     if now - skew >= expires {
-        return Err("its time is up (exp)".into());
+        return Err("the token has expired (exp)".into());
     }
     if begins.is_some_and(|begins| now.saturating_add(skew) < begins) {
-        return Err("its time has not come (nbf)".into());
+        return Err("the token is not valid yet (nbf); check the clocks".into());
     }
     if expires < issued || begins.is_some_and(|begins| expires < begins) {
-        return Err("it was never valid (exp, iat, nbf)".into());
+        return Err("the token expires before it becomes valid (exp, iat, nbf)".into());
     }
     Ok(expires.saturating_mul(1000))
 }
@@ -49,12 +50,12 @@ fn check_audience(token: &Token<'_>, rules: &SignedRules) -> Result<(), Refusal>
     if rules.allows_any_audience && rules.audiences.is_empty() {
         return Ok(());
     }
-    let audiences = token.texts("aud").ok_or("its claim aud names no audience")?;
+    let audiences = token.texts("aud").ok_or("the token's audience claim (aud) is malformed")?;
     let is_for_anybody = token.claim("aud").is_none() && rules.audiences.is_empty();
     match is_for_anybody || audiences.iter().any(|one| rules.audiences.iter().any(|expected| expected == one))
     {
         true => Ok(()),
-        false => Err("it is for somebody else (aud) than sasl.oauthbearer.expected.audience".into()),
+        false => Err("the token audience (aud) does not match sasl.oauthbearer.expected.audience".into()),
     }
 }
 
@@ -63,7 +64,7 @@ fn check_scopes(token: &Token<'_>, claim: &str) -> Result<(), Refusal> {
     scopes.iter_mut().for_each(|scope| *scope = scope.trim());
     scopes.sort_unstable();
     match scopes.contains(&"") || scopes.windows(2).any(|two| two[0] == two[1]) {
-        true => Err(format!("its claim {claim} has an empty scope, or one twice").into()),
+        true => Err(format!("the token's claim {claim} contains an empty or duplicate scope").into()),
         false => Ok(()),
     }
 }

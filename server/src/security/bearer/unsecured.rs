@@ -11,29 +11,32 @@ use crate::config::UnsecuredRules;
 pub fn validate(token: &Token<'_>, rules: &UnsecuredRules, now_ms: i64) -> Result<TokenIdentity, Refusal> {
     if token.algorithm() != "none" || !token.signature.is_empty() {
         return Err(
-            "it has a signature, and this listener takes unsecured tokens; see sasl.server.callback.handler.class".into()
+            "the token is signed, but this listener accepts only unsecured tokens; see sasl.server.callback.handler.class".into()
         );
     }
     let user = token.text(&rules.principal)?.filter(|user| !user.trim().is_empty());
-    let user = user.ok_or_else(|| format!("its claim {} does not say who the client is", rules.principal))?;
+    let user =
+        user.ok_or_else(|| format!("the token's principal claim {} is missing or empty", rules.principal))?;
     let (now, skew) = (now_ms as f64, rules.clock_skew.as_millis() as f64);
-    let expires =
-        token.seconds("exp")?.ok_or("its claim exp does not say for how long it is valid")? * 1000.0;
+    let expires = token.seconds("exp")?.ok_or("the token has no valid expiration time (exp)")? * 1000.0;
     let issued = token.seconds("iat")?.map(|seconds| seconds * 1000.0);
     if issued.is_some_and(|issued| issued > now + skew) {
-        return Err("it is from the future (iat)".into());
+        return Err("the token's issue time (iat) is in the future; check the clocks".into());
     }
     if now - skew >= expires {
-        return Err("its time is up (exp)".into());
+        return Err("the token has expired (exp)".into());
     }
     if issued.is_some_and(|issued| expires <= issued) {
-        return Err("it was never valid (exp, iat)".into());
+        return Err("the token expires no later than it was issued (exp, iat)".into());
     }
-    let scopes =
-        token.texts(&rules.scope).ok_or_else(|| format!("its claim {} has no scopes", rules.scope))?;
+    let scopes = token
+        .texts(&rules.scope)
+        .ok_or_else(|| format!("the token's scope claim {} is malformed", rules.scope))?;
     if rules.scopes_required.iter().any(|required| !scopes.iter().any(|scope| scope.trim() == required)) {
         let required = format!("[{}]", rules.scopes_required.join(", "));
-        let why = format!("it lacks one of the scopes {required} (unsecuredValidatorRequiredScope)");
+        let why = format!(
+            "the token lacks one of the required scopes {required} (unsecuredValidatorRequiredScope)"
+        );
         return Err(Refusal { scope: Some(required), ..why.into() });
     }
     Ok(TokenIdentity { user: user.to_owned(), until_ms: expires.round() as i64 })
