@@ -1,7 +1,7 @@
-//! Every limit of the server in one place, with the relations between them checked at compile time.
+//! The fixed limits of the server, with their relations checked at compile time.
 //!
-//! What an operator may set (`socket.request.max.bytes`, `max.connections`, ...) is in the configuration;
-//! here is what holds whatever is configured.
+//! Limits that an operator can set (`socket.request.max.bytes`, `max.connections`, ...) are in the configuration. These
+//! apply regardless of it.
 
 use std::time::Duration;
 
@@ -15,17 +15,16 @@ pub const RECEIVE_BYTES_BETWEEN_MAX: usize = 20 << 10;
 /// A buffer for the rest of a request has room for so many like it, as clients have them in flight.
 pub const RECEIVE_TOGETHER_REQUESTS: usize = 5;
 
-/// A reply waits at most so long for those to the requests that came together with its own.
+/// The longest time that a response waits to be coalesced with those of requests that arrived with it.
 pub const COALESCING_WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// A receive buffer grows to at most this multiple of the bytes that have arrived for its request.
 pub const RECEIVE_GROWTH: usize = 4;
 
-/// Bytes of a large receive buffer that move to a larger one at a time, between which others of
-/// the shard have their turn.
+/// Bytes copied per step when a large receive buffer grows. The task yields between steps.
 pub const RECEIVE_MOVE_BYTES: usize = 256 << 10;
 
-/// Complete requests that wait in a connection for their turn, bytes; beyond, the connection is not read.
+/// Bytes of complete requests queued on a connection, above which it is not read.
 pub const WAITING_BYTES_MAX: usize = 64 << 10;
 
 /// Requests of one connection that run at the same time.
@@ -34,7 +33,7 @@ pub const OVERLAPPING_REQUESTS_MAX: usize = 64;
 /// Bytes of requests of one connection that run at the same time; a single larger one runs alone.
 pub const OVERLAPPING_BYTES_MAX: usize = 16 << 20;
 
-/// Bytes of replies that a connection has not sent; beyond, it starts no request.
+/// Bytes of responses that a connection has not sent; beyond, it starts no request.
 pub const UNSENT_BYTES_MAX: usize = 1 << 20;
 
 /// Bytes of requests that a shard's connections hold together; beyond, large requests are not received.
@@ -43,12 +42,12 @@ pub const SHARD_REQUEST_BYTES: usize = 64 << 20;
 /// A request that holds more than this much memory is large.
 pub const LARGE_REQUEST_BYTES: usize = 64 << 10;
 
-/// While the shard's budget is spent, a large request that makes no progress for so
-/// long loses its connection.
+/// While the shard's request memory is exhausted, a connection is closed if its large request makes no progress for
+/// this long.
 pub const STALLED_REQUEST_MAX: Duration = Duration::from_secs(10);
 
-/// A client that takes fewer bytes of its replies in that time loses its connection while the shard's
-/// memory for replies is spent.
+/// While the shard's response memory is exhausted, a client that reads fewer bytes than this in that time is
+/// disconnected.
 pub const TAKEN_BYTES_MIN: usize = 64 << 10;
 
 /// Body of a request that goes through `kafka-protocol`, bytes. Decoded it takes about 15 times as much.
@@ -93,11 +92,11 @@ pub const SHARD_UNSENT_BYTES_MAX: usize = 2 * SHARD_UNSENT_BYTES;
 /// Smallest bound of a Fetch response under memory pressure, record bytes.
 pub const FETCH_RESPONSE_BYTES_MIN: usize = 64 << 10;
 
-/// Reads whose records are converted at the same time for old clients: each may unpack to
+/// Reads whose records are converted at the same time for old clients: each may decompress to
 /// `thalweg_engine::bounds::UNPACKED_BYTES_MAX`.
 pub const CONVERSIONS_DOWN_MAX: usize = 2;
 
-/// Bytes of records that are converted before the shard's other tasks get their turn.
+/// Bytes of records that are converted before the shard's other tasks run.
 pub const CONVERTED_BYTES_PER_TURN: usize = 256 << 10;
 
 /// Connections of addresses above their quota that are held before they are closed; those beyond are closed at once.
@@ -115,7 +114,7 @@ pub const FETCH_SESSION_PARTITION_BYTES: usize = 256;
 /// Partitions of all fetch sessions of a shard that has the memory for them; beyond, new ones are refused.
 pub const FETCH_SESSIONS_PARTITIONS_MAX: usize = 1_000_000;
 
-/// How long a shutdown waits for running requests and unsent replies.
+/// How long a shutdown waits for running requests and unsent responses.
 pub const DRAIN_MAX: Duration = Duration::from_secs(2);
 
 /// Pause between two attempts to apply stored listener settings that have failed.
@@ -127,8 +126,8 @@ pub const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Requests in a row for partitions of one other shard after which a connection moves there.
 pub const AFFINITY_REQUESTS_MIN: u32 = 64;
 
-/// Bytes of records up to which a request is rather served where they are than by two cores: those of a producer as shipped, with
-/// 16 KiB a batch.
+/// Record bytes up to which a request is cheaper on the owning shard than split across two cores. It fits a default 16
+/// KiB producer batch.
 pub const AFFINITY_BYTES_MAX: usize = 20 << 10;
 
 /// Addresses that a count of connections is kept for, before those without connections are forgotten.
@@ -149,7 +148,7 @@ const _: () = assert!(FETCH_RESPONSE_BYTES_MAX < SHARD_UNSENT_BYTES);
 // A response has one large batch at most: two could wait for each other.
 const _: () = assert!(FETCH_RESPONSE_BYTES_MAX <= thalweg_engine::bounds::LARGE_BATCH_BYTES);
 
-/// Partitions of one answer to DescribeTopicPartitions (Kafka's `max.request.partition.size.limit`).
+/// Partitions of one response to DescribeTopicPartitions (Kafka's `max.request.partition.size.limit`).
 pub const DESCRIBED_PARTITIONS_MAX: usize = 2000;
 
 /// Topics that one Metadata request creates; a client that asks for more asks again.
@@ -171,16 +170,16 @@ pub const CLUSTER_ADDRESS_BYTES_MAX: usize = 8 << 20;
 /// Topics that a shard samples for metrics before it yields.
 pub const TOPICS_PER_TURN: usize = 200;
 
-/// What a shard said to whoever watches the broker serves the next ones for as long.
+/// How long a shard's metrics sample is reused.
 pub const SAMPLE_FRESH: Duration = Duration::from_secs(1);
 
-/// How long a shard may take to answer them.
+/// How long a shard may take to deliver a sample.
 pub const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Connections to `metrics.listener`; one more ends the oldest.
 pub const HTTP_CONNECTIONS_MAX: usize = 8;
 
-/// How long a client there may take to send its request, and then to take the answer.
+/// How long an HTTP client may take to send its request, and again to read the response.
 pub const HTTP_TIME_MAX: Duration = Duration::from_secs(5);
 
 /// Bytes of a request there.
@@ -199,17 +198,17 @@ const _: () = assert!(CLIENT_TEXT_BYTES_MAX + 64 <= thalweg_protocol::coordinato
 /// turns to another broker before its own request timeout.
 pub const HELD_REQUEST_MAX: Duration = Duration::from_secs(15);
 
-/// How often files with keys and certificates are looked at for new ones.
+/// How often keystore and truststore files are checked for changes.
 pub const CERTIFICATE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Keys that are tried for a signed token, and how long they are kept at least, whatever clients name.
+/// The most JWKS keys that are tried for a token, and the minimum interval between reloads that clients can trigger.
 pub const TOKEN_KEYS_MAX: usize = 64;
 pub const TOKEN_KEYS_READ_EVERY_MIN: Duration = Duration::from_secs(10);
 
 /// How long a client's TLS handshake may take.
 pub const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
 
-/// How long a client may take to hear that its TLS connection ends.
+/// The timeout for sending the TLS close notification.
 pub const TLS_CLOSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// Bytes of a SCRAM credential's salt. Kafka's clients send about 26.

@@ -1,13 +1,13 @@
-//! The record formats 0 and 1 of clients before Kafka 0.11. What they produce is converted up before it is
-//! appended, what they fetch is converted down before it is sent. What an older Kafka stored in a format that the
-//! client reads is sent as it is.
+//! Conversion from and to message formats v0 and v1, for clients before Kafka 0.11. Produced records are up-converted
+//! before the append, and fetched records are down-converted. Data that an older Kafka stored in a format that the
+//! client can read is sent unchanged.
 //!
 //! ```text
-//! Produce 0 to 2: message set -> one batch, packed with the codec that the set had
-//! Fetch 0 to 3:   batches -> messages that are not packed, without headers, as many as the client has room for
+//! Produce 0 to 2: message set -> one batch, compressed with the codec of the set
+//! Fetch 0 to 3:   batches -> uncompressed messages without headers, up to the client's size limit
 //! ```
-//! Records are unpacked for it, so that few conversions run at a time. Produce requests are converted one after the
-//! other, each as a whole: a client that sends several at once has them appended in its order.
+//! Conversion decompresses the records, so only a few run at a time. Produce requests are converted one after the
+//! other, each as a whole, so pipelined requests are appended in order.
 
 use bytes::Bytes;
 use thalweg_engine::log::{first_batch, is_old, packed_batch, unpack, unpack_set};
@@ -19,7 +19,7 @@ use thalweg_protocol::wire::WireError;
 
 use crate::bounds::{CONVERSIONS_DOWN_MAX, CONVERTED_BYTES_PER_TURN};
 
-/// Turns at conversions, of one shard.
+/// Limits the concurrent conversions of one shard.
 pub struct Conversions {
     up: Semaphore,
     down: Semaphore,
@@ -86,8 +86,8 @@ impl Conversions {
         Ok(packed_batch(io, &batch, codec).await.map_err(invalid)?.into())
     }
 
-    /// For what [`down`] makes: each may unpack to `UNPACKED_BYTES_MAX`, so that whoever holds a turn keeps it until
-    /// the result is counted.
+    /// A permit for [`down`]. Each conversion may decompress to `UNPACKED_BYTES_MAX`, so the caller keeps the permit
+    /// until the result is charged to the memory budget.
     pub async fn turn_down(&self) -> OwnedPermit {
         self.down.acquire(1).await
     }
@@ -251,7 +251,7 @@ mod tests {
                 } else {
                     let inner = plain.clone();
                     let packed = run(async move |io| {
-                        // A batch's body is packed as a set's is.
+                        // A batch's body is compressed as a set's is.
                         let mut shell = BatchBuilder::new().record(0, None, None).build();
                         shell.truncate(thalweg_protocol::batch::HEADER_BYTES);
                         shell.extend_from_slice(&inner);

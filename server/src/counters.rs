@@ -1,4 +1,4 @@
-//! What a shard counts while it serves requests. Only its thread writes, so a request costs a few plain additions.
+//! Per-shard request counters. Only the shard's thread writes them, so a request costs a few plain additions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const API_KEYS: usize = 96;
 /// See the module. On cache lines of its own: other shards write theirs all the time.
 #[repr(align(128))]
 pub struct Counters {
-    /// What came from clients, and what they took, bytes.
+    /// Bytes received from clients, and bytes sent to them.
     pub received_bytes: Counter,
     pub sent_bytes: Counter,
     /// By API key.
@@ -26,14 +26,14 @@ pub struct Counters {
     /// Partitions that a Produce or a Fetch was refused for.
     pub refused_produces: Refusals,
     pub refused_fetches: Refusals,
-    /// How long clients had to rest since they had used more than they may, by the quota's kind.
+    /// Throttle time imposed on clients, by kind of quota.
     throttled_ms: [Counter; Kind::ALL.len()],
 }
 
 /// The requests of one API.
 #[derive(Default)]
 pub struct Requests {
-    /// How long they took, from their start until the reply was ready.
+    /// How long they took, from their start until the response was ready.
     pub answered: Histogram,
     /// Those that ended their connection.
     pub closed: Counter,
@@ -105,7 +105,7 @@ impl Stopwatch {
         self.io.now()
     }
 
-    /// Its reply is ready, or it ends its connection.
+    /// Its response is ready, or it ends its connection.
     pub fn end(&self, api_key: i16, took: Duration, is_answered: bool) {
         let Some(requests) = self.counters.requests(api_key) else { return };
         if is_answered {

@@ -1,9 +1,9 @@
-//! Where reasons from below (the engine, the codec, a group's state) become Kafka's error codes. What a
-//! handler or the metadata checks itself it answers with a code of its own choice.
+//! Maps errors of the lower layers (engine, codecs, coordinators) to Kafka's error codes. Handlers and metadata
+//! validation choose the codes for their own checks.
 //!
-//! Source: Kafka 3.2.0, `Errors.java`, `KafkaApis`, `ReplicaManager`. What a client does with a code decides
-//! between several that fit: retriable where waiting or a new look at the metadata mends it, final where the
-//! client must change what it sends.
+//! Source: Kafka 3.2.0, `Errors.java`, `KafkaApis`, `ReplicaManager`. If several codes fit, the client's reaction
+//! decides: a retriable code if waiting or a metadata refresh fixes the problem, and a fatal one if the client must
+//! change its request.
 
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::error::{AppendError, ReadError, Rejection};
@@ -131,7 +131,7 @@ pub fn in_produce(error: TransactionError, raises_epoch: bool) -> ResponseError 
     }
 }
 
-/// The code of an answer about a transaction. Clients that do not know PRODUCER_FENCED are told INVALID_PRODUCER_EPOCH.
+/// The code of a response about a transaction. Clients that do not know PRODUCER_FENCED are told INVALID_PRODUCER_EPOCH.
 pub fn transaction_code(error: Option<TransactionError>, knows_fenced: bool) -> i16 {
     match error {
         Some(TransactionError::Fenced) if !knows_fenced => ResponseError::InvalidProducerEpoch.code(),
@@ -139,7 +139,7 @@ pub fn transaction_code(error: Option<TransactionError>, knows_fenced: bool) -> 
     }
 }
 
-/// The code of an answer: 0 where there is no error.
+/// The code of a response: 0 where there is no error.
 pub fn group_code(error: Option<GroupError>) -> i16 {
     error.map_or(NONE, |error| of_group(error).code())
 }

@@ -1,8 +1,7 @@
-//! How much is logged, by logger, while the server runs (Kafka's BROKER_LOGGER resource, KIP-412).
+//! Dynamic log levels (Kafka's BROKER_LOGGER resource, KIP-412).
 //!
-//! A logger is a crate of this server, `root` is all the others and what a crate's own level does not
-//! say. Levels are Kafka's; FATAL shows errors, there being nothing above them. As in Kafka, what is
-//! set is gone with the process.
+//! Each logger is a crate of this server. `root` covers all other crates, and is the default for loggers without a
+//! level. The levels are Kafka's; FATAL is treated as ERROR. As in Kafka, changes are not persisted.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -21,7 +20,7 @@ const SERVER: &str = "thalweg_server";
 const OUTSIDE_SERVER: [&str; 4] =
     ["thalweg_engine", "thalweg_properties", "thalweg_protocol", "thalweg_security"];
 
-/// Kafka's levels in the order in which its sentence names them, and what each is here.
+/// Kafka's levels in the order in which its message names them, and what each is here.
 const LEVELS: &[(&str, LevelFilter)] = &[
     ("TRACE", LevelFilter::TRACE),
     ("ERROR", LevelFilter::ERROR),
@@ -61,7 +60,7 @@ pub fn attach(reload: Reload) {
     drop(LOGGERS.reload.set(reload));
 }
 
-/// Every logger and its level in force.
+/// Every logger and its effective level.
 pub fn levels() -> Vec<(&'static str, &'static str)> {
     let set = LOGGERS.set.lock().unwrap_or_else(PoisonError::into_inner);
     all().map(|logger| (logger, level_of(&set, logger))).collect()

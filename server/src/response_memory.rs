@@ -1,9 +1,8 @@
-//! Response bytes that are not sent yet: of one connection, and of its shard together.
+//! Accounts for unsent response bytes, per connection and per shard.
 //!
-//! Responses pin the memory of the log's tail and cache. The shard's sum decides how large the next Fetch
-//! response may be; at twice the budget the next one waits, because even its first batch may be large.
-//! Clients that do not take their replies while the budget is spent lose their connections, so that the
-//! others do not wait for long.
+//! Responses pin memory of the log's tail and cache. The shard's total determines the size limit of the next Fetch
+//! response. At twice the budget the next response waits, because even its first batch may be large. Clients that do
+//! not read their responses while the budget is exhausted are disconnected, so that the others do not wait long.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -21,7 +20,7 @@ pub struct ResponseMemory {
 }
 
 impl ResponseMemory {
-    /// What clients have not taken, and what is reserved for them, bytes.
+    /// Bytes of unsent responses and of reservations.
     pub fn used_bytes(&self) -> usize {
         self.unsent_bytes.get() + self.reserved_bytes.get()
     }
@@ -31,7 +30,7 @@ impl ResponseMemory {
         SHARD_UNSENT_BYTES.saturating_sub(self.used_bytes())
     }
 
-    /// Whether clients that do not take their replies stand in the way of others.
+    /// Whether the budget is exhausted, so that slow clients block others.
     pub fn is_spent(&self) -> bool {
         self.room() == 0
     }
@@ -113,7 +112,7 @@ impl Unsent {
         self.bytes = bytes;
     }
 
-    /// Whether others wait for what this connection does not take.
+    /// Whether this connection's unsent responses block others.
     pub fn is_in_the_way(&self) -> bool {
         self.bytes > 0 && self.memory.is_spent()
     }

@@ -1,6 +1,6 @@
-//! What DescribeAcls, CreateAcls and DeleteAcls share: the seven fields that an ACL, and a filter for some, consist of.
+//! Code shared by DescribeAcls, CreateAcls and DeleteAcls: the seven fields of an ACL or an ACL filter.
 //!
-//! Version 0 has no types of patterns: all are literal. Before version 3 there are no ACLs about users.
+//! Version 0 has no pattern types, so all patterns are literal. ACLs on user resources exist from version 3.
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
@@ -20,7 +20,7 @@ const USERS_FROM: i16 = 3;
 
 const ANY: i8 = 1;
 
-/// Why a client changes no ACLs, if it may not.
+/// The error for a client that may not change ACLs, or `None` if it may.
 pub fn refusal(access: &Access) -> Option<(ResponseError, StrBytes)> {
     if !access.is_restricted() {
         let message = StrBytes::from_static_str("No Authorizer is configured.");
@@ -44,7 +44,7 @@ pub struct Fields<'a> {
 
 impl<'a> Fields<'a> {
     /// # Errors
-    /// If they end early, or one is unknown by its own word: Kafka ends the connection then.
+    /// If the fields are truncated or one is UNKNOWN. Kafka closes the connection in both cases.
     pub fn read(from: &mut Reader<'a>, version: i16) -> Result<Fields<'a>, RequestError> {
         let fields = Fields::read_all(from, version)?;
         let Fields { kind, pattern, operation, permission, .. } = fields;
@@ -70,7 +70,7 @@ impl<'a> Fields<'a> {
         Ok(fields)
     }
 
-    /// The filter that they are; None for one that finds nothing.
+    /// The fields as a filter, or `None` for a filter that matches nothing.
     pub fn filter(&self, version: i16) -> Option<Filter> {
         let text = |text: Option<&str>| text.map(str::to_owned);
         Some(Filter {
@@ -85,10 +85,10 @@ impl<'a> Fields<'a> {
         .filter(|filter| filter.kind.is_none_or(|kind| is_known(kind, version)))
     }
 
-    /// The ACL that they are.
+    /// The fields as an ACL binding.
     ///
     /// # Errors
-    /// Kafka's sentence for what is wrong with it.
+    /// Kafka's message for an invalid binding.
     pub fn binding(&self, version: i16) -> Result<Binding, String> {
         let invalid = |field: &str, code: i8| {
             format!("Invalid {field} {}", if code == ANY { "ANY" } else { "UNKNOWN" })

@@ -1,5 +1,5 @@
-//! What AlterConfigs and IncrementalAlterConfigs share: whose configuration a resource of the protocol is,
-//! and that a request names it once.
+//! Code shared by AlterConfigs and IncrementalAlterConfigs: maps protocol resources to configurations, and detects
+//! duplicates.
 
 use std::collections::HashMap;
 
@@ -14,13 +14,13 @@ pub const BROKER_LOGGER: i8 = 8;
 /// KIP-848.
 pub const GROUP: i8 = 32;
 
-/// The code and sentence of a resource that nothing was done with.
+/// The error code and message for a rejected resource.
 pub type Refusal = (ResponseError, String);
 
-/// Whether the client may do this to a configuration: a broker's is the cluster's affair.
+/// Authorizes an operation on a configuration. Broker configurations need the permission on the cluster.
 ///
 /// # Errors
-/// As Kafka 3.2.0 refuses.
+/// The same as in Kafka 3.2.0.
 pub fn allowed(access: &Access, operation: Operation, kind: i8, name: &str) -> Result<(), Refusal> {
     let (is_allowed, error, what) = match kind {
         TOPIC => (access.allows_topic(operation, name), ResponseError::TopicAuthorizationFailed, "Topic"),
@@ -46,8 +46,8 @@ pub fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResource, Ref
     }
 }
 
-/// Of each resource of a request, whether it is the only one of its kind and name. None of those that are not
-/// is touched: which of them counts could only be guessed.
+/// For each resource of a request, whether its type and name are unique. Duplicates are all rejected, because the
+/// client's intent is ambiguous.
 pub fn each_once<'a>(resources: impl Iterator<Item = (i8, &'a str)> + Clone) -> Vec<Result<(), Refusal>> {
     let mut times: HashMap<(i8, &str), usize> = HashMap::new();
     for resource in resources.clone() {

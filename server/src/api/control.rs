@@ -1,4 +1,4 @@
-//! Bodies of the requests between brokers and controllers, which `thalweg-protocol` has.
+//! Decodes and encodes inter-broker and controller messages, using the codecs in `thalweg-protocol`.
 
 use bytes::{BufMut, BytesMut};
 use thalweg_protocol::control::Message;
@@ -23,7 +23,7 @@ pub(super) fn decode<M: Message>(
     Ok(M::decode_version(body, request.version)?)
 }
 
-/// `message` as the answer to `request`.
+/// `message` as the response to `request`.
 ///
 /// # Errors
 /// [`RequestError::Encode`].

@@ -1,12 +1,12 @@
 //! Produce (key 0), versions 0 to 13.
 //!
-//! Every partition's records are one batch of format 2, validated here and appended where the partition
-//! lives; the answer comes when each batch is as durable as its topic asks for, and with acks -1 when every in-sync replica has
-//! it. acks 0 gets no answer, and a failure closes the connection.
+//! Each partition carries one batch in message format v2, which is validated here and appended on its owning shard. The
+//! response is sent when each batch is as durable as its topic requires and, with acks=-1, when all in-sync replicas
+//! have it. With acks=0 there is no response, and a failure closes the connection.
 //!
-//! Versions 0 to 2 carry the record formats 0 and 1, which are converted up; a batch of format 2 is taken in them
-//! too. `timeout_ms` bounds the wait for other replicas. Before a transaction begins in a partition its
-//! coordinator is asked whether that belongs to it; from version 12 on it takes the partition up by itself (KIP-890).
+//! Versions 0 to 2 carry message formats v0 and v1, which are up-converted; they also accept a v2 batch. `timeout_ms`
+//! limits the wait for other replicas. Before a transaction first writes to a partition, the coordinator verifies that
+//! the partition belongs to it. From version 12 the coordinator adds the partition implicitly (KIP-890).
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -51,9 +51,10 @@ const ADMIN_CLIENT_ID: &[u8] = b"__admin_client";
 struct Refusal {
     code: ResponseError,
     message: Option<String>,
-    /// Records that are to blame, by their place in the batch, and what is wrong with each.
+    /// The indexes of the invalid records in the batch, and the error message for each.
     records: Option<(Vec<i32>, String)>,
-    /// Where the log has rejected the batch. By it a producer tells lost records from deleted ones.
+    /// The log start offset, if the log rejected the batch. A producer uses it to distinguish lost records from deleted
+    /// ones.
     log_start: Option<i64>,
 }
 
@@ -63,7 +64,7 @@ impl From<ResponseError> for Refusal {
     }
 }
 
-/// Kafka's message when single records are to blame.
+/// Kafka's message when individual records are invalid.
 const RECORDS_REJECTED: &str = "One or more records have been rejected";
 const TIMESTAMPS_REJECTED: &str = "One or more records have been rejected due to invalid timestamp";
 
@@ -88,7 +89,7 @@ enum AppendFailure {
     Engine(AppendError, i64),
 }
 
-/// Each request that waits for its append is one such future in memory, so what is rare is kept out of it, in a box.
+/// Every pending request keeps one of these futures in memory, so the rare paths are boxed to keep it small.
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let malformed = |error: thalweg_protocol::wire::WireError| RequestError::Malformed(error.to_string());
     let produce =
@@ -150,7 +151,7 @@ fn may_write_transaction(access: &Access, produce: &ProduceRequest) -> bool {
 /// First version whose producers get another epoch with each transaction.
 const RAISES_EPOCH_FROM: i16 = 12;
 
-/// Sees to it that what is about to be appended may begin its producer's transaction where it goes.
+/// Verifies with the coordinator that the producer's transaction may write to the target partitions.
 async fn join_transaction(
     services: &Rc<DataServices>,
     id: &str,
@@ -258,7 +259,7 @@ fn find_topic<'i>(
             (Some(found), found.name.as_str(), ResponseError::UnknownTopicId)
         }
     };
-    // Whether there is such a topic is nobody's business who may not write to it.
+    // A client without write permission must not learn whether the topic exists.
     if !access.allows_topic(Operation::Write, name) {
         return Err(ResponseError::TopicAuthorizationFailed);
     }
@@ -309,7 +310,7 @@ fn limits(options: &LogOptions, version: i16) -> ProduceLimits {
     }
 }
 
-/// Appends, and puts what came of it in the places that wait. Returns those where other replicas have to have it, too.
+/// Appends the batches and stores each result. Returns the partitions that must also wait for other replicas.
 async fn append(
     services: &Rc<DataServices>,
     mut appends: Vec<(ShardId, Append)>,
@@ -413,7 +414,7 @@ fn too_few(minimum: usize, in_sync: usize) -> String {
     }
 }
 
-/// What is appended counts once every in-sync replica has it.
+/// Waits until all in-sync replicas have the appended batches.
 async fn wait_for_replicas(
     services: &Rc<DataServices>,
     appended: Vec<(usize, Awaited)>,
@@ -430,7 +431,7 @@ async fn wait_for_replicas(
     }
 }
 
-/// With acks 0 the only answer to a failure is the end of the connection.
+/// With acks=0 the only way to report a failure is to close the connection.
 fn silent(results: &[PartitionResult]) -> Result<Reply, RequestError> {
     let refused = results.iter().find_map(|result| match result {
         PartitionResult::Refused(refusal) => Some(refusal),
@@ -460,7 +461,7 @@ fn answer(
     Ok(Reply::Frame(Frame::from(frame.freeze())))
 }
 
-/// Room for the answer about one partition.
+/// Room for the response about one partition.
 const RESPONSE_BYTES_USUAL: usize = 128;
 
 fn answer_partition(index: i32, result: &PartitionResult) -> PartitionProduceResponse<'_> {

@@ -1,12 +1,12 @@
-//! ListOffsets (key 2), versions 0 to 10: where a log begins and ends, and where a point in time is in it.
+//! ListOffsets (key 2), versions 0 to 10: the earliest offset, the latest offset, or the offset for a timestamp.
 //!
-//! "Latest" is the high watermark, or for readers of committed records the last stable offset; those find nothing behind that
-//! by time, either. With no tiered storage, "earliest local" (-4, KIP-405) is
-//! the log start and "latest tiered" (-5, KIP-1005) does not exist (-1). Version 0 may ask for several
-//! offsets per partition, of segments in Kafka's case; it gets the one that later versions get.
+//! "Latest" is the high watermark, or the last stable offset under `read_committed`. Lookups by timestamp have the same
+//! upper limit. There is no tiered storage, so "earliest local" (-4, KIP-405) is the log start offset and "latest
+//! tiered" (-5, KIP-1005) is -1. Version 0 may ask for several offsets per partition (Kafka returns segment
+//! boundaries); it gets the one offset that later versions get.
 //!
-//! Other replicas are told the log end offset. Clients get OFFSET_NOT_AVAILABLE from a new leader until its high watermark has
-//! reached the start of its epoch, so that the latest offset never goes back (KIP-207).
+//! Replicas get the log end offset. A new leader returns OFFSET_NOT_AVAILABLE to clients until its high watermark has
+//! reached the start of its epoch, so the latest offset never moves backwards (KIP-207).
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -293,7 +293,7 @@ mod tests {
     use super::super::encode_reply;
     use super::*;
 
-    /// A leader epoch in an answer below version 4 ended the connection of every client that asked so.
+    /// A leader epoch in a response below version 4 ended the connection of every client that asked so.
     #[test]
     fn every_version_can_be_encoded() {
         let topic = ListOffsetsTopic::default().with_partitions(vec![ListOffsetsPartition::default(); 2]);

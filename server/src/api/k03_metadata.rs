@@ -1,10 +1,10 @@
-//! Metadata (key 3), versions 0 to 13: which brokers and topics there are, and who leads their partitions.
+//! Metadata (key 3), versions 0 to 13: brokers, topics and partition leaders.
 //!
-//! A topic that does not exist is created if the client (version 4 and above) and `auto.create.topics.enable`
-//! allow it. Kafka answers LEADER_NOT_AVAILABLE then and lets the client ask again; here the topic is there
-//! before the answer is, so the answer already has it. Topics are named by id from version 12 on. A broker's
-//! address is that of its listener of the same name as the one that the client came through; one without it is left out,
-//! and the partitions that it leads have an error.
+//! A missing topic is created if the client (version 4 and above) and `auto.create.topics.enable` allow it. Kafka
+//! returns LEADER_NOT_AVAILABLE in that case and lets the client retry; Thalweg creates the topic first and includes it
+//! in the response. Topics can be named by id from version 12. Each broker's address is that of the listener with the
+//! same name as the client's. A broker without that listener is omitted, and the partitions that it leads have an
+//! error.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -82,7 +82,7 @@ pub fn cluster_operations(access: &Access) -> i32 {
     }
 }
 
-/// Keeps the first of each topic, as Kafka does: an answer is much longer than a name.
+/// Keeps the first of each topic, as Kafka does: a response is much longer than a name.
 fn forget_repeated(asked: &mut MetadataRequest) {
     let mut seen = HashSet::new();
     if let Some(topics) = &mut asked.topics {
@@ -201,7 +201,7 @@ async fn create_missing(
     let answers = services.control_plane.auto_create_topics(specs).await;
     let refusal = |(name, answer): (String, Result<_, metadata::CreationError>)| match answer {
         Ok(_) => None,
-        // Somebody else was quicker.
+        // Another request created the topic first.
         Err(error) if error.fault == CreationFault::Exists => None,
         Err(error) => Some((name, error)),
     };
@@ -284,7 +284,7 @@ fn described_partition(
     }
 }
 
-/// For a list in an answer.
+/// For a list in a response.
 pub fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }

@@ -1,6 +1,6 @@
-//! LeaderAndIsr (key 4), version 6: the controller says which partitions this broker leads, and which it follows.
+//! LeaderAndIsr (key 4), version 6: the controller assigns leader and follower roles to this broker.
 //!
-//! Answered when all of it is in force. Alone, a broker has no controller, and refuses.
+//! The response is sent when all roles are applied. A standalone broker rejects the request.
 
 use std::rc::Rc;
 

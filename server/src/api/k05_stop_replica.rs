@@ -1,4 +1,4 @@
-//! StopReplica (key 5), version 3: the controller has a replica given up, and its log deleted if it says so.
+//! StopReplica (key 5), version 3: the controller stops a replica, and optionally deletes its log.
 
 use std::rc::Rc;
 

@@ -1,6 +1,6 @@
-//! UpdateMetadata (key 6), version 7: the controller says what has changed in the cluster, for what clients are told.
+//! UpdateMetadata (key 6), version 7: the controller updates the metadata that this broker serves to clients.
 //!
-//! Of partitions it has what changed, of brokers always all that live. Answered when every shard sees it.
+//! The request has the changed partitions and all live brokers. The response is sent when every shard sees the update.
 
 use std::rc::Rc;
 

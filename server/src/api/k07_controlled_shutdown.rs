@@ -1,7 +1,7 @@
-//! ControlledShutdown (key 7), versions 0 to 3: a broker of the cluster is going to stop, and the controller has others lead what it
-//! leads. The answer names what it still leads, since nobody else is in sync.
+//! ControlledShutdown (key 7), versions 0 to 3: the controller moves leadership away from a broker that is shutting
+//! down. The response lists the partitions that it still leads because no other replica is in sync.
 //!
-//! Below version 2 a broker does not say which of its registrations is meant. A broker that is not the controller says STALE_CONTROLLER_EPOCH.
+//! Versions below 2 have no broker epoch. A broker that is not the controller returns STALE_CONTROLLER_EPOCH.
 
 use std::rc::Rc;
 

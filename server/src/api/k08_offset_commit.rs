@@ -1,9 +1,8 @@
-//! OffsetCommit (key 8), versions 0 to 9: positions of a group, stored when the answer leaves.
+//! OffsetCommit (key 8), versions 0 to 9: stores a group's offsets before it responds.
 //!
-//! All partitions of a request are stored together. Version 0 (which Kafka keeps in ZooKeeper) is stored
-//! like the others; a commit time is taken from version 1, an expiry from versions 2 to 4. Taken apart
-//! without a copy, since consumers send little else. Commits of one connection may overlap: they reach the
-//! log in their order all the same.
+//! All partitions of a request are stored together. Version 0, which Kafka keeps in ZooKeeper, is stored like the
+//! others. Version 1 carries a commit time, and versions 2 to 4 a retention time. The request is decoded without
+//! copying, because consumers send it often. Commits on one connection may overlap, but they reach the log in order.
 
 use std::rc::Rc;
 
@@ -137,7 +136,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     let outcome = group::commit(&services.groups, text(asked.group), who, commits).await;
     let code = outcome.err().map_or(errors::NONE, |error| code_of(error, request.version));
     for planned in &mut codes {
-        // What is too large, or unknown, says so only if the group takes commits at all.
+        // Per-partition errors (too large, unknown) are reported only if the group accepts commits at all.
         let refused = code != errors::NONE && !planned.is_some_and(is_settled);
         if refused || planned.is_none() {
             *planned = Some(code);
@@ -216,7 +215,7 @@ fn committed(partition: &CommitPartition<'_>, now_ms: i64, expire_ms: Option<i64
     CommittedOffset {
         offset: partition.offset,
         leader_epoch: partition.leader_epoch,
-        // A copy: it is kept for long, and the frame is not to be.
+        // Copied, so that the stored offset does not keep the request frame alive.
         metadata: if metadata.is_empty() {
             StrBytes::new()
         } else {

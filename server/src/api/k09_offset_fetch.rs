@@ -1,10 +1,10 @@
-//! OffsetFetch (key 9), versions 0 to 9: what groups have committed.
+//! OffsetFetch (key 9), versions 0 to 9: the committed offsets of groups.
 //!
-//! One group up to version 7, several from version 8 on; a group or partition that is named twice is answered
-//! once. No topics (null, from version 2 on) are all topics. What was never committed is offset -1, without
-//! an error. With `require_stable` (from version 7 on) a partition of which an open transaction has committed an offset says
-//! UNSTABLE_OFFSET_COMMIT, and the consumer asks again (KIP-447).
-//! Member id and epoch of version 9 belong to groups of KIP-848; a classic group does not look at them.
+//! Versions up to 7 take one group, later versions several. Duplicate groups and partitions appear once in the
+//! response. A null topic list (from version 2) means all topics. A partition without a commit has offset -1 and no
+//! error. With `require_stable` (from version 7), a partition with a pending transactional commit returns
+//! UNSTABLE_OFFSET_COMMIT and the consumer retries (KIP-447). The member id and epoch of version 9 belong to KIP-848
+//! groups; classic groups ignore them.
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
@@ -45,7 +45,7 @@ const GROUP_ERROR_FROM: i16 = 2;
 /// Versions 0 and 1 are alike, and `kafka-protocol` begins with 1.
 const ENCODED_FROM: i16 = 1;
 
-/// A partition with its offset, if one is committed, or why that is not told.
+/// A partition with its committed offset, if any, or its error.
 type Row = (StrBytes, i32, Result<Option<CommittedOffset>, ResponseError>);
 
 /// What the client may know of a group's offsets.
@@ -193,7 +193,7 @@ fn wanted_single(topics: &[OffsetFetchRequestTopic]) -> Vec<(StrBytes, i32)> {
     wanted(topics.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice())))
 }
 
-/// What is told of one partition.
+/// The response fields of one partition.
 struct Told {
     index: i32,
     offset: i64,

@@ -1,10 +1,9 @@
-//! FindCoordinator (key 10), versions 0 to 6: who leads the partition that keeps a group or a transactional id.
+//! FindCoordinator (key 10), versions 0 to 6: the leader of the partition that stores a group or transactional id.
 //!
-//! Version 4 and above ask for several keys at once. Share groups (key type 2, from version 6) do
-//! not exist here: INVALID_REQUEST, as from a Kafka without them. The node's address is that of the listener
-//! the client came through; COORDINATOR_NOT_AVAILABLE if none is advertised for it. Who asks
-//! first has the topic made that keeps groups and offsets, or transactional ids; Kafka answers COORDINATOR_NOT_AVAILABLE then, here
-//! it is there before the answer is. A key that is asked for twice is answered once.
+//! From version 4 a request has several keys; duplicates appear once in the response. Share groups (key type 2, from
+//! version 6) are not supported and return INVALID_REQUEST, as on a Kafka without them. The address is that of the
+//! client's listener, or COORDINATOR_NOT_AVAILABLE if that listener is not advertised. The first request creates the
+//! internal topic. Kafka returns COORDINATOR_NOT_AVAILABLE in that case; Thalweg creates the topic before it responds.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -53,7 +52,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
     let mut keys = body.coordinator_keys.iter().chain((request.version < SEVERAL_FROM).then_some(&body.key));
     let is_refused = access.is_restricted() && keys.all(|key| allowed(key).is_err());
     let kept_in = match body.key_type {
-        // Who may not ask has nothing made.
+        // An unauthorized request does not create the topic.
         _ if is_refused => Err(ResponseError::CoordinatorNotAvailable),
         GROUP => match services.groups.ensure_topic().await {
             Ok(()) => Ok(crate::metadata::OFFSETS_TOPIC),

@@ -1,9 +1,8 @@
-//! JoinGroup (key 11), versions 0 to 9: a member joins a group, and is answered
-//! when the rebalance is through.
+//! JoinGroup (key 11), versions 0 to 9: a member joins a group. The response is sent when the join phase completes.
 //!
-//! Version 0 has no rebalance timeout: the session's counts. From version 4 on a dynamic member is first told
-//! its id (MEMBER_ID_REQUIRED, KIP-394); static members (KIP-345) from version 5; from version 9 a static
-//! leader may be told to leave the assignment as it is (KIP-814). The reason (version 8) is logged.
+//! Version 0 has no rebalance timeout, so the session timeout applies. From version 4 a dynamic member first receives
+//! its id (MEMBER_ID_REQUIRED, KIP-394). Static members (KIP-345) exist from version 5, and from version 9 a static
+//! leader may be told to skip the assignment (KIP-814). The reason (version 8) is logged.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
-//! Heartbeat (key 12), versions 0 to 4: a member is alive, and is told whether it has to join again.
+//! Heartbeat (key 12), versions 0 to 4: keeps a member alive and tells it whether to rejoin.
 //!
-//! While the coordinator reads its groups back, a heartbeat is answered without an error, as Kafka does:
-//! there is nothing that the member could do better.
+//! While the coordinator is loading its groups, heartbeats succeed, as in Kafka: the member could do nothing useful
+//! with an error.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
-//! SyncGroup (key 14), versions 0 to 5: the leader hands in the assignments, and every
-//! member is answered with its own.
+//! SyncGroup (key 14), versions 0 to 5: the group leader submits the assignments, and each member receives its own.
 //!
-//! From version 5 on protocol type and name are required (KIP-559): INCONSISTENT_GROUP_PROTOCOL without them.
+//! From version 5 the protocol type and name are required (KIP-559); without them the error is
+//! INCONSISTENT_GROUP_PROTOCOL.
 
 use std::rc::Rc;
 

@@ -1,8 +1,7 @@
-//! DescribeGroups (key 15), versions 0 to 6: state, protocol and members of groups.
+//! DescribeGroups (key 15), versions 0 to 6: the state, protocol and members of groups.
 //!
-//! A group that does not exist is `Dead`, without an error up to version 5 and with GROUP_ID_NOT_FOUND in
-//! version 6. What members said about themselves, and their assignments, are told while the group is stable.
-//! A group that is named twice is described once.
+//! A missing group is reported as `Dead`, without an error up to version 5 and with GROUP_ID_NOT_FOUND in version 6.
+//! Member metadata and assignments are included only while the group is stable. Duplicate groups are described once.
 
 use std::collections::HashSet;
 use std::rc::Rc;

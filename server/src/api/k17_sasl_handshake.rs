@@ -1,7 +1,7 @@
-//! SaslHandshake (key 17), versions 0 and 1: the client chooses how it proves who it is.
+//! SaslHandshake (key 17), versions 0 and 1: the client selects a SASL mechanism.
 //!
-//! With version 0 its tokens come without requests around them, as clients from before Kafka 1.0 send them. On a listener without
-//! SASL: ILLEGAL_SASL_STATE.
+//! After version 0 the client sends raw SASL tokens without Kafka framing, as clients before Kafka 1.0 do. A listener
+//! without SASL returns ILLEGAL_SASL_STATE.
 
 use std::rc::Rc;
 

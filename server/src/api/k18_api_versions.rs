@@ -1,8 +1,8 @@
-//! ApiVersions (key 18), versions 0 to 4: the table of `super::APIS`, as it is.
+//! ApiVersions (key 18), versions 0 to 4: returns the table `super::APIS`.
 //!
-//! The response header never has tagged fields (KIP-511). A request above our maximum is answered in version
-//! 0 with UNSUPPORTED_VERSION and the versions of ApiVersions alone, and the client asks again. The one feature that is
-//! advertised is `transaction.version` 2: clients of Kafka 4 take the newer protocol of transactions then.
+//! The response header never has tagged fields (KIP-511). A request above the maximum version gets a version 0 response
+//! with UNSUPPORTED_VERSION and only the versions of ApiVersions, and the client retries. The only advertised feature
+//! is `transaction.version` 2, which makes Kafka 4 clients use the newer transaction protocol.
 
 use std::rc::Rc;
 

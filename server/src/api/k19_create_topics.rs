@@ -1,8 +1,9 @@
 //! CreateTopics (key 19), versions 0 to 7.
 //!
-//! All valid topics of a request become durable together, and their logs exist when the answer leaves,
-//! whatever `timeout` says. In a cluster the controller creates them, and `timeout` bounds the wait for their leaders.
-//! Version 0 cannot only validate, and its answer has no messages; version 1 is version 2 without a throttle time. Version 5 and above return the configuration, version 7 the topic's id.
+//! All valid topics of a request become durable together, and their logs exist before the response is sent, regardless
+//! of `timeout`. In a cluster the controller creates them, and `timeout` limits the wait for their leaders. Version 0
+//! has neither `validate_only` nor error messages; version 1 is version 2 without a throttle time. Version 5 and above
+//! return the configuration, and version 7 the topic id.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -100,7 +101,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     }
 }
 
-/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+/// First version that supports THROTTLING_QUOTA_EXCEEDED.
 const STRICT_FROM: i16 = 6;
 
 /// The oldest version of the codec.

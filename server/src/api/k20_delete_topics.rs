@@ -1,9 +1,9 @@
-//! DeleteTopics (key 20), versions 0 to 6: by name, and from version 6 on by id.
+//! DeleteTopics (key 20), versions 0 to 6: by name, and from version 6 by id.
 //!
-//! All topics of a request are one durable change. A topic is gone when the answer leaves, whatever `timeout`
-//! says; in a cluster what is on a broker that is not there goes when it is back, and `timeout` bounds the wait.
-//! Version 0 is version 1 without a throttle time. With `delete.topic.enable=false` nothing is deleted:
-//! TOPIC_DELETION_DISABLED (INVALID_REQUEST before version 3).
+//! All topics of a request are deleted in one durable change before the response is sent, regardless of `timeout`. In a
+//! cluster `timeout` limits the wait, and a broker that is down deletes its replicas when it returns. Version 0 is
+//! version 1 without a throttle time. With `delete.topic.enable=false` the error is TOPIC_DELETION_DISABLED
+//! (INVALID_REQUEST before version 3).
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -72,13 +72,13 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     }
 }
 
-/// Of one that there is not, which has an id and no name, nothing is given away.
+/// Whether the client may delete the topic. An unknown topic id has no name, so it reveals nothing.
 fn may_delete(services: &AdminServices, access: &Access, topic: &TopicRef) -> bool {
     match topic {
         TopicRef::Name(name) => access.allows_topic(Operation::Delete, name),
         TopicRef::Id(id) => {
             let image = services.metadata.image();
-            // The answer tells its name.
+            // The response tells its name.
             let needed = [Operation::Describe, Operation::Delete];
             image.topic_by_id(*id).is_none_or(|topic| {
                 needed.iter().all(|operation| access.allows_topic(*operation, &topic.name))
@@ -87,7 +87,7 @@ fn may_delete(services: &AdminServices, access: &Access, topic: &TopicRef) -> bo
     }
 }
 
-/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+/// First version that supports THROTTLING_QUOTA_EXCEEDED.
 const STRICT_FROM: i16 = 5;
 
 /// Those that go with a topic; none if there is no such topic, or another broker deletes it.
@@ -150,7 +150,7 @@ fn refused(topic: DeleteTopicState, error: ResponseError, message: String) -> De
 mod tests {
     use super::*;
 
-    /// AdminClient finds the answer to a deletion by id by that id, and failed when a refusal had none.
+    /// AdminClient finds the response to a deletion by id by that id, and failed when a refusal had none.
     #[test]
     fn a_refusal_names_the_topic_as_the_request_did() {
         let id = Uuid::from_u128(7);

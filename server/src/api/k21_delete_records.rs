@@ -1,9 +1,9 @@
-//! DeleteRecords (key 21), versions 0 to 2: moves the start of a log forward.
+//! DeleteRecords (key 21), versions 0 to 2: advances the log start offset.
 //!
-//! What an answer promises: the new start is on stable storage, so no restart and no power loss brings the
-//! records back. Their segments go in the background. -1 stands for the high watermark; an offset below
-//! the start changes nothing. In a cluster that holds for every replica in the ISR, and for live ones outside it; they are waited
-//! for up to `timeout_ms`.
+//! The response guarantees that the new start offset is on stable storage, so neither a restart nor a power loss brings
+//! the records back. Segments are deleted in the background. -1 means the high watermark, and an offset below the start
+//! has no effect. In a cluster the guarantee covers all ISR members and all other live replicas, which are awaited for
+//! up to `timeout_ms`.
 
 use std::rc::Rc;
 use std::time::Duration;

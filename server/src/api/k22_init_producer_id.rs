@@ -1,9 +1,10 @@
-//! InitProducerId (key 22), versions 0 to 5: a new id for an idempotent producer, or the next epoch of a transactional one.
+//! InitProducerId (key 22), versions 0 to 5: a new id for an idempotent producer, or the next epoch for a transactional
+//! one.
 //!
-//! An id is durable as taken before it is told. An idempotent producer that already has an id and asks again
-//! (version 3 and above, KIP-360) gets a new id as well, with epoch 0: nobody else uses the old
-//! one, and the new one fences nothing. One with a transactional id fences whoever had that before; a transaction that
-//! is open is aborted first, and the answer waits for it.
+//! An id is durably reserved before it is returned. An idempotent producer that already has an id (version 3 and above,
+//! KIP-360) also gets a new id with epoch 0: the old id is never reused, and the new one fences nothing. A
+//! transactional producer fences the previous holder of its transactional id. An open transaction is aborted first, and
+//! the response waits for that.
 
 use std::rc::Rc;
 
@@ -27,7 +28,7 @@ pub const API: Api = Api {
 
 pub const SHAPE: &Shape = &[string(), fixed(4), fixed(8).since(3), fixed(2).since(3)];
 
-/// First version whose clients know PRODUCER_FENCED.
+/// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {

@@ -1,8 +1,8 @@
-//! OffsetForLeaderEpoch (key 23), versions 0 to 4: where a leader epoch ends in a log (KIP-101, KIP-320).
+//! OffsetForLeaderEpoch (key 23), versions 0 to 4: the end offset of a leader epoch (KIP-101, KIP-320).
 //!
-//! Consumers ask after a change of the leader epoch, which here is an unclean start of the server: what they
-//! hold beyond the answered end was never committed. Versions 0 and 1 do not say which leader they mean; the
-//! answer to version 0 has no epoch.
+//! Consumers send it after the leader epoch changes, which also happens on a restart after an unclean shutdown. Records
+//! that they hold beyond the returned offset were never committed. Versions 0 and 1 have no current leader epoch, and
+//! the version 0 response has no epoch.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
-//! AddPartitionsToTxn (key 24), versions 0 to 5: a producer announces where it writes in its transaction.
+//! AddPartitionsToTxn (key 24), versions 0 to 5: a producer adds partitions to its transaction.
 //!
-//! One that is not there keeps all of them out: the others say OPERATION_NOT_ATTEMPTED. From version 4 on several transactions
-//! come at once, or are only looked at; that is what brokers ask each other, and nobody else may.
+//! If one partition does not exist, none is added, and the others return OPERATION_NOT_ATTEMPTED. From version 4 a
+//! request has several transactions and may only verify them; only brokers may send those versions.
 
 use std::rc::Rc;
 
@@ -42,7 +42,7 @@ pub const SHAPE: &Shape = &[
 
 /// First version with several transactions.
 const BATCHED_FROM: i16 = 4;
-/// First version whose clients know PRODUCER_FENCED.
+/// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {

@@ -22,7 +22,7 @@ pub const API: Api = Api {
 
 pub const SHAPE: &Shape = &[string(), fixed(8), fixed(2), string()];
 
-/// First version whose clients know PRODUCER_FENCED.
+/// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {

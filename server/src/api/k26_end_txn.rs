@@ -1,6 +1,7 @@
-//! EndTxn (key 26), versions 0 to 5: commits or aborts. Decided for good when the answer leaves; readers see it shortly after.
+//! EndTxn (key 26), versions 0 to 5: commits or aborts a transaction. The outcome is final when the response is sent,
+//! and becomes visible to consumers shortly after.
 //!
-//! Version 5 is the protocol of `transaction.version` 2 (KIP-890): the answer has the producer's next epoch.
+//! Version 5 is the protocol of `transaction.version` 2 (KIP-890): the response has the producer's next epoch.
 
 use std::rc::Rc;
 
@@ -24,7 +25,7 @@ pub const API: Api = Api {
 
 pub const SHAPE: &Shape = &[string(), fixed(8), fixed(2), fixed(1)];
 
-/// First version whose clients know PRODUCER_FENCED.
+/// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;
 /// First version whose producers get another epoch with each end.
 const RAISES_EPOCH_FROM: i16 = 5;

@@ -1,7 +1,7 @@
-//! TxnOffsetCommit (key 28), versions 0 to 5: positions of a group that count when the producer's transaction is committed.
+//! TxnOffsetCommit (key 28), versions 0 to 5: group offsets that take effect when the producer's transaction commits.
 //!
-//! They are stored when the answer leaves. From version 3 on the member and its generation are held against the group (KIP-447);
-//! version 5 takes the group into the transaction by itself (`transaction.version` 2).
+//! They are stored before the response is sent. From version 3 the member and its generation are validated against the
+//! group (KIP-447). Version 5 adds the group to the transaction implicitly (`transaction.version` 2).
 
 use std::rc::Rc;
 
@@ -134,7 +134,7 @@ fn refusal(
 }
 
 fn committed(partition: &TxnOffsetCommitRequestPartition, now_ms: i64) -> CommittedOffset {
-    // A copy: it is kept for long, and the frame is not to be.
+    // Copied, so that the stored offset does not keep the request frame alive.
     let metadata = partition.committed_metadata.as_deref().unwrap_or_default().to_owned();
     CommittedOffset {
         offset: partition.committed_offset,

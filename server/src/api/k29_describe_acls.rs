@@ -1,7 +1,7 @@
-//! DescribeAcls (key 29), versions 0 to 3: the ACLs that a filter finds, resource by resource.
+//! DescribeAcls (key 29), versions 0 to 3: the ACLs that match a filter, grouped by resource.
 //!
-//! Without an authorizer SECURITY_DISABLED, as on a Kafka broker without one. In a cluster what other brokers have added until now is
-//! there, as far as ZooKeeper answers.
+//! Without an authorizer the error is SECURITY_DISABLED, as in Kafka. In a cluster the result includes ACLs just added
+//! through other brokers, provided that ZooKeeper responds.
 
 use std::rc::Rc;
 

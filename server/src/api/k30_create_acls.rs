@@ -1,6 +1,6 @@
-//! CreateAcls (key 30), versions 0 to 3: ACLs are added. Those that are answered without an error are in force.
+//! CreateAcls (key 30), versions 0 to 3: adds ACLs. An ACL is enforced by the time its success is reported.
 //!
-//! Without an authorizer SECURITY_DISABLED, as on a Kafka broker without one. An ACL that there is already is no error.
+//! Without an authorizer the error is SECURITY_DISABLED, as in Kafka. Adding an existing ACL succeeds.
 
 use std::rc::Rc;
 

@@ -1,6 +1,7 @@
-//! DeleteAcls (key 31), versions 0 to 3: the ACLs that filters find are removed, and named in the answer.
+//! DeleteAcls (key 31), versions 0 to 3: removes the ACLs that match filters, and lists them in the response.
 //!
-//! Without an authorizer SECURITY_DISABLED, as on a Kafka broker without one. An ACL that several filters find is named by the first.
+//! Without an authorizer the error is SECURITY_DISABLED, as in Kafka. An ACL that matches several filters is listed
+//! under the first.
 
 use std::rc::Rc;
 
@@ -62,7 +63,7 @@ async fn delete(
             return vec![refused(error.code(), message); asked.len()];
         }
     };
-    // A filter by what there is not finds nothing.
+    // A filter with an unsupported value matches nothing.
     let found = filters.into_iter().map(|filter| filter.and_then(|_| deleted.next()).unwrap_or_default());
     let result = |found: Vec<Binding>| {
         let acls = found.into_iter().map(matching).collect();

@@ -1,9 +1,8 @@
-//! DescribeConfigs (key 32), versions 0 to 4: the configuration of topics, of this
-//! broker, and of what it logs.
+//! DescribeConfigs (key 32), versions 0 to 4: the configuration of topics, of this broker and of its loggers.
 //!
-//! Sources and synonyms since version 1 (KIP-226), types and documentation since version 3 (KIP-569). An
-//! empty broker name asks for what was set for all brokers. A resource that is asked for twice is answered
-//! once, with all keys that were asked for; no keys are all keys.
+//! Version 1 adds sources and synonyms (KIP-226), and version 3 types and documentation (KIP-569). An empty broker name
+//! selects the cluster-wide defaults. A duplicate resource appears once, with the union of the requested keys. An empty
+//! key list means all keys.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;

@@ -1,7 +1,7 @@
-//! AlterConfigs (key 33), versions 0 to 2: all settings of a topic or of this broker at once; what a
-//! request does not name is unset.
+//! AlterConfigs (key 33), versions 0 to 2: replaces all settings of a topic or of this broker. Omitted settings are
+//! unset.
 //!
-//! Older clients use it; IncrementalAlterConfigs came in its place. Durable and in force as there.
+//! Older clients use it. It has the same guarantees as its successor, IncrementalAlterConfigs.
 
 use std::rc::Rc;
 

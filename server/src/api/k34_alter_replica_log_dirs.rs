@@ -1,9 +1,8 @@
-//! AlterReplicaLogDirs (key 34), versions 0 to 2: moves partitions to another log
-//! directory while they are in use.
+//! AlterReplicaLogDirs (key 34), versions 0 to 2: moves partitions to another log directory while they are in use.
 //!
-//! The answer says that the move has begun; DescribeLogDirs shows how far it is. The directory that a
-//! partition is in ends a move. A path that is none of `log.dirs` is LOG_DIR_NOT_FOUND, one that does not
-//! work KAFKA_STORAGE_ERROR. Version 0 is version 1, byte for byte.
+//! The response means that the move has started; DescribeLogDirs shows its progress. Naming a partition's current
+//! directory cancels a move. A path outside `log.dirs` returns LOG_DIR_NOT_FOUND, and an offline directory
+//! KAFKA_STORAGE_ERROR. Versions 0 and 1 have the same encoding.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

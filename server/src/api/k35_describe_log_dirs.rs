@@ -1,9 +1,8 @@
-//! DescribeLogDirs (key 35), versions 0 to 4: what lies in which log directory, and how large it is.
+//! DescribeLogDirs (key 35), versions 0 to 4: the partitions in each log directory, and their sizes.
 //!
-//! Sizes are those of the segments; what is in a journal and not yet in a segment counts when it gets there.
-//! A partition that is being moved is in its new directory too, as a future one, with how many offsets are
-//! still to be copied. A directory that failed, or did not open, is KAFKA_STORAGE_ERROR. Version 4 adds the
-//! size and the free space of its file system (KIP-827). Version 0 is version 1, byte for byte.
+//! Sizes count segments only, not data that is still in a journal. A partition that is being moved also appears in its
+//! new directory as a future replica, with its offset lag. An offline directory returns KAFKA_STORAGE_ERROR. Version 4
+//! adds the total and free space of the file system (KIP-827). Versions 0 and 1 have the same encoding.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};

@@ -1,7 +1,8 @@
-//! SaslAuthenticate (key 36), versions 0 to 2: one step of proving who a client is.
+//! SaslAuthenticate (key 36), versions 0 to 2: one step of SASL authentication.
 //!
-//! What fails is answered after `connection.failed.authentication.delay.ms`, and ends the connection. On a listener without SASL,
-//! and after it has gone well: ILLEGAL_SASL_STATE. Without a SaslHandshake before it the connection is closed, as Kafka does.
+//! A failure is reported after `connection.failed.authentication.delay.ms` and closes the connection. On a listener
+//! without SASL, or after a successful authentication, the error is ILLEGAL_SASL_STATE. Without a preceding
+//! SaslHandshake the connection is closed, as in Kafka.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -154,7 +155,7 @@ impl Authenticator for OnListener<'_> {
     }
 }
 
-/// A token without a request around it, answered in the same way.
+/// Handles a raw SASL token without Kafka framing, and responds in the same form.
 pub fn answer_bare(
     services: &Rc<AuthenticationServices>,
     client: &Rc<Client>,

@@ -1,8 +1,8 @@
-//! CreatePartitions (key 37), versions 0 to 3: a topic gets more partitions.
+//! CreatePartitions (key 37), versions 0 to 3: adds partitions to topics.
 //!
-//! All valid topics of a request become durable together, and their new logs exist when the answer leaves,
-//! whatever `timeout_ms` says. In a cluster it bounds the wait for their leaders.
-//! Fewer partitions than there are: INVALID_PARTITIONS.
+//! All valid topics of a request become durable together, and the new logs exist before the response is sent,
+//! regardless of `timeout_ms`. In a cluster `timeout_ms` limits the wait for their leaders. Reducing the count returns
+//! INVALID_PARTITIONS.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -82,7 +82,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&CreatePartitionsResponse::default().with_results(results))
 }
 
-/// First version whose clients know THROTTLING_QUOTA_EXCEEDED.
+/// First version that supports THROTTLING_QUOTA_EXCEEDED.
 const STRICT_FROM: i16 = 3;
 
 fn expansion(topic: &CreatePartitionsTopic) -> Expansion {

@@ -1,7 +1,7 @@
-//! CreateDelegationToken (key 38), versions 0 to 3: a client gets a token with which others work in its name (KIP-48), or from version 3
-//! on in that of somebody else (KIP-373).
+//! CreateDelegationToken (key 38), versions 0 to 3: creates a token that authenticates as the requester (KIP-48) or,
+//! from version 3, as another user (KIP-373).
 //!
-//! Version 0 is version 1, byte for byte.
+//! Versions 0 and 1 have the same encoding.
 
 use std::rc::Rc;
 

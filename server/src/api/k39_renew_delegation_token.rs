@@ -1,6 +1,6 @@
-//! RenewDelegationToken (key 39), versions 0 to 2: a delegation token lasts longer, up to the time that it can last at most.
+//! RenewDelegationToken (key 39), versions 0 to 2: extends a delegation token, up to its maximum lifetime.
 //!
-//! Its owner and its renewers may do that, who show its secret. Version 0 is version 1, byte for byte.
+//! The owner and the renewers may renew it by presenting its HMAC. Versions 0 and 1 have the same encoding.
 
 use std::rc::Rc;
 

@@ -1,6 +1,6 @@
-//! ExpireDelegationToken (key 40), versions 0 to 2: a delegation token ends, at once or later.
+//! ExpireDelegationToken (key 40), versions 0 to 2: expires a delegation token, immediately or after a delay.
 //!
-//! Its owner and its renewers may do that, who show its secret. Version 0 is version 1, byte for byte.
+//! The owner and the renewers may expire it by presenting its HMAC. Versions 0 and 1 have the same encoding.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
-//! DeleteGroups (key 42), versions 0 to 2: groups without members go, with everything they committed.
+//! DeleteGroups (key 42), versions 0 to 2: deletes empty groups and their committed offsets.
 //!
-//! The removal is stored when the answer leaves. NON_EMPTY_GROUP while there are members,
-//! GROUP_ID_NOT_FOUND for none.
+//! The deletion is stored before the response is sent. A group with members returns NON_EMPTY_GROUP, and a missing one
+//! GROUP_ID_NOT_FOUND.
 
 use std::rc::Rc;
 

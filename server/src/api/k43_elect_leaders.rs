@@ -1,9 +1,8 @@
-//! ElectLeaders (key 43), versions 0 to 2: in a cluster the controller has preferred leaders lead, or where nobody that is in sync
-//! can, whoever is there.
+//! ElectLeaders (key 43), versions 0 to 2: the controller runs preferred or unclean leader elections.
 //!
-//! Alone, nothing is ever elected, since who can lead a partition does so already: ELECTION_NOT_NEEDED, or for a partition
-//! without the leader that is asked for, the error that says that it cannot lead. Asked about all partitions, a broker names only
-//! those that needed a leader.
+//! A standalone broker never elects, because it already leads every partition that it can. It returns
+//! ELECTION_NOT_NEEDED or, for a partition without the requested leader, the error that this leader is not available.
+//! For a request about all partitions, the response lists only those that needed an election.
 
 use std::rc::Rc;
 
@@ -58,7 +57,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         let partitions = asked.topic_partitions.as_deref().map(named);
         match services.control_plane.elect_leaders(election, partitions).await {
             Some(Ok(elected)) => return request.reply(&told(elected)),
-            // Another broker is the controller since.
+            // The controller has moved to another broker.
             Some(Err(_)) => controls = false,
             None => (),
         }
@@ -114,7 +113,7 @@ fn named(topics: &[TopicPartitions]) -> Vec<(String, i32)> {
     topics.iter().flat_map(of).collect()
 }
 
-/// What the controller made of it, by topic.
+/// Groups the controller's results by topic.
 fn told(elected: Vec<ElectionResult>) -> ElectLeadersResponse {
     let mut results: Vec<ReplicaElectionResult> = Vec::new();
     for ((topic, index), done) in elected {
@@ -139,7 +138,7 @@ fn told(elected: Vec<ElectionResult>) -> ElectLeadersResponse {
     ElectLeadersResponse::default().with_replica_election_results(results)
 }
 
-/// Kafka's sentence for it.
+/// Kafka's message for it.
 fn message(error: ResponseError) -> &'static str {
     match error {
         ResponseError::UnknownTopicOrPartition => "The partition does not exist.",

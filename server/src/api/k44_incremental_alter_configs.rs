@@ -1,9 +1,9 @@
-//! IncrementalAlterConfigs (key 44), versions 0 and 1: single settings of topics
-//! and of this broker (KIP-339).
+//! IncrementalAlterConfigs (key 44), versions 0 and 1: changes individual settings of topics and of this broker
+//! (KIP-339).
 //!
-//! All valid resources of a request become durable together, and are in force on every shard when the answer
-//! leaves. Which keys of a broker can be changed: `config/dynamic.rs`. The levels of its loggers are in force
-//! at once and gone with the process, as in Kafka.
+//! All valid resources of a request become durable together, and are applied on every shard before the response is
+//! sent. `docs/configuration.md` lists the dynamic broker settings. Logger levels apply immediately and are not
+//! persisted, as in Kafka.
 
 use std::rc::Rc;
 

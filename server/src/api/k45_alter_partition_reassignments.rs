@@ -1,7 +1,7 @@
-//! AlterPartitionReassignments (key 45), versions 0 and 1: the controller has partitions move to other brokers, or back.
+//! AlterPartitionReassignments (key 45), versions 0 and 1: the controller starts or cancels partition reassignments.
 //!
-//! Answered when they are on their way. A broker that is alone accepts the place where a partition is; everything else is
-//! refused with Kafka's words.
+//! The response is sent once they have started. A standalone broker accepts only the current assignment, and rejects
+//! everything else with Kafka's messages.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -34,7 +34,7 @@ const PARTITION: &Shape = &[fixed(4), plain_array(&fixed(4))];
 const TOPIC: &Shape = &[string(), array(PARTITION)];
 pub const SHAPE: &Shape = &[fixed(4), fixed(1).since(1), array(TOPIC)];
 
-/// Kafka's code and sentence for a partition that is not moved.
+/// Kafka's code and message for a partition that is not moved.
 type Refusal = (ResponseError, String);
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
@@ -70,7 +70,7 @@ fn answer(index: i32, judged: Result<(), Refusal>) -> ReassignablePartitionRespo
     }
 }
 
-/// One verdict for each partition, in the order of the request. None: another broker is the controller.
+/// One result per partition, in request order, or `None` if another broker is the controller.
 async fn judge(
     services: &AdminServices,
     asked: &AlterPartitionReassignmentsRequest,
@@ -98,7 +98,7 @@ async fn judge(
     Some(wanted.into_iter().map(verdict).collect())
 }
 
-/// The replicas that a partition is to have, if they can be any at all.
+/// The target replicas of a partition, if the list is well-formed.
 fn checked(asked: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusal> {
     let Some(replicas) = &asked.replicas else { return Ok(None) };
     let invalid = |message| Err((ResponseError::InvalidReplicaAssignment, message));
@@ -117,7 +117,7 @@ fn checked(asked: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusal> {
     Ok(Some(replicas))
 }
 
-/// A broker that is alone: a partition stays where it is.
+/// On a standalone broker a partition can only keep its assignment.
 fn stay(image: &MetadataImage, ((topic, index), target): &ReassignmentTarget) -> Result<(), MoveRefusal> {
     let target = target.as_ref().ok_or(MoveRefusal::Rests)?;
     let partition = image.topic(topic).and_then(|topic| topic.state(*index));
@@ -132,7 +132,7 @@ fn stay(image: &MetadataImage, ((topic, index), target): &ReassignmentTarget) ->
     }
 }
 
-/// Kafka's sentence for it.
+/// Kafka's message for it.
 fn told(refusal: MoveRefusal, ((topic, index), target): &ReassignmentTarget) -> Refusal {
     match refusal {
         MoveRefusal::Unknown => {

@@ -1,6 +1,6 @@
-//! ListPartitionReassignments (key 46), version 0: partitions that are on their way to other brokers.
+//! ListPartitionReassignments (key 46), version 0: the reassignments in progress.
 //!
-//! The controller knows them. A broker that is alone has none.
+//! The controller tracks them. A standalone broker has none.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -43,7 +43,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let topics = match services.control_plane.reassignments(partitions).await {
         None => ongoing(&services.metadata.image(), &asked),
         Some(Ok(moving)) => by_topic(moving),
-        // Another broker is the controller since.
+        // The controller has moved to another broker.
         Some(Err(_)) => return request.reply(&not_controller()),
     };
     let response = ListPartitionReassignmentsResponse::default()

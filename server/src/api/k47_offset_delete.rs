@@ -1,8 +1,7 @@
-//! OffsetDelete (key 47), version 0: committed offsets of some partitions go (KIP-496).
+//! OffsetDelete (key 47), version 0: deletes the committed offsets of some partitions (KIP-496).
 //!
-//! Of a group with members only offsets of topics can go that none of them is subscribed to
-//! (GROUP_SUBSCRIBED_TO_TOPIC), and none at all if it is no consumer group (NON_EMPTY_GROUP).
-//! Stored when the answer leaves.
+//! If the group has members, offsets of subscribed topics cannot be deleted (GROUP_SUBSCRIBED_TO_TOPIC), and no offsets
+//! can if it is not a consumer group (NON_EMPTY_GROUP). The deletion is stored before the response is sent.
 
 use std::rc::Rc;
 

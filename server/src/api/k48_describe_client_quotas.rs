@@ -1,6 +1,6 @@
-//! DescribeClientQuotas (key 48), versions 0 and 1: the quotas of those whom a filter names (KIP-546).
+//! DescribeClientQuotas (key 48), versions 0 and 1: the quotas of the entities that match a filter (KIP-546).
 //!
-//! Checks and sentences are those of Kafka 3.2.0 (`ZkAdminManager`).
+//! Validation and error messages follow Kafka 3.2.0 (`ZkAdminManager`).
 
 use std::rc::Rc;
 

@@ -1,7 +1,8 @@
-//! AlterClientQuotas (key 49), versions 0 and 1: quotas are set and removed (KIP-546).
+//! AlterClientQuotas (key 49), versions 0 and 1: sets and removes quotas (KIP-546).
 //!
-//! Any broker of a cluster takes them. Checks and sentences are those of Kafka 3.2.0 (`ZkAdminManager`); but addresses are given as
-//! such, no host is looked up. One answer for each entry, which is taken whole or not at all.
+//! Any broker of a cluster accepts the request. Validation and error messages follow Kafka 3.2.0 (`ZkAdminManager`),
+//! except that IP entities must be literal addresses: host names are not resolved. Each entry is applied atomically and
+//! has its own result.
 
 use std::rc::Rc;
 

@@ -1,5 +1,4 @@
-//! DescribeUserScramCredentials (key 50), version 0: which users have a password for SCRAM, and nothing that lets anybody in
-//! (KIP-554).
+//! DescribeUserScramCredentials (key 50), version 0: lists users' SCRAM credentials without their secrets (KIP-554).
 
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;

@@ -1,7 +1,7 @@
-//! AlterUserScramCredentials (key 51), version 0: passwords for SCRAM are set and removed (KIP-554).
+//! AlterUserScramCredentials (key 51), version 0: sets and removes SCRAM credentials (KIP-554).
 //!
-//! A client sends them salted and hashed. Checks and sentences are those of Kafka 3.2.0 (`ZkAdminManager`); one answer for each
-//! user, whose changes are all made or none.
+//! The client sends passwords salted and hashed. Validation and error messages follow Kafka 3.2.0 (`ZkAdminManager`).
+//! Each user's changes are applied atomically and have one result.
 
 use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
@@ -109,7 +109,7 @@ fn plan<'a>(asked: &'a AlterUserScramCredentialsRequest, image: &MetadataImage) 
     plan
 }
 
-/// One refusal is that of all the user's changes; of several the last counts, as in Kafka.
+/// One error rejects all changes of that user. If there are several, the last one is reported, as in Kafka.
 fn by_user<'a>(judged: impl Iterator<Item = (&'a StrBytes, Judged)>) -> Plan<'a> {
     let (mut places, mut plan) = (HashMap::new(), Plan::new());
     for (user, judged) in judged {

@@ -1,7 +1,8 @@
-//! AlterPartition (key 56), versions 0 and 1: a leader tells the controller which replicas are in sync. What the answer says is
-//! in ZooKeeper.
+//! AlterPartition (key 56), versions 0 and 1: a leader asks the controller to change an ISR. The state in the response
+//! is already stored in ZooKeeper.
 //!
-//! A replica that is stopping or gone does not get in, as with Kafka 3.3 (KIP-841): the answer has the ISR as it is.
+//! A replica that is shutting down or offline cannot join the ISR, as in Kafka 3.3 (KIP-841); the response then has the
+//! unchanged ISR.
 
 use std::rc::Rc;
 

@@ -1,8 +1,8 @@
-//! UpdateFeatures (key 57), versions 0 to 2: there are no features with levels here, so
-//! none can be set (KIP-584).
+//! UpdateFeatures (key 57), versions 0 to 2: rejects all updates, because Thalweg has no configurable feature levels
+//! (KIP-584).
 //!
-//! Codes and sentences are those of Kafka 3.2.0 on a broker without finalized features. From version 2 on one
-//! code stands for all of a request.
+//! Error codes and messages follow Kafka 3.2.0 without finalized features. From version 2 one error code covers the
+//! whole request.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
-//! DescribeProducers (key 61), version 0: the producers whose state a partition keeps (KIP-664).
+//! DescribeProducers (key 61), version 0: the producer state of partitions (KIP-664).
 //!
-//! Producers appear as in Kafka, with their last sequence, and where their open transaction begins (-1 if there is none). A partition that
-//! is named twice is described once.
+//! As in Kafka, each producer has its last sequence number and the start offset of its open transaction (-1 if there is
+//! none). Duplicate partitions are described once.
 
 use std::collections::HashSet;
 use std::rc::Rc;

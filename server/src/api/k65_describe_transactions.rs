@@ -1,6 +1,6 @@
-//! DescribeTransactions (key 65), version 0: where transactions are, and which partitions they write to (KIP-664).
+//! DescribeTransactions (key 65), version 0: the state and the partitions of transactions (KIP-664).
 //!
-//! An id that is named twice is described once.
+//! Duplicate ids are described once.
 
 use std::collections::HashSet;
 use std::rc::Rc;

@@ -1,5 +1,6 @@
-//! ListTransactions (key 66), versions 0 to 2: the transactional ids that there are, and where their transactions are (KIP-664).
-//! States that no transaction can have are named. A pattern of version 2 has to match the whole id.
+//! ListTransactions (key 66), versions 0 to 2: transactional ids and their states (KIP-664).
+//!
+//! The response lists unknown state filters. The pattern of version 2 must match the whole id.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! AllocateProducerIds (key 67), version 0: a broker of the cluster asks the controller for producer ids to hand out.
+//! AllocateProducerIds (key 67), version 0: a broker requests a block of producer ids from the controller.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
-//! ListConfigResources (key 74), versions 0 and 1: whose configuration can be described (KIP-1142).
+//! ListConfigResources (key 74), versions 0 and 1: the resources that have a configuration (KIP-1142).
 //!
-//! Topics, this broker, and its loggers. Client metrics and groups have no configuration here. Version 0
-//! lists client metrics only, of which there are none.
+//! These are topics, this broker and its loggers. Client metrics and groups have no configuration in Thalweg. Version 0
+//! lists only client metrics, so its result is empty.
 
 use std::rc::Rc;
 

@@ -1,7 +1,7 @@
-//! DescribeTopicPartitions (key 75), version 0: topics and their partitions, some at a time (KIP-966).
+//! DescribeTopicPartitions (key 75), version 0: topics and their partitions, with pagination (KIP-966).
 //!
-//! Topics come in order of their names, from the cursor on; no names are all topics. One answer holds at most
-//! [`DESCRIBED_PARTITIONS_MAX`] partitions, and says where to go on.
+//! Topics are sorted by name and start at the cursor. An empty list means all topics. A response has at most
+//! [`DESCRIBED_PARTITIONS_MAX`] partitions, and the cursor for the next page.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -59,7 +59,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&response.with_next_cursor(page.next))
 }
 
-/// An answer that grows until it is full.
+/// A response that grows until it is full.
 struct Page<'a> {
     image: &'a MetadataImage,
     access: &'a Access,

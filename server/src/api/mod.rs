@@ -1,9 +1,9 @@
-//! Kafka's request APIs: one file per API key, registered in the same file, collected here.
+//! Kafka's request APIs, one file per API key.
 //!
-//! Every file defines a `pub const API: Api` that names the versions it answers; the dispatch table, the
-//! answer to ApiVersions and the table in `docs/kafka.md` all come from (or are tested against) these
-//! constants, so they cannot drift apart. A handler runs on the shard that owns the connection and ends in a
-//! [`Reply`]; it never touches the socket. Reasons from below become Kafka's error codes in `crate::errors`.
+//! Each file defines a `pub const API: Api` with its supported versions. The dispatch table, the ApiVersions response
+//! and the table in `docs/kafka.md` are derived from or tested against these constants, so they cannot drift apart. A
+//! handler runs on the shard that owns the connection and returns a [`Reply`]; it never touches the socket.
+//! `crate::errors` maps errors of the lower layers to Kafka's error codes.
 
 pub mod acl;
 mod affinity;
@@ -89,20 +89,20 @@ pub use services::{
     TransactionServices,
 };
 
-/// What a handler returns: the reply, or a reason to close this connection.
+/// What a handler returns: the response, or a reason to close this connection.
 pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, RequestError>>>>;
 
-/// One API of the protocol: its key, the versions that are answered, and who answers them.
+/// One API of the protocol: its key, its supported versions and its handler.
 pub struct Api {
     pub key: i16,
     /// Kafka's name, as in `docs/kafka.md` and in log lines.
     pub name: &'static str,
-    /// First and last version that is answered, both inclusive; advertised as such.
+    /// The first and last supported version, both inclusive, as advertised.
     pub versions: (i16, i16),
     /// First version with compact lengths and tagged fields (KIP-482); `i16::MAX` if none.
     pub flexible: i16,
-    /// Requests of this API that follow each other on a connection may run at the same time. Any other starts
-    /// when all earlier requests of its connection have been answered, and holds up the later ones.
+    /// Whether consecutive requests of this API on a connection may run concurrently. Any other request starts when all
+    /// earlier ones have completed, and blocks the later ones.
     pub overlaps: bool,
     pub handler: Handler,
 }
@@ -119,7 +119,7 @@ pub enum Handler {
 }
 
 impl Api {
-    /// Whether `version` is answered.
+    /// Whether `version` is supported.
     pub const fn answers(&self, version: i16) -> bool {
         self.versions.0 <= version && version <= self.versions.1
     }
@@ -130,7 +130,7 @@ impl Api {
     }
 }
 
-/// Every API that is answered, by key.
+/// Every supported API, by key.
 pub static APIS: &[&Api] = &[
     &k00_produce::API,
     &k01_fetch::API,
@@ -195,7 +195,7 @@ pub static APIS: &[&Api] = &[
     &k75_describe_topic_partitions::API,
 ];
 
-/// The API of `key`, if it is answered at all.
+/// The API with this `key`, if it is supported.
 pub fn find(key: i16) -> Option<&'static Api> {
     APIS.iter().copied().find(|api| api.key == key)
 }

@@ -1,5 +1,5 @@
-//! The oldest versions of a few APIs, which `kafka-protocol` has no more: their bodies by
-//! hand. None of them is flexible.
+//! Hand-written codecs for the oldest versions of a few APIs, which `kafka-protocol` has dropped. None of them is
+//! flexible.
 
 use bytes::BytesMut;
 use kafka_protocol::protocol::Encodable;
@@ -10,7 +10,7 @@ use super::{Reply, Request, RequestError, request};
 /// Bytes of the throttle time that later versions begin with.
 const THROTTLE_BYTES: usize = 4;
 
-/// The answer to `request` whose body `write` writes.
+/// The response to `request` whose body `write` writes.
 ///
 /// # Errors
 /// [`RequestError::Encode`] if a string or the whole is longer than the format allows.

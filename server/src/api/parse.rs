@@ -1,5 +1,5 @@
-//! For the fuzz target, which has no server around it: any request that goes through `kafka-protocol`,
-//! parsed as its handler parses it.
+//! Entry point for the fuzz target: parses any request that goes through `kafka-protocol` as its handler does, without
+//! a server.
 
 use bytes::Bytes;
 use kafka_protocol::messages::*;

@@ -1,4 +1,4 @@
-//! A request as a handler sees it, and the reply as the connection sends it.
+//! A request as a handler sees it, and the response as the connection sends it.
 
 use std::cell::Cell;
 use std::net::SocketAddr;
@@ -28,11 +28,11 @@ pub struct Client {
     pub listener: Arc<ActiveListener>,
     /// When its last bytes arrived, or else the connection.
     pub last_received: Cell<Monotonic>,
-    /// Who the client has proved to be.
+    /// The client's authentication state.
     pub session: Session,
-    /// What it may use.
+    /// The client's quotas and throttle state.
     pub quota_state: QuotaState,
-    /// Where its partitions live.
+    /// Tracks which shard owns the client's partitions.
     pub affinity: ShardAffinity,
     /// Set when the client has closed the connection or the server is about to: a long poll answers at once.
     pub gone: Latch,
@@ -62,10 +62,10 @@ pub enum RequestError {
     /// A Produce with acks=0 failed: closing is the only way to tell the client.
     #[error("a Produce request with acks=0 failed: {0}")]
     Unanswerable(String),
-    /// Without a request around its token there is no answer to say it in.
+    /// A raw SASL token failed. There is no response that could carry the error.
     #[error("{0}")]
     Unauthenticated(String),
-    /// The answer could not be encoded; a defect of the server.
+    /// The response could not be encoded; a defect of the server.
     #[error("cannot encode the response: {0}")]
     Encode(String),
 }
@@ -101,7 +101,7 @@ pub enum Reply {
     Frame(Frame),
     /// The last one: the connection ends once it is sent.
     Last(Frame),
-    /// A Produce with acks=0 that went well.
+    /// A successful Produce with acks=0.
     Silent,
 }
 
@@ -181,7 +181,7 @@ impl Request {
         Ok(body)
     }
 
-    /// Encodes `message` as the answer to this request, in the request's version.
+    /// Encodes `message` as the response to this request, in the request's version.
     ///
     /// # Errors
     /// [`RequestError::Encode`] if a field is set that this version does not have.

@@ -4,7 +4,7 @@
 //! never size an allocation. The walk proves that every element is there, so the counts that the decoder will
 //! read are bounded by the bytes received. Shapes follow Kafka's message definitions
 //! (`clients/src/main/resources/common/message`). The elements of a request are bounded in all, since a small
-//! one may take much memory decoded, and more in its answer. It deliberately does not look at values: that is
+//! one may take much memory decoded, and more in its response. It deliberately does not look at values: that is
 //! the decoder's and the handler's work.
 
 use thalweg_protocol::wire::{Reader, WireError};

@@ -1,4 +1,4 @@
-//! Delegation tokens in requests: who may ask for them, and which of Kafka's errors it is.
+//! Code shared by the delegation token APIs: who may use them, and the mapping to Kafka's error codes.
 
 use std::rc::Rc;
 
@@ -11,11 +11,11 @@ use crate::config::{DelegationConfig, Protocol};
 use crate::delegation::{self, TokenError, Turn};
 use crate::security::ANONYMOUS;
 
-/// Who asks, as ACLs name them, and how tokens are made.
+/// The requester's principal and the token configuration.
 ///
 /// # Errors
-/// DELEGATION_TOKEN_REQUEST_NOT_ALLOWED for who has not proved who they are, or only by a token; then
-/// DELEGATION_TOKEN_AUTH_DISABLED where there are none.
+/// DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client is unauthenticated or authenticated with a token; otherwise
+/// DELEGATION_TOKEN_AUTH_DISABLED if tokens are disabled.
 pub fn requester<'a>(
     services: &'a AdminServices,
     request: &Request,
@@ -52,10 +52,10 @@ pub fn parts(principal: &str) -> (StrBytes, StrBytes) {
     (StrBytes::from_string(kind.to_owned()), StrBytes::from_string(name.to_owned()))
 }
 
-/// Has a token last longer or shorter; returns until when.
+/// Renews or expires a token, and returns its new expiry time.
 ///
 /// # Errors
-/// Kafka's.
+/// Kafka's error code.
 pub async fn turn(
     services: &Rc<AdminServices>,
     request: &Request,

@@ -1,4 +1,4 @@
-//! What the sender of one request may do.
+//! Authorization checks for one request.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -58,7 +58,7 @@ impl Access {
         self.0.is_some()
     }
 
-    /// Whether this may be done to the resource of that name. A refusal is told to operators.
+    /// Whether the operation is allowed on the named resource. A denial is logged.
     pub fn allows(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         let Some(rules) = &self.0 else { return true };
         let is_allowed = rules.allow(operation, kind, name);
@@ -68,7 +68,7 @@ impl Access {
         is_allowed
     }
 
-    /// The same for who has not asked for that resource by its name, or has another way: nobody is told.
+    /// The same without logging, for resources that the client did not name or can reach through another permission.
     pub fn would_allow(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         self.0.as_ref().is_none_or(|rules| rules.allow(operation, kind, name))
     }
@@ -116,8 +116,8 @@ impl Rules {
                 || match self.acls.judge(&self.who, operation, kind, name) {
                     Verdict::Allowed => true,
                     Verdict::Denied => false,
-                    // Kafka 3.2 has no ACLs about users. Who opens a cluster with this setting does not mean that clients get
-                    // tokens in each other's names.
+                    // Kafka 3.2 has no ACLs on users. An operator who enables this setting does not intend to let
+                    // clients create tokens for each other.
                     Verdict::Silent => self.config.allows_without_acl && kind != ResourceKind::User,
                 }
         };

@@ -1,10 +1,10 @@
-//! What clients may do: ACLs, as Kafka's authorizers have them.
+//! Authorization with Kafka's ACL model.
 //!
 //! ```text
-//! security: who -> Access -> Acls of the metadata image -> a handler goes on, or says which right is missing
+//! principal -> Access -> Acls of the metadata image -> the handler continues, or returns an authorization error
 //! ```
-//! Invariants: without `authorizer.class.name` nothing is looked up and everybody may do everything; what decides ([`Acls`]) is pure;
-//! which right a request needs is said where the request is answered.
+//! Invariants: without `authorizer.class.name` there are no lookups and everything is allowed. The decision ([`Acls`])
+//! is a pure function. Each handler states the permissions that its request needs.
 
 mod access;
 mod refusal;

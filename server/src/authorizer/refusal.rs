@@ -1,5 +1,5 @@
-//! Refusals in the log, as Kafka's `kafka.authorizer.logger` has them, at a bounded rate: a line at once, and of its kind no other for
-//! a minute, which then says how many there were.
+//! Logs denied operations in the format of Kafka's `kafka.authorizer.logger`. Each kind of denial is logged at most
+//! once a minute, with the number of suppressed lines.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
@@ -9,12 +9,13 @@ use thalweg_metadata::acl::{Operation, ResourceKind, Who};
 
 use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX};
 
-/// By what was asked for: when it last had its line, and how many had none since. There are few kinds, whatever clients ask.
+/// Per kind of denial: when it was last logged, and the number suppressed since. Clients cannot increase the number of
+/// kinds.
 static LOGGED: Mutex<Option<HashMap<Kind, (Monotonic, u32)>>> = Mutex::new(None);
 
 type Kind = (&'static str, Operation, ResourceKind);
 
-/// Tells operators of a refusal to a request that was received at `now`.
+/// Logs the denial of a request that was received at `now`.
 pub fn log(
     api: &'static str,
     who: &Who,
@@ -34,7 +35,7 @@ pub fn log(
     );
 }
 
-/// Whether a kind gets a line now: the number of those before it that had none.
+/// If this kind is due to be logged, the number of lines suppressed since the last one.
 fn due(kind: Kind, now: Monotonic) -> Option<u32> {
     let mut logged = LOGGED.lock().unwrap_or_else(PoisonError::into_inner);
     match logged.get_or_insert_default().get_mut(&kind) {

@@ -38,7 +38,7 @@ impl Drop for DirLock {
     }
 }
 
-/// Why the directories are not ours.
+/// Why a log directory could not be locked.
 #[derive(Debug, thiserror::Error)]
 pub enum LockError {
     #[error(

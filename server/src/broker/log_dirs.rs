@@ -1,4 +1,4 @@
-//! Takes the directories of `log.dirs` for this process: creates those that are missing, and locks them.
+//! Creates the missing directories of `log.dirs`, and locks all of them for this process.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};

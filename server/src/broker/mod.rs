@@ -1,7 +1,7 @@
-//! A broker's life: command line, configuration, identity, engine, listeners, and an orderly end.
+//! The broker's lifecycle: command line, configuration, identity, engine, listeners and clean shutdown.
 //!
-//! What it waits for and blocks on happens before the first shard runs, or on threads of its own. Exit codes
-//! are Kafka's: 0 after an orderly end, 1 for everything else.
+//! Blocking work runs before the first shard starts, or on separate threads. The exit codes are Kafka's: 0 after a
+//! clean shutdown, otherwise 1.
 
 mod arguments;
 #[cfg(test)]
@@ -71,7 +71,7 @@ pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selec
     }
 }
 
-/// Why the server did not start, or did not end in good order.
+/// Why the broker failed to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum BrokerError {
     #[error(transparent)]
@@ -106,7 +106,7 @@ impl BrokerError {
 fn run(file: &Path, overrides: &[String], control_planes: &[Selector]) -> Result<(), BrokerError> {
     let stop = signal::listen().map_err(BrokerError::Signals)?;
     let config = configure(file, overrides)?;
-    // Until the end: the engine must have let go of every file before another server may come.
+    // The locks are held until exit: the engine must close every file before another broker may start.
     let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;
     let identity = identity::read(&config, &dirs)?;
     let Some(broker) = serve::check(config, identity, stop, control_planes)? else { return Ok(()) };
@@ -115,14 +115,14 @@ fn run(file: &Path, overrides: &[String], control_planes: &[Selector]) -> Result
     Ok(serve::run(broker)?)
 }
 
-/// The configuration of `file` and `overrides`, its warnings said.
+/// Loads the configuration from `file` and `overrides`, and logs its warnings.
 fn configure(file: &Path, overrides: &[String]) -> Result<BrokerConfig, BrokerError> {
     let mut properties = Properties::load(file)?;
     for setting in overrides {
         properties.apply_override(setting)?;
     }
-    // Those that this process may run on, or as many as its control groups' quota of CPU time makes, rounded down:
-    // with more threads than that, all of them stand still whenever it is used up.
+    // The CPUs in the affinity mask, or the cgroup CPU quota rounded down. With more threads than that, all of them
+    // stall whenever the quota is exhausted.
     let cores = std::thread::available_parallelism().map_err(BrokerError::Cores)?;
     let (config, warnings) = resolve_file(properties, cores.get())
         .map_err(|source| BrokerError::Config { file: file.display().to_string(), source })?;

@@ -1,5 +1,5 @@
-//! A panic of any thread ends the process. Others would wait for its answer for ever; after an abort the journals make it an
-//! ordinary crash.
+//! A panic in any thread aborts the process. Other threads would wait for it forever, whereas an abort is an ordinary
+//! crash that the journals recover from.
 
 pub fn end_the_process() {
     let told = std::panic::take_hook();

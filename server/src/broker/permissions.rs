@@ -1,5 +1,5 @@
-//! Takes the permissions of group and others off [private files](thalweg_engine::io::privacy) that an earlier version, a copy or a
-//! restore has left readable.
+//! Removes group and other permissions from [private files](thalweg_engine::io::privacy) that an earlier version, a
+//! copy or a restore has left readable.
 
 use std::fs::{self, Permissions};
 use std::io;

@@ -1,4 +1,4 @@
-//! SIGTERM and SIGINT end the server in good order, and SIGHUP, which a terminal sends when it is closed,
+//! SIGTERM and SIGINT end the server cleanly, and SIGHUP, which a terminal sends when it is closed,
 //! unless nohup(1) had it ignored. SIGQUIT changes nothing: sent to a JVM it asks for a thread dump, and
 //! whoever is used to that must not end the server by it.
 //!

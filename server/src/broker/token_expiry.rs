@@ -7,7 +7,7 @@ use thalweg_metadata::delegation::removal;
 
 use super::services::ShardServices;
 
-/// Removes tokens whose time is up, where the controller is. For as long as the shard runs.
+/// Periodically removes expired tokens while this broker is the controller. Runs until the shard stops.
 pub async fn sweep(shard: Rc<ShardServices>) {
     let Some(config) = &shard.config.delegation else { return };
     loop {

@@ -1,7 +1,8 @@
-//! Listening sockets and the tasks that accept on them, on shard 0.
+//! Listening sockets and their accept tasks, on shard 0.
 //!
-//! At a connection limit or the creation rate a listener holds one accepted connection back, and further clients wait in the
-//! kernel's backlog. An address at its own limit is accepted and closed at once, as Kafka does; one above its quota a moment later.
+//! At a connection limit or the creation rate limit, a listener holds back one accepted connection, and further clients
+//! wait in the kernel's backlog. A connection from an address at its own limit is accepted and closed immediately, as
+//! in Kafka. One from an address above its quota is closed after a delay.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::rc::Rc;
@@ -267,7 +268,7 @@ fn log_refusal(connections: &Connections, kind: &str, peer: SocketAddr, why: &dy
     }
 }
 
-/// How long an address has to rest that opens connections faster than its quota lets it.
+/// The throttle time for an address that exceeds its connection creation quota.
 fn quota_delay(connections: &Connections, ip: IpAddr) -> Option<Duration> {
     if connections.metadata.quotas_version() == 0 {
         return None;

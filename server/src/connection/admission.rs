@@ -1,8 +1,8 @@
-//! Which connections are accepted: `max.connections`, `max.connections.per.ip` and its overrides,
-//! `max.connection.creation.rate`, the limits of single listeners (KIP-402), and the quotas of addresses (KIP-612).
+//! Connection admission: `max.connections`, `max.connections.per.ip` and its overrides, `max.connection.creation.rate`,
+//! per-listener limits (KIP-402) and per-address quotas (KIP-612).
 //!
-//! Kept by the acceptors of shard 0. Connections live on other shards, so what they give back when they end
-//! is atomic: a [`Ticket`] travels with the connection and counts it out on whichever thread it ends.
+//! The acceptors on shard 0 own this state. Connections run on other shards, so the counters are atomic: a [`Ticket`]
+//! travels with each connection and decrements them on the thread where it closes.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -29,7 +29,7 @@ pub struct Admission {
     second: Second,
     /// What addresses with a quota have opened lately.
     rates: RefCell<HashMap<IpAddr, Rate>>,
-    /// Connections that are held until their address has rested.
+    /// Connections that are held until the throttle time of their address has passed.
     held: Rc<Cell<usize>>,
 }
 
@@ -150,8 +150,8 @@ impl Admission {
         wait
     }
 
-    /// How long an address must rest that opens more than `limit` connections a second: so long its connection is held before it
-    /// is closed, as Kafka does, since clients try again at once. At most one window.
+    /// The throttle time for an address that opens more than `limit` connections per second, at most one window. As in
+    /// Kafka, the connection is held for that long before it is closed, because clients retry immediately.
     pub fn quota_delay(&self, windows: Windows, limit: f64, ip: IpAddr, now: Monotonic) -> Option<Duration> {
         let now_ms = now.0 / 1_000_000;
         let mut rates = self.rates.borrow_mut();
@@ -160,7 +160,7 @@ impl Admission {
         }
         let rate = rates.entry(ip).or_default();
         rate.record(windows, 1, now_ms);
-        // Not to let anybody in is what a limit of 0 means here.
+        // A limit of 0 rejects all connections.
         let throttle_ms =
             rate.throttle_ms(windows, limit.max(f64::MIN_POSITIVE), now_ms).min(windows.size_ms);
         if throttle_ms == 0 {

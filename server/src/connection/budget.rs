@@ -1,13 +1,12 @@
-//! Memory that a shard's connections hold in requests, and who may take more of it.
+//! The per-shard memory budget for requests.
 //!
-//! Two thresholds: above the first, connections stop receiving large requests; above twice that, all do. So
-//! somebody who parks half-sent large requests cannot keep small ones out. A connection that holds everything
-//! there is always goes on: one request of `socket.request.max.bytes` passes whatever the budget. Owned by
-//! one shard; the charge follows what has really been reserved, never what a length field claims.
+//! There are two thresholds. Above the first, connections stop receiving large requests; above twice that, they stop
+//! receiving altogether. A client that leaves large requests half-sent therefore cannot block small ones. A connection
+//! that holds all of the used memory may always continue, so one request of `socket.request.max.bytes` passes
+//! regardless of the budget. Charges follow the memory actually reserved, never a length field.
 //!
-//! Half-sent large requests may fill the budget so that none of them can go on. The account knows
-//! since when each has made no progress; the largest of those that stalled gives way first, and the
-//! others go on with what it frees.
+//! Half-sent large requests can fill the budget so that none of them completes. The budget tracks when each last made
+//! progress. The largest stalled one is closed first, and the others continue with the memory that it frees.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -103,8 +102,8 @@ impl Charge {
         limit.saturating_sub(used).max(small)
     }
 
-    /// Whether the connection must give way: large requests wait for memory, its own has made no progress for
-    /// [`STALLED_REQUEST_MAX`], and no larger one has been still for so long.
+    /// Whether the connection must be closed: large requests are waiting for memory, its own has made no progress for
+    /// [`STALLED_REQUEST_MAX`], and no larger one has stalled for that long.
     pub fn must_give_way(&self, now: Monotonic) -> bool {
         let holders = self.budget.holders.borrow();
         let is_stalled =

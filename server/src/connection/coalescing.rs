@@ -1,8 +1,8 @@
-//! Requests that came together are answered together.
+//! Response coalescing: requests that arrive together get their responses in one send.
 //!
-//! They end at different times where their partitions are on different shards. A send costs both ends more than a small request
-//! does, and a client that gets its answers singly sends singly from then on. So a reply waits for its companions, but not for one
-//! that is slow.
+//! They complete at different times if their partitions are on different shards. A send costs both ends more than a
+//! small request does, and a client that receives responses one by one then sends requests one by one. A response
+//! therefore waits briefly for the others, but not for a slow one.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -16,12 +16,12 @@ use crate::bounds::COALESCING_WAIT_MAX;
 /// Of one connection.
 #[derive(Default)]
 pub struct Coalescing {
-    /// While replies wait.
+    /// While responses wait.
     timeout: Option<Sleep>,
 }
 
 impl Coalescing {
-    /// Whether the replies that `pipeline` has drained leave now. If not, the task is woken when that may have changed.
+    /// Whether the responses that `pipeline` has drained leave now. If not, the task is woken when that may have changed.
     pub fn should_send(&mut self, pipeline: &Pipeline, io: &Io, cx: &mut Context<'_>) -> bool {
         if pipeline.has_pending_in_round() {
             let timeout = self.timeout.get_or_insert_with(|| io.sleep(COALESCING_WAIT_MAX));
@@ -91,7 +91,7 @@ mod tests {
         (rig, client)
     }
 
-    /// When replies came to two requests that were sent together, the first of which ends at once.
+    /// When responses came to two requests that were sent together, the first of which ends at once.
     fn arrivals(write_us: u64) -> Vec<Duration> {
         let (rig, client) = connected(write_us);
         client.send([produce("memory"), produce("disk")].concat());

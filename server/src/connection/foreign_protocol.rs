@@ -1,10 +1,9 @@
-//! Who speaks something else than Kafka's protocol, told by the first bytes: their size field would be a large number
-//! that says nothing to anyone.
+//! Recognizes non-Kafka clients by their first bytes, which would otherwise be reported as a meaningless request size.
 
-/// Somebody who is no client of Kafka's.
+/// A protocol other than Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum ForeignProtocol {
-    /// What was asked for is not shown: an address may hold a secret.
+    /// The URL is not logged, because it may contain a secret.
     #[error("received an HTTP request, but this port serves only the Kafka protocol")]
     Http,
     #[error(
@@ -32,7 +31,7 @@ const METHODS: &[&[u8]] = &[
 ];
 
 impl ForeignProtocol {
-    /// Who sent `bytes`, as received and not understood.
+    /// The protocol of `bytes`, which failed to parse as a Kafka request.
     pub fn of(bytes: &[u8]) -> Option<ForeignProtocol> {
         if METHODS.iter().any(|method| bytes.starts_with(method)) {
             return Some(ForeignProtocol::Http);

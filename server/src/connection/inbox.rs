@@ -1,10 +1,9 @@
-//! Bytes received on a connection, and the frames cut from them.
+//! The receive buffer of a connection, and the request frames split from it.
 //!
-//! The buffer starts small and grows with the bytes that arrive for a request, never by the request's length
-//! field alone; once a client has sent requests of some size, the next ones get that much at once. Frames are
-//! slices of the receive buffer: nothing is copied when they are cut. While a receive is pending the buffer
-//! is lent to it; what is lent counts as held and as received all the same. Does no I/O, and moves no more
-//! than a slice at a time: what a large buffer holds is moved to a larger one by whoever borrows it.
+//! The buffer starts small and grows with the bytes that actually arrive, never by a length field alone. Once a client
+//! has sent requests of some size, later ones get that much room immediately. Frames are zero-copy slices of the
+//! buffer. A pending receive borrows the buffer, which still counts as held and as received. This module does no I/O
+//! and copies at most one slice at a time: the borrower moves the contents of a large buffer to a larger one.
 
 use std::collections::VecDeque;
 
@@ -130,17 +129,17 @@ impl Inbox {
         spare.max(self.proven_bytes).min(RECEIVE_BYTES_BETWEEN_MAX)
     }
 
-    /// Room for the requests that may follow one of so many bytes: what is received together is answered together. Never so much
-    /// that a small request counts as large, and has to wait with those.
+    /// Room for the requests that may follow one of this size, so that their responses can be coalesced. It is never so
+    /// much that a small request counts as large and has to wait for memory.
     fn room_behind(&self, request_bytes: usize) -> usize {
         let requests = ((LARGE_REQUEST_BYTES - 1) / request_bytes).clamp(1, RECEIVE_TOGETHER_REQUESTS);
         if request_bytes <= self.proven_bytes { (requests - 1) * request_bytes } else { 0 }
     }
 
-    /// Takes the buffer back, and cuts the frames that are complete now.
+    /// Takes the buffer back and splits off the complete frames.
     ///
     /// # Errors
-    /// If a size is impossible; the connection is of no use then.
+    /// If a size is invalid. The connection must then be closed.
     pub fn received(&mut self, buffer: BytesMut) -> Result<(), FrameError> {
         self.buffer = buffer;
         self.lent = None;

@@ -1,4 +1,4 @@
-//! What a connection may use until its client has first authenticated: a few small messages, within a short time. Does no I/O.
+//! Limits on a connection before its first authentication: a few small messages, within a short time. Does no I/O.
 
 use thalweg_engine::io::Monotonic;
 

@@ -74,7 +74,7 @@ pub struct Connections {
     /// Who moves a large receive buffer to a larger one.
     moving: Semaphore,
     admission: Admission,
-    /// Client requests wait: this broker has no metadata to answer them with.
+    /// Whether client requests are held because this broker has no metadata yet.
     holds_clients: Cell<bool>,
     admitted: Latch,
     closing: Latch,
@@ -206,7 +206,7 @@ impl Connections {
         self.limits_changed.notify_all();
     }
 
-    /// Stops accepting (on shard 0), lets running requests end and replies leave for at most
+    /// Stops accepting (on shard 0), lets running requests end and responses leave for at most
     /// [`DRAIN_MAX`], then closes this shard's connections.
     pub async fn shutdown(&self) {
         self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(self));

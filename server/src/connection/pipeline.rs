@@ -1,9 +1,9 @@
-//! Requests of one connection that run, and their replies in the order of the requests.
+//! The in-flight requests of one connection, and their responses in request order.
 //!
-//! Requests of an overlapping API (Produce, OffsetCommit) run at the same time as others of that API, within
-//! bounds; any other is a barrier: it starts when all before it have been answered, and nothing starts before
-//! it has been. Replies leave in request order, always. The futures are polled by the connection's own task;
-//! dropping the pipeline cancels them. Does no I/O.
+//! Requests of an overlapping API (Produce, OffsetCommit) run concurrently with others of the same API, within limits.
+//! Any other request is a barrier: it starts when all earlier ones have completed, and blocks later ones. Responses are
+//! always sent in request order. The connection's task polls the futures, and dropping the pipeline cancels them. Does
+//! no I/O.
 
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
@@ -25,11 +25,11 @@ pub struct Pipeline {
     barrier: bool,
     /// Counts polls: requests that came together start between the same two.
     round: u64,
-    /// That of the latest reply that was drained.
+    /// That of the latest response that was drained.
     drained_round: Option<u64>,
-    /// The last reply has been drained.
+    /// The last response has been drained.
     is_over: bool,
-    /// None where nobody wants to know how long requests take.
+    /// None if request latency is not measured.
     stopwatch: Option<Stopwatch>,
     /// Those of requests that have ended.
     spare_wakers: Vec<RequestWaker>,
@@ -96,13 +96,13 @@ impl Pipeline {
     /// Polls the requests that are new or were woken. Returns whether anything ended.
     ///
     /// # Errors
-    /// The first request that asks for the end of the connection. It gets no reply and neither
-    /// do those behind it, which are dropped: a client must not take a later reply for this
+    /// The first request that asks for the end of the connection. It gets no response and neither
+    /// do those behind it, which are dropped: a client must not take a later response for this
     /// one's. Those before it go on.
     pub fn poll(&mut self, cx: &mut Context<'_>) -> Result<bool, Failed> {
         self.round += 1;
         let mut progressed = false;
-        // One look at the clock does for all that end at the same time.
+        // One clock read serves all requests that complete together.
         let mut now = None;
         for (at, slot) in self.slots.iter_mut().enumerate() {
             let State::Running(handler) = &mut slot.state else { continue };
@@ -152,7 +152,7 @@ impl Pipeline {
         }
     }
 
-    /// Moves the replies that may leave now behind `out`; returns their bytes.
+    /// Moves the responses that may leave now behind `out`; returns their bytes.
     pub fn drain(&mut self, out: &mut Vec<Bytes>) -> usize {
         let mut bytes = 0;
         while let Some(Slot { state: State::Done(_), round, .. }) = self.slots.front() {
@@ -177,7 +177,7 @@ impl Pipeline {
         self.slots.front().is_some_and(|next| Some(next.round) == self.drained_round)
     }
 
-    /// Whether nothing is to be answered any more.
+    /// Whether the last response has been drained.
     pub fn is_over(&self) -> bool {
         self.is_over
     }

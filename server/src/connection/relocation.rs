@@ -1,11 +1,11 @@
-//! A connection moves to the shard that has all it writes or reads.
+//! Moves a connection to the shard that owns all of its partitions.
 //!
-//! A request for a partition of another shard wakes two cores and crosses between them twice, which costs as much CPU as a small
-//! request itself. A client that asks for partitions of one other shard only, many times in a row, goes on there, between two
-//! requests: with what it has proved, its fetch session, and what it has sent meanwhile.
+//! A request for another shard's partition wakes two cores and crosses between them twice, which costs as much CPU as a
+//! small request itself. If a client uses only one other shard's partitions many times in a row, its connection moves
+//! there between two requests, with its authentication state, its fetch session and any buffered input.
 //!
-//! Where much is carried, two cores that share the work are faster than one: who sends or gets large batches stays, and so do
-//! connections with TLS, whose bytes one core encrypts while the other has the log.
+//! For large transfers, two cores that share the work are faster than one. Connections with large batches therefore
+//! stay, and so do TLS connections, where one core encrypts while the other serves the log.
 
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! The life of one connection: receive, start requests, send replies; one task on the shard that owns it.
+//! Serves one connection in one task on its owning shard: receives requests, starts them and sends the responses.
 //!
-//! Everything of a connection happens in this one task, so its state needs no cells: each turn receives what
-//! is there, starts what the pipeline admits, polls what runs, and sends the replies that are ready as one.
-//! Back-pressure is not reading: when requests wait, when replies are not taken, when the shard's memory for
-//! requests is spent. A malformed request ends this connection with a log line, and nothing else.
+//! Because a single task does everything, its state needs no cells. Each iteration receives the available bytes, starts
+//! the requests that the pipeline admits, polls the running ones and sends all ready responses at once. Backpressure
+//! works by not reading: when requests are queued, when the client does not read its responses, or when the shard's
+//! request memory is exhausted. A malformed request closes only this connection, with a log line.
 
 use std::cell::Cell;
 use std::future::Future;
@@ -81,8 +81,7 @@ pub enum End {
 }
 
 impl End {
-    /// What kind of complaint it is, if an operator should hear of it: the client sent something wrong, or stands in
-    /// the way.
+    /// The rate-limiting key if this deserves a warning: the client sent something invalid, or blocks others.
     pub fn warning_kind(&self) -> Option<String> {
         match self {
             End::Closed
@@ -118,7 +117,7 @@ pub enum Outcome {
     Moves(ShardId, PendingInput),
 }
 
-/// How fast a client takes its replies.
+/// How fast a client reads its responses.
 #[derive(Clone, Copy)]
 struct SendProgress {
     since: Monotonic,
@@ -147,7 +146,7 @@ struct Connection {
     active: Monotonic,
     /// Set once the connection is to end: nothing more is received, what was started is finished.
     end: Option<End>,
-    /// Nobody takes replies any more.
+    /// Responses can no longer be sent.
     is_broken: bool,
     /// The next request waits for the broker's metadata.
     is_held: bool,
@@ -290,7 +289,7 @@ async fn receive(
     mut loan: Loan,
 ) -> (io::Result<usize>, BytesMut) {
     if loan.is_moving() {
-        // One at a time: many that grow at once would add up to a long turn all the same.
+        // One at a time: many buffers that grow at once would add up to a long stall.
         let _alone = connections.moving().acquire(1).await;
         while loan.is_moving() {
             loan.move_slice();
@@ -366,7 +365,7 @@ impl Connection {
         self.charge.room().max(if is_small_login { RECEIVE_BYTES_MIN } else { 0 })
     }
 
-    /// Looks between two receives whether the connection would better be on another shard.
+    /// Checks between two receives whether the connection should move to another shard.
     fn consider_moving(&mut self) {
         self.moves_to = self.client.affinity.destination().filter(|_| self.end.is_none());
     }
@@ -404,7 +403,8 @@ impl Connection {
             && self.muted_until().is_none()
     }
 
-    /// Until when the client's requests wait, since it has used more than it may. What has come before its end is carried out.
+    /// Until when the connection is muted because the client exceeded a quota. Requests received before it closed still
+    /// run.
     fn muted_until(&self) -> Option<Monotonic> {
         let until = self.client.quota_state.muted_until(self.connections.io.recent());
         until.filter(|_| self.end.is_none())
@@ -508,7 +508,7 @@ impl Connection {
         true
     }
 
-    /// Polls what runs, and moves the replies that may leave to the send list.
+    /// Polls what runs, and moves the responses that may leave to the send list.
     fn run_requests(&mut self, cx: &mut Context<'_>) -> bool {
         let polled = self.pipeline.poll(cx);
         let progressed = match polled {
@@ -529,7 +529,7 @@ impl Connection {
             }
             self.unsent.add(drained);
             if drained > 0 {
-                // A long poll may have taken longer than a client may be silent: its turn begins now.
+                // A long poll may outlast the idle timeout, so the idle time starts now.
                 self.active = self.connections.io.recent();
             }
             if self.is_broken {
@@ -575,7 +575,7 @@ impl Connection {
             && self.inbox.front().is_none()
     }
 
-    /// Whether it is the client's turn: to send a request, or to take a reply.
+    /// Whether the broker is waiting for the client to send a request or read a response.
     fn waits_for_client(&self) -> bool {
         self.pipeline.is_empty() || self.unsent.bytes() > 0
     }

@@ -1,5 +1,5 @@
-//! Requests that need one right on the cluster and no other: which, and what is answered to who does not have it. Those that are
-//! refused element by element say so in their own files.
+//! Authorizes the requests that need exactly one permission on the cluster, and builds their error responses. Requests
+//! that are authorized per element do that in their own handlers.
 
 use std::rc::Rc;
 
@@ -39,7 +39,7 @@ type Refuse = fn(&Request) -> Result<Reply, RequestError>;
 
 const CODE: i16 = ResponseError::ClusterAuthorizationFailed.code();
 
-/// The request, the right that it needs, and the answer to who does not have it.
+/// The API, the permission that it needs, and the response when that is denied.
 static NEEDED: &[(&Api, Operation, Refuse)] = &[
     (&k04_leader_and_isr::API, Operation::ClusterAction, |request| {
         control::reply(request, &LeaderAndIsrResponse { error_code: CODE, topics: Vec::new() })
@@ -94,7 +94,7 @@ fn needed(request: &Request) -> Option<&'static (&'static Api, Operation, Refuse
     NEEDED.iter().find(|(api, ..)| api.key == request.api.key)
 }
 
-/// Whether there is something to see to before the request's own handler.
+/// Whether the request needs this check before its handler runs.
 pub fn concerns(request: &Request) -> bool {
     needed(request).is_some()
 }

@@ -1,8 +1,8 @@
-//! From a frame to a running handler: header, API, version.
+//! Decodes the request header and starts the handler for its API and version.
 //!
-//! An API or version that is not answered ends the connection, as Kafka does, with a line that names who sent
-//! what. The exception is ApiVersions of a version above ours: it gets a version 0 body that tells the client
-//! which to use (KIP-511), and the connection stays.
+//! An unsupported API or version closes the connection, as in Kafka, with a log line that names the client and the
+//! request. The exception is ApiVersions with a newer version: it gets a version 0 response with the supported range
+//! (KIP-511), and the connection stays open.
 
 mod cluster_authorization;
 mod throttle_time;
@@ -87,16 +87,15 @@ pub enum DispatchError {
     Api { key: i16, version: i16, client_id: String },
 }
 
-/// What Kafka calls an API, answered here or not.
+/// Kafka's name for an API, whether or not it is supported.
 pub fn name_of(key: i16) -> Option<String> {
     ApiKey::try_from(key).ok().map(|api| format!("{api:?}"))
 }
 
-/// Which API a frame is for, as far as its first bytes say: what the connection needs to
-/// know before it may start it.
+/// Identifies the API of a frame from its first bytes, so that the connection can decide when to start it.
 ///
 /// # Errors
-/// If the API is not answered in that version; ApiVersions always is.
+/// If the API or version is not supported. ApiVersions is always accepted.
 pub fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
     let peek = RequestPeek::parse(frame)?;
     let Some(api) = api::find(peek.api_key) else {

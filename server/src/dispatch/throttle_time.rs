@@ -1,7 +1,7 @@
-//! Where an answer says `throttle_time_ms`.
+//! Locates `throttle_time_ms` in an encoded response.
 //!
-//! Handlers write 0 there, and it is written over in the few answers to clients that must rest: so no handler has to know of
-//! quotas for that.
+//! Handlers write 0, and the field is overwritten in the few responses to throttled clients. Handlers therefore need
+//! not know about quotas.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::api::{Api, Frame, Reply, k18_api_versions};
 enum Place {
     /// Behind so many bytes.
     Front(usize),
-    /// At the end; tagged fields could follow, and these answers have none.
+    /// At the end; tagged fields could follow, and these responses have none.
     Back,
     /// Behind an error and the table of APIs.
     Table,
@@ -59,7 +59,7 @@ fn place(api: &Api, version: i16) -> Option<Place> {
     }
 }
 
-/// The same answer, which tells the client to rest.
+/// Sets the throttle time in a response.
 pub fn set(reply: Reply, api: &Api, version: i16, throttle: Duration) -> Reply {
     let throttle_ms = i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX);
     let write = |mut frame: Frame| {
@@ -122,7 +122,7 @@ mod tests {
         frame.pieces.concat()
     }
 
-    /// Writes the field over in an answer of every version that the codec has, and compares with what the codec writes.
+    /// Writes the field over in a response of every version that the codec has, and compares with what the codec writes.
     macro_rules! compare {
         ($($key:literal $response:ident,)*) => {{
             let mut compared = Vec::new();

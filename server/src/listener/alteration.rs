@@ -30,7 +30,7 @@ impl ConfigWriter for Listeners {
     }
 }
 
-/// Alters configurations, or checks whether they could be (`validate_only`). One answer per alteration, in their order.
+/// Alters configurations, or checks whether they could be (`validate_only`). One response per alteration, in their order.
 pub async fn alter_configs(
     listeners: &Rc<Listeners>,
     alterations: Vec<Alteration>,
@@ -77,7 +77,7 @@ pub async fn read_providers(listeners: &Rc<Listeners>, stored: &DynamicConfig) -
             tracing::warn!("Failed to read the values of config providers: {error}");
         }
     };
-    // Without an answer the broker is stopping.
+    // Without a response the broker is stopping.
     let _stopped = thalweg_runtime::detached_call_on(listeners, CONTROLLER_SHARD, read).await;
     true
 }

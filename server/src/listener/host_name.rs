@@ -1,7 +1,7 @@
-//! The name that this host is known by, for listeners that have none.
+//! The canonical host name, which is advertised for listeners without a host.
 //!
-//! As Java's `InetAddress.getLocalHost().getCanonicalHostName()`, which Kafka asks: the host's own name, its
-//! address, and the name of that address.
+//! It follows Java's `InetAddress.getLocalHost().getCanonicalHostName()`, which Kafka uses: resolve the host name to an
+//! address, then look that address up in reverse.
 
 use std::net::{IpAddr, ToSocketAddrs};
 

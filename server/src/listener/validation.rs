@@ -1,4 +1,4 @@
-//! What a request may not change of running listeners, although a start would accept it.
+//! Rejects dynamic changes to running listeners that would be valid only at startup.
 //!
 //! The rules and key phrases are those of Kafka 3.2.0's `DynamicListenerConfig` and `SslFactory`.
 

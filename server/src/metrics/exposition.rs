@@ -1,6 +1,6 @@
-//! Prometheus' text format 0.0.4.
+//! Writes the Prometheus text format 0.0.4.
 //!
-//! Invariant: whatever a label's value is, the line has the samples that were meant, and no others.
+//! Invariant: label values are escaped, so no value can inject a sample.
 
 use std::fmt::{Display, Write};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Every metric there is, from a view. `docs/metrics.md` lists them.
+//! Writes all metrics from a view. `docs/metrics.md` lists them.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
@@ -12,7 +12,7 @@ use super::{lag, process, topics};
 use crate::counters::Counters;
 use crate::security::Encryption;
 
-/// The answer to `/metrics`.
+/// The response to `/metrics`.
 pub(super) fn write(view: &View<'_>) -> String {
     let mut out = Exposition::default();
     process_and_broker(&mut out, view);

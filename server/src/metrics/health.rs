@@ -1,8 +1,8 @@
-//! Whether a broker is well, in one line for each thing that is not.
+//! The health check behind `/healthz`: one line per problem.
 
 use super::view::View;
 
-/// What is wrong; nothing while the broker starts or stops.
+/// The current problems. Empty during startup and shutdown.
 pub(super) fn complaints(view: &View<'_>) -> Vec<String> {
     if !view.is_serving {
         return Vec::new();

@@ -1,7 +1,7 @@
-//! Which `Host` headers are answered.
+//! Validates the `Host` header.
 //!
-//! A listener on loopback relies on being out of reach. A web page gets there all the same by having its own host name resolve to
-//! 127.0.0.1 (DNS rebinding), and then the browser sends that name.
+//! A loopback listener relies on being unreachable from outside. A web page can still reach it by resolving its own
+//! host name to 127.0.0.1 (DNS rebinding), but the browser then sends that name.
 
 use std::net::{IpAddr, SocketAddr};
 

@@ -1,4 +1,4 @@
-//! As much of HTTP/1.1 as a scraper, a probe and a browser need: one GET for each connection.
+//! A minimal HTTP/1.1 server for scrapers, probes and browsers: one GET per connection.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
@@ -10,7 +10,7 @@ use super::view::Source;
 use super::{families, health, status};
 use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_TIME_MAX};
 
-/// What people see. It asks for `/status.json` by itself.
+/// The status page. It polls `/status.json`.
 const PAGE: &str = include_str!("page.html");
 
 const TEXT: &str = "text/plain; charset=utf-8";
@@ -31,7 +31,7 @@ impl Response {
     }
 }
 
-/// Answers one request. A client that takes longer than [`HTTP_TIME_MAX`] to send it, or to take the answer, loses its
+/// Answers one request. A client that takes longer than [`HTTP_TIME_MAX`] to send it, or to take the response, loses its
 /// connection.
 ///
 /// # Errors
@@ -56,7 +56,7 @@ pub(super) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> i
     stream.flush()
 }
 
-/// The answer to a GET.
+/// The response to a GET.
 pub(super) fn respond(source: &Source, path: &str) -> Response {
     match path {
         "/" => Response { status: "200 OK", content_type: "text/html; charset=utf-8", body: PAGE.to_owned() },

@@ -1,6 +1,7 @@
-//! How many records each group has yet to consume, by topic.
+//! Consumer lag by group and topic.
 //!
-//! The groups are those that this broker coordinates. Of partitions that have no replica here the end is not known.
+//! It covers the groups that this broker coordinates. The end offset is unknown for partitions without a replica on
+//! this broker.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
-//! The port for operators: one thread that accepts, and one for each of a few connections.
+//! The metrics endpoint: one accept thread, and one thread for each of a few connections.
 //!
-//! Invariant: whoever connects last is served. When there are as many connections as may be, the oldest is ended, so that
-//! clients that send nothing, or take nothing, hold up nobody.
+//! Invariant: the newest connection is always served. At the connection limit the oldest one is closed, so idle or slow
+//! clients cannot block others.
 
 use std::collections::VecDeque;
 use std::io;
@@ -20,7 +20,7 @@ struct HttpConnection {
     thread: JoinHandle<()>,
 }
 
-/// Serves operators at `listener` (host and port) until the process ends. A broker that cannot do that goes on without.
+/// Serves HTTP at `listener` (host and port) until the process exits. If that fails, the broker continues without it.
 pub fn listen(listener: Option<&(String, u16)>, source: Source) {
     let Some((host, port)) = listener else { return };
     let started = bind(host, *port).and_then(|socket| {

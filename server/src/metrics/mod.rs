@@ -1,14 +1,14 @@
-//! What operators see of a broker: a page, `/metrics` for Prometheus, `/healthz` and `/readyz`, on a port of its own.
+//! Monitoring on a separate port: the status page, `/metrics` for Prometheus, `/healthz` and `/readyz`.
 //!
 //! ```text
-//! shard: counters, raised as requests pass -----------+
-//!        sample of sizes, groups and disks, if asked -+-> view (another thread) -> families -> text
-//!                                                                              -> status -> JSON, which the page shows
-//!                                                                              -> health
+//! shard: counters, incremented per request --------------+
+//!        sample of sizes, groups and disks, on request --+-> view (HTTP thread) -> families -> text
+//!                                                                               -> status -> JSON for the page
+//!                                                                               -> health
 //! ```
-//! Invariants: a shard never waits for whoever looks, and formats nothing; the thread that answers reads counters, and asks a
-//! shard for a sample at most every [`SAMPLE_FRESH`](crate::bounds::SAMPLE_FRESH). What users named is escaped. However many
-//! topics there are, the number of series is bounded.
+//! Invariants: a shard never waits for a scraper and formats nothing. The HTTP thread reads the counters, and requests
+//! a sample from a shard at most every [`SAMPLE_FRESH`](crate::bounds::SAMPLE_FRESH). User-supplied names are escaped.
+//! The number of series is bounded regardless of the number of topics.
 
 mod exposition;
 mod families;
@@ -39,7 +39,7 @@ use sample_request::SampleRequest;
 use crate::counters::Counters;
 use thalweg_lifecycle::NotReady;
 
-/// What a shard shares with the thread that answers.
+/// The state that a shard shares with the HTTP threads.
 #[derive(Default)]
 pub struct ShardMetrics {
     pub counters: Arc<Counters>,
@@ -54,12 +54,12 @@ impl ShardMetrics {
         (0..shards).map(|_| Arc::default()).collect()
     }
 
-    /// Said on the first shard: whether the broker serves clients.
+    /// Sets whether the broker serves clients. Called on shard 0.
     pub fn set_serving(&self, is_serving: bool) {
         self.is_serving.store(is_serving, Ordering::Relaxed);
     }
 
-    /// Said on the first shard: why a cluster member that runs is not ready, if it is not.
+    /// Sets why a running cluster member is not ready, if it is not. Called on shard 0.
     pub fn set_not_ready(&self, why: Option<NotReady>) {
         *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }

@@ -1,4 +1,4 @@
-//! What the kernel knows of this process.
+//! Process statistics from the kernel.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What this broker is for the partitions of its cluster, by the metadata.
+//! Partition counts by this broker's role and by replication state, from the metadata image.
 
 use crate::metadata::MetadataImage;
 
@@ -11,7 +11,7 @@ pub(super) struct Replicas {
     pub led: usize,
     pub under_replicated: usize,
     pub under_minimum: usize,
-    /// Of the cluster, led by nobody.
+    /// Partitions in the cluster without a leader.
     pub offline: usize,
 }
 

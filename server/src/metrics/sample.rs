@@ -1,6 +1,6 @@
-//! What only a shard knows, gathered by its own task when it is asked: sizes, disks, caches, groups.
+//! A sample of shard-local state (sizes, disks, caches, groups), collected on request by a task on that shard.
 //!
-//! Between a few hundred partitions or groups others of the shard have their turn.
+//! The task yields after every few hundred partitions or groups.
 
 use std::collections::HashMap;
 use std::path::PathBuf;
@@ -75,7 +75,7 @@ pub struct Sampler {
     pub groups: Rc<GroupCoordinator>,
 }
 
-/// Answers whoever looks at this shard, for as long as it runs.
+/// Serves sample requests until the shard stops.
 pub async fn answer(sampler: Rc<Sampler>) {
     let mut traffic = TrafficSums::default();
     loop {

@@ -1,7 +1,6 @@
-//! How the thread that answers operators asks a shard for a sample: it leaves a question, wakes the shard's task, and waits for
-//! a bounded time.
+//! How an HTTP thread gets a sample from a shard: it posts a request, wakes the shard's task, and waits with a timeout.
 //!
-//! Invariant: the lock is held for a few instructions on either side, and only when somebody asks.
+//! Invariant: each side holds the lock for a few instructions, and only during a scrape.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
@@ -38,7 +37,7 @@ impl SampleRequest {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Asks, unless the last answer is still good.
+    /// Requests a sample, unless the last one is still fresh.
     pub fn request(&self) {
         let mut state = self.state();
         if state.latest.as_ref().is_some_and(|(at, _)| at.elapsed() < SAMPLE_FRESH) {
@@ -52,7 +51,7 @@ impl SampleRequest {
         }
     }
 
-    /// Waits for the answer to what was asked, if anything was, until `deadline`.
+    /// Waits until `deadline` for the requested sample, if one was requested.
     pub fn wait(&self, deadline: Instant) -> SampleResponse {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let waited = self.answered.wait_timeout_while(self.state(), timeout, |state| state.is_asked);
@@ -76,7 +75,7 @@ impl SampleRequest {
         .await;
     }
 
-    /// On the shard: the answer.
+    /// On the shard: the response.
     pub fn respond(&self, sample: Sample) {
         let mut state = self.state();
         state.latest = Some((Instant::now(), Arc::new(sample)));

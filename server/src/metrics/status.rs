@@ -1,4 +1,4 @@
-//! What the page shows, as JSON. Rates and quantiles are the page's business: it compares two looks.
+//! The data of the status page, as JSON. The page computes rates and quantiles by comparing two samples.
 
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
@@ -11,7 +11,7 @@ use super::view::View;
 use super::{health, lag, process, topics};
 use crate::config::{ConfigSource, Synonym, describe_broker};
 
-/// The answer to `/status.json`.
+/// The response to `/status.json`.
 pub(super) fn write(view: &View<'_>) -> String {
     let traffic = view.all_traffic();
     let lags = lag::of_groups(view, view.image.config.metrics.topics_max);
@@ -122,7 +122,7 @@ fn groups(view: &View<'_>, lags: &[lag::Lag<'_>]) -> Vec<Value> {
     groups.collect()
 }
 
-/// Those that were set to something else than their default. Secrets, and what nobody knows, are named without their value.
+/// The settings that differ from their defaults. Secrets and unknown settings are listed without their values.
 fn settings(view: &View<'_>) -> Vec<Value> {
     let described = describe_broker(&view.image.config, view.image.broker.id).into_iter();
     let set = described.filter_map(|key| {

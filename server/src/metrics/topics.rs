@@ -1,4 +1,4 @@
-//! Which topics have series of their own: those with most traffic, then the largest, up to a bound.
+//! Selects the topics that get their own series: the busiest, then the largest, up to a limit.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;

@@ -1,6 +1,6 @@
-//! A broker as it is at one moment, put together from its shards and its metadata.
+//! A snapshot of the broker, assembled from its shards and its metadata.
 //!
-//! Invariant: nothing here touches a log directory, so a file system that hangs does not block a scrape or a health probe.
+//! Invariant: nothing here touches a log directory, so a hung file system does not block a scrape or a health probe.
 
 use std::collections::{BTreeMap, HashMap};
 use std::path::Path;

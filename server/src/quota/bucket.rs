@@ -1,4 +1,4 @@
-//! Tokens for changes of topics (KIP-599): so many each second, and those of some seconds at once. Pure.
+//! The token bucket for controller mutation quotas (KIP-599): a rate per second, and a burst of several seconds. Pure.
 
 use std::time::Duration;
 

@@ -1,15 +1,15 @@
-//! Changes of topics as far as their client may make some (KIP-599).
+//! Applies the controller mutation quota to topic changes (KIP-599).
 //!
-//! Each partition that is created or deleted costs a token. Clients that know the error are refused while they have none; from the
-//! others everything is taken, and they rest.
+//! Each created or deleted partition costs one token. Clients that understand THROTTLING_QUOTA_EXCEEDED are rejected
+//! while they have no tokens. Requests of older clients are accepted, and the client is throttled afterwards.
 
 use thalweg_engine::io::Monotonic;
 
 use super::quota_state::QuotaState;
 use crate::metadata::ChangeError;
 
-/// Makes what is `wanted` by `make`, which can also only say whether it would: first it does that, so that nothing is paid for what
-/// is refused anyway. `partitions` says how many an answer is about.
+/// Applies the `wanted` changes with `make`. It first calls `make` in validate-only mode, so that invalid changes cost
+/// no tokens. `partitions` returns the number of partitions of a result.
 pub async fn change<W: Clone, T, E: From<ChangeError>>(
     quota_state: &QuotaState,
     (is_strict, now): (bool, Monotonic),

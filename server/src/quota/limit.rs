@@ -1,13 +1,13 @@
-//! Which quota a client is held to, of all that there are, and with whom it shares it. Pure.
+//! Selects the quota that applies to a client, and the group of clients that shares it. Pure.
 //!
-//! The more a quota says of whom it is for, the sooner it counts, and users count before client ids:
+//! A more specific quota takes precedence, and users take precedence over client ids:
 //!
 //! ```text
 //! user and client id    user and any client id    user
 //! any user and client id    any user and any client id    any user    client id    any client id
 //! ```
-//! A quota of users is shared by all client ids of the user; one of client ids by all users that have the id; those for any are
-//! for each by itself.
+//! A user quota is shared by all client ids of that user, and a client id quota by all users with that id. A default
+//! ("any") quota applies to each entity separately.
 
 use thalweg_metadata::quota::{Entity, Name};
 

@@ -1,8 +1,8 @@
-//! What clients with a quota have used, over all shards.
+//! Quota usage, summed over all shards.
 //!
-//! There is a meter for each that shares a quota, found once for a connection and kept by it. To charge it, a shard tries for its
-//! lock, which is held for a few instructions, and never waits: while another shard has it, the amount is left beside it and counts
-//! with the next one. Who has stopped using anything is forgotten.
+//! Each group of clients that shares a quota has one meter, which a connection looks up once and keeps. To charge it, a
+//! shard tries its lock, which is held for a few instructions, and never waits. If another shard holds the lock, the
+//! amount is added to a pending counter and included in the next charge. Idle meters expire.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -27,7 +27,7 @@ pub struct Meter {
 }
 
 impl Meter {
-    /// Counts `amount`; how long the client is to rest then.
+    /// Records `amount`, and returns the resulting throttle time.
     pub fn charge(&self, windows: Windows, limit: f64, amount: i64, now: Monotonic) -> Duration {
         self.beside.fetch_add(amount, Ordering::Relaxed);
         let Some(mut rate) = self.try_rate() else { return Duration::ZERO };
@@ -36,12 +36,13 @@ impl Meter {
         Duration::from_millis(rate.throttle_ms(windows, limit, now_ms))
     }
 
-    /// Counts `amount` if the client need not rest then.
+    /// Records `amount` unless that would throttle the client.
     ///
-    /// What is too much by itself goes where nothing was used before it: it would never become less.
+    /// An amount that exceeds the quota by itself is accepted if there was no recent usage, because it could never pass
+    /// otherwise.
     ///
     /// # Errors
-    /// For how long it is to rest; nothing is counted.
+    /// The throttle time. Nothing is recorded.
     pub fn offer(&self, windows: Windows, limit: f64, amount: i64, now: Monotonic) -> Result<(), Duration> {
         let Some(mut rate) = self.try_rate() else {
             self.beside.fetch_add(amount, Ordering::Relaxed);
@@ -72,7 +73,7 @@ fn millis(now: Monotonic) -> u64 {
     now.0 / 1_000_000
 }
 
-/// What topics an owner of a quota may still create and delete. Seldom used, so whoever comes waits for its turn.
+/// The remaining mutation tokens of a quota owner. It is rarely used, so callers wait for the lock.
 #[derive(Debug, Default)]
 pub struct MutationMeter(Mutex<Bucket>);
 

@@ -1,12 +1,12 @@
-//! What clients may use: bytes per second, time of the shards, changes of topics, connections (KIP-13, 55, 124, 599, 612).
+//! Client quotas: byte rates, request time, controller mutations and connection rates (KIP-13, 55, 124, 599, 612).
 //!
 //! ```text
-//! metadata (Quotas) -> limit: which quota a client is held to -> meter: what it has used, shared by the shards
-//! request -> answer -> charged here -> throttle_time_ms in the answer, and its connection is not read from until then (KIP-219)
+//! metadata (Quotas) -> limit: the quota that applies to a client -> meter: its usage, shared by the shards
+//! request -> response -> charge -> throttle_time_ms in the response, and the connection is muted that long (KIP-219)
 //! ```
-//! Invariants: a broker without quotas pays one look at a number for each request. No shard ever waits for another one's meter.
-//! What is counted is a quota's use and nothing else, so clients without one leave nothing behind.
-//! Arithmetic and precedence are those of Kafka 3.2.0 (`ClientQuotaManager`).
+//! Invariants: without quotas, a request costs one extra read of a number. No shard ever waits for another shard's
+//! meter. Only usage under a quota is recorded, so clients without one leave no state. The arithmetic and the
+//! precedence are those of Kafka 3.2.0 (`ClientQuotaManager`).
 
 mod bucket;
 mod change;

@@ -1,4 +1,4 @@
-//! What the client of one connection may use, and for how long it must rest.
+//! The quotas and the throttle state of one connection.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -27,7 +27,7 @@ pub struct QuotaState {
     found: RefCell<Option<Rc<ClientQuotas>>>,
     /// The quotas of the request that is being handled, if it is one that nothing overlaps.
     current: RefCell<Option<Rc<ClientQuotas>>>,
-    /// How long the client has to rest on account of what the request's handler has seen.
+    /// The throttle time that the request's handler has reported.
     throttle_time: Cell<Duration>,
     /// A follower's request costs no client anything.
     is_exempt: Cell<bool>,
@@ -75,7 +75,7 @@ impl QuotaState {
             .map_or(i32::MAX, whole)
     }
 
-    /// Whether a Fetch may answer with that many bytes of records. If not, it is answered without, and the client rests.
+    /// Whether a Fetch may return this many record bytes. If not, the response is empty and the client is throttled.
     pub fn fetch(&self, bytes: usize, now: Monotonic) -> bool {
         let current = self.current.borrow();
         let Some(quota) = current.as_ref().and_then(|found| found.fetch.as_ref()) else { return true };
@@ -94,8 +94,8 @@ impl QuotaState {
         self.current.borrow().as_ref().is_some_and(|found| found.mutation.is_some())
     }
 
-    /// Pays for so many partitions that are created or deleted. False if the client must rest first, which only a strict quota
-    /// asks for: otherwise it rests afterwards.
+    /// Charges for created or deleted partitions. Returns false if a strict quota rejects the change; otherwise the
+    /// client is throttled afterwards.
     pub fn pay(&self, partitions: usize, is_strict: bool, now: Monotonic) -> bool {
         let current = self.current.borrow();
         let Some(quota) = current.as_ref().and_then(|found| found.mutation.as_ref()) else { return true };
@@ -131,7 +131,7 @@ impl ClientQuotas {
             limit(user.as_deref().unwrap_or(ANONYMOUS), &name, quota_of)
         };
         let (clients, changes) = (manager.config.clients, manager.config.changes);
-        // Of no time at all something must be left, since it is divided by.
+        // The limit is used as a divisor, so it must stay above zero.
         let nanos = |(percent, owner): (f64, Owner)| ((percent * PERCENT).max(f64::MIN_POSITIVE), owner);
         ClientQuotas {
             produce: with_meter(of(Kind::Produce), &manager.meters.produce, clients, now),

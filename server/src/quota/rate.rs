@@ -1,4 +1,4 @@
-//! How fast something was used lately, and for how long it must rest (Kafka's `Rate` over a `SampledStat`). Pure.
+//! A windowed rate and the throttle time that follows from it (Kafka's `Rate` over a `SampledStat`). Pure.
 
 use thalweg_config::Windows;
 
@@ -80,7 +80,7 @@ fn millis(ms: u64) -> f64 {
     ms as f64
 }
 
-/// Rounded, and as an answer can say it.
+/// Rounded, and as a response can say it.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is clamped first")]
 pub fn as_millis(ms: f64) -> u64 {
     (ms + 0.5).floor().clamp(0.0, f64::from(i32::MAX)) as u64
@@ -124,8 +124,8 @@ mod tests {
         }
     }
 
-    /// Whatever it asks for and when: who rests as long as it is told uses what it may, hardly more, and not much less if it
-    /// always wants more.
+    /// For any request pattern, a client that honours its throttle time barely exceeds its quota, and nearly reaches it
+    /// if it always has more to send.
     #[test]
     fn a_client_that_rests_as_told_has_its_rate() {
         for seed in 0..200 {

@@ -1,5 +1,5 @@
-//! Failed logins in the log, at a bounded rate. Within a minute a failure is logged once, and only so many different ones are; the
-//! next line says how many were left out.
+//! Rate-limited logging of failed authentications. Each distinct failure is logged once a minute, up to a limit. The
+//! next line reports how many were suppressed.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Mutex, PoisonError};

@@ -1,10 +1,10 @@
-//! Who speaks, and whether others can listen in: TLS, and authentication by SASL.
+//! Client authentication and encryption: SASL and TLS.
 //!
 //! ```text
-//! connection -> tls (handshake aside from the shards) -> session: SaslHandshake, SaslAuthenticate -> every other request
+//! connection -> TLS (handshake off the shards) -> session: SaslHandshake, SaslAuthenticate -> all other requests
 //! ```
-//! Invariants: on a SASL listener no request is started before its client has proved who it is; no secret is in a log line, an error
-//! or a description. What a client may do is not decided here, but by the [authorizer](crate::authorizer).
+//! Invariants: on a SASL listener no other request starts before the client has authenticated. No secret appears in a
+//! log line, an error or a description. Authorization is the job of the [authorizer](crate::authorizer).
 
 mod bearer;
 mod failure;
@@ -24,10 +24,10 @@ pub use thalweg_net::{
 };
 pub use thalweg_security::{Denied, scram};
 
-/// Who a client has proved to be.
+/// The name of an authenticated user.
 pub type User = String;
 
-/// Gives bytes to everything that reads what clients and files say of who they are.
+/// Entry point for the fuzz target: feeds bytes to every parser of credentials.
 pub fn parse(bytes: &[u8]) {
     let _plain = plain::validate(bytes, &std::collections::BTreeMap::new());
     bearer::parse(bytes);

@@ -1,7 +1,7 @@
-//! Bounds the share of a shard's time that goes to SASL messages, which anybody can send.
+//! Limits the share of a shard's time spent on SASL messages, which unauthenticated clients can send.
 //!
-//! They are verified in the order of their arrival. After a short slice of such work they all pause for three times as long, so a
-//! turn of the shard has one slice at most, however many clients log in at once.
+//! Messages are verified in arrival order. After a short time slice all of them pause for three times as long, so one
+//! iteration of the shard's event loop runs at most one slice, however many clients authenticate at once.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use thalweg_security::{Denied, Secret, is_same};
 
 use super::User;
 
-/// Judges `[authorization id] NUL user NUL password`.
+/// Validates `[authorization id] NUL user NUL password`.
 ///
 /// # Errors
 /// [`Denied`].

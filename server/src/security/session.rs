@@ -1,6 +1,7 @@
-//! How far a connection is with proving who its client is (KIP-152, KIP-368).
+//! The authentication state machine of a connection (KIP-152, KIP-368).
 //!
-//! Pure but for the exchange's random numbers: the handlers of SaslHandshake and SaslAuthenticate ask it what to answer.
+//! It is pure except for the exchange's random numbers. The SaslHandshake and SaslAuthenticate handlers ask it what to
+//! respond.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::net::IpAddr;
@@ -23,13 +24,13 @@ const OPEN_TO_ALL: [i16; 3] = [18, 17, 36];
 #[derive(Default)]
 pub struct Session {
     state: RefCell<State>,
-    /// Who the client was when it last proved it: it stays the same.
+    /// The authenticated user. Re-authentication cannot change it.
     known: OnceCell<User>,
-    /// How it first proved it: that stays the same too.
+    /// The mechanism of the first authentication. Re-authentication cannot change it.
     mechanism: OnceCell<Mechanism>,
     /// Whom its certificate names, if it has shown one, on a listener without SASL.
     certified: OnceCell<User>,
-    /// Whether it was somebody else's delegation token that proved it.
+    /// Whether the client authenticated with a delegation token.
     is_delegated: Cell<bool>,
     who: OnceCell<Rc<Who>>,
 }
@@ -39,7 +40,7 @@ enum State {
     /// The listener asks for none.
     #[default]
     Open,
-    /// Nobody has proved anything.
+    /// The client has not authenticated yet.
     Begins,
     /// The client has chosen a mechanism. `is_bare`: its tokens come without a request around them, as with version 0 of the
     /// handshake.
@@ -63,7 +64,7 @@ enum State {
     },
 }
 
-/// What a client has proved, on its way to another shard.
+/// The authentication state of a connection that is moving to another shard.
 pub struct SessionSnapshot {
     state: State,
     known: Option<User>,
@@ -79,13 +80,13 @@ pub enum Step {
     Done(Vec<u8>, Option<Duration>),
 }
 
-/// What clients' proofs are held against.
+/// The source of the credentials that clients are checked against.
 pub trait Authenticator {
     /// What is kept of a user's password.
     fn credential(&self, mechanism: Mechanism, user: &str) -> Option<Credential>;
     /// The same for a delegation token: by its id, with who its owner is.
     fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(Credential, TokenIdentity)>;
-    /// Judges the first message of OAUTHBEARER.
+    /// Validates the first message of OAUTHBEARER.
     ///
     /// # Errors
     /// If it does not follow the mechanism.
@@ -258,7 +259,7 @@ impl Session {
         }))
     }
 
-    /// Who proves it again must be the same.
+    /// Re-authentication must yield the same user.
     fn unchanged(&self, user: User) -> Result<(), Denied> {
         match self.known.get_or_init(|| user.clone()) {
             was if *was == user => Ok(()),
@@ -296,8 +297,8 @@ impl Session {
     }
 }
 
-/// How long a client counts as authenticated whose proof is valid until then. As Kafka has it, only a limit of the operator's has
-/// proofs run out.
+/// The session lifetime for a credential with the given expiry. As in Kafka, sessions expire only if the operator has
+/// set a limit.
 fn session_length(
     settings: &SaslSettings,
     mechanism: Mechanism,
@@ -306,12 +307,12 @@ fn session_length(
 ) -> Option<Duration> {
     let limit = *settings.session_max.get(&mechanism)?;
     let Some(ends_ms) = proof_ends_ms else { return Some(limit) };
-    // Not 0, which a client takes for ever: clocks may differ, and then a proof is taken whose time is up.
+    // Never 0, which a client reads as unlimited. Clock skew can let an already expired credential pass.
     let left_ms = u64::try_from(ends_ms.saturating_sub(authenticator.now_ms())).unwrap_or(0).max(1);
     Some(limit.min(Duration::from_millis(left_ms)))
 }
 
-/// Who has proved nothing.
+/// The user name of an unauthenticated client.
 pub const ANONYMOUS: &str = "ANONYMOUS";
 
 /// An address as Java prints it: without leaving out zeros.

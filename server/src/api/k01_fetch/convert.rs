@@ -1,4 +1,4 @@
-//! Fetch below version 4: clients that read the record formats 0 and 1 only.
+//! Down-conversion for Fetch versions below 4, whose clients read only message formats v0 and v1.
 
 use std::rc::Rc;
 
@@ -14,8 +14,8 @@ use crate::conversion;
 pub const FORMAT_2_FROM: i16 = 4;
 const FORMAT_1_FROM: i16 = 2;
 
-/// Makes message sets of what was read, of `bytes_max` together: the last message may be larger than what is
-/// left. The caller holds a [turn](crate::conversion::Conversions::turn_down).
+/// Converts the records that were read to message sets of `bytes_max` in total; the last message may exceed the
+/// remainder. The caller holds a [permit](crate::conversion::Conversions::turn_down).
 pub async fn convert_down(
     services: &Rc<DataServices>,
     version: i16,
@@ -40,8 +40,8 @@ pub async fn convert_down(
     }
 }
 
-/// The message set of one partition. Of some batches nothing is left behind the offset that was asked for, after a
-/// compaction: a client of these versions would ask for it again and again, so that the next ones are read too.
+/// Builds the message set of one partition. After compaction a batch may have no records at or after the fetch offset.
+/// An old client would fetch that offset forever, so the following batches are read too.
 async fn convert_one(
     services: &Rc<DataServices>,
     version: i16,

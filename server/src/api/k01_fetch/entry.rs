@@ -1,4 +1,4 @@
-//! One partition that a fetch asks about, and where it lives.
+//! One partition of a Fetch request, and its resolution in the metadata.
 
 use std::sync::Arc;
 
@@ -113,7 +113,7 @@ fn place(image: &MetadataImage, entry: &Entry, version: i16, may_read: impl Fn(&
         true => Ok(()),
         false => Err(ResponseError::TopicAuthorizationFailed),
     };
-    // Whether there is a topic of that name is nobody's business who may not read it.
+    // A client without read permission must not learn whether the topic exists.
     if let TopicKey::Name(name) = &entry.topic {
         check(name)?;
     }
@@ -122,7 +122,7 @@ fn place(image: &MetadataImage, entry: &Entry, version: i16, may_read: impl Fn(&
         check(&topic.name)?;
     }
     let partition = topic.partition(entry.index).ok_or(ResponseError::UnknownTopicOrPartition)?;
-    // KIP-110: clients that ask so cannot unpack it. Batches that producers compressed are
+    // KIP-110: clients that ask so cannot decompress it. Batches that producers compressed are
     // sent as they are, as in Kafka.
     if version < 10 && topic.config.log.compression == Some(Codec::Zstd) {
         return Err(ResponseError::UnsupportedCompressionType);

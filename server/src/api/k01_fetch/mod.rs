@@ -119,7 +119,7 @@ async fn find(
     let may_follow = is_broker && access.allows_cluster(Operation::ClusterAction);
     let may_read = |topic: &str| may_follow || (!is_broker && access.allows_topic(Operation::Read, topic));
     loop {
-        // Metadata may change while we wait: a topic deleted meanwhile is an error to tell.
+        // Metadata may change during the wait: a topic that was deleted meanwhile must be reported as an error.
         let places = resolve(&services.metadata.image(), entries, request.version, may_read);
         if seen.is_none() {
             request
@@ -167,7 +167,7 @@ fn near(services: &DataServices, rack: &str) -> Option<Arc<[i32]>> {
     Some(there.filter(|broker| !broker.is_fenced).map(|broker| broker.id).collect())
 }
 
-/// There is something to tell that waits for no records.
+/// Whether there is something to report without waiting for records.
 fn has_news(found: &[Found]) -> bool {
     found.iter().any(Found::is_news)
 }
@@ -184,7 +184,8 @@ async fn read_within(
 ) -> Option<Reservation> {
     let first = found.iter().find(|found| found.is_readable())?.bounds.ok()?;
     let is_old = request.version < FORMAT_2_FROM;
-    // Nobody knows how much records unpack to: few find out at a time, and the next ones once that is counted.
+    // The decompressed size is unknown in advance, so only a few conversions run at once, each until its result is
+    // charged.
     let _turn = if is_old { Some(services.conversions.turn_down().await) } else { None };
     let (bytes_max, mut reserved) = reserve(services, request, fetch, first.batch_bytes_max).await;
     read_all(services, entries, places, bytes_max, reader, found).await;

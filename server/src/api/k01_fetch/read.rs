@@ -1,9 +1,8 @@
-//! Looking at partitions and reading them, on the shards where they live.
+//! Probes and reads partitions on their owning shards.
 //!
-//! A probe is a look at a log's bounds and costs no I/O; only partitions that have something beyond the
-//! fetch offset are read. Bytes are leased in request order: a pass gives each partition what it may use
-//! until the response is full, all shards read at the same time, and what a partition did not use goes to
-//! those behind it in the next pass.
+//! A probe reads a log's bounds and needs no I/O. Only partitions with data beyond the fetch offset are read. Bytes are
+//! leased in request order: each pass gives every partition its allowance until the response is full, and all shards
+//! read concurrently. Unused bytes go to later partitions in the next pass.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -26,7 +25,7 @@ use crate::errors;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Bounds {
     pub high_watermark: i64,
-    /// Nothing from here on is decided: where the first open transaction begins.
+    /// The last stable offset: the start of the first open transaction.
     pub last_stable: i64,
     /// The reader sees nothing from here on.
     pub visible_end: i64,
@@ -37,7 +36,7 @@ pub struct Bounds {
     pub readable: bool,
     /// How much, bytes; None if only reading it would tell.
     pub readable_bytes: Option<usize>,
-    /// The client's log and ours part here: it must truncate before it can go on (KIP-595).
+    /// The client's log diverges from this one here. It must truncate before it continues (KIP-595).
     pub diverging: Option<EpochEndOffset>,
     /// The replica that the consumer is to read from rather than from this one (KIP-392).
     pub nearest: Option<i32>,
@@ -72,7 +71,7 @@ impl Found {
         self.bounds.as_ref().is_ok_and(|bounds| bounds.readable)
     }
 
-    /// There is something to tell that does not wait for records.
+    /// Whether there is something to report without waiting for records.
     pub fn is_news(&self) -> bool {
         self.bounds.as_ref().map_or(true, |bounds| bounds.diverging.is_some() || bounds.nearest.is_some())
     }
@@ -94,7 +93,7 @@ pub struct Reader {
     pub near: Option<Arc<[i32]>>,
 }
 
-/// A question that crosses shards.
+/// A probe request that is sent to the owning shard.
 #[derive(Debug)]
 struct Look {
     partition: PartitionId,
@@ -341,7 +340,7 @@ async fn bring(services: Rc<DataServices>, read: Read) -> Result<Brought, Respon
     }
 }
 
-/// The home of a place, for those who wait there.
+/// The owning shard of a resolved partition.
 pub fn home(services: &DataServices, place: &Place) -> Option<(ShardId, PartitionId)> {
     let partition = place.ok()?;
     Some((services.owning_shard(partition), partition))

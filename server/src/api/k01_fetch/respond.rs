@@ -20,20 +20,20 @@ pub fn isolation(level: i8) -> Isolation {
     if level == READ_COMMITTED { Isolation::Committed } else { Isolation::Uncommitted }
 }
 
-/// First version whose clients know KAFKA_STORAGE_ERROR.
+/// First version that supports KAFKA_STORAGE_ERROR.
 const STORAGE_ERROR_FROM: i16 = 6;
 
-/// An answer to the request as a whole: its session is not as the client thinks.
+/// A response with a top-level error: the client's fetch session is invalid.
 pub fn refused(request: &Request, error: ResponseError) -> Result<Reply, RequestError> {
     frame(request, FetchResponse { error_code: error.code(), session_id: 0, ..empty() })
 }
 
-/// The answer to a client that has had too much: it says nothing of any partition.
+/// The response to a throttled client. It contains no partitions.
 pub fn without_records(request: &Request, session_id: i32) -> Result<Reply, RequestError> {
     frame(request, FetchResponse { session_id, ..empty() })
 }
 
-/// The answer about every entry that is visible, topics and partitions in the order of service.
+/// The response about every entry that is visible, topics and partitions in the order of service.
 pub fn encode(
     request: &Request,
     fetch: &FetchRequest,

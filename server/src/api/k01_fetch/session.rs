@@ -55,11 +55,11 @@ pub struct Context {
     pub session_id: i32,
     /// The partitions, in the order in which bytes are handed out.
     pub entries: Vec<Entry>,
-    /// A full fetch: the answer is about every partition.
+    /// A full fetch: the response is about every partition.
     pub is_new: bool,
 }
 
-/// Which entries the answer is about.
+/// Which entries the response is about.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Visible(Vec<bool>);
 
@@ -88,7 +88,7 @@ struct Session {
     weight: usize,
 }
 
-/// A partition of a session, and what its client has heard last.
+/// A partition of a session, and the state that was last sent to the client.
 struct Cached {
     entry: Entry,
     high_watermark: i64,
@@ -119,10 +119,10 @@ impl FetchSessions {
         self.len() == 0
     }
 
-    /// Finds or opens the session of a request. A full fetch that finds no room goes without.
+    /// Finds or opens the session of a request. If the cache is full, a full fetch proceeds without a session.
     ///
     /// # Errors
-    /// The session is not known, or the request is out of turn: the client starts over.
+    /// The session is unknown or its epoch is wrong. The client starts over with a full fetch.
     pub fn open(
         &self,
         fetch: &FetchRequest,
@@ -246,8 +246,8 @@ impl FetchSessions {
         Some(session)
     }
 
-    /// The client hears of nothing yet: the session that it is to be told. One that has just been opened goes again, since
-    /// clients do not take it up from an answer without partitions (KIP-219).
+    /// Returns the session id for a throttled response. A newly opened session is removed again, because clients ignore
+    /// the session id of a response without partitions (KIP-219).
     pub fn postpone(&self, context: &Context) -> i32 {
         if context.is_new {
             self.remove(&mut self.sessions.borrow_mut(), context.session_id);
@@ -256,7 +256,7 @@ impl FetchSessions {
         context.session_id
     }
 
-    /// Notes what the client is about to hear, and returns which entries that is.
+    /// Records the state that is about to be sent, and returns the entries that the response includes.
     pub fn update(&self, id: i32, entries: &[Entry], found: &[Found], is_new: bool) -> Visible {
         let mut sessions = self.sessions.borrow_mut();
         let Some(session) = sessions.get_mut(&id) else { return Visible::all(entries.len()) };
@@ -314,13 +314,13 @@ impl Session {
         self.next_place += 1;
     }
 
-    /// Notes what was found; whether the client must hear of it.
+    /// Records what was found, and returns whether the response must include it.
     fn note(&mut self, entry: &Entry, found: &Found) -> bool {
         let key = (entry.topic.clone(), entry.index);
         let Some(place) = self.places.get_mut(&key) else { return true };
         let Some(cached) = self.order.get_mut(place) else { return true };
         let Ok(bounds) = &found.bounds else {
-            // Whatever it hears next is news.
+            // The next state must be sent in any case.
             cached.high_watermark = -1;
             return true;
         };

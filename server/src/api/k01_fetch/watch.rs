@@ -1,8 +1,7 @@
-//! Waiting until one of many partitions grows, on all shards that they live on.
+//! Waits until any of a set of partitions grows, across their owning shards.
 //!
-//! Partitions at home here are waited for in place. For the others, a task on their shard waits and
-//! sends one message back; registering does not hold a mesh credit while it waits. Dropping a
-//! [`Watch`] ends those tasks.
+//! Partitions of this shard are awaited directly. For the others, a task on the owning shard waits and sends one
+//! message back, without holding a mesh credit meanwhile. Dropping a [`Watch`] cancels those tasks.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -92,7 +91,7 @@ impl Watch {
                     wait_there(&there, origin, number, marks)
                 });
                 if registered.await.is_err() {
-                    // The shard has ended: looking again tells what that means.
+                    // The shard has stopped. The next probe reports the error.
                     grown.set();
                 }
             };
@@ -157,7 +156,7 @@ fn waits(services: &DataServices, marks: &[Mark]) -> Vec<impl Future<Output = ()
         (services.storage.log(*partition), *role, *offset, *isolation)
     });
     logs.map(|(log, role, offset, isolation)| async move {
-        // Without a log there is nothing to wait for, and something to tell.
+        // A missing log must be reported at once.
         if let Some(log) = log {
             log.wait_past_in(role, offset, isolation).await;
         }

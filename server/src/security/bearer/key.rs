@@ -1,7 +1,8 @@
-//! Public keys that tokens are signed with, from a JSON Web Key Set (RFC 7517, RFC 7518).
+//! Public keys for verifying tokens, from a JSON Web Key Set (RFC 7517, RFC 7518).
 //!
-//! RSA with SHA-2, by PKCS #1 or PSS, of 2048 bits and more; ECDSA on P-256 and P-384. A key for something else in the set is passed
-//! over. Secret keys (HS256 and the like) are not taken: whoever could check a token could also make one.
+//! Supported: RSA of at least 2048 bits with SHA-2 (PKCS #1 or PSS), and ECDSA on P-256 and P-384. Other keys in the
+//! set are skipped. Symmetric keys (such as HS256) are not accepted, because anyone who can verify a token could also
+//! forge one.
 
 use base64::Engine;
 use ring::signature::{

@@ -1,5 +1,6 @@
-//! The keys of a listener that takes signed tokens. They are read at the start, and again by a thread that no shard waits for: every
-//! `sasl.oauthbearer.jwks.endpoint.refresh.ms`, and when a token names a key that is not there.
+//! The JWKS keys of a listener that accepts signed tokens. They are loaded at startup. A background thread, which no
+//! shard waits for, reloads them every `sasl.oauthbearer.jwks.endpoint.refresh.ms` and when a token names an unknown
+//! key.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::sync::{Arc, Weak};
@@ -17,7 +18,7 @@ use super::key::{self, Key};
 use crate::bounds::TOKEN_KEYS_READ_EVERY_MIN;
 use crate::config::{KeySource, Listener, TokenRules};
 
-/// Why a listener has no keys to judge tokens with.
+/// Why a listener's keys could not be loaded.
 #[derive(Debug, Clone, thiserror::Error)]
 #[error("listener {listener}: sasl.oauthbearer.jwks.endpoint.url: {why}")]
 pub struct KeyRingError {
@@ -110,7 +111,7 @@ fn keep(ring: &Weak<KeyRing>, source: &KeySource, asked: &Receiver<()>) {
             ),
         }
         drop(ring);
-        // Whoever connects can name keys that there are not.
+        // Rate-limits reloads, because any client can name an unknown key.
         thread::sleep(TOKEN_KEYS_READ_EVERY_MIN);
     }
 }

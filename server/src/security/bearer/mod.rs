@@ -1,11 +1,11 @@
-//! SASL/OAUTHBEARER (RFC 7628, KIP-255, KIP-768): a client shows a token, in which somebody else says who it is.
+//! SASL/OAUTHBEARER (RFC 7628, KIP-255, KIP-768): the client authenticates with a token from an identity provider.
 //!
 //! ```text
-//! message -> token -> unsecured, or signed with a key of the ring -> who, and until when
+//! message -> token -> unsecured, or signed with a key of the ring -> principal and expiry time
 //! ```
 //!
-//! What is wrong with a token is told to operators; its client is told only that it is, as Kafka does. A token is a secret for as long
-//! as it is valid, and is in no log line.
+//! The reason for a rejection is logged; as in Kafka, the client learns only that its token is invalid. A token is a
+//! secret while it is valid, and is never logged.
 
 mod key;
 mod key_ring;
@@ -25,7 +25,7 @@ use thalweg_security::Denied;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TokenIdentity {
     pub user: User,
-    /// When its time is up, on the wall's clock.
+    /// The expiry time, in wall-clock milliseconds.
     pub until_ms: i64,
 }
 
@@ -62,10 +62,11 @@ impl From<&str> for Refusal {
     }
 }
 
-/// Judges a client's first message at `now_ms`. `keys` are there where the rules ask for a signature.
+/// Validates a client's first message at `now_ms`. `keys` is present if the rules require a signature.
 ///
 /// # Errors
-/// [`Denied`] for what does not follow the mechanism. A token that is refused is no error yet: its client is told, and has the last word.
+/// [`Denied`] if the message violates the mechanism. A rejected token is not an error yet: the client is informed, and
+/// sends one more message.
 pub fn validate(
     message: &[u8],
     rules: &TokenRules,
@@ -116,7 +117,7 @@ pub(super) fn parse(bytes: &[u8]) {
     }
 }
 
-/// The point that the others of P-256 are reckoned from.
+/// The generator point of P-256.
 const A_KEY: &str = r#"{"keys":[{"kty":"EC","crv":"P-256","x":"axfR8uEsQkf4vOblY6RA8ncDfYEt6zOg9KE5RdiYwpY","y":"T-NC4v4af5uO5-tKfA-eFivOM1drMV7Oy7ZAaDe_UfU"}]}"#;
 
 #[cfg(test)]

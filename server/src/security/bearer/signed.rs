@@ -1,4 +1,5 @@
-//! Tokens whose signature is right, by the rules of Kafka's `OAuthBearerValidatorCallbackHandler` and the library that it uses.
+//! Validates the claims of a token with a verified signature, by the rules of Kafka's
+//! `OAuthBearerValidatorCallbackHandler` and its JWT library.
 
 use thalweg_net::token::Token;
 
@@ -24,7 +25,7 @@ pub fn validate(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<T
     Ok(TokenIdentity { user: user.to_owned(), until_ms })
 }
 
-/// In whole seconds, as the library reckons.
+/// In whole seconds, as the library computes.
 fn valid_until(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<i64, Refusal> {
     let (now, skew) = (now_ms / 1000, rules.clock_skew.as_secs() as i64);
     let seconds = |name| Ok::<_, Refusal>(token.seconds(name)?.map(|seconds| seconds as i64));
@@ -45,7 +46,7 @@ fn valid_until(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<i6
     Ok(expires.saturating_mul(1000))
 }
 
-/// A token that is for somebody in particular is not taken by others, even if nothing is expected.
+/// A token with an audience is rejected by other audiences, even if none is configured.
 fn check_audience(token: &Token<'_>, rules: &SignedRules) -> Result<(), Refusal> {
     if rules.allows_any_audience && rules.audiences.is_empty() {
         return Ok(());

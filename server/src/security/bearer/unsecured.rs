@@ -1,5 +1,5 @@
-//! Tokens that nobody has signed, by the rules of Kafka's `OAuthBearerUnsecuredValidatorCallbackHandler`. They are for trying things
-//! out: whoever can write one may be anybody.
+//! Validates unsigned tokens, by the rules of Kafka's `OAuthBearerUnsecuredValidatorCallbackHandler`. They are for
+//! development only: any client can claim any identity.
 
 use thalweg_net::token::Token;
 
