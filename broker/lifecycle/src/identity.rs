@@ -1,9 +1,8 @@
-//! Who this broker is: `meta.properties` in every log directory, as Kafka keeps it.
+//! This broker's identity: `meta.properties` in every log directory, in Kafka's format.
 //!
-//! The directories of one broker agree on the cluster and on the broker's id, and a broker refuses
-//! directories that say otherwise: somebody else's data would be served, or damaged. The first
-//! start makes the cluster's id up. Read before the engine touches anything; written after it
-//! holds the directories' locks.
+//! All directories of a broker must agree on the cluster id and the broker id, or another broker's data would be served or
+//! damaged. The first start generates the cluster id. The files are read before the engine touches anything, and written while
+//! the directories are locked.
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -23,17 +22,17 @@ use crate::error::FatalError;
 pub struct Identity {
     pub broker_id: i32,
     pub cluster_id: String,
-    /// Which of the two no directory had: a cluster knows better.
+    /// Which ids were generated. A cluster replaces those with its own.
     pub is_new: NewIdentity,
     /// Directories that do not have the file yet, and what it will hold.
     pub missing: Vec<(PathBuf, MetaProperties)>,
     /// The directories that it was read from.
     pub dirs: Vec<PathBuf>,
     /// When Kafka last started with one of them, by the wall clock, ms; None if it never did.
-    pub others_ms: Option<i64>,
+    pub foreign_start_ms: Option<i64>,
 }
 
-/// What was made up in this start.
+/// The ids that this start has generated.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct NewIdentity {
     /// Neither the directories nor the configuration have a broker id.
@@ -42,7 +41,7 @@ pub struct NewIdentity {
 }
 
 impl Identity {
-    /// This broker as its cluster knows it.
+    /// This identity with the ids that the cluster has assigned.
     pub fn in_cluster(mut self, broker_id: i32, cluster_id: &str) -> Identity {
         for (_, file) in &mut self.missing {
             (file.node_id, file.cluster_id) = (Some(broker_id), Some(cluster_id.to_owned()));
@@ -63,8 +62,8 @@ impl Identity {
         Ok(())
     }
 
-    /// Directories that were never ours, beside others that were: new ones, or disks that are not mounted.
-    pub fn strangers(&self) -> Vec<PathBuf> {
+    /// Directories without `meta.properties` beside others that have it: new ones, or disks that are not mounted.
+    pub fn unidentified_dirs(&self) -> Vec<PathBuf> {
         if self.missing.len() == self.dirs.len() {
             return Vec::new();
         }
@@ -75,9 +74,9 @@ impl Identity {
 /// Why the directories are not this broker's.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
-    #[error("{}: {source}; check its permissions, or take the directory out of log.dirs", path.display())]
+    #[error("cannot read {}: {source}. Check its permissions, or remove the directory from log.dirs", path.display())]
     Read { path: PathBuf, source: std::io::Error },
-    #[error("{}: {what}; correct it, or remove the directory if its data is not needed", path.display())]
+    #[error("{}: {what}. Correct the file, or remove the directory if its data is not needed", path.display())]
     Malformed { path: PathBuf, what: String },
     #[error(
         "{} belongs to broker.id={stored}, and the configuration says broker.id={configured}. If the data was moved, set \
@@ -85,8 +84,8 @@ pub enum IdentityError {
     )]
     Broker { path: PathBuf, stored: i32, configured: i32 },
     #[error(
-        "the log.dirs are of different brokers or clusters: {} is of {one}, {} of {other}. Take the directories of the \
-         other broker out of log.dirs", path.display(), other_path.display()
+        "log.dirs belong to different brokers or clusters: {} has {one}, and {} has {other}. Remove the other broker's \
+         directories from log.dirs", path.display(), other_path.display()
     )]
     Mixed { path: PathBuf, one: String, other_path: PathBuf, other: String },
 }
@@ -112,13 +111,13 @@ pub fn read_with(
 ) -> Result<Identity, IdentityError> {
     let mut known: Option<(PathBuf, MetaProperties)> = None;
     let mut missing = Vec::new();
-    let mut others_ms = None;
+    let mut foreign_start_ms = None;
     for dir in dirs {
         let path = dir.join(FILE_NAME);
         match read_file(&path)? {
             None => missing.push(path),
             Some((properties, dated_ms)) => {
-                others_ms = others_ms.max(dated_ms);
+                foreign_start_ms = foreign_start_ms.max(dated_ms);
                 check_broker(&path, &properties, config.broker_id)?;
                 if let Some((first, agreed)) = &known {
                     check_same(first, agreed, &path, &properties)?;
@@ -142,7 +141,7 @@ pub fn read_with(
         directory_id: None,
     };
     let missing = missing.into_iter().map(|path| (path, file.clone())).collect();
-    Ok(Identity { broker_id, cluster_id, is_new, missing, dirs: dirs.to_vec(), others_ms })
+    Ok(Identity { broker_id, cluster_id, is_new, missing, dirs: dirs.to_vec(), foreign_start_ms })
 }
 
 /// Whether the directory's file, if there is one, can be read.
@@ -255,19 +254,22 @@ mod tests {
         assert_eq!(identity.missing.len(), 1);
         assert!(identity.missing[0].0.ends_with("a/meta.properties"));
         assert_eq!(Dirs::new(&[("a", OURS)]).read(&[]).unwrap().broker_id, 3);
-        assert_eq!(identity.strangers().len(), 1);
-        assert!(Dirs::new(&[]).read(&[]).unwrap().strangers().is_empty(), "a first start has no strangers")
+        assert_eq!(identity.unidentified_dirs().len(), 1);
+        assert!(
+            Dirs::new(&[]).read(&[]).unwrap().unidentified_dirs().is_empty(),
+            "a first start has no strangers"
+        )
     }
 
     /// What Kafka made of the directories since cannot be told from a crash of ours otherwise.
     #[test]
     fn a_start_of_kafka_leaves_a_trace() {
-        assert_eq!(Dirs::new(&[("a", OURS)]).read(&[]).unwrap().others_ms, None);
+        assert_eq!(Dirs::new(&[("a", OURS)]).read(&[]).unwrap().foreign_start_ms, None);
         let dated = OURS.replace("#\n", "#\n#Sun Dec 20 10:14:27 UTC 2026\n");
         let dirs = Dirs::new(&[("a", OURS), ("b", &dated)]);
         let written = std::fs::metadata(dirs.0.path().join("b").join(FILE_NAME)).unwrap().modified().unwrap();
         let written = written.duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis();
-        assert_eq!(dirs.read(&[]).unwrap().others_ms.map(i128::from), i128::try_from(written).ok());
+        assert_eq!(dirs.read(&[]).unwrap().foreign_start_ms.map(i128::from), i128::try_from(written).ok());
     }
 
     #[test]

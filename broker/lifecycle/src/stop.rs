@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
 
-/// Ready once the server has been told to stop. Cheap to clone, and may cross threads.
+/// Resolves once the shutdown has been requested. Cheap to clone, and may cross threads.
 #[derive(Clone, Default)]
 pub struct StopRequest(Arc<Mutex<State>>);
 

@@ -1,8 +1,6 @@
-//! A change of configuration: the edits of a client made on what is set now, checked as Kafka
-//! checks, and put into records.
+//! Validates AlterConfigs and IncrementalAlterConfigs against the current settings, and turns them into records. No I/O.
 //!
-//! Order and wording follow `ZkAdminManager` of Kafka 3.2.0 (`alterConfigs`, `incrementalAlterConfigs`).
-//! Pure: nothing is written here.
+//! The order and wording of the checks follow `ZkAdminManager` of Kafka 3.2.0.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -14,9 +12,9 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, DYNAMIC_SETTINGS_MAX};
 use crate::error::ChangeError;
 use crate::image::MetadataImage;
-use crate::replay::Fold;
+use crate::replay::ImageBuilder;
 
-/// Whose configuration.
+/// The resource whose configuration is altered.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum ConfigResource {
     Topic(String),
@@ -26,7 +24,7 @@ pub enum ConfigResource {
     Cluster,
 }
 
-/// What becomes of one key (KIP-339).
+/// The operation on one key (KIP-339).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum EditKind {
     Set,
@@ -37,7 +35,7 @@ pub enum EditKind {
     Subtract,
 }
 
-/// One key and what becomes of it. `value` is null for a client that sends none.
+/// One key and its operation. `value` is None if the client sent null.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ConfigEdit {
     pub name: String,
@@ -45,7 +43,7 @@ pub struct ConfigEdit {
     pub value: Option<String>,
 }
 
-/// What a client asks for.
+/// The requested change of one resource.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Alteration {
     pub resource: ConfigResource,
@@ -65,10 +63,10 @@ pub enum AlterationError {
     NotAList { verb: &'static str, key: String },
     #[error("The topic '{0}' does not exist.")]
     NoTopic(String),
-    /// Wrong in itself: an unknown key, or two that contradict each other.
+    /// An unknown key, or two settings that contradict each other.
     #[error("{0}")]
     Config(String),
-    /// A value that its key does not take.
+    /// An invalid value.
     #[error("{0}")]
     Value(String),
     #[error(transparent)]
@@ -87,10 +85,10 @@ impl AlterationError {
     }
 }
 
-/// The records that `alteration` comes to, on what is set in `image`.
+/// The records that apply `alteration` to `image`.
 ///
 /// # Errors
-/// What Kafka would say.
+/// The error that Kafka returns.
 pub fn plan(alteration: &Alteration, image: &MetadataImage) -> Result<Vec<MetadataRecord>, AlterationError> {
     check_edits(&alteration.edits)?;
     match &alteration.resource {
@@ -99,7 +97,7 @@ pub fn plan(alteration: &Alteration, image: &MetadataImage) -> Result<Vec<Metada
     }
 }
 
-/// What is set for the resource of `alteration` after it. `newer`: what has been set since `image`.
+/// The resource's dynamic settings after `alteration`. `newer` holds the changes since `image`.
 ///
 /// # Errors
 /// As [`plan`].
@@ -108,11 +106,11 @@ pub fn settings_after(
     image: &MetadataImage,
     newer: &[MetadataRecord],
 ) -> Result<BTreeMap<String, String>, AlterationError> {
-    let mut fold = Fold::new(image.clone());
-    fold.apply_all(newer).map_err(ChangeError::from)?;
-    let records = plan(alteration, fold.image())?;
-    fold.apply_all(&records).map_err(ChangeError::from)?;
-    let after = fold.image();
+    let mut builder = ImageBuilder::new(image.clone());
+    builder.apply_all(newer).map_err(ChangeError::from)?;
+    let records = plan(alteration, builder.image())?;
+    builder.apply_all(&records).map_err(ChangeError::from)?;
+    let after = builder.image();
     Ok(match &alteration.resource {
         ConfigResource::Topic(name) => {
             let stored = after.topic(name).map(|topic| topic.config.stored());
@@ -136,10 +134,10 @@ pub fn edit_stored(stored: &mut DynamicConfig, alteration: &Alteration) {
     }
 }
 
-/// Whether the edits of one resource make sense together, whatever it is.
+/// Validates the edits of one resource, whatever its type.
 ///
 /// # Errors
-/// A key that is named twice, a value that is missing, and a text that is too long.
+/// A duplicate key, a missing value, or a name or value that is too long.
 pub fn check_edits(edits: &[ConfigEdit]) -> Result<(), AlterationError> {
     let mut names = HashSet::new();
     if !edits.iter().all(|edit| names.insert(edit.name.as_str())) {
@@ -181,7 +179,7 @@ fn plan_topic(
     Ok(records(ConfigRecord::TOPIC, name, &set, &after))
 }
 
-/// Those of the settings without effect that `alteration` leaves as they are.
+/// The ignored settings that `alteration` leaves unchanged.
 fn untouched(unusable: &BTreeMap<String, String>, alteration: &Alteration) -> BTreeMap<String, String> {
     let edited: HashSet<&String> = alteration.edits.iter().map(|edit| &edit.name).collect();
     let is_edited = |name: &String| edited.contains(name);
@@ -211,7 +209,7 @@ fn plan_broker(
     let mut wanted = edited_broker(&set, alteration)?;
     let name = if is_cluster { String::new() } else { image.broker.id.to_string() };
     let records = records(ConfigRecord::BROKER, &name, &set, &wanted);
-    // What has no effect and is left alone hinders no other.
+    // An ignored setting that is not edited must not fail the other edits.
     let unusable = untouched(unusable, alteration);
     wanted.retain(|name, _| !unusable.contains_key(name));
     *dynamic.scope(is_cluster) = wanted;
@@ -234,7 +232,7 @@ fn edited_broker(
     Ok(wanted)
 }
 
-/// What is set after the edits.
+/// The settings after the edits.
 fn edited(
     set: &BTreeMap<String, String>,
     alteration: &Alteration,
@@ -325,7 +323,7 @@ mod tests {
         ConfigRecord { resource_type, resource_name, name, value }.into()
     }
 
-    /// What is in force after an alteration, and how many records say so.
+    /// The image after an alteration, and the number of its records.
     fn after(alteration: &Alteration, image: &MetadataImage) -> (MetadataImage, usize) {
         let records = plan(alteration, image).unwrap();
         (image.clone().after(&records), records.len())

@@ -8,16 +8,16 @@ pub const PARTITIONS_PER_CREATION_MAX: usize = 10_000;
 /// of Kafka's older encodings.
 pub const CONFIG_TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
-/// Settings that are kept for one broker, or for all: keys that nobody knows are kept too.
+/// Dynamic settings of one broker, or of the cluster's default. Unknown keys are stored too.
 pub const DYNAMIC_SETTINGS_MAX: usize = 1000;
 
-/// Different lists of brokers that the metadata remembers, so that partitions share them.
+/// Distinct replica lists that the image caches, so that partitions share them.
 pub const PLACEMENTS_MAX: usize = 4096;
 
-/// Names that a connection is known to have a right to, for each right, without a look at the ACLs.
+/// Authorized resource names that a connection caches for each operation and resource type.
 pub const REMEMBERED_NAMES_MAX: usize = 100;
 
-/// Delegation tokens that there are at the same time, and who may renew one.
+/// Delegation tokens that exist at the same time, and renewers of one token.
 pub const DELEGATION_TOKENS_MAX: usize = 10_000;
 
 pub const TOKEN_RENEWERS_MAX: usize = 100;

@@ -1,4 +1,4 @@
-//! The brokers of the cluster: this one, and what all of them say of themselves when they register.
+//! The brokers of the cluster: this one's identity, and the registrations of all.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub struct AdvertisedListener {
     pub port: u16,
 }
 
-/// Who this broker is.
+/// This broker's identity.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerInfo {
     pub id: i32,
@@ -54,10 +54,10 @@ pub struct Broker {
     pub id: i32,
     /// Of this registration: each later one has a higher epoch (KIP-380).
     pub epoch: i64,
-    /// What clients are told, by the name of the listener that they come through.
+    /// The advertised addresses, by listener name.
     pub endpoints: BTreeMap<String, Endpoint>,
     pub rack: Option<String>,
-    /// It leads nothing, and clients are not told of it.
+    /// A fenced broker leads no partition and is hidden from clients.
     pub is_fenced: bool,
 }
 

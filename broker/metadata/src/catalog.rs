@@ -1,7 +1,7 @@
 //! What CreateTopics, CreatePartitions and DeleteTopics are validated against.
 //!
-//! The rules are in [`creation`](crate::creation), [`expansion`](crate::expansion) and [`deletion`](crate::deletion), once
-//! for both modes. A standalone broker gives them its image, and a cluster's controller its own view of ZooKeeper.
+//! The rules are in [`creation`](crate::creation), [`expansion`](crate::expansion) and `deletion`, once for all control planes.
+//! A standalone broker passes its image, and a cluster's controller its own state.
 
 use thalweg_config::BrokerConfig;
 use uuid::Uuid;
@@ -14,7 +14,7 @@ pub trait Catalog {
     /// The ids of the brokers that can get replicas.
     fn live_brokers(&self) -> Vec<i32>;
     /// Whether a broker that is not live may register later.
-    fn is_cluster(&self) -> bool;
+    fn allows_offline_brokers(&self) -> bool;
     fn summary(&self, topic: &str) -> Option<TopicSummary>;
     fn name_of(&self, id: Uuid) -> Option<String>;
 }
@@ -69,7 +69,7 @@ impl Catalog for MetadataImage {
         vec![self.broker.id]
     }
 
-    fn is_cluster(&self) -> bool {
+    fn allows_offline_brokers(&self) -> bool {
         false
     }
 

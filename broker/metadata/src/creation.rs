@@ -1,9 +1,8 @@
-//! A topic about to be created: validated as Kafka does it, in both modes, and put into a standalone broker's records.
+//! Validates the creation of a topic for all control planes, and builds the records of a topic with one replica. No I/O.
 //!
-//! Order and wording of the checks follow `ZkAdminManager.createTopics` and
-//! `AdminZkClient.validateTopicCreate` of Kafka 3.2.0, where several things are wrong at once. In a cluster an assignment may name
-//! brokers that are down. A partition without any live replica, for which Kafka times out, is refused as KRaft refuses it.
-//! Pure: nothing is written here.
+//! The order and wording of the checks follow `ZkAdminManager.createTopics` and `AdminZkClient.validateTopicCreate` of Kafka
+//! 3.2.0. In a cluster an assignment may name brokers that are down. A partition without any live replica, for which Kafka times
+//! out, is rejected as KRaft rejects it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -19,7 +18,7 @@ use crate::error::ChangeError;
 use crate::image::MetadataImage;
 use crate::name::{METADATA_TOPIC, check_topic_name};
 
-/// What a client asks for. -1 stands for the broker's default.
+/// A requested topic. -1 stands for the broker's default.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct TopicSpec {
     pub name: String,
@@ -71,7 +70,7 @@ pub enum CreationFault {
     Throttled,
 }
 
-/// [`CreationFault`] with Kafka's sentence.
+/// A [`CreationFault`] with Kafka's message.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CreationError {
@@ -121,7 +120,7 @@ fn refuse<T>(fault: CreationFault, message: impl Into<String>) -> Result<T, Crea
     Err(CreationError::new(fault, message))
 }
 
-/// Names of topics by what their metrics are called: `a.b` and `a_b` would have metrics of one name.
+/// Topic names by their metric names: `a.b` and `a_b` would collide.
 #[derive(Default)]
 pub struct MetricNames(HashMap<String, Vec<String>>);
 
@@ -173,7 +172,7 @@ impl PartitionBudget {
 /// Validates one topic of a CreateTopics request. `names` has the topics of `catalog` and those accepted before this one.
 ///
 /// # Errors
-/// What Kafka would say.
+/// The error that Kafka returns.
 pub fn validate(
     spec: &TopicSpec,
     catalog: &impl Catalog,
@@ -199,7 +198,8 @@ pub fn validate(
     }
     check_topic_name(&spec.name).map_err(|message| CreationError::new(CreationFault::Name, message))?;
     check_collision(&spec.name, names)?;
-    let layout = spread.map_or_else(|| given(&spec.assignments, &brokers, catalog.is_cluster()), Ok)?;
+    let layout =
+        spread.map_or_else(|| given(&spec.assignments, &brokers, catalog.allows_offline_brokers()), Ok)?;
     let config = catalog.config().topic_config(&overrides);
     let config = config.map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
     Ok(NewTopic { layout, overrides, config })
@@ -217,7 +217,7 @@ pub fn plan(
 ) -> Result<Vec<MetadataRecord>, CreationError> {
     if image.withheld.contains(&spec.name) && image.topic(&spec.name).is_none() {
         let why = format!(
-            "Directories of a topic '{}' are in log.dirs and not served: the server's log says why.",
+            "log.dirs contain directories of a topic '{}' that are not served. The broker's log says why.",
             spec.name
         );
         return refuse(CreationFault::Storage, why);
@@ -290,7 +290,7 @@ fn check_collision(name: &str, names: &MetricNames) -> Result<(), CreationError>
 fn given(
     assignments: &[(i32, Vec<i32>)],
     brokers: &[i32],
-    is_cluster: bool,
+    allows_offline_brokers: bool,
 ) -> Result<ReplicaLayout, CreationError> {
     let fault = CreationFault::Assignment;
     let partitions: BTreeMap<i32, Vec<i32>> = assignments.iter().cloned().collect();
@@ -304,7 +304,7 @@ fn given(
         if replicas.is_empty() {
             return refuse(fault, "The manual partition assignment includes an empty replica list.");
         }
-        let may_be_down = is_cluster && replicas.iter().any(|id| brokers.contains(id));
+        let may_be_down = allows_offline_brokers && replicas.iter().any(|id| brokers.contains(id));
         let is_acceptable = |id: i32| brokers.contains(&id) || may_be_down && id >= 0;
         if let Some(unknown) = replicas.iter().find(|id| !is_acceptable(**id)) {
             let message = format!(
@@ -341,7 +341,7 @@ pub fn records(
     std::iter::once(head).chain(configs).chain(partitions).collect()
 }
 
-/// A partition of a cluster of one.
+/// A partition whose only replica is on `broker`.
 pub fn partition_record(partition_id: i32, topic_id: Uuid, broker: i32) -> PartitionRecord {
     PartitionRecord {
         partition_id,

@@ -10,12 +10,12 @@ use thalweg_net::Endpoint;
 use crate::broker::AdvertisedListener;
 use crate::error::Contradiction;
 use crate::image::MetadataImage;
-use crate::replay::{Change, Fold};
+use crate::replay::{ImageBuilder, MetadataDelta};
 
 /// The current image, shared by all shards.
 pub struct Metadata {
     image: ArcSwap<MetadataImage>,
-    /// Raised with every change of the clients' quotas; odd while there are some.
+    /// Increases with every change of the client quotas, and is odd while there are any.
     quotas: AtomicU64,
 }
 
@@ -30,7 +30,7 @@ impl Metadata {
         self.image.load()
     }
 
-    /// Another number for every change of the clients' quotas; 0 while there are none.
+    /// Differs after every change of the client quotas, and is 0 while there are none.
     pub fn quotas_version(&self) -> u64 {
         let version = self.quotas.load(Ordering::Acquire);
         if version.is_multiple_of(2) { 0 } else { version }
@@ -41,15 +41,14 @@ impl Metadata {
         self.image.load_full()
     }
 
-    /// Sets who this broker is in its cluster. At the start, before any change.
+    /// Sets the ids that the cluster has given this broker. At the start, before any change.
     pub fn identify(&self, broker_id: i32, cluster_id: &str) {
         let mut image = (*self.snapshot()).clone();
         (image.broker.id, image.broker.cluster_id) = (broker_id, cluster_id.to_owned());
         self.publish(image);
     }
 
-    /// Registers this broker, which clients find under `endpoints`, by listener name. At start, before anybody is
-    /// accepted and before any change.
+    /// Registers this broker with its advertised listeners. Only while no change is in progress.
     pub fn advertise(&self, listeners: &[AdvertisedListener]) {
         let named = |at: &AdvertisedListener| {
             (at.listener.clone(), Endpoint { host: at.host.clone(), port: at.port })
@@ -57,34 +56,32 @@ impl Metadata {
         let endpoints = listeners.iter().map(named).collect();
         let registration = self.image().broker.registration(endpoints);
         let applied = self.apply(&[registration.into()]);
-        assert!(applied.is_ok(), "a registration contradicts nothing: {applied:?}");
+        assert!(applied.is_ok(), "a registration cannot be inconsistent: {applied:?}");
     }
 
-    /// Applies `records` and shows the image after them at once; returns what is new in it. For whoever is told by
-    /// another broker what the metadata is. On the controller's shard, and only while no change of this broker's own is
-    /// being made, which would not see it.
+    /// Replays `records` that another broker has decided, publishes the new image, and returns the delta. On the controller
+    /// shard, and only while no change of this broker's own is in progress, since that would overwrite it.
     ///
     /// # Errors
-    /// A record that does not follow from the image and those before it. Nothing has changed then.
-    pub fn apply(&self, records: &[MetadataRecord]) -> Result<Change, Contradiction> {
-        let mut fold = Fold::new((*self.snapshot()).clone());
-        fold.apply_all(records)?;
-        let (mut image, change) = fold.finish();
-        // Which logs go is another broker's word too: no start looks for them.
-        change.removed.keys().for_each(|topic| image.remains.remove(*topic));
+    /// If a record is inconsistent with the image or the records before it. Nothing has changed then.
+    pub fn apply(&self, records: &[MetadataRecord]) -> Result<MetadataDelta, Contradiction> {
+        let mut builder = ImageBuilder::new((*self.snapshot()).clone());
+        builder.apply_all(records)?;
+        let (mut image, change) = builder.finish();
+        // The controller also decides which logs are removed, so no start looks for them.
+        change.removed.keys().for_each(|topic| image.pending_deletions.remove(*topic));
         self.publish(image);
         Ok(change)
     }
 
-    /// Says who the controller is; None while there is none. Where [`apply`](Self::apply) may be called.
+    /// Sets the controller's id, or None while there is none. The conditions of [`apply`](Self::apply) hold.
     pub fn set_controller(&self, controller: Option<i32>) {
         let mut image = (*self.snapshot()).clone();
         image.controller = controller;
         self.publish(image);
     }
 
-    /// Replaces the image. Called by the controller, and at the start before there is one:
-    /// so no change is ever lost.
+    /// Replaces the image. Only one writer may be between reading the image and publishing its successor, or a change is lost.
     pub fn publish(&self, image: MetadataImage) {
         let quotas = image.quotas.clone();
         let before = self.image.swap(Arc::new(image));
@@ -110,7 +107,10 @@ mod tests {
         assert!(metadata.image().topic("t").is_some());
         let change = metadata.apply(&[removal()]).unwrap();
         assert_eq!(change.removed[&topic_id].name, "t");
-        assert!(metadata.image().topic("t").is_none() && metadata.image().remains.ids().next().is_none());
+        assert!(
+            metadata.image().topic("t").is_none()
+                && metadata.image().pending_deletions.ids().next().is_none()
+        );
         metadata.set_controller(Some(2));
         assert_eq!(metadata.image().controller(), Some(2));
     }

@@ -1,7 +1,7 @@
-//! Delegation tokens (KIP-48): who has proved who they are get a secret, with which others do work in their name for a while.
+//! Delegation tokens (KIP-48): an authenticated client gets a secret with which others act in its name for a limited time.
 //!
-//! A token's secret follows from its id and the broker's own, and is kept nowhere. It is the password of a SCRAM login, whose user is
-//! the id. Here is decided what becomes of a token; they are kept in the metadata.
+//! A token's HMAC is computed from its id and the broker's secret key, and is never stored. It is the password of a SCRAM login
+//! whose user name is the token id. This module validates token requests; the tokens are in the metadata image.
 
 use std::collections::{BTreeMap, HashSet};
 use std::fmt;
@@ -21,25 +21,25 @@ use thalweg_security::scram::{Credential, salted_password};
 use crate::bounds::{DELEGATION_TOKENS_MAX, TOKEN_RENEWERS_MAX};
 use crate::error::ChangeError;
 
-/// Why nothing becomes of a token.
+/// Why a token request failed.
 #[derive(Debug, thiserror::Error)]
 pub enum TokenError {
-    #[error("there is no such token")]
+    #[error("the delegation token does not exist")]
     NotFound,
-    #[error("it is somebody else's, who has not named this client as a renewer")]
+    #[error("the client is neither the owner nor a renewer of the delegation token")]
     NotTheirs,
-    #[error("its time is up")]
+    #[error("the delegation token has expired")]
     Expired,
-    #[error("there are too many tokens, or it has more than {TOKEN_RENEWERS_MAX} renewers")]
+    #[error("there are too many delegation tokens, or this one has more than {TOKEN_RENEWERS_MAX} renewers")]
     TooMany,
     #[error(transparent)]
     Change(#[from] ChangeError),
 }
 
-/// A token, and what lets somebody in who has its secret.
+/// A token and its SCRAM credentials.
 pub struct DelegationToken {
     pub record: DelegationTokenRecord,
-    /// By the mechanisms of SCRAM. Reckoned once, when somebody logs in: it takes a shard milliseconds.
+    /// By SCRAM mechanism. Computed at the first login, because that takes milliseconds.
     credentials: [OnceLock<Credential>; 2],
 }
 
@@ -60,14 +60,14 @@ impl DelegationToken {
         self.record.max_timestamp < now_ms || self.record.expiration_timestamp < now_ms
     }
 
-    /// What a SCRAM login with the token is held against.
+    /// The credential that a SCRAM login with this token is verified against.
     pub fn credential(&self, secret: &Secret, mechanism: Mechanism) -> &Credential {
         const ITERATIONS: NonZeroU32 = NonZeroU32::MIN.saturating_add(4095);
         self.credentials[usize::from(mechanism == Mechanism::ScramSha512)].get_or_init(|| {
             let id = &self.record.token_id;
-            // Unknown to others, and another one for each token.
-            let salt = proof(secret, &format!("salt of {id}"))[..16].to_vec();
-            let password = STANDARD.encode(proof(secret, id));
+            // Unpredictable, and different for each token.
+            let salt = token_hmac(secret, &format!("salt of {id}"))[..16].to_vec();
+            let password = STANDARD.encode(token_hmac(secret, id));
             let salted = salted_password(mechanism, password.as_bytes(), &salt, ITERATIONS);
             Credential::new(mechanism, salt, &salted, ITERATIONS.get())
         })
@@ -77,7 +77,7 @@ impl DelegationToken {
         self.record.owner == principal || self.record.renewers.iter().any(|renewer| renewer == principal)
     }
 
-    /// Whether who asks may see it, among those of `owners`, or of all. Who has requested it for another owner sees it too (KIP-373).
+    /// Whether `principal` may see this token and it matches the `owners` filter. Its requester sees it too (KIP-373).
     pub fn is_shown(
         &self,
         principal: &str,
@@ -89,7 +89,7 @@ impl DelegationToken {
     }
 }
 
-/// By id. Copying it costs nothing.
+/// All tokens, by id. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct Tokens(Arc<BTreeMap<String, Arc<DelegationToken>>>);
 
@@ -120,29 +120,34 @@ fn principals(record: &DelegationTokenRecord) -> impl Iterator<Item = &String> {
     [&record.owner, &record.requester].into_iter().chain(&record.renewers)
 }
 
-/// The secret of the token with this id, as Kafka makes it.
-pub fn proof(secret: &Secret, id: &str) -> Vec<u8> {
+/// The HMAC of the token with this id, as Kafka computes it.
+pub fn token_hmac(secret: &Secret, id: &str) -> Vec<u8> {
     hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, secret.0.as_bytes()), id.as_bytes()).as_ref().to_vec()
 }
 
-/// What a client wants to have.
-pub struct Wish {
+/// A request for a new token.
+pub struct TokenRequest {
     pub owner: String,
     pub requester: String,
     pub renewers: Vec<String>,
-    /// Up to the longest time if it is not above 0.
+    /// A value that is not positive means the maximum lifetime.
     pub lifetime_ms: i64,
 }
 
 /// A new token. `random` makes its id.
-pub fn create(wish: Wish, config: &DelegationConfig, random: [u8; 16], now_ms: i64) -> DelegationTokenRecord {
+pub fn create(
+    wanted: TokenRequest,
+    config: &DelegationConfig,
+    random: [u8; 16],
+    now_ms: i64,
+) -> DelegationTokenRecord {
     let longest = config.lifetime_ms_max;
-    let lifetime_ms = if wish.lifetime_ms <= 0 { longest } else { wish.lifetime_ms.min(longest) };
+    let lifetime_ms = if wanted.lifetime_ms <= 0 { longest } else { wanted.lifetime_ms.min(longest) };
     let max_timestamp = now_ms.saturating_add(lifetime_ms);
     DelegationTokenRecord {
-        owner: wish.owner,
-        requester: wish.requester,
-        renewers: wish.renewers,
+        owner: wanted.owner,
+        requester: wanted.requester,
+        renewers: wanted.renewers,
         issue_timestamp: now_ms,
         max_timestamp,
         expiration_timestamp: max_timestamp.min(now_ms.saturating_add(config.renewal_ms)),
@@ -150,29 +155,29 @@ pub fn create(wish: Wish, config: &DelegationConfig, random: [u8; 16], now_ms: i
     }
 }
 
-/// What somebody who shows a token's secret wants of it, for so long from now on.
+/// A change of a token's expiry, to this many milliseconds from now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Turn {
-    /// Below 0 it is the usual time.
+pub enum ExpiryChange {
+    /// A negative value means the default renewal period.
     Renew(i64),
-    /// Below 0 it ends at once.
+    /// A negative value removes the token at once.
     Expire(i64),
 }
 
-/// The record that carries it out, and when the token ends now.
+/// Validates a renewal or expiry. Returns its record and the token's new expiry time.
 ///
 /// # Errors
 /// [`TokenError`].
-pub fn turn(
+pub fn change_expiry(
     tokens: &Tokens,
     config: &DelegationConfig,
     principal: &str,
     shown: &[u8],
-    turn: Turn,
+    change: ExpiryChange,
     now_ms: i64,
 ) -> Result<(MetadataRecord, i64), TokenError> {
     let is_it = |token: &&DelegationToken| {
-        thalweg_security::is_same(&proof(&config.secret, &token.record.token_id), shown)
+        thalweg_security::is_same(&token_hmac(&config.secret, &token.record.token_id), shown)
     };
     let token = tokens.iter().find(is_it).ok_or(TokenError::NotFound)?;
     if !token.is_for(principal) {
@@ -181,12 +186,12 @@ pub fn turn(
     if token.is_expired(now_ms) {
         return Err(TokenError::Expired);
     }
-    let lasts_ms = match turn {
-        Turn::Expire(lasts_ms) if lasts_ms < 0 => {
+    let lasts_ms = match change {
+        ExpiryChange::Expire(lasts_ms) if lasts_ms < 0 => {
             return Ok((removal(&token.record.token_id), now_ms));
         }
-        Turn::Renew(lasts_ms) if lasts_ms < 0 => config.renewal_ms,
-        Turn::Renew(lasts_ms) | Turn::Expire(lasts_ms) => lasts_ms,
+        ExpiryChange::Renew(lasts_ms) if lasts_ms < 0 => config.renewal_ms,
+        ExpiryChange::Renew(lasts_ms) | ExpiryChange::Expire(lasts_ms) => lasts_ms,
     };
     let expiration_timestamp = token.record.max_timestamp.min(now_ms.saturating_add(lasts_ms));
     let record = DelegationTokenRecord { expiration_timestamp, ..token.record.clone() };
@@ -198,7 +203,7 @@ pub fn removal(id: &str) -> MetadataRecord {
     RemoveDelegationTokenRecord { token_id: id.to_owned() }.into()
 }
 
-/// Whether one more may be there.
+/// Checks the limits for one more token.
 ///
 /// # Errors
 /// [`TokenError::TooMany`].
@@ -225,8 +230,13 @@ mod tests {
 
     fn made(lifetime_ms: i64) -> DelegationTokenRecord {
         let name = |name: &str| format!("User:{name}");
-        let wish = Wish { owner: name("al"), requester: name("al"), renewers: vec![name("bo")], lifetime_ms };
-        create(wish, &config(), [7; 16], NOW_MS)
+        let wanted = TokenRequest {
+            owner: name("al"),
+            requester: name("al"),
+            renewers: vec![name("bo")],
+            lifetime_ms,
+        };
+        create(wanted, &config(), [7; 16], NOW_MS)
     }
 
     #[test]
@@ -246,20 +256,26 @@ mod tests {
         let mut tokens = Tokens::default();
         let token = made(-1);
         tokens.set(&token);
-        let shown = proof(&config().secret, &token.token_id);
+        let shown = token_hmac(&config().secret, &token.token_id);
         let after = |who: &str, shown: &[u8], wanted, now_ms| {
-            turn(&tokens, &config(), who, shown, wanted, now_ms)
+            change_expiry(&tokens, &config(), who, shown, wanted, now_ms)
                 .map(|(record, ends_ms)| (record, ends_ms - NOW_MS))
         };
         let ends = |who, wanted| after(who, &shown, wanted, NOW_MS + 10).map(|(_, ends_ms)| ends_ms);
-        assert_eq!(ends("User:bo", Turn::Renew(-1)).ok(), Some(110));
-        assert_eq!(ends("User:al", Turn::Renew(5000)).ok(), Some(1000));
-        assert_eq!(ends("User:al", Turn::Expire(20)).ok(), Some(30));
-        let removed = after("User:al", &shown, Turn::Expire(-1), NOW_MS).unwrap();
+        assert_eq!(ends("User:bo", ExpiryChange::Renew(-1)).ok(), Some(110));
+        assert_eq!(ends("User:al", ExpiryChange::Renew(5000)).ok(), Some(1000));
+        assert_eq!(ends("User:al", ExpiryChange::Expire(20)).ok(), Some(30));
+        let removed = after("User:al", &shown, ExpiryChange::Expire(-1), NOW_MS).unwrap();
         assert_eq!(removed, (removal(&token.token_id), 0));
-        assert!(matches!(ends("User:eve", Turn::Renew(-1)), Err(TokenError::NotTheirs)));
-        assert!(matches!(after("User:al", b"other", Turn::Renew(-1), NOW_MS), Err(TokenError::NotFound)));
-        assert!(matches!(after("User:al", &shown, Turn::Renew(-1), NOW_MS + 101), Err(TokenError::Expired)));
+        assert!(matches!(ends("User:eve", ExpiryChange::Renew(-1)), Err(TokenError::NotTheirs)));
+        assert!(matches!(
+            after("User:al", b"other", ExpiryChange::Renew(-1), NOW_MS),
+            Err(TokenError::NotFound)
+        ));
+        assert!(matches!(
+            after("User:al", &shown, ExpiryChange::Renew(-1), NOW_MS + 101),
+            Err(TokenError::Expired)
+        ));
     }
 
     #[test]

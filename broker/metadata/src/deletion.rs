@@ -1,4 +1,4 @@
-//! Which topics a DeleteTopics request means, in both modes. Pure.
+//! Resolves the topics of a DeleteTopics request, for all control planes. No I/O.
 
 use std::collections::HashSet;
 

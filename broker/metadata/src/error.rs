@@ -11,11 +11,11 @@ pub enum ChangeError {
     Storage(String),
     #[error("the server is shutting down")]
     Closing,
-    /// The client has made too many changes lately.
+    /// The client has exceeded its controller mutation quota.
     #[error("The throttling quota has been exceeded.")]
     Throttled,
-    /// The log could not be read any more.
-    #[error("the change does not follow from the metadata: {0}")]
+    /// Storing it would make the metadata log impossible to replay.
+    #[error("the change is inconsistent with the current metadata: {0}")]
     Contradiction(#[from] Contradiction),
 }
 
@@ -30,19 +30,19 @@ impl ChangeError {
     }
 }
 
-/// A record that does not follow from those before it.
+/// A record that is inconsistent with those before it.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Contradiction {
     #[error("topic {name} ({id}) is created twice")]
     TopicTwice { name: String, id: Uuid },
     #[error("topic {id} does not exist")]
     NoTopic { id: Uuid },
-    #[error("partition {index} of topic {name} follows {count} partitions")]
+    #[error("partition {index} of topic {name} is out of order: the topic has {count} partitions")]
     PartitionOrder { name: String, index: i32, count: usize },
     #[error("partition {index} of topic {name} does not exist")]
     NoPartition { name: String, index: i32 },
     #[error("broker {id} is not registered")]
     NoBroker { id: i32 },
-    #[error("the next producer id falls from {from} to {to}")]
+    #[error("the next producer id decreases from {from} to {to}")]
     ProducerIds { from: i64, to: i64 },
 }

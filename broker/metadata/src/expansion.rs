@@ -1,6 +1,6 @@
-//! More partitions for a topic: validated as Kafka does it, in both modes, and put into a standalone broker's records.
+//! Validates CreatePartitions for all control planes, and builds the records of partitions with one replica. No I/O.
 //!
-//! Order and wording follow `ZkAdminManager.createPartitions` of Kafka 3.2.0. Pure: nothing is written here.
+//! The order and wording of the checks follow `ZkAdminManager.createPartitions` of Kafka 3.2.0.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -14,11 +14,11 @@ use crate::creation;
 use crate::error::ChangeError;
 use crate::image::{MetadataImage, Topic};
 
-/// What a client asks for.
+/// The requested partitions of one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Expansion {
     pub topic: String,
-    /// Partitions that there are afterwards.
+    /// The total number of partitions afterwards.
     pub count: i32,
     /// Brokers of each new partition; None to let the server choose.
     pub assignments: Option<Vec<Vec<i32>>>,
@@ -30,7 +30,8 @@ pub enum ExpansionError {
     #[error("The topic '{0}' does not exist.")]
     NoTopic(String),
     #[error(
-        "The number of partitions of the internal topic {0} cannot be changed: each key has its partition by a hash over them"
+        "The number of partitions of the internal topic {0} cannot be changed, because its keys are assigned to partitions \
+         by hash."
     )]
     Internal(String),
     #[error("Topic currently has {there} partitions, which is higher than the requested {asked}.")]
@@ -40,7 +41,7 @@ pub enum ExpansionError {
     #[error("{0}")]
     Assignment(String),
     #[error("A partition reassignment is in progress for the topic '{0}'.")]
-    Moving(String),
+    Reassigning(String),
     #[error("Excessively large number of partitions per request.")]
     TooMany,
     #[error("The topic is queued for deletion.")]
@@ -62,7 +63,7 @@ impl ExpansionError {
             ExpansionError::Internal(_) => ResponseError::InvalidRequest,
             ExpansionError::Fewer { .. } | ExpansionError::Same(_) => ResponseError::InvalidPartitions,
             ExpansionError::Assignment(_) => ResponseError::InvalidReplicaAssignment,
-            ExpansionError::Moving(_) => ResponseError::ReassignmentInProgress,
+            ExpansionError::Reassigning(_) => ResponseError::ReassignmentInProgress,
             ExpansionError::TooMany | ExpansionError::TooLarge(_) => ResponseError::PolicyViolation,
             ExpansionError::Deleting => ResponseError::InvalidTopicException,
             ExpansionError::ReplicationFactor(_) => ResponseError::InvalidReplicationFactor,
@@ -71,11 +72,11 @@ impl ExpansionError {
     }
 }
 
-/// Validates one topic of a CreatePartitions request, and says where the new partitions go. `room` is how many the request
+/// Validates one topic of a CreatePartitions request, and returns where the new partitions go. `room` is how many the request
 /// may still ask for.
 ///
 /// # Errors
-/// What Kafka would say.
+/// The error that Kafka returns.
 pub fn validate(
     expansion: &Expansion,
     catalog: &impl Catalog,
@@ -90,7 +91,7 @@ pub fn validate(
         return Err(ExpansionError::Internal(name()));
     }
     if topic.is_reassigning {
-        return Err(ExpansionError::Moving(name()));
+        return Err(ExpansionError::Reassigning(name()));
     }
     let (there, replicas, brokers) = (topic.partitions, topic.replication_factor, catalog.live_brokers());
     let asked = usize::try_from(expansion.count).unwrap_or(0);
@@ -130,10 +131,10 @@ pub fn plan(
     Ok((Arc::clone(topic), new.map(record).collect()))
 }
 
-/// Whether the partitions of these numbers can be on those brokers, in a topic whose first one has so many `replicas`.
+/// Validates the assignments of the `new` partitions of a topic with the replication factor `replicas`.
 ///
 /// # Errors
-/// Kafka's sentence.
+/// Kafka's message.
 fn check_assignments(
     assignments: &[Vec<i32>],
     new: Range<usize>,

@@ -1,7 +1,7 @@
-//! The immutable picture of the cluster that every request is answered from.
+//! The immutable metadata image that every request is served from.
 //!
-//! Copying an image copies a few pointers per topic, so a change costs time in proportion to the topics that
-//! there are, and readers cost nothing.
+//! Cloning an image copies a few pointers per topic, so a change takes time in proportion to the number of topics. Reading takes
+//! no lock.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,8 +16,8 @@ use crate::broker::{Broker, BrokerInfo};
 use crate::delegation::Tokens;
 use crate::internal_topic::InternalTopic;
 use crate::partition::{Partition, Placements};
+use crate::pending_deletion::PendingDeletions;
 use crate::quota::Quotas;
-use crate::remains::Remains;
 use crate::users::Users;
 
 /// One topic.
@@ -58,7 +58,7 @@ impl Topic {
         self.partitions.get(usize::try_from(index).ok()?)
     }
 
-    /// The partitions from index `first` on that have no log, in a cluster of one: there, these have no leader.
+    /// The partitions from index `first` on that have no leader. On a standalone broker these are the ones without a log.
     pub fn missing_logs(&self, first: usize) -> impl Iterator<Item = PartitionId> + '_ {
         let partitions = self.partition_ids().zip(&self.partitions).skip(first);
         partitions.filter(|(_, partition)| !partition.has_leader()).map(|(id, _)| id)
@@ -72,26 +72,26 @@ pub struct MetadataImage {
     pub broker: BrokerInfo,
     pub(crate) brokers: BTreeMap<i32, Arc<Broker>>,
     pub(crate) controller: Option<i32>,
-    /// The configuration in force: the file's, and over it what was set since.
+    /// The effective configuration: `server.properties` with the dynamic settings over it.
     pub config: Arc<BrokerConfig>,
-    /// The file's alone.
+    /// The configuration of `server.properties` only.
     pub(crate) file: Arc<BrokerConfig>,
     topics: BTreeMap<Arc<str>, Arc<Topic>>,
     ids: HashMap<Uuid, Arc<Topic>>,
     /// Every producer id below this may have been handed out.
     pub next_producer_id: i64,
     pub(crate) placements: Placements,
-    pub remains: Remains,
+    pub pending_deletions: PendingDeletions,
     pub(crate) users: Users,
     pub(crate) quotas: Quotas,
     pub(crate) acls: Arc<Acls>,
     pub(crate) tokens: Tokens,
-    /// Names that directories in log.dirs have which are not served.
+    /// Topic names whose directories in log.dirs are not served.
     pub withheld: Arc<BTreeSet<String>>,
 }
 
 impl MetadataImage {
-    /// No topics yet, nothing set but what is in the file, and this broker its own controller.
+    /// An image without topics or dynamic settings, with this broker as the controller.
     pub fn new(broker: BrokerInfo, file: Arc<BrokerConfig>) -> MetadataImage {
         MetadataImage {
             controller: Some(broker.id),
@@ -103,7 +103,7 @@ impl MetadataImage {
             topics: BTreeMap::new(),
             ids: HashMap::new(),
             next_producer_id: 0,
-            remains: Remains::default(),
+            pending_deletions: PendingDeletions::default(),
             users: Users::default(),
             quotas: Quotas::default(),
             acls: Arc::default(),
@@ -130,7 +130,7 @@ impl MetadataImage {
         self.topics.values()
     }
 
-    /// What is set over the file for this broker, or with an empty `id` for all; nothing is known of others.
+    /// The dynamic settings of this broker, or with an empty `id` the cluster's defaults. Other brokers' are not known.
     pub fn stored_settings(&self, id: &str) -> BTreeMap<String, String> {
         let stored = self.config.stored();
         match id {
@@ -140,22 +140,22 @@ impl MetadataImage {
         }
     }
 
-    /// What is set for a user: credentials.
+    /// A user's SCRAM credentials.
     pub fn user_settings(&self, user: &str) -> Option<&BTreeMap<String, String>> {
         self.users.get(user)
     }
 
-    /// All users for whom something is set.
+    /// All users with credentials.
     pub fn users(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
         self.users.iter()
     }
 
-    /// What clients may use.
+    /// The client quotas.
     pub fn quotas(&self) -> &Quotas {
         &self.quotas
     }
 
-    /// Who may do what, where there is an authorizer.
+    /// The ACLs. They apply only if an authorizer is configured.
     pub fn acls(&self) -> &Arc<Acls> {
         &self.acls
     }

@@ -26,8 +26,8 @@ mod image;
 mod internal_topic;
 mod name;
 mod partition;
+pub mod pending_deletion;
 pub mod quota;
-pub mod remains;
 mod replay;
 pub mod snapshot;
 pub mod testing;
@@ -41,7 +41,7 @@ pub use broker::{AdvertisedListener, Broker, BrokerInfo};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary};
 pub use control_plane::{
     Admin, ControlPlane, Election, ElectionResult, InterBroker, IsrOutcome, IsrProposal, LookupError,
-    MoveRefusal, PartitionName, Pending, Reassignment, ReassignmentTarget, TokenUpdate, UserSetting,
+    PartitionName, Pending, Reassignment, ReassignmentError, ReassignmentTarget, TokenUpdate, UserSetting,
 };
 pub use creation::{
     Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,
@@ -57,7 +57,7 @@ pub use internal_topic::{InternalTopic, OFFSETS_TOPIC, TRANSACTIONS_TOPIC, log_o
 pub use name::{METADATA_LOG, METADATA_TOPIC, check_topic_name};
 pub use partition::{Partition, Placement};
 pub use quota::{QuotaChange, Quotas, quota_record};
-pub use replay::{Change, Fold, PartitionChange};
+pub use replay::{ImageBuilder, MetadataDelta, PartitionDelta};
 pub use thalweg_net::Endpoint;
 pub use thalweg_runtime::CONTROLLER_SHARD;
 pub use users::record as user_record;

@@ -1,4 +1,4 @@
-//! Topic names in Kafka's words: which are legal, and why another is not.
+//! Validates topic names, with Kafka's messages.
 
 use thalweg_engine::format::names::{self, IllegalTopicName};
 
@@ -8,8 +8,10 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The directory of a standalone broker's metadata log, and of a KRaft node's.
 pub const METADATA_LOG: &str = "__cluster_metadata-0";
 
+/// Validates a topic name.
+///
 /// # Errors
-/// Kafka's sentence (`Topic.validate`) about a name that is not legal.
+/// Kafka's message (`Topic.validate`).
 pub fn check_topic_name(name: &str) -> Result<(), String> {
     names::check_topic_name(name).map_err(|illegal| match illegal {
         IllegalTopicName::Empty => "Topic name is illegal, it can't be empty".to_owned(),

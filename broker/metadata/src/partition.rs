@@ -1,7 +1,6 @@
-//! Where partitions are, and who leads them.
+//! The replicas and the leader of a partition.
 //!
-//! A cluster has many partitions and few different lists of brokers. So a partition points to its lists, and shares them
-//! with all others that have the same.
+//! A cluster has many partitions and few distinct replica lists, so partitions with equal lists share them.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -16,9 +15,9 @@ use crate::bounds::PLACEMENTS_MAX;
 pub struct Partition {
     /// The broker that leads it; -1 while there is none: LEADER_NOT_AVAILABLE.
     pub leader: i32,
-    /// Rises with every election; -1 if nobody knows it.
+    /// Increases with every election; -1 if unknown.
     pub leader_epoch: i32,
-    /// Rises with every change of the partition.
+    /// Increases with every change of the partition.
     pub partition_epoch: i32,
     pub placement: Arc<Placement>,
 }
@@ -26,7 +25,7 @@ pub struct Partition {
 /// The brokers that have a partition.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Placement {
-    /// In order of preference. While a reassignment goes on, the new ones and the old ones.
+    /// In order of preference. During a reassignment, both the new and the old replicas.
     pub replicas: Vec<i32>,
     /// Those that are in sync.
     pub isr: Vec<i32>,
@@ -106,7 +105,7 @@ impl Placements {
         if let Some(shared) = self.0.get(&placement) {
             return Arc::clone(shared);
         }
-        // Those that are in use come back by themselves.
+        // The placements that are in use are cached again as their partitions change.
         if self.0.len() >= PLACEMENTS_MAX {
             self.0.clear();
         }

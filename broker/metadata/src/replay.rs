@@ -1,13 +1,10 @@
-//! What a metadata record means: the only place that says so.
+//! Replays metadata records onto an image. This is the only place that interprets them.
 //!
-//! A record applied to an image gives the image after it, and what has changed. The start, this broker's own changes
-//! and those of other brokers all come through here, so that no two of them can disagree.
+//! The start, this broker's own changes and those of other brokers all come through here, so they cannot disagree. A record that
+//! is inconsistent with earlier ones is an error. No I/O.
 //!
-//! Strict: a record that contradicts the ones before it means a source that is wrong, and is an error rather than a
-//! guess. Pure: nothing is written, and nobody is told.
-//!
-//! Configurations are resolved late, since that costs more than all else: a topic's when a record about another topic
-//! comes, and what all topics inherit from the broker at the end, or [some at a time](Fold::resolve).
+//! Configurations are resolved late, because that is the most expensive step: a topic's when a record of another topic comes,
+//! and what all topics inherit from the broker at the end, or [in batches](ImageBuilder::resolve).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,22 +21,22 @@ use crate::broker::Broker;
 use crate::error::Contradiction;
 use crate::image::{MetadataImage, Topic};
 use crate::partition::Partition;
-use crate::remains::gone_topic;
+use crate::pending_deletion::gone_topic;
 
-/// What records have changed.
+/// The difference between two images.
 #[derive(Debug, Clone, Default)]
-pub struct Change {
-    /// Topics that there were not before. What else is told of them is not listed.
+pub struct MetadataDelta {
+    /// New topics. Their partitions and settings are not listed separately.
     pub created: BTreeSet<Uuid>,
-    /// Topics that are gone, as they were last.
+    /// Deleted topics, in their last state.
     pub removed: BTreeMap<Uuid, Arc<Topic>>,
     /// Partitions of the other topics.
-    pub partitions: BTreeMap<PartitionId, PartitionChange>,
-    /// Topics of which another configuration is in force.
+    pub partitions: BTreeMap<PartitionId, PartitionDelta>,
+    /// Topics whose effective configuration has changed.
     pub configured: BTreeSet<Uuid>,
     /// Whether this broker's settings have changed.
     pub is_broker_configured: bool,
-    /// Brokers that registered, anew or with something else to say.
+    /// Brokers whose registration is new or has changed.
     pub registered: BTreeSet<i32>,
     /// Brokers that are gone.
     pub unregistered: BTreeSet<i32>,
@@ -47,9 +44,9 @@ pub struct Change {
     pub has_producer_ids: bool,
 }
 
-/// What is new of a partition.
+/// What has changed in a partition.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PartitionChange {
+pub struct PartitionDelta {
     /// All of it.
     pub is_added: bool,
     /// Its leader, or only the leader's epoch.
@@ -59,11 +56,11 @@ pub struct PartitionChange {
     pub has_replicas: bool,
 }
 
-impl PartitionChange {
-    fn between(before: Option<&Partition>, after: &Partition) -> PartitionChange {
-        let Some(before) = before else { return PartitionChange { is_added: true, ..Default::default() } };
+impl PartitionDelta {
+    fn between(before: Option<&Partition>, after: &Partition) -> PartitionDelta {
+        let Some(before) = before else { return PartitionDelta { is_added: true, ..Default::default() } };
         let (old, new) = (&before.placement, &after.placement);
-        PartitionChange {
+        PartitionDelta {
             is_added: false,
             has_leader: (before.leader, before.leader_epoch) != (after.leader, after.leader_epoch),
             has_isr: old.isr != new.isr,
@@ -71,7 +68,7 @@ impl PartitionChange {
         }
     }
 
-    fn add(&mut self, later: PartitionChange) {
+    fn add(&mut self, later: PartitionDelta) {
         self.is_added |= later.is_added;
         self.has_leader |= later.has_leader;
         self.has_isr |= later.has_isr;
@@ -80,28 +77,35 @@ impl PartitionChange {
 }
 
 /// An image that records are being applied to.
-pub struct Fold {
+pub struct ImageBuilder {
     image: MetadataImage,
-    change: Change,
+    change: MetadataDelta,
     /// When the records that are applied next were written, by the wall clock, ms.
     pub now_ms: i64,
-    /// What the last record was about. The image has it as it was before.
+    /// The topic of the last record. The image still has its previous state.
     open: Option<OpenTopic>,
-    /// Everything that is set for this broker and for all, if some of it is not in the image.
+    /// All dynamic broker settings, if the image does not have some of them yet.
     dynamic: Option<DynamicConfig>,
-    /// Topics that have not been given what they inherit from the broker now.
+    /// Topics that have not inherited the broker's changed settings yet.
     stale: Vec<Uuid>,
 }
 
 struct OpenTopic {
     topic: Topic,
-    /// Everything that is set for it, if that has changed.
+    /// All of its settings, if any has changed.
     settings: Option<BTreeMap<String, String>>,
 }
 
-impl Fold {
-    pub fn new(image: MetadataImage) -> Fold {
-        Fold { image, change: Change::default(), now_ms: 0, open: None, dynamic: None, stale: Vec::new() }
+impl ImageBuilder {
+    pub fn new(image: MetadataImage) -> ImageBuilder {
+        ImageBuilder {
+            image,
+            change: MetadataDelta::default(),
+            now_ms: 0,
+            open: None,
+            dynamic: None,
+            stale: Vec::new(),
+        }
     }
 
     /// Applies `records` in their order.
@@ -138,7 +142,7 @@ impl Fold {
                 Ok(())
             }
             MetadataRecord::AccessControlEntry(record) => {
-                // One that speaks of what there is not yet here allows and denies nothing.
+                // An ACL with an unknown code neither allows nor denies anything.
                 if let Some(binding) = acl_record::binding(record) {
                     Arc::make_mut(&mut self.image.acls).insert(record.id, binding);
                 }
@@ -156,7 +160,7 @@ impl Fold {
                 self.image.tokens.remove(&token.token_id);
                 Ok(())
             }
-            // What this version speaks does not depend on them.
+            // No feature of this version depends on them.
             MetadataRecord::FeatureLevel(_) => Ok(()),
         }
     }
@@ -176,7 +180,7 @@ impl Fold {
         &self.image
     }
 
-    /// Gives up to `count` topics what they inherit from the broker now. Whether there are more.
+    /// Resolves the inherited settings of up to `count` topics. Returns whether more are left.
     pub fn resolve(&mut self, count: usize) -> bool {
         self.close();
         for id in self.stale.split_off(self.stale.len().saturating_sub(count)) {
@@ -191,10 +195,10 @@ impl Fold {
         !self.stale.is_empty()
     }
 
-    /// The image after all records, and what is new in it.
-    pub fn finish(mut self) -> (MetadataImage, Change) {
+    /// The image after all records, and the delta.
+    pub fn finish(mut self) -> (MetadataImage, MetadataDelta) {
         self.resolve(usize::MAX);
-        let Change { created, configured, .. } = &mut self.change;
+        let MetadataDelta { created, configured, .. } = &mut self.change;
         configured.retain(|id| !created.contains(id) && self.image.topic_by_id(*id).is_some());
         (self.image, self.change)
     }
@@ -204,7 +208,7 @@ impl Fold {
         if self.image.topic_by_id(id).is_some() || self.image.topic(name).is_some() {
             return Err(Contradiction::TopicTwice { name: name.to_owned(), id });
         }
-        self.image.remains.remove(id);
+        self.image.pending_deletions.remove(id);
         let topic = Topic {
             name: name.to_owned(),
             id,
@@ -220,7 +224,7 @@ impl Fold {
     fn remove(&mut self, id: Uuid) -> Result<(), Contradiction> {
         self.close_topic();
         let topic = self.image.remove(id).ok_or(Contradiction::NoTopic { id })?;
-        self.image.remains.insert(id, topic.name.clone(), self.now_ms);
+        self.image.pending_deletions.insert(id, topic.name.clone(), self.now_ms);
         let of_topic =
             PartitionId { topic: id, index: i32::MIN }..=PartitionId { topic: id, index: i32::MAX };
         self.change.partitions.extract_if(of_topic, |_, _| true).for_each(drop);
@@ -230,7 +234,7 @@ impl Fold {
         Ok(())
     }
 
-    /// The state of the next partition, or another state of one that there is.
+    /// Adds the next partition, or replaces the state of an existing one.
     fn set_partition(&mut self, record: &PartitionRecord) -> Result<(), Contradiction> {
         let index = record.partition_id;
         let topic = &self.open(record.topic_id)?.topic;
@@ -255,12 +259,12 @@ impl Fold {
 
     fn put(&mut self, topic: Uuid, place: usize, partition: Partition) -> Result<(), Contradiction> {
         let partitions = &mut self.open(topic)?.topic.partitions;
-        let change = PartitionChange::between(partitions.get(place), &partition);
+        let change = PartitionDelta::between(partitions.get(place), &partition);
         match partitions.get_mut(place) {
             Some(there) => *there = partition,
             None => partitions.push(partition),
         }
-        if change != PartitionChange::default() && !self.change.created.contains(&topic) {
+        if change != PartitionDelta::default() && !self.change.created.contains(&topic) {
             let id = PartitionId { topic, index: i32::try_from(place).unwrap_or(i32::MAX) };
             self.change.partitions.entry(id).or_default().add(change);
         }
@@ -296,7 +300,7 @@ impl Fold {
 
     fn set_config(&mut self, record: &ConfigRecord) {
         if let Some(topic) = gone_topic(record) {
-            return self.image.remains.remove(topic);
+            return self.image.pending_deletions.remove(topic);
         }
         let settings = match record.resource_type {
             ConfigRecord::TOPIC => self.topic_settings(&record.resource_name),
@@ -323,7 +327,7 @@ impl Fold {
         }))
     }
 
-    /// None for another broker, whose settings are its own affair.
+    /// None for another broker, whose settings are not kept here.
     fn broker_settings(&mut self, name: &str) -> Option<&mut BTreeMap<String, String>> {
         let is_cluster = name.is_empty();
         if !is_cluster && name != self.image.broker.id.to_string() {
@@ -360,7 +364,7 @@ impl Fold {
         self.image.insert(Arc::new(topic));
     }
 
-    /// Brings into the image what is not there yet, except what [`resolve`](Self::resolve) does.
+    /// Moves the pending changes into the image, except those that [`resolve`](Self::resolve) makes.
     fn close(&mut self) {
         self.close_topic();
         if let Some(stored) = self.dynamic.take() {
@@ -392,8 +396,8 @@ mod tests {
     fn fold(
         image: MetadataImage,
         records: &[MetadataRecord],
-    ) -> Result<(MetadataImage, Change), Contradiction> {
-        let mut fold = Fold::new(image);
+    ) -> Result<(MetadataImage, MetadataDelta), Contradiction> {
+        let mut fold = ImageBuilder::new(image);
         fold.apply_all(records)?;
         Ok(fold.finish())
     }
@@ -418,7 +422,7 @@ mod tests {
         assert_eq!(image.topics().count(), 1);
         let topic = image.topic_by_id(Uuid::from_u128(201)).unwrap();
         assert!(topic.config.overrides.is_empty() && topic.partitions.len() == 2);
-        assert!(image.remains.has(Uuid::from_u128(200), None));
+        assert!(image.pending_deletions.has(Uuid::from_u128(200), None));
     }
 
     #[test]
@@ -456,8 +460,8 @@ mod tests {
         let ids = |ids: &[u128]| ids.iter().copied().map(Uuid::from_u128).collect::<Vec<_>>();
         assert!(change.created.iter().eq(&ids(&[202])) && change.removed.keys().eq(&ids(&[201])));
         assert!(change.configured.is_empty());
-        let added = PartitionChange { is_added: true, ..PartitionChange::default() };
-        let led = PartitionChange { has_leader: true, ..PartitionChange::default() };
+        let added = PartitionDelta { is_added: true, ..PartitionDelta::default() };
+        let led = PartitionDelta { has_leader: true, ..PartitionDelta::default() };
         assert!(change.partitions.iter().map(|(id, change)| (id.index, *change)).eq([(1, led), (2, added)]));
         assert_eq!(image.topic("a").unwrap().partitions.len(), 3);
     }
@@ -482,7 +486,7 @@ mod tests {
         let Placement { replicas, isr, adding, removing, lost } = &*after.placement;
         assert_eq!((&replicas[..], &isr[..], &adding[..]), (&[1, 2][..], &[2][..], &[2][..]));
         assert!(removing.is_empty() && *lost == [1]);
-        let all = PartitionChange { is_added: false, has_leader: true, has_isr: true, has_replicas: true };
+        let all = PartitionDelta { is_added: false, has_leader: true, has_isr: true, has_replicas: true };
         assert!(change.partitions.into_values().eq([all]));
     }
 

@@ -1,4 +1,4 @@
-//! The whole state as records: what the metadata log goes on from once it has grown.
+//! A snapshot: the whole image as records, which replace the earlier ones in the metadata log.
 
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, ProducerIdsRecord};
 
@@ -30,7 +30,7 @@ pub fn records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let clients =
         image.users.records().chain(image.quotas.records()).chain(acl::record::records(&image.acls));
     let clients = clients.chain(image.tokens.records());
-    head.chain(clients).chain(image.remains.records()).chain(topics).collect()
+    head.chain(clients).chain(image.pending_deletions.records()).chain(topics).collect()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionRecord, T
 use uuid::Uuid;
 
 use crate::creation::{MetricNames, partition_record, plan};
-use crate::replay::Fold;
+use crate::replay::ImageBuilder;
 use crate::{BrokerInfo, Endpoint, MetadataImage, TopicSpec};
 
 impl MetadataImage {
@@ -60,8 +60,8 @@ impl MetadataImage {
 
     /// The image after `records`.
     pub fn after(self, records: &[MetadataRecord]) -> MetadataImage {
-        let mut fold = Fold::new(self);
-        fold.apply_all(records).unwrap();
-        fold.finish().0
+        let mut builder = ImageBuilder::new(self);
+        builder.apply_all(records).unwrap();
+        builder.finish().0
     }
 }

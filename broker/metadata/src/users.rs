@@ -1,4 +1,4 @@
-//! What is set for users, as Kafka has it below `/config/users`: credentials by the name of their mechanism.
+//! Users' SCRAM credentials by mechanism, as Kafka stores them below `/config/users`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

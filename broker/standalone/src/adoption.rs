@@ -1,18 +1,17 @@
-//! What the log directories have that the metadata lacks, and the other way round, at start.
+//! Reconciles the metadata with the log directories at the start.
 //!
-//! Kafka may have had the directories since this server last did. It tells nobody what it changed, but it can be seen:
+//! Kafka may have used the directories since this broker last did. Its changes can be inferred:
 //!
 //! | found | means |
 //! |---|---|
-//! | logs of an unknown topic | it was created: adopted, and keeps its records for ever |
+//! | logs of an unknown topic | it was created: it is adopted, with retention off |
 //! | more partitions than a topic has | they were added |
 //! | another topic id under a name, and no log of the old one | it was deleted and created again |
-//! | no log of a topic, and another server was here since | it was deleted |
-//! | logs of a topic that *this* server deleted | a crash held their removal up: they are removed |
-//! | several topic ids under one name | nobody can tell which counts: withheld, and left as they are |
+//! | no log of a topic, and another broker process has run since | it was deleted |
+//! | logs of a topic that *this* broker deleted | a crash interrupted the deletion: they are removed |
+//! | several topic ids under one name | ambiguous: not served, and left unchanged |
 //!
-//! Nothing is concluded from what is missing while it may be in a directory that cannot be looked into. Pure:
-//! [`start`](crate::start) carries it out.
+//! Nothing is concluded from a missing log while a directory is offline. No I/O: [`start`](crate::start) acts on the findings.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::PathBuf;
@@ -21,11 +20,10 @@ use thalweg_engine::format::metadata_record::{MetadataRecord, RemoveTopicRecord}
 use thalweg_engine::format::topic_id;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_metadata::bounds::PARTITIONS_PER_CREATION_MAX;
-use thalweg_metadata::{InternalTopic, MetadataImage, creation, remains};
+use thalweg_metadata::{InternalTopic, MetadataImage, creation, pending_deletion};
 use uuid::Uuid;
 
-/// What adopted topics are told: their configuration is not in the directory, and what
-/// is deleted wrongly is gone.
+/// The settings of an adopted topic. Its configuration is not in the directory, and a wrong deletion cannot be undone.
 const KEEP_EVERYTHING: [(&str, &str); 2] = [("retention.bytes", "-1"), ("retention.ms", "-1")];
 
 /// A log that recovery found.
@@ -40,11 +38,11 @@ pub(crate) struct FoundLog {
 
 /// What is known of the log directories beside their logs.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Surroundings {
-    /// All of them can be looked into.
-    pub is_all: bool,
+pub(crate) struct DirectoryState {
+    /// None of them is offline or unmounted.
+    pub is_complete: bool,
     /// When another server last started with them, by the wall clock, ms.
-    pub others_ms: Option<i64>,
+    pub foreign_start_ms: Option<i64>,
 }
 
 /// See the module.
@@ -61,8 +59,8 @@ pub(crate) struct Findings {
 /// Logs of one name by their topic id.
 type ById<'a> = BTreeMap<Uuid, Vec<&'a FoundLog>>;
 
-/// Holds `found` against the metadata.
-pub(crate) fn judge(image: &MetadataImage, found: &[FoundLog], surroundings: Surroundings) -> Findings {
+/// Compares the logs that were `found` with the metadata.
+pub(crate) fn reconcile(image: &MetadataImage, found: &[FoundLog], directories: DirectoryState) -> Findings {
     let mut findings = Findings::default();
     let mut known: HashMap<Uuid, Vec<&FoundLog>> = HashMap::new();
     let mut unknown: BTreeMap<&str, ById<'_>> = BTreeMap::new();
@@ -70,7 +68,9 @@ pub(crate) fn judge(image: &MetadataImage, found: &[FoundLog], surroundings: Sur
         let id = log.id.topic;
         match image.topic_by_id(id) {
             Some(topic) if topic.name == log.topic => known.entry(id).or_default().push(log),
-            None if image.remains.has(id, surroundings.others_ms) => findings.remains.push(log.clone()),
+            None if image.pending_deletions.has(id, directories.foreign_start_ms) => {
+                findings.remains.push(log.clone())
+            }
             _ => unknown.entry(&log.topic).or_default().entry(id).or_default().push(log),
         }
     }
@@ -80,14 +80,17 @@ pub(crate) fn judge(image: &MetadataImage, found: &[FoundLog], surroundings: Sur
         let logs = known.get(&id).map_or(&[][..], Vec::as_slice);
         let is_gone = match unknown.contains_key(&*topic.name) {
             true => adoptable.contains_key(&*topic.name),
-            false => surroundings.others_ms.is_some_and(|others_ms| others_ms > topic.created_ms),
+            false => directories
+                .foreign_start_ms
+                .is_some_and(|foreign_start_ms| foreign_start_ms > topic.created_ms),
         };
-        if logs.is_empty() && surroundings.is_all && is_gone {
+        if logs.is_empty() && directories.is_complete && is_gone {
             tracing::warn!(
                 topic = topic.name,
-                "Another server had log.dirs meanwhile, and this topic is not there any more"
+                "Removing a topic from the metadata: another broker process has used log.dirs since the last start, and the \
+                 topic's logs are gone"
             );
-            findings.records.extend([RemoveTopicRecord { topic_id: id }.into(), remains::gone(id)]);
+            findings.records.extend([RemoveTopicRecord { topic_id: id }.into(), pending_deletion::gone(id)]);
             continue;
         }
         let count = count_with(there, logs, &mut findings.withheld);
@@ -95,7 +98,7 @@ pub(crate) fn judge(image: &MetadataImage, found: &[FoundLog], surroundings: Sur
             tracing::warn!(
                 topic = topic.name,
                 partitions = count,
-                "Adopted partitions that another server added"
+                "Adopted partitions that another broker process has added to log.dirs"
             );
             let added = (0..).take(count).skip(there);
             let record = |index| creation::partition_record(index, id, image.broker.id).into();
@@ -104,7 +107,7 @@ pub(crate) fn judge(image: &MetadataImage, found: &[FoundLog], surroundings: Sur
     }
     for (name, by_id) in &unknown {
         let holder = image.topic(name).map(|topic| topic.id);
-        let is_free = holder.is_none_or(|id| surroundings.is_all && !known.contains_key(&id));
+        let is_free = holder.is_none_or(|id| directories.is_complete && !known.contains_key(&id));
         match adoptable.get(name) {
             Some(id) if is_free => {
                 let count = count_with(0, &by_id[id], &mut findings.withheld);
@@ -143,7 +146,8 @@ fn count_with(before: usize, logs: &[&FoundLog], withheld: &mut Vec<FoundLog>) -
             _ => {
                 let directory = log.directory.display();
                 tracing::error!(
-                    "{directory} is not served: its topic has no partition of that number. Move it out of log.dirs"
+                    "{directory} is not served: its topic has no partition with that index. Move the directory out of \
+                     log.dirs."
                 );
                 withheld.push((*log).clone());
             }
@@ -152,7 +156,7 @@ fn count_with(before: usize, logs: &[&FoundLog], withheld: &mut Vec<FoundLog>) -
     count
 }
 
-/// Says why, and what to do.
+/// Logs why the directories are not served, and what to do.
 fn withhold(name: &str, holder: Option<Uuid>, by_id: &ById<'_>) {
     let described = |(id, logs): (&Uuid, &Vec<&FoundLog>)| {
         let directory = logs.first().map(|log| log.directory.display().to_string());
@@ -162,9 +166,9 @@ fn withhold(name: &str, holder: Option<Uuid>, by_id: &ById<'_>) {
     ids.extend(holder.map(|id| format!("{} in the others", topic_id::format(id))));
     tracing::error!(
         topic = name,
-        "Not served, and left as they are: directories in log.dirs that say another topic id than others of this name ({}). If \
-         they are partitions of one topic, remove the file partition.metadata from all of them; else move those of the \
-         wrong topic out of log.dirs. Then start again",
+        "Directories of one topic name in log.dirs have different topic IDs ({}). They are not served, and left unchanged. \
+         If they are partitions of one topic, remove the file partition.metadata from all of them. Otherwise move those of \
+         the wrong topic out of log.dirs. Then restart the broker.",
         ids.join(", ")
     );
 }
@@ -183,8 +187,8 @@ fn adopt(name: &str, id: Uuid, count: usize, image: &MetadataImage) -> Vec<Metad
         topic = name,
         id = topic_id::format(id),
         partitions = count,
-        "Adopted a topic that another server wrote; its configs are not known here, so it keeps its records for ever \
-         (retention.ms=-1, retention.bytes=-1)"
+        "Adopted a topic that another broker process has written to log.dirs. Its configuration is unknown, so retention is \
+         off for it (retention.ms=-1, retention.bytes=-1)."
     );
     creation::records(name, id, &keep, count, image.broker.id)
 }
@@ -198,11 +202,11 @@ pub(crate) fn withheld_names(withheld: &[FoundLog]) -> BTreeSet<String> {
 mod tests {
     use super::*;
     use crate::election::elect_all;
-    use thalweg_metadata::Fold;
+    use thalweg_metadata::ImageBuilder;
 
-    const ALONE: Surroundings = Surroundings { is_all: true, others_ms: None };
+    const ALONE: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: None };
     /// Kafka started at 50.
-    const AFTER_KAFKA: Surroundings = Surroundings { is_all: true, others_ms: Some(50) };
+    const AFTER_KAFKA: DirectoryState = DirectoryState { is_complete: true, foreign_start_ms: Some(50) };
 
     fn nothing() -> MetadataImage {
         MetadataImage::sample(1, &[])
@@ -218,18 +222,18 @@ mod tests {
     fn start(
         before: &MetadataImage,
         found: &[FoundLog],
-        surroundings: Surroundings,
+        directories: DirectoryState,
     ) -> (MetadataImage, Findings) {
-        let mut findings = judge(before, found, surroundings);
+        let mut findings = reconcile(before, found, directories);
         let records = std::mem::take(&mut findings.records);
         (after(before, &records, 10), findings)
     }
 
     fn after(before: &MetadataImage, records: &[MetadataRecord], now_ms: i64) -> MetadataImage {
-        let mut fold = Fold::new(before.clone());
-        fold.now_ms = now_ms;
-        fold.apply_all(records).unwrap();
-        fold.finish().0
+        let mut builder = ImageBuilder::new(before.clone());
+        builder.now_ms = now_ms;
+        builder.apply_all(records).unwrap();
+        builder.finish().0
     }
 
     /// Topics that this server knows since 10, each with its logs.
@@ -252,9 +256,9 @@ mod tests {
         let (image, findings) = start(&nothing(), &found, AFTER_KAFKA);
         assert_eq!(topics(&image), [("a", 500, 3), ("b", 600, 1)]);
         assert!(findings.remains.is_empty() && findings.withheld.is_empty());
-        let mut fold = Fold::new(image);
-        elect_all(&mut fold, &found);
-        let image = fold.finish().0;
+        let mut builder = ImageBuilder::new(image);
+        elect_all(&mut builder, &found);
+        let image = builder.finish().0;
         let a = image.topic("a").unwrap();
         let epochs: Vec<_> = a.partitions.iter().map(|partition| partition.leader_epoch).collect();
         assert_eq!(epochs, [5, -1, 5]);
@@ -281,10 +285,10 @@ mod tests {
         assert_eq!(topics(&start(&ours, &rest, AFTER_KAFKA).0), [("b", 600, 1)]);
         // Without Kafka it is one whose creation a crash interrupted.
         assert_eq!(topics(&start(&ours, &rest, ALONE).0).len(), 2);
-        let later = Surroundings { others_ms: Some(9), ..ALONE };
+        let later = DirectoryState { foreign_start_ms: Some(9), ..ALONE };
         assert_eq!(topics(&start(&ours, &rest, later).0).len(), 2);
         // Its logs may be in the directory that is missing.
-        let partly = Surroundings { is_all: false, ..AFTER_KAFKA };
+        let partly = DirectoryState { is_complete: false, ..AFTER_KAFKA };
         assert_eq!(topics(&start(&ours, &rest, partly).0).len(), 2);
     }
 
@@ -293,9 +297,9 @@ mod tests {
         let ours = known(&[log("a", 500, 0), log("a", 500, 1)]);
         let (image, findings) = start(&ours, &[log("a", 501, 0)], AFTER_KAFKA);
         assert_eq!(topics(&image), [("a", 501, 1)]);
-        assert!(findings.withheld.is_empty() && image.remains.ids().next().is_none());
+        assert!(findings.withheld.is_empty() && image.pending_deletions.ids().next().is_none());
         // The old one may be in the directory that is missing.
-        let partly = Surroundings { is_all: false, ..AFTER_KAFKA };
+        let partly = DirectoryState { is_complete: false, ..AFTER_KAFKA };
         let (image, findings) = start(&ours, &[log("a", 501, 0)], partly);
         assert_eq!((topics(&image), findings.withheld), (vec![("a", 500, 2)], vec![log("a", 501, 0)]));
     }
@@ -306,17 +310,17 @@ mod tests {
         let found = [log("a", 500, 0), log("b", 600, 0)];
         let (image, findings) = start(&ours, &found, ALONE);
         assert_eq!((topics(&image), findings.remains), (vec![("b", 600, 1)], vec![log("a", 500, 0)]));
-        let before = Surroundings { others_ms: Some(15), ..ALONE };
+        let before = DirectoryState { foreign_start_ms: Some(15), ..ALONE };
         assert_eq!(start(&ours, &found, before).1.remains.len(), 1);
         let (image, findings) = start(&ours, &found, AFTER_KAFKA);
         assert_eq!((topics(&image), findings.remains), (vec![("a", 500, 1), ("b", 600, 1)], vec![]));
-        assert!(image.remains.ids().next().is_none());
+        assert!(image.pending_deletions.ids().next().is_none());
     }
 
     #[test]
     fn a_deleted_topic_that_is_put_back_is_served() {
         let ours = deleted(&known(&[log("a", 500, 0)]), 500, 20);
-        let ours = after(&ours, &[remains::gone(Uuid::from_u128(500))], 21);
+        let ours = after(&ours, &[pending_deletion::gone(Uuid::from_u128(500))], 21);
         let (image, findings) = start(&ours, &[log("a", 500, 0)], ALONE);
         assert_eq!((topics(&image), findings.remains), (vec![("a", 500, 1)], vec![]));
     }

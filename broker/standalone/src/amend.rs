@@ -1,11 +1,11 @@
-//! The controller's changes to what exists: partitions added to topics, configurations altered.
+//! The controller's changes to existing topics and settings.
 //!
 //! ```text
-//! expand: check against the image -> records durable -> new logs on their home shards -> image -> answer
-//! alter:  check against the image -> records durable -> image -> every log has its options -> answer
+//! expand: validate -> records durable -> new logs on their owning shards -> image -> response
+//! alter:  validate -> records durable -> image -> every log has its options -> response
 //! ```
 //!
-//! All that is valid in one request becomes durable as one batch. A setting that is acknowledged is in force.
+//! All valid items of one request become durable as one batch. An acknowledged setting has been applied.
 
 use std::sync::Arc;
 
@@ -21,19 +21,19 @@ use crate::controller::{Controller, Shards, Source};
 use crate::election;
 
 impl<S: Source, H: Shards> Controller<S, H> {
-    /// Adds partitions to topics, or only says whether it would. One answer per expansion, in their order.
+    /// Adds partitions to topics, or only validates. One result per expansion, in order.
     pub(crate) async fn expand(
         &self,
         expansions: Vec<Expansion>,
         validate_only: bool,
     ) -> Vec<Result<(), ExpansionError>> {
-        let _turn = self.turn.acquire(1).await;
-        let mut fold = self.fold();
+        let _lock = self.lock.acquire(1).await;
+        let mut builder = self.builder();
         let (mut records, mut room) = (Vec::new(), PARTITIONS_PER_CREATION_MAX);
         // The topic as it was, and its new partitions.
         let mut plan = |expansion: &Expansion| -> Result<(Arc<Topic>, Vec<PartitionId>), ExpansionError> {
-            let (topic, new) = expansion::plan(expansion, fold.image(), room)?;
-            let topic_after = fold.topic_after(topic.id, &new).map_err(ChangeError::from)?;
+            let (topic, new) = expansion::plan(expansion, builder.image(), room)?;
+            let topic_after = builder.topic_after(topic.id, &new).map_err(ChangeError::from)?;
             room -= new.len();
             records.extend(new);
             let new = topic_after.partition_ids().skip(topic.partitions.len()).collect();
@@ -46,53 +46,53 @@ impl<S: Source, H: Shards> Controller<S, H> {
         if !records.is_empty()
             && let Err(error) = self.source.append(records).await
         {
-            tracing::error!(%error, "no partition was created");
+            tracing::error!(%error, "Failed to create partitions");
             return planned.into_iter().map(|plan| plan.and_then(|_| Err(error.clone().into()))).collect();
         }
-        let mut answers = Vec::with_capacity(planned.len());
+        let mut results = Vec::with_capacity(planned.len());
         for plan in planned {
             let (topic, new) = match plan {
                 Ok(plan) => plan,
                 Err(error) => {
-                    answers.push(Err(error));
+                    results.push(Err(error));
                     continue;
                 }
             };
             let (there, added) = (topic.partitions.len(), new.len());
-            election::apply(&mut fold, &self.create_logs(&topic, there, new).await);
+            election::apply(&mut builder, &self.create_logs(&topic, there, new).await);
             tracing::info!(topic = topic.name, partitions = there + added, "Added partitions");
-            answers.push(Ok(()));
+            results.push(Ok(()));
         }
-        self.show(fold.finish().0).await;
-        answers
+        self.publish(builder.finish().0).await;
+        results
     }
 
-    /// Sets what records say of users, or of their quotas.
+    /// Applies records that set credentials or quotas.
     ///
     /// # Errors
     /// When it could not be made durable; nothing has changed then.
     pub(crate) async fn set_clients(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError> {
-        let _turn = self.turn.acquire(1).await;
-        let mut fold = self.fold();
-        fold.apply_all(&records)?;
+        let _lock = self.lock.acquire(1).await;
+        let mut builder = self.builder();
+        builder.apply_all(&records)?;
         self.source.append(records).await?;
-        self.show(fold.finish().0).await;
+        self.publish(builder.finish().0).await;
         Ok(())
     }
 
-    /// Alters configurations, or only says whether it would. One answer per alteration, in their order.
+    /// Alters configurations, or only validates. One result per alteration, in order.
     pub(crate) async fn alter(
         &self,
         alterations: Vec<Alteration>,
         validate_only: bool,
     ) -> Vec<Result<(), AlterationError>> {
-        let _turn = self.turn.acquire(1).await;
-        let mut fold = self.fold();
-        let (mut records, mut answers) = (Vec::new(), Vec::new());
+        let _lock = self.lock.acquire(1).await;
+        let mut builder = self.builder();
+        let (mut records, mut results) = (Vec::new(), Vec::new());
         for alteration in &alterations {
-            let planned = alteration::plan(alteration, fold.image());
-            answers.push(planned.and_then(|planned| {
-                fold.apply_all(&planned).map_err(ChangeError::from)?;
+            let planned = alteration::plan(alteration, builder.image());
+            results.push(planned.and_then(|planned| {
+                builder.apply_all(&planned).map_err(ChangeError::from)?;
                 records.extend(planned);
                 Ok(())
             }));
@@ -100,25 +100,25 @@ impl<S: Source, H: Shards> Controller<S, H> {
             self.shards.pause().await;
         }
         if validate_only || records.is_empty() {
-            return answers;
+            return results;
         }
         if let Err(error) = self.source.append(records).await {
-            tracing::error!(%error, "no configuration was altered");
+            tracing::error!(%error, "Failed to alter configurations");
             let error = AlterationError::from(error);
-            return answers.into_iter().map(|answer| answer.and_then(|()| Err(error.clone()))).collect();
+            return results.into_iter().map(|result| result.and_then(|()| Err(error.clone()))).collect();
         }
-        for (alteration, _) in alterations.iter().zip(&answers).filter(|(_, answer)| answer.is_ok()) {
+        for (alteration, _) in alterations.iter().zip(&results).filter(|(_, result)| result.is_ok()) {
             let settings: Vec<&str> = alteration.edits.iter().map(|edit| edit.name.as_str()).collect();
             tracing::info!(resource = ?alteration.resource, settings = settings.join(","), "Altered configuration");
         }
-        while fold.resolve(TOPICS_PER_TURN) {
+        while builder.resolve(TOPICS_PER_TURN) {
             self.shards.pause().await;
         }
-        let (next, change) = fold.finish();
+        let (next, change) = builder.finish();
         let changed = change.configured.iter().filter_map(|id| next.topic_by_id(*id)).cloned().collect();
         let cleaner = next.config.cleaner.clone();
-        self.show(next).await;
+        self.publish(next).await;
         self.shards.reconfigure(changed, cleaner).await;
-        answers
+        results
     }
 }

@@ -1,13 +1,12 @@
-//! Batches of the metadata log: a change is one; the whole state, a snapshot, is one or several.
+//! The batches of the metadata log. A change is one batch, and a snapshot is one or several.
 //!
-//! What the first record of a batch has as its key says what the batch is: no key, a change; `snapshot`, the
-//! whole state; `snapshot.first`, `snapshot.more` and `snapshot.last`, parts of it in this order with nothing
-//! in between. Parts count once the last is there: a crash before that leaves a beginning that is passed
-//! over, and what the log said before holds.
+//! The key of a batch's first record gives its type: no key for a change, `snapshot` for a whole snapshot, and `snapshot.first`,
+//! `snapshot.more` and `snapshot.last` for consecutive parts of one. Parts take effect with the last one. After a crash before
+//! that they are skipped, and the earlier records still hold.
 
 use bytes::Bytes;
 use thalweg_engine::format::metadata_record::{DecodeError, MetadataRecord};
-use thalweg_metadata::{ChangeError, Contradiction, Fold, MetadataImage};
+use thalweg_metadata::{ChangeError, Contradiction, ImageBuilder, MetadataImage};
 use thalweg_protocol::batch::{BatchBuilder, BatchView, RecordError};
 
 use crate::bounds::METADATA_SNAPSHOT_BATCH_BYTES;
@@ -17,14 +16,14 @@ const FIRST: &[u8] = b"snapshot.first";
 const MORE: &[u8] = b"snapshot.more";
 const LAST: &[u8] = b"snapshot.last";
 
-/// What is wrong with a batch that is whole.
+/// Why a batch with a valid checksum cannot be replayed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BatchFault {
-    #[error("the batch is compressed, which metadata is not")]
+    #[error("the batch is compressed, and metadata batches never are")]
     Compressed,
     #[error("a record has no value")]
     NoValue,
-    #[error("it goes on with a snapshot that does not begin")]
+    #[error("the batch continues a snapshot whose first batch is missing")]
     NoFirst,
     #[error(transparent)]
     Record(#[from] RecordError),
@@ -92,9 +91,9 @@ fn encode_record(record: &MetadataRecord, value: &mut Vec<u8>) -> Result<(), Cha
     record.encode(value).map_err(|error| ChangeError::Storage(error.to_string()))
 }
 
-/// What a sequence of batches adds up to.
+/// The result of replaying batches.
 pub(crate) struct Replay {
-    pub fold: Fold,
+    pub builder: ImageBuilder,
     /// Records applied.
     pub records: u64,
     /// It begins with a snapshot.
@@ -103,22 +102,22 @@ pub(crate) struct Replay {
 
 /// Reads batches in their order.
 pub(crate) struct Reader {
-    /// What the first record is applied to, and the first of each snapshot.
+    /// The empty image that the first record, and the first of each snapshot, is applied to.
     nothing: MetadataImage,
     replay: Replay,
-    /// What the parts of a snapshot add up to, of which the last has not come.
+    /// The result of a snapshot whose last part has not been read.
     partial: Option<Replay>,
 }
 
 impl Reader {
     pub(crate) fn new(nothing: MetadataImage) -> Reader {
-        let fold = Fold::new(nothing.clone());
-        Reader { nothing, replay: Replay { fold, records: 0, is_from_snapshot: false }, partial: None }
+        let builder = ImageBuilder::new(nothing.clone());
+        Reader { nothing, replay: Replay { builder, records: 0, is_from_snapshot: false }, partial: None }
     }
 
     /// Applies one batch. True if it completes a snapshot, so that nothing before counts any more.
     pub(crate) fn apply(&mut self, view: &BatchView<'_>) -> Result<bool, BatchFault> {
-        // A KRaft controller's notes to itself (KIP-595).
+        // The control records of a KRaft controller (KIP-595).
         if view.is_control() {
             return Ok(false);
         }
@@ -130,8 +129,8 @@ impl Reader {
         // A part applies to an image of its own, so that an unfinished snapshot changes nothing.
         let target = match key {
             WHOLE | FIRST => {
-                let fold = Fold::new(self.nothing.clone());
-                self.partial.insert(Replay { fold, records: 0, is_from_snapshot: true })
+                let builder = ImageBuilder::new(self.nothing.clone());
+                self.partial.insert(Replay { builder, records: 0, is_from_snapshot: true })
             }
             MORE | LAST => self.partial.as_mut().ok_or(BatchFault::NoFirst)?,
             _ => {
@@ -139,9 +138,9 @@ impl Reader {
                 &mut self.replay
             }
         };
-        target.fold.now_ms = view.max_timestamp();
+        target.builder.now_ms = view.max_timestamp();
         for record in view.records()? {
-            target.fold.apply(&MetadataRecord::decode(record?.value.ok_or(BatchFault::NoValue)?)?)?;
+            target.builder.apply(&MetadataRecord::decode(record?.value.ok_or(BatchFault::NoValue)?)?)?;
             target.records += 1;
         }
         let is_complete = matches!(key, WHOLE | LAST);
@@ -184,7 +183,7 @@ mod tests {
             let (_, view) = walker.next_view().unwrap().unwrap();
             complete.push(reader.apply(&view)?);
         }
-        Ok((reader.finish().fold.finish().0.topics().count(), complete))
+        Ok((reader.finish().builder.finish().0.topics().count(), complete))
     }
 
     /// Enough for several batches.
@@ -199,7 +198,7 @@ mod tests {
         assert_eq!(read(&all.concat()).unwrap(), (7, vec![false, true, false]));
     }
 
-    /// A state beyond one batch could not be stored, so the log was never cut and grew for ever.
+    /// A state beyond one batch could not be stored, so the log was never truncated and grew without bound.
     #[test]
     fn a_large_snapshot_counts_once_its_last_batch_is_there() {
         let snapshot = encode_snapshot(&topics(0..MANY), 0).unwrap();

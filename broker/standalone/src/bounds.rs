@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
-/// How often it is tried again to create logs that could not be created with their topics.
+/// The interval between attempts to create logs that could not be created with their topics.
 pub const UNFINISHED_CREATIONS_EVERY: Duration = Duration::from_secs(5);
 
 /// Bytes of a batch of metadata records.
@@ -16,8 +16,8 @@ pub const METADATA_SNAPSHOT_BATCH_BYTES: usize = 1 << 20;
 /// Bytes that one read of the metadata log takes at start.
 pub const METADATA_READ_BYTES: usize = 4 << 20;
 
-/// Where a server begins to hand out producer ids: far beyond what a Kafka reaches, which counts from 0, and below
-/// what a client that holds them as floating-point numbers can tell apart.
+/// The range of a broker's first producer id: far above what Kafka reaches, which counts from 0, and exactly representable for
+/// clients that use floating-point numbers.
 pub const PRODUCER_ID_STARTS: Range<i64> = 1 << 40..1 << 52;
 
 /// Topics whose logs are created at the same time.

@@ -10,24 +10,24 @@ use uuid::Uuid;
 use crate::controller::{Controller, Shards, Source};
 
 impl<S: Source, H: Shards> Controller<S, H> {
-    /// Adds ACLs, all or none. One that there is already changes nothing.
+    /// Adds ACLs atomically. Existing ones are skipped.
     ///
     /// # Errors
     /// When they could not be made durable.
     pub(crate) async fn create_acls(&self, bindings: Vec<Binding>) -> Result<(), ChangeError> {
-        let _turn = self.turn.acquire(1).await;
+        let _lock = self.lock.acquire(1).await;
         let missing = self.metadata.image().acls().missing(bindings);
         let record = |binding| acl_entry(Uuid::from_bytes(self.shards.random()), binding);
         let records: Vec<_> = missing.into_iter().map(record).collect();
         if records.is_empty() { Ok(()) } else { self.make(records).await }
     }
 
-    /// Removes the ACLs that filters find, all or none; returns those of each.
+    /// Removes the ACLs that the filters match, atomically. Returns those of each filter.
     ///
     /// # Errors
     /// As [`create_acls`](Self::create_acls).
     pub(crate) async fn delete_acls(&self, filters: Vec<Filter>) -> Result<Vec<Vec<Binding>>, ChangeError> {
-        let _turn = self.turn.acquire(1).await;
+        let _lock = self.lock.acquire(1).await;
         let acls = Arc::clone(self.metadata.image().acls());
         let found = acls.found(&filters);
         let records: Vec<_> = found.iter().flatten().map(|(id, _)| acl_removal(*id)).collect();
@@ -38,12 +38,12 @@ impl<S: Source, H: Shards> Controller<S, H> {
         Ok(found.into_iter().map(bindings).collect())
     }
 
-    /// Makes the records durable that `decide` makes of the tokens that there are, with nobody else's change between.
+    /// Stores the records that `update` computes from the current tokens, with no other change in between.
     ///
     /// # Errors
     /// [`TokenError`]; nothing has changed then.
     pub(crate) async fn update_tokens(&self, update: TokenUpdate) -> Result<(), TokenError> {
-        let _turn = self.turn.acquire(1).await;
+        let _lock = self.lock.acquire(1).await;
         let records = update(self.metadata.image().tokens())?;
         if !records.is_empty() {
             self.make(records).await?;

@@ -1,17 +1,14 @@
-//! Makes changes: one at a time, durable before anybody sees them.
+//! The standalone controller. It makes one change at a time, durable before it is visible. On the controller shard.
 //!
 //! ```text
-//! create: check against the image -> records durable in the source -> logs on their home shards -> image -> answer
-//! delete: record durable in the source -> image -> logs removed -> groups' offsets removed -> note that they are -> answer
-//! ids:    record of a block durable in the source -> ids of the block, one by one
+//! create: validate -> records durable -> logs on their owning shards -> image -> response
+//! delete: record durable -> image -> logs removed -> committed offsets removed -> marker record -> response
+//! ids:    record of a block durable -> the ids of the block, one by one
 //! ```
 //!
-//! What a request asks for is judged against the image, and comes to records; the next image is what the
-//! [fold](crate::fold) makes of them, and of the records by which this broker leads the partitions that it has logs of.
-//!
-//! So a topic that an image shows has been durable before its first produce, a log is unlinked only after its
-//! topic's removal is durable, and no producer id is handed out twice, whatever crashes. Lives on shard 0.
-//! What it reaches is behind [`Source`] and [`Shards`]; it knows neither files nor threads.
+//! The next image is the replay of a change's records, and of those that make this broker the leader of the partitions that have
+//! a log. So, whatever crashes: a visible topic is durable before its first Produce, a log is unlinked only after its topic's
+//! removal is durable, and no producer id is handed out twice. All I/O is behind [`Source`] and [`Shards`].
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,8 +22,8 @@ use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_lifecycle::bounds::{PRODUCER_ID_BLOCK, TOPICS_PER_TURN};
 use thalweg_metadata::creation::{self, Creation, CreationError, MetricNames, PartitionBudget, TopicSpec};
 use thalweg_metadata::{
-    ChangeError, DeletionError, Fold, Metadata, MetadataImage, Topic, TopicRef, remains, snapshot,
-    validate_deletion,
+    ChangeError, DeletionError, ImageBuilder, Metadata, MetadataImage, Topic, TopicRef, pending_deletion,
+    snapshot, validate_deletion,
 };
 use thalweg_runtime::join_in_batches;
 use uuid::Uuid;
@@ -39,25 +36,22 @@ use crate::producer_id::block_start;
 pub(crate) trait Source {
     /// All of `records`, or none of them, on stable storage when it returns.
     async fn append(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError>;
-    /// Goes on from `state`, if what was appended before has grown long; a failure is said
-    /// in a line and harms nothing.
-    async fn shrink(&self, state: impl FnOnce() -> Vec<MetadataRecord>);
+    /// Replaces the earlier records by a snapshot of `state` if the log has grown enough. A failure is logged and harmless.
+    async fn snapshot_if_due(&self, state: impl FnOnce() -> Vec<MetadataRecord>);
 }
 
 /// The partitions' logs, wherever they are.
 pub(crate) trait Shards {
-    /// Creates the logs of these partitions of `topic`, and says why one cannot be created in a line. Returns
-    /// those that are there, with their leader epochs.
+    /// Creates the logs of these partitions, and logs each failure. Returns those that exist, with their leader epochs.
     async fn create(&self, topic: &Topic, partitions: Vec<PartitionId>) -> Vec<(PartitionId, i32)>;
     /// Gives the logs of `topics` the options of their topics, and the cleaner of every shard its own.
     async fn reconfigure(&self, topics: Vec<Arc<Topic>>, cleaner: CleanerOptions);
-    /// Lets others have a turn of the controller's shard.
+    /// Yields to the other tasks of the controller shard.
     async fn pause(&self);
-    /// Removes the logs of `topics`. What cannot be removed is said in a line, and removed at the next start;
-    /// returns the topics that it is of.
+    /// Removes the logs of `topics`. Returns the topics with a log that could not be removed; the next start retries those.
     async fn remove(&self, topics: &[Arc<Topic>]) -> BTreeSet<Uuid>;
-    /// Forgets what consumer groups committed for `topics`, durably where a group's home is ready: a topic of
-    /// the same name later is another one.
+    /// Removes the committed offsets of `topics`, durably for groups that are loaded, so that a later topic of the same name
+    /// does not inherit them.
     async fn forget_offsets(&self, topics: &[Arc<Topic>]);
     /// Random bytes.
     fn random(&self) -> [u8; 16];
@@ -71,11 +65,11 @@ pub struct Controller<S, H> {
     pub(crate) shards: H,
     pub(crate) metadata: Arc<Metadata>,
     /// Held by the change that is being made.
-    pub(crate) turn: Semaphore,
-    /// Ids of the durable block that are left: first, and behind the last.
+    pub(crate) lock: Semaphore,
+    /// The unused ids of the durable block: the first, and the one after the last.
     producer_ids: Cell<(i64, i64)>,
-    /// Topics with new partitions that have no log yet, since there was no room or no descriptor, and the
-    /// first of those partitions. Not those whose logs may be in a directory that will come back.
+    /// Topics with new partitions whose logs could not be created, for lack of space or file descriptors, and the first such
+    /// partition. Not those whose logs may be in an offline directory.
     unfinished: RefCell<BTreeMap<Uuid, usize>>,
 }
 
@@ -85,61 +79,60 @@ impl<S: Source, H: Shards> Controller<S, H> {
             source,
             shards,
             metadata,
-            turn: Semaphore::new(1),
+            lock: Semaphore::new(1),
             producer_ids: Cell::new((0, 0)),
             unfinished: RefCell::default(),
         }
     }
 
-    /// With topics of which partitions had no log, and could not get one, at the start.
+    /// Adds the topics whose missing logs could not be created at the start.
     pub(crate) fn with_unfinished(self, topics: impl IntoIterator<Item = Uuid>) -> Controller<S, H> {
         self.unfinished.borrow_mut().extend(topics.into_iter().map(|topic| (topic, 0)));
         self
     }
 
-    /// Creates the topics of `specs`, all of those that are valid as one durable change;
-    /// or only says what would be.
+    /// Creates the valid topics of `specs` as one durable change, or only validates.
     pub(crate) async fn create(
         &self,
         specs: Vec<TopicSpec>,
         validate_only: bool,
     ) -> Vec<Result<Creation, CreationError>> {
-        let _turn = self.turn.acquire(1).await;
-        let mut fold = self.fold();
-        let (planned, records) = self.plan(&specs, &mut fold).await;
+        let _lock = self.lock.acquire(1).await;
+        let mut builder = self.builder();
+        let (planned, records) = self.plan(&specs, &mut builder).await;
         if validate_only {
             return planned.into_iter().map(|plan| plan.map(|topic| created(&topic, Uuid::nil()))).collect();
         }
         if !records.is_empty()
             && let Err(error) = self.source.append(records).await
         {
-            tracing::error!(%error, "no topic was created");
+            tracing::error!(%error, "Failed to create topics");
             return planned.into_iter().map(|plan| plan.and_then(|_| Err(error.clone().into()))).collect();
         }
-        self.realise(planned, fold).await
+        self.create_and_publish(planned, builder).await
     }
 
-    /// The next image, so far without a difference.
-    pub(crate) fn fold(&self) -> Fold {
-        let mut fold = Fold::new((*self.metadata.snapshot()).clone());
-        fold.now_ms = self.shards.wall_clock_ms();
-        fold
+    /// A builder for the next image.
+    pub(crate) fn builder(&self) -> ImageBuilder {
+        let mut builder = ImageBuilder::new((*self.metadata.snapshot()).clone());
+        builder.now_ms = self.shards.wall_clock_ms();
+        builder
     }
 
     /// The topics that `specs` describe, and their records: each is checked as if those before it existed.
     async fn plan(
         &self,
         specs: &[TopicSpec],
-        fold: &mut Fold,
+        builder: &mut ImageBuilder,
     ) -> (Vec<Result<Arc<Topic>, CreationError>>, Vec<MetadataRecord>) {
-        let mut names = MetricNames::of(fold.image());
+        let mut names = MetricNames::of(builder.image());
         let mut budget = PartitionBudget::default();
         let mut all = Vec::new();
         let mut plan = |spec: &TopicSpec| {
-            budget.spend(spec, &fold.image().config)?;
-            let id = self.new_topic_id(fold.image());
-            let records = creation::plan(spec, id, fold.image(), &names)?;
-            let topic = fold.topic_after(id, &records).map_err(ChangeError::from)?;
+            budget.spend(spec, &builder.image().config)?;
+            let id = self.new_topic_id(builder.image());
+            let records = creation::plan(spec, id, builder.image(), &names)?;
+            let topic = builder.topic_after(id, &records).map_err(ChangeError::from)?;
             names.insert(&topic.name);
             all.extend(records);
             Ok(topic)
@@ -152,19 +145,19 @@ impl<S: Source, H: Shards> Controller<S, H> {
         (planned, all)
     }
 
-    /// Creates the logs of topics that are durable, and shows them.
-    async fn realise(
+    /// Creates the logs of durable topics, and publishes the image.
+    async fn create_and_publish(
         &self,
         planned: Vec<Result<Arc<Topic>, CreationError>>,
-        mut fold: Fold,
+        mut builder: ImageBuilder,
     ) -> Vec<Result<Creation, CreationError>> {
         let topics = planned.iter().flatten();
         let creations = topics.map(|topic| self.create_logs(topic, 0, topic.partition_ids().collect()));
         for leaders in join_in_batches(creations, TOPIC_CREATIONS_MAX).await {
-            election::apply(&mut fold, &leaders);
+            election::apply(&mut builder, &leaders);
         }
-        self.show(fold.finish().0).await;
-        let answer = |topic: Arc<Topic>| {
+        self.publish(builder.finish().0).await;
+        let result = |topic: Arc<Topic>| {
             tracing::info!(
                 topic = topic.name,
                 id = topic_id::format(topic.id),
@@ -173,7 +166,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
             );
             created(&topic, topic.id)
         };
-        planned.into_iter().map(|plan| plan.map(answer)).collect()
+        planned.into_iter().map(|plan| plan.map(result)).collect()
     }
 
     /// Creates the logs of `partitions`, which are those from index `first` on that have none, and returns the
@@ -201,7 +194,7 @@ impl<S: Source, H: Shards> Controller<S, H> {
         if self.unfinished.borrow().is_empty() {
             return;
         }
-        let _turn = self.turn.acquire(1).await;
+        let _lock = self.lock.acquire(1).await;
         let image = self.metadata.snapshot();
         let (unfinished, mut leaders) = (self.unfinished.borrow().clone(), Vec::new());
         for (id, first) in unfinished {
@@ -211,50 +204,52 @@ impl<S: Source, H: Shards> Controller<S, H> {
             };
             leaders.extend(self.create_logs(topic, first, topic.missing_logs(first).collect()).await);
             if !self.unfinished.borrow().contains_key(&id) {
-                tracing::info!(topic = topic.name, "All partitions have their logs now");
+                tracing::info!(
+                    topic = topic.name,
+                    "Created the missing logs of a topic. All its partitions have a leader."
+                );
             }
         }
         // Listeners may have been added to the image since it was looked at.
-        let mut fold = self.fold();
-        election::apply(&mut fold, &leaders);
-        self.metadata.publish(fold.finish().0);
+        let mut builder = self.builder();
+        election::apply(&mut builder, &leaders);
+        self.metadata.publish(builder.finish().0);
     }
 
     /// Publishes the image of a change that is durable.
-    pub(crate) async fn show(&self, next: MetadataImage) {
+    pub(crate) async fn publish(&self, next: MetadataImage) {
         self.metadata.publish(next);
-        self.source.shrink(|| snapshot::records(&self.metadata.snapshot())).await;
+        self.source.snapshot_if_due(|| snapshot::records(&self.metadata.snapshot())).await;
     }
 
-    /// Deletes topics, all of those that there are as one durable change. One answer
-    /// per topic, in their order.
+    /// Deletes the topics that exist as one durable change. One result per topic, in order.
     pub(crate) async fn delete(&self, topics: Vec<TopicRef>) -> Vec<Result<Arc<Topic>, DeletionError>> {
-        let _turn = self.turn.acquire(1).await;
-        let mut fold = self.fold();
+        let _lock = self.lock.acquire(1).await;
+        let mut builder = self.builder();
         let mut records = Vec::new();
-        let found = validate_deletion(&topics, fold.image());
+        let found = validate_deletion(&topics, builder.image());
         let mut delete = |found: Result<(String, Uuid), DeletionError>| {
-            let topic = Arc::clone(fold.image().topic_by_id(found?.1).ok_or(DeletionError::UnknownId)?);
+            let topic = Arc::clone(builder.image().topic_by_id(found?.1).ok_or(DeletionError::UnknownId)?);
             let removal = RemoveTopicRecord { topic_id: topic.id }.into();
-            fold.apply(&removal).map_err(ChangeError::from)?;
+            builder.apply(&removal).map_err(ChangeError::from)?;
             records.push(removal);
             Ok(topic)
         };
-        let answers: Vec<Result<Arc<Topic>, DeletionError>> = found.into_iter().map(&mut delete).collect();
-        let deleted: Vec<Arc<Topic>> = answers.iter().flatten().map(Arc::clone).collect();
+        let results: Vec<Result<Arc<Topic>, DeletionError>> = found.into_iter().map(&mut delete).collect();
+        let deleted: Vec<Arc<Topic>> = results.iter().flatten().map(Arc::clone).collect();
         if deleted.is_empty() {
-            return answers;
+            return results;
         }
         if let Err(error) = self.source.append(records).await {
-            tracing::error!(%error, "no topic was deleted");
-            return answers
+            tracing::error!(%error, "Failed to delete topics");
+            return results
                 .into_iter()
-                .map(|answer| answer.and_then(|_| Err(error.clone().into())))
+                .map(|result| result.and_then(|_| Err(error.clone().into())))
                 .collect();
         }
-        self.show(fold.finish().0).await;
+        self.publish(builder.finish().0).await;
         let left = self.shards.remove(&deleted).await;
-        // Within the turn: the first commits for a topic of the same name come after it.
+        // Under the lock, so that the first commits for a topic of the same name come afterwards.
         self.shards.forget_offsets(&deleted).await;
         // A log that is missing may be in a directory that will come back.
         let is_gone =
@@ -263,26 +258,26 @@ impl<S: Source, H: Shards> Controller<S, H> {
         for topic in &deleted {
             tracing::info!(topic = topic.name, id = topic_id::format(topic.id), "Deleted topic");
         }
-        answers
+        results
     }
 
-    /// Notes that nothing is left of deleted topics. Without the note a start looks for their logs.
+    /// Stores that all logs of these deleted topics are gone. Without that, a start looks for them.
     async fn note_gone(&self, topics: Vec<Uuid>) {
         if topics.is_empty() {
             return;
         }
-        let notes: Vec<_> = topics.into_iter().map(remains::gone).collect();
+        let notes: Vec<_> = topics.into_iter().map(pending_deletion::gone).collect();
         if let Err(error) = self.make(notes).await {
-            tracing::warn!(%error, "The next start looks for logs of deleted topics");
+            tracing::warn!(%error, "Failed to record that the logs of deleted topics are removed. The next start looks for them again.");
         }
     }
 
     /// Makes a change that needs nothing but its records.
     pub(crate) async fn make(&self, records: Vec<MetadataRecord>) -> Result<(), ChangeError> {
-        let mut fold = self.fold();
-        fold.apply_all(&records)?;
+        let mut builder = self.builder();
+        builder.apply_all(&records)?;
         self.source.append(records).await?;
-        self.show(fold.finish().0).await;
+        self.publish(builder.finish().0).await;
         Ok(())
     }
 
@@ -291,8 +286,8 @@ impl<S: Source, H: Shards> Controller<S, H> {
         if let Some(id) = self.take_producer_id() {
             return Ok(id);
         }
-        let _turn = self.turn.acquire(1).await;
-        // Whoever had the turn before may have fetched a block.
+        let _lock = self.lock.acquire(1).await;
+        // The previous holder of the lock may have reserved a block.
         if let Some(id) = self.take_producer_id() {
             return Ok(id);
         }

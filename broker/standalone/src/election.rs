@@ -1,6 +1,6 @@
-//! Who leads a partition in a cluster of one: this broker, if it has the partition's log.
+//! Leader election on a standalone broker: it leads every partition whose log it has.
 //!
-//! The records that say so are applied to the image and not stored: every start sees for itself which logs are there.
+//! These records are applied to the image and not stored, since every start sees which logs exist.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionRecord, UnregisterBrokerRecord};
 use thalweg_engine::id::PartitionId;
 use thalweg_metadata::creation::partition_record;
-use thalweg_metadata::{Broker, Fold, Topic};
+use thalweg_metadata::{Broker, ImageBuilder, Topic};
 
 use crate::adoption::FoundLog;
 
@@ -27,27 +27,27 @@ pub(crate) fn elect(id: PartitionId, broker: i32, log: Option<i32>) -> MetadataR
     partition.into()
 }
 
-/// Gives all partitions their leaders, when these logs were found. One without a log was created in the moment of a
-/// crash, or its directory is not there. Brokers that a Kafka had beside it, whose metadata this was, are gone.
-pub(crate) fn elect_all(fold: &mut Fold, found: &[FoundLog]) {
+/// Elects the leaders of all partitions, given the logs that were `found`. A partition without a log was created just before a
+/// crash, or its directory is offline. Other brokers in metadata that Kafka wrote are unregistered.
+pub(crate) fn elect_all(builder: &mut ImageBuilder, found: &[FoundLog]) {
     let epochs: HashMap<(PartitionId, &str), i32> =
         found.iter().map(|log| ((log.id, log.topic.as_str()), log.leader_epoch)).collect();
     let gone = |broker: &Arc<Broker>| {
         UnregisterBrokerRecord { broker_id: broker.id, broker_epoch: broker.epoch }.into()
     };
-    let others: Vec<_> = fold.image().brokers().values().map(gone).collect();
-    apply(fold, &others);
-    let broker = fold.image().broker.id;
-    let topics: Vec<Arc<Topic>> = fold.image().topics().cloned().collect();
+    let others: Vec<_> = builder.image().brokers().values().map(gone).collect();
+    apply(builder, &others);
+    let broker = builder.image().broker.id;
+    let topics: Vec<Arc<Topic>> = builder.image().topics().cloned().collect();
     for topic in topics {
         let epoch = |id: &PartitionId| epochs.get(&(*id, topic.name.as_str())).copied();
         let leaders: Vec<_> = topic.partition_ids().map(|id| elect(id, broker, epoch(&id))).collect();
-        apply(fold, &leaders);
+        apply(builder, &leaders);
     }
 }
 
-/// Applies records about what `fold` has.
-pub(crate) fn apply(fold: &mut Fold, records: &[MetadataRecord]) {
-    let applied = fold.apply_all(records);
-    assert!(applied.is_ok(), "an election is about something that is not there: {applied:?}");
+/// Applies records about what `builder` has.
+pub(crate) fn apply(builder: &mut ImageBuilder, records: &[MetadataRecord]) {
+    let applied = builder.apply_all(records);
+    assert!(applied.is_ok(), "an election refers to a partition that does not exist: {applied:?}");
 }

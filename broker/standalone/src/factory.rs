@@ -48,23 +48,26 @@ impl ControlPlaneFactory for StandaloneFactory {
     /// Refuses a damaged metadata log, and a start without data that may be on a failed or unmounted disk.
     fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
         let (identity, empty) = (&context.identity, (*context.metadata.snapshot()).clone());
-        let strangers = identity.strangers();
+        let unidentified_dirs = identity.unidentified_dirs();
         let log = metadata_log(identity);
         if log.is_none() {
             let unusable = empty.config.log_dirs.len().saturating_sub(identity.dirs.len());
             if unusable > 0 {
                 return Err(MetadataStartError::Degraded(unusable).into());
             }
-            if let Some(dir) = strangers.first().cloned() {
+            if let Some(dir) = unidentified_dirs.first().cloned() {
                 let missing = "the metadata log is in none of them".to_owned();
-                return Err(MetadataStartError::Stranger { dir, missing }.into());
+                return Err(MetadataStartError::Unidentified { dir, missing }.into());
             }
         }
         with_reactor(async |io| {
             preview::check_no_duplicates(io, &identity.dirs).await?;
             let Some(log) = log else { return Ok(()) };
-            let dirs =
-                LogDirs { usable: &identity.dirs, strangers: &strangers, others_ms: identity.others_ms };
+            let dirs = LogDirs {
+                usable: &identity.dirs,
+                unidentified_dirs: &unidentified_dirs,
+                foreign_start_ms: identity.foreign_start_ms,
+            };
             Ok(preflight::check(io, &log, empty, dirs).await?)
         })
     }

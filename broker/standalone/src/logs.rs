@@ -63,7 +63,7 @@ impl LogService {
 pub(crate) struct MeshShards(pub Rc<LogService>);
 
 impl MeshShards {
-    /// Runs `work` on every home shard of `ids`, at the same time; what the shards return, in no order.
+    /// Runs `work` on the owning shards of `ids` concurrently. The results are in no order.
     async fn everywhere<R, Fut>(
         &self,
         ids: impl Iterator<Item = PartitionId>,
@@ -73,19 +73,19 @@ impl MeshShards {
         R: Send + 'static,
         Fut: Future<Output = R> + 'static,
     {
-        let mut homes: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
+        let mut owners: BTreeMap<ShardId, Vec<PartitionId>> = BTreeMap::new();
         for id in ids {
-            homes.entry(self.0.owning_shard(id)).or_default().push(id);
+            owners.entry(self.0.owning_shard(id)).or_default().push(id);
         }
         let mut calls = Vec::new();
-        for (home, ids) in homes {
+        for (owner, ids) in owners {
             let (caller, work) = (Rc::clone(&self.0), work.clone());
-            let call = async move { call_on(&caller, home, move |there| work(there, ids)).await };
+            let call = async move { call_on(&caller, owner, move |there| work(there, ids)).await };
             calls.push(self.0.io.spawn("logs of a topic", call));
         }
         let mut results = Vec::new();
         for call in calls {
-            // A shard that has ended is a server that is ending.
+            // A shard has ended only if the broker is shutting down.
             results.extend(call.await.ok());
         }
         results
@@ -145,7 +145,7 @@ async fn create_here(
             match storage.create(&name, id, options).await {
                 Ok(log) => Some((id, log.leader_epoch())),
                 Err(error) => {
-                    tracing::error!(event = "log_creation_failed", partition = %name, %error, "No log could be created: the partition has no leader until it can");
+                    tracing::error!(event = "log_creation_failed", partition = %name, %error, "Failed to create the log of a partition. It has no leader until a retry succeeds.");
                     None
                 }
             }
@@ -167,7 +167,7 @@ async fn remove_here(shard: Rc<LogService>, ids: Vec<PartitionId>) -> Vec<Partit
             let _slot = slots.acquire(1).await;
             let removed = storage.remove(id).await;
             removed.err().map(|error| {
-                tracing::error!(partition = %id, %error, "A deleted partition stays on disk until the next start");
+                tracing::error!(partition = %id, %error, "Failed to remove the log of a deleted partition. The next start retries.");
                 id
             })
         })

@@ -63,7 +63,8 @@ impl StandalonePlane {
     pub async fn load(&self, host: &Rc<dyn Host>) -> Result<MetadataStart, FatalError> {
         let (logs, identity) = (&self.service.logs, &self.context.identity);
         logs.set_host(host);
-        let (controller, found) = start(logs, &identity.strangers(), identity.others_ms).await?;
+        let (controller, found) =
+            start(logs, &identity.unidentified_dirs(), identity.foreign_start_ms).await?;
         let (io, controller) =
             (logs.io.clone(), Rc::clone(self.service.controller.get_or_init(|| Rc::new(controller))));
         // Creates the logs that could not be created with their topics, once that has become possible.
@@ -81,7 +82,7 @@ impl StandalonePlane {
 impl Lifecycle for StandalonePlane {
     fn run(&self, host: Rc<dyn Host>) -> Pending<'_, Result<(), FatalError>> {
         Box::pin(async move {
-            tracing::info!(event = "standalone_mode", "This broker is alone: {}", self.reason);
+            tracing::info!(event = "standalone_mode", "Starting as a standalone broker: {}", self.reason);
             let MetadataStart { topics, partitions, created, removed } = self.load(&host).await?;
             // Not earlier: a disk that is not mounted must look like one at the next start too.
             self.context.identity.store(&self.service.io).await?;
@@ -139,7 +140,10 @@ impl ControlPlane for StandalonePlane {
         let config = &self.context.config;
         let configured = config.groups.topic_replication_factor;
         if topic == InternalTopic::Offsets && configured > 1 {
-            tracing::warn!("offsets.topic.replication.factor={configured} counts as 1: there is one broker");
+            tracing::warn!(
+                "Ignoring offsets.topic.replication.factor={configured}: a standalone broker creates __consumer_offsets with \
+                 replication factor 1"
+            );
         }
         TopicSpec {
             name: topic.name().to_owned(),
@@ -154,7 +158,7 @@ impl ControlPlane for StandalonePlane {
         Box::pin(async move {
             // A change in progress would publish its image without them.
             let _lock = match self.service.controller.get() {
-                Some(controller) => Some(controller.turn.acquire(1).await),
+                Some(controller) => Some(controller.lock.acquire(1).await),
                 None => None,
             };
             self.context.metadata.advertise(&listeners);

@@ -10,19 +10,19 @@ use thalweg_engine::recovery::preview::{self, FoundPartition, PreviewDepth};
 use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
 use thalweg_metadata::MetadataImage;
 
-use crate::adoption::{FoundLog, Surroundings, judge};
+use crate::adoption::{DirectoryState, FoundLog, reconcile};
 use crate::election::elect_all;
 use crate::source::{SourceError, replay_preview};
-use crate::start::{MetadataStartError, check_strangers, missing_log};
+use crate::start::{MetadataStartError, check_unidentified_dirs, missing_log};
 
 /// The log directories of a start.
 #[derive(Clone, Copy)]
 pub struct LogDirs<'a> {
     pub usable: &'a [PathBuf],
     /// Those without `meta.properties`, beside others that have it.
-    pub strangers: &'a [PathBuf],
+    pub unidentified_dirs: &'a [PathBuf],
     /// When another server last started with them, by the wall clock, ms.
-    pub others_ms: Option<i64>,
+    pub foreign_start_ms: Option<i64>,
 }
 
 /// Checks the metadata log in `directory`. `empty`: an image without topics.
@@ -35,17 +35,17 @@ pub async fn check(
     empty: MetadataImage,
     dirs: LogDirs<'_>,
 ) -> Result<(), MetadataStartError> {
-    let LogDirs { usable, strangers, others_ms } = dirs;
-    let depth = if strangers.is_empty() { PreviewDepth::Segments } else { PreviewDepth::Journal };
+    let LogDirs { usable, unidentified_dirs, foreign_start_ms } = dirs;
+    let depth = if unidentified_dirs.is_empty() { PreviewDepth::Segments } else { PreviewDepth::Journal };
     let id = PartitionId { topic: METADATA_TOPIC_ID, index: 0 };
     let Some(log) = preview::log(io, directory, id, depth).await.map_err(SourceError::Corrupt)? else {
         return Ok(());
     };
-    let mut fold = replay_preview(&log, directory, empty)?.fold;
-    if strangers.is_empty() || !log.is_complete {
+    let mut builder = replay_preview(&log, directory, empty)?.builder;
+    if unidentified_dirs.is_empty() || !log.is_complete {
         return Ok(());
     }
-    let shards = fold.image().config.shards;
+    let shards = builder.image().config.shards;
     let as_log = |FoundPartition { id, topic, directory }| FoundLog {
         shard: id.home(shards),
         id,
@@ -55,9 +55,10 @@ pub async fn check(
     };
     let mut found: Vec<FoundLog> = preview::partitions(io, usable).await.into_iter().map(as_log).collect();
     found.retain(|log| log.id.topic != METADATA_TOPIC_ID);
-    let findings = judge(fold.image(), &found, Surroundings { is_all: false, others_ms });
-    fold.apply_all(&findings.records).map_err(|error| MetadataStartError::Adopt(error.to_string()))?;
-    elect_all(&mut fold, &found);
-    while fold.resolve(TOPICS_PER_TURN) {}
-    check_strangers(strangers, || missing_log(fold.image()))
+    let findings =
+        reconcile(builder.image(), &found, DirectoryState { is_complete: false, foreign_start_ms });
+    builder.apply_all(&findings.records).map_err(|error| MetadataStartError::Adopt(error.to_string()))?;
+    elect_all(&mut builder, &found);
+    while builder.resolve(TOPICS_PER_TURN) {}
+    check_unidentified_dirs(unidentified_dirs, || missing_log(builder.image()))
 }

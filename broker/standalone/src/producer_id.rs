@@ -1,14 +1,13 @@
-//! Which producer ids this server hands out.
+//! The producer ids that a standalone broker hands out.
 //!
-//! A log remembers its producers, and takes what an id sends with numbers that it has seen for a repetition. So an id
-//! that two servers hand out costs a record once the log of one comes to the other, which is acknowledged and not
-//! kept. Kafka counts from 0. A server here begins at a random place far beyond that, so that two of them do not
-//! meet either.
+//! A log remembers its producers, and takes a batch with a known id and sequence for a duplicate. If two brokers hand out the
+//! same id and a log moves from one to the other, a record is acknowledged and not stored. Kafka counts from 0, so this broker
+//! begins at a random id far above that, which also keeps two Thalweg brokers apart.
 
 use crate::bounds::PRODUCER_ID_STARTS;
 
-/// Where the next block of ids begins, when everything below `next` may have been handed out. A server that has
-/// counted from 0 leaves that behind; its producers keep the ids that they have.
+/// The first id of the next block, given that every id below `next` may be in use. A broker that has counted from 0 jumps to a
+/// random start; its producers keep their ids.
 pub(crate) fn block_start(next: i64, random: [u8; 16]) -> i64 {
     if next >= PRODUCER_ID_STARTS.start {
         return next;

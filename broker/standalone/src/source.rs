@@ -1,11 +1,9 @@
-//! The embedded source: Kafka's metadata records in a log of our own, `__cluster_metadata-0`.
+//! The embedded metadata log, `__cluster_metadata-0`, with KRaft's records (KIP-631).
 //!
-//! One change is one batch, so it is there whole or not at all. Always on stable storage, whatever
-//! `durability` says. Records are those of KRaft (KIP-631). Once the log has grown by
-//! `metadata.log.max.record.bytes.between.snapshots`, the whole state is appended as a snapshot, in one
-//! [`batch`](crate::batch) or several, and when the last is on stable storage, the log's start moves to the
-//! first. A crash in between leaves what was before, which counts until the snapshot is complete. So the log
-//! is bounded by that key and the state.
+//! One change is one batch, so it is atomic. It is always on stable storage, whatever `durability` says. Once the log has grown
+//! by `metadata.log.max.record.bytes.between.snapshots`, a snapshot is appended in one [`batch`](crate::batch) or several. When
+//! the last is on stable storage, the log start offset moves to the first. After a crash in between, the earlier records still
+//! hold. So the log's size is bounded by that setting and the size of the state.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -36,8 +34,8 @@ pub(crate) struct EmbeddedLog {
     grown_bytes: Cell<u64>,
 }
 
-const DAMAGE_REMEDY: &str = "Restore log.dirs from a backup. Or move __cluster_metadata-0 out of log.dirs and start with \
-                             cluster.mode=alone: all records are then served, without topic settings, users, quotas and ACLs";
+const DAMAGE_REMEDY: &str = "Restore log.dirs from a backup. Or move __cluster_metadata-0 out of log.dirs and start with cluster.mode=standalone: \
+     all records are then served, without topic settings, users, quotas and ACLs";
 
 /// Why the metadata could not be read back.
 #[derive(Debug, thiserror::Error)]
@@ -51,8 +49,8 @@ pub enum SourceError {
     #[error("the metadata log {directory} is damaged at offset {offset}: {what}. {DAMAGE_REMEDY}")]
     Damaged { directory: String, offset: i64, what: String },
     #[error(
-        "the metadata log {directory} begins at offset {log_start}, so it goes on from a snapshot (as a KRaft controller's \
-         does), which this version does not read; start with an empty directory for it"
+        "the metadata log {directory} begins at offset {log_start} and continues from a snapshot file, as a KRaft \
+         controller's does. This version cannot read that. Move the directory out of log.dirs and keep it"
     )]
     Snapshot { directory: String, log_start: i64 },
 }
@@ -79,7 +77,7 @@ impl EmbeddedLog {
         Ok(EmbeddedLog { log, io: io.clone(), growth_bytes_max, grown_bytes: Cell::new(0) })
     }
 
-    /// Applies all records from the start to an image that has `nothing` yet.
+    /// Replays all records onto the empty image `nothing`.
     pub(crate) async fn replay(&self, nothing: MetadataImage) -> Result<Replay, SourceError> {
         if let Some(corruption) = self.log.corruption() {
             return Err(SourceError::Corrupt(corruption));
@@ -98,7 +96,7 @@ impl EmbeddedLog {
                 return Err(SourceError::Snapshot { directory: self.directory(), log_start });
             }
             if next == offset {
-                return Err(self.damaged(offset, "nothing can be read there"));
+                return Err(self.damaged(offset, "no batch can be read there"));
             }
             offset = next;
         }
@@ -121,7 +119,7 @@ impl EmbeddedLog {
         Ok(offset)
     }
 
-    /// Appends the whole state and lets everything before it go.
+    /// Appends a snapshot, and deletes the records before it.
     async fn replace_by(&self, state: &[MetadataRecord]) -> Result<(), String> {
         let batches =
             batch::encode_snapshot(state, self.io.wall_clock_ms()).map_err(|error| error.to_string())?;
@@ -159,7 +157,7 @@ impl Source for EmbeddedLog {
         }
     }
 
-    async fn shrink(&self, state: impl FnOnce() -> Vec<MetadataRecord>) {
+    async fn snapshot_if_due(&self, state: impl FnOnce() -> Vec<MetadataRecord>) {
         let grown_bytes = self.grown_bytes.get();
         if grown_bytes < self.growth_bytes_max {
             return;
@@ -170,9 +168,12 @@ impl Source for EmbeddedLog {
             Ok(()) => tracing::info!(
                 event = "metadata_snapshot",
                 grown_bytes,
-                "The metadata log goes on from a snapshot"
+                "Wrote a snapshot of the metadata, and deleted the metadata records before it"
             ),
-            Err(why) => tracing::warn!(grown_bytes, "The metadata log stays as it is: {why}"),
+            Err(why) => tracing::warn!(
+                grown_bytes,
+                "Failed to write a snapshot of the metadata: {why}. The metadata log is kept whole until the next attempt."
+            ),
         }
     }
 }

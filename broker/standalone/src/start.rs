@@ -1,6 +1,5 @@
-//! Brings the metadata up when the server starts: replays the source, takes over what others have made of the log
-//! directories, reconciles it with the disk, publishes the first image, and puts the controller in its place. On the
-//! controller's shard, before any listener opens.
+//! Loads the metadata at the start: replays the embedded log, adopts what Kafka has changed in the log directories, creates and
+//! removes logs to match, and publishes the first image. On the controller shard, before any listener opens.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -13,11 +12,11 @@ use thalweg_engine::log::LogOptions;
 use thalweg_engine::reactor::ShardGone;
 use thalweg_lifecycle::FatalError;
 use thalweg_lifecycle::bounds::TOPICS_PER_TURN;
-use thalweg_metadata::{Fold, MetadataImage, Topic, remains};
+use thalweg_metadata::{ImageBuilder, MetadataImage, Topic, pending_deletion};
 use thalweg_runtime::call_on;
 use uuid::Uuid;
 
-use crate::adoption::{FoundLog, Surroundings, judge, withheld_names};
+use crate::adoption::{DirectoryState, FoundLog, reconcile, withheld_names};
 use crate::controller::{Controller, Shards, Source};
 use crate::election::{self, elect, elect_all};
 use crate::logs::{LogService, MeshShards};
@@ -25,24 +24,24 @@ use crate::source::{EmbeddedLog, SourceError};
 
 pub(crate) type EmbeddedController = Controller<EmbeddedLog, MeshShards>;
 
-/// Why the server cannot know its topics.
+/// Why the metadata cannot be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataStartError {
     #[error(transparent)]
     Source(#[from] SourceError),
-    #[error("what another server made of log.dirs cannot be taken over: {0}")]
+    #[error("cannot adopt the changes that another broker process has made to log.dirs: {0}")]
     Adopt(String),
     #[error(
-        "the metadata log is in none of the log.dirs that can be used, and {0} of them cannot be used. It may be there: fix \
-         the errors logged above, and start again"
+        "the metadata log is in none of the usable log.dirs, and {0} of the directories are offline. It may be in one of \
+         those. Fix the errors logged above, and restart the broker"
     )]
     Degraded(usize),
     #[error(
-        "{} has no meta.properties, other log.dirs have one, and {missing}. If it is a disk that is not mounted, mount it. If \
-         what was on it is lost, or it is new, copy meta.properties into it from another of the log.dirs", dir.display()
+        "{} has no meta.properties, other log.dirs have one, and {missing}. If it is a disk that is not mounted, \
+         mount it. If the directory is new or its data is lost, copy meta.properties into it from another log directory", dir.display()
     )]
-    Stranger { dir: PathBuf, missing: String },
-    #[error("shard {} ended while the server was starting", .0.0)]
+    Unidentified { dir: PathBuf, missing: String },
+    #[error("shard {} stopped while the broker was starting", .0.0)]
     Shard(ShardId),
 }
 
@@ -54,7 +53,7 @@ impl MetadataStartError {
                 Some("metadata_log_corrupt")
             }
             Self::Degraded(_) => Some("metadata_log_offline"),
-            Self::Stranger { .. } => Some("log_dir_not_mounted"),
+            Self::Unidentified { .. } => Some("log_dir_not_mounted"),
             _ => None,
         }
     }
@@ -66,7 +65,7 @@ impl From<MetadataStartError> for FatalError {
     }
 }
 
-/// What was found, for the line that the start ends with.
+/// What was found, for the `started` line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct MetadataStart {
     pub topics: usize,
@@ -82,20 +81,22 @@ pub struct MetadataStart {
 /// # Errors
 /// [`MetadataStartError`]; nothing has been removed then.
 ///
-/// `strangers`: usable log directories without `meta.properties` although others have it. What seems to be
-/// missing may be on a disk that should be mounted there. `others_ms`: when another server last started with the
+/// `unidentified_dirs`: usable log directories without `meta.properties` although others have it. What seems to be
+/// missing may be on a disk that should be mounted there. `foreign_start_ms`: when another server last started with the
 /// directories, by the wall clock.
 pub(crate) async fn start(
     shard: &Rc<LogService>,
-    strangers: &[PathBuf],
-    others_ms: Option<i64>,
+    unidentified_dirs: &[PathBuf],
+    foreign_start_ms: Option<i64>,
 ) -> Result<(EmbeddedController, MetadataStart), MetadataStartError> {
     let unusable = unusable_dirs(shard).await?;
     if !EmbeddedLog::is_there(&shard.storage) {
         if unusable > 0 {
             return Err(MetadataStartError::Degraded(unusable));
         }
-        check_strangers(strangers, || Some("the metadata log is in none of them".to_owned()))?;
+        check_unidentified_dirs(unidentified_dirs, || {
+            Some("the metadata log is in none of them".to_owned())
+        })?;
     }
     let source = EmbeddedLog::open(&shard.io, &shard.storage, shard.config.metadata_snapshot_bytes).await?;
     let found = found_logs(shard).await?;
@@ -103,26 +104,28 @@ pub(crate) async fn start(
     if read.records == 0 && unusable > 0 && !found.is_empty() {
         return Err(MetadataStartError::Degraded(unusable));
     }
-    let mut fold = read.fold;
-    let surroundings = Surroundings { is_all: unusable == 0 && strangers.is_empty(), others_ms };
-    let findings = judge(fold.image(), &found, surroundings);
-    append(shard, &source, &mut fold, findings.records).await?;
-    elect_all(&mut fold, &found);
-    while fold.resolve(TOPICS_PER_TURN) {
+    let mut builder = read.builder;
+    let directories =
+        DirectoryState { is_complete: unusable == 0 && unidentified_dirs.is_empty(), foreign_start_ms };
+    let findings = reconcile(builder.image(), &found, directories);
+    append(shard, &source, &mut builder, findings.records).await?;
+    elect_all(&mut builder, &found);
+    while builder.resolve(TOPICS_PER_TURN) {
         shard.io.yield_now().await;
     }
-    name_what_has_no_effect(fold.image());
-    check_strangers(strangers, || missing_log(fold.image()))?;
+    warn_about_ignored_settings(builder.image());
+    check_unidentified_dirs(unidentified_dirs, || missing_log(builder.image()))?;
     let removed = findings.remains.len();
     let left = remove(shard, findings.remains).await?;
-    let remains = &fold.image().remains;
-    let is_settled = |id: &Uuid| surroundings.is_all && !left.contains(id) || !remains.has(*id, others_ms);
-    let settled = remains.ids().filter(is_settled).map(remains::gone).collect();
-    append(shard, &source, &mut fold, settled).await?;
-    let topics: Vec<Arc<Topic>> = fold.image().topics().cloned().collect();
+    let remains = &builder.image().pending_deletions;
+    let is_settled =
+        |id: &Uuid| directories.is_complete && !left.contains(id) || !remains.has(*id, foreign_start_ms);
+    let settled = remains.ids().filter(is_settled).map(pending_deletion::gone).collect();
+    append(shard, &source, &mut builder, settled).await?;
+    let topics: Vec<Arc<Topic>> = builder.image().topics().cloned().collect();
     apply_options(shard, &topics).await?;
     let withheld = withheld_names(&findings.withheld);
-    leave_alone(shard, findings.withheld).await?;
+    disable_cleanup(shard, findings.withheld).await?;
     let logs = MeshShards(Rc::clone(shard));
     let mut summary =
         MetadataStart { topics: topics.len(), partitions: 0, created: 0, removed: removed - left.len() };
@@ -137,15 +140,15 @@ pub(crate) async fn start(
         }
         let created = logs.create(&topic, missing.clone()).await;
         summary.created += created.len();
-        // One whose place is taken stays without until somebody makes room, and starts the server again.
+        // A partition whose directory name is taken has no log until the operator resolves that and restarts the broker.
         if created.len() < missing.len() && !withheld.contains(&topic.name) {
             unfinished.push(topic.id);
         }
-        let broker = fold.image().broker.id;
+        let broker = builder.image().broker.id;
         let leaders: Vec<_> = created.into_iter().map(|(id, epoch)| elect(id, broker, Some(epoch))).collect();
-        election::apply(&mut fold, &leaders);
+        election::apply(&mut builder, &leaders);
     }
-    let (mut image, _) = fold.finish();
+    let (mut image, _) = builder.finish();
     image.withheld = Arc::new(withheld);
     shard.metadata.publish(image);
     let controller = Controller::new(source, logs, Arc::clone(&shard.metadata));
@@ -156,27 +159,27 @@ pub(crate) async fn start(
 async fn append(
     shard: &LogService,
     source: &EmbeddedLog,
-    fold: &mut Fold,
+    builder: &mut ImageBuilder,
     records: Vec<MetadataRecord>,
 ) -> Result<(), MetadataStartError> {
     if records.is_empty() {
         return Ok(());
     }
     let failed = |error: &dyn std::error::Error| MetadataStartError::Adopt(error.to_string());
-    fold.now_ms = shard.io.wall_clock_ms();
-    // First: a log that contradicts itself could not be read any more.
-    fold.apply_all(&records).map_err(|error| failed(&error))?;
+    builder.now_ms = shard.io.wall_clock_ms();
+    // Before the append: an inconsistent log could not be replayed.
+    builder.apply_all(&records).map_err(|error| failed(&error))?;
     source.append(records).await.map_err(|error| failed(&error))
 }
 
-/// Refuses to go on when something is missing that may be in a directory that is not what it should be.
-pub(crate) fn check_strangers(
-    strangers: &[PathBuf],
+/// Refuses the start if something is missing that may be on a disk that is not mounted.
+pub(crate) fn check_unidentified_dirs(
+    unidentified_dirs: &[PathBuf],
     missing: impl FnOnce() -> Option<String>,
 ) -> Result<(), MetadataStartError> {
-    let Some(dir) = strangers.first() else { return Ok(()) };
+    let Some(dir) = unidentified_dirs.first() else { return Ok(()) };
     match missing() {
-        Some(missing) => Err(MetadataStartError::Stranger { dir: dir.clone(), missing }),
+        Some(missing) => Err(MetadataStartError::Unidentified { dir: dir.clone(), missing }),
         None => Ok(()),
     }
 }
@@ -188,14 +191,15 @@ pub(crate) fn missing_log(image: &MetadataImage) -> Option<String> {
     })
 }
 
-/// Stored settings that another version wrote, or that the file contradicts.
-fn name_what_has_no_effect(image: &MetadataImage) {
+/// Warns about stored settings that another version wrote, or that `server.properties` contradicts.
+fn warn_about_ignored_settings(image: &MetadataImage) {
     for (key, error) in (*image.config).clone().taking_up_unusable().1 {
-        tracing::warn!(key, %error, "A stored broker config is not valid in this version or with this file: kept, and without effect");
+        tracing::warn!(key, %error, "Ignoring a stored broker config that is not valid in this version or with this server.properties. It stays \
+             stored.");
     }
     for topic in image.topics().filter(|topic| !topic.config.unusable.is_empty()) {
         image.config.stored_topic_config(topic.config.stored(), |key, error| {
-            tracing::warn!(topic = topic.name, key, %error, "A stored topic config is not valid in this version: kept, and without effect");
+            tracing::warn!(topic = topic.name, key, %error, "Ignoring a stored topic config that is not valid in this version. It stays stored.");
         });
     }
 }
@@ -207,7 +211,7 @@ fn all_shards(shard: &LogService) -> impl Iterator<Item = ShardId> + use<> {
 /// The partitions of every shard, without the metadata's own.
 async fn found_logs(shard: &Rc<LogService>) -> Result<Vec<FoundLog>, MetadataStartError> {
     let mut found = Vec::new();
-    for home in all_shards(shard) {
+    for owner in all_shards(shard) {
         let look = |there: Rc<LogService>| async move {
             let described = there.storage.logs().into_iter().map(|log| FoundLog {
                 shard: there.id,
@@ -218,7 +222,7 @@ async fn found_logs(shard: &Rc<LogService>) -> Result<Vec<FoundLog>, MetadataSta
             });
             described.collect::<Vec<_>>()
         };
-        let logs = call_on(shard, home, look).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+        let logs = call_on(shard, owner, look).await.map_err(|ShardGone| MetadataStartError::Shard(owner))?;
         found.extend(logs);
     }
     found.retain(|log| log.id.topic != METADATA_TOPIC_ID);
@@ -228,13 +232,13 @@ async fn found_logs(shard: &Rc<LogService>) -> Result<Vec<FoundLog>, MetadataSta
 /// How many of the log.dirs did not open or have failed, on the shard that misses most.
 async fn unusable_dirs(shard: &Rc<LogService>) -> Result<usize, MetadataStartError> {
     let mut most = 0;
-    for home in all_shards(shard) {
+    for owner in all_shards(shard) {
         let count = |there: Rc<LogService>| async move {
             let working = there.storage.volumes().iter().filter(|volume| volume.failure().is_none()).count();
             there.config.log_dirs.len().saturating_sub(working)
         };
         let unusable =
-            call_on(shard, home, count).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+            call_on(shard, owner, count).await.map_err(|ShardGone| MetadataStartError::Shard(owner))?;
         most = most.max(unusable);
     }
     Ok(most)
@@ -244,13 +248,13 @@ async fn unusable_dirs(shard: &Rc<LogService>) -> Result<usize, MetadataStartErr
 async fn remove(shard: &Rc<LogService>, remains: Vec<FoundLog>) -> Result<Vec<Uuid>, MetadataStartError> {
     let mut left = Vec::new();
     for log in remains {
-        tracing::warn!(topic = log.topic, partition = %log.id, "Removing a log whose topic was deleted");
+        tracing::warn!(topic = log.topic, partition = %log.id, "Removing the log of a deleted topic");
         let id = log.id;
         let remove = move |there: Rc<LogService>| async move { there.storage.remove(id).await };
         match call_on(shard, log.shard, remove).await {
             Ok(Ok(())) => (),
             Ok(Err(error)) => {
-                tracing::error!(partition = %id, %error, "It could not be removed");
+                tracing::error!(partition = %id, %error, "Failed to remove the log of a deleted topic. The next start retries.");
                 left.push(id.topic);
             }
             Err(ShardGone) => return Err(MetadataStartError::Shard(log.shard)),
@@ -260,7 +264,7 @@ async fn remove(shard: &Rc<LogService>, remains: Vec<FoundLog>) -> Result<Vec<Uu
 }
 
 /// Nothing is deleted or compacted in logs that are not served.
-async fn leave_alone(shard: &Rc<LogService>, withheld: Vec<FoundLog>) -> Result<(), MetadataStartError> {
+async fn disable_cleanup(shard: &Rc<LogService>, withheld: Vec<FoundLog>) -> Result<(), MetadataStartError> {
     let keep =
         LogOptions { retention_ms: None, retention_bytes: None, compact: false, ..LogOptions::default() };
     let keep = Arc::new(keep);
@@ -271,7 +275,7 @@ async fn leave_alone(shard: &Rc<LogService>, withheld: Vec<FoundLog>) -> Result<
     set_options(shard, options).await
 }
 
-/// Recovery opened the logs with the broker's defaults; tells each what its topic says.
+/// Recovery has opened the logs with the broker's defaults. Gives each the options of its topic.
 async fn apply_options(shard: &Rc<LogService>, topics: &[Arc<Topic>]) -> Result<(), MetadataStartError> {
     let mut options: BTreeMap<ShardId, Vec<(PartitionId, Arc<LogOptions>)>> = BTreeMap::new();
     for topic in topics {
@@ -287,15 +291,15 @@ async fn set_options(
     shard: &Rc<LogService>,
     options: BTreeMap<ShardId, Vec<(PartitionId, Arc<LogOptions>)>>,
 ) -> Result<(), MetadataStartError> {
-    for (home, options) in options {
+    for (owner, options) in options {
         let apply = move |there: Rc<LogService>| async move {
             for (id, options) in options {
                 if let Err(error) = there.storage.set_options(id, options).await {
-                    tracing::error!(partition = %id, %error, "Its topic's configuration is not fully in force");
+                    tracing::error!(partition = %id, %error, "Failed to apply the topic's configuration to a partition");
                 }
             }
         };
-        call_on(shard, home, apply).await.map_err(|ShardGone| MetadataStartError::Shard(home))?;
+        call_on(shard, owner, apply).await.map_err(|ShardGone| MetadataStartError::Shard(owner))?;
     }
     Ok(())
 }

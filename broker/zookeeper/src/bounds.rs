@@ -2,51 +2,51 @@
 
 use std::time::Duration;
 
-/// How often a broker that stops asks the controller to have others lead, and the pause between (`controlled.shutdown.max.retries`;
-/// Kafka pauses for 5 s).
-pub const HAND_OVER_TRIES: u32 = 4;
+/// The attempts of a controlled shutdown (`controlled.shutdown.max.retries`), and the backoff between them, which is 5 s in
+/// Kafka.
+pub const CONTROLLED_SHUTDOWN_ATTEMPTS: u32 = 4;
 
-pub const HAND_OVER_PAUSE: Duration = Duration::from_millis(500);
+pub const CONTROLLED_SHUTDOWN_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Replicas of the topics that coordinators keep their state in (Kafka's default).
 pub const COORDINATOR_REPLICAS: usize = 3;
 
-/// Of so many, this many must be in sync for a transaction to go on (Kafka's default); of fewer, one: the death of any broker would
-/// end them all.
+/// The default `transaction.state.log.min.isr` if there are more replicas than that, as in Kafka. Otherwise it is 1, or any
+/// broker failure would stop all transactions.
 pub const COORDINATOR_REPLICAS_IN_SYNC: i16 = 2;
 
-/// How long a coordinator waits until other brokers have what it stored (`offsets.commit.timeout.ms`).
-pub const OWN_APPEND_PATIENCE: Duration = Duration::from_secs(5);
+/// How long a broker waits for producer ids or an automatically created topic, on behalf of a client.
+pub const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
-/// The same for the controller.
-pub const CONTROLLER_PATIENCE: Duration = Duration::from_secs(10);
+/// The timeout of a request to the controller.
+pub const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request that ZooKeeper takes, bytes without their length (`jute.maxbuffer`); a longer one closes its connection.
 pub const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 0xf_ffff;
 
-/// An answer of ZooKeeper, bytes: the names of a million topics.
+/// The largest ZooKeeper response, bytes: the names of a million topics.
 pub const ZOOKEEPER_REPLY_BYTES_MAX: usize = 64 << 20;
 
-/// Longest pause before ZooKeeper's servers are tried from the first on again.
+/// The longest backoff between two rounds over ZooKeeper's servers.
 pub const ZOOKEEPER_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// First timeout for ZooKeeper's answer to a session request; it doubles each time it expires, so a slow server is still reached.
 /// ZooKeeper 3.6 neither answers nor closes a connection that it accepts while it starts.
 pub const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Pause between two log lines about a ZooKeeper that does not answer.
+/// The interval between two log lines about an unreachable ZooKeeper.
 pub const ZOOKEEPER_LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Pause before a call that ZooKeeper did not answer is made again.
+/// The backoff before a ZooKeeper request is retried.
 pub const ZOOKEEPER_REPEAT_PAUSE: Duration = Duration::from_millis(100);
 
-/// How long a stop waits for ZooKeeper to take the session back.
+/// How long a shutdown waits for ZooKeeper to close the session.
 pub const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
 
 /// How long a broker waits for its new ZooKeeper session to be stored before it registers without that.
 pub const SESSION_STORE_MAX: Duration = Duration::from_secs(3);
 
-/// How often a broker looks whether its id has become free.
+/// The interval between attempts to register a broker id that is taken.
 pub const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
 
 /// Beyond two of its own session timeouts, how long a starting broker waits for a registration with its id or address to go away.
@@ -66,16 +66,16 @@ pub const NOT_READY_WARNING_AFTER: Duration = Duration::from_secs(10);
 /// How long a transaction coordinator waits for ZooKeeper to say whether a topic is deleted, before it retries its other markers.
 pub const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
 
-/// Notices of changed configurations are kept for as long, as Kafka does: every broker has seen them by then.
-pub const CONFIG_NOTICES_KEPT: Duration = Duration::from_secs(15 * 60);
+/// How long change notifications are kept, as in Kafka. Every broker has read them by then.
+pub const NOTIFICATION_RETENTION: Duration = Duration::from_secs(15 * 60);
 
 /// A topic's assignment and settings in ZooKeeper, bytes. The rest of a request is for paths and ACLs.
 pub const TOPIC_NODES_BYTES_MAX: usize = ZOOKEEPER_REQUEST_BYTES_MAX - (8 << 10);
 
-/// Pause of a controller before it tries again what has failed.
-pub const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
+/// The backoff before a request to or from the controller is retried.
+pub const CONTROLLER_BACKOFF: Duration = Duration::from_millis(100);
 
-/// How long another broker may take to answer (Kafka's `controller.socket.timeout.ms`).
+/// The timeout of the controller's requests (Kafka's `controller.socket.timeout.ms`).
 pub const BROKER_CALL_MAX: Duration = Duration::from_secs(30);
 
 /// How long after a failover the controller first checks the leader imbalance, as in Kafka.
@@ -84,16 +84,16 @@ pub const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
 /// How often a controller repeats LeaderAndIsr for offline replicas, whose brokers may not report that they have recovered.
 pub const OFFLINE_REPLICA_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 
-/// How long the answer to a client that has created a topic waits for all brokers to know it.
+/// How long a CreateTopics response waits until all brokers know the topic.
 pub const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(1);
 
-/// How long a description of settings waits to hear from ZooKeeper what was altered last.
+/// How long a Describe request waits to read the latest changes from ZooKeeper.
 pub const REFRESH_MAX: Duration = Duration::from_secs(1);
 
-/// Partitions whose leaders or in-sync replicas are written in one piece.
+/// Partitions whose leader or ISR is written in one transaction.
 pub const CHANGES_WRITTEN_AT_ONCE: usize = 500;
 
-/// Partitions of a topic whose move is written in one piece: ZooKeeper takes 1 MiB.
+/// Partitions whose reassignment is written in one transaction. ZooKeeper accepts 1 MiB.
 pub const REASSIGNMENTS_WRITTEN_AT_ONCE: usize = 1000;
 
 /// Partitions of one change of the controller that get a line of their own in the log.

@@ -1,4 +1,4 @@
-//! Why a broker does not become a member.
+//! The errors of joining a cluster, and of reading and writing its nodes.
 
 use thalweg_lifecycle::FatalError;
 use thalweg_security::client::SettingError;
@@ -8,8 +8,8 @@ use crate::client::ZkError;
 #[derive(Debug, thiserror::Error)]
 pub enum ClusterError {
     #[error(
-        "no ZooKeeper of zookeeper.connect={servers} has answered for {waited_ms} ms (zookeeper.connection.timeout.ms): start \
-         it, or correct the addresses"
+        "timed out waiting for a connection to ZooKeeper: no server of zookeeper.connect={servers} has responded in \
+         {waited_ms} ms (zookeeper.connection.timeout.ms). Start ZooKeeper, or correct the addresses"
     )]
     Unreachable { servers: String, waited_ms: u128 },
     #[error(
@@ -19,13 +19,13 @@ pub enum ClusterError {
     OtherCluster { stored: String, found: String },
     #[error(
         "log.dirs belong to cluster {stored}, and the ZooKeeper of zookeeper.connect holds no cluster (/cluster/id is missing). \
-         Check zookeeper.connect and its chroot path. If ZooKeeper has lost its data, restore that; cluster.mode=alone serves this \
+         Check zookeeper.connect and its chroot path. If ZooKeeper has lost its data, restore that; cluster.mode=standalone serves this \
          broker's replicas without it, and a new cluster needs empty log.dirs"
     )]
     NoCluster { stored: String },
     #[error(
         "broker.id={id} is already registered by a running broker at {at}. Stop that broker, or give this one another broker.id \
-         and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=alone"
+         and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=standalone"
     )]
     IdTaken { id: i32, at: String },
     #[error(
@@ -33,27 +33,27 @@ pub enum ClusterError {
          advertised.listeners"
     )]
     AddressTaken { address: String, by: i32 },
-    #[error("ZooKeeper has something else than Kafka writes at {path}: {what}")]
+    #[error("the ZooKeeper node {path} is not in Kafka's format: {what}")]
     Malformed { path: String, what: String },
     #[error(
         "the ACLs in the ZooKeeper node {} cannot be read: {why}. Repair or delete that node",
         path.escape_debug()
     )]
     UnreadableAcls { path: String, why: String },
-    /// What KAFKA_OPTS names.
-    #[error("login to ZooKeeper: {0}")]
+    /// The JAAS file that KAFKA_OPTS names.
+    #[error("cannot load the ZooKeeper login: {0}")]
     Login(String),
     #[error("ZooKeeper refuses this broker's login: {0}")]
     Refused(String),
     #[error(
-        "zookeeper.set.acl=true protects nodes for who is known to ZooKeeper, and this broker has neither login nor certificate. Set \
-         KAFKA_OPTS=-Djava.security.auth.login.config=FILE with a section Client in that file; or zookeeper.ssl.client.enable=true with \
-         zookeeper.ssl.keystore.location"
+        "zookeeper.set.acl=true requires authentication to ZooKeeper, and this broker has neither a SASL login nor a client \
+         certificate. Set KAFKA_OPTS=-Djava.security.auth.login.config=FILE with a Client section in that file, or \
+         zookeeper.ssl.client.enable=true with zookeeper.ssl.keystore.location"
     )]
     Unknown,
-    #[error("TLS to ZooKeeper (zookeeper.ssl.*): {0}")]
+    #[error("invalid TLS settings for ZooKeeper (zookeeper.ssl.*): {0}")]
     Tls(#[from] SettingError),
-    #[error("ZooKeeper: {0}")]
+    #[error("a ZooKeeper request failed: {0}")]
     ZooKeeper(#[from] ZkError),
 }
 

@@ -33,7 +33,9 @@ impl ControlPlaneFactory for ZooKeeperFactory {
             match context.stop.unless_requested(options.stored_settings(io, &context.config.cluster)).await {
                 Some(Ok(stored)) => Ok(stored.keys().any(|name| is_listener_setting(name))),
                 Some(Err(error)) => {
-                    tracing::warn!("Cannot read this broker's stored settings: {error}");
+                    tracing::warn!(
+                        "Failed to read this broker's dynamic configuration from ZooKeeper: {error}"
+                    );
                     Ok(false)
                 }
                 None => Ok(false),

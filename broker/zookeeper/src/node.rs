@@ -1,6 +1,6 @@
-//! What lies in ZooKeeper, as Kafka 3.2.0 reads and writes it (`ZkData.scala`).
+//! The paths and formats of the znodes, as Kafka 3.2.0 reads and writes them (`ZkData.scala`).
 //!
-//! Fields that are not known are passed over, as Kafka does; what an older version leaves out has its meaning.
+//! Unknown fields are skipped, as in Kafka. Fields that older versions lack have their defaults.
 
 use std::collections::BTreeMap;
 
@@ -30,7 +30,7 @@ pub mod path {
     pub const LOG_DIR_EVENTS: &str = "/log_dir_event_notification";
     pub const FEATURE: &str = "/feature";
 
-    /// Every broker makes sure of these.
+    /// Every broker creates these if they are missing.
     pub const PERSISTENT: [&str; 15] = [
         "/cluster",
         "/consumers",

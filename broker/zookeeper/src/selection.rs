@@ -1,8 +1,8 @@
-//! Whether this broker is standalone or a cluster member. Decided once, before the engine starts; nothing is written.
+//! Decides whether this broker is a member of a ZooKeeper cluster. Once, before the engine starts; nothing is written.
 //!
-//! A directory keeps what it is: one with embedded metadata is a standalone broker's, and a member's needs its ZooKeeper. Only
-//! where neither is known does `zookeeper.connect` decide. Kafka's own `server.properties` names a ZooKeeper on this machine, so
-//! one there that does not come up in time counts as none.
+//! A log directory keeps its mode: one with an embedded metadata log is a standalone broker's, and a member's needs its
+//! ZooKeeper. Only if neither applies does `zookeeper.connect` decide. Kafka's own `server.properties` names a ZooKeeper on this
+//! machine, so a local one that does not come up in time counts as none.
 
 use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
@@ -22,7 +22,7 @@ use crate::factory::ZooKeeperFactory;
 /// What a KRaft node keeps in that directory from its first start on.
 const QUORUM_STATE: &str = "quorum-state";
 
-const KNOCK_MAX: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Selects this control plane if the broker is to be a member of a ZooKeeper cluster.
 ///
@@ -30,10 +30,10 @@ const KNOCK_MAX: Duration = Duration::from_secs(1);
 /// If the settings contradict the log directories, or the ZooKeeper login cannot be read.
 pub fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     let dirs = &input.identity.dirs;
-    let standing = Standing::find(input.config, dirs, || input.stop.is_requested());
-    match standing.map_err(|error| FatalError::new(&error).with_event(error.event()))? {
-        Standing::Alone(reason) => Ok(Selection::Declined(reason)),
-        Standing::Member(servers, reason) => {
+    let mode = Mode::find(input.config, dirs, || input.stop.is_requested());
+    match mode.map_err(|error| FatalError::new(&error).with_event(error.event()))? {
+        Mode::Standalone(reason) => Ok(Selection::Declined(reason)),
+        Mode::Member(servers, reason) => {
             // Here, so that it is reported before a listener that the same JAAS file breaks.
             zookeeper_login().map_err(ClusterError::Login)?;
             let store = SessionStore::in_directory(&dirs[0]);
@@ -42,24 +42,24 @@ pub fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     }
 }
 
-/// See the module. The text says why.
+/// The decision, with its reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Standing {
-    Alone(String),
+enum Mode {
+    Standalone(String),
     Member(ConnectString, String),
 }
 
-/// What was asked for contradicts the directories.
+/// The settings contradict the log directories.
 #[derive(Debug, thiserror::Error)]
-enum StandingError {
+enum ModeError {
     #[error(
-        "cluster.mode=zookeeper, and {} has the metadata of a single broker: a new member needs empty log.dirs; with \
-         cluster.mode=alone the broker goes on with what it has", _0.display()
+        "cluster.mode=zookeeper is set, but {} holds the metadata of a standalone broker. A new cluster member needs empty \
+         log.dirs. To keep serving this data, set cluster.mode=standalone", _0.display()
     )]
     Embedded(PathBuf),
     #[error(
         "{} belongs to a member of a ZooKeeper cluster, and zookeeper.connect is not set. Set it to that cluster's ZooKeeper. To \
-         leave the cluster for good with this broker's replicas, but without topic settings and ACLs, set cluster.mode=alone",
+         leave the cluster for good with this broker's replicas, but without topic settings and ACLs, set cluster.mode=standalone",
         _0.display()
     )]
     Member(PathBuf),
@@ -71,13 +71,13 @@ enum StandingError {
     KRaft(PathBuf),
     #[error(
         "no ZooKeeper listens at zookeeper.connect after {} ms (zookeeper.connection.timeout.ms), and authorizer.class.name is \
-         set: a standalone broker would not have the ACLs that are in ZooKeeper. Start ZooKeeper, or set cluster.mode=alone to \
+         set: a standalone broker would not have the ACLs that are in ZooKeeper. Start ZooKeeper, or set cluster.mode=standalone to \
          start standalone without ACLs", _0.as_millis()
     )]
     Authorizer(Duration),
 }
 
-impl StandingError {
+impl ModeError {
     /// The event code of the log line that reports this error, if it has one.
     fn event(&self) -> Option<&'static str> {
         match self {
@@ -89,61 +89,62 @@ impl StandingError {
     }
 }
 
-impl Standing {
+impl Mode {
     /// `dirs`: the log directories that can be used. May wait for a ZooKeeper on this machine, until `is_stopping`; the result
     /// means nothing then.
     ///
     /// # Errors
-    /// [`StandingError`].
+    /// [`ModeError`].
     fn find(
         config: &BrokerConfig,
         dirs: &[PathBuf],
         is_stopping: impl Fn() -> bool,
-    ) -> Result<Standing, StandingError> {
-        Standing::decide(config, dirs, |zookeeper, limit| comes_up(zookeeper, limit, is_stopping))
+    ) -> Result<Mode, ModeError> {
+        Mode::decide(config, dirs, |zookeeper, limit| comes_up(zookeeper, limit, is_stopping))
     }
 
     fn decide(
         config: &BrokerConfig,
         dirs: &[PathBuf],
         comes_up: impl FnOnce(&ConnectString, Duration) -> bool,
-    ) -> Result<Standing, StandingError> {
-        let alone = |why: &str| Ok(Standing::Alone(why.to_owned()));
+    ) -> Result<Mode, ModeError> {
+        let standalone = |why: &str| Ok(Mode::Standalone(why.to_owned()));
         let mut logs = dirs.iter().map(|dir| dir.join(METADATA_LOG));
         if let Some(log) = logs.find(|log| log.join(QUORUM_STATE).exists()) {
-            return Err(StandingError::KRaft(log));
+            return Err(ModeError::KRaft(log));
         }
         if config.cluster.mode == ClusterMode::Standalone {
-            return alone("cluster.mode=alone");
+            return standalone("cluster.mode=standalone");
         }
         let embedded = dirs.iter().find(|dir| dir.join(METADATA_LOG).is_dir());
         let of_member = dirs.iter().find(|dir| dir.join(SESSION_FILE).is_file());
         let Some(zookeeper) = &config.cluster.zookeeper else {
             return match (embedded, of_member) {
-                (None, Some(dir)) => Err(StandingError::Member(dir.clone())),
-                _ => alone("zookeeper.connect is not set"),
+                (None, Some(dir)) => Err(ModeError::Member(dir.clone())),
+                _ => standalone("zookeeper.connect is not set"),
             };
         };
-        let member = |why: &str| Ok(Standing::Member(zookeeper.clone(), why.to_owned()));
+        let member = |why: &str| Ok(Mode::Member(zookeeper.clone(), why.to_owned()));
         let limit = config.cluster.connection_timeout.unwrap_or(LOCAL_ZOOKEEPER_WAIT);
         match (config.cluster.mode, embedded) {
-            (ClusterMode::ZooKeeper, Some(dir)) => Err(StandingError::Embedded(dir.clone())),
+            (ClusterMode::ZooKeeper, Some(dir)) => Err(ModeError::Embedded(dir.clone())),
             (ClusterMode::ZooKeeper, None) => member("cluster.mode=zookeeper"),
-            (_, Some(_)) => {
-                alone("log.dirs hold the metadata of a single broker, so zookeeper.connect has no effect")
-            }
-            (_, None) if of_member.is_some() => member("it was a member before"),
+            (_, Some(_)) => standalone(
+                "log.dirs hold the metadata of a standalone broker, so zookeeper.connect has no effect",
+            ),
+            (_, None) if of_member.is_some() => member("log.dirs belong to a cluster member"),
             (_, None) if !zookeeper.is_local() || comes_up(zookeeper, limit) => {
-                member("zookeeper.connect names it")
+                member("zookeeper.connect is set")
             }
-            (_, None) if config.authorizer.is_some() => Err(StandingError::Authorizer(limit)),
+            (_, None) if config.authorizer.is_some() => Err(ModeError::Authorizer(limit)),
             (_, None) => {
                 tracing::warn!(
                     event = "standalone_fallback",
-                    "No ZooKeeper has come up within {limit:?}: starting standalone, without the topic settings that ZooKeeper may \
-                     hold. These log.dirs stay standalone at later starts. With cluster.mode=zookeeper a broker never does this"
+                    "No ZooKeeper has come up within {limit:?}. Starting standalone, without the topic settings that \
+                     ZooKeeper may hold. These log.dirs stay standalone at later starts. Set cluster.mode=zookeeper to \
+                     prevent this fallback."
                 );
-                alone("zookeeper.connect names this machine, where no ZooKeeper listens")
+                standalone("zookeeper.connect names this machine, where no ZooKeeper listens")
             }
         }
     }
@@ -159,7 +160,7 @@ fn comes_up(zookeeper: &ConnectString, limit: Duration, is_stopping: impl Fn() -
     tracing::info!(
         event = "zookeeper_wait",
         "zookeeper.connect names this machine, where no ZooKeeper listens yet. Waiting up to {limit:?} \
-         (zookeeper.connection.timeout.ms). To start standalone without this wait, remove zookeeper.connect or set cluster.mode=alone"
+         (zookeeper.connection.timeout.ms). To start standalone without this wait, remove zookeeper.connect or set cluster.mode=standalone"
     );
     while began.elapsed() < limit {
         std::thread::sleep(ZOOKEEPER_REPEAT_PAUSE);
@@ -170,11 +171,11 @@ fn comes_up(zookeeper: &ConnectString, limit: Duration, is_stopping: impl Fn() -
     false
 }
 
-/// Whether anybody takes a connection.
+/// Whether any of the servers accepts a connection.
 fn listens(zookeeper: &ConnectString) -> bool {
     let addresses = |(host, port): &(String, u16)| (host.as_str(), *port).to_socket_addrs();
     let mut addresses = zookeeper.servers.iter().filter_map(|server| addresses(server).ok()).flatten();
-    addresses.any(|address: SocketAddr| TcpStream::connect_timeout(&address, KNOCK_MAX).is_ok())
+    addresses.any(|address: SocketAddr| TcpStream::connect_timeout(&address, PROBE_TIMEOUT).is_ok())
 }
 
 #[cfg(test)]
@@ -190,16 +191,16 @@ mod tests {
     const EMBEDDED: &str = "__cluster_metadata-0/00000000000000000000.log";
 
     /// What is decided with these settings in a directory with these files.
-    fn standing(settings: &[(&str, &str)], files: &[&str], comes_up: bool) -> String {
+    fn mode(settings: &[(&str, &str)], files: &[&str], comes_up: bool) -> String {
         let dir = tempfile::tempdir().unwrap();
         for file in files.iter().map(|file| dir.path().join(file)) {
             std::fs::create_dir_all(file.parent().unwrap()).unwrap();
             std::fs::write(file, "").unwrap();
         }
         let config = resolve(settings.iter().copied().collect(), 1).unwrap().0;
-        match Standing::decide(&config, &[dir.path().to_owned()], |_, _| comes_up) {
-            Ok(Standing::Alone(why)) => format!("alone: {why}"),
-            Ok(Standing::Member(_, why)) => format!("member: {why}"),
+        match Mode::decide(&config, &[dir.path().to_owned()], |_, _| comes_up) {
+            Ok(Mode::Standalone(why)) => format!("standalone: {why}"),
+            Ok(Mode::Member(_, why)) => format!("member: {why}"),
             Err(error) => format!("refused: {error:?}"),
         }
     }
@@ -208,36 +209,35 @@ mod tests {
     fn a_directory_keeps_what_it_is() {
         let far = ("zookeeper.connect", "zoo1:2181,zoo2:2181/kafka");
         for listens in [false, true] {
-            assert!(standing(&[], &[], listens).starts_with("alone: zookeeper.connect is not set"));
-            assert!(standing(&[far], &[EMBEDDED], listens).starts_with("alone: log.dirs hold"));
-            assert!(standing(&[LOCAL], &[SESSION_FILE], listens).starts_with("member: it was"));
-            assert!(standing(&[far], &[], listens).starts_with("member: zookeeper.connect"));
+            assert!(mode(&[], &[], listens).starts_with("standalone: zookeeper.connect is not set"));
+            assert!(mode(&[far], &[EMBEDDED], listens).starts_with("standalone: log.dirs hold"));
+            assert!(mode(&[LOCAL], &[SESSION_FILE], listens).starts_with("member: log.dirs belong"));
+            assert!(mode(&[far], &[], listens).starts_with("member: zookeeper.connect"));
         }
-        assert!(standing(&[LOCAL], &[], false).starts_with("alone: zookeeper.connect names this machine"));
-        assert!(standing(&[LOCAL], &[], true).starts_with("member: zookeeper.connect names it"));
+        assert!(mode(&[LOCAL], &[], false).starts_with("standalone: zookeeper.connect names this machine"));
+        assert!(mode(&[LOCAL], &[], true).starts_with("member: zookeeper.connect is set"));
     }
 
     #[test]
     fn the_setting_overrules_the_guess_but_not_the_data() {
         let zookeeper = ("cluster.mode", "zookeeper");
-        assert!(standing(&[LOCAL, zookeeper], &[], false).starts_with("member: cluster.mode"));
-        assert!(standing(&[LOCAL, ALONE], &[SESSION_FILE], true).starts_with("alone: cluster.mode"));
-        assert!(standing(&[LOCAL, zookeeper], &[EMBEDDED], true).starts_with("refused: Embedded"));
+        assert!(mode(&[LOCAL, zookeeper], &[], false).starts_with("member: cluster.mode"));
+        assert!(mode(&[LOCAL, ALONE], &[SESSION_FILE], true).starts_with("standalone: cluster.mode"));
+        assert!(mode(&[LOCAL, zookeeper], &[EMBEDDED], true).starts_with("refused: Embedded"));
     }
 
     #[test]
     fn a_members_directory_needs_zookeeper_connect_until_it_has_been_made_standalone() {
-        assert!(standing(&[], &[SESSION_FILE], false).starts_with("refused: Member"));
-        assert!(standing(&[ALONE], &[SESSION_FILE], false).starts_with("alone: "));
-        assert!(standing(&[], &[SESSION_FILE, EMBEDDED], false).starts_with("alone: "));
+        assert!(mode(&[], &[SESSION_FILE], false).starts_with("refused: Member"));
+        assert!(mode(&[ALONE], &[SESSION_FILE], false).starts_with("standalone: "));
+        assert!(mode(&[], &[SESSION_FILE, EMBEDDED], false).starts_with("standalone: "));
     }
 
     #[test]
     fn the_directory_of_a_kraft_node_is_refused_in_every_mode() {
         for settings in [&[][..], &[ALONE], &[LOCAL]] {
             assert!(
-                standing(settings, &["__cluster_metadata-0/quorum-state"], true)
-                    .starts_with("refused: KRaft")
+                mode(settings, &["__cluster_metadata-0/quorum-state"], true).starts_with("refused: KRaft")
             );
         }
     }
@@ -245,8 +245,8 @@ mod tests {
     #[test]
     fn a_broker_with_an_authorizer_does_not_fall_back_to_standalone() {
         let authorizer = ("authorizer.class.name", "kafka.security.authorizer.AclAuthorizer");
-        assert!(standing(&[LOCAL, authorizer], &[], false).starts_with("refused: Authorizer"));
-        assert!(standing(&[LOCAL, authorizer, ALONE], &[], false).starts_with("alone: "));
+        assert!(mode(&[LOCAL, authorizer], &[], false).starts_with("refused: Authorizer"));
+        assert!(mode(&[LOCAL, authorizer, ALONE], &[], false).starts_with("standalone: "));
     }
 
     #[test]

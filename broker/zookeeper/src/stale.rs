@@ -1,10 +1,10 @@
-//! Something that must be looked at again.
+//! A flag for state that must be read from ZooKeeper again.
 
 use std::cell::Cell;
 
 use thalweg_engine::reactor::sync::Notify;
 
-/// Marked by whoever learns of a change, waited for by the one who looks. Marks between two looks are one.
+/// Set on a change and awaited by the reader. Several marks between two reads count as one.
 #[derive(Default)]
 pub(crate) struct Stale {
     marked: Cell<bool>,

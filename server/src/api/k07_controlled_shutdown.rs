@@ -21,9 +21,8 @@ pub const API: Api = Api {
 };
 
 async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: ControlledShutdownRequest = control::decode(&services, &request)?;
-    let stopped =
-        services.control_plane.handle_controlled_shutdown(asked.broker_id, asked.broker_epoch).await;
+    let body: ControlledShutdownRequest = control::decode(&services, &request)?;
+    let stopped = services.control_plane.handle_controlled_shutdown(body.broker_id, body.broker_epoch).await;
     let (error_code, remaining) = match stopped {
         Ok(remaining) => (errors::NONE, remaining),
         Err(ResponseError::NotController) => (ResponseError::StaleControllerEpoch.code(), Vec::new()),

@@ -13,7 +13,7 @@ use thalweg_engine::format::metadata_record::DelegationTokenRecord;
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
-use crate::delegation::{self, Wish};
+use crate::delegation::{self, TokenRequest};
 
 pub const API: Api = Api {
     key: 38,
@@ -31,7 +31,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let version = request.version.max(1);
     let asked: CreateDelegationTokenRequest = request.decode_as(SHAPE, version)?;
     let response = match create(&services, &request, &asked).await {
-        Ok((token, proof)) => {
+        Ok((token, token_hmac)) => {
             let (kind, name) = token::parts(&token.owner);
             let (requester_kind, requester) = token::parts(&token.requester);
             CreateDelegationTokenResponse::default()
@@ -43,7 +43,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
                 .with_expiry_timestamp_ms(token.expiration_timestamp)
                 .with_max_timestamp_ms(token.max_timestamp)
                 .with_token_id(StrBytes::from_string(token.token_id))
-                .with_hmac(proof.into())
+                .with_hmac(token_hmac.into())
         }
         Err(error) => {
             let (kind, name) = token::parts(&request.client.session.who(request.client.peer.ip()).principal);
@@ -87,9 +87,10 @@ async fn create(
         return Err(ResponseError::InvalidPrincipalType);
     }
     let renewers = asked.renewers.iter().map(|renewer| format!("User:{}", renewer.principal_name.as_str()));
-    let wish = Wish { owner, requester, renewers: renewers.collect(), lifetime_ms: asked.max_lifetime_ms };
+    let wanted =
+        TokenRequest { owner, requester, renewers: renewers.collect(), lifetime_ms: asked.max_lifetime_ms };
     let random = (u128::from(services.io.random()) << 64 | u128::from(services.io.random())).to_be_bytes();
-    let token = delegation::create(wish, config, random, services.io.wall_clock_ms());
+    let token = delegation::create(wanted, config, random, services.io.wall_clock_ms());
     let record = token.clone();
     let adding = services.control_plane.change_tokens(move |tokens| {
         delegation::check_room(tokens, &record)?;
@@ -97,6 +98,6 @@ async fn create(
     });
     adding.await.map_err(|error| token::code(&error))?;
     tracing::info!(id = token.token_id, "Created a delegation token for {}", token.owner);
-    let proof = delegation::proof(&config.secret, &token.token_id);
-    Ok((token, proof))
+    let token_hmac = delegation::token_hmac(&config.secret, &token.token_id);
+    Ok((token, token_hmac))
 }

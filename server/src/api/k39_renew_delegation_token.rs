@@ -9,7 +9,7 @@ use kafka_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationToken
 
 use super::shape::{Shape, bytes, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
-use crate::delegation::Turn;
+use crate::delegation::ExpiryChange;
 
 pub const API: Api = Api {
     key: 39,
@@ -26,7 +26,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let version = request.version.max(1);
     let asked: RenewDelegationTokenRequest = request.decode_as(SHAPE, version)?;
     let turned =
-        token::turn(&services, &request, asked.hmac.clone(), Turn::Renew(asked.renew_period_ms)).await;
+        token::change(&services, &request, asked.hmac.clone(), ExpiryChange::Renew(asked.renew_period_ms))
+            .await;
     let response = RenewDelegationTokenResponse::default()
         .with_error_code(turned.as_ref().err().map_or(0, ResponseError::code))
         .with_expiry_timestamp_ms(turned.unwrap_or(-1));

@@ -9,7 +9,7 @@ use kafka_protocol::messages::{ExpireDelegationTokenRequest, ExpireDelegationTok
 
 use super::shape::{Shape, bytes, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
-use crate::delegation::Turn;
+use crate::delegation::ExpiryChange;
 
 pub const API: Api = Api {
     key: 40,
@@ -25,8 +25,13 @@ pub const SHAPE: &Shape = &[bytes(), fixed(8)];
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
     let asked: ExpireDelegationTokenRequest = request.decode_as(SHAPE, version)?;
-    let turned =
-        token::turn(&services, &request, asked.hmac.clone(), Turn::Expire(asked.expiry_time_period_ms)).await;
+    let turned = token::change(
+        &services,
+        &request,
+        asked.hmac.clone(),
+        ExpiryChange::Expire(asked.expiry_time_period_ms),
+    )
+    .await;
     let response = ExpireDelegationTokenResponse::default()
         .with_error_code(turned.as_ref().err().map_or(0, ResponseError::code))
         .with_expiry_timestamp_ms(turned.unwrap_or(-1));

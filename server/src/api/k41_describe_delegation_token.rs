@@ -18,7 +18,7 @@ use super::shape::{Shape, array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
 use crate::config::Secret;
-use crate::delegation::{DelegationToken, proof};
+use crate::delegation::{DelegationToken, token_hmac};
 
 pub const API: Api = Api {
     key: 41,
@@ -82,7 +82,7 @@ fn described(token: &DelegationToken, secret: &Secret, version: i16) -> Describe
         .with_expiry_timestamp(record.expiration_timestamp)
         .with_max_timestamp(record.max_timestamp)
         .with_token_id(StrBytes::from_string(record.token_id.clone()))
-        .with_hmac(proof(secret, &record.token_id).into())
+        .with_hmac(token_hmac(secret, &record.token_id).into())
         .with_renewers(record.renewers.iter().map(renewer).collect());
     if version < 3 {
         return described;

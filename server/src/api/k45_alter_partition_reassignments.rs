@@ -19,7 +19,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
-use crate::metadata::{MetadataImage, MoveRefusal, ReassignmentTarget};
+use crate::metadata::{MetadataImage, ReassignmentError, ReassignmentTarget};
 
 pub const API: Api = Api {
     key: 45,
@@ -92,7 +92,7 @@ async fn judge(
     let mut moved = moved.into_iter();
     let verdict = |wanted: Result<ReassignmentTarget, Refusal>| {
         let target = wanted?;
-        let moved = moved.next().unwrap_or(Err(MoveRefusal::Unwritten));
+        let moved = moved.next().unwrap_or(Err(ReassignmentError::NotStored));
         moved.map_err(|refusal| told(refusal, &target))
     };
     Some(wanted.into_iter().map(verdict).collect())
@@ -118,30 +118,33 @@ fn checked(asked: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusal> {
 }
 
 /// On a standalone broker a partition can only keep its assignment.
-fn stay(image: &MetadataImage, ((topic, index), target): &ReassignmentTarget) -> Result<(), MoveRefusal> {
-    let target = target.as_ref().ok_or(MoveRefusal::Rests)?;
+fn stay(
+    image: &MetadataImage,
+    ((topic, index), target): &ReassignmentTarget,
+) -> Result<(), ReassignmentError> {
+    let target = target.as_ref().ok_or(ReassignmentError::NotInProgress)?;
     let partition = image.topic(topic).and_then(|topic| topic.state(*index));
     let there = partition.map_or(&[][..], |partition| &partition.placement.replicas);
     let live: Vec<i32> = image.brokers().keys().copied().collect();
     let adding: Vec<i32> = target.iter().copied().filter(|id| !there.contains(id)).collect();
     match partition {
-        _ if !adding.iter().all(|id| live.contains(id)) => Err(MoveRefusal::NotAlive { adding, live }),
+        _ if !adding.iter().all(|id| live.contains(id)) => Err(ReassignmentError::NotAlive { adding, live }),
         Some(_) if adding.is_empty() => Ok(()),
-        Some(_) => Err(MoveRefusal::NoLeader),
-        None => Err(MoveRefusal::Unknown),
+        Some(_) => Err(ReassignmentError::NoLeader),
+        None => Err(ReassignmentError::Unknown),
     }
 }
 
 /// Kafka's message for it.
-fn told(refusal: MoveRefusal, ((topic, index), target): &ReassignmentTarget) -> Refusal {
+fn told(refusal: ReassignmentError, ((topic, index), target): &ReassignmentTarget) -> Refusal {
     match refusal {
-        MoveRefusal::Unknown => {
+        ReassignmentError::Unknown => {
             (ResponseError::UnknownTopicOrPartition, "The partition does not exist.".to_owned())
         }
-        MoveRefusal::Rests => {
+        ReassignmentError::NotInProgress => {
             (ResponseError::NoReassignmentInProgress, "No partition reassignment is in progress.".to_owned())
         }
-        MoveRefusal::NotAlive { adding, live } => {
+        ReassignmentError::NotAlive { adding, live } => {
             let live = live.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
             let message = format!(
                 "Replica assignment has brokers that are not alive. Replica list: {}, live broker list: Set({live})",
@@ -149,15 +152,15 @@ fn told(refusal: MoveRefusal, ((topic, index), target): &ReassignmentTarget) -> 
             );
             (ResponseError::InvalidReplicaAssignment, message)
         }
-        MoveRefusal::NoLeader => {
+        ReassignmentError::NoLeader => {
             let message = format!(
                 "Partition {topic}-{index} would have no leader: none of the remaining replicas {:?} is alive and in sync.",
                 target.as_deref().unwrap_or_default()
             );
             (ResponseError::EligibleLeadersNotAvailable, message)
         }
-        MoveRefusal::Unwritten => {
-            let message = "Timed out writing the reassignment to ZooKeeper. Retry the request.".to_owned();
+        ReassignmentError::NotStored => {
+            let message = "Timed out storing the reassignment. Retry the request.".to_owned();
             (ResponseError::RequestTimedOut, message)
         }
     }

@@ -17,7 +17,7 @@ use thalweg_runtime::occupancy::Occupancy;
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::metadata::QuotaChange;
-use crate::quota::{Entity, Misfit, check_address, value_of};
+use crate::quota::{Entity, InvalidQuota, check_address, value_of};
 
 pub const API: Api = Api {
     key: 49,
@@ -82,6 +82,6 @@ fn judge(asked: &Asked) -> Result<QuotaChange, String> {
         let value = if op.remove { None } else { Some(value_of(&entity, &op.key, op.value)?) };
         Ok((op.key.to_string(), value))
     });
-    let quotas: Result<Vec<_>, Misfit> = quotas.collect();
+    let quotas: Result<Vec<_>, InvalidQuota> = quotas.collect();
     Ok(QuotaChange { quotas: quotas.map_err(|misfit| misfit.to_string())?, entity })
 }

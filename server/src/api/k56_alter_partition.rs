@@ -1,5 +1,5 @@
 //! AlterPartition (key 56), versions 0 and 1: a leader asks the controller to change an ISR. The state in the response
-//! is already stored in ZooKeeper.
+//! is already durable.
 //!
 //! A replica that is shutting down or offline cannot join the ISR, as in Kafka 3.3 (KIP-841); the response then has the
 //! unchanged ISR.
@@ -20,8 +20,8 @@ pub const API: Api = Api {
 };
 
 async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AlterPartitionRequest = control::decode(&services, &request)?;
-    let altered = services.control_plane.handle_alter_partition(asked).await.unwrap_or_else(|error| {
+    let body: AlterPartitionRequest = control::decode(&services, &request)?;
+    let altered = services.control_plane.handle_alter_partition(body).await.unwrap_or_else(|error| {
         AlterPartitionResponse { throttle_time_ms: 0, error_code: error.code(), topics: Vec::new() }
     });
     control::reply(&request, &altered)

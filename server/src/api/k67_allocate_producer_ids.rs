@@ -19,10 +19,10 @@ pub const API: Api = Api {
 pub const SHAPE: &Shape = &[fixed(4), fixed(8)];
 
 async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AllocateProducerIdsRequest = request.decode(SHAPE)?;
+    let body: AllocateProducerIdsRequest = request.decode(SHAPE)?;
     let response = match services
         .control_plane
-        .handle_allocate_producer_ids(asked.broker_id.0, asked.broker_epoch)
+        .handle_allocate_producer_ids(body.broker_id.0, body.broker_epoch)
         .await
     {
         Ok((first, count)) => AllocateProducerIdsResponse::default()

@@ -8,7 +8,7 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::{AdminServices, Request};
 use crate::config::{DelegationConfig, Protocol};
-use crate::delegation::{self, TokenError, Turn};
+use crate::delegation::{self, ExpiryChange, TokenError};
 use crate::security::ANONYMOUS;
 
 /// The requester's principal and the token configuration.
@@ -56,21 +56,22 @@ pub fn parts(principal: &str) -> (StrBytes, StrBytes) {
 ///
 /// # Errors
 /// Kafka's error code.
-pub async fn turn(
+pub async fn change(
     services: &Rc<AdminServices>,
     request: &Request,
     shown: Bytes,
-    wanted: Turn,
+    wanted: ExpiryChange,
 ) -> Result<i64, ResponseError> {
     let (principal, _) = requester(services, request)?;
     let asks = principal.clone();
     let (config, now_ms) = (services.config.delegation.clone(), services.io.wall_clock_ms());
     let config = config.ok_or(ResponseError::DelegationTokenAuthDisabled)?;
-    let turning = services.control_plane.change_tokens(move |tokens| {
-        let (record, ends_ms) = delegation::turn(tokens, &config, &principal, &shown, wanted, now_ms)?;
+    let changing = services.control_plane.change_tokens(move |tokens| {
+        let (record, ends_ms) =
+            delegation::change_expiry(tokens, &config, &principal, &shown, wanted, now_ms)?;
         Ok((vec![record], ends_ms))
     });
-    let ends_ms = turning.await.map_err(|error| code(&error))?;
+    let ends_ms = changing.await.map_err(|error| code(&error))?;
     tracing::info!("{asks} changed the expiry time of a delegation token");
     Ok(ends_ms)
 }

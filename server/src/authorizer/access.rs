@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use thalweg_engine::io::Monotonic;
 use thalweg_metadata::Metadata;
-use thalweg_metadata::acl::{Acls, CLUSTER, Operation, ResourceKind, Verdict, Who};
+use thalweg_metadata::acl::{Acls, CLUSTER, Operation, Requester, ResourceKind, Verdict};
 
 use super::refusal;
 use crate::config::AuthorizerConfig;
@@ -17,7 +17,7 @@ struct Rules {
     config: Arc<AuthorizerConfig>,
     /// As they were when the request began.
     acls: Arc<Acls>,
-    who: Rc<Who>,
+    who: Rc<Requester>,
     /// Of the request, for the log: which it is, and when it came.
     api: &'static str,
     received: Monotonic,
@@ -41,7 +41,12 @@ impl Authorizer {
     }
 
     /// The access of one request. `who` is called only if the authorizer is enabled; `api` and `received` are for the log.
-    pub fn access(&self, who: impl FnOnce() -> Rc<Who>, api: &'static str, received: Monotonic) -> Access {
+    pub fn access(
+        &self,
+        who: impl FnOnce() -> Rc<Requester>,
+        api: &'static str,
+        received: Monotonic,
+    ) -> Access {
         Access(self.config.as_ref().map(|config| Rules {
             config: Arc::clone(config),
             acls: Arc::clone(self.metadata.image().acls()),
@@ -94,7 +99,7 @@ impl Access {
         self.0.as_ref().is_none_or(|rules| {
             let by_default = rules.config.allows_without_acl;
             let (write, topic) = (Operation::Write, ResourceKind::Topic);
-            rules.is_super_user() || rules.acls.judge_any(&rules.who, write, topic, by_default)
+            rules.is_super_user() || rules.acls.authorize_any(&rules.who, write, topic, by_default)
         })
     }
 
@@ -113,15 +118,15 @@ impl Rules {
     fn allow(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         let decide = || {
             self.is_super_user()
-                || match self.acls.judge(&self.who, operation, kind, name) {
+                || match self.acls.authorize(&self.who, operation, kind, name) {
                     Verdict::Allowed => true,
                     Verdict::Denied => false,
                     // Kafka 3.2 has no ACLs on users. An operator who enables this setting does not intend to let
                     // clients create tokens for each other.
-                    Verdict::Silent => self.config.allows_without_acl && kind != ResourceKind::User,
+                    Verdict::NoAcl => self.config.allows_without_acl && kind != ResourceKind::User,
                 }
         };
-        self.who.memory.allows(self.acls.version(), (operation, kind), name, decide)
+        self.who.cache.allows(self.acls.version(), (operation, kind), name, decide)
     }
 }
 
@@ -143,7 +148,7 @@ mod tests {
         let access = |principal: &str, allows_without_acl| {
             let config =
                 AuthorizerConfig { super_users: ["User:root".to_owned()].into(), allows_without_acl };
-            let who = Who::new(principal.to_owned(), "10.0.0.1".to_owned());
+            let who = Requester::new(principal.to_owned(), "10.0.0.1".to_owned());
             let (config, who, received) = (Arc::new(config), Rc::new(who), Monotonic(0));
             Access(Some(Rules { config, acls: Arc::default(), who, api: "Produce", received }))
         };

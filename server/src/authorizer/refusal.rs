@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use std::sync::{Mutex, PoisonError};
 
 use thalweg_engine::io::Monotonic;
-use thalweg_metadata::acl::{Operation, ResourceKind, Who};
+use thalweg_metadata::acl::{Operation, Requester, ResourceKind};
 
 use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX};
 
@@ -18,7 +18,7 @@ type Kind = (&'static str, Operation, ResourceKind);
 /// Logs the denial of a request that was received at `now`.
 pub fn log(
     api: &'static str,
-    who: &Who,
+    who: &Requester,
     (operation, kind, name): (Operation, ResourceKind, &str),
     now: Monotonic,
 ) {

@@ -1,10 +1,11 @@
-//! From a configuration to a running server, and to its end.
+//! A broker from its configuration to its shutdown.
 //!
 //! ```text
-//! preflight -> engine recovers -> metadata -> meta.properties -> listeners -> (serving) -> stop request
-//!                 -> connections drained, on all shards -> storage shut down, on all shards -> end
+//! select the control plane -> preflight -> recovery -> the control plane starts the broker -> (serving) -> stop request
+//!     -> connections drained on all shards -> storage shut down on all shards
 //! ```
-//! The first shard leads; the others serve until it tells them that they are done.
+//!
+//! The controller shard drives this. The other shards serve until it ends them.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -32,7 +33,7 @@ use crate::quota::Meters;
 use crate::replica::Membership;
 use crate::security::Connector;
 
-/// Why the server could not serve, or did not end well.
+/// Why the broker could not start, or did not shut down cleanly.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     #[error(transparent)]
@@ -42,7 +43,7 @@ pub enum ServeError {
     #[error(transparent)]
     Listeners(#[from] listener::StartError),
     /// What is acknowledged is in the journal, and will be recovered.
-    #[error("the shutdown was not clean, so the next start recovers: {0}")]
+    #[error("the shutdown was not clean, so the next start will run recovery: {0}")]
     Shutdown(String),
 }
 

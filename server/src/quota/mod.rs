@@ -20,5 +20,6 @@ pub use meter::Meters;
 pub use quota_state::{ClientQuotas, QuotaManager, QuotaState, Usage};
 pub use rate::Rate;
 pub use thalweg_metadata::quota::{
-    CONNECTION_RATE, Entity, EntityError, Kind, Misfit, Name, check_address, is_quota, text_of, value_of,
+    CONNECTION_RATE, Entity, EntityError, InvalidQuota, Kind, Name, check_address, is_quota, text_of,
+    value_of,
 };

@@ -13,7 +13,7 @@ use thalweg_engine::io::Monotonic;
 use super::bearer::{Refusal, TokenIdentity};
 use super::scram::{Credential, Exchange};
 use super::{Denied, User, plain};
-use crate::authorizer::Who;
+use crate::authorizer::Requester;
 
 use crate::config::{Mechanism, SaslSettings};
 
@@ -32,7 +32,7 @@ pub struct Session {
     certified: OnceCell<User>,
     /// Whether the client authenticated with a delegation token.
     is_delegated: Cell<bool>,
-    who: OnceCell<Rc<Who>>,
+    who: OnceCell<Rc<Requester>>,
 }
 
 #[derive(Default)]
@@ -287,11 +287,11 @@ impl Session {
     }
 
     /// Who asks from `address`, as ACLs name it. Not before the client is known.
-    pub fn who(&self, address: IpAddr) -> Rc<Who> {
+    pub fn who(&self, address: IpAddr) -> Rc<Requester> {
         let named = || {
             let name = self.known.get().or_else(|| self.certified.get());
             let principal = format!("User:{}", name.map_or(ANONYMOUS, String::as_str));
-            Rc::new(Who::new(principal, host(address)))
+            Rc::new(Requester::new(principal, host(address)))
         };
         Rc::clone(self.who.get_or_init(named))
     }

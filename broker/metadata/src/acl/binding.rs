@@ -1,4 +1,5 @@
-//! What an ACL says: who may do what to which resource, or may not, and from where. Names and numbers are Kafka's.
+//! The parts of an ACL: a resource pattern, and an entry that allows or denies an operation to a principal on a host. Names and
+//! codes are Kafka's.
 
 macro_rules! named {
     ($(#[$about:meta])* $name:ident { $($variant:ident = $code:literal,)* }) => {
@@ -11,7 +12,7 @@ macro_rules! named {
         impl $name {
             pub const ALL: &[$name] = &[$($name::$variant,)*];
 
-            /// The number that stands for it on the wire and in records.
+            /// Its code on the wire and in metadata records.
             pub fn code(self) -> i8 {
                 self as i8
             }
@@ -37,7 +38,7 @@ macro_rules! named {
 }
 
 named! {
-    /// What there are rights to.
+    /// The type of a resource.
     ResourceKind {
         Topic = 2,
         Group = 3,
@@ -49,7 +50,7 @@ named! {
 }
 
 named! {
-    /// Which names a resource's name stands for: itself (`*` for all), or all that begin with it.
+    /// How a resource name is matched: literally (`*` matches all), or as a prefix.
     PatternKind {
         Literal = 3,
         Prefixed = 4,
@@ -81,15 +82,15 @@ named! {
     }
 }
 
-/// Stands for every name, every host, and as `User:*` for everybody.
+/// Matches every resource name and every host. `User:*` matches every principal.
 pub const WILDCARD: &str = "*";
 pub const EVERYBODY: &str = "User:*";
 
-/// The name of the one resource of its kind.
+/// The name of the cluster resource.
 pub const CLUSTER: &str = "kafka-cluster";
 
 impl ResourceKind {
-    /// As Kafka's notices name it: `TRANSACTIONAL_ID`.
+    /// As in Kafka's change notifications: `TRANSACTIONAL_ID`.
     pub fn constant(self) -> String {
         let mut constant = String::new();
         for (at, letter) in self.name().char_indices() {
@@ -101,7 +102,7 @@ impl ResourceKind {
         constant
     }
 
-    /// What can be done to it (`AclEntry.supportedOperations`).
+    /// The operations that apply to it (`AclEntry.supportedOperations`).
     pub fn operations(self) -> &'static [Operation] {
         use Operation::{
             Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite,
@@ -130,7 +131,7 @@ pub struct Resource {
     pub name: String,
 }
 
-/// Who may do something, or may not.
+/// Allows or denies an operation to a principal on a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Entry {
     /// `User:alice`

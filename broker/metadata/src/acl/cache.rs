@@ -1,4 +1,4 @@
-//! What a client was allowed before: that is decided once, until the ACLs change.
+//! Caches what a connection has been allowed, until the ACLs change.
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -8,19 +8,19 @@ use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
 use super::binding::{Operation, ResourceKind};
 use crate::bounds::REMEMBERED_NAMES_MAX;
 
-/// One connection's, up to [`REMEMBERED_NAMES_MAX`] names for each right.
+/// The cache of one connection: up to [`REMEMBERED_NAMES_MAX`] names for each operation and resource type.
 #[derive(Debug, Default)]
-pub struct Memory(RefCell<Rights>);
+pub struct AllowCache(RefCell<Rights>);
 
 #[derive(Debug, Default)]
 struct Rights {
-    /// Of the ACLs that decided.
+    /// The version of the ACLs that the entries are based on.
     version: u64,
     names: HashMap<(Operation, ResourceKind), HashSet<Box<str>>>,
 }
 
-impl Memory {
-    /// Whether the ACLs of this version allow it; if that is not known, `decide` says so.
+impl AllowCache {
+    /// Whether the ACLs of this version allow it. Calls `decide` on a cache miss.
     pub fn allows(
         &self,
         version: u64,
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn what_is_allowed_is_decided_once_until_the_acls_change() {
-        let memory = Memory::default();
+        let cache = AllowCache::default();
         let asked = |version, name: &str, answer| {
             let mut is_asked = false;
             let decide = || {
@@ -60,7 +60,7 @@ mod tests {
                 answer
             };
             let right = (Operation::Read, ResourceKind::Topic);
-            assert_eq!(memory.allows(version, right, name, decide), answer || !is_asked);
+            assert_eq!(cache.allows(version, right, name, decide), answer || !is_asked);
             is_asked
         };
         assert!(asked(1, "a", true) && !asked(1, "a", false) && asked(1, "b", false) && asked(1, "b", true));
@@ -71,8 +71,8 @@ mod tests {
 
     #[test]
     fn a_long_name_is_not_remembered() {
-        let (memory, name) = (Memory::default(), "x".repeat(USUAL_NAME_BYTES_MAX + 1));
-        let allows = |decision| memory.allows(0, (Operation::Read, ResourceKind::Group), &name, || decision);
+        let (cache, name) = (AllowCache::default(), "x".repeat(USUAL_NAME_BYTES_MAX + 1));
+        let allows = |decision| cache.allows(0, (Operation::Read, ResourceKind::Group), &name, || decision);
         assert!(allows(true) && !allows(false));
     }
 }

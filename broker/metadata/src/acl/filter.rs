@@ -1,19 +1,19 @@
-//! Which ACLs a client asks for, to see them or to have them removed.
+//! The filters of DescribeAcls and DeleteAcls.
 
 use std::collections::{HashMap, HashSet};
 
 use super::binding::{Binding, Operation, PatternKind, Permission, ResourceKind, WILDCARD};
 
-/// Which patterns of names.
+/// The pattern types that a filter matches.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum PatternFilter {
     Any,
-    /// Those that speak for a resource of the filter's name, whatever they are.
+    /// Every pattern that applies to a resource with the filter's name.
     Match,
     Only(PatternKind),
 }
 
-/// None stands for any.
+/// A field that is None matches anything.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Filter {
     pub kind: Option<ResourceKind>,
@@ -30,7 +30,7 @@ const ANY: i8 = 1;
 const MATCH: i8 = 2;
 
 impl PatternFilter {
-    /// None for a number that nothing has.
+    /// None for an unknown code.
     pub fn of_code(code: i8) -> Option<PatternFilter> {
         match code {
             ANY => Some(PatternFilter::Any),
@@ -40,15 +40,15 @@ impl PatternFilter {
     }
 }
 
-/// What a number of a filter stands for: anything, or one of a kind; None if nothing has that number.
+/// Decodes a filter field: `Some(None)` for ANY, and None for an unknown code.
 pub fn any_or<T>(code: i8, of_code: impl FnOnce(i8) -> Option<T>) -> Option<Option<T>> {
     if code == ANY { Some(None) } else { of_code(code).map(Some) }
 }
 
-/// Many filters, by the texts that they ask for: an ACL is compared with a bounded number of them.
+/// An index of filters by their strings, so that an ACL is compared with a bounded number of them.
 pub(super) struct FilterIndex<'a> {
     filters: &'a [Filter],
-    /// Places of the filters by name, principal and host, in order. The other fields have few values, and no filter is here twice.
+    /// Filter positions by name, principal and host, in order. The other fields have few values, and duplicates are left out.
     places: HashMap<[Option<&'a str>; 3], Vec<usize>>,
 }
 
@@ -65,7 +65,7 @@ impl<'a> FilterIndex<'a> {
         FilterIndex { filters, places }
     }
 
-    /// The place of the first filter that finds `binding`.
+    /// The position of the first filter that matches `binding`.
     pub fn first(&self, binding: &'a Binding) -> Option<usize> {
         let texts = [&binding.resource.name, &binding.entry.principal, &binding.entry.host];
         let keys =
@@ -77,7 +77,7 @@ impl<'a> FilterIndex<'a> {
 }
 
 impl Filter {
-    /// Whether it finds ACLs of other names than its own.
+    /// Whether it matches ACLs with other resource names than its own.
     pub fn is_by_match(&self) -> bool {
         self.pattern == PatternFilter::Match && self.name.is_some()
     }

@@ -1,4 +1,4 @@
-//! ACLs in the metadata: as records, and changed by the controller.
+//! ACLs as metadata records.
 
 use thalweg_engine::format::metadata_record::{
     AccessControlEntryRecord, MetadataRecord, RemoveAccessControlEntryRecord,
@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{Acls, Binding, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 
-/// An ACL counts from here on.
+/// The record that adds an ACL.
 pub fn entry(id: Uuid, binding: Binding) -> MetadataRecord {
     let Binding { resource, entry } = binding;
     AccessControlEntryRecord {
@@ -23,12 +23,12 @@ pub fn entry(id: Uuid, binding: Binding) -> MetadataRecord {
     .into()
 }
 
-/// An ACL does not count any more.
+/// The record that removes an ACL.
 pub fn removal(id: Uuid) -> MetadataRecord {
     RemoveAccessControlEntryRecord { id }.into()
 }
 
-/// What a record says; None if it speaks of something that there is not in this version.
+/// The ACL of a record. None if it has a code that this version does not know.
 pub(crate) fn binding(record: &AccessControlEntryRecord) -> Option<Binding> {
     let resource = Resource {
         kind: ResourceKind::of_code(record.resource_type)?,
@@ -44,7 +44,7 @@ pub(crate) fn binding(record: &AccessControlEntryRecord) -> Option<Binding> {
     Some(Binding { resource, entry })
 }
 
-/// Records that add up to all ACLs.
+/// The records that replay to `acls`.
 pub(crate) fn records(acls: &Acls) -> impl Iterator<Item = MetadataRecord> {
     acls.iter().map(|(id, binding)| entry(id, binding.clone()))
 }

@@ -1,7 +1,7 @@
-//! All ACLs, and what they decide: as Kafka 3.2.0's `AclAuthorizer` does. Pure.
+//! The set of all ACLs, and authorization against it, as Kafka 3.2.0's `AclAuthorizer` does it. No I/O.
 //!
-//! A DENY that fits counts before every ALLOW. The right to read, write, delete or alter something implies that to describe it, the
-//! right to alter its configuration that to see it; what is denied implies nothing.
+//! A matching DENY takes precedence over every ALLOW. Allowing Read, Write, Delete or Alter implies Describe, and allowing
+//! AlterConfigs implies DescribeConfigs. A DENY implies nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Bound;
@@ -12,7 +12,7 @@ use uuid::Uuid;
 use super::binding::{
     Binding, EVERYBODY, Entry, Operation, PatternKind, Permission, Resource, ResourceKind, WILDCARD,
 };
-use super::cache::Memory;
+use super::cache::AllowCache;
 use super::filter::{Filter, FilterIndex};
 
 /// An ACL with the id that records name it by.
@@ -26,33 +26,33 @@ type Resources = BTreeMap<(ResourceKind, PatternKind), BTreeMap<String, BTreeMap
 pub struct Acls {
     resources: Resources,
     ids: HashMap<Uuid, (u64, Arc<Binding>)>,
-    /// Changes so far.
+    /// The number of changes so far.
     version: u64,
 }
 
 /// Who asks.
 #[derive(Debug)]
-pub struct Who {
+pub struct Requester {
     /// `User:alice`
     pub principal: String,
     /// The address, as Java prints it.
     pub host: String,
-    pub memory: Memory,
+    pub cache: AllowCache,
 }
 
-impl Who {
-    pub fn new(principal: String, host: String) -> Who {
-        Who { principal, host, memory: Memory::default() }
+impl Requester {
+    pub fn new(principal: String, host: String) -> Requester {
+        Requester { principal, host, cache: AllowCache::default() }
     }
 }
 
-/// What the ACLs of a resource say.
+/// The result of authorizing an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Verdict {
     Allowed,
     Denied,
     /// There is no ACL for the resource: the broker's configuration decides.
-    Silent,
+    NoAcl,
 }
 
 impl Acls {
@@ -82,7 +82,7 @@ impl Acls {
         true
     }
 
-    /// Another number after each change.
+    /// Increases with each change.
     pub fn version(&self) -> u64 {
         self.version
     }
@@ -100,7 +100,7 @@ impl Acls {
         known.into_iter().flat_map(BTreeMap::values).map(|(id, binding)| (*id, &**binding))
     }
 
-    /// Of `bindings` those that there are not, each once.
+    /// Those of `bindings` that do not exist yet, without duplicates.
     pub fn missing(&self, bindings: Vec<Binding>) -> Vec<Binding> {
         let resources: HashSet<&Resource> = bindings.iter().map(|binding| &binding.resource).collect();
         let mut seen: HashSet<&Binding> =
@@ -108,7 +108,7 @@ impl Acls {
         bindings.iter().filter(|binding| seen.insert(binding)).cloned().collect()
     }
 
-    /// The ACLs that each filter finds; one that several find belongs to the first.
+    /// The ACLs that each filter matches. An ACL that several filters match belongs to the first.
     pub fn found(&self, filters: &[Filter]) -> Vec<Vec<(Uuid, Binding)>> {
         let (mut found, index) = (vec![Vec::new(); filters.len()], FilterIndex::new(filters));
         for (id, binding) in self.iter() {
@@ -119,10 +119,16 @@ impl Acls {
         found
     }
 
-    /// Whether `who` may do this to the resource of that name.
-    pub fn judge(&self, who: &Who, operation: Operation, kind: ResourceKind, name: &str) -> Verdict {
+    /// Authorizes an operation on the resource with this name.
+    pub fn authorize(
+        &self,
+        who: &Requester,
+        operation: Operation,
+        kind: ResourceKind,
+        name: &str,
+    ) -> Verdict {
         let (mut is_any, mut is_allowed) = (false, false);
-        for (_, binding) in self.speaking_for(kind, name) {
+        for (_, binding) in self.applicable(kind, name) {
             is_any = true;
             let entry = &binding.entry;
             if !entry.is_about(who) {
@@ -137,14 +143,14 @@ impl Acls {
             }
         }
         match (is_any, is_allowed) {
-            (false, _) => Verdict::Silent,
+            (false, _) => Verdict::NoAcl,
             (true, true) => Verdict::Allowed,
             (true, false) => Verdict::Denied,
         }
     }
 
-    /// What speaks for the resource of that name: its own ACLs, those for all, and those for what begins like it.
-    fn speaking_for<'a>(&'a self, kind: ResourceKind, name: &'a str) -> impl Iterator<Item = &'a Known> {
+    /// The ACLs that apply to the resource with this name: literal, wildcard and prefixed ones.
+    fn applicable<'a>(&'a self, kind: ResourceKind, name: &'a str) -> impl Iterator<Item = &'a Known> {
         let literal = self.resources.get(&(kind, PatternKind::Literal));
         let own = literal.and_then(|names| names.get(name));
         let all = literal.filter(|_| name != WILDCARD).and_then(|names| names.get(WILDCARD));
@@ -153,9 +159,15 @@ impl Acls {
         own.into_iter().chain(all).chain(prefixed).flat_map(BTreeMap::values)
     }
 
-    /// Whether there is any resource of a kind that `who` may do this to: what an idempotent producer has to show (KIP-679).
-    /// `by_default`: whether everybody may do everything to resources without ACLs.
-    pub fn judge_any(&self, who: &Who, operation: Operation, kind: ResourceKind, by_default: bool) -> bool {
+    /// Whether `who` may do this to any resource of a type, which an idempotent producer needs (KIP-679). `by_default` is
+    /// `allow.everyone.if.no.acl.found`.
+    pub fn authorize_any(
+        &self,
+        who: &Requester,
+        operation: Operation,
+        kind: ResourceKind,
+        by_default: bool,
+    ) -> bool {
         let names = |pattern, permission| -> BTreeSet<&str> {
             let fits = move |(_, binding): &&Known| {
                 let entry = &binding.entry;
@@ -185,9 +197,9 @@ impl Acls {
     }
 }
 
-/// What is kept of the names that `name` begins with.
+/// The values of the keys that are prefixes of `name`.
 fn prefixes<'a, T>(names: &'a BTreeMap<String, T>, name: &'a str) -> impl Iterator<Item = &'a T> {
-    // Each step goes to the last name up to a bound. Where that is no prefix, none between it and what both begin with is one.
+    // Each step takes the last key up to a bound. If that is no prefix, neither is any key between it and the common prefix.
     let mut up_to = Bound::Included(name);
     std::iter::from_fn(move || {
         loop {
@@ -202,14 +214,14 @@ fn prefixes<'a, T>(names: &'a BTreeMap<String, T>, name: &'a str) -> impl Iterat
     })
 }
 
-/// Bytes that two texts begin with, up to a whole letter.
+/// The length of the common prefix in bytes, at a character boundary.
 fn common_bytes(one: &str, other: &str) -> usize {
     let letters = one.chars().zip(other.chars()).take_while(|(a, b)| a == b);
     letters.map(|(letter, _)| letter.len_utf8()).sum()
 }
 
 impl Entry {
-    fn is_about(&self, who: &Who) -> bool {
+    fn is_about(&self, who: &Requester) -> bool {
         (self.principal == who.principal || self.principal == EVERYBODY)
             && (self.host == who.host || self.host == WILDCARD)
     }
@@ -219,7 +231,7 @@ impl Entry {
     }
 }
 
-/// Whether who may do `allowed` may do `operation` too.
+/// Whether allowing `allowed` also allows `operation`.
 fn implies(allowed: Operation, operation: Operation) -> bool {
     match operation {
         Operation::Describe => {

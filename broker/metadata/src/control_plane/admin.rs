@@ -10,7 +10,7 @@ use thalweg_engine::format::metadata_record::MetadataRecord;
 use uuid::Uuid;
 
 use super::placement::{
-    Election, ElectionResult, MoveRefusal, PartitionName, Reassignment, ReassignmentTarget,
+    Election, ElectionResult, PartitionName, Reassignment, ReassignmentError, ReassignmentTarget,
 };
 use super::{ControlPlane, Pending};
 use crate::acl::{Binding, Filter};
@@ -102,7 +102,10 @@ pub trait Admin {
     }
 
     /// Starts or cancels reassignments.
-    fn reassign(&self, _targets: Vec<ReassignmentTarget>) -> Pending<'_, Placed<Result<(), MoveRefusal>>> {
+    fn reassign(
+        &self,
+        _targets: Vec<ReassignmentTarget>,
+    ) -> Pending<'_, Placed<Result<(), ReassignmentError>>> {
         Box::pin(async { None })
     }
 

@@ -22,7 +22,9 @@ use thalweg_engine::id::TopicPartition;
 
 pub use admin::{Admin, TokenUpdate, UserSetting};
 pub use inter_broker::InterBroker;
-pub use placement::{Election, ElectionResult, MoveRefusal, PartitionName, Reassignment, ReassignmentTarget};
+pub use placement::{
+    Election, ElectionResult, PartitionName, Reassignment, ReassignmentError, ReassignmentTarget,
+};
 
 use crate::broker::AdvertisedListener;
 use crate::creation::{Creation, CreationError, CreationFault, TopicSpec};

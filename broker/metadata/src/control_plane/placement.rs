@@ -41,10 +41,10 @@ pub struct Reassignment {
 
 /// Why a reassignment is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum MoveRefusal {
+pub enum ReassignmentError {
     Unknown,
     /// There is no reassignment to cancel.
-    Rests,
+    NotInProgress,
     /// Some of the new replicas are not live brokers.
     NotAlive {
         adding: Vec<i32>,
@@ -53,5 +53,5 @@ pub enum MoveRefusal {
     /// None of the resulting replicas has the partition's records.
     NoLeader,
     /// The change could not be stored. The request may be retried.
-    Unwritten,
+    NotStored,
 }

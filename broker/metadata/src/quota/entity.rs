@@ -1,8 +1,8 @@
-//! Whom a quota is for.
+//! Quota entities: users, client ids and IP addresses.
 
 use thalweg_engine::format::metadata_record::QuotaEntity;
 
-/// One of a kind, or all of it that have no quota of their own.
+/// A name, or the default for all that have no quota of their own.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Name {
     Default,
@@ -19,7 +19,7 @@ pub enum Entity {
     Ip(Name),
 }
 
-/// What is no entity. The texts are Kafka's.
+/// An invalid entity. The texts are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum EntityError {
     #[error("Invalid empty client quota entity")]

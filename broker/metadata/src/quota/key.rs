@@ -4,14 +4,14 @@ use std::net::IpAddr;
 
 use super::entity::{Entity, Name};
 
-/// What a quota of users and client ids bounds.
+/// The types of quotas of users and client ids.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
     /// Bytes per second of Produce.
     Produce,
     /// Bytes per second of Fetch.
     Fetch,
-    /// Time of the shards, of which a second each second is 100.
+    /// Shard time in percent: 100 is one second per second.
     Request,
     /// Partitions per second that are created and deleted.
     Mutation,
@@ -33,14 +33,14 @@ impl Kind {
 /// Connections per second from an address.
 pub const CONNECTION_RATE: &str = "connection_creation_rate";
 
-/// Whether `key` is a quota, of whomever.
+/// Whether `key` is a quota of any entity type.
 pub fn is_quota(key: &str) -> bool {
     key == CONNECTION_RATE || Kind::ALL.iter().any(|kind| kind.key() == key)
 }
 
-/// Why a quota is not taken. The texts are Kafka's.
+/// Why a quota is rejected. The texts are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum Misfit {
+pub enum InvalidQuota {
     #[error("Invalid configuration key {0}")]
     Key(String),
     #[error("Configuration {0} must be a {1} value")]
@@ -52,38 +52,38 @@ pub enum Misfit {
 /// The value that is kept for a quota of `entity`. Kafka keeps whole numbers for all but two of them.
 ///
 /// # Errors
-/// [`Misfit`].
-pub fn value_of(entity: &Entity, key: &str, value: f64) -> Result<f64, Misfit> {
+/// [`InvalidQuota`].
+pub fn value_of(entity: &Entity, key: &str, value: f64) -> Result<f64, InvalidQuota> {
     const NEAR: f64 = 1e-6;
     let whole = |rounded: f64, name: &'static str| {
         let is_near = (rounded - value).abs() <= NEAR;
-        is_near.then_some(rounded).ok_or_else(|| Misfit::Fraction(key.to_owned(), name))
+        is_near.then_some(rounded).ok_or_else(|| InvalidQuota::Fraction(key.to_owned(), name))
     };
     let kind = Kind::ALL.into_iter().find(|kind| kind.key() == key);
     match (entity, kind) {
         (Entity::Ip(_), None) if key == CONNECTION_RATE => {
             whole((value + NEAR).trunc().clamp(f64::from(i32::MIN), f64::from(i32::MAX)), "INT")
         }
-        (Entity::Ip(_), _) | (_, None) => Err(Misfit::Key(key.to_owned())),
-        // Cut off towards 0, so that none is below it.
+        (Entity::Ip(_), _) | (_, None) => Err(InvalidQuota::Key(key.to_owned())),
+        // Truncated towards 0, so a negative value fails.
         (_, Some(Kind::Produce | Kind::Fetch)) => whole(truncated(value + NEAR), "LONG"),
         (_, Some(Kind::Request | Kind::Mutation)) => Ok(value),
     }
 }
 
-/// As Java makes a long of it.
+/// As Java's cast to long.
 fn truncated(value: f64) -> f64 {
     let bound = 2.0_f64.powi(63);
     value.trunc().clamp(-bound, bound)
 }
 
-/// Whether there can be such an entity: no name is looked up, since that may take seconds.
+/// Validates an IP entity. Host names are not resolved, since that may take seconds.
 ///
 /// # Errors
-/// [`Misfit::Address`].
-pub fn check_address(entity: &Entity) -> Result<(), Misfit> {
+/// [`InvalidQuota::Address`].
+pub fn check_address(entity: &Entity) -> Result<(), InvalidQuota> {
     match entity {
-        Entity::Ip(Name::Is(ip)) if ip.parse::<IpAddr>().is_err() => Err(Misfit::Address(ip.clone())),
+        Entity::Ip(Name::Is(ip)) if ip.parse::<IpAddr>().is_err() => Err(InvalidQuota::Address(ip.clone())),
         _ => Ok(()),
     }
 }

@@ -1,4 +1,4 @@
-//! What quotas are set, as KRaft's ClientQuotaRecord has them (KIP-546).
+//! The configured client quotas, as KRaft's ClientQuotaRecord has them (KIP-546).
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -8,7 +8,7 @@ use thalweg_engine::format::metadata_record::{ClientQuotaRecord, MetadataRecord}
 
 use super::{CONNECTION_RATE, Entity, Name};
 
-/// By whom they are for, and by name. Copying it costs nothing.
+/// Quota values by entity and key. Cloning is cheap.
 #[derive(Debug, Clone, Default)]
 pub struct Quotas(Arc<BTreeMap<Entity, BTreeMap<String, f64>>>);
 
@@ -43,7 +43,7 @@ impl Quotas {
 
     pub(crate) fn set(&mut self, record: &ClientQuotaRecord) {
         let parts = record.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
-        // Nobody here is of a kind that this version does not know.
+        // No client can match an entity type that this version does not know.
         let Ok(entity) = Entity::of(parts) else { return };
         let all = Arc::make_mut(&mut self.0);
         let quotas = all.entry(entity.clone()).or_default();
@@ -64,7 +64,7 @@ impl Quotas {
     }
 }
 
-/// What is to be set for an entity, by name, or removed.
+/// Quotas to set for an entity, by key. None removes one.
 #[derive(Debug, Clone)]
 pub struct QuotaChange {
     pub entity: Entity,

@@ -37,7 +37,7 @@ impl Source for FakeSource {
         Ok(())
     }
 
-    async fn shrink(&self, _state: impl FnOnce() -> Vec<MetadataRecord>) {}
+    async fn snapshot_if_due(&self, _state: impl FnOnce() -> Vec<MetadataRecord>) {}
 }
 
 struct FakeShards {
@@ -154,16 +154,16 @@ fn now<F: Future>(future: F) -> F::Output {
 #[test]
 fn a_topic_is_durable_before_its_logs_and_its_logs_are_there_before_it_shows() {
     let (controller, metadata, story) = controller();
-    let answers = now(controller.create(vec![spec("a"), spec("b"), spec("a")], false));
+    let results = now(controller.create(vec![spec("a"), spec("b"), spec("a")], false));
     assert_eq!(
         *story.borrow(),
         ["durable 4 (0 shown)", "logs of a (shown: false)", "logs of b (shown: false)"]
     );
-    assert!(answers[0].is_ok() && answers[1].is_ok());
-    assert_eq!(answers[2].as_ref().unwrap_err().fault, CreationFault::Exists);
+    assert!(results[0].is_ok() && results[1].is_ok());
+    assert_eq!(results[2].as_ref().unwrap_err().fault, CreationFault::Exists);
     assert_eq!(leaders(&metadata, "a"), [1]);
     let image = metadata.image();
-    assert_eq!(image.topic_by_id(answers[1].as_ref().unwrap().id).unwrap().name, "b");
+    assert_eq!(image.topic_by_id(results[1].as_ref().unwrap().id).unwrap().name, "b");
 }
 
 /// The topic was there, and its partitions had no leader until a restart.
@@ -204,7 +204,7 @@ fn a_deleted_topic_is_remembered_until_nothing_is_left_of_it() {
     let (controller, metadata, story) = controller();
     let delete = |name: &str| now(controller.delete(vec![TopicRef::Name(name.into())]));
     let created = now(controller.create(vec![spec("a"), spec("b"), spec("c")], false));
-    let remembered = || metadata.image().remains.ids().collect::<Vec<_>>();
+    let remembered = || metadata.image().pending_deletions.ids().collect::<Vec<_>>();
     assert!(delete("a")[0].is_ok());
     assert!(remembered().is_empty());
     controller.shards.stuck.set(true);
@@ -218,7 +218,7 @@ fn a_deleted_topic_is_remembered_until_nothing_is_left_of_it() {
     assert!(delete("c")[0].is_ok());
     assert_eq!(remembered().len(), 2);
     let read = MetadataImage::sample(1, &[]).after(&snapshot::records(&metadata.image()));
-    assert!(read.remains.has(b, None), "also from a snapshot");
+    assert!(read.pending_deletions.has(b, None), "also from a snapshot");
 }
 
 /// Each topic of a request was a change of its own, with a batch to sync and a copy of the image.
@@ -229,8 +229,8 @@ fn all_topics_of_a_request_are_deleted_as_one_change() {
     story.borrow_mut().clear();
     let name = |name: &str| TopicRef::Name(name.into());
     let a = TopicRef::Id(created[0].as_ref().unwrap().id);
-    let answers = now(controller.delete(vec![name("a"), name("x"), a, name("b")]));
-    assert_eq!(answers.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, false, true]);
+    let results = now(controller.delete(vec![name("a"), name("x"), a, name("b")]));
+    assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [true, false, false, true]);
     let done = [
         "durable 2 (3 shown)",
         "remove a (shown: false)",
@@ -245,8 +245,8 @@ fn all_topics_of_a_request_are_deleted_as_one_change() {
     assert!(metadata.image().topic("c").is_some());
 }
 
-/// The offsets of a deleted topic went after the controller's turn, and nobody waited for their
-/// tombstones: a topic of the same name could be there with its first commits, and lost them.
+/// The offsets of a deleted topic were removed after the controller's lock was released, and nothing waited for their
+/// tombstones. A new topic of the same name could lose its first commits.
 #[test]
 fn no_topic_of_the_same_name_comes_before_the_old_ones_offsets_are_gone() {
     let (controller, metadata, story) = controller();
@@ -267,8 +267,8 @@ fn no_topic_of_the_same_name_comes_before_the_old_ones_offsets_are_gone() {
 fn what_is_not_durable_is_not_shown() {
     let (controller, metadata, story) = controller();
     controller.source.fails.set(true);
-    let answers = now(controller.create(vec![spec("a")], false));
-    assert_eq!(answers[0].as_ref().unwrap_err().fault, CreationFault::Storage);
+    let results = now(controller.create(vec![spec("a")], false));
+    assert_eq!(results[0].as_ref().unwrap_err().fault, CreationFault::Storage);
     assert!(now(controller.next_producer_id()).is_err());
     assert!(story.borrow().is_empty());
     assert_eq!((metadata.image().topics().count(), metadata.image().next_producer_id), (0, 0));
@@ -280,9 +280,9 @@ fn what_a_request_asks_for_in_all_is_bounded_before_it_is_looked_at() {
     let sized = |name: &str, partitions| TopicSpec { partitions, ..spec(name) };
     let max = i32::try_from(PARTITIONS_PER_CREATION_MAX).unwrap();
     let specs = vec![sized("..", 1), sized("a", max), sized("b", max - 2), sized("c", 1), sized("c", 1)];
-    let answers = now(controller.create(specs, false));
+    let results = now(controller.create(specs, false));
     let faults: Vec<_> =
-        answers.iter().map(|answer| answer.as_ref().err().map(|error| error.fault)).collect();
+        results.iter().map(|result| result.as_ref().err().map(|error| error.fault)).collect();
     let policy = Some(CreationFault::Policy);
     assert_eq!(faults, [Some(CreationFault::Name), policy, None, None, policy]);
     assert_eq!(story.borrow().len(), 3);
@@ -291,9 +291,9 @@ fn what_a_request_asks_for_in_all_is_bounded_before_it_is_looked_at() {
 #[test]
 fn validation_alone_changes_nothing() {
     let (controller, metadata, story) = controller();
-    let answers = now(controller.create(vec![spec("a"), spec("..")], true));
-    assert!(answers[0].as_ref().unwrap().id.is_nil());
-    assert_eq!(answers[1].as_ref().unwrap_err().fault, CreationFault::Name);
+    let results = now(controller.create(vec![spec("a"), spec("..")], true));
+    assert!(results[0].as_ref().unwrap().id.is_nil());
+    assert_eq!(results[1].as_ref().unwrap_err().fault, CreationFault::Name);
     assert!(story.borrow().is_empty());
     assert_eq!(metadata.image().topics().count(), 0);
 }
@@ -328,9 +328,9 @@ fn an_alteration_is_durable_before_it_shows_and_in_force_when_it_is_answered() {
     now(controller.create(vec![spec("a"), spec("b")], false));
     story.borrow_mut().clear();
     let topic = |name: &str| ConfigResource::Topic(name.into());
-    let answers =
+    let results =
         now(controller.alter(vec![retention(topic("a"), "5"), retention(topic("nope"), "5")], false));
-    assert!(answers[0].is_ok() && answers[1].is_err());
+    assert!(results[0].is_ok() && results[1].is_err());
     assert_eq!(*story.borrow(), ["durable 1 (2 shown)", "options of a (Some(5), shown: Some(Some(5)))"]);
     story.borrow_mut().clear();
     assert!(now(controller.alter(vec![retention(ConfigResource::Cluster, "7")], false))[0].is_ok());
@@ -340,7 +340,7 @@ fn an_alteration_is_durable_before_it_shows_and_in_force_when_it_is_answered() {
     assert_eq!(metadata.image().topic("c").unwrap().config.log.retention_ms, Some(7));
 }
 
-/// All that a request holds was planned in one turn of the shard, which served nobody else for seconds.
+/// A whole request was planned without yielding, so the shard served no other client for seconds.
 #[test]
 fn others_have_their_turns_while_a_long_request_is_planned() {
     let (controller, ..) = controller();
@@ -360,8 +360,8 @@ fn an_alteration_that_fails_or_is_only_validated_changes_nothing() {
     story.borrow_mut().clear();
     assert!(now(controller.alter(vec![retention(ConfigResource::Topic("a".into()), "5")], true))[0].is_ok());
     controller.source.fails.set(true);
-    let answers = now(controller.alter(vec![retention(ConfigResource::Topic("a".into()), "5")], false));
-    assert!(matches!(answers[0], Err(AlterationError::Change(_))));
+    let results = now(controller.alter(vec![retention(ConfigResource::Topic("a".into()), "5")], false));
+    assert!(matches!(results[0], Err(AlterationError::Change(_))));
     let more = Expansion { topic: "a".into(), count: 3, assignments: None };
     assert!(matches!(now(controller.expand(vec![more], false))[0], Err(ExpansionError::Change(_))));
     assert!(story.borrow().is_empty());

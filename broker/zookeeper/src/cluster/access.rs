@@ -1,9 +1,9 @@
-//! Whom ZooKeeper lets do what with the cluster's nodes, if `zookeeper.set.acl` protects them: what Kafka 3.2.0 has it do
-//! (`ZkData.defaultAcls`), since its brokers and ours share them.
+//! The ZooKeeper ACLs of the cluster's nodes with `zookeeper.set.acl=true`. They are those of Kafka 3.2.0
+//! (`ZkData.defaultAcls`), whose brokers share the nodes.
 
 use crate::client::Access;
 
-/// What lies below has secrets.
+/// The nodes below these hold secrets.
 const PRIVATE: [&str; 3] = ["/config/users", "/config/brokers", "/delegation_token/tokens"];
 
 /// Of old consumers, which write there themselves.

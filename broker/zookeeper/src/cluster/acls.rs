@@ -1,7 +1,7 @@
-//! ACLs in ZooKeeper, as Kafka 3.2.0's `AclAuthorizer` keeps them (`ZkData.scala`): a node for each resource that has some, and notices
-//! of its changes.
+//! ACLs in ZooKeeper, as Kafka 3.2.0's `AclAuthorizer` stores them (`ZkData.scala`): one node per resource, and change
+//! notifications.
 //!
-//! Whoever changes a node writes a notice behind it; every broker with an authorizer reads the notices, and removes those that are old.
+//! A notification is written after each change. Every broker with an authorizer reads the notifications and removes old ones.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,41 +10,41 @@ use serde::{Deserialize, Serialize};
 use thalweg_metadata::acl::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 
 use super::membership::Cluster;
-use super::notice::Board;
+use super::notification::NotificationLog;
 use crate::bounds::{ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_REPEAT_PAUSE};
 use crate::client::{Op, ZkError};
 use crate::error::ClusterError;
 use crate::node;
 use crate::stale::Stale;
 
-/// Where the resources are, by the pattern of their names, and where the notices.
+/// For each pattern type, the parent of its resources and the parent of its notifications.
 const PLACES: [(PatternKind, &str, &str); 2] = [
     (PatternKind::Literal, "/kafka-acl", "/kafka-acl-changes"),
     (PatternKind::Prefixed, "/kafka-acl-extended/prefixed", "/kafka-acl-extended-changes"),
 ];
 
-/// What this broker has seen of the notices.
+/// This broker's position in the notifications.
 #[derive(Default)]
-pub(super) struct AclNotices {
+pub(super) struct AclNotifications {
     stale: Stale,
-    /// Notices may have come and gone while there was no session.
+    /// Notifications may have been missed while there was no session.
     are_lost: Cell<bool>,
-    /// By place, the first number that was not read.
+    /// For each pattern type, the first sequence number that has not been read.
     next: [Cell<u64>; PLACES.len()],
-    /// Resources whose node cannot be read, and why. Whoever repairs a node by hand writes no notice, so they are polled.
+    /// Resources whose node cannot be read, and why. A manual repair writes no notification, so they are polled.
     unreadable: RefCell<BTreeMap<Resource, String>>,
 }
 
-impl AclNotices {
-    /// Has all looked at again that notices may have told of.
-    pub(super) fn lose(&self) {
+impl AclNotifications {
+    /// Marks all ACLs as possibly changed.
+    pub(super) fn invalidate(&self) {
         self.are_lost.set(true);
         self.stale.mark();
     }
 
-    /// Whether a change at `path` is about them; it is taken note of then.
+    /// Handles a watch event. Returns whether `path` concerns ACLs.
     pub(super) fn changed(&self, path: &str) -> bool {
-        let is_ours = PLACES.iter().any(|(_, _, notices)| *notices == path);
+        let is_ours = PLACES.iter().any(|(_, _, notifications)| *notifications == path);
         if is_ours {
             self.stale.mark();
         }
@@ -68,10 +68,10 @@ struct AclEntry {
     host: String,
 }
 
-/// A notice about a pattern that is not literal; of the others it is `TOPIC:name`.
+/// The notification for a prefixed pattern. That for a literal one is `TOPIC:name`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct ExtendedNotice {
+struct ExtendedNotification {
     version: i32,
     resource_type: String,
     name: String,
@@ -79,12 +79,12 @@ struct ExtendedNotice {
 }
 
 fn place(pattern: PatternKind) -> (&'static str, &'static str) {
-    let (_, resources, notices) = if pattern == PatternKind::Literal { PLACES[0] } else { PLACES[1] };
-    (resources, notices)
+    let (_, resources, notifications) = if pattern == PatternKind::Literal { PLACES[0] } else { PLACES[1] };
+    (resources, notifications)
 }
 
-fn board(folder: &'static str) -> Board {
-    Board { folder, prefix: "acl_changes_" }
+fn notification_log(folder: &'static str) -> NotificationLog {
+    NotificationLog { folder, prefix: "acl_changes_" }
 }
 
 fn path(resource: &Resource) -> String {
@@ -122,9 +122,11 @@ fn write_entries(entries: &BTreeSet<Entry>) -> Vec<u8> {
     node::write(&AclNode { version: 1, acls: entries.iter().map(entry).collect() })
 }
 
-fn read_notice(pattern: PatternKind, path: &str, data: &[u8]) -> Result<Resource, ClusterError> {
-    let malformed =
-        || ClusterError::Malformed { path: path.to_owned(), what: "no notice of an ACL".to_owned() };
+fn read_notification(pattern: PatternKind, path: &str, data: &[u8]) -> Result<Resource, ClusterError> {
+    let malformed = || ClusterError::Malformed {
+        path: path.to_owned(),
+        what: "it is not an ACL change notification".to_owned(),
+    };
     let (kind, pattern, name) = match pattern {
         PatternKind::Literal => {
             let text = String::from_utf8_lossy(data).into_owned();
@@ -132,22 +134,22 @@ fn read_notice(pattern: PatternKind, path: &str, data: &[u8]) -> Result<Resource
             (ResourceKind::parse(kind), Some(pattern), name.to_owned())
         }
         PatternKind::Prefixed => {
-            let notice = node::read::<ExtendedNotice>(path, data)?;
+            let notification = node::read::<ExtendedNotification>(path, data)?;
             (
-                ResourceKind::parse(&notice.resource_type),
-                PatternKind::parse(&notice.pattern_type),
-                notice.name,
+                ResourceKind::parse(&notification.resource_type),
+                PatternKind::parse(&notification.pattern_type),
+                notification.name,
             )
         }
     };
     Ok(Resource { kind: kind.ok_or_else(malformed)?, pattern: pattern.ok_or_else(malformed)?, name })
 }
 
-fn write_notice(resource: &Resource) -> Vec<u8> {
+fn write_notification(resource: &Resource) -> Vec<u8> {
     let kind = resource.kind.constant();
     match resource.pattern {
         PatternKind::Literal => format!("{kind}:{}", resource.name).into_bytes(),
-        PatternKind::Prefixed => node::write(&ExtendedNotice {
+        PatternKind::Prefixed => node::write(&ExtendedNotification {
             version: 1,
             resource_type: kind,
             name: resource.name.clone(),
@@ -165,16 +167,16 @@ pub enum ChangedAcls {
 }
 
 impl Cluster {
-    /// Makes sure of the nodes that ACLs lie below, as every broker with an authorizer does.
+    /// Creates the parent nodes of ACLs, as every broker with an authorizer does.
     ///
     /// # Errors
-    /// [`ClusterError`]; a broken connection is waited for.
+    /// [`ClusterError`]; a connection loss is retried.
     pub async fn ensure_acl_nodes(&self) -> Result<(), ClusterError> {
         // Kafka 3.2 does not know of users.
         let kinds = ResourceKind::ALL.iter().filter(|kind| **kind != ResourceKind::User);
-        let of = |(_, resources, notices): &(_, &str, &str)| {
+        let of = |(_, resources, notifications): &(_, &str, &str)| {
             let kinds = kinds.clone().map(|kind| format!("{resources}/{}", kind.name()));
-            kinds.chain([(*notices).to_owned()]).collect::<Vec<_>>()
+            kinds.chain([(*notifications).to_owned()]).collect::<Vec<_>>()
         };
         let paths: Vec<String> = PLACES.iter().flat_map(of).collect();
         let paths: Vec<&str> = paths.iter().map(String::as_str).collect();
@@ -190,7 +192,7 @@ impl Cluster {
         for (pattern, resources, _) in PLACES {
             for kind in self.zk.with_retries(|zk| zk.children(resources, false)).await? {
                 let Some(known) = ResourceKind::parse(&kind) else {
-                    tracing::warn!("ACLs about resources of the unknown kind {kind} are passed over");
+                    tracing::warn!("Skipping the ACLs of the unknown resource type {kind} in ZooKeeper");
                     continue;
                 };
                 let path = format!("{resources}/{kind}");
@@ -229,7 +231,7 @@ impl Cluster {
         };
         if self.acls.unreadable.borrow_mut().insert(resource.clone(), why.clone()).is_none() {
             let error = ClusterError::UnreadableAcls { path: path(resource), why };
-            tracing::error!("Only super users have access to a resource: {error}");
+            tracing::error!("Denying access to a resource for all but super users: {error}");
             // Starts the polling.
             self.acls.stale.mark();
         }
@@ -252,7 +254,7 @@ impl Cluster {
         }
     }
 
-    /// Changes the ACLs of a resource, and tells every broker. `change` may be asked several times, of what is there then.
+    /// Changes the ACLs of a resource and notifies all brokers. `change` is called again after a concurrent write.
     ///
     /// # Errors
     /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
@@ -269,7 +271,7 @@ impl Cluster {
             let mut after = before.clone();
             change(&mut after);
             if after == before {
-                // Also what an unanswered attempt has done, of which nobody has been told.
+                // An attempt without a response may have made the change, and then no notification has been written.
                 if is_tried { break } else { return Ok(()) }
             }
             is_tried = true;
@@ -294,12 +296,12 @@ impl Cluster {
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(board(place(resource.pattern).1).tell(&self.zk, write_notice(resource)).await?)
+        Ok(notification_log(place(resource.pattern).1).notify(&self.zk, write_notification(resource)).await?)
     }
 
-    /// Has all of them count as changed.
-    pub fn lose_acls(&self) {
-        self.acls.lose();
+    /// Marks all ACLs as possibly changed.
+    pub fn invalidate_acls(&self) {
+        self.acls.invalidate();
     }
 
     /// Waits until ACLs may have changed.
@@ -310,7 +312,7 @@ impl Cluster {
         let _poll_is_due = self.io.timeout(ZOOKEEPER_LOG_REPEAT_INTERVAL, self.acls.stale.marked()).await;
     }
 
-    /// Finds out which were changed until now, and watches for more.
+    /// Reads the new notifications, and watches for more.
     ///
     /// # Errors
     /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
@@ -318,7 +320,7 @@ impl Cluster {
         let mut changed: BTreeSet<Resource> = self.acls.unreadable.borrow().keys().cloned().collect();
         let mut are_lost = self.acls.are_lost.replace(false);
         for ((pattern, _, folder), next) in PLACES.iter().zip(&self.acls.next) {
-            let take = |path: &str, data: &[u8]| match read_notice(*pattern, path, data) {
+            let take = |path: &str, data: &[u8]| match read_notification(*pattern, path, data) {
                 Ok(resource) => drop(changed.insert(resource)),
                 Err(error) => {
                     tracing::warn!(
@@ -327,7 +329,7 @@ impl Cluster {
                     are_lost = true;
                 }
             };
-            board(folder).read(&self.zk, &self.io, next, take).await?;
+            notification_log(folder).read(&self.zk, &self.io, next, take).await?;
         }
         Ok(if are_lost { ChangedAcls::All } else { ChangedAcls::These(changed) })
     }
@@ -352,12 +354,15 @@ mod tests {
         let prefixed = resource(ResourceKind::Topic, PatternKind::Prefixed, "t");
         assert_eq!(path(&literal), "/kafka-acl/TransactionalId/a:b");
         assert_eq!(path(&prefixed), "/kafka-acl-extended/prefixed/Topic/t");
-        assert_eq!(write_notice(&literal), b"TRANSACTIONAL_ID:a:b");
-        let notice = br#"{"version":1,"resourceType":"TOPIC","name":"t","patternType":"PREFIXED"}"#;
-        assert_eq!(write_notice(&prefixed), notice);
+        assert_eq!(write_notification(&literal), b"TRANSACTIONAL_ID:a:b");
+        let notification = br#"{"version":1,"resourceType":"TOPIC","name":"t","patternType":"PREFIXED"}"#;
+        assert_eq!(write_notification(&prefixed), notification);
         for resource in [literal, prefixed] {
-            assert_eq!(read_notice(resource.pattern, "/n", &write_notice(&resource)).unwrap(), resource);
+            assert_eq!(
+                read_notification(resource.pattern, "/n", &write_notification(&resource)).unwrap(),
+                resource
+            );
         }
-        assert!(read_notice(PatternKind::Literal, "/n", b"TOPIC").is_err());
+        assert!(read_notification(PatternKind::Literal, "/n", b"TOPIC").is_err());
     }
 }

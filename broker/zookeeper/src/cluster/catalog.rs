@@ -1,4 +1,4 @@
-//! What ZooKeeper says about topics, for a broker that must not act on what its controller has not told it yet.
+//! Reads topics from ZooKeeper, for a broker whose metadata may lag behind the controller.
 //!
 //! Every read follows a `sync`: this session's ZooKeeper server may lag behind the controller's, and would then report a new
 //! topic as absent.
@@ -17,7 +17,7 @@ impl Cluster {
     /// The settings of the topic with this name and id. None: it was deleted, or the name belongs to another topic now.
     ///
     /// # Errors
-    /// [`ClusterError`]; a broken connection is waited for.
+    /// [`ClusterError`]; a connection loss is retried.
     pub async fn topic_settings(&self, name: &str, id: Uuid) -> Result<Option<Settings>, ClusterError> {
         let (config_path, topic_path) = (path::config(&format!("topics/{name}")), path::topic(name));
         // Settings are written before a topic's node and removed after it. So if the node still has this id after they were
@@ -63,7 +63,7 @@ impl Cluster {
     /// The names of all topics that are not being deleted.
     ///
     /// # Errors
-    /// As [`ZkError`]; a broken connection is waited for.
+    /// As [`ZkError`]; a connection loss is retried.
     pub async fn topic_names(&self) -> Result<BTreeSet<String>, ZkError> {
         self.zk.with_retries(|zk| zk.sync()).await?;
         let names = self.zk.with_retries(|zk| zk.children(path::TOPICS, false)).await?;
@@ -74,7 +74,7 @@ impl Cluster {
         Ok(names)
     }
 
-    /// Whether a controller tells brokers of this partition: it has had a leader, and its topic is not being deleted.
+    /// Whether a controller sends metadata for this partition: it has had a leader, and its topic is not being deleted.
     ///
     /// # Errors
     /// As [`topic_names`](Self::topic_names).

@@ -1,6 +1,6 @@
-//! Configurations of topics, brokers and clients in ZooKeeper, and the notices of their changes.
+//! The configurations of topics, brokers and clients in ZooKeeper, and their change notifications.
 //!
-//! Whoever changes one writes a notice in the same transaction; every broker reads the notices, and removes those that are old.
+//! A change and its notification are one transaction. Every broker reads the notifications and removes old ones.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,15 +9,16 @@ use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
 
 use super::membership::Cluster;
-use super::notice::Board;
+use super::notification::NotificationLog;
 use crate::client::{Op, ZkError, ZooKeeper};
 use crate::error::ClusterError;
 use crate::node::{self, ConfigChangeNode, ConfigNode, path};
 use crate::stale::Stale;
 
-const NOTICES: Board = Board { folder: path::CONFIG_CHANGES, prefix: "config_change_" };
+const NOTIFICATIONS: NotificationLog =
+    NotificationLog { folder: path::CONFIG_CHANGES, prefix: "config_change_" };
 
-/// What is set for `topics/T`, `brokers/1`, `brokers/<default>` and the like.
+/// The settings of an entity, such as `topics/T`, `brokers/1` or `brokers/<default>`.
 pub type Settings = BTreeMap<String, String>;
 
 /// Why settings were not altered.
@@ -36,24 +37,24 @@ impl<E> From<ZkError> for SettingsError<E> {
     }
 }
 
-/// Notices that are seen, and what they name until somebody has asked.
-pub(super) struct Notices {
+/// This broker's position in the notifications, and the changed entities that have not been applied.
+pub(super) struct ConfigNotifications {
     pub(super) stale: Stale,
-    /// One reads at a time, so that whoever has read knows all that there was.
-    turn: Semaphore,
+    /// One reader at a time, so that a completed read has seen every notification.
+    lock: Semaphore,
     next: Cell<u64>,
-    /// Notices may have been removed unread, so any entity may have changed.
+    /// Notifications may have been removed unread, so any entity may have changed.
     pub(super) has_missed: Cell<bool>,
     has_read: Cell<bool>,
     changed: RefCell<BTreeSet<String>>,
     news: Notify,
 }
 
-impl Default for Notices {
-    fn default() -> Notices {
-        Notices {
+impl Default for ConfigNotifications {
+    fn default() -> ConfigNotifications {
+        ConfigNotifications {
             stale: Stale::default(),
-            turn: Semaphore::new(1),
+            lock: Semaphore::new(1),
             next: Cell::default(),
             has_missed: Cell::default(),
             has_read: Cell::default(),
@@ -63,7 +64,7 @@ impl Default for Notices {
     }
 }
 
-impl Notices {
+impl ConfigNotifications {
     /// Waits until there is an entity whose settings may have changed.
     pub(super) async fn some(&self) {
         loop {
@@ -81,15 +82,15 @@ impl Notices {
 
     /// Reads what is new, and watches for more.
     pub(super) async fn read(&self, zk: &ZooKeeper, io: &Io) -> Result<(), ClusterError> {
-        let _turn = self.turn.acquire(1).await;
+        let _lock = self.lock.acquire(1).await;
         let take = |path: &str, data: &[u8]| {
             match node::read::<ConfigChangeNode>(path, data) {
                 Ok(change) => drop(self.changed.borrow_mut().insert(change.entity_path)),
-                Err(error) => tracing::warn!("A notice of a changed configuration is passed over: {error}"),
+                Err(error) => tracing::warn!("Skipping an unreadable config change notification: {error}"),
             }
             self.news.notify_all();
         };
-        let has_gap = NOTICES.read(zk, io, &self.next, take).await?;
+        let has_gap = NOTIFICATIONS.read(zk, io, &self.next, take).await?;
         // A start reads all settings anyway.
         let had_read = self.has_read.replace(true);
         if self.has_missed.take() || (has_gap && had_read) {
@@ -102,10 +103,10 @@ impl Notices {
 }
 
 impl Cluster {
-    /// What is set for `topics/T`, `brokers/1`, `brokers/<default>` and the like, read now.
+    /// Reads the settings of an entity, such as `topics/T`, `brokers/1` or `brokers/<default>`.
     ///
     /// # Errors
-    /// [`ClusterError`]; a broken connection is waited for.
+    /// [`ClusterError`]; a connection loss is retried.
     pub async fn settings(&self, entity: &str) -> Result<Settings, ClusterError> {
         let path = path::config(entity);
         let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
@@ -120,12 +121,12 @@ impl Cluster {
         Ok(entities(&self.zk, kind).await?)
     }
 
-    /// Replaces what is set for an entity by what `edit` makes of it, and tells every broker. `edit` is called again if somebody
-    /// else wrote in between, so no concurrent change is lost. It is given the error if the node cannot be parsed, and returns
-    /// None to write nothing.
+    /// Replaces an entity's settings by the result of `edit`, and notifies all brokers. `edit` is called again after a
+    /// concurrent write, so no change is lost. It is given the error if the node cannot be parsed, and returns None to write
+    /// nothing.
     ///
     /// # Errors
-    /// [`SettingsError`]; a broken connection is waited for.
+    /// [`SettingsError`]; a connection loss is retried.
     pub async fn alter_settings<E>(
         &self,
         entity: &str,
@@ -133,8 +134,8 @@ impl Cluster {
     ) -> Result<(), SettingsError<E>> {
         let (zk, path) = (&self.zk, path::config(entity));
         let topic = entity.strip_prefix("topics/").map(path::topic);
-        let notice =
-            NOTICES.notice(node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() }));
+        let notification = NOTIFICATIONS
+            .notification(node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() }));
         loop {
             zk.with_retries(|zk| zk.sync()).await?;
             let found = zk.with_retries(|zk| zk.get(&path, false)).await?;
@@ -145,12 +146,12 @@ impl Cluster {
                 Some((_, stat)) => Op::set(&path, data, stat.version),
                 None => Op::create(&path, data),
             };
-            let mut ops = vec![write, notice.clone()];
+            let mut ops = vec![write, notification.clone()];
             ops.extend(topic.iter().map(|topic| Op::check(topic, -1)));
             let Err(failure) = zk.multi(&ops).await else { return Ok(()) };
             match (failure.at, failure.error) {
                 (Some(2), ZkError::NoNode) => return Err(SettingsError::NoTopic),
-                // A client of a user for whom nothing is set.
+                // A client id of a user who has no node yet.
                 (Some(0), ZkError::NoNode) => {
                     zk.ensure(&[path.rsplit_once('/').map_or("", |(parent, _)| parent)]).await?;
                 }

@@ -7,7 +7,7 @@ use thalweg_engine::io::Monotonic;
 pub struct Contact {
     /// The epoch of this broker's registration, while it has one.
     pub broker_epoch: Option<i64>,
-    /// While there is no connection to ZooKeeper: when the session has to be taken for expired.
+    /// While there is no connection to ZooKeeper: when the session must be assumed expired.
     pub expires: Option<Monotonic>,
     /// The active controller's epoch according to ZooKeeper, while there is one.
     pub controller_epoch: Option<i32>,

@@ -19,25 +19,25 @@ use crate::client::{ConnectString, Credentials, Event, Op, Options, ZkError, Zoo
 use crate::error::ClusterError;
 use crate::node::{self, BrokerNode, ClusterIdNode, path};
 
-/// Who wants to be a member.
-pub struct Member {
+/// What a broker joins its cluster with.
+pub struct JoinOptions {
     pub zookeeper: ConnectString,
-    /// None: the cluster gives one out.
+    /// None: the cluster generates one.
     pub broker_id: Option<i32>,
-    /// Given-out ids are above this.
+    /// Generated ids are above this.
     pub reserved_broker_id_max: i32,
     /// As `meta.properties` has it.
     pub cluster_id: Option<String>,
     /// For a cluster that has none yet.
     pub proposed_cluster_id: String,
-    /// With which ZooKeeper knows it, if it does not by a certificate.
+    /// The SASL login to ZooKeeper, if there is one.
     pub login: Option<Login>,
-    /// The way to other brokers.
+    /// For the controller's connections to the brokers.
     pub connector: Arc<Connector>,
     pub store: SessionStore,
 }
 
-impl Member {
+impl JoinOptions {
     /// Checks, in a session of its own, that this broker may join with these advertised addresses (host and port).
     ///
     /// # Errors
@@ -56,7 +56,7 @@ impl Member {
         checked
     }
 
-    /// What is stored for this broker alone, read in a session of its own.
+    /// This broker's own dynamic settings, read in a separate session.
     ///
     /// # Errors
     /// As [`check`](Self::check).
@@ -132,22 +132,22 @@ async fn close(io: &Io, zk: &ZooKeeper) {
     let _closed = io.timeout(ZOOKEEPER_CLOSE_MAX, zk.close()).await;
 }
 
-/// A session of our own. One that a killed server left behind is closed first, and its node is gone at once.
+/// Creates a session. A session that a killed broker left behind is closed first, so that its registration is gone at once.
 async fn new_session(io: &Io, options: &Options) -> Result<(ZooKeeper, Credentials), ClusterError> {
     let mut zk = ZooKeeper::start(io, options.clone());
     loop {
         match zk.next_event().await {
             Event::Connected { credentials, is_new: true } => return Ok((zk, credentials)),
-            // Waiting would not help, as it does where nobody answers.
+            // Retrying would not help, unlike with a server that does not respond.
             Event::Refused(why) => return Err(ClusterError::Refused(why)),
             Event::Connected { credentials, is_new: false }
                 if options.resume.as_ref() == Some(&credentials) =>
             {
-                // Unanswered, it is asked again, or told to have expired.
+                // Without a response, the client reconnects or learns that the session has expired.
                 if zk.close().await.is_err() {
                     continue;
                 }
-                tracing::info!("Closed the {credentials:?} that this broker left behind when it ended");
+                tracing::info!("Closed the ZooKeeper {credentials:?} of this broker's previous run");
                 zk = ZooKeeper::start(io, Options { resume: None, ..options.clone() });
             }
             _ => {}
@@ -186,7 +186,7 @@ pub(super) async fn await_vacancy(
     addresses: &[(String, u16)],
 ) -> Result<(), ClusterError> {
     let limit = 2 * zk.session_timeout() + STALE_REGISTRATION_MARGIN;
-    // Looks are counted, not time: no session expires while ZooKeeper is down.
+    // Attempts are counted, not time: no session expires while ZooKeeper is down.
     let mut looks = 0;
     while let Some(conflict) = find_conflict(zk, id, &is_own, addresses).await? {
         if REGISTRATION_PAUSE * looks >= limit {

@@ -1,6 +1,6 @@
-//! A broker's place in its cluster: session, registration, and what it may know of the others.
+//! A broker's membership in its cluster: session, registration, and the controller's id.
 //!
-//! Everything here looks at ZooKeeper again whenever something may have changed, so the order of events does not matter.
+//! Every task here reads ZooKeeper again whenever something may have changed, so the order of events does not matter.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -12,12 +12,12 @@ use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{Notified, Notify};
 use thalweg_net::Connector;
 
-use super::acls::AclNotices;
-use super::configs::Notices;
+use super::acls::AclNotifications;
+use super::configs::ConfigNotifications;
 use super::contact::{Contact, Epochs};
-use super::joining::{Member, await_vacancy};
+use super::joining::{JoinOptions, await_vacancy};
 use super::session_store::SessionStore;
-use super::tokens::TokenNotices;
+use super::tokens::TokenNotifications;
 use crate::bounds::{REGISTRATION_PAUSE, ZOOKEEPER_CLOSE_MAX, ZOOKEEPER_LOG_REPEAT_INTERVAL};
 use crate::client::{CreateMode, Event, Op, OpReply, ZkError, ZooKeeper};
 use crate::controller::{ActiveController, Candidate};
@@ -34,34 +34,38 @@ pub struct Cluster {
     cluster_id: String,
     /// The session whose credentials are stored; 0 while there is none.
     session: Cell<i64>,
-    /// What is to stand in this broker's node.
+    /// The content of this broker's registration.
     node: RefCell<Option<BrokerNode>>,
     /// The node in ZooKeeper may have older endpoints.
     is_node_outdated: Cell<bool>,
     /// An update that came before the registration.
     early_node: RefCell<Option<BrokerNode>>,
-    /// The session that made the node, and the broker epoch that came of it.
+    /// The session that created the registration, and its broker epoch.
     registered: Cell<Option<(i64, i64)>>,
     registration: Stale,
     registrations: Notify,
     controller: Cell<Option<i32>>,
-    /// But for the broker epoch, which `registered` has.
+    /// Without the broker epoch, which `registered` has.
     contact: Cell<Contact>,
     contact_changes: Notify,
     election: Stale,
     pub(super) candidate: Candidate,
-    notices: Notices,
-    pub(super) acls: AclNotices,
-    pub(super) tokens: TokenNotices,
+    notifications: ConfigNotifications,
+    pub(super) acls: AclNotifications,
+    pub(super) tokens: TokenNotifications,
 }
 
 impl Cluster {
-    /// Connects, and finds out or decides who this broker and its cluster are. It is no member before
+    /// Connects, and reads or generates the broker id and the cluster id. The broker is not a member before
     /// [`register`](Self::register).
     ///
     /// # Errors
     /// [`ClusterError`]; without a connection only after `zookeeper.connection.timeout.ms`.
-    pub async fn join(io: &Io, config: &ClusterConfig, member: Member) -> Result<Rc<Cluster>, ClusterError> {
+    pub async fn join(
+        io: &Io,
+        config: &ClusterConfig,
+        member: JoinOptions,
+    ) -> Result<Rc<Cluster>, ClusterError> {
         let (zk, credentials) = member.connect(io, config, member.store.load().await).await?;
         let cluster_id = member.settle_cluster_id(&zk).await?;
         member.store.store_or_give_up(io, credentials.clone()).await;
@@ -91,11 +95,11 @@ impl Cluster {
             contact_changes: Notify::new(),
             election: Stale::default(),
             candidate: Candidate::new(config.controller),
-            notices: Notices::default(),
-            acls: AclNotices::default(),
-            tokens: TokenNotices::default(),
+            notifications: ConfigNotifications::default(),
+            acls: AclNotifications::default(),
+            tokens: TokenNotifications::default(),
         });
-        io.spawn("cluster events", Rc::clone(&cluster).attend()).detach();
+        io.spawn("cluster events", Rc::clone(&cluster).handle_events()).detach();
         io.spawn("registration", Rc::clone(&cluster).keep_registered()).detach();
         io.spawn("controller watch", Rc::clone(&cluster).follow_controller()).detach();
         io.spawn("configurations", Rc::clone(&cluster).follow_configs()).detach();
@@ -159,7 +163,7 @@ impl Cluster {
         self.contact_changes.notify_all();
     }
 
-    /// What this broker decides for the cluster, while it is the controller.
+    /// The active controller, while it is this broker.
     pub fn active(&self) -> Option<Rc<ActiveController>> {
         self.candidate.active()
     }
@@ -173,7 +177,7 @@ impl Cluster {
         await_vacancy(&self.io, &self.zk, Some(self.id), |_| true, &addresses).await
     }
 
-    /// Puts the broker among the live ones, now and after each expired session; ready when it is there.
+    /// Registers the broker, now and after each session expiry. Resolves when it is registered.
     pub async fn register(&self, node: BrokerNode) {
         // The listeners may have changed since the caller looked.
         self.node.replace(Some(self.early_node.take().unwrap_or(node)));
@@ -205,20 +209,20 @@ impl Cluster {
         }
     }
 
-    /// Ends the session: from now on this broker is not among the live ones.
+    /// Closes the session, which removes the registration.
     pub async fn leave(&self) {
         self.node.replace(None);
         self.registered.set(None);
         self.registrations.notify_all();
         if self.io.timeout(ZOOKEEPER_CLOSE_MAX, self.zk.close()).await.is_err() {
             tracing::warn!(
-                "ZooKeeper does not answer: this broker counts as live until its session has run out"
+                "Timed out closing the ZooKeeper session. This broker stays registered until the session expires."
             );
         }
     }
 
-    /// The settings of a topic may be others, or those that all topics inherit: `allows_unclean` is whether one that is not in sync may
-    /// then lead where nobody else can. The controller counts on it.
+    /// Tells the controller that a topic's settings, or those that all topics inherit, may have changed. `allows_unclean` is the
+    /// default of `unclean.leader.election.enable`.
     pub fn settings_changed(&self, topic: Option<&str>, allows_unclean: bool) {
         self.candidate.allows_unclean.set(allows_unclean);
         self.active().inspect(|active| active.settings_changed(topic));
@@ -227,8 +231,8 @@ impl Cluster {
     /// Tells the controller that a log directory of this broker has failed.
     ///
     /// # Errors
-    /// As [`ZkError`]; a broken connection is waited for.
-    pub async fn tell_failure(&self) -> Result<(), ZkError> {
+    /// As [`ZkError`]; a connection loss is retried.
+    pub async fn report_log_dir_failure(&self) -> Result<(), ZkError> {
         let event = node::write(&LogDirEventNode { version: 1, broker: self.id, event: 1 });
         let event = Op::Create {
             path: format!("{}/log_dir_event_", path::LOG_DIR_EVENTS),
@@ -240,31 +244,31 @@ impl Cluster {
 
     /// Waits until there is an entity whose settings may have changed.
     pub async fn some_changed_settings(&self) {
-        self.notices.some().await;
+        self.notifications.some().await;
     }
 
     /// One of them.
     pub fn next_changed_settings(&self) -> Option<String> {
-        self.notices.pop()
+        self.notifications.pop()
     }
 
-    /// Finds out about all that were changed until now.
+    /// Reads the new change notifications.
     ///
     /// # Errors
     /// As [`settings`](Self::settings).
     pub async fn read_changed_settings(&self) -> Result<(), ClusterError> {
-        self.notices.read(&self.zk, &self.io).await
+        self.notifications.read(&self.zk, &self.io).await
     }
 
     fn look_again(&self) {
         self.registration.mark();
         self.election.mark();
-        self.notices.stale.mark();
-        self.acls.lose();
-        self.tokens.lose();
+        self.notifications.stale.mark();
+        self.acls.invalidate();
+        self.tokens.invalidate();
     }
 
-    async fn attend(self: Rc<Self>) {
+    async fn handle_events(self: Rc<Self>) {
         loop {
             match self.zk.next_event().await {
                 Event::Connected { credentials, is_new: true } => {
@@ -272,7 +276,7 @@ impl Cluster {
                     self.store.store_or_give_up(&self.io, credentials).await;
                     self.session.set(session);
                     self.change_contact(|contact| contact.expires = None);
-                    self.notices.has_missed.set(true);
+                    self.notifications.has_missed.set(true);
                     self.look_again();
                 }
                 Event::Connected { .. } => self.change_contact(|contact| contact.expires = None),
@@ -291,7 +295,7 @@ impl Cluster {
                 }
                 Event::Changed { path, .. } if self.acls.changed(&path) || self.tokens.changed(&path) => {}
                 Event::Changed { path, .. } => match path.as_str() {
-                    path::CONFIG_CHANGES => self.notices.stale.mark(),
+                    path::CONFIG_CHANGES => self.notifications.stale.mark(),
                     path::CONTROLLER => self.election.mark(),
                     path => drop(self.candidate.active().inspect(|active| active.changed(path))),
                 },
@@ -305,7 +309,7 @@ impl Cluster {
     }
 
     async fn keep_registered(self: Rc<Self>) {
-        let mut complained: Option<Monotonic> = None;
+        let mut last_warning: Option<Monotonic> = None;
         loop {
             self.registration.marked().await;
             let (session, node) = (self.session.get(), self.node.borrow().clone());
@@ -322,7 +326,7 @@ impl Cluster {
                         self.id,
                         path::broker(self.id)
                     );
-                    complained = None;
+                    last_warning = None;
                     self.registered.set(Some((session, epoch)));
                     self.registrations.notify_all();
                     self.contact_changes.notify_all();
@@ -334,17 +338,19 @@ impl Cluster {
                 }
                 Ok(Registration::Others(owner)) => {
                     let now = self.io.now();
-                    if complained.is_none_or(|at| now.since(at) >= ZOOKEEPER_LOG_REPEAT_INTERVAL) {
-                        complained = Some(now);
+                    if last_warning.is_none_or(|at| now.since(at) >= ZOOKEEPER_LOG_REPEAT_INTERVAL) {
+                        last_warning = Some(now);
                         tracing::warn!(
-                            "Broker {} is registered by another session ({owner:#x}): this one waits until that has run out. \
-                             If another broker has this id, give one of them another broker.id",
+                            "Broker {} is registered by another ZooKeeper session ({owner:#x}). Waiting for that session to \
+                             expire. If another broker has this id, give one of them another broker.id.",
                             self.id
                         );
                     }
                 }
                 Err(ZkError::Closed) => return,
-                Err(error) => tracing::warn!("Broker {} is not registered yet: {error}", self.id),
+                Err(error) => {
+                    tracing::warn!("Failed to register broker {} in ZooKeeper: {error}. Retrying.", self.id)
+                }
             }
             self.io.sleep(REGISTRATION_PAUSE).await;
             self.registration.mark();
@@ -375,7 +381,7 @@ impl Cluster {
             match self.read_controller().await {
                 Ok(()) => {}
                 Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
-                Err(error) => tracing::warn!("The controller is not known: {error}"),
+                Err(error) => tracing::warn!("Failed to read the active controller from ZooKeeper: {error}"),
             }
         }
     }
@@ -385,7 +391,7 @@ impl Cluster {
         let active = self.active();
         let found = self.zk.with_retries(|zk| zk.get(path::CONTROLLER, true)).await?;
         if found.is_none() && self.zk.with_retries(|zk| zk.exists(path::CONTROLLER, true)).await?.is_some() {
-            // It came between the two.
+            // It was created between the two reads.
             self.election.mark();
             return Ok(());
         }
@@ -398,7 +404,7 @@ impl Cluster {
                 None if self.active().is_some() => self.election.mark(),
                 None => {}
             }
-            // Somebody has overwritten this session's node. No broker can be elected while it is there.
+            // This session's node has been overwritten. No broker can be elected while it exists.
             if let Some(stat) = own {
                 match self.zk.with_retries(|zk| zk.delete(path::CONTROLLER, stat.version)).await {
                     Ok(()) | Err(ZkError::NoNode | ZkError::BadVersion) => return Ok(()),
@@ -422,11 +428,13 @@ impl Cluster {
 
     async fn follow_configs(self: Rc<Self>) {
         loop {
-            self.notices.stale.marked().await;
-            match self.notices.read(&self.zk, &self.io).await {
+            self.notifications.stale.marked().await;
+            match self.notifications.read(&self.zk, &self.io).await {
                 Ok(()) => {}
                 Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
-                Err(error) => tracing::warn!("Changed configurations are not known: {error}"),
+                Err(error) => {
+                    tracing::warn!("Failed to read config change notifications from ZooKeeper: {error}")
+                }
             }
         }
     }
@@ -456,7 +464,7 @@ async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Regis
                 Some(OpReply::Set(stat)) => return Ok(Registration::Own(stat.czxid)),
                 _ => return Err(ZkError::Malformed),
             },
-            // Also what an unanswered attempt of this session has done.
+            // An earlier attempt of this session may have created it without a response.
             Err(failure) if failure.error == ZkError::NodeExists => {
                 if let Some(stat) = zk.exists(&path, false).await? {
                     let is_own = stat.owner == zk.credentials().id;

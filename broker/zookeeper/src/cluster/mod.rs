@@ -1,14 +1,14 @@
-//! Membership in a cluster of Kafka 3.2 with ZooKeeper. On shard 0.
+//! Membership in a cluster of Kafka 3.2 with ZooKeeper. On the controller shard.
 //!
 //! ```text
-//! standing (alone or in a cluster) -> Cluster: session -> registration, the controller's id, configurations
-//!                                             candidate -> controller, on one broker at a time
+//! Cluster: session -> registration, the controller's id, settings, ACLs, tokens
+//!                     candidate -> active controller, on one broker at a time
 //! ```
-//! Invariants: what lies in ZooKeeper is as Kafka 3.2.0 writes it ([`node`]); the broker epoch is the transaction that
-//! created this broker's node, and there is none while the node may be gone. What is watched is looked at again after each
-//! change and in each new session, so a lost event costs nothing.
 //!
-//! Deliberately absent: partitions and their roles, which brokers learn from their controller's requests.
+//! Invariants: the broker epoch is the id of the transaction that created this broker's node, and there is none while the node
+//! may be gone. Whatever is watched is read again after each change and in each new session, so a lost event is harmless.
+//!
+//! Deliberately absent: partitions and their roles, which brokers learn from the controller's requests.
 
 mod access;
 mod acls;
@@ -17,7 +17,7 @@ mod configs;
 mod contact;
 mod joining;
 mod membership;
-mod notice;
+mod notification;
 mod session_store;
 #[cfg(test)]
 mod tests;
@@ -26,7 +26,7 @@ mod tokens;
 pub use acls::ChangedAcls;
 pub use configs::{Settings, SettingsError};
 pub use contact::{Contact, Epochs};
-pub use joining::Member;
+pub use joining::JoinOptions;
 pub use membership::Cluster;
 pub use session_store::{FILE_NAME as SESSION_FILE, SessionStore};
 pub use tokens::TokenNode;

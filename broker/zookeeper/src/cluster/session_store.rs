@@ -1,8 +1,9 @@
-//! The last session's id and password, in the first log directory: whoever starts after a crash can close it, and need not
-//! wait until it has run out. The file also tells that the directories belong to a member of a cluster.
+//! The last ZooKeeper session's id and password, in the first log directory. After a crash the next start closes that session
+//! and need not wait for its expiry. The file also marks the directories as a cluster member's.
 //!
-//! Invariant: a session is closed only if its process is certainly dead. That is so if the file was written in this very directory
-//! since this machine booted, because this process holds the directory's lock. A copy may have the session of a running broker.
+//! Invariant: a session is closed only if its process is certainly dead. That holds if the file was written in this very
+//! directory since this machine booted, because this process holds the directory's lock. A copy may have the session of a
+//! running broker.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
@@ -49,7 +50,7 @@ impl Origin {
     }
 }
 
-/// Where they are kept.
+/// Where the session's credentials are stored.
 #[derive(Clone)]
 pub enum SessionStore {
     File(PathBuf),
@@ -83,8 +84,8 @@ impl SessionStore {
     pub(super) async fn store_or_give_up(&self, io: &Io, credentials: Credentials) {
         if io.timeout(SESSION_STORE_MAX, self.store(credentials)).await.is_err() {
             tracing::warn!(
-                "Writing {FILE_NAME} to the first log directory takes more than {SESSION_STORE_MAX:?}; going on without it. \
-                 Check that disk"
+                "Writing {FILE_NAME} to the first log directory takes more than {SESSION_STORE_MAX:?}. Continuing without \
+                 it. Check that disk."
             );
         }
     }
@@ -102,7 +103,8 @@ impl SessionStore {
         let written = run_blocking("session file", move || replace(&path, credentials)).await.flatten();
         if let Err(error) = written {
             tracing::warn!(
-                "{shown} cannot be written: {error}; after a crash the next start waits until the session has run out"
+                "Failed to write {shown}: {error}. After a crash, the next start will have to wait for the ZooKeeper session \
+                 to expire."
             );
         }
     }

@@ -49,8 +49,8 @@ fn config() -> ClusterConfig {
     resolve([("zookeeper.connect", "127.0.0.1:2181/k")].into_iter().collect(), 1).unwrap().0.cluster
 }
 
-fn member(broker_id: Option<i32>, cluster_id: Option<&str>, left: Option<Credentials>) -> Member {
-    Member {
+fn member(broker_id: Option<i32>, cluster_id: Option<&str>, left: Option<Credentials>) -> JoinOptions {
+    JoinOptions {
         zookeeper: ConnectString::parse("127.0.0.1:2181/k").unwrap(),
         broker_id,
         reserved_broker_id_max: 1000,
@@ -94,7 +94,7 @@ fn a_member_writes_nothing_to_a_zookeeper_without_its_cluster() {
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
         let stored = Arc::default();
-        let member = Member {
+        let member = JoinOptions {
             store: SessionStore::Memory(Arc::clone(&stored)),
             ..member(Some(3), Some("ours"), None)
         };
@@ -113,7 +113,7 @@ fn a_running_member_does_not_use_a_zookeeper_that_comes_back_empty_until_its_dat
         cluster.register(broker()).await;
         server.sessions().into_iter().for_each(|session| server.end_session(session));
         let backup = server.tree.take();
-        // Neither may it register, nor take the absence of a node for an answer.
+        // It must neither register nor conclude anything from a missing node.
         assert!(io.timeout(Duration::from_secs(30), cluster.settings("brokers/3")).await.is_err());
         assert!(server.tree.borrow().children("/").is_empty() && cluster.broker_epoch().is_none());
         server.tree.replace(backup);
@@ -177,7 +177,7 @@ fn a_log_directory_that_hangs_does_not_keep_a_broker_from_registering_again() {
     let rig = Rig::new(1);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
-        let frozen = Member { store: SessionStore::Frozen, ..member(Some(3), None, None) };
+        let frozen = JoinOptions { store: SessionStore::Frozen, ..member(Some(3), None, None) };
         let cluster = Cluster::join(&io, &config(), frozen).await.unwrap();
         cluster.register(broker()).await;
         let first = cluster.broker_epoch();
@@ -189,7 +189,7 @@ fn a_log_directory_that_hangs_does_not_keep_a_broker_from_registering_again() {
     });
 }
 
-/// Kafka ends with `NodeExists` until the old session has run out.
+/// Kafka exits with `NodeExists` until the old session has expired.
 #[test]
 fn a_killed_broker_takes_its_place_at_once_and_a_stranger_waits() {
     let rig = Rig::new(4);
@@ -426,11 +426,11 @@ fn nodes_are_protected_for_who_is_known() {
             [(None, "zookeeper.set.acl=true"), (login("wrong"), "refuses this broker's login")]
         {
             let refused =
-                Cluster::join(&io, &protecting, Member { login, ..member(Some(3), None, None) }).await;
+                Cluster::join(&io, &protecting, JoinOptions { login, ..member(Some(3), None, None) }).await;
             let refused = refused.err().unwrap().to_string();
             assert!(refused.contains(reason) && !refused.contains("wrong"), "{refused}");
         }
-        let member = Member { login: login("right"), ..member(Some(3), None, None) };
+        let member = JoinOptions { login: login("right"), ..member(Some(3), None, None) };
         let cluster = Cluster::join(&io, &protecting, member).await.unwrap();
         cluster.register(broker()).await;
         let access = server.access.borrow();

@@ -1,4 +1,5 @@
-//! Delegation tokens in ZooKeeper, as Kafka 3.2.0 keeps them (`DelegationTokenManager.scala`): a node for each, and notices of changes.
+//! Delegation tokens in ZooKeeper, as Kafka 3.2.0 stores them (`DelegationTokenManager.scala`): one node per token, and change
+//! notifications.
 
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -7,16 +8,17 @@ use serde::{Deserialize, Serialize};
 use thalweg_engine::reactor::sync::Semaphore;
 
 use super::membership::Cluster;
-use super::notice::Board;
+use super::notification::NotificationLog;
 use crate::client::{Op, ZkError};
 use crate::error::ClusterError;
 use crate::node;
 use crate::stale::Stale;
 
 const TOKENS: &str = "/delegation_token/tokens";
-const NOTICES: Board = Board { folder: "/delegation_token/token_changes", prefix: "token_change_" };
+const NOTIFICATIONS: NotificationLog =
+    NotificationLog { folder: "/delegation_token/token_changes", prefix: "token_change_" };
 
-/// A token's node. Names in there are written as in a path.
+/// A token's node. Its principals are encoded as in a path.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct TokenNode {
@@ -29,37 +31,37 @@ pub struct TokenNode {
     pub token_id: String,
 }
 
-/// What this broker has seen of the notices.
-pub(super) struct TokenNotices {
+/// This broker's position in the notifications.
+pub(super) struct TokenNotifications {
     stale: Stale,
-    /// Notices may have come and gone while there was no session.
+    /// Notifications may have been missed while there was no session.
     are_lost: Cell<bool>,
     /// The first number that was not read.
     next: Cell<u64>,
-    turn: Semaphore,
+    lock: Semaphore,
 }
 
-impl Default for TokenNotices {
-    fn default() -> TokenNotices {
-        TokenNotices {
+impl Default for TokenNotifications {
+    fn default() -> TokenNotifications {
+        TokenNotifications {
             stale: Stale::default(),
             are_lost: Cell::default(),
             next: Cell::default(),
-            turn: Semaphore::new(1),
+            lock: Semaphore::new(1),
         }
     }
 }
 
-impl TokenNotices {
-    /// Has all looked at again.
-    pub(super) fn lose(&self) {
+impl TokenNotifications {
+    /// Marks all tokens as possibly changed.
+    pub(super) fn invalidate(&self) {
         self.are_lost.set(true);
         self.stale.mark();
     }
 
-    /// Whether a change at `path` is about tokens; it is taken note of then.
+    /// Handles a watch event. Returns whether `path` concerns tokens.
     pub(super) fn changed(&self, path: &str) -> bool {
-        let is_ours = path == NOTICES.folder;
+        let is_ours = path == NOTIFICATIONS.folder;
         if is_ours {
             self.stale.mark();
         }
@@ -72,17 +74,17 @@ fn path(id: &str) -> String {
 }
 
 impl Cluster {
-    /// Held by who changes tokens here, or learns of changes.
-    pub fn tokens_turn(&self) -> &Semaphore {
-        &self.tokens.turn
+    /// Held while tokens are changed through this broker, or changes are applied.
+    pub fn tokens_lock(&self) -> &Semaphore {
+        &self.tokens.lock
     }
 
-    /// Makes sure of the nodes that tokens lie below.
+    /// Creates the parent nodes of tokens.
     ///
     /// # Errors
-    /// [`ClusterError`]; a broken connection is waited for.
+    /// [`ClusterError`]; a connection loss is retried.
     pub async fn ensure_token_nodes(&self) -> Result<(), ClusterError> {
-        Ok(self.zk.ensure(&[TOKENS, NOTICES.folder]).await?)
+        Ok(self.zk.ensure(&[TOKENS, NOTIFICATIONS.folder]).await?)
     }
 
     /// The token of that id, if there is one.
@@ -95,7 +97,7 @@ impl Cluster {
         found.map(|(data, _)| node::read::<TokenNode>(&path, &data)).transpose()
     }
 
-    /// Writes a token, and tells every broker.
+    /// Writes a token and notifies all brokers.
     ///
     /// # Errors
     /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
@@ -109,15 +111,15 @@ impl Cluster {
             }
             match self.zk.with_retries(|zk| zk.create(Op::create(&path, data.clone()))).await {
                 Ok(_) => break,
-                // By an attempt that was not answered.
+                // An earlier attempt has created it without a response.
                 Err(ZkError::NodeExists) => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        Ok(NOTICES.tell(&self.zk, token.token_id.clone().into_bytes()).await?)
+        Ok(NOTIFICATIONS.notify(&self.zk, token.token_id.clone().into_bytes()).await?)
     }
 
-    /// Removes a token, and tells every broker.
+    /// Removes a token and notifies all brokers.
     ///
     /// # Errors
     /// As [`ensure_token_nodes`](Self::ensure_token_nodes).
@@ -127,12 +129,12 @@ impl Cluster {
             Ok(()) | Err(ZkError::NoNode) => {}
             Err(error) => return Err(error.into()),
         }
-        Ok(NOTICES.tell(&self.zk, id.as_bytes().to_vec()).await?)
+        Ok(NOTIFICATIONS.notify(&self.zk, id.as_bytes().to_vec()).await?)
     }
 
-    /// Has all of them count as changed.
-    pub fn lose_tokens(&self) {
-        self.tokens.lose();
+    /// Marks all tokens as possibly changed.
+    pub fn invalidate_tokens(&self) {
+        self.tokens.invalidate();
     }
 
     /// Waits until tokens may have changed.
@@ -148,7 +150,7 @@ impl Cluster {
         let are_lost = self.tokens.are_lost.replace(false);
         let mut changed = BTreeSet::new();
         let take = |_: &str, id: &[u8]| changed.extend([String::from_utf8_lossy(id).into_owned()]);
-        NOTICES.read(&self.zk, &self.io, &self.tokens.next, take).await?;
+        NOTIFICATIONS.read(&self.zk, &self.io, &self.tokens.next, take).await?;
         if are_lost {
             changed.extend(self.zk.with_retries(|zk| zk.children(TOKENS, false)).await?);
         }

@@ -29,7 +29,7 @@ use super::super::error::ClusterError;
 use super::super::node::path;
 use super::fence::{Fence, WriteError};
 use super::state::State;
-use crate::bounds::{CONTROLLER_PAUSE, FIRST_REBALANCE_AFTER, OFFLINE_REPLICA_RETRY_INTERVAL};
+use crate::bounds::{CONTROLLER_BACKOFF, FIRST_REBALANCE_AFTER, OFFLINE_REPLICA_RETRY_INTERVAL};
 use crate::client::{Op, ZkError, ZooKeeper};
 
 /// Another broker is controller, or may be.
@@ -201,7 +201,7 @@ impl ActiveController {
                         "[Controller id={}] Error while processing changes in ZooKeeper: {error}. Retrying.",
                         self.id
                     );
-                    self.io.sleep(CONTROLLER_PAUSE).await;
+                    self.io.sleep(CONTROLLER_BACKOFF).await;
                     self.unread.mark_all();
                     self.work.notify_all();
                 }

@@ -11,7 +11,7 @@ use thalweg_runtime::first_of;
 
 use super::active::{ActiveController, Resigned};
 use super::fence::Fence;
-use crate::bounds::CONTROLLER_PAUSE;
+use crate::bounds::CONTROLLER_BACKOFF;
 use crate::client::{ZkError, ZooKeeper};
 use crate::node::path;
 use crate::stale::Stale;
@@ -84,7 +84,7 @@ impl Candidate {
                 Err(ZkError::Closed) => return,
                 Err(error) => {
                     tracing::debug!("Error while electing the controller: {error}. Retrying.");
-                    io.sleep(CONTROLLER_PAUSE).await;
+                    io.sleep(CONTROLLER_BACKOFF).await;
                     self.vacant.mark();
                 }
             }

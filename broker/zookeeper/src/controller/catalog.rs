@@ -23,7 +23,7 @@ impl Catalog for ClusterCatalog<'_> {
         self.state.brokers().keys().copied().collect()
     }
 
-    fn is_cluster(&self) -> bool {
+    fn allows_offline_brokers(&self) -> bool {
         true
     }
 

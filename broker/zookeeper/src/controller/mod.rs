@@ -33,5 +33,5 @@ mod topics;
 pub use active::ActiveController;
 pub use assignment::Assignment;
 pub use candidate::Candidate;
-pub use state::{Election, MoveRefusal};
+pub use state::{Election, ReassignmentError};
 pub use topics::TopicError;

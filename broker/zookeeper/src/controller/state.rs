@@ -18,7 +18,7 @@ use super::assignment::Assignment;
 use super::outbox::{Name, Outbox};
 use super::partition::{Broker, Brokers, Leadership, Partition};
 
-pub use reassignment::{MoveRefusal, ReassignmentStep};
+pub use reassignment::{ReassignmentError, ReassignmentStep};
 pub use request::{Election, alteration_response, refused_alteration};
 
 /// One topic.

@@ -22,7 +22,7 @@ use super::active::ActiveController;
 use super::catalog::ClusterCatalog;
 use super::fence::WriteError;
 use super::state::State;
-use crate::bounds::{CONTROLLER_PATIENCE, METADATA_PROPAGATION_MAX, TOPIC_NODES_BYTES_MAX};
+use crate::bounds::{CONTROLLER_REQUEST_TIMEOUT, METADATA_PROPAGATION_MAX, TOPIC_NODES_BYTES_MAX};
 use crate::client::{Op, ZkError};
 
 /// Why a change was not written to ZooKeeper.
@@ -231,7 +231,7 @@ impl ActiveController {
 
     /// Waits until the controller has read what a request has written.
     async fn has_read(&self, is_read: impl Fn(&State) -> bool) {
-        self.wait_until(|| is_read(&self.state.borrow()), CONTROLLER_PATIENCE).await;
+        self.wait_until(|| is_read(&self.state.borrow()), CONTROLLER_REQUEST_TIMEOUT).await;
     }
 
     async fn has_node(&self, path: &str) -> Result<bool, TopicError> {

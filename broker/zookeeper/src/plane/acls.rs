@@ -1,6 +1,4 @@
-//! ACLs that lie in the cluster. On the shard that knows the cluster.
-//!
-//! They become metadata records like all else, so that what they mean is decided in one place.
+//! Applies the ACLs in ZooKeeper to the image, and changes them there. On the controller shard.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -18,14 +16,14 @@ use crate::client::ZkError;
 use crate::cluster::{ChangedAcls, Cluster};
 use crate::error::ClusterError;
 
-/// Brings all ACLs into force: before anybody is served, who could do what is denied.
+/// Applies all ACLs. Before the listeners open, so that no client can do what is denied.
 ///
 /// # Errors
-/// [`ClusterError`], also for a node that cannot be read; a broken connection is waited for.
+/// [`ClusterError`], also for a node that cannot be read; a connection loss is retried.
 pub async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
     let Some(cluster) = member.cluster.get() else { return Ok(()) };
     cluster.ensure_acl_nodes().await?;
-    learn_changed(member, cluster).await?;
+    reload_changed(member, cluster).await?;
     cluster.require_readable_acls()
 }
 
@@ -34,23 +32,25 @@ pub async fn follow(member: Rc<ClusterMember>) {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return };
     loop {
         cluster.some_changed_acls().await;
-        match learn_changed(&member, &cluster).await {
+        match reload_changed(&member, &cluster).await {
             Ok(()) => {}
             Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
             Err(error) => {
-                tracing::error!("Changed ACLs are not known, and those before stay in force: {error}");
+                tracing::error!(
+                    "Failed to read changed ACLs from ZooKeeper: {error}. The previous ACLs still apply. Retrying."
+                );
                 member.io.sleep(ZOOKEEPER_LOG_REPEAT_INTERVAL).await;
             }
         }
     }
 }
 
-/// Not to be given up before its end: what it has been told of is told once.
-async fn learn_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
-    let _turn = member.acls_turn.acquire(1).await;
-    let changed = changed(member, cluster).await.inspect_err(|_| cluster.lose_acls())?;
+/// Must not be cancelled: each notification is read only once.
+async fn reload_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
+    let _lock = member.acls_lock.acquire(1).await;
+    let changed = changed(member, cluster).await.inspect_err(|_| cluster.invalidate_acls())?;
     for resource in &changed {
-        learn(member, cluster, resource).await?;
+        reload(member, cluster, resource).await?;
     }
     Ok(())
 }
@@ -67,9 +67,9 @@ async fn changed(member: &ClusterMember, cluster: &Cluster) -> Result<BTreeSet<R
     }
 }
 
-/// Brings into force what a resource's node says. One at a time: who holds the turn.
-async fn learn(member: &ClusterMember, cluster: &Cluster, resource: &Resource) -> Result<(), ClusterError> {
-    let wanted = cluster.enforced_acls(resource).await.inspect_err(|_| cluster.lose_acls())?;
+/// Applies the ACLs of a resource's node. The caller holds the lock.
+async fn reload(member: &ClusterMember, cluster: &Cluster, resource: &Resource) -> Result<(), ClusterError> {
+    let wanted = cluster.enforced_acls(resource).await.inspect_err(|_| cluster.invalidate_acls())?;
     let records: Vec<MetadataRecord> = {
         let image = member.metadata.image();
         let known = image.acls().of(resource).map(|(id, binding)| (&binding.entry, id));
@@ -83,7 +83,7 @@ async fn learn(member: &ClusterMember, cluster: &Cluster, resource: &Resource) -
         gone.chain(new).collect()
     };
     member.metadata.apply(&records).map(drop).map_err(|error| {
-        cluster.lose_acls();
+        cluster.invalidate_acls();
         ClusterError::Malformed { path: format!("the ACLs of {resource:?}"), what: error.to_string() }
     })
 }
@@ -95,7 +95,7 @@ fn failed(error: ClusterError) -> ChangeError {
 /// Adds ACLs for the whole cluster.
 ///
 /// # Errors
-/// When ZooKeeper did not take all of them.
+/// If a write to ZooKeeper failed.
 pub async fn create(member: &Rc<ClusterMember>, bindings: Vec<Binding>) -> Result<(), ChangeError> {
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
     let mut resources: BTreeMap<Resource, Vec<Entry>> = BTreeMap::new();
@@ -105,13 +105,13 @@ pub async fn create(member: &Rc<ClusterMember>, bindings: Vec<Binding>) -> Resul
     for (resource, entries) in resources {
         let add = |now: &mut BTreeSet<Entry>| now.extend(entries.iter().cloned());
         cluster.alter_acls(&resource, add).await.map_err(failed)?;
-        let _turn = member.acls_turn.acquire(1).await;
-        learn(member, cluster, &resource).await.map_err(failed)?;
+        let _lock = member.acls_lock.acquire(1).await;
+        reload(member, cluster, &resource).await.map_err(failed)?;
     }
     Ok(())
 }
 
-/// Removes the ACLs that filters find from the whole cluster; returns those of each.
+/// Removes the ACLs that the filters match from the whole cluster. Returns those of each filter.
 ///
 /// # Errors
 /// As [`create`].
@@ -120,7 +120,7 @@ pub async fn delete(
     filters: Vec<Filter>,
 ) -> Result<Vec<Vec<Binding>>, ChangeError> {
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
-    learn_changed(member, cluster).await.map_err(failed)?;
+    reload_changed(member, cluster).await.map_err(failed)?;
     let found = member.metadata.image().acls().found(&filters);
     let resources: BTreeSet<Resource> =
         found.into_iter().flatten().map(|(_, binding)| binding.resource).collect();
@@ -137,27 +137,26 @@ pub async fn delete(
         for entry in &removed {
             finder(entry).into_iter().for_each(|filter| deleted[filter].push(bound(entry)));
         }
-        let _turn = member.acls_turn.acquire(1).await;
-        learn(member, cluster, &resource).await.map_err(failed)?;
+        let _lock = member.acls_lock.acquire(1).await;
+        reload(member, cluster, &resource).await.map_err(failed)?;
     }
     Ok(deleted)
 }
 
-/// Brings into force what was changed until now, wherever, as far as ZooKeeper answers: a client that asks this broker after another one
-/// has answered finds what it has changed.
+/// Applies the changes made through any broker so far, if ZooKeeper responds in time, so that a client reads its own writes.
 pub async fn refresh(member: &Rc<ClusterMember>) {
     let refresh = |there: Rc<ClusterMember>| async move {
         let Some(cluster) = there.cluster.get().map(Rc::clone) else { return };
         let (known, here) = (Latch::new(), Rc::clone(&there));
-        let told = known.clone();
-        let learning = async move {
-            // After an error it is tried again, with a line in the log.
-            let _known = learn_changed(&here, &cluster).await;
-            told.set();
+        let sent = known.clone();
+        let reloading = async move {
+            // `follow` logs an error and retries.
+            let _known = reload_changed(&here, &cluster).await;
+            sent.set();
         };
-        there.io.spawn("ACLs", learning).detach();
+        there.io.spawn("ACLs", reloading).detach();
         let _late = there.io.timeout(REFRESH_MAX, known.wait()).await;
     };
-    // Without an answer the broker is ending.
+    // An error means that the broker is shutting down.
     let _ended = detached_call_on(member, CONTROLLER_SHARD, refresh).await;
 }

@@ -15,88 +15,91 @@ use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
 
 use super::fencing::broker_epoch_on;
 use super::member::ClusterMember;
-use super::to_controller::{NO_ERROR, ToController};
-use crate::bounds::CONTROLLER_PAUSE;
+use super::to_controller::{ControllerChannel, NO_ERROR};
+use crate::bounds::CONTROLLER_BACKOFF;
 
-/// What waits to be asked. Used on one shard.
+/// The proposals that wait to be sent. On the controller shard.
 #[derive(Default)]
-pub struct Alterations {
-    waiting: RefCell<Vec<Wanted>>,
+pub struct ProposalQueue {
+    waiting: RefCell<Vec<QueuedProposal>>,
     added: Notify,
 }
 
-struct Wanted {
+struct QueuedProposal {
     partition: TopicPartition,
-    alteration: IsrProposal,
-    answer: OneshotSender<IsrOutcome>,
+    proposal: IsrProposal,
+    outcome: OneshotSender<IsrOutcome>,
 }
 
-/// Sends one proposal to the controller, until it answers.
+/// Queues one proposal, and waits for the controller's response.
 pub(super) async fn propose(
     member: &Rc<ClusterMember>,
     partition: TopicPartition,
-    alteration: IsrProposal,
+    proposal: IsrProposal,
 ) -> IsrOutcome {
-    let asked = detached_call_on(member, CONTROLLER_SHARD, |there| async move {
-        let (answer, answered) = oneshot();
-        there.alterations.waiting.borrow_mut().push(Wanted { partition, alteration, answer });
-        there.alterations.added.notify_one();
-        answered.await.unwrap_or(IsrOutcome::Stale)
+    let submitted = detached_call_on(member, CONTROLLER_SHARD, |there| async move {
+        let (outcome, response) = oneshot();
+        there.proposals.waiting.borrow_mut().push(QueuedProposal { partition, proposal, outcome });
+        there.proposals.added.notify_one();
+        response.await.unwrap_or(IsrOutcome::Stale)
     });
-    asked.await.unwrap_or(IsrOutcome::Stale)
+    submitted.await.unwrap_or(IsrOutcome::Stale)
 }
 
-/// Asks for all that waits, again and again. For as long as the shard runs.
+/// Sends the queued proposals, with retries. For as long as the shard runs.
 pub async fn run(member: Rc<ClusterMember>) {
-    let mut controller = ToController::default();
+    let mut controller = ControllerChannel::default();
     // A response has one entry for each partition, so a later proposal replaces an earlier one, which ends as stale.
-    let mut left: BTreeMap<TopicPartition, Wanted> = BTreeMap::new();
+    let mut left: BTreeMap<TopicPartition, QueuedProposal> = BTreeMap::new();
     loop {
-        let added = member.alterations.added.notified();
-        left.extend(member.alterations.waiting.take().into_iter().map(|one| (one.partition.clone(), one)));
+        let added = member.proposals.added.notified();
+        left.extend(member.proposals.waiting.take().into_iter().map(|one| (one.partition.clone(), one)));
         if left.is_empty() {
             added.await;
             continue;
         }
-        match ask_controller(&member, &mut controller, &left).await {
-            Ok(response) if response.error_code == NO_ERROR => tell(std::mem::take(&mut left), &response),
+        match send(&member, &mut controller, &left).await {
+            Ok(response) if response.error_code == NO_ERROR => deliver(std::mem::take(&mut left), &response),
             Ok(response) => {
-                tracing::debug!("The controller answers AlterPartition with {}", response.error_code);
+                tracing::debug!(
+                    "The controller rejected AlterPartition with error code {}. Retrying.",
+                    response.error_code
+                );
                 controller.forget();
             }
             Err(error) => {
-                tracing::debug!("The controller cannot be asked for other in-sync replicas: {error}");
+                tracing::debug!("Failed to send AlterPartition to the controller: {error}. Retrying.");
                 controller.forget();
             }
         }
         if !left.is_empty() {
-            member.io.sleep(CONTROLLER_PAUSE).await;
+            member.io.sleep(CONTROLLER_BACKOFF).await;
         }
     }
 }
 
-async fn ask_controller(
+async fn send(
     member: &ClusterMember,
-    controller: &mut ToController,
-    wanted: &BTreeMap<TopicPartition, Wanted>,
+    controller: &mut ControllerChannel,
+    queued: &BTreeMap<TopicPartition, QueuedProposal>,
 ) -> std::io::Result<AlterPartitionResponse> {
-    let question = question(member.metadata.image().broker.id, broker_epoch_on(member), wanted);
-    controller.peer(member).await?.ask(&question).await
+    let request = request(member.metadata.image().broker.id, broker_epoch_on(member), queued);
+    controller.peer(member).await?.ask(&request).await
 }
 
-fn question(
+fn request(
     broker_id: i32,
     broker_epoch: i64,
-    wanted: &BTreeMap<TopicPartition, Wanted>,
+    queued: &BTreeMap<TopicPartition, QueuedProposal>,
 ) -> AlterPartitionRequest {
     let mut topics: Vec<TopicAlteration> = Vec::new();
-    for Wanted { partition, alteration, .. } in wanted.values() {
+    for QueuedProposal { partition, proposal, .. } in queued.values() {
         let altered = PartitionAlteration {
             index: partition.partition,
-            leader_epoch: alteration.leader_epoch,
-            new_isr: alteration.isr.clone(),
+            leader_epoch: proposal.leader_epoch,
+            new_isr: proposal.isr.clone(),
             leader_recovery_state: 0,
-            partition_epoch: alteration.partition_epoch,
+            partition_epoch: proposal.partition_epoch,
         };
         match topics.iter_mut().find(|topic| topic.name == partition.topic) {
             Some(topic) => topic.partitions.push(altered),
@@ -108,17 +111,17 @@ fn question(
     AlterPartitionRequest { broker_id, broker_epoch, topics }
 }
 
-fn tell(wanted: BTreeMap<TopicPartition, Wanted>, response: &AlterPartitionResponse) {
-    for one in wanted.into_values() {
+fn deliver(queued: BTreeMap<TopicPartition, QueuedProposal>, response: &AlterPartitionResponse) {
+    for one in queued.into_values() {
         let topic = response.topics.iter().find(|topic| topic.name == one.partition.topic);
         let partition = topic.and_then(|t| t.partitions.iter().find(|p| p.index == one.partition.partition));
-        one.answer.send(partition.map_or(IsrOutcome::Stale, answer));
+        one.outcome.send(partition.map_or(IsrOutcome::Stale, outcome));
     }
 }
 
-fn answer(answered: &AlteredPartition) -> IsrOutcome {
-    match ResponseError::try_from_code(answered.error_code) {
-        None => IsrOutcome::Current(answered.isr.clone(), answered.partition_epoch),
+fn outcome(response: &AlteredPartition) -> IsrOutcome {
+    match ResponseError::try_from_code(response.error_code) {
+        None => IsrOutcome::Current(response.isr.clone(), response.partition_epoch),
         Some(ResponseError::OperationNotAttempted) => IsrOutcome::NotAttempted,
         Some(
             ResponseError::FencedLeaderEpoch

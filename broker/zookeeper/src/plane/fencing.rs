@@ -38,16 +38,16 @@ impl ControllerEpochs {
     }
 }
 
-/// Whether a controller's request counts: it is the latest controller, and means this registration of the broker.
+/// Checks that a request comes from the latest controller and is for this broker's current registration.
 ///
 /// # Errors
-/// The code that the controller is told.
+/// STALE_CONTROLLER_EPOCH or STALE_BROKER_EPOCH.
 pub async fn check(
     member: &Rc<ClusterMember>,
     controller_epoch: i32,
     broker_epoch: i64,
 ) -> Result<(), ResponseError> {
-    // Without a registration there is no telling a request for the next one, which may overtake ZooKeeper's answer, from one
+    // Without a registration, a request for the next one, which may overtake ZooKeeper's response, cannot be told from a request
     // for a previous process, which may have had another disk.
     let ours = detached_call_on(member, CONTROLLER_SHARD, move |there| async move {
         match there.cluster.get() {
@@ -74,6 +74,6 @@ pub async fn note_roles(member: &ClusterMember, controller_epoch: i32, broker_ep
             cluster.note_roles(epochs);
         }
     });
-    // Without an answer the broker is stopping.
+    // An error means that the broker is shutting down.
     let _stopped = noted.await;
 }

@@ -14,8 +14,8 @@ use thalweg_metadata::delegation::TokenError;
 use thalweg_metadata::{
     Admin, AdvertisedListener, Alteration, AlterationError, ChangeError, ControlPlane, Creation,
     CreationError, DeletionError, Election, ElectionResult, Expansion, ExpansionError, InterBroker,
-    InternalTopic, IsrOutcome, IsrProposal, LookupError, MoveRefusal, PartitionName, Pending, QuotaChange,
-    Reassignment, ReassignmentTarget, TokenUpdate, TopicRef, TopicSpec, UserSetting,
+    InternalTopic, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending, QuotaChange, Reassignment,
+    ReassignmentError, ReassignmentTarget, TokenUpdate, TopicRef, TopicSpec, UserSetting,
 };
 use thalweg_protocol::control::{
     AlterPartitionRequest, AlterPartitionResponse, LeaderAndIsrRequest, LeaderAndIsrTopicErrors,
@@ -115,7 +115,7 @@ impl ControlPlane for ZooKeeperPlane {
         Box::pin(async {
             let member = &self.0;
             let cluster = member.cluster.get().ok_or("this broker has not joined its cluster")?;
-            cluster.tell_failure().await.map_err(|error| error.to_string())
+            cluster.report_log_dir_failure().await.map_err(|error| error.to_string())
         })
     }
 
@@ -248,7 +248,7 @@ impl Admin for ZooKeeperPlane {
     fn reassign(
         &self,
         targets: Vec<ReassignmentTarget>,
-    ) -> Pending<'_, Option<Result<Vec<Result<(), MoveRefusal>>, ResponseError>>> {
+    ) -> Pending<'_, Option<Result<Vec<Result<(), ReassignmentError>>, ResponseError>>> {
         Box::pin(async { request::reassign(&self.0, targets).await })
     }
 
@@ -256,7 +256,7 @@ impl Admin for ZooKeeperPlane {
         &self,
         partitions: Option<Vec<PartitionName>>,
     ) -> Pending<'_, Option<Result<Vec<Reassignment>, ResponseError>>> {
-        Box::pin(async { request::moving(&self.0, partitions).await })
+        Box::pin(async { request::reassignments(&self.0, partitions).await })
     }
 }
 

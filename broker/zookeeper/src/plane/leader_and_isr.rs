@@ -1,6 +1,4 @@
-//! LeaderAndIsr (key 4), version 6: the controller says which partitions this broker leads, and which it follows.
-//!
-//! Answered when all of it is in force. Alone, a broker has no controller, and refuses.
+//! Applies LeaderAndIsr: the controller says which partitions this broker leads and which it follows.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -25,12 +23,12 @@ use super::member::ClusterMember;
 /// Resolves when this broker has taken all roles of the request.
 pub(super) async fn handle(
     member: Rc<ClusterMember>,
-    asked: LeaderAndIsrRequest,
+    request: LeaderAndIsrRequest,
 ) -> Result<Vec<LeaderAndIsrTopicErrors>, ResponseError> {
-    let options = log_options(&member, &asked).await?;
-    let changes = role_changes(&asked, &options);
+    let options = log_options(&member, &request).await?;
+    let changes = role_changes(&request, &options);
     let mut outcomes = member.replicas()?.apply_all(changes).await.into_iter();
-    let topics = asked.topics.iter().map(|topic| {
+    let topics = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(outcomes.by_ref()).map(|(partition, outcome)| {
             let error_code = outcome.err().map_or(0, |error| error.code());
             LeaderAndIsrPartitionError { index: partition.index, error_code }
@@ -38,34 +36,34 @@ pub(super) async fn handle(
         LeaderAndIsrTopicErrors { id: topic.id, partitions: partitions.collect() }
     });
     let topics = topics.collect();
-    fencing::note_roles(&member, asked.controller_epoch, asked.broker_epoch).await;
+    fencing::note_roles(&member, request.controller_epoch, request.broker_epoch).await;
     Ok(topics)
 }
 
 /// The options of each topic's logs, if the request is current.
 async fn log_options(
     member: &Rc<ClusterMember>,
-    asked: &LeaderAndIsrRequest,
+    request: &LeaderAndIsrRequest,
 ) -> Result<Vec<Arc<LogOptions>>, ResponseError> {
-    fencing::check(member, asked.controller_epoch, asked.broker_epoch).await?;
+    fencing::check(member, request.controller_epoch, request.broker_epoch).await?;
     let options =
-        asked.topics.iter().map(|topic| super::settings::log_options(member, &topic.name, topic.id));
+        request.topics.iter().map(|topic| super::settings::log_options(member, &topic.name, topic.id));
     let options = join_in_batches(options, LOG_CHANGES_MAX).await;
     // ZooKeeper may have taken so long that this broker has registered again, and a topic of the request has been deleted.
-    fencing::check(member, asked.controller_epoch, asked.broker_epoch).await?;
+    fencing::check(member, request.controller_epoch, request.broker_epoch).await?;
     Ok(options)
 }
 
 /// `options`: of each topic's logs.
-fn role_changes(asked: &LeaderAndIsrRequest, options: &[Arc<LogOptions>]) -> Vec<RoleChange> {
+fn role_changes(request: &LeaderAndIsrRequest, options: &[Arc<LogOptions>]) -> Vec<RoleChange> {
     // A host is copied for each partition, and DNS has no longer one.
-    let reachable = asked.live_leaders.iter().filter(|live| live.host.len() <= USUAL_NAME_BYTES_MAX);
+    let reachable = request.live_leaders.iter().filter(|live| live.host.len() <= USUAL_NAME_BYTES_MAX);
     let leaders: HashMap<_, _> = reachable.map(|live| (live.broker_id, live)).collect();
     let leader_at = |leader: i32| {
         let live = leaders.get(&leader)?;
         Some(Endpoint { host: live.host.clone(), port: u16::try_from(live.port).ok()? })
     };
-    let topics = asked.topics.iter().zip(options);
+    let topics = request.topics.iter().zip(options);
     let partitions =
         topics.flat_map(|(topic, options)| topic.partitions.iter().map(move |p| (topic, options, p)));
     let order =

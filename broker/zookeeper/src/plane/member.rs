@@ -15,10 +15,10 @@ use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_security::client::zookeeper_login;
 
-use super::alter_partition::Alterations;
+use super::alter_partition::ProposalQueue;
 use super::fencing::ControllerEpochs;
 use super::to_controller::ProducerIds;
-use crate::cluster::{Cluster, Member, SessionStore};
+use crate::cluster::{Cluster, JoinOptions, SessionStore};
 use crate::error::ClusterError;
 
 /// The cluster that this broker belongs to, as all its shards know it.
@@ -37,9 +37,9 @@ impl Ensemble {
 
     /// # Errors
     /// If the ZooKeeper login cannot be read.
-    pub fn join_options(&self, context: &BrokerContext) -> Result<Member, ClusterError> {
+    pub fn join_options(&self, context: &BrokerContext) -> Result<JoinOptions, ClusterError> {
         let identity = &context.identity;
-        Ok(Member {
+        Ok(JoinOptions {
             zookeeper: self.servers.clone(),
             broker_id: (!identity.is_new.broker_id).then_some(identity.broker_id),
             reserved_broker_id_max: context.config.reserved_broker_id_max,
@@ -65,14 +65,14 @@ pub(super) struct ClusterMember {
     pub host: OnceCell<Weak<dyn Host>>,
     /// Set before the listeners open.
     pub cluster: OnceCell<Rc<Cluster>>,
-    pub alterations: Alterations,
+    pub proposals: ProposalQueue,
     pub producer_ids: ProducerIds,
     /// Held while changed settings are applied.
-    pub settings_turn: Semaphore,
+    pub settings_lock: Semaphore,
     /// Held while an UpdateMetadata is applied.
-    pub metadata_turn: Semaphore,
+    pub metadata_lock: Semaphore,
     /// Held while changed ACLs are applied.
-    pub acls_turn: Semaphore,
+    pub acls_lock: Semaphore,
 }
 
 impl Deref for ClusterMember {
@@ -100,11 +100,11 @@ impl ClusterMember {
             replicas: OnceCell::new(),
             host: OnceCell::new(),
             cluster: OnceCell::new(),
-            alterations: Alterations::default(),
+            proposals: ProposalQueue::default(),
             producer_ids: ProducerIds::default(),
-            settings_turn: Semaphore::new(1),
-            metadata_turn: Semaphore::new(1),
-            acls_turn: Semaphore::new(1),
+            settings_lock: Semaphore::new(1),
+            metadata_lock: Semaphore::new(1),
+            acls_lock: Semaphore::new(1),
         })
     }
 

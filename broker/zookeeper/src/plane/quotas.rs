@@ -1,6 +1,6 @@
-//! Quotas of clients as they lie in a cluster: below `/config/users`, `/config/clients` and `/config/ips`.
+//! Client quotas in ZooKeeper: below `/config/users`, `/config/clients` and `/config/ips`.
 //!
-//! Those of a user stand beside its credentials. Names are in the paths as Kafka's `Sanitizer` writes them.
+//! A user's quotas share a node with the user's credentials. Names in paths are encoded as by Kafka's `Sanitizer`.
 
 use std::rc::Rc;
 
@@ -9,13 +9,13 @@ use thalweg_metadata::quota::{Entity, Name, is_quota, text_of};
 use thalweg_metadata::{ChangeError, MetadataImage, QuotaChange, quota_record};
 
 use super::member::ClusterMember;
-use super::settings::{learn, plain, sanitized};
+use super::settings::{plain, reload, sanitized};
 use crate::cluster::{Cluster, Settings};
 use crate::error::ClusterError;
 
 const DEFAULT: &str = "<default>";
 
-/// Whom the quotas of `users/U`, `users/U/clients/C` and the like are for; None if they are no such thing.
+/// The entity of a path such as `users/U` or `users/U/clients/C`. None if it is no quota entity.
 pub fn entity_of(path: &str) -> Option<Entity> {
     let name = |part: &str| match part {
         DEFAULT => Some(Name::Default),
@@ -41,7 +41,7 @@ fn path_of(entity: &Entity) -> String {
     }
 }
 
-/// What turns the quotas that `image` has for an entity into those that are `wanted`.
+/// The records that turn an entity's quotas in `image` into the `wanted` ones.
 pub fn records(entity: &Entity, image: &MetadataImage, wanted: &Settings) -> Vec<MetadataRecord> {
     let known = image.quotas().get(entity);
     let known = |key: &str| known.and_then(|quotas| quotas.get(key)).copied();
@@ -50,7 +50,10 @@ pub fn records(entity: &Entity, image: &MetadataImage, wanted: &Settings) -> Vec
         match text.trim().parse::<f64>() {
             Ok(value) => wanted_now.push((key.as_str(), value)),
             Err(error) => {
-                tracing::warn!("{key} of {} cannot be used: {text:?}: {error}", path_of(entity));
+                tracing::warn!(
+                    "Ignoring the quota {key} of {} in ZooKeeper: {text:?} is not a number ({error})",
+                    path_of(entity)
+                );
             }
         }
     }
@@ -64,7 +67,7 @@ pub fn records(entity: &Entity, image: &MetadataImage, wanted: &Settings) -> Vec
 /// Sets quotas for the whole cluster.
 ///
 /// # Errors
-/// When ZooKeeper did not take them.
+/// If a write to ZooKeeper failed.
 pub async fn set(member: &Rc<ClusterMember>, changes: Vec<QuotaChange>) -> Result<(), ChangeError> {
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
@@ -76,15 +79,15 @@ pub async fn set(member: &Rc<ClusterMember>, changes: Vec<QuotaChange>) -> Resul
         };
         let edits: Vec<_> = change.quotas.into_iter().map(edit).collect();
         cluster.edit_settings(&path, &edits).await.map_err(failed)?;
-        learn(member, &path).await;
+        reload(member, &path).await;
     }
     Ok(())
 }
 
-/// Everything below which quotas may be set now.
+/// The paths of all entities that may have quotas.
 ///
 /// # Errors
-/// When ZooKeeper does not tell.
+/// If a read from ZooKeeper failed.
 pub async fn paths(cluster: &Cluster) -> Result<Vec<String>, ClusterError> {
     let mut paths = Vec::new();
     for kind in ["users", "clients", "ips"] {

@@ -1,7 +1,7 @@
-//! When a cluster member answers clients, and when it reports itself as ready. On shard 0.
+//! When a cluster member serves clients, and when it reports itself as ready. On the controller shard.
 //!
-//! Client requests are held until the controller has sent the complete metadata once; later ones are answered from the last
-//! metadata, as Kafka does. Readiness is stricter, and is lost again with the ZooKeeper session or the controller.
+//! Client requests are held until the controller has sent the complete metadata once. Later ones are served from the last
+//! metadata, as in Kafka. Readiness is stricter, and is lost again with the ZooKeeper session or the controller.
 
 use std::rc::Rc;
 
@@ -18,11 +18,11 @@ use crate::cluster::{Cluster, Contact};
 
 pub const NO_SESSION: NotReady =
     NotReady("ZooKeeper has been unreachable for longer than zookeeper.session.timeout.ms");
-pub const UNREGISTERED: NotReady = NotReady("it is not registered in ZooKeeper");
+pub const UNREGISTERED: NotReady = NotReady("the broker is not registered in ZooKeeper");
 pub const NO_CONTROLLER: NotReady = NotReady("the cluster has no active controller");
 pub const UNREACHED: NotReady = NotReady(
-    "the active controller has not reached it. Check advertised.listeners, the security settings of the inter-broker listener, and \
-     the controller's log",
+    "the active controller has not connected to this broker. Check advertised.listeners, the security settings of the \
+     inter-broker listener, and the controller's log",
 );
 pub const PARTIAL_METADATA: NotReady = NotReady("the controller has not sent the metadata of all topics yet");
 pub const NO_ROLES: NotReady =
@@ -151,11 +151,11 @@ fn obstacle(
     }
     let Some(broker_epoch) = contact.broker_epoch else { return Some(UNREGISTERED) };
     let Some(controller_epoch) = contact.controller_epoch else { return Some(NO_CONTROLLER) };
-    if contact.metadata.is_none_or(|told| told.broker < broker_epoch || told.controller < controller_epoch) {
+    if contact.metadata.is_none_or(|sent| sent.broker < broker_epoch || sent.controller < controller_epoch) {
         return Some(UNREACHED);
     }
     if is_holding {
         return Some(PARTIAL_METADATA);
     }
-    (contact.roles.is_none_or(|told| told.broker < broker_epoch) && needs_roles()).then_some(NO_ROLES)
+    (contact.roles.is_none_or(|sent| sent.broker < broker_epoch) && needs_roles()).then_some(NO_ROLES)
 }

@@ -1,4 +1,4 @@
-//! How a request on any shard reaches this broker's cluster, which lives on shard 0, and what the controller makes of it.
+//! Takes a request from any shard to the active controller, if that is this broker.
 
 use std::future::Future;
 use std::rc::Rc;
@@ -14,9 +14,9 @@ use uuid::Uuid;
 
 use super::member::ClusterMember;
 use crate::cluster::Cluster;
-use crate::controller::{ActiveController, Assignment, Election, MoveRefusal, TopicError};
+use crate::controller::{ActiveController, Assignment, Election, ReassignmentError, TopicError};
 
-/// Runs `work` with the cluster; None if this broker is alone, or is ending.
+/// Runs `work` on the controller shard. None if the broker is shutting down.
 async fn in_cluster<R, Fut>(
     member: &ClusterMember,
     work: impl FnOnce(Rc<ClusterMember>, Rc<Cluster>) -> Fut + Send + 'static,
@@ -33,7 +33,8 @@ where
     call.await.ok().flatten()
 }
 
-/// The controller, if it is this broker, once it has read brokers and topics: it answers nothing from a partial picture.
+/// The active controller, if it is this broker, once it has loaded all brokers and topics: it decides nothing from partial
+/// state.
 async fn active_controller(cluster: &Cluster) -> Option<Rc<ActiveController>> {
     let active = cluster.active()?;
     active.wait_until_loaded().await.then_some(active)
@@ -65,10 +66,10 @@ pub async fn alter_partition(
     as_controller(member, |active| async move { active.alter_partition(request).await }).await
 }
 
-/// A broker's wish to stop; returns the partitions that it still leads.
+/// ControlledShutdown. Returns the partitions that the broker still leads.
 ///
 /// # Errors
-/// Kafka's, for the answer.
+/// The error code of the response.
 pub async fn stop_broker(
     member: &ClusterMember,
     id: i32,
@@ -81,10 +82,10 @@ pub async fn stop_broker(
     as_controller(member, stop).await?
 }
 
-/// Producer ids for a broker: the first, and how many.
+/// AllocateProducerIds. Returns the first id of a block, and its length.
 ///
 /// # Errors
-/// Kafka's, for the answer.
+/// The error code of the response.
 pub async fn next_producer_ids(
     member: &ClusterMember,
     id: i32,
@@ -95,7 +96,7 @@ pub async fn next_producer_ids(
             return Err(ResponseError::StaleBrokerEpoch);
         }
         active.next_producer_ids(id).await.map_err(|error| {
-            tracing::warn!("Broker {id} gets no producer ids: {error}");
+            tracing::warn!("Failed to allocate a block of producer ids for broker {id}: {error}");
             match error {
                 TopicError::NotController => ResponseError::NotController,
                 _ => ResponseError::CoordinatorLoadInProgress,
@@ -105,8 +106,8 @@ pub async fn next_producer_ids(
     as_controller(member, take).await?
 }
 
-/// Creates topics in the cluster, with the number of their replicas; None if this broker is alone. Waits up to `limit` for
-/// their leaders.
+/// Creates topics, and returns each with its replication factor. Waits up to `limit` for their leaders. None if the broker is
+/// shutting down.
 pub async fn create_topics(
     member: &ClusterMember,
     specs: Vec<TopicSpec>,
@@ -118,60 +119,60 @@ pub async fn create_topics(
         let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); specs.len()];
         };
-        let answers = active.create_topics(&specs, &there.metadata.snapshot().config, validate_only).await;
-        for (spec, answer) in specs.iter().zip(&answers) {
-            if let (Ok((created, _)), false) = (answer, validate_only) {
+        let results = active.create_topics(&specs, &there.metadata.snapshot().config, validate_only).await;
+        for (spec, result) in specs.iter().zip(&results) {
+            if let (Ok((created, _)), false) = (result, validate_only) {
                 active.wait_until_usable(&spec.name, created.partitions, deadline).await;
             }
         }
-        answers
+        results
     };
     in_cluster(member, create).await
 }
 
-/// Has others lead, of these partitions or of all; None if this broker is alone.
+/// Elects leaders for these partitions, or for all.
 pub async fn elect_leaders(
     member: &ClusterMember,
     election: Election,
-    asked: Option<Vec<(String, i32)>>,
+    requested: Option<Vec<(String, i32)>>,
 ) -> Option<Result<Vec<ElectionResult>, ResponseError>> {
     let elect = move |active: Rc<ActiveController>| async move {
-        let elected = active.elect(election, asked).await?;
+        let elected = active.elect(election, requested).await?;
         Ok(elected.into_iter().map(|((topic, index), done)| ((topic.to_string(), index), done)).collect())
     };
     Some(as_controller(member, elect).await.and_then(|elected| elected))
 }
 
-/// Has partitions move to other brokers, or back; None if this broker is alone. One answer for each, in their order.
+/// Starts or cancels reassignments. One result for each, in order.
 pub async fn reassign(
     member: &ClusterMember,
-    asked: Vec<ReassignmentTarget>,
-) -> Option<Result<Vec<Result<(), MoveRefusal>>, ResponseError>> {
+    requested: Vec<ReassignmentTarget>,
+) -> Option<Result<Vec<Result<(), ReassignmentError>>, ResponseError>> {
     let reassign = move |active: Rc<ActiveController>| async move {
         let named = |((topic, index), target): ReassignmentTarget| ((Rc::from(topic), index), target);
-        active.reassign(asked.into_iter().map(named).collect()).await
+        active.reassign(requested.into_iter().map(named).collect()).await
     };
-    Some(as_controller(member, reassign).await.and_then(|answers| answers))
+    Some(as_controller(member, reassign).await.and_then(|results| results))
 }
 
-/// What is on its way to other brokers, of these partitions or of all; None if this broker is alone.
-pub async fn moving(
+/// The reassignments in progress, of these partitions or of all.
+pub async fn reassignments(
     member: &ClusterMember,
-    asked: Option<Vec<(String, i32)>>,
+    requested: Option<Vec<(String, i32)>>,
 ) -> Option<Result<Vec<Reassignment>, ResponseError>> {
     let list = move |active: Rc<ActiveController>| async move {
-        let moving = active.reassignments(asked.as_deref()).into_iter();
+        let reassignments = active.reassignments(requested.as_deref()).into_iter();
         let described =
             |((topic, index), Assignment { replicas, adding, removing }): ((Rc<str>, i32), Assignment)| {
                 Reassignment { partition: (topic.to_string(), index), replicas, adding, removing }
             };
-        moving.map(described).collect()
+        reassignments.map(described).collect()
     };
     Some(as_controller(member, list).await)
 }
 
-/// Deletes topics of the cluster; None if this broker is alone. Waits up to `limit` until they are gone: what a broker has that is
-/// not there now goes when it is back.
+/// Deletes topics, and waits up to `limit` until they are gone. A broker that is down deletes its replicas when it is back. None
+/// if this broker is shutting down.
 pub async fn delete_topics(
     member: &ClusterMember,
     topics: Vec<TopicRef>,
@@ -181,17 +182,17 @@ pub async fn delete_topics(
         let Some(active) = active_controller(&cluster).await else {
             return vec![Err(ChangeError::Closing.into()); topics.len()];
         };
-        let answers = active.delete_topics(&topics, &there.metadata.snapshot().config).await;
+        let results = active.delete_topics(&topics, &there.metadata.snapshot().config).await;
         let deadline = there.io.now().after(limit);
-        for (name, _) in answers.iter().flatten() {
+        for (name, _) in results.iter().flatten() {
             active.is_gone(name, deadline.since(there.io.now())).await;
         }
-        answers
+        results
     };
     in_cluster(member, delete).await
 }
 
-/// Gives topics of the cluster more partitions; None if this broker is alone. Waits up to `limit` for their leaders.
+/// Adds partitions to topics, and waits up to `limit` for their leaders. None if the broker is shutting down.
 pub async fn create_partitions(
     member: &ClusterMember,
     expansions: Vec<Expansion>,
@@ -204,13 +205,13 @@ pub async fn create_partitions(
             return vec![Err(ChangeError::Closing.into()); expansions.len()];
         };
         let config = &there.metadata.snapshot().config;
-        let answers = active.create_partitions(&expansions, config, validate_only).await;
-        for (Expansion { topic, count, .. }, answer) in expansions.iter().zip(&answers) {
-            if answer.is_ok() && !validate_only {
+        let results = active.create_partitions(&expansions, config, validate_only).await;
+        for (Expansion { topic, count, .. }, result) in expansions.iter().zip(&results) {
+            if result.is_ok() && !validate_only {
                 active.wait_until_usable(topic, usize::try_from(*count).unwrap_or(0), deadline).await;
             }
         }
-        answers
+        results
     };
     in_cluster(member, expand).await
 }

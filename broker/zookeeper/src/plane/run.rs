@@ -20,7 +20,7 @@ pub(super) async fn run(member: &Rc<ClusterMember>, host: &Rc<dyn Host>) -> Resu
     assert!(member.host.set(Rc::downgrade(host)).is_ok(), "a broker starts once");
     let context = &member.context;
     let shown = member.config.properties.get("zookeeper.connect").unwrap_or_default();
-    tracing::info!("This broker is a member of the cluster at ZooKeeper {shown}: {}", member.ensemble.reason);
+    tracing::info!("Starting as a member of the cluster at ZooKeeper {shown}: {}", member.ensemble.reason);
     let joining = Cluster::join(&member.io, &member.config.cluster, member.ensemble.join_options(context)?);
     let Some(joined) = context.stop.unless_requested(joining).await.transpose()? else { return Ok(()) };
     let cluster = member.cluster.get_or_init(|| joined);
@@ -60,11 +60,11 @@ async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -
         None => host.stopping(stop.requested().await),
     }
     replicas.membership().inspect(|membership| membership.begin_stopping());
-    to_controller::hand_over_leadership(member).await;
+    to_controller::controlled_shutdown(member).await;
     failure.map_or(Ok(()), |failure| {
         Err(FatalError::new(format!(
-            "no directory of log.dirs can be written any more ({failure}), so this broker ends and others lead. Replace the disk and start it \
-             again with the same broker.id: an empty directory is filled by the other replicas"
+            "all log directories have failed ({failure}). The broker has shut down so that other brokers lead its \
+             partitions. Replace the disk and restart with the same broker.id: the other replicas fill an empty directory"
         )))
     })
 }

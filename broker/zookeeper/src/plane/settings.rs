@@ -1,6 +1,4 @@
-//! Configurations that lie in the cluster: of topics, of this broker and of all. On the shard that knows the cluster.
-//!
-//! They become metadata records like all else, so that what a key means is decided in one place.
+//! Applies the configurations in ZooKeeper to the image, and alters them there. On the controller shard.
 //!
 //! Invariant: a topic never gets the broker's defaults in place of settings that could not be read. A slow ZooKeeper is waited
 //! for, and a topic whose settings are unreadable or gone keeps every record.
@@ -15,8 +13,8 @@ use thalweg_engine::log::LogOptions;
 use thalweg_lifecycle::reconfigure_logs;
 use thalweg_metadata::quota::is_quota;
 use thalweg_metadata::{
-    self as metadata, Alteration, AlterationError, CONTROLLER_SHARD, Change, ChangeError, ConfigResource,
-    MetadataImage,
+    self as metadata, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigResource,
+    MetadataDelta, MetadataImage,
 };
 use thalweg_runtime::{detached_call_on, join_in_batches};
 use uuid::Uuid;
@@ -31,11 +29,11 @@ use crate::error::ClusterError;
 /// Topics whose settings are asked for at the same time.
 const READ_AT_ONCE: usize = 100;
 
-/// In place of a topic's settings that are not known: nothing is deleted, and an acknowledgement promises the most.
+/// Used if a topic's settings are unknown: no record is deleted, and every acknowledgement is durable.
 const KEEP_EVERYTHING: [(&str, &str); 4] =
     [("cleanup.policy", "delete"), ("durability", "disk"), ("retention.bytes", "-1"), ("retention.ms", "-1")];
 
-/// What an entity of the cluster is called there.
+/// An entity whose settings the image keeps.
 enum Entity<'a> {
     Topic(&'a str),
     /// By id; empty for all of them.
@@ -86,7 +84,7 @@ impl Entity<'_> {
         }
     }
 
-    /// What is in force of it, as it was stored.
+    /// Its settings in the image, as they were stored.
     fn known(&self, image: &MetadataImage) -> Settings {
         match self {
             Entity::Topic(name) => image.topic(name).map_or_else(Settings::new, |topic| {
@@ -109,22 +107,24 @@ impl Entity<'_> {
             ConfigRecord { resource_type, resource_name, name, value: value.cloned() }.into()
         };
         let gone = known.keys().filter(|name| !wanted.contains_key(*name)).map(|name| record(name, None));
-        // Those of users stand beside what is theirs alone.
+        // A user's node also holds quotas, which are applied separately.
         let is_setting = |name: &str| !matches!(self, Entity::User(_)) || !is_quota(name);
         let new = wanted.iter().filter(|(name, value)| is_setting(name) && known.get(*name) != Some(value));
         gone.chain(new.map(|(name, value)| record(name, Some(value)))).collect()
     }
 }
 
-/// Reads what is set for an entity, and brings it into force on all shards. The controller hears of it too.
-pub async fn learn(member: &Rc<ClusterMember>, entity: &str) {
-    if let Err(error) = try_learn(member, entity).await {
-        tracing::warn!("Cannot read the configuration of {entity}, so it stays as it was: {error}");
+/// Reads an entity's settings, applies them on all shards, and tells the controller.
+pub async fn reload(member: &Rc<ClusterMember>, entity: &str) {
+    if let Err(error) = try_reload(member, entity).await {
+        tracing::warn!(
+            "Cannot read the configuration of {entity}: {error}. The previous configuration still applies."
+        );
     }
 }
 
-async fn try_learn(member: &Rc<ClusterMember>, entity: &str) -> Result<(), ClusterError> {
-    let applied = bring_into_force(member, entity).await;
+async fn try_reload(member: &Rc<ClusterMember>, entity: &str) -> Result<(), ClusterError> {
+    let applied = read_and_apply(member, entity).await;
     let topic = match Entity::parse(entity) {
         Some(Entity::Topic(name)) => Some(name),
         Some(Entity::Broker(_)) => None,
@@ -136,7 +136,7 @@ async fn try_learn(member: &Rc<ClusterMember>, entity: &str) -> Result<(), Clust
     applied
 }
 
-async fn bring_into_force(member: &Rc<ClusterMember>, entity: &str) -> Result<(), ClusterError> {
+async fn read_and_apply(member: &Rc<ClusterMember>, entity: &str) -> Result<(), ClusterError> {
     let Some(cluster) = member.cluster.get() else { return Ok(()) };
     let (settings_of, quotas_of) = (Entity::parse(entity), quotas::entity_of(entity));
     let wanted = match &settings_of {
@@ -164,12 +164,12 @@ async fn bring_into_force(member: &Rc<ClusterMember>, entity: &str) -> Result<()
     }
     match member.metadata.apply(&records) {
         Ok(change) => reconfigure(member, &change).await,
-        Err(error) => tracing::error!("What is set for {entity} cannot be used: {error}"),
+        Err(error) => tracing::error!("Failed to apply the configuration of {entity}: {error}"),
     }
     Ok(())
 }
 
-/// What is set for broker `id`, or for all, once it can be applied without reading a file.
+/// The settings of broker `id`, or the cluster's defaults, once they can be applied without reading a file.
 async fn broker_settings(
     member: &Rc<ClusterMember>,
     cluster: &Cluster,
@@ -194,7 +194,7 @@ async fn broker_settings(
 }
 
 /// Applies the settings that `change` has altered to the listeners and to the logs of all shards.
-pub async fn reconfigure(member: &Rc<ClusterMember>, change: &Change) {
+pub async fn reconfigure(member: &Rc<ClusterMember>, change: &MetadataDelta) {
     if change.is_broker_configured {
         member.host().inspect(|host| host.broker_settings_changed());
     }
@@ -203,18 +203,18 @@ pub async fn reconfigure(member: &Rc<ClusterMember>, change: &Change) {
     reconfigure_logs(member, &member.metadata, topics, image.config.cleaner.clone()).await;
 }
 
-/// Alters configurations for the whole cluster, or only says whether it would. One answer for each, in their order; what is
-/// answered is in force here, and on its way to the other brokers.
+/// Alters configurations for the whole cluster, or only validates. One result for each, in order. An acknowledged change is
+/// applied here, and the other brokers have been notified.
 pub async fn alter(
     member: &Rc<ClusterMember>,
     alterations: Vec<Alteration>,
     validate_only: bool,
 ) -> Vec<Result<(), AlterationError>> {
-    let mut answers = Vec::with_capacity(alterations.len());
+    let mut results = Vec::with_capacity(alterations.len());
     for alteration in alterations {
-        answers.push(alter_one(member, &alteration, validate_only).await);
+        results.push(alter_one(member, &alteration, validate_only).await);
     }
-    answers
+    results
 }
 
 async fn alter_one(
@@ -254,14 +254,14 @@ async fn alter_one(
         return Ok(());
     }
     tracing::info!("Altered configuration of {entity}");
-    learn(member, &entity).await;
+    reload(member, &entity).await;
     Ok(())
 }
 
-/// Sets what is kept of users, for the whole cluster.
+/// Sets or removes credentials for the whole cluster.
 ///
 /// # Errors
-/// When ZooKeeper did not take it.
+/// If a write to ZooKeeper failed.
 pub async fn set_users(
     member: &Rc<ClusterMember>,
     settings: Vec<(String, &'static str, Option<String>)>,
@@ -274,31 +274,34 @@ pub async fn set_users(
         let edits: Vec<_> =
             of_user.iter().map(|(_, name, value)| ((*name).to_owned(), value.clone())).collect();
         cluster.edit_settings(&entity, &edits).await.map_err(failed)?;
-        learn(member, &entity).await;
+        reload(member, &entity).await;
     }
     Ok(())
 }
 
-/// Brings into force what is set for this broker and for users: before anybody is served, who could not log in, other brokers
-/// among them.
+/// Applies this broker's settings and all credentials and quotas. Before the listeners open, or clients and other brokers could
+/// not authenticate.
 ///
 /// # Errors
 /// When the brokers' settings cannot be read. Topics inherit from them, so the file's values must not take their place.
 pub async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return Ok(()) };
-    // First, so that a notice that is removed unread from now on leaves a gap.
+    // First, so that a notification that is removed unread from now on leaves a gap.
     cluster.read_changed_settings().await?;
     let own = format!("brokers/{}", cluster.id());
     for entity in ["brokers/<default>", &own] {
-        try_learn(member, entity).await?;
+        try_reload(member, entity).await?;
     }
     match quotas::paths(&cluster).await {
         Ok(paths) => {
             for path in paths {
-                learn(member, &path).await;
+                reload(member, &path).await;
             }
         }
-        Err(error) => tracing::error!("Who the users are is not known, nor what clients may use: {error}"),
+        Err(error) => tracing::error!(
+            "Failed to read SCRAM credentials and client quotas from ZooKeeper: {error}. They do not apply until they are \
+             altered or the broker restarts."
+        ),
     }
     Ok(())
 }
@@ -308,32 +311,31 @@ pub async fn follow(member: Rc<ClusterMember>) {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return };
     loop {
         cluster.some_changed_settings().await;
-        learn_changed(&member, &cluster).await;
+        reload_changed(&member, &cluster).await;
     }
 }
 
-async fn learn_changed(member: &Rc<ClusterMember>, cluster: &Cluster) {
-    let _turn = member.settings_turn.acquire(1).await;
+async fn reload_changed(member: &Rc<ClusterMember>, cluster: &Cluster) {
+    let _lock = member.settings_lock.acquire(1).await;
     while let Some(entity) = cluster.next_changed_settings() {
-        learn(member, &entity).await;
+        reload(member, &entity).await;
     }
 }
 
-/// Brings into force what was altered until now, wherever: a client that asks this broker after another one has answered finds what
-/// it has altered. As far as ZooKeeper answers.
+/// Applies the changes made through any broker so far, if ZooKeeper responds in time, so that a client reads its own writes.
 pub async fn refresh(member: &Rc<ClusterMember>) {
     let refresh = |there: Rc<ClusterMember>| async move {
         let Some(cluster) = there.cluster.get().map(Rc::clone) else { return };
         let read = there.io.timeout(REFRESH_MAX, cluster.read_changed_settings());
         if matches!(read.await, Ok(Ok(()))) {
-            learn_changed(&there, &cluster).await;
+            reload_changed(&there, &cluster).await;
         }
     };
-    // Without an answer the broker is ending.
+    // An error means that the broker is shutting down.
     let _ended = detached_call_on(member, CONTROLLER_SHARD, refresh).await;
 }
 
-/// What is set for topics that the metadata does not have yet, by name and id. Waits for ZooKeeper; None if the broker stops.
+/// The settings of topics that the image does not have yet, by name and id. Waits for ZooKeeper; None if the broker stops.
 pub async fn of_topics(
     member: &Rc<ClusterMember>,
     topics: Vec<(String, Uuid)>,

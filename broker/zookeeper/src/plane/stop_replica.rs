@@ -1,4 +1,4 @@
-//! StopReplica (key 5), version 3: the controller has a replica given up, and its log deleted if it says so.
+//! Applies StopReplica: stops replicas, and deletes their logs if the request says so.
 
 use std::rc::Rc;
 
@@ -13,15 +13,15 @@ use super::member::ClusterMember;
 /// Resolves when all replicas of the request are stopped.
 pub(super) async fn handle(
     member: Rc<ClusterMember>,
-    asked: StopReplicaRequest,
+    request: StopReplicaRequest,
 ) -> Result<Vec<StopReplicaPartitionError>, ResponseError> {
-    fencing::check(&member, asked.controller_epoch, asked.broker_epoch).await?;
+    fencing::check(&member, request.controller_epoch, request.broker_epoch).await?;
     let replicas = member.replicas()?;
     let mut partitions = Vec::new();
     let mut stops = Vec::new();
-    let named = asked.topics.iter().map(|topic| topic.name.clone()).collect();
+    let named = request.topics.iter().map(|topic| topic.name.clone()).collect();
     let stored = replicas.stored_partitions(named).await;
-    for topic in &asked.topics {
+    for topic in &request.topics {
         for partition in &topic.partitions {
             let id = stored
                 .get(&TopicPartition { topic: topic.name.clone(), partition: partition.index })
@@ -32,7 +32,7 @@ pub(super) async fn handle(
                 error_code: 0,
             };
             partitions.push((place, id.is_some()));
-            // One that is not here is given up already.
+            // A replica that this broker does not have counts as stopped.
             let Some(id) = id else { continue };
             let stop =
                 RoleChange::Stop { id, leader_epoch: partition.leader_epoch, deletes: partition.delete };

@@ -1,4 +1,4 @@
-//! Questions to the cluster's controller, wherever it is now. On the shard that knows the cluster.
+//! This broker's requests to the active controller, wherever it runs. On the controller shard.
 
 use std::io;
 use std::rc::Rc;
@@ -19,19 +19,22 @@ use thalweg_protocol::control::ControlledShutdownRequest;
 use super::fencing::broker_epoch_on;
 use super::member::ClusterMember;
 use crate::bounds::{
-    CONTROLLER_PATIENCE, CONTROLLER_PAUSE, HAND_OVER_PAUSE, HAND_OVER_TRIES, OWN_APPEND_PATIENCE,
+    CLIENT_WAIT_MAX, CONTROLLED_SHUTDOWN_ATTEMPTS, CONTROLLED_SHUTDOWN_BACKOFF, CONTROLLER_BACKOFF,
+    CONTROLLER_REQUEST_TIMEOUT,
 };
 
 /// The error code of a successful response.
 pub const NO_ERROR: i16 = 0;
 
-/// A connection to the controller, made anew when another one rules.
+/// A connection to the controller, which is replaced after a failover.
 #[derive(Default)]
-pub struct ToController(Option<(i32, Peer)>);
+pub struct ControllerChannel(Option<(i32, Peer)>);
 
-impl ToController {
+impl ControllerChannel {
+    /// The connection, opened if necessary.
+    ///
     /// # Errors
-    /// When no controller is known, or it does not answer.
+    /// If no controller is known, or it cannot be reached.
     pub async fn peer(&mut self, member: &ClusterMember) -> io::Result<&mut Peer> {
         let unknown = || io::Error::other("no controller is known");
         let image = member.metadata.snapshot();
@@ -40,37 +43,38 @@ impl ToController {
             let at = image.endpoint(controller, member.config.inter_broker_listener).ok_or_else(unknown)?;
             let name = format!("broker-{}-to-controller", image.broker.id);
             let peer =
-                Peer::connect(&member.io, &member.context.connector, at, &name, CONTROLLER_PATIENCE).await?;
+                Peer::connect(&member.io, &member.context.connector, at, &name, CONTROLLER_REQUEST_TIMEOUT)
+                    .await?;
             self.0 = Some((controller, peer));
         }
         self.0.as_mut().map(|(_, peer)| peer).ok_or_else(unknown)
     }
 
-    /// The last answer was none, or not a controller's.
+    /// Drops the connection after an error.
     pub fn forget(&mut self) {
         self.0 = None;
     }
 }
 
-/// Producer ids that the controller has given this broker, of which nobody else gives one out.
+/// The block of producer ids that the controller has allocated to this broker.
 pub struct ProducerIds {
     /// The next one, and the one behind the last.
     left: std::cell::Cell<(i64, i64)>,
-    turn: Semaphore,
+    lock: Semaphore,
 }
 
 impl Default for ProducerIds {
     fn default() -> ProducerIds {
-        ProducerIds { left: std::cell::Cell::new((0, 0)), turn: Semaphore::new(1) }
+        ProducerIds { left: std::cell::Cell::new((0, 0)), lock: Semaphore::new(1) }
     }
 }
 
-/// A producer id that nobody has had. None if the controller gives none out within the time that a client waits.
+/// An unused producer id. None if the controller allocates no block within the time that a client waits.
 pub async fn next_producer_id(member: &Rc<ClusterMember>) -> Option<i64> {
     let ids = &member.producer_ids;
-    let _turn = ids.turn.acquire(1).await;
-    let deadline = member.io.now().after(OWN_APPEND_PATIENCE);
-    let mut controller = ToController::default();
+    let _lock = ids.lock.acquire(1).await;
+    let deadline = member.io.now().after(CLIENT_WAIT_MAX);
+    let mut controller = ControllerChannel::default();
     loop {
         let (next, end) = ids.left.get();
         if next < end {
@@ -80,53 +84,64 @@ pub async fn next_producer_id(member: &Rc<ClusterMember>) -> Option<i64> {
         match allocate(member, &mut controller).await {
             Ok(block) => ids.left.set(block),
             Err(error) if member.io.now() >= deadline => {
-                tracing::warn!("The controller gives out no producer ids: {error}");
+                tracing::warn!("Failed to get a block of producer ids from the controller: {error}");
                 return None;
             }
             Err(_) => {
                 controller.forget();
-                member.io.sleep(CONTROLLER_PAUSE).await;
+                member.io.sleep(CONTROLLER_BACKOFF).await;
             }
         }
     }
 }
 
-/// Has others lead what this broker leads, before it stops. What nobody else is in sync for stays without a leader.
-pub async fn hand_over_leadership(member: &Rc<ClusterMember>) {
-    let mut controller = ToController::default();
-    for _ in 0..HAND_OVER_TRIES {
+/// Controlled shutdown: asks the controller to move this broker's leaderships. A partition without another in-sync replica goes
+/// offline.
+pub async fn controlled_shutdown(member: &Rc<ClusterMember>) {
+    let mut controller = ControllerChannel::default();
+    for _ in 0..CONTROLLED_SHUTDOWN_ATTEMPTS {
         let request = ControlledShutdownRequest {
             broker_id: member.metadata.image().broker.id,
             broker_epoch: broker_epoch_on(member),
         };
-        let asked = async { controller.peer(member).await?.ask(&request).await };
-        match asked.await {
-            Ok(answer) if answer.error_code == NO_ERROR => {
-                let left = answer.remaining_partitions.len();
+        let sent = async { controller.peer(member).await?.ask(&request).await };
+        match sent.await {
+            Ok(response) if response.error_code == NO_ERROR => {
+                let left = response.remaining_partitions.len();
                 match left {
-                    0 => return tracing::info!("Other brokers lead what this one led"),
+                    0 => {
+                        return tracing::info!(
+                            "Controlled shutdown succeeded: other brokers lead this broker's partitions"
+                        );
+                    }
                     _ => {
-                        tracing::warn!("Nobody else is in sync for {left} partitions that this broker leads")
+                        tracing::warn!(
+                            "Controlled shutdown: {left} partitions that this broker leads have no other in-sync replica"
+                        )
                     }
                 }
             }
-            Ok(answer) => {
-                tracing::debug!("The controller answers ControlledShutdown with {}", answer.error_code)
+            Ok(response) => {
+                tracing::debug!(
+                    "The controller rejected ControlledShutdown with error code {}",
+                    response.error_code
+                )
             }
-            Err(error) => tracing::debug!("The controller cannot be asked to take over: {error}"),
+            Err(error) => tracing::debug!("Failed to send ControlledShutdown to the controller: {error}"),
         }
         controller.forget();
-        member.io.sleep(HAND_OVER_PAUSE).await;
+        member.io.sleep(CONTROLLED_SHUTDOWN_BACKOFF).await;
     }
     tracing::warn!(
-        "This broker stops while it may lead partitions: they have a leader again once that is noticed"
+        "Controlled shutdown did not complete. Partitions that this broker still leads are offline until the controller \
+         elects another leader."
     );
 }
 
 /// Of Kafka 3.2.0.
 const CREATE_TOPICS: (i16, i16) = (19, 7);
 
-/// Has the controller create topics, for a client or a coordinator that needs them now. One answer for each, in their order.
+/// Asks the controller to create topics that a client or a coordinator needs now. One result for each, in order.
 pub async fn create_topics(
     member: &Rc<ClusterMember>,
     specs: &[TopicSpec],
@@ -144,29 +159,29 @@ pub async fn create_topics(
     });
     let request = CreateTopicsRequest::default()
         .with_topics(topics.collect())
-        .with_timeout_ms(i32::try_from(OWN_APPEND_PATIENCE.as_millis()).unwrap_or(i32::MAX));
+        .with_timeout_ms(i32::try_from(CLIENT_WAIT_MAX.as_millis()).unwrap_or(i32::MAX));
     let (key, version) = CREATE_TOPICS;
-    let mut controller = ToController::default();
-    let asked = async { controller.peer(member).await?.ask_as_client(key, version, &request).await };
-    let answer: CreateTopicsResponse = match asked.await {
-        Ok(answer) => answer,
+    let mut controller = ControllerChannel::default();
+    let sent = async { controller.peer(member).await?.ask_as_client(key, version, &request).await };
+    let response: CreateTopicsResponse = match sent.await {
+        Ok(response) => response,
         Err(error) => {
             let refused = CreationError { fault: CreationFault::Closing, message: error.to_string() };
             return vec![Err(refused); specs.len()];
         }
     };
-    specs.iter().map(|spec| creation(member, spec, &answer)).collect()
+    specs.iter().map(|spec| creation(member, spec, &response)).collect()
 }
 
 fn creation(
     member: &ClusterMember,
     spec: &TopicSpec,
-    answer: &CreateTopicsResponse,
+    response: &CreateTopicsResponse,
 ) -> Result<Creation, CreationError> {
     let refused = |fault, message: &str| CreationError { fault, message: message.to_owned() };
-    let found = answer.topics.iter().find(|topic| *topic.name.0 == *spec.name);
+    let found = response.topics.iter().find(|topic| *topic.name.0 == *spec.name);
     let found =
-        found.ok_or_else(|| refused(CreationFault::Closing, "the controller does not answer for it"))?;
+        found.ok_or_else(|| refused(CreationFault::Closing, "the controller's response lacks the topic"))?;
     let message = found.error_message.as_deref().unwrap_or_default();
     match ResponseError::try_from_code(found.error_code) {
         None => Ok(Creation {
@@ -186,16 +201,19 @@ fn creation(
 /// Kafka 3.2.0's only version.
 const ALLOCATE_PRODUCER_IDS: (i16, i16) = (67, 0);
 
-async fn allocate(member: &ClusterMember, controller: &mut ToController) -> io::Result<(i64, i64)> {
+async fn allocate(member: &ClusterMember, controller: &mut ControllerChannel) -> io::Result<(i64, i64)> {
     let request = AllocateProducerIdsRequest::default()
         .with_broker_id(BrokerId(member.metadata.image().broker.id))
         .with_broker_epoch(broker_epoch_on(member));
     let (key, version) = ALLOCATE_PRODUCER_IDS;
-    let answer: AllocateProducerIdsResponse =
+    let response: AllocateProducerIdsResponse =
         controller.peer(member).await?.ask_as_client(key, version, &request).await?;
-    if answer.error_code != NO_ERROR {
-        return Err(io::Error::other(format!("it answers with error {}", answer.error_code)));
+    if response.error_code != NO_ERROR {
+        return Err(io::Error::other(format!(
+            "the controller responded with error code {}",
+            response.error_code
+        )));
     }
-    let first = answer.producer_id_start.0;
-    Ok((first, first + i64::from(answer.producer_id_len)))
+    let first = response.producer_id_start.0;
+    Ok((first, first + i64::from(response.producer_id_len)))
 }

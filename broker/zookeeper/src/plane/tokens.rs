@@ -1,7 +1,6 @@
-//! Delegation tokens that lie in the cluster. On the shard that knows the cluster.
+//! Applies the delegation tokens in ZooKeeper to the image, and changes them there. On the controller shard.
 //!
-//! They become metadata records like all else. As with Kafka, who changes a token may overwrite what another broker says of it at the
-//! same moment.
+//! As in Kafka, concurrent changes of one token through two brokers may overwrite each other.
 
 use std::rc::Rc;
 
@@ -30,7 +29,7 @@ fn node(record: &DelegationTokenRecord) -> TokenNode {
     }
 }
 
-/// None if a name in there cannot be one.
+/// None if a principal cannot be decoded.
 fn record(node: &TokenNode) -> Option<DelegationTokenRecord> {
     let owner = plain(&node.owner)?.into_owned();
     Some(DelegationTokenRecord {
@@ -51,30 +50,33 @@ pub async fn follow(member: Rc<ClusterMember>) {
     else {
         return;
     };
-    cluster.lose_tokens();
+    cluster.invalidate_tokens();
     loop {
         cluster.some_changed_tokens().await;
-        let turn = cluster.tokens_turn().acquire(1).await;
-        let learnt = learn(&member, &cluster).await;
-        drop(turn);
-        match learnt {
+        let lock = cluster.tokens_lock().acquire(1).await;
+        let reloaded = reload(&member, &cluster).await;
+        drop(lock);
+        match reloaded {
             Ok(()) => {}
             Err(ClusterError::ZooKeeper(ZkError::Closed)) => return,
             Err(error) => {
-                tracing::error!("Changed delegation tokens are not known, and those before count: {error}");
+                tracing::error!(
+                    "Failed to read changed delegation tokens from ZooKeeper: {error}. The previous tokens still apply. \
+                     Retrying."
+                );
                 member.io.sleep(ZOOKEEPER_LOG_REPEAT_INTERVAL).await;
             }
         }
     }
 }
 
-/// Brings into force what was changed until now, wherever. For who has the turn.
-async fn learn(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
-    // What was read of the notices would not come again.
-    learn_changed(member, cluster).await.inspect_err(|_| cluster.lose_tokens())
+/// Applies the changes made through any broker so far. The caller holds the lock.
+async fn reload(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
+    // The notifications that were read would not be read again.
+    reload_changed(member, cluster).await.inspect_err(|_| cluster.invalidate_tokens())
 }
 
-async fn learn_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
+async fn reload_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(), ClusterError> {
     cluster.ensure_token_nodes().await?;
     let (mut ids, are_all) = cluster.changed_tokens().await?;
     if are_all {
@@ -88,7 +90,7 @@ async fn learn_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(), 
                 None => {
                     tracing::warn!(
                         id,
-                        "A delegation token of somebody without a readable name is passed over"
+                        "Skipping a delegation token in ZooKeeper whose owner or renewer name cannot be decoded"
                     );
                     continue;
                 }
@@ -101,18 +103,18 @@ async fn learn_changed(member: &ClusterMember, cluster: &Cluster) -> Result<(), 
 
 fn apply(member: &ClusterMember, record: &MetadataRecord) {
     let applied = member.metadata.apply(std::slice::from_ref(record));
-    assert!(applied.is_ok(), "a token contradicts nothing: {applied:?}");
+    assert!(applied.is_ok(), "a token record cannot be inconsistent: {applied:?}");
 }
 
-/// Changes tokens for the whole cluster, as `decide` says.
+/// Changes tokens for the whole cluster, as `update` computes.
 ///
 /// # Errors
 /// [`TokenError`]; some of them may have changed.
 pub async fn update(member: &Rc<ClusterMember>, update: TokenUpdate) -> Result<(), TokenError> {
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
-    let _turn = cluster.tokens_turn().acquire(1).await;
-    learn(member, cluster).await.map_err(failed)?;
+    let _lock = cluster.tokens_lock().acquire(1).await;
+    reload(member, cluster).await.map_err(failed)?;
     let records = update(member.metadata.image().tokens())?;
     for change in records {
         match &change {

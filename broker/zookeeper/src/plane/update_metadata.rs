@@ -1,6 +1,4 @@
-//! UpdateMetadata (key 6), version 7: the controller says what has changed in the cluster, for what clients are told.
-//!
-//! Of partitions it has what changed, of brokers always all that live. Answered when every shard sees it.
+//! Applies UpdateMetadata to the image. A request has the partitions that have changed, and always all live brokers.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -11,7 +9,7 @@ use thalweg_engine::format::metadata_record::{
     BrokerEndpoint, MetadataRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
     UnregisterBrokerRecord,
 };
-use thalweg_metadata::{CONTROLLER_SHARD, Change, MetadataImage, Topic};
+use thalweg_metadata::{CONTROLLER_SHARD, MetadataDelta, MetadataImage, Topic};
 use thalweg_protocol::control::{
     UpdateMetadataBroker, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
 };
@@ -28,38 +26,41 @@ const DELETED: i32 = -2;
 /// Resolves when every shard sees the new image.
 pub(super) async fn handle(
     member: Rc<ClusterMember>,
-    asked: UpdateMetadataRequest,
+    request: UpdateMetadataRequest,
 ) -> Result<(), ResponseError> {
-    fencing::check(&member, asked.controller_epoch, asked.broker_epoch).await?;
-    update(&member, asked).await
+    fencing::check(&member, request.controller_epoch, request.broker_epoch).await?;
+    update(&member, request).await
 }
 
-async fn update(member: &Rc<ClusterMember>, asked: UpdateMetadataRequest) -> Result<(), ResponseError> {
+async fn update(member: &Rc<ClusterMember>, request: UpdateMetadataRequest) -> Result<(), ResponseError> {
     let updated = detached_call_on(member, CONTROLLER_SHARD, |there| async move {
-        // What the controller said first is in force first.
-        let _turn = there.metadata_turn.acquire(1).await;
-        // What came first from another shard may be of a later controller.
-        there.ensemble.epochs.check(asked.controller_epoch)?;
-        check_growth(&there, &asked)?;
-        // From its first request on a topic is as it was created.
-        let new = new_topics(&there.metadata.image(), &asked);
+        // Requests are applied in the order of their arrival.
+        let _lock = there.metadata_lock.acquire(1).await;
+        // A request from another shard may have come first, from a later controller.
+        there.ensemble.epochs.check(request.controller_epoch)?;
+        check_growth(&there, &request)?;
+        // A topic has its settings from the moment that it is visible.
+        let new = new_topics(&there.metadata.image(), &request);
         let settings =
             super::settings::of_topics(&there, new).await.ok_or(ResponseError::BrokerNotAvailable)?;
         // ZooKeeper may have taken long.
-        there.ensemble.epochs.check(asked.controller_epoch)?;
-        there.metadata.set_controller(Some(asked.controller_id));
-        let mut records = records(&there.metadata.image(), &asked);
+        there.ensemble.epochs.check(request.controller_epoch)?;
+        there.metadata.set_controller(Some(request.controller_id));
+        let mut records = records(&there.metadata.image(), &request);
         records.extend(settings);
         let change = there.metadata.apply(&records).map_err(|error| {
-            tracing::error!("What controller {} says contradicts itself: {error}", asked.controller_id);
+            tracing::error!(
+                "Rejecting an inconsistent UpdateMetadata request from controller {}: {error}",
+                request.controller_id
+            );
             ResponseError::InvalidRequest
         })?;
-        let epochs = Epochs { controller: asked.controller_epoch, broker: asked.broker_epoch };
+        let epochs = Epochs { controller: request.controller_epoch, broker: request.broker_epoch };
         if let Some(cluster) = there.cluster.get() {
             cluster.note_metadata(epochs);
         }
         if there.ensemble.epochs.begins_metadata(epochs) {
-            let named: HashSet<&str> = asked.topics.iter().map(|topic| topic.name.as_str()).collect();
+            let named: HashSet<&str> = request.topics.iter().map(|topic| topic.name.as_str()).collect();
             let absent = there
                 .metadata
                 .image()
@@ -77,7 +78,7 @@ async fn update(member: &Rc<ClusterMember>, asked: UpdateMetadataRequest) -> Res
 }
 
 /// Every partition below the highest index of a topic gets a record, so a small request can add many.
-fn check_growth(member: &ClusterMember, asked: &UpdateMetadataRequest) -> Result<(), ResponseError> {
+fn check_growth(member: &ClusterMember, request: &UpdateMetadataRequest) -> Result<(), ResponseError> {
     let (image, limit) = (member.metadata.image(), member.budget.controller_partitions_max);
     let added = |topic: &UpdateMetadataTopic| {
         let known = image.topic(&topic.name).filter(|known| known.id == topic.id);
@@ -85,12 +86,13 @@ fn check_growth(member: &ClusterMember, asked: &UpdateMetadataRequest) -> Result
             topic.partitions.iter().filter_map(|partition| usize::try_from(partition.index).ok()).max();
         highest.map_or(0, |index| index + 1).saturating_sub(known.map_or(0, |known| known.partitions.len()))
     };
-    if asked.topics.iter().map(added).sum::<usize>() <= limit {
+    if request.topics.iter().map(added).sum::<usize>() <= limit {
         return Ok(());
     }
     tracing::error!(
-        "UpdateMetadata of controller {} is refused: it adds more than {limit} partitions, which is the limit for this broker's memory",
-        asked.controller_id
+        "Rejecting an UpdateMetadata request from controller {}: it adds more than {limit} partitions, which is the limit \
+         for this broker's memory",
+        request.controller_id
     );
     Err(ResponseError::InvalidRequest)
 }
@@ -103,19 +105,19 @@ async fn forget_deleted(member: Rc<ClusterMember>, absent: Vec<Arc<Topic>>) {
         if !cluster.existing_partitions(&topic.name).await.is_ok_and(|partitions| partitions.is_empty()) {
             continue;
         }
-        let turn = member.metadata_turn.acquire(1).await;
+        let lock = member.metadata_lock.acquire(1).await;
         let is_known = member.metadata.image().topic_by_id(topic.id).is_some();
         if is_known
             && let Ok(change) = member.metadata.apply(&[RemoveTopicRecord { topic_id: topic.id }.into()])
         {
-            drop(turn);
+            drop(lock);
             follow_up(&member, change).await;
         }
     }
 }
 
-/// What clients need not wait for.
-async fn follow_up(member: &Rc<ClusterMember>, change: Change) {
+/// The part of an update that the response does not wait for.
+async fn follow_up(member: &Rc<ClusterMember>, change: MetadataDelta) {
     // A topic that had no id and has been given one is the same topic.
     let is_deleted =
         |topic: &&Arc<Topic>| !topic.id.is_nil() || member.metadata.image().topic(&topic.name).is_none();
@@ -132,31 +134,31 @@ async fn follow_up(member: &Rc<ClusterMember>, change: Change) {
     // A log that was created before the image had its partition, or while the settings changed, may have older ones.
     let placed = change.partitions.iter().filter(|(_, what)| what.is_added || what.has_replicas);
     let configured = placed.map(|(id, _)| id.topic).chain(change.created).collect();
-    super::settings::reconfigure(member, &Change { configured, ..Change::default() }).await;
-    // Somebody may have altered them meanwhile.
+    super::settings::reconfigure(member, &MetadataDelta { configured, ..MetadataDelta::default() }).await;
+    // They may have been altered meanwhile.
     for topic in created {
-        super::settings::learn(member, &format!("topics/{topic}")).await;
+        super::settings::reload(member, &format!("topics/{topic}")).await;
     }
 }
 
-fn new_topics(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<(String, Uuid)> {
+fn new_topics(image: &MetadataImage, request: &UpdateMetadataRequest) -> Vec<(String, Uuid)> {
     let is_new = |topic: &&UpdateMetadataTopic| {
         image.topic(&topic.name).is_none_or(|known| known.id != topic.id)
             && topic.partitions.iter().all(|partition| partition.leader != DELETED)
     };
-    asked.topics.iter().filter(is_new).map(|topic| (topic.name.clone(), topic.id)).collect()
+    request.topics.iter().filter(is_new).map(|topic| (topic.name.clone(), topic.id)).collect()
 }
 
-/// What turns `image` into what the controller says.
-fn records(image: &MetadataImage, asked: &UpdateMetadataRequest) -> Vec<MetadataRecord> {
-    let live: HashSet<i32> = asked.live_brokers.iter().map(|broker| broker.id).collect();
+/// The records that turn `image` into the state of the request.
+fn records(image: &MetadataImage, request: &UpdateMetadataRequest) -> Vec<MetadataRecord> {
+    let live: HashSet<i32> = request.live_brokers.iter().map(|broker| broker.id).collect();
     let gone = image.brokers().values().filter(|broker| !live.contains(&broker.id));
     let gone =
         gone.map(|broker| UnregisterBrokerRecord { broker_id: broker.id, broker_epoch: broker.epoch }.into());
     let mut records: Vec<MetadataRecord> = gone.collect();
-    records.extend(asked.live_brokers.iter().map(|broker| registration(broker).into()));
+    records.extend(request.live_brokers.iter().map(|broker| registration(broker).into()));
     // The replay copies a topic each time it turns to it, so a request that alternated between two would take quadratic time.
-    let mut topics: Vec<_> = asked.topics.iter().collect();
+    let mut topics: Vec<_> = request.topics.iter().collect();
     topics.sort_by_key(|topic| &topic.name);
     topics.into_iter().for_each(|topic| update_topic(image, topic, &mut records));
     records

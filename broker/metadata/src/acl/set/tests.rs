@@ -1,4 +1,4 @@
-//! What is decided, held against what Kafka 3.2.0 decides on the same ACLs.
+//! Compares authorization with Kafka 3.2.0's decisions on the same ACLs.
 
 use super::*;
 
@@ -32,14 +32,14 @@ fn decisions_are_those_of_kafka() {
             }
             continue;
         };
-        let who = Who::new((*principal).to_owned(), (*host).to_owned());
+        let who = Requester::new((*principal).to_owned(), (*host).to_owned());
         let (operation, kind) = (Operation::parse(operation).unwrap(), ResourceKind::Topic);
         let decided = [false, true].map(|by_default| match *name {
-            "any" => acls.judge_any(&who, operation, kind, by_default),
-            name => match acls.judge(&who, operation, kind, name) {
+            "any" => acls.authorize_any(&who, operation, kind, by_default),
+            name => match acls.authorize(&who, operation, kind, name) {
                 Verdict::Allowed => true,
                 Verdict::Denied => false,
-                Verdict::Silent => by_default,
+                Verdict::NoAcl => by_default,
             },
         });
         assert_eq!(decided.map(|may| if may { "yes" } else { "no" }), answers, "line {id}: {line}");
@@ -67,11 +67,11 @@ fn what_is_removed_counts_no_more_and_nothing_is_there_twice() {
     let mut acls = Acls::default();
     acls.insert(Uuid::from_u128(1), one.clone());
     assert_eq!(acls.missing(vec![one.clone(), other.clone(), other.clone()]), std::slice::from_ref(&other));
-    let who = Who::new("User:a".to_owned(), "h".to_owned());
-    let judge = |acls: &Acls| acls.judge(&who, Operation::Describe, ResourceKind::Topic, "t");
-    assert_eq!(judge(&acls), Verdict::Allowed);
+    let who = Requester::new("User:a".to_owned(), "h".to_owned());
+    let authorize = |acls: &Acls| acls.authorize(&who, Operation::Describe, ResourceKind::Topic, "t");
+    assert_eq!(authorize(&acls), Verdict::Allowed);
     assert!(acls.remove(Uuid::from_u128(1)) && !acls.remove(Uuid::from_u128(1)));
-    assert_eq!((judge(&acls), acls.iter().count()), (Verdict::Silent, 0));
+    assert_eq!((authorize(&acls), acls.iter().count()), (Verdict::NoAcl, 0));
 }
 
 #[test]

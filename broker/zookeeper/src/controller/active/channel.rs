@@ -12,7 +12,7 @@ use uuid::Uuid;
 
 use super::super::outbox::{Message, Name};
 use super::ActiveController;
-use crate::bounds::{BROKER_CALL_MAX, CONTROLLER_PAUSE};
+use crate::bounds::{BROKER_CALL_MAX, CONTROLLER_BACKOFF};
 
 impl ActiveController {
     /// Opens a channel for each live broker, and closes those to earlier incarnations.
@@ -50,13 +50,13 @@ impl ActiveController {
                 // The broker has responded with an error.
                 Ok(false) => {
                     self.state.borrow_mut().failed(id, epoch, about);
-                    self.io.sleep(CONTROLLER_PAUSE).await;
+                    self.io.sleep(CONTROLLER_BACKOFF).await;
                 }
                 Err(error) => {
                     tracing::debug!("The controller's request to broker {id} failed: {error}. Retrying.");
                     channel = None;
                     self.state.borrow_mut().failed(id, epoch, about);
-                    self.io.sleep(CONTROLLER_PAUSE).await;
+                    self.io.sleep(CONTROLLER_BACKOFF).await;
                 }
             }
         }

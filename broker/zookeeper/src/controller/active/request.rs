@@ -10,10 +10,10 @@ use super::super::assignment::Assignment;
 use super::super::fence::WriteError;
 use super::super::outbox::Name;
 use super::super::state::{
-    Change, Election, MoveRefusal, ReassignmentStep, alteration_response, refused_alteration,
+    Change, Election, ReassignmentError, ReassignmentStep, alteration_response, refused_alteration,
 };
 use super::{ActiveController, Failure};
-use crate::bounds::CONTROLLER_PATIENCE;
+use crate::bounds::CONTROLLER_REQUEST_TIMEOUT;
 
 /// The outcome of one partition's leader election.
 pub type Elected = (Name, Result<(), ResponseError>);
@@ -26,7 +26,7 @@ pub(super) enum Command {
     Alter(AlterPartitionRequest, OneshotSender<AlterPartitionResponse>),
     Stop(i32, i64, OneshotSender<Result<Vec<Name>, ResponseError>>),
     Elect(Election, Option<Vec<(String, i32)>>, OneshotSender<Vec<Elected>>),
-    Reassign(Vec<Wanted>, OneshotSender<Vec<Result<(), MoveRefusal>>>),
+    Reassign(Vec<Wanted>, OneshotSender<Vec<Result<(), ReassignmentError>>>),
 }
 
 impl ActiveController {
@@ -68,7 +68,7 @@ impl ActiveController {
     pub async fn reassign(
         &self,
         requested: Vec<Wanted>,
-    ) -> Result<Vec<Result<(), MoveRefusal>>, ResponseError> {
+    ) -> Result<Vec<Result<(), ReassignmentError>>, ResponseError> {
         let (sender, response) = oneshot();
         self.submit(Command::Reassign(requested, sender));
         response.await.map_err(|_ended| ResponseError::NotController)
@@ -87,7 +87,7 @@ impl ActiveController {
 
     /// Waits until a new controller has read brokers and topics. False: it has not, or has resigned.
     pub async fn wait_until_loaded(&self) -> bool {
-        self.wait_until(|| self.state.borrow().is_loaded(), CONTROLLER_PATIENCE).await
+        self.wait_until(|| self.state.borrow().is_loaded(), CONTROLLER_REQUEST_TIMEOUT).await
     }
 
     fn submit(&self, command: Command) {
@@ -149,16 +149,17 @@ impl ActiveController {
     async fn begin_reassignments(
         &self,
         requested: Vec<Wanted>,
-    ) -> Result<Vec<Result<(), MoveRefusal>>, Failure> {
+    ) -> Result<Vec<Result<(), ReassignmentError>>, Failure> {
         let step = |(name, target): &Wanted| self.state.borrow().reassign(name, target.as_deref());
-        let validated: Vec<Result<ReassignmentStep, MoveRefusal>> = requested.iter().map(step).collect();
+        let validated: Vec<Result<ReassignmentStep, ReassignmentError>> =
+            requested.iter().map(step).collect();
         let superseded: BTreeSet<&Name> = validated.iter().flatten().map(|step| &step.name).collect();
         self.drop_from_plan(|name, _| superseded.contains(name)).await?;
         self.write_reassignments(validated.iter().flatten().cloned().collect()).await?;
         let state = self.state.borrow();
         let is_done = |step: ReassignmentStep| match state.assigned(&step.name) == Some(&step.assigned) {
             true => Ok(()),
-            false => Err(MoveRefusal::Unwritten),
+            false => Err(ReassignmentError::NotStored),
         };
         Ok(validated.into_iter().map(|validated| validated.and_then(is_done)).collect())
     }

@@ -6,7 +6,7 @@ use super::super::super::node::{self, path};
 use super::super::fence::WriteError;
 use super::super::state::Change;
 use super::{ActiveController, Failure};
-use crate::bounds::{CHANGES_LOGGED_MAX, CHANGES_WRITTEN_AT_ONCE, CONTROLLER_PAUSE};
+use crate::bounds::{CHANGES_LOGGED_MAX, CHANGES_WRITTEN_AT_ONCE, CONTROLLER_BACKOFF};
 use crate::client::{Op, OpReply, ZkError};
 
 impl ActiveController {
@@ -118,7 +118,7 @@ impl ActiveController {
         match self.zk.with_retries(|zk| zk.exists(&path::topic(topic), false)).await? {
             // Somebody has removed the topic by hand.
             None => self.state.borrow_mut().forget_topic(topic),
-            Some(_) => self.io.sleep(CONTROLLER_PAUSE).await,
+            Some(_) => self.io.sleep(CONTROLLER_BACKOFF).await,
         }
         Ok(())
     }

@@ -11,7 +11,7 @@ use super::super::outbox::Name;
 use super::super::partition::Leadership;
 use super::State;
 
-pub use thalweg_metadata::MoveRefusal;
+pub use thalweg_metadata::ReassignmentError;
 
 /// A new assignment and the leadership that goes with it. Both are written in one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -26,23 +26,27 @@ impl State {
     /// The step that reassigns a partition to `target`, or with None cancels its reassignment.
     ///
     /// # Errors
-    /// [`MoveRefusal`].
-    pub fn reassign(&self, name: &Name, target: Option<&[i32]>) -> Result<ReassignmentStep, MoveRefusal> {
+    /// [`ReassignmentError`].
+    pub fn reassign(
+        &self,
+        name: &Name,
+        target: Option<&[i32]>,
+    ) -> Result<ReassignmentStep, ReassignmentError> {
         let before = self.assigned(name).cloned().unwrap_or_default();
         let wanted = match target {
             Some(target) => before.toward(target),
             None if before.is_reassigning() => before.toward(&before.origin()),
-            None => return Err(MoveRefusal::Rests),
+            None => return Err(ReassignmentError::NotInProgress),
         };
         if !wanted.adding.iter().all(|id| self.brokers.contains_key(id)) {
             let live = self.brokers.keys().copied().collect();
-            return Err(MoveRefusal::NotAlive { adding: wanted.adding, live });
+            return Err(ReassignmentError::NotAlive { adding: wanted.adding, live });
         }
         if before.replicas.is_empty() || self.topics.get(&name.0).is_none_or(|topic| topic.deletion.is_some())
         {
-            return Err(MoveRefusal::Unknown);
+            return Err(ReassignmentError::Unknown);
         }
-        self.step(name, wanted).ok_or(MoveRefusal::NoLeader)
+        self.step(name, wanted).ok_or(ReassignmentError::NoLeader)
     }
 
     /// The step that an entry of `/admin/reassign_partitions` needs; None if it is under way or done. As in Kafka, the target

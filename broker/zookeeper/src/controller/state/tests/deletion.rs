@@ -45,7 +45,7 @@ fn a_deletion_includes_the_replicas_of_a_reassignment() {
 fn a_topic_that_is_being_deleted_takes_no_other_change() {
     let mut rig = deleting(&[1, 2]);
     assert_eq!(rig.elect(Election::Preferred), Err(ResponseError::InvalidTopicException));
-    assert_eq!(rig.state.reassign(&name(), Some(&[2])), Err(MoveRefusal::Unknown));
+    assert_eq!(rig.state.reassign(&name(), Some(&[2])), Err(ReassignmentError::Unknown));
     assert_eq!(rig.send(&rig.alteration(&[1])).error_code, ResponseError::UnknownTopicOrPartition.code());
     rig.create("t", &[&[1, 2], &[3]]);
     assert_eq!(rig.settle(), 0, "a partition that a tool adds");

@@ -3,7 +3,7 @@
 use super::*;
 
 impl Rig {
-    fn reassign(&mut self, target: Option<&[i32]>) -> Result<(), MoveRefusal> {
+    fn reassign(&mut self, target: Option<&[i32]>) -> Result<(), ReassignmentError> {
         self.write_move(self.state.reassign(&name(), target)?);
         self.run();
         Ok(())
@@ -30,7 +30,7 @@ fn the_old_replica_deletes_its_log_once_the_new_one_is_in_sync() {
 fn a_planned_reassignment_waits_for_a_broker_that_is_down_and_survives_a_failover() {
     let mut rig = Rig::new(&[1]);
     rig.kill(&[2]);
-    assert!(matches!(rig.reassign(Some(&[2])), Err(MoveRefusal::NotAlive { .. })));
+    assert!(matches!(rig.reassign(Some(&[2])), Err(ReassignmentError::NotAlive { .. })));
     rig.write_move(rig.state.planned(&name(), &[2]).unwrap().unwrap());
     rig.fail_over();
     assert_eq!((rig.run(), rig.state.planned(&name(), &[2])), (0, Ok(None)));
@@ -64,11 +64,11 @@ fn cancelling_or_redirecting_takes_the_added_replicas_out_of_the_isr() {
 #[test]
 fn a_cancellation_that_would_drop_the_only_member_of_the_isr_is_refused() {
     let mut rig = Rig::new(&[1]);
-    assert_eq!(rig.reassign(None), Err(MoveRefusal::Rests));
+    assert_eq!(rig.reassign(None), Err(ReassignmentError::NotInProgress));
     rig.reassign(Some(&[2, 3])).unwrap();
     rig.alter(&[1, 2]);
     rig.kill(&[1]);
-    assert_eq!(rig.reassign(None), Err(MoveRefusal::NoLeader));
+    assert_eq!(rig.reassign(None), Err(ReassignmentError::NoLeader));
 }
 
 #[test]

@@ -1,8 +1,8 @@
-//! What may be left of topics that were deleted: logs that a crash, a full disk or a missing directory held up.
+//! Deleted topics whose logs may still exist, because of a crash, a full disk or an offline directory.
 //!
-//! A topic's removal is durable before its logs go, so a start may find some of them, and finishes the work. Only
-//! what this server has deleted is removed then: once nothing is left of a topic, a note in the metadata says so, and
-//! what is found under its id later was put there by somebody, from a backup or by a Kafka that still has the topic.
+//! A topic's removal is durable before its logs are deleted, so a start may find some and finishes the deletion. It deletes only
+//! what this broker has deleted: once all logs of a topic are gone, a marker record says so. Logs that appear under that id
+//! later come from a backup, or from a Kafka that still has the topic, and are kept.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,14 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, Remo
 use thalweg_engine::format::topic_id;
 use uuid::Uuid;
 
-/// Of a resource that Kafka does not know, so that nothing else takes the note for a setting.
+/// A resource type that Kafka does not have, so that nothing takes the marker for a setting.
 const NOTE: i8 = 0;
 const NAME: &str = "logs";
 const GONE: &str = "gone";
 
 /// Deleted topics of which logs may be left.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Remains(BTreeMap<Uuid, Deleted>);
+pub struct PendingDeletions(BTreeMap<Uuid, Deleted>);
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct Deleted {
@@ -26,7 +26,7 @@ struct Deleted {
     at_ms: i64,
 }
 
-impl Remains {
+impl PendingDeletions {
     pub(crate) fn insert(&mut self, id: Uuid, name: String, at_ms: i64) {
         self.0.insert(id, Deleted { name, at_ms });
     }
@@ -35,10 +35,12 @@ impl Remains {
         self.0.remove(&id);
     }
 
-    /// Whether a log of the topic is one that this server deleted. Not if another one has started with the log
-    /// directories since, at `others_ms`: it may have written to it.
-    pub fn has(&self, id: Uuid, others_ms: Option<i64>) -> bool {
-        self.0.get(&id).is_some_and(|deleted| others_ms.is_none_or(|others_ms| others_ms < deleted.at_ms))
+    /// Whether this broker has deleted the topic. False if another broker process has started on the log directories since, at
+    /// `foreign_start_ms`: it may have written to the topic.
+    pub fn has(&self, id: Uuid, foreign_start_ms: Option<i64>) -> bool {
+        self.0.get(&id).is_some_and(|deleted| {
+            foreign_start_ms.is_none_or(|foreign_start_ms| foreign_start_ms < deleted.at_ms)
+        })
     }
 
     pub fn ids(&self) -> impl Iterator<Item = Uuid> + '_ {
@@ -54,13 +56,13 @@ impl Remains {
     }
 }
 
-/// The note that nothing is left of a deleted topic.
+/// The marker record: all logs of this deleted topic are gone.
 pub fn gone(id: Uuid) -> MetadataRecord {
     let (resource_name, value) = (topic_id::format(id), Some(GONE.to_owned()));
     ConfigRecord { resource_type: NOTE, resource_name, name: NAME.to_owned(), value }.into()
 }
 
-/// The topic that such a note is about, if the record is one.
+/// The topic of a marker record, if the record is one.
 pub(crate) fn gone_topic(record: &ConfigRecord) -> Option<Uuid> {
     let is_note =
         record.resource_type == NOTE && record.name == NAME && record.value.as_deref() == Some(GONE);

@@ -1,36 +1,36 @@
-//! Notices in ZooKeeper: whoever changes something writes one behind it; every broker reads them, and removes those that are old.
+//! Change notifications in ZooKeeper: sequential nodes that follow a change. Every broker reads them and removes old ones.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 
 use thalweg_engine::reactor::Io;
 
-use crate::bounds::CONFIG_NOTICES_KEPT;
+use crate::bounds::NOTIFICATION_RETENTION;
 use crate::client::{CreateMode, Op, ZkError, ZooKeeper};
 
-/// Where notices of one kind are.
+/// The notifications of one type.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Board {
+pub(super) struct NotificationLog {
     pub folder: &'static str,
-    /// A notice's name is this and a number.
+    /// A notification's name is this prefix and a sequence number.
     pub prefix: &'static str,
 }
 
-impl Board {
-    /// The write that tells every broker.
-    pub fn notice(self, data: Vec<u8>) -> Op {
+impl NotificationLog {
+    /// The operation that creates a notification.
+    pub fn notification(self, data: Vec<u8>) -> Op {
         let path = format!("{}/{}", self.folder, self.prefix);
         Op::Create { path, data, mode: CreateMode::PersistentSequential }
     }
 
-    /// Tells every broker.
-    pub async fn tell(self, zk: &ZooKeeper, data: Vec<u8>) -> Result<(), ZkError> {
-        let notice = self.notice(data);
-        zk.with_retries(|zk| zk.create(notice.clone())).await.map(drop)
+    /// Creates a notification.
+    pub async fn notify(self, zk: &ZooKeeper, data: Vec<u8>) -> Result<(), ZkError> {
+        let notification = self.notification(data);
+        zk.with_retries(|zk| zk.create(notification.clone())).await.map(drop)
     }
 
-    /// Gives `take` path and text of each notice from the number `next` on, which follows, and watches for more. Returns whether
-    /// a notice was removed before this broker had read it.
+    /// Gives `take` the path and data of each notification from the number `next` on, advances `next`, and watches for more.
+    /// Returns whether a notification was removed before this broker had read it.
     pub async fn read(
         self,
         zk: &ZooKeeper,
@@ -60,16 +60,16 @@ impl Board {
     }
 }
 
-/// Removes notices from the oldest on. The newest stays: by its number a broker finds out that it has missed others.
+/// Removes old notifications, oldest first. The newest stays: its number shows a broker that it has missed others.
 async fn remove_old(zk: &ZooKeeper, io: &Io, mut paths: BTreeMap<u64, String>) {
     paths.pop_last();
     for path in paths.values() {
-        // After a failure the next notice brings the next attempt.
+        // After a failure, the next notification triggers another attempt.
         let Ok(found) = zk.exists(path, false).await else { return };
         // Another broker may have been faster.
         let Some(stat) = found else { continue };
         let age_ms = io.wall_clock_ms().saturating_sub(stat.created_ms);
-        let is_old = u128::try_from(age_ms).is_ok_and(|age| age > CONFIG_NOTICES_KEPT.as_millis());
+        let is_old = u128::try_from(age_ms).is_ok_and(|age| age > NOTIFICATION_RETENTION.as_millis());
         if !is_old || !matches!(zk.delete(path, -1).await, Ok(()) | Err(ZkError::NoNode)) {
             return;
         }
