@@ -29,6 +29,8 @@ mod password_encoder;
 mod properties;
 mod quota;
 mod reader;
+#[cfg(test)]
+mod reference;
 mod suspicious_values;
 mod throttle;
 mod topic;

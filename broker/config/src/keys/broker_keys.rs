@@ -92,7 +92,7 @@ pub static BROKER_KEYS: &[Key] = &[
     Key::new("metrics.topics.max", Kind::Int, Some("200"), "How many topics /metrics reports by name (those with the most traffic), and how many pairs of group and topic (those with the highest lag).").check(Check::Range(0, 10_000)),
     Key::new("min.insync.replicas", Kind::Int, Some("1"), "Default of the topic's min.insync.replicas.").check(Check::Min(1)),
     Key::new("node.id", Kind::Int, Some("-1"), "An alias of broker.id."),
-    Key::new("num.io.threads", Kind::Int, Some("8"), "Limits the number of shards if num.shards is not set.").check(Check::Min(1)),
+    Key::new("num.io.threads", Kind::Int, Some("8"), "If set in server.properties, limits the default of num.shards. A dynamic change is accepted and has no effect.").check(Check::Min(1)),
     Key::new("num.partitions", Kind::Int, Some("1"), "The number of partitions of a topic that is created without one.").check(Check::Min(1)),
     Key::new("num.shards", Kind::Int, None, "The number of shards: threads that each have their own core, io_uring instance and journal. Defaults to the smallest of the number of cores that the process may use, its CPU quota in whole cores (at least 1), and num.io.threads.").check(Check::Range(1, 1024)),
     Key::new("offset.metadata.max.bytes", Kind::Int, Some("4096"), "The maximum size of the metadata of a committed offset."),
