@@ -32,7 +32,7 @@ pub fn run(data: &[u8]) {
 
 /// As a handler does it: the decoder sees only what the walk along the shape let through.
 fn decode<M: Decodable>(api: &Api, shape: &Shape, version: i16, body: &[u8]) {
-    if api.answers(version) && shape::check(shape, body, version, api.is_flexible(version)).is_ok() {
+    if api.supports(version) && shape::check(shape, body, version, api.is_flexible(version)).is_ok() {
         // OffsetFetch 0 is decoded as 1, which is the same.
         let version = if api.key == k09_offset_fetch::API.key { version.max(1) } else { version };
         drop(M::decode(&mut Bytes::copy_from_slice(body), version));

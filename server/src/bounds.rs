@@ -61,7 +61,7 @@ pub const REQUEST_ELEMENTS_MAX: usize = 100_000;
 pub const REPEATED_NAME_BYTES_MAX: usize = 32 << 20;
 const _: () = assert!(REQUEST_ELEMENTS_MAX * USUAL_NAME_BYTES_MAX < REPEATED_NAME_BYTES_MAX);
 
-pub use thalweg_runtime::bounds::{LONG_NAMES_BYTES_MAX, USUAL_NAME_BYTES_MAX};
+pub use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
 
 /// Filters of one DeleteAcls that have a name and the pattern type MATCH: each is compared with every ACL.
 pub const ACL_MATCH_FILTERS_MAX: usize = 100;

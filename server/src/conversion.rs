@@ -62,7 +62,7 @@ impl Conversions {
     /// Makes one batch of each message set; what is of format 2 already stays as it is. The caller appends them
     /// before it waits for anything else.
     pub async fn up(&self, io: &Io, produced: Vec<Bytes>) -> Vec<Result<Bytes, ConversionError>> {
-        let _turn = self.up.acquire(1).await;
+        let _permit = self.up.acquire(1).await;
         let mut batches = Vec::with_capacity(produced.len());
         for records in produced {
             batches.push(if is_old(&records) { Self::batch_of_set(io, &records).await } else { Ok(records) });

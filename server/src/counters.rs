@@ -106,9 +106,9 @@ impl Stopwatch {
     }
 
     /// Its response is ready, or it ends its connection.
-    pub fn end(&self, api_key: i16, took: Duration, is_answered: bool) {
+    pub fn end(&self, api_key: i16, took: Duration, has_response: bool) {
         let Some(requests) = self.counters.requests(api_key) else { return };
-        if is_answered {
+        if has_response {
             requests.answered.observe(took);
         } else {
             requests.closed.add(1);

@@ -19,21 +19,21 @@ use thalweg_replication as replica;
 use thalweg_runtime::budget;
 
 pub mod api;
-pub mod authorizer;
-pub mod bounds;
+mod authorizer;
+mod bounds;
 pub mod broker;
-pub mod connection;
-pub mod conversion;
+mod connection;
+mod conversion;
 #[cfg(test)]
 mod coordinator_tests;
 mod counters;
-pub mod dispatch;
-pub mod errors;
+mod dispatch;
+mod errors;
 #[cfg(test)]
 mod layering;
-pub mod listener;
+mod listener;
 mod loggers;
-pub mod metrics;
-pub mod quota;
+mod metrics;
+mod quota;
 mod response_memory;
 pub mod security;

@@ -1,7 +1,7 @@
 //! Connections: plaintext and TLS transports, and the client side of requests to other brokers.
 //!
 //! ```text
-//! Peers (pool) -> Peer (one request at a time) -> Connector (inter-broker TLS and SASL) -> Transport -> socket
+//! PeerPool -> Peer (one request at a time) -> Connector (inter-broker TLS and SASL) -> Transport -> socket
 //! Acceptor (a listener's TLS) -> Transport
 //! ```
 //!
@@ -13,9 +13,9 @@
 pub mod bounds;
 mod connector;
 mod endpoint;
-pub mod lookup;
-pub mod peer;
-pub mod peers;
+mod lookup;
+mod peer;
+mod pool;
 pub mod token;
 mod transport;
 
@@ -23,7 +23,7 @@ pub use connector::{Connector, ConnectorError};
 pub use endpoint::Endpoint;
 pub use lookup::look_up;
 pub use peer::Peer;
-pub use peers::{BrokerDirectory, Peers};
+pub use pool::{BrokerDirectory, PeerPool};
 pub use thalweg_runtime::LogLimiter;
 pub use transport::{
     Acceptor, Encryption, TlsError, Transport, TrialClient, certificate_subject, connect_tls,

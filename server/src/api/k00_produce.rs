@@ -106,14 +106,18 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         let error = ResponseError::TransactionalIdAuthorizationFailed;
         let refused = || PartitionResult::Refused(error.into());
         let results: Vec<_> = (0..partitions).map(|_| refused()).collect();
-        return if produce.acks() == 0 { silent(&results) } else { answer(&request, &produce, &results) };
+        return if produce.acks() == 0 {
+            silent(&results)
+        } else {
+            build_response(&request, &produce, &results)
+        };
     }
     let converted = match request.version < FORMAT_2_FROM {
         true => Box::pin(convert_up(&services, &produce)).await,
         false => Vec::new(),
     };
     let (mut results, mut appends) = plan(&services, &request, &produce, &access, converted);
-    request.client.affinity.note(services.id, appends.iter().map(|(home, _)| *home));
+    request.client.affinity.note(services.id, appends.iter().map(|(owner, _)| *owner));
     request.client.affinity.carried(request.frame.len());
     if let Some(id) = produce.transactional_id()
         && let Err(error) = Box::pin(join_transaction(&services, id, request.version, &mut appends)).await
@@ -137,7 +141,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
             }
         }
     }
-    if produce.acks() == 0 { silent(&results) } else { answer(&request, &produce, &results) }
+    if produce.acks() == 0 { silent(&results) } else { build_response(&request, &produce, &results) }
 }
 
 /// Whether the client may write as the transactional id that it names, if it does write in a transaction.
@@ -321,8 +325,8 @@ async fn append(
     let mut appended_places = Vec::new();
     let outcomes = match appends.pop() {
         // The common request has one partition.
-        Some((home, append)) if appends.is_empty() => {
-            vec![long_call_on(services, home, append, append_one).await]
+        Some((owner, append)) if appends.is_empty() => {
+            vec![long_call_on(services, owner, append, append_one).await]
         }
         Some(last) => {
             appends.push(last);
@@ -422,8 +426,8 @@ async fn wait_for_replicas(
     results: &mut [PartitionResult],
 ) {
     let (places, awaited): (Vec<usize>, Vec<Awaited>) = appended.into_iter().unzip();
-    let patience = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
-    let outcomes = services.replicas.wait_for_all(awaited, patience).await;
+    let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+    let outcomes = services.replicas.wait_for_all(awaited, timeout).await;
     for (place, outcome) in places.into_iter().zip(outcomes) {
         if let Err(error) = outcome {
             results[place] = PartitionResult::Refused(error.into());
@@ -438,10 +442,10 @@ fn silent(results: &[PartitionResult]) -> Result<Reply, RequestError> {
         PartitionResult::Appended(_) | PartitionResult::Waiting => None,
     });
     let Some(Refusal { code, message, .. }) = refused else { return Ok(Reply::Silent) };
-    Err(RequestError::Unanswerable(message.clone().unwrap_or_else(|| code.to_string())))
+    Err(RequestError::FailedWithoutAcks(message.clone().unwrap_or_else(|| code.to_string())))
 }
 
-fn answer(
+fn build_response(
     request: &Request,
     produce: &ProduceRequest,
     results: &[PartitionResult],
@@ -451,7 +455,7 @@ fn answer(
         topic: topic.topic,
         partitions: topic.indexes().map(|index| {
             let result = results.borrow_mut().next().unwrap_or(&PartitionResult::Waiting);
-            answer_partition(index, result)
+            encode_partition(index, result)
         }),
     });
     let response = ProduceResponse { topics, throttle_time_ms: 0, node_endpoints: Vec::new() };
@@ -464,7 +468,7 @@ fn answer(
 /// Room for the response about one partition.
 const RESPONSE_BYTES_USUAL: usize = 128;
 
-fn answer_partition(index: i32, result: &PartitionResult) -> PartitionProduceResponse<'_> {
+fn encode_partition(index: i32, result: &PartitionResult) -> PartitionProduceResponse<'_> {
     match result {
         PartitionResult::Appended(appended) => PartitionProduceResponse {
             log_append_time_ms: appended.log_append_time_ms,

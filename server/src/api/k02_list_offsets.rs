@@ -52,7 +52,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 
 /// What is asked about one partition.
-struct Question {
+struct Query {
     partition: PartitionId,
     current_leader_epoch: i32,
     timestamp: i64,
@@ -65,13 +65,13 @@ struct Question {
 
 /// Offset, timestamp and leader epoch, each -1 where there is none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-struct Answer {
+struct QueryResult {
     offset: i64,
     timestamp: i64,
     leader_epoch: i32,
 }
 
-const NOWHERE: Answer = Answer { offset: -1, timestamp: -1, leader_epoch: -1 };
+const NOWHERE: QueryResult = QueryResult { offset: -1, timestamp: -1, leader_epoch: -1 };
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let body = if request.version < OLDEST {
@@ -79,11 +79,11 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     } else {
         request.decode(SHAPE)?
     };
-    let (mut results, questions) =
+    let (mut results, queries) =
         plan(&services, &request.access(&services.authorizer), &body, request.version);
-    let mut answers = scatter(&services, questions, answer_all).await.into_iter();
+    let mut outcomes = scatter(&services, queries, run_queries).await.into_iter();
     for result in results.iter_mut().filter(|result| result.is_none()) {
-        *result = Some(answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
+        *result = Some(outcomes.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
     }
     let response = respond(body, results, request.version);
     if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
@@ -103,8 +103,8 @@ pub fn read_old(body: &[u8]) -> Result<ListOffsetsRequest, WireError> {
         let name = TopicName(StrBytes::from_string(reader.string()?.to_owned()));
         let partitions = oldest::elements(reader, |reader| {
             let (index, timestamp, _offsets_max) = (reader.i32()?, reader.i64()?, reader.i32()?);
-            let asked = ListOffsetsPartition::default().with_partition_index(index);
-            Ok(asked.with_current_leader_epoch(-1).with_timestamp(timestamp))
+            let requested = ListOffsetsPartition::default().with_partition_index(index);
+            Ok(requested.with_current_leader_epoch(-1).with_timestamp(timestamp))
         })?;
         Ok(ListOffsetsTopic::default().with_name(name).with_partitions(partitions))
     })?;
@@ -130,16 +130,16 @@ fn reply_old(request: &Request, response: &ListOffsetsResponse) -> Result<Reply,
 }
 
 /// Result of one partition in the request's order; `None` waits for its shard.
-type Planned = Option<Result<Answer, ResponseError>>;
+type Planned = Option<Result<QueryResult, ResponseError>>;
 
 fn plan(
     services: &DataServices,
     access: &Access,
     body: &ListOffsetsRequest,
     version: i16,
-) -> (Vec<Planned>, Vec<(ShardId, Question)>) {
+) -> (Vec<Planned>, Vec<(ShardId, Query)>) {
     let image = services.metadata.image();
-    let (mut results, mut questions) = (Vec::new(), Vec::new());
+    let (mut results, mut queries) = (Vec::new(), Vec::new());
     let is_debugging = body.replica_id.0 == DEBUGGING_REPLICA;
     let is_replica = services.replicas.is_replica_id(body.replica_id.0);
     let isolation = if is_replica { Isolation::Replica } else { isolation(body.isolation_level) };
@@ -152,13 +152,13 @@ fn plan(
                 true => image.partition(&topic.name, index).ok_or(ResponseError::UnknownTopicOrPartition),
                 false => Err(ResponseError::TopicAuthorizationFailed),
             };
-            let question = known.and_then(|id| {
+            let query = known.and_then(|id| {
                 if !seen.insert(id) {
                     return Err(ResponseError::InvalidRequest);
                 }
                 check_timestamp(partition.timestamp, version.max(OLDEST))?;
                 let current_leader_epoch = partition.current_leader_epoch;
-                Ok(Question {
+                Ok(Query {
                     partition: id,
                     current_leader_epoch,
                     timestamp: partition.timestamp,
@@ -167,16 +167,16 @@ fn plan(
                     is_monotonic: !is_replica && version > 0,
                 })
             });
-            results.push(match question {
-                Ok(question) => {
-                    questions.push((services.owning_shard(question.partition), question));
+            results.push(match query {
+                Ok(query) => {
+                    queries.push((services.owning_shard(query.partition), query));
                     None
                 }
                 Err(error) => Some(Err(error)),
             });
         }
     }
-    (results, questions)
+    (results, queries)
 }
 
 /// Special timestamps came with versions; one that the version does not know is refused.
@@ -191,37 +191,36 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), ResponseError> {
     if version >= first { Ok(()) } else { Err(ResponseError::UnsupportedVersion) }
 }
 
-async fn answer_all(
+async fn run_queries(
     services: Rc<DataServices>,
-    questions: Vec<Question>,
-) -> Vec<Result<Answer, ResponseError>> {
-    join_in_batches(questions.into_iter().map(|question| answer(Rc::clone(&services), question)), LOOKUPS_MAX)
+    queries: Vec<Query>,
+) -> Vec<Result<QueryResult, ResponseError>> {
+    join_in_batches(queries.into_iter().map(|query| run_query(Rc::clone(&services), query)), LOOKUPS_MAX)
         .await
 }
 
-async fn answer(services: Rc<DataServices>, question: Question) -> Result<Answer, ResponseError> {
-    let is_led = !question.is_debugging || services.replicas.is_leader(question.partition);
-    let refusal =
-        |error| services.replicas.role_error(question.partition, question.current_leader_epoch, error);
+async fn run_query(services: Rc<DataServices>, query: Query) -> Result<QueryResult, ResponseError> {
+    let is_led = !query.is_debugging || services.replicas.is_leader(query.partition);
+    let refusal = |error| services.replicas.role_error(query.partition, query.current_leader_epoch, error);
     let log = match is_led {
-        true => services.replicas.leader_log(question.partition).map_err(refusal)?,
-        false => match services.replicas.local_log(question.partition)? {
+        true => services.replicas.leader_log(query.partition).map_err(refusal)?,
+        false => match services.replicas.local_log(query.partition)? {
             Some(log) => log,
-            None => return Ok(Answer { offset: 0, ..NOWHERE }),
+            None => return Ok(QueryResult { offset: 0, ..NOWHERE }),
         },
     };
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }
-    crate::replica::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
-    let is_catching_up = question.is_monotonic
-        && services.replicas.is_catching_up(question.partition)
+    crate::replica::check_leader_epoch(query.current_leader_epoch, log.leader_epoch())?;
+    let is_catching_up = query.is_monotonic
+        && services.replicas.is_catching_up(query.partition)
         && !Canary::LatestOffsetGoesBack.is_active();
-    match question.timestamp {
+    match query.timestamp {
         LATEST if is_catching_up => Err(ResponseError::OffsetNotAvailable),
         LATEST => {
-            let offset = log.visible_end(question.isolation);
-            Ok(Answer {
+            let offset = log.visible_end(query.isolation);
+            Ok(QueryResult {
                 offset,
                 timestamp: -1,
                 leader_epoch: if is_led { log.leader_epoch() } else { log.last_epoch() },
@@ -231,12 +230,12 @@ async fn answer(services: Rc<DataServices>, question: Question) -> Result<Answer
             let offset = log.log_start();
             // Of an empty log: what is written next will have this one's epoch.
             let leader_epoch = if offset == log.end() { log.leader_epoch() } else { log.epoch_of(offset) };
-            Ok(Answer { offset, timestamp: -1, leader_epoch })
+            Ok(QueryResult { offset, timestamp: -1, leader_epoch })
         }
         LATEST_TIERED => Ok(NOWHERE),
         timestamp => {
-            let found = look_up(&log, timestamp, question.isolation).await?;
-            match (0..log.visible_end(question.isolation)).contains(&found.offset) {
+            let found = look_up(&log, timestamp, query.isolation).await?;
+            match (0..log.visible_end(query.isolation)).contains(&found.offset) {
                 true => Ok(found),
                 false if is_catching_up => Err(ResponseError::OffsetNotAvailable),
                 false => Ok(NOWHERE),
@@ -245,13 +244,13 @@ async fn answer(services: Rc<DataServices>, question: Question) -> Result<Answer
     }
 }
 
-async fn look_up(log: &Rc<Log>, timestamp: i64, isolation: Isolation) -> Result<Answer, ResponseError> {
+async fn look_up(log: &Rc<Log>, timestamp: i64, isolation: Isolation) -> Result<QueryResult, ResponseError> {
     let found = log.look_up_time((timestamp != MAX_TIMESTAMP).then_some(timestamp), isolation).await;
     let found = found.map_err(|error| {
         tracing::warn!(partition = %log.name(), timestamp, "Failed to look up an offset by timestamp: {error}");
         errors::of_read(&error)
     })?;
-    Ok(found.map_or(NOWHERE, |found| Answer {
+    Ok(found.map_or(NOWHERE, |found| QueryResult {
         offset: found.offset,
         timestamp: found.timestamp_ms,
         leader_epoch: found.leader_epoch,
@@ -263,7 +262,9 @@ fn respond(body: ListOffsetsRequest, results: Vec<Planned>, version: i16) -> Lis
     let topics = body.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(results.by_ref());
         ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(
-            partitions.map(|(asked, result)| respond_one(asked.partition_index, result, version)).collect(),
+            partitions
+                .map(|(requested, result)| respond_one(requested.partition_index, result, version))
+                .collect(),
         )
     });
     ListOffsetsResponse::default().with_topics(topics.collect())
@@ -271,7 +272,7 @@ fn respond(body: ListOffsetsRequest, results: Vec<Planned>, version: i16) -> Lis
 
 fn respond_one(
     index: i32,
-    result: Result<Answer, ResponseError>,
+    result: Result<QueryResult, ResponseError>,
     version: i16,
 ) -> ListOffsetsPartitionResponse {
     let code = match result {
@@ -279,13 +280,13 @@ fn respond_one(
         Err(ResponseError::OffsetNotAvailable) if version < 5 => ResponseError::LeaderNotAvailable.code(),
         Err(error) => error.code(),
     };
-    let answer = result.unwrap_or(NOWHERE);
+    let outcome = result.unwrap_or(NOWHERE);
     ListOffsetsPartitionResponse::default()
         .with_partition_index(index)
         .with_error_code(code)
-        .with_offset(answer.offset)
-        .with_timestamp(answer.timestamp)
-        .with_leader_epoch(if version >= 4 { answer.leader_epoch } else { -1 })
+        .with_offset(outcome.offset)
+        .with_timestamp(outcome.timestamp)
+        .with_leader_epoch(if version >= 4 { outcome.leader_epoch } else { -1 })
 }
 
 #[cfg(test)]
@@ -299,8 +300,8 @@ mod tests {
         let topic = ListOffsetsTopic::default().with_partitions(vec![ListOffsetsPartition::default(); 2]);
         let body = ListOffsetsRequest::default().with_topics(vec![topic]);
         for version in OLDEST..=API.versions.1 {
-            let answer = Answer { offset: 7, timestamp: 8, leader_epoch: 9 };
-            let results = vec![Some(Ok(answer)), Some(Err(ResponseError::FencedLeaderEpoch))];
+            let outcome = QueryResult { offset: 7, timestamp: 8, leader_epoch: 9 };
+            let results = vec![Some(Ok(outcome)), Some(Err(ResponseError::FencedLeaderEpoch))];
             let encoded = encode_reply(1, false, &respond(body.clone(), results, version), version);
             assert!(encoded.is_ok(), "version {version}");
         }

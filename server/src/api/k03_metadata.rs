@@ -49,19 +49,19 @@ const TOPIC_IDS_FROM: i16 = 12;
 const LISTENER_ERROR_FROM: i16 = 6;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut asked: MetadataRequest = request.decode(SHAPE)?;
-    forget_repeated(&mut asked);
+    let mut requested: MetadataRequest = request.decode(SHAPE)?;
+    forget_repeated(&mut requested);
     let access = request.access(&services.authorizer);
-    let topics = match wanted(&asked, request.version) {
-        Wanted::All => all_topics(&services, &access, &request, &asked),
-        Wanted::Listed(topics) => listed_topics(&services, &access, &request, &asked, topics).await,
+    let topics = match wanted(&requested, request.version) {
+        Wanted::All => all_topics(&services, &access, &request, &requested),
+        Wanted::Listed(topics) => listed_topics(&services, &access, &request, &requested, topics).await,
         Wanted::Malformed(topics) => topics
             .iter()
             .map(|topic| refused(topic, ResponseError::InvalidRequest, request.version))
             .collect(),
     };
     let image = services.metadata.image();
-    let operations = match asked.include_cluster_authorized_operations {
+    let operations = match requested.include_cluster_authorized_operations {
         true => cluster_operations(&access),
         false => NO_OPERATIONS,
     };
@@ -83,9 +83,9 @@ pub fn cluster_operations(access: &Access) -> i32 {
 }
 
 /// Keeps the first of each topic, as Kafka does: a response is much longer than a name.
-fn forget_repeated(asked: &mut MetadataRequest) {
+fn forget_repeated(requested: &mut MetadataRequest) {
     let mut seen = HashSet::new();
-    if let Some(topics) = &mut asked.topics {
+    if let Some(topics) = &mut requested.topics {
         topics.retain(|topic| seen.insert((topic.name.clone(), topic.topic_id)));
     }
 }
@@ -97,9 +97,9 @@ enum Wanted<'a> {
     Malformed(&'a [MetadataRequestTopic]),
 }
 
-fn wanted(asked: &MetadataRequest, version: i16) -> Wanted<'_> {
+fn wanted(requested: &MetadataRequest, version: i16) -> Wanted<'_> {
     let by_id = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_nil();
-    match asked.topics.as_deref() {
+    match requested.topics.as_deref() {
         None => Wanted::All,
         // Version 0 has no null: all topics are asked for with an empty list.
         Some([]) if version == 0 => Wanted::All,
@@ -109,14 +109,14 @@ fn wanted(asked: &MetadataRequest, version: i16) -> Wanted<'_> {
 }
 
 fn brokers(image: &MetadataImage, listener: &str) -> Vec<MetadataResponseBroker> {
-    let told = |(broker, endpoint): (&Broker, &Endpoint)| {
+    let reported = |(broker, endpoint): (&Broker, &Endpoint)| {
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(broker.id))
             .with_host(StrBytes::from_string(endpoint.host.clone()))
             .with_port(i32::from(endpoint.port))
             .with_rack(broker.rack.clone().map(StrBytes::from_string))
     };
-    image.nodes(listener).map(told).collect()
+    image.nodes(listener).map(reported).collect()
 }
 
 /// Those that the client may know of.
@@ -124,22 +124,22 @@ fn all_topics(
     services: &AdminServices,
     access: &Access,
     request: &Request,
-    asked: &MetadataRequest,
+    requested: &MetadataRequest,
 ) -> Vec<MetadataResponseTopic> {
     let image = services.metadata.image();
     let is_seen =
         |topic: &&Arc<Topic>| access.would_allow(Operation::Describe, ResourceKind::Topic, &topic.name);
-    image.topics().filter(is_seen).map(|topic| described(&image, topic, access, request, asked)).collect()
+    image.topics().filter(is_seen).map(|topic| described(&image, topic, access, request, requested)).collect()
 }
 
 async fn listed_topics(
     services: &AdminServices,
     access: &Access,
     request: &Request,
-    asked: &MetadataRequest,
+    requested: &MetadataRequest,
     topics: &[MetadataRequestTopic],
 ) -> Vec<MetadataResponseTopic> {
-    let may_create = asked.allow_auto_topic_creation && services.config.auto_create_topics;
+    let may_create = requested.allow_auto_topic_creation && services.config.auto_create_topics;
     let refusals = match may_create {
         true => create_missing(services, access, topics).await,
         false => HashMap::new(),
@@ -149,7 +149,7 @@ async fn listed_topics(
         true => Ok(()),
         false => Err(ResponseError::TopicAuthorizationFailed),
     };
-    let answer = |topic: &MetadataRequestTopic| {
+    let result = |topic: &MetadataRequestTopic| {
         let found = match &topic.name {
             Some(name) => seen(name).and_then(|()| image.topic(name).ok_or_else(|| missing(name, &refusals))),
             None => {
@@ -158,11 +158,11 @@ async fn listed_topics(
             }
         };
         match found {
-            Ok(found) => described(&image, found, access, request, asked),
+            Ok(found) => described(&image, found, access, request, requested),
             Err(error) => refused(topic, error, request.version),
         }
     };
-    topics.iter().map(answer).collect()
+    topics.iter().map(result).collect()
 }
 
 /// Creates the named topics that do not exist and may. Returns why some were not.
@@ -198,14 +198,14 @@ async fn create_missing(
         return refusals;
     }
     let names: Vec<String> = specs.iter().map(|spec| spec.name.clone()).collect();
-    let answers = services.control_plane.auto_create_topics(specs).await;
-    let refusal = |(name, answer): (String, Result<_, metadata::CreationError>)| match answer {
+    let results = services.control_plane.auto_create_topics(specs).await;
+    let refusal = |(name, result): (String, Result<_, metadata::CreationError>)| match result {
         Ok(_) => None,
         // Another request created the topic first.
         Err(error) if error.fault == CreationFault::Exists => None,
         Err(error) => Some((name, error)),
     };
-    let refused: Vec<_> = names.into_iter().zip(answers).filter_map(refusal).collect();
+    let refused: Vec<_> = names.into_iter().zip(results).filter_map(refusal).collect();
     if let Some((topic, error)) = refused.first() {
         tracing::info!(topic, others = refused.len() - 1, "Automatic topic creation failed: {error}");
     }
@@ -237,13 +237,13 @@ fn described(
     topic: &Topic,
     access: &Access,
     request: &Request,
-    asked: &MetadataRequest,
+    requested: &MetadataRequest,
 ) -> MetadataResponseTopic {
     let (listener, version) = (request.client.listener.name.as_str(), request.version);
     let partitions = (0..).zip(&topic.partitions);
     let partitions =
         partitions.map(|(index, partition)| described_partition(image, listener, index, partition, version));
-    let operations = match asked.include_topic_authorized_operations {
+    let operations = match requested.include_topic_authorized_operations {
         true => access.operations(ResourceKind::Topic, &topic.name),
         false => NO_OPERATIONS,
     };
@@ -319,20 +319,21 @@ mod tests {
     #[test]
     fn a_topic_that_is_asked_for_twice_is_answered_once() {
         let by_id = |id| MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(id));
-        let mut asked = asking(Some(vec![named("a"), by_id(1), named("b"), named("a"), by_id(1), by_id(2)]));
-        forget_repeated(&mut asked);
-        assert_eq!(asked.topics, Some(vec![named("a"), by_id(1), named("b"), by_id(2)]));
+        let mut requested =
+            asking(Some(vec![named("a"), by_id(1), named("b"), named("a"), by_id(1), by_id(2)]));
+        forget_repeated(&mut requested);
+        assert_eq!(requested.topics, Some(vec![named("a"), by_id(1), named("b"), by_id(2)]));
     }
 
     #[test]
     fn a_client_is_told_of_brokers_that_have_its_listener() {
         let image = MetadataImage::sample_cluster();
-        let told = |listener: usize| -> Vec<_> {
+        let reported = |listener: usize| -> Vec<_> {
             let brokers = brokers(&image, ["A", "B"][listener]).into_iter();
             brokers.map(|broker| (broker.node_id.0, broker.host.to_string(), broker.port)).collect()
         };
-        assert_eq!(told(0), [(1, "b1".to_owned(), 9092), (2, "b2".to_owned(), 9092)]);
-        assert_eq!(told(1), [(1, "b1".to_owned(), 9093)]);
+        assert_eq!(reported(0), [(1, "b1".to_owned(), 9092), (2, "b2".to_owned(), 9092)]);
+        assert_eq!(reported(1), [(1, "b1".to_owned(), 9093)]);
     }
 
     #[test]
@@ -342,15 +343,15 @@ mod tests {
             let partition = image.topic("t").unwrap().state(index).unwrap();
             described_partition(&image, ["A", "B"][listener], index, partition, version)
         };
-        let told = |index, listener, version| {
-            let told = partition(index, listener, version);
-            (told.error_code, told.leader_id.0, told.leader_epoch)
+        let reported = |index, listener, version| {
+            let reported = partition(index, listener, version);
+            (reported.error_code, reported.leader_id.0, reported.leader_epoch)
         };
         let (no_leader, no_listener) =
             (ResponseError::LeaderNotAvailable.code(), ResponseError::ListenerNotFound.code());
-        assert_eq!([told(0, 0, 12), told(1, 0, 12)], [(0, 1, 4), (0, 2, 4)]);
-        assert_eq!([told(2, 0, 12), told(3, 0, 12)], [(no_leader, -1, 4); 2]);
-        assert_eq!([told(1, 1, 12), told(1, 1, 5)], [(no_listener, -1, -1), (no_leader, -1, -1)]);
+        assert_eq!([reported(0, 0, 12), reported(1, 0, 12)], [(0, 1, 4), (0, 2, 4)]);
+        assert_eq!([reported(2, 0, 12), reported(3, 0, 12)], [(no_leader, -1, 4); 2]);
+        assert_eq!([reported(1, 1, 12), reported(1, 1, 5)], [(no_listener, -1, -1), (no_leader, -1, -1)]);
         let led = partition(0, 0, 12);
         assert_eq!((led.replica_nodes, led.isr_nodes), (broker_ids(&[1, 2, 3]), broker_ids(&[1, 2])));
         assert_eq!(led.offline_replicas, broker_ids(&[3]));

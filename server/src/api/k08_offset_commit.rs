@@ -116,24 +116,24 @@ impl<'a> CommitRequest<'a> {
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let frame = request.frame.clone();
     let body = frame.get(request.body_at..).unwrap_or_default();
-    let asked = CommitRequest::decode(body, request.version)?;
+    let requested = CommitRequest::decode(body, request.version)?;
     let text = |text: &str| slice(&request, text);
     let access = request.access(&services.authorizer);
-    if !access.allows_group(Operation::Read, asked.group) {
-        let partitions = asked.topics.iter().map(|(_, partitions)| partitions.len()).sum();
+    if !access.allows_group(Operation::Read, requested.group) {
+        let partitions = requested.topics.iter().map(|(_, partitions)| partitions.len()).sum();
         let codes = vec![Some(ResponseError::GroupAuthorizationFailed.code()); partitions];
-        return respond(&request, &asked, &codes, &text);
+        return respond(&request, &requested, &codes, &text);
     }
-    let (mut codes, commits) = plan(&services, &access, &asked, &text);
+    let (mut codes, commits) = plan(&services, &access, &requested, &text);
     if !codes.contains(&None) {
-        return respond(&request, &asked, &codes, &text);
+        return respond(&request, &requested, &codes, &text);
     }
     let who = Identity {
-        member_id: text(asked.member_id),
-        instance_id: asked.instance_id.map(text),
-        generation: asked.generation,
+        member_id: text(requested.member_id),
+        instance_id: requested.instance_id.map(text),
+        generation: requested.generation,
     };
-    let outcome = group::commit(&services.groups, text(asked.group), who, commits).await;
+    let outcome = group::commit(&services.groups, text(requested.group), who, commits).await;
     let code = outcome.err().map_or(errors::NONE, |error| code_of(error, request.version));
     for planned in &mut codes {
         // Per-partition errors (too large, unknown) are reported only if the group accepts commits at all.
@@ -142,7 +142,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
             *planned = Some(code);
         }
     }
-    respond(&request, &asked, &codes, &text)
+    respond(&request, &requested, &codes, &text)
 }
 
 /// Whether a partition has this code whatever becomes of the commit.
@@ -172,14 +172,14 @@ fn code_of(error: GroupError, version: i16) -> i16 {
 fn plan(
     services: &GroupServices,
     access: &Access,
-    asked: &CommitRequest<'_>,
+    requested: &CommitRequest<'_>,
     text: &dyn Fn(&str) -> StrBytes,
 ) -> (Vec<Option<i16>>, Vec<Commit>) {
     let (image, now_ms) = (services.metadata.image(), services.io.wall_clock_ms());
-    let expire_ms = (asked.retention_ms != -1).then(|| now_ms.saturating_add(asked.retention_ms));
+    let expire_ms = (requested.retention_ms != -1).then(|| now_ms.saturating_add(requested.retention_ms));
     let metadata_max = services.config.groups.offset_metadata_max;
     let (mut codes, mut commits) = (Vec::new(), Vec::new());
-    for (name, partitions) in &asked.topics {
+    for (name, partitions) in &requested.topics {
         let is_allowed = access.allows_topic(Operation::Read, name);
         for partition in partitions {
             let refusal = match is_allowed {
@@ -228,12 +228,12 @@ fn committed(partition: &CommitPartition<'_>, now_ms: i64, expire_ms: Option<i64
 
 fn respond(
     request: &Request,
-    asked: &CommitRequest<'_>,
+    requested: &CommitRequest<'_>,
     codes: &[Option<i16>],
     text: &dyn Fn(&str) -> StrBytes,
 ) -> Result<Reply, RequestError> {
     let mut codes = codes.iter();
-    let topics = asked.topics.iter().map(|(name, partitions)| {
+    let topics = requested.topics.iter().map(|(name, partitions)| {
         let answered = partitions.iter().zip(codes.by_ref()).map(|(partition, code)| {
             OffsetCommitResponsePartition::default()
                 .with_partition_index(partition.index)

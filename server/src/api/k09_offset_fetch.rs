@@ -49,7 +49,7 @@ const ENCODED_FROM: i16 = 1;
 type Row = (StrBytes, i32, Result<Option<CommittedOffset>, ResponseError>);
 
 /// What the client may know of a group's offsets.
-struct Sight<'a> {
+struct Visibility<'a> {
     access: &'a Access,
     /// Partitions that it asks for and may not see.
     denied: Vec<(StrBytes, i32)>,
@@ -57,28 +57,29 @@ struct Sight<'a> {
     is_named: bool,
 }
 
-impl Sight<'_> {
+impl Visibility<'_> {
     /// Leaves in `wanted` what may be asked for.
-    fn of<'a>(access: &'a Access, wanted: &mut Option<Vec<(StrBytes, i32)>>) -> Sight<'a> {
+    fn of<'a>(access: &'a Access, wanted: &mut Option<Vec<(StrBytes, i32)>>) -> Visibility<'a> {
         let mut denied = Vec::new();
         if let Some(wanted) = wanted.as_mut().filter(|_| access.is_restricted()) {
             denied = wanted
                 .extract_if(.., |(topic, _)| !access.allows_topic(Operation::Describe, topic))
                 .collect();
         }
-        Sight { access, denied, is_named: wanted.is_some() }
+        Visibility { access, denied, is_named: wanted.is_some() }
     }
 
     fn rows(self, fetched: Vec<Fetched>) -> Vec<Row> {
         let is_seen = |topic: &str| {
             self.is_named || self.access.would_allow(Operation::Describe, ResourceKind::Topic, topic)
         };
-        let told =
+        let reported =
             fetched.into_iter().filter(|(topic, ..)| is_seen(topic)).map(|(topic, index, committed)| {
                 (topic, index, committed.map_err(|Unstable| ResponseError::UnstableOffsetCommit))
             });
         let denied = self.denied.into_iter();
-        told.chain(denied.map(|(topic, index)| (topic, index, Err(ResponseError::TopicAuthorizationFailed))))
+        reported
+            .chain(denied.map(|(topic, index)| (topic, index, Err(ResponseError::TopicAuthorizationFailed))))
             .collect()
     }
 }
@@ -100,7 +101,7 @@ async fn several(
     body: OffsetFetchRequest,
 ) -> OffsetFetchResponse {
     let mut seen = HashSet::new();
-    let (mut asked, mut questions, mut groups) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut requested, mut queries, mut groups) = (Vec::new(), Vec::new(), Vec::new());
     for group in body.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
         if !access.allows_group(Operation::Describe, &group.group_id) {
             groups.push(described_group(group.group_id, Err(ResponseError::GroupAuthorizationFailed)));
@@ -109,13 +110,13 @@ async fn several(
         let mut partitions = group.topics.map(|topics| {
             wanted(topics.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice())))
         });
-        let sight = Sight::of(access, &mut partitions);
-        questions.push((group.group_id.0.clone(), OffsetQuery { partitions, stable: body.require_stable }));
-        asked.push((group.group_id, sight));
+        let visibility = Visibility::of(access, &mut partitions);
+        queries.push((group.group_id.0.clone(), OffsetQuery { partitions, stable: body.require_stable }));
+        requested.push((group.group_id, visibility));
     }
-    let fetched = group::fetch_several(&services.groups, questions).await;
-    groups.extend(asked.into_iter().zip(fetched).map(|((id, sight), fetched)| {
-        described_group(id, fetched.map(|fetched| sight.rows(fetched)).map_err(errors::of_group))
+    let fetched = group::fetch_several(&services.groups, queries).await;
+    groups.extend(requested.into_iter().zip(fetched).map(|((id, visibility), fetched)| {
+        described_group(id, fetched.map(|fetched| visibility.rows(fetched)).map_err(errors::of_group))
     }));
     OffsetFetchResponse::default().with_groups(groups)
 }
@@ -127,13 +128,13 @@ fn described_group(group: GroupId, rows: Result<Vec<Row>, ResponseError>) -> Off
         Err(error) => return response.with_error_code(error.code()),
     };
     let topics = by_topic(rows).into_iter().map(|(name, partitions)| {
-        let partitions = partitions.into_iter().map(|told| {
+        let partitions = partitions.into_iter().map(|reported| {
             OffsetFetchResponsePartitions::default()
-                .with_partition_index(told.index)
-                .with_committed_offset(told.offset)
-                .with_committed_leader_epoch(told.leader_epoch)
-                .with_metadata(Some(told.metadata))
-                .with_error_code(told.code)
+                .with_partition_index(reported.index)
+                .with_committed_offset(reported.offset)
+                .with_committed_leader_epoch(reported.leader_epoch)
+                .with_metadata(Some(reported.metadata))
+                .with_error_code(reported.code)
         });
         OffsetFetchResponseTopics::default().with_name(TopicName(name)).with_partitions(partitions.collect())
     });
@@ -148,10 +149,10 @@ async fn single(
 ) -> OffsetFetchResponse {
     let rows = if access.allows_group(Operation::Describe, &body.group_id) {
         let mut partitions = body.topics.as_deref().map(wanted_single);
-        let sight = Sight::of(access, &mut partitions);
+        let visibility = Visibility::of(access, &mut partitions);
         let wanted = OffsetQuery { partitions, stable: body.require_stable };
         let fetched = group::fetch(&services.groups, body.group_id.0, wanted).await;
-        fetched.map(|fetched| sight.rows(fetched)).map_err(errors::of_group)
+        fetched.map(|fetched| visibility.rows(fetched)).map_err(errors::of_group)
     } else {
         Err(ResponseError::GroupAuthorizationFailed)
     };
@@ -167,13 +168,13 @@ async fn single(
         Err(_) => Vec::new(),
     };
     let topics = by_topic(rows).into_iter().map(|(name, partitions)| {
-        let partitions = partitions.into_iter().map(|told| {
+        let partitions = partitions.into_iter().map(|reported| {
             OffsetFetchResponsePartition::default()
-                .with_partition_index(told.index)
-                .with_committed_offset(told.offset)
-                .with_committed_leader_epoch(if version >= 5 { told.leader_epoch } else { -1 })
-                .with_metadata(Some(told.metadata))
-                .with_error_code(if told.code == errors::NONE { per_partition } else { told.code })
+                .with_partition_index(reported.index)
+                .with_committed_offset(reported.offset)
+                .with_committed_leader_epoch(if version >= 5 { reported.leader_epoch } else { -1 })
+                .with_metadata(Some(reported.metadata))
+                .with_error_code(if reported.code == errors::NONE { per_partition } else { reported.code })
         });
         OffsetFetchResponseTopic::default().with_name(TopicName(name)).with_partitions(partitions.collect())
     });
@@ -194,7 +195,7 @@ fn wanted_single(topics: &[OffsetFetchRequestTopic]) -> Vec<(StrBytes, i32)> {
 }
 
 /// The response fields of one partition.
-struct Told {
+struct Reported {
     index: i32,
     offset: i64,
     leader_epoch: i32,
@@ -203,9 +204,9 @@ struct Told {
 }
 
 /// Partitions of one topic come together, whatever the order of the request.
-fn by_topic(rows: Vec<Row>) -> Vec<(StrBytes, Vec<Told>)> {
+fn by_topic(rows: Vec<Row>) -> Vec<(StrBytes, Vec<Reported>)> {
     let mut places: BTreeMap<StrBytes, usize> = BTreeMap::new();
-    let mut topics: Vec<(StrBytes, Vec<Told>)> = Vec::new();
+    let mut topics: Vec<(StrBytes, Vec<Reported>)> = Vec::new();
     for (topic, index, committed) in rows {
         let place = *places.entry(topic.clone()).or_insert_with(|| {
             topics.push((topic, Vec::new()));
@@ -213,14 +214,14 @@ fn by_topic(rows: Vec<Row>) -> Vec<(StrBytes, Vec<Told>)> {
         });
         let code = committed.as_ref().err().map_or(errors::NONE, |error| error.code());
         topics[place].1.push(match committed.ok().flatten() {
-            Some(committed) => Told {
+            Some(committed) => Reported {
                 code,
                 index,
                 offset: committed.offset,
                 leader_epoch: committed.leader_epoch,
                 metadata: committed.metadata,
             },
-            None => Told { index, offset: -1, leader_epoch: -1, metadata: StrBytes::new(), code },
+            None => Reported { index, offset: -1, leader_epoch: -1, metadata: StrBytes::new(), code },
         });
     }
     topics
@@ -250,13 +251,16 @@ mod tests {
     #[test]
     fn partitions_are_gathered_by_topic_in_the_order_of_the_request() {
         let topics = by_topic(fetched());
-        let told: Vec<_> = topics
+        let reported: Vec<_> = topics
             .iter()
-            .map(|(name, told)| {
-                (&**name, told.iter().map(|told| (told.index, told.offset)).collect::<Vec<_>>())
+            .map(|(name, reported)| {
+                (
+                    &**name,
+                    reported.iter().map(|reported| (reported.index, reported.offset)).collect::<Vec<_>>(),
+                )
             })
             .collect();
-        assert_eq!(told, [("b", vec![(0, 7), (2, -1)]), ("a", vec![(1, -1)])]);
+        assert_eq!(reported, [("b", vec![(0, 7), (2, -1)]), ("a", vec![(1, -1)])]);
     }
 
     #[test]
@@ -272,8 +276,8 @@ mod tests {
     #[test]
     fn every_batched_version_can_be_encoded() {
         for version in BATCHED_FROM..=API.versions.1 {
-            for answer in [Ok(fetched()), Err(ResponseError::NotCoordinator)] {
-                let group = described_group(GroupId(StrBytes::from_static_str("g")), answer);
+            for result in [Ok(fetched()), Err(ResponseError::NotCoordinator)] {
+                let group = described_group(GroupId(StrBytes::from_static_str("g")), result);
                 let response = OffsetFetchResponse::default().with_groups(vec![group]);
                 assert!(encode_reply(1, true, &response, version).is_ok(), "version {version}");
             }

@@ -108,8 +108,8 @@ fn coordinator_of(
     listener: &str,
 ) -> Result<Node, ResponseError> {
     let topic = image.topic(topic).ok_or(ResponseError::CoordinatorNotAvailable)?;
-    let home = topic.state(thalweg_coordinator::partition_of(key, topic.partitions.len()));
-    let leader = home.filter(|home| home.has_leader()).map_or(image.broker.id, |home| home.leader);
+    let owner = topic.state(thalweg_coordinator::partition_of(key, topic.partitions.len()));
+    let leader = owner.filter(|owner| owner.has_leader()).map_or(image.broker.id, |owner| owner.leader);
     let endpoint = image.endpoint_on(leader, listener).ok_or(ResponseError::CoordinatorNotAvailable)?;
     Ok(Node {
         id: leader,

@@ -67,7 +67,7 @@ fn respond(
     version: i16,
 ) -> DescribedGroup {
     let group = DescribedGroup::default().with_group_id(id.clone()).with_authorized_operations(NO_OPERATIONS);
-    let told = match described {
+    let reported = match described {
         Ok(Some(described)) => described,
         Ok(None) => {
             let dead = group.with_group_state(StrBytes::from_static_str(Phase::Dead.name()));
@@ -82,10 +82,10 @@ fn respond(
         Err(error) => return group.with_error_code(errors::of_group(error).code()),
     };
     group
-        .with_group_state(StrBytes::from_static_str(told.phase.name()))
-        .with_protocol_type(told.protocol_type)
-        .with_protocol_data(told.protocol)
-        .with_members(told.members.into_iter().map(|member| respond_member(member, version)).collect())
+        .with_group_state(StrBytes::from_static_str(reported.phase.name()))
+        .with_protocol_type(reported.protocol_type)
+        .with_protocol_data(reported.protocol)
+        .with_members(reported.members.into_iter().map(|member| respond_member(member, version)).collect())
         .with_authorized_operations(operations)
 }
 
@@ -124,8 +124,8 @@ mod tests {
         for version in API.versions.0..=API.versions.1 {
             let operations = if version >= 3 { 1 << 3 } else { NO_OPERATIONS };
             for described in [Ok(Some(group.clone())), Ok(None), Err(GroupError::Loading)] {
-                let told = respond(GroupId(text("g")), described, operations, version);
-                let response = DescribeGroupsResponse::default().with_groups(vec![told]);
+                let reported = respond(GroupId(text("g")), described, operations, version);
+                let response = DescribeGroupsResponse::default().with_groups(vec![reported]);
                 assert!(encode_reply(1, false, &response, version).is_ok(), "version {version}");
             }
         }

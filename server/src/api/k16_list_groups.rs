@@ -31,10 +31,10 @@ pub const SHAPE: &Shape = &[plain_array(&string()).since(4), plain_array(&string
 const CLASSIC: &str = "classic";
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut asked: ListGroupsRequest = request.decode(SHAPE)?;
+    let mut requested: ListGroupsRequest = request.decode(SHAPE)?;
     let states = [Phase::Empty, Phase::PreparingRebalance, Phase::CompletingRebalance, Phase::Stable];
-    shorten(&mut asked.states_filter, &states.map(Phase::name));
-    shorten(&mut asked.types_filter, &[CLASSIC]);
+    shorten(&mut requested.states_filter, &states.map(Phase::name));
+    shorten(&mut requested.types_filter, &[CLASSIC]);
     let access = request.access(&services.authorizer);
     let sees_all = access.would_allow(Operation::Describe, ResourceKind::Cluster, CLUSTER);
     let is_seen = |group: &Listed| {
@@ -42,7 +42,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     };
     let response = match group::list(&services.groups).await {
         Ok((groups, missing)) => {
-            let listed = groups.into_iter().filter(|group| is_wanted(group, &asked) && is_seen(group));
+            let listed = groups.into_iter().filter(|group| is_wanted(group, &requested) && is_seen(group));
             let listed: Vec<_> = listed.map(|group| respond(group, request.version)).collect();
             ListGroupsResponse::default().with_error_code(errors::group_code(missing)).with_groups(listed)
         }
@@ -60,11 +60,11 @@ fn shorten(filter: &mut Vec<StrBytes>, values: &[&str]) {
 }
 
 /// An empty filter lets everything through.
-fn is_wanted(group: &Listed, asked: &ListGroupsRequest) -> bool {
+fn is_wanted(group: &Listed, requested: &ListGroupsRequest) -> bool {
     let passes = |filter: &[StrBytes], value: &str| {
         filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
     };
-    passes(&asked.states_filter, group.phase.name()) && passes(&asked.types_filter, CLASSIC)
+    passes(&requested.states_filter, group.phase.name()) && passes(&requested.types_filter, CLASSIC)
 }
 
 fn respond(group: Listed, version: i16) -> ListedGroup {

@@ -26,8 +26,8 @@ pub const API: Api = Api {
 pub const SHAPE: &Shape = &[string()];
 
 async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: SaslHandshakeRequest = request.decode(SHAPE)?;
-    let answer = |error: Option<ResponseError>, mechanisms: &[Mechanism]| {
+    let requested: SaslHandshakeRequest = request.decode(SHAPE)?;
+    let result = |error: Option<ResponseError>, mechanisms: &[Mechanism]| {
         let names = mechanisms.iter().map(|mechanism| StrBytes::from_static_str(mechanism.name()));
         let response = SaslHandshakeResponse::default()
             .with_error_code(error.map_or(0, |error| error.code()))
@@ -36,25 +36,25 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
     };
     let security = request.client.listener.security();
     let Some(sasl) = &security.settings.sasl else {
-        return answer(Some(ResponseError::IllegalSaslState), &[]);
+        return result(Some(ResponseError::IllegalSaslState), &[]);
     };
-    match Mechanism::parse(&asked.mechanism).filter(|chosen| sasl.mechanisms.contains(chosen)) {
+    match Mechanism::parse(&requested.mechanism).filter(|chosen| sasl.mechanisms.contains(chosen)) {
         None => {
             log_failure(
                 &services,
                 &request.client,
-                &asked.mechanism,
+                &requested.mechanism,
                 "",
                 "Unsupported SASL mechanism; see sasl.enabled.mechanisms",
             );
-            Ok(answer(Some(ResponseError::UnsupportedSaslMechanism), &sasl.mechanisms)?.then_close())
+            Ok(result(Some(ResponseError::UnsupportedSaslMechanism), &sasl.mechanisms)?.then_close())
         }
         Some(chosen) if request.client.session.choose(chosen, request.version == 0) => {
-            answer(None, &sasl.mechanisms)
+            result(None, &sasl.mechanisms)
         }
         Some(_) if request.client.session.is_established() => {
-            answer(Some(ResponseError::IllegalSaslState), &[])
+            result(Some(ResponseError::IllegalSaslState), &[])
         }
-        Some(_) => Ok(answer(Some(ResponseError::IllegalSaslState), &[])?.then_close()),
+        Some(_) => Ok(result(Some(ResponseError::IllegalSaslState), &[])?.then_close()),
     }
 }

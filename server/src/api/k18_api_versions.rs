@@ -89,9 +89,9 @@ mod tests {
 
     #[test]
     fn the_fallback_is_the_version_0_body_that_clients_expect() {
-        let mut answer = fallback(7);
+        let mut result = fallback(7);
         let Poll::Ready(Ok(Reply::Frame(frame))) =
-            answer.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            result.as_mut().poll(&mut Context::from_waker(Waker::noop()))
         else {
             panic!("not answered at once");
         };

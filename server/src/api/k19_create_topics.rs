@@ -41,13 +41,13 @@ pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1).since(1)];
 const NOT_ONLY_VALIDATE: &[u8] = &[0];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: CreateTopicsRequest = match request.version {
+    let requested: CreateTopicsRequest = match request.version {
         0 => request.decode_extended(SHAPE, OLDEST, NOT_ONLY_VALIDATE)?,
         1 => request.decode_as(SHAPE, OLDEST)?,
         _ => request.decode(SHAPE)?,
     };
     let mut named: HashMap<&str, usize> = HashMap::new();
-    for topic in &asked.topics {
+    for topic in &requested.topics {
         *named.entry(topic.name.as_str()).or_default() += 1;
     }
     let access = request.access(&services.authorizer);
@@ -56,13 +56,13 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let may_create =
         |topic: &&CreatableTopic| creates_all || access.allows_topic(Operation::Create, &topic.name);
     let (once, refused): (Vec<&CreatableTopic>, Vec<&CreatableTopic>) =
-        asked.topics.iter().filter(unique).partition(may_create);
+        requested.topics.iter().filter(unique).partition(may_create);
     let specs: Vec<TopicSpec> = once.iter().map(|topic| spec(topic)).collect();
-    let timeout = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
+    let timeout = Duration::from_millis(u64::try_from(requested.timeout_ms).unwrap_or(0));
     let create = async |specs: Vec<TopicSpec>, dry: bool| {
-        services.control_plane.create_topics(specs, dry || asked.validate_only, timeout).await
+        services.control_plane.create_topics(specs, dry || requested.validate_only, timeout).await
     };
-    let answers = if asked.validate_only {
+    let outcomes = if requested.validate_only {
         create(specs, true).await
     } else {
         let strictly = (request.version >= STRICT_FROM, services.io.now());
@@ -72,9 +72,9 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let shows_config = |name: &str| access.would_allow(Operation::DescribeConfigs, ResourceKind::Topic, name);
     let mut results: Vec<_> = once
         .iter()
-        .zip(answers)
-        .map(|(topic, answer)| {
-            let result = result(&services.metadata.image().config, topic, answer);
+        .zip(outcomes)
+        .map(|(topic, outcome)| {
+            let result = result(&services.metadata.image().config, topic, outcome);
             if shows_config(&topic.name) || result.error_code != 0 { result } else { without_config(result) }
         })
         .collect();
@@ -129,10 +129,10 @@ fn spec(topic: &CreatableTopic) -> TopicSpec {
 fn result(
     config: &BrokerConfig,
     topic: &CreatableTopic,
-    answer: Result<(Creation, i16), CreationError>,
+    outcome: Result<(Creation, i16), CreationError>,
 ) -> CreatableTopicResult {
     let result = CreatableTopicResult::default().with_name(topic.name.clone());
-    match answer {
+    match outcome {
         Ok((creation, replicas)) => result
             .with_topic_id(creation.id)
             .with_error_message(None)

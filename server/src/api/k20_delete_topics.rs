@@ -34,9 +34,10 @@ const TOPIC: &Shape = &[string(), fixed(16)];
 pub const SHAPE: &Shape = &[array(TOPIC).since(6), plain_array(&string()).until(5), fixed(4)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: DeleteTopicsRequest = request.decode_as(SHAPE, request.version.max(OLDEST))?;
-    let named = asked.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
-    let mut topics: Vec<DeleteTopicState> = asked.topics.into_iter().chain(named).collect();
+    let requested: DeleteTopicsRequest = request.decode_as(SHAPE, request.version.max(OLDEST))?;
+    let named =
+        requested.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
+    let mut topics: Vec<DeleteTopicState> = requested.topics.into_iter().chain(named).collect();
     if request.version < 6 {
         // To name a topic twice is no mistake there.
         let mut names = HashSet::new();
@@ -58,11 +59,11 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         });
         refusals.push(checked.map(|topic| wanted.push(topic)).err());
     }
-    let limit = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
-    let mut answers = services.control_plane.delete_topics(wanted, limit).await.into_iter();
+    let limit = Duration::from_millis(u64::try_from(requested.timeout_ms).unwrap_or(0));
+    let mut outcomes = services.control_plane.delete_topics(wanted, limit).await.into_iter();
     let results = topics.into_iter().zip(refusals).map(|(topic, refusal)| match refusal {
         Some((error, message)) => refused(topic, error, message.to_owned()),
-        None => result(topic, answers.next().unwrap_or(Err(ChangeError::Closing.into()))),
+        None => result(topic, outcomes.next().unwrap_or(Err(ChangeError::Closing.into()))),
     });
     let results = results.collect();
     let response = DeleteTopicsResponse::default().with_responses(results);
@@ -128,8 +129,8 @@ fn checked(
     }
 }
 
-fn result(topic: DeleteTopicState, answer: Result<(String, Uuid), DeletionError>) -> DeletableTopicResult {
-    match answer {
+fn result(topic: DeleteTopicState, outcome: Result<(String, Uuid), DeletionError>) -> DeletableTopicResult {
+    match outcome {
         Ok((name, id)) => DeletableTopicResult::default()
             .with_name(Some(TopicName(StrBytes::from_string(name))))
             .with_topic_id(id)
@@ -154,11 +155,11 @@ mod tests {
     #[test]
     fn a_refusal_names_the_topic_as_the_request_did() {
         let id = Uuid::from_u128(7);
-        let answer = refused(
+        let outcome = refused(
             DeleteTopicState::default().with_topic_id(id),
             ResponseError::TopicDeletionDisabled,
             "Topic deletion is disabled.".to_owned(),
         );
-        assert_eq!((answer.name, answer.topic_id), (None, id));
+        assert_eq!((outcome.name, outcome.topic_id), (None, id));
     }
 }

@@ -39,15 +39,15 @@ const TOPIC: &Shape = &[string(), array(PARTITION)];
 pub const SHAPE: &Shape = &[array(TOPIC), fixed(4)];
 
 /// A log and the first offset that stays.
-type Question = (PartitionId, i64);
+type Query = (PartitionId, i64);
 /// The start of the log afterwards.
-type Answer = Result<i64, ResponseError>;
+type QueryResult = Result<i64, ResponseError>;
 /// The same on the leader, with its epoch.
 type Deleted = Result<(i64, i32), ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let body: DeleteRecordsRequest = request.decode(SHAPE)?;
-    let (mut answers, mut questions) = (Vec::new(), Vec::new());
+    let (mut responses, mut queries) = (Vec::new(), Vec::new());
     let access = request.access(&services.authorizer);
     for topic in &body.topics {
         let is_allowed = access.allows_topic(Operation::Delete, &topic.name);
@@ -58,28 +58,29 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
             };
             match known {
                 Ok(id) => {
-                    questions.push((services.owning_shard(id), (id, partition.offset)));
-                    answers.push(None);
+                    queries.push((services.owning_shard(id), (id, partition.offset)));
+                    responses.push(None);
                 }
-                Err(error) => answers.push(Some(Err(error))),
+                Err(error) => responses.push(Some(Err(error))),
             }
         }
     }
-    let questions: Vec<(ShardId, Question)> = questions;
-    let partitions: Vec<PartitionId> = questions.iter().map(|(_, (id, _))| *id).collect();
-    let deleted = scatter(&services, questions, delete_all).await.into_iter();
+    let queries: Vec<(ShardId, Query)> = queries;
+    let partitions: Vec<PartitionId> = queries.iter().map(|(_, (id, _))| *id).collect();
+    let deleted = scatter(&services, queries, delete_all).await.into_iter();
     let mut deleted: Vec<Deleted> =
         deleted.map(|one| one.unwrap_or(Err(ResponseError::NotLeaderOrFollower))).collect();
     if !Canary::DeleteRecordsOnLeaderOnly.is_active() {
         wait_for_followers(&services, &partitions, &mut deleted, body.timeout_ms).await;
     }
     let mut deleted = deleted.into_iter().map(|one| one.map(|(start, _)| start));
-    let mut answers = answers.into_iter().map(|answer: Option<Answer>| {
-        answer.unwrap_or_else(|| deleted.next().unwrap_or(Err(ResponseError::NotLeaderOrFollower)))
+    let mut responses = responses.into_iter().map(|response: Option<QueryResult>| {
+        response.unwrap_or_else(|| deleted.next().unwrap_or(Err(ResponseError::NotLeaderOrFollower)))
     });
     let topics = body.topics.into_iter().map(|topic| {
-        let results = topic.partitions.iter().zip(answers.by_ref());
-        let results = results.map(|(asked, answer)| result(asked.partition_index, answer)).collect();
+        let results = topic.partitions.iter().zip(responses.by_ref());
+        let results =
+            results.map(|(requested, response)| result(requested.partition_index, response)).collect();
         DeleteRecordsTopicResult::default().with_name(topic.name).with_partitions(results)
     });
     request.reply(&DeleteRecordsResponse::default().with_topics(topics.collect()))
@@ -114,26 +115,26 @@ fn checked(image: &MetadataImage, name: &str, index: i32) -> Result<PartitionId,
 }
 
 /// Moves the logs' starts, and makes that durable once per directory.
-async fn delete_all(services: Rc<DataServices>, questions: Vec<Question>) -> Vec<Deleted> {
-    let mut answers = Vec::with_capacity(questions.len());
+async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Deleted> {
+    let mut responses = Vec::with_capacity(queries.len());
     let mut touched: Vec<Rc<Volume>> = Vec::new();
-    for (id, before) in questions {
+    for (id, before) in queries {
         let log = match services.replicas.leader_log(id) {
             Ok(log) => log,
             Err(error) => {
-                answers.push((None, Err(error)));
+                responses.push((None, Err(error)));
                 continue;
             }
         };
         let leader_epoch = log.leader_epoch();
-        let answer = log.delete_records(before).await;
-        let answer = answer.map(|start| (start, leader_epoch)).map_err(|error| errors::of_read(&error));
+        let response = log.delete_records(before).await;
+        let response = response.map(|start| (start, leader_epoch)).map_err(|error| errors::of_read(&error));
         // Where a move began to take the log elsewhere since, it took the new start along, durably.
         let volume = log.volume();
-        if answer.is_ok() && !touched.iter().any(|touched| Rc::ptr_eq(touched, &volume)) {
+        if response.is_ok() && !touched.iter().any(|touched| Rc::ptr_eq(touched, &volume)) {
             touched.push(Rc::clone(&volume));
         }
-        answers.push((Some(volume), answer));
+        responses.push((Some(volume), response));
     }
     let mut failed: Vec<Rc<Volume>> = Vec::new();
     for volume in touched {
@@ -145,18 +146,18 @@ async fn delete_all(services: Rc<DataServices>, questions: Vec<Question>) -> Vec
     let is_kept = |volume: &Option<Rc<Volume>>| {
         !failed.iter().any(|bad| volume.as_ref().is_some_and(|v| Rc::ptr_eq(v, bad)))
     };
-    let durable = |(volume, answer): (Option<Rc<Volume>>, Deleted)| {
-        answer.and_then(
+    let durable = |(volume, response): (Option<Rc<Volume>>, Deleted)| {
+        response.and_then(
             |start| if is_kept(&volume) { Ok(start) } else { Err(ResponseError::KafkaStorageError) },
         )
     };
-    answers.into_iter().map(durable).collect()
+    responses.into_iter().map(durable).collect()
 }
 
-fn result(index: i32, answer: Answer) -> DeleteRecordsPartitionResult {
-    let code = answer.as_ref().err().map_or(errors::NONE, ResponseError::code);
+fn result(index: i32, response: QueryResult) -> DeleteRecordsPartitionResult {
+    let code = response.as_ref().err().map_or(errors::NONE, ResponseError::code);
     DeleteRecordsPartitionResult::default()
         .with_partition_index(index)
-        .with_low_watermark(answer.unwrap_or(-1))
+        .with_low_watermark(response.unwrap_or(-1))
         .with_error_code(code)
 }

@@ -32,27 +32,28 @@ pub const SHAPE: &Shape = &[string(), fixed(4), fixed(8).since(3), fixed(2).sinc
 const FENCED_FROM: i16 = 4;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: InitProducerIdRequest = request.decode(SHAPE)?;
+    let requested: InitProducerIdRequest = request.decode(SHAPE)?;
     let refused = |error: ResponseError| {
         InitProducerIdResponse::default()
             .with_error_code(error.code())
             .with_producer_id(ProducerId(-1))
             .with_producer_epoch(-1)
     };
-    if let Err(error) =
-        allowed(&request.access(&services.authorizer), asked.transactional_id.as_ref().map(|id| id.as_str()))
-    {
+    if let Err(error) = allowed(
+        &request.access(&services.authorizer),
+        requested.transactional_id.as_ref().map(|id| id.as_str()),
+    ) {
         return request.reply(&refused(error));
     }
-    let response = match asked.transactional_id {
+    let response = match requested.transactional_id {
         // One without the other makes no sense.
-        _ if (asked.producer_id.0 == -1) != (asked.producer_epoch == -1) => {
+        _ if (requested.producer_id.0 == -1) != (requested.producer_epoch == -1) => {
             refused(ResponseError::InvalidRequest)
         }
         Some(id) => {
-            let was = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
+            let was = Producer { id: requested.producer_id.0, epoch: requested.producer_epoch };
             let was = Some(was).filter(|was| was.id != -1);
-            match transaction::initialize(&services.transactions, id.0, asked.transaction_timeout_ms, was)
+            match transaction::initialize(&services.transactions, id.0, requested.transaction_timeout_ms, was)
                 .await
             {
                 Ok(producer) => InitProducerIdResponse::default()

@@ -37,7 +37,7 @@ const PARTITION: &Shape = &[fixed(4), fixed(4).since(2), fixed(4)];
 const TOPIC: &Shape = &[string(), array(PARTITION)];
 pub const SHAPE: &Shape = &[fixed(4).since(3), array(TOPIC)];
 
-struct Question {
+struct Query {
     partition: PartitionId,
     current_leader_epoch: i32,
     leader_epoch: i32,
@@ -52,10 +52,10 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     } else {
         request.decode(SHAPE)?
     };
-    let (mut results, questions) = plan(&services, &request.access(&services.authorizer), &body);
-    let mut answers = scatter(&services, questions, answer_all).await.into_iter();
+    let (mut results, queries) = plan(&services, &request.access(&services.authorizer), &body);
+    let mut outcomes = scatter(&services, queries, run_queries).await.into_iter();
     for result in results.iter_mut().filter(|result| result.is_none()) {
-        *result = Some(answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
+        *result = Some(outcomes.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
     }
     let response = respond(body, results);
     if request.version < OLDEST { reply_old(&request, &response) } else { request.reply(&response) }
@@ -73,8 +73,8 @@ pub fn read_old(body: &[u8]) -> Result<OffsetForLeaderEpochRequest, WireError> {
         let name = TopicName(StrBytes::from_string(reader.string()?.to_owned()));
         let partitions = oldest::elements(reader, |reader| {
             let (partition, leader_epoch) = (reader.i32()?, reader.i32()?);
-            let asked = OffsetForLeaderPartition::default().with_partition(partition);
-            Ok(asked.with_current_leader_epoch(-1).with_leader_epoch(leader_epoch))
+            let requested = OffsetForLeaderPartition::default().with_partition(partition);
+            Ok(requested.with_current_leader_epoch(-1).with_leader_epoch(leader_epoch))
         })?;
         Ok(OffsetForLeaderTopic::default().with_topic(name).with_partitions(partitions))
     })?;
@@ -104,9 +104,9 @@ fn plan(
     services: &DataServices,
     access: &Access,
     body: &OffsetForLeaderEpochRequest,
-) -> (Vec<Planned>, Vec<(ShardId, Question)>) {
+) -> (Vec<Planned>, Vec<(ShardId, Query)>) {
     let image = services.metadata.image();
-    let (mut results, mut questions) = (Vec::new(), Vec::new());
+    let (mut results, mut queries) = (Vec::new(), Vec::new());
     // Followers ask too.
     let sees_all = access.would_allow(Operation::ClusterAction, ResourceKind::Cluster, CLUSTER);
     for topic in &body.topics {
@@ -115,48 +115,47 @@ fn plan(
             results.extend(refused);
             continue;
         }
-        for asked in &topic.partitions {
-            let Some(partition) = image.partition(&topic.topic, asked.partition) else {
+        for requested in &topic.partitions {
+            let Some(partition) = image.partition(&topic.topic, requested.partition) else {
                 results.push(Some(Err(ResponseError::UnknownTopicOrPartition)));
                 continue;
             };
-            let question = Question {
+            let query = Query {
                 partition,
-                current_leader_epoch: asked.current_leader_epoch,
-                leader_epoch: asked.leader_epoch,
+                current_leader_epoch: requested.current_leader_epoch,
+                leader_epoch: requested.leader_epoch,
             };
-            questions.push((services.owning_shard(partition), question));
+            queries.push((services.owning_shard(partition), query));
             results.push(None);
         }
     }
-    (results, questions)
+    (results, queries)
 }
 
-async fn answer_all(
+async fn run_queries(
     services: Rc<DataServices>,
-    questions: Vec<Question>,
+    queries: Vec<Query>,
 ) -> Vec<Result<EpochEnd, ResponseError>> {
-    questions.iter().map(|question| answer(&services, question)).collect()
+    queries.iter().map(|query| run_query(&services, query)).collect()
 }
 
-fn answer(services: &DataServices, question: &Question) -> Result<EpochEnd, ResponseError> {
-    let refusal =
-        |error| services.replicas.role_error(question.partition, question.current_leader_epoch, error);
-    let log = services.replicas.leader_log(question.partition).map_err(refusal)?;
+fn run_query(services: &DataServices, query: &Query) -> Result<EpochEnd, ResponseError> {
+    let refusal = |error| services.replicas.role_error(query.partition, query.current_leader_epoch, error);
+    let log = services.replicas.leader_log(query.partition).map_err(refusal)?;
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }
-    crate::replica::check_leader_epoch(question.current_leader_epoch, log.leader_epoch())?;
-    Ok(log.epoch_end(question.leader_epoch))
+    crate::replica::check_leader_epoch(query.current_leader_epoch, log.leader_epoch())?;
+    Ok(log.epoch_end(query.leader_epoch))
 }
 
 fn respond(body: OffsetForLeaderEpochRequest, results: Vec<Planned>) -> OffsetForLeaderEpochResponse {
     let mut results = results.into_iter().flatten();
     let topics = body.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(results.by_ref());
-        OffsetForLeaderTopicResult::default()
-            .with_topic(topic.topic)
-            .with_partitions(partitions.map(|(asked, result)| respond_one(asked.partition, result)).collect())
+        OffsetForLeaderTopicResult::default().with_topic(topic.topic).with_partitions(
+            partitions.map(|(requested, result)| respond_one(requested.partition, result)).collect(),
+        )
     });
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
 }

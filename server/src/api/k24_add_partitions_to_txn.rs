@@ -65,7 +65,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
     }
     if !access.allows_transaction(Operation::Write, &body.v3_and_below_transactional_id) {
         let code = ResponseError::TransactionalIdAuthorizationFailed.code();
-        let topics = answer(&body.v3_and_below_topics, |_, _| code);
+        let topics = build_response(&body.v3_and_below_topics, |_, _| code);
         return request
             .reply(&AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics));
     }
@@ -81,37 +81,37 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
 
 async fn add(
     services: &Rc<TransactionServices>,
-    asked: AddPartitionsToTxnTransaction,
+    requested: AddPartitionsToTxnTransaction,
     version: i16,
     may_write: impl Fn(&str) -> bool,
 ) -> Vec<AddPartitionsToTxnTopicResult> {
     let image = services.metadata.image();
     let is_known = |topic: &AddPartitionsToTxnTopic, index| image.partition(&topic.name, index).is_some();
     let all_known =
-        asked.topics.iter().all(|topic| topic.partitions.iter().all(|index| is_known(topic, *index)));
-    if !all_known || !asked.topics.iter().all(|topic| may_write(&topic.name)) {
-        return answer(&asked.topics, |topic, index| match is_known(topic, index) {
+        requested.topics.iter().all(|topic| topic.partitions.iter().all(|index| is_known(topic, *index)));
+    if !all_known || !requested.topics.iter().all(|topic| may_write(&topic.name)) {
+        return build_response(&requested.topics, |topic, index| match is_known(topic, index) {
             _ if !may_write(&topic.name) => ResponseError::TopicAuthorizationFailed.code(),
             true => ResponseError::OperationNotAttempted.code(),
             false => ResponseError::UnknownTopicOrPartition.code(),
         });
     }
     drop(image);
-    let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
-    let partitions = asked
+    let producer = Producer { id: requested.producer_id.0, epoch: requested.producer_epoch };
+    let partitions = requested
         .topics
         .iter()
         .flat_map(|topic| topic.partitions.iter().map(|index| (topic.name.0.clone(), *index)));
-    let (id, partitions) = (asked.transactional_id.0, partitions.collect());
-    let added = match asked.verify_only {
+    let (id, partitions) = (requested.transactional_id.0, partitions.collect());
+    let added = match requested.verify_only {
         true => transaction::verify(&services.transactions, id, producer, partitions).await,
         false => transaction::add_partitions(&services.transactions, id, producer, partitions).await,
     };
     let code = errors::transaction_code(added.err(), version >= FENCED_FROM);
-    answer(&asked.topics, |_, _| code)
+    build_response(&requested.topics, |_, _| code)
 }
 
-fn answer(
+fn build_response(
     topics: &[AddPartitionsToTxnTopic],
     code: impl Fn(&AddPartitionsToTxnTopic, i32) -> i16,
 ) -> Vec<AddPartitionsToTxnTopicResult> {

@@ -26,12 +26,12 @@ pub const SHAPE: &Shape = &[string(), fixed(8), fixed(2), string()];
 const FENCED_FROM: i16 = 2;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AddOffsetsToTxnRequest = request.decode(SHAPE)?;
-    let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
+    let requested: AddOffsetsToTxnRequest = request.decode(SHAPE)?;
+    let producer = Producer { id: requested.producer_id.0, epoch: requested.producer_epoch };
     let access = request.access(&services.authorizer);
-    let refusal = if !access.allows_transaction(Operation::Write, &asked.transactional_id) {
+    let refusal = if !access.allows_transaction(Operation::Write, &requested.transactional_id) {
         Some(ResponseError::TransactionalIdAuthorizationFailed)
-    } else if !access.allows_group(Operation::Read, &asked.group_id) {
+    } else if !access.allows_group(Operation::Read, &requested.group_id) {
         Some(ResponseError::GroupAuthorizationFailed)
     } else {
         None
@@ -43,9 +43,9 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
         Ok(()) => {
             let added = transaction::add_group(
                 &services.transactions,
-                asked.transactional_id.0,
+                requested.transactional_id.0,
                 producer,
-                &asked.group_id,
+                &requested.group_id,
             )
             .await;
             errors::transaction_code(added.err(), request.version >= FENCED_FROM)

@@ -31,18 +31,19 @@ const FENCED_FROM: i16 = 2;
 const RAISES_EPOCH_FROM: i16 = 5;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: EndTxnRequest = request.decode(SHAPE)?;
-    if !request.access(&services.authorizer).allows_transaction(Operation::Write, &asked.transactional_id) {
+    let requested: EndTxnRequest = request.decode(SHAPE)?;
+    if !request.access(&services.authorizer).allows_transaction(Operation::Write, &requested.transactional_id)
+    {
         let code = ResponseError::TransactionalIdAuthorizationFailed.code();
         return request.reply(&EndTxnResponse::default().with_error_code(code));
     }
-    let producer = Producer { id: asked.producer_id.0, epoch: asked.producer_epoch };
+    let producer = Producer { id: requested.producer_id.0, epoch: requested.producer_epoch };
     let raises_epoch = request.version >= RAISES_EPOCH_FROM;
     let ended = transaction::end(
         &services.transactions,
-        asked.transactional_id.0,
+        requested.transactional_id.0,
         producer,
-        asked.committed,
+        requested.committed,
         raises_epoch,
     )
     .await;

@@ -37,10 +37,10 @@ pub const SHAPE: &Shape = &[array(MARKER)];
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let is_old = request.version < OLDEST;
-    let asked = if is_old { read_old(&request.checked_body(SHAPE)?)? } else { request.decode(SHAPE)? };
-    let mut markers = Vec::with_capacity(asked.markers.len());
+    let requested = if is_old { read_old(&request.checked_body(SHAPE)?)? } else { request.decode(SHAPE)? };
+    let mut markers = Vec::with_capacity(requested.markers.len());
     let is_allowed = request.access(&services.authorizer).allows_cluster(Operation::ClusterAction);
-    for marker in asked.markers {
+    for marker in requested.markers {
         markers.push(if is_allowed { write(&services, marker).await } else { refused(marker) });
     }
     let response = WriteTxnMarkersResponse::default().with_markers(markers);
@@ -90,21 +90,21 @@ fn reply_old(request: &Request, response: &WriteTxnMarkersResponse) -> Result<Re
     })
 }
 
-async fn write(services: &Rc<TransactionServices>, asked: WritableTxnMarker) -> WritableTxnMarkerResult {
+async fn write(services: &Rc<TransactionServices>, requested: WritableTxnMarker) -> WritableTxnMarkerResult {
     let marker = TransactionMarker {
-        producer_id: asked.producer_id.0,
-        epoch: asked.producer_epoch,
-        coordinator_epoch: asked.coordinator_epoch,
-        commits: asked.transaction_result,
+        producer_id: requested.producer_id.0,
+        epoch: requested.producer_epoch,
+        coordinator_epoch: requested.coordinator_epoch,
+        commits: requested.transaction_result,
     };
-    let partitions: Vec<_> = asked
+    let partitions: Vec<_> = requested
         .topics
         .iter()
         .flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.0.clone(), *index)))
         .collect();
     let mut written =
         transaction::write_markers(&services.transactions, marker, &partitions).await.into_iter();
-    let topics = asked.topics.into_iter().map(|topic| {
+    let topics = requested.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.into_iter().zip(written.by_ref()).map(|(index, written)| {
             WritableTxnMarkerPartitionResult::default()
                 .with_partition_index(index)
@@ -112,18 +112,18 @@ async fn write(services: &Rc<TransactionServices>, asked: WritableTxnMarker) -> 
         });
         WritableTxnMarkerTopicResult::default().with_partitions(partitions.collect()).with_name(topic.name)
     });
-    WritableTxnMarkerResult::default().with_producer_id(asked.producer_id).with_topics(topics.collect())
+    WritableTxnMarkerResult::default().with_producer_id(requested.producer_id).with_topics(topics.collect())
 }
 
-fn refused(asked: WritableTxnMarker) -> WritableTxnMarkerResult {
+fn refused(requested: WritableTxnMarker) -> WritableTxnMarkerResult {
     let code = ResponseError::ClusterAuthorizationFailed.code();
     let partition =
         |index| WritableTxnMarkerPartitionResult::default().with_partition_index(index).with_error_code(code);
-    let topics = asked.topics.into_iter().map(|topic| {
+    let topics = requested.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.into_iter().map(partition);
         WritableTxnMarkerTopicResult::default().with_partitions(partitions.collect()).with_name(topic.name)
     });
-    WritableTxnMarkerResult::default().with_producer_id(asked.producer_id).with_topics(topics.collect())
+    WritableTxnMarkerResult::default().with_producer_id(requested.producer_id).with_topics(topics.collect())
 }
 
 fn code_of(error: &MarkerError) -> i16 {

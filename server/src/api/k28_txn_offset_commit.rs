@@ -49,19 +49,19 @@ pub const SHAPE: &Shape = &[
 const RAISES_EPOCH_FROM: i16 = 5;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: TxnOffsetCommitRequest = request.decode(SHAPE)?;
+    let requested: TxnOffsetCommitRequest = request.decode(SHAPE)?;
     let (mut codes, mut commits) = (Vec::new(), Vec::new());
     let access = request.access(&services.authorizer);
-    let of_all = if !access.allows_transaction(Operation::Write, &asked.transactional_id) {
+    let of_all = if !access.allows_transaction(Operation::Write, &requested.transactional_id) {
         Some(ResponseError::TransactionalIdAuthorizationFailed)
-    } else if !access.allows_group(Operation::Read, &asked.group_id) {
+    } else if !access.allows_group(Operation::Read, &requested.group_id) {
         Some(ResponseError::GroupAuthorizationFailed)
     } else {
         None
     };
     {
         let (image, now_ms) = (services.metadata.image(), services.io.wall_clock_ms());
-        for topic in &asked.topics {
+        for topic in &requested.topics {
             let may_read = || access.allows_topic(Operation::Read, &topic.name);
             let denied = of_all.or_else(|| (!may_read()).then_some(ResponseError::TopicAuthorizationFailed));
             for partition in &topic.partitions {
@@ -79,11 +79,11 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
         }
     }
     if !commits.is_empty() {
-        let code = commit(&services, &asked, commits, request.version >= RAISES_EPOCH_FROM).await;
+        let code = commit(&services, &requested, commits, request.version >= RAISES_EPOCH_FROM).await;
         codes.iter_mut().for_each(|planned| *planned = Some(planned.unwrap_or(code)));
     }
     let mut codes = codes.into_iter();
-    let topics = asked.topics.into_iter().map(|topic| {
+    let topics = requested.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(codes.by_ref()).map(|(partition, code)| {
             TxnOffsetCommitResponsePartition::default()
                 .with_partition_index(partition.partition_index)
@@ -96,22 +96,28 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
 
 async fn commit(
     services: &Rc<TransactionServices>,
-    asked: &TxnOffsetCommitRequest,
+    requested: &TxnOffsetCommitRequest,
     commits: Vec<group::Commit>,
     bumps_epoch: bool,
 ) -> i16 {
     let who = Identity {
-        member_id: asked.member_id.clone(),
-        instance_id: asked.group_instance_id.clone(),
-        generation: asked.generation_id,
+        member_id: requested.member_id.clone(),
+        instance_id: requested.group_instance_id.clone(),
+        generation: requested.generation_id,
     };
     let writer = TransactionalProducer {
-        id: asked.transactional_id.0.clone(),
-        producer: Producer { id: asked.producer_id.0, epoch: asked.producer_epoch },
+        id: requested.transactional_id.0.clone(),
+        producer: Producer { id: requested.producer_id.0, epoch: requested.producer_epoch },
         bumps_epoch,
     };
-    match transaction::commit_offsets(&services.transactions, asked.group_id.0.clone(), who, writer, commits)
-        .await
+    match transaction::commit_offsets(
+        &services.transactions,
+        requested.group_id.0.clone(),
+        who,
+        writer,
+        commits,
+    )
+    .await
     {
         Ok(()) => errors::NONE,
         Err(OffsetCommitError::Group(error)) => errors::group_code(Some(error)),

@@ -33,8 +33,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let results = match refusal(&request.access(&services.authorizer)) {
         Some((error, message)) => vec![refused(error, message); count],
         None => {
-            let asked = (0..count).map(|_| Fields::read(&mut reader, request.version));
-            create(&services, &asked.collect::<Result<Vec<_>, _>>()?, request.version).await
+            let requested = (0..count).map(|_| Fields::read(&mut reader, request.version));
+            create(&services, &requested.collect::<Result<Vec<_>, _>>()?, request.version).await
         }
     };
     // Versions 0 and 1 are answered alike.
@@ -42,7 +42,11 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply_as(&response, request.version.max(1), API.is_flexible(request.version))
 }
 
-async fn create(services: &Rc<AdminServices>, asked: &[Fields<'_>], version: i16) -> Vec<AclCreationResult> {
+async fn create(
+    services: &Rc<AdminServices>,
+    requested: &[Fields<'_>],
+    version: i16,
+) -> Vec<AclCreationResult> {
     let bytes = |Binding { resource, entry }: &Binding| {
         resource.name.len() + entry.principal.len() + entry.host.len()
     };
@@ -51,14 +55,15 @@ async fn create(services: &Rc<AdminServices>, asked: &[Fields<'_>], version: i16
     let mut admitted = |binding| {
         if occupancy.admit(bytes(&binding)) { Ok(binding) } else { Err(Occupancy::FULL.to_owned()) }
     };
-    let judged: Vec<_> = asked.iter().map(|fields| fields.binding(version).and_then(&mut admitted)).collect();
-    let created = services.control_plane.create_acls(judged.iter().flatten().cloned().collect()).await;
-    let result = |judged: Result<_, String>| match (judged, &created) {
+    let validated: Vec<_> =
+        requested.iter().map(|fields| fields.binding(version).and_then(&mut admitted)).collect();
+    let created = services.control_plane.create_acls(validated.iter().flatten().cloned().collect()).await;
+    let result = |validated: Result<_, String>| match (validated, &created) {
         (Err(message), _) => refused(ResponseError::InvalidRequest, StrBytes::from_string(message)),
         (Ok(_), Ok(())) => AclCreationResult::default(),
         (Ok(_), Err(error)) => refused(error.code(), StrBytes::from_string(error.to_string())),
     };
-    judged.into_iter().map(result).collect()
+    validated.into_iter().map(result).collect()
 }
 
 fn refused(error: ResponseError, message: StrBytes) -> AclCreationResult {

@@ -36,8 +36,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let results = match refusal(&request.access(&services.authorizer)) {
         Some((error, message)) => vec![refused(error, message); count],
         None => {
-            let asked = (0..count).map(|_| Fields::read(&mut reader, request.version));
-            delete(&services, &asked.collect::<Result<Vec<_>, _>>()?, request.version).await
+            let requested = (0..count).map(|_| Fields::read(&mut reader, request.version));
+            delete(&services, &requested.collect::<Result<Vec<_>, _>>()?, request.version).await
         }
     };
     let response = DeleteAclsResponse::default().with_filter_results(results);
@@ -46,21 +46,21 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
 
 async fn delete(
     services: &Rc<AdminServices>,
-    asked: &[Fields<'_>],
+    requested: &[Fields<'_>],
     version: i16,
 ) -> Vec<DeleteAclsFilterResult> {
-    let filters: Vec<_> = asked.iter().map(|fields| fields.filter(version)).collect();
+    let filters: Vec<_> = requested.iter().map(|fields| fields.filter(version)).collect();
     if filters.iter().flatten().filter(|filter| filter.is_by_match()).count() > ACL_MATCH_FILTERS_MAX {
         let message =
             format!("More than {ACL_MATCH_FILTERS_MAX} filters with the pattern type MATCH in one request");
-        return vec![refused(ResponseError::InvalidRequest, StrBytes::from_string(message)); asked.len()];
+        return vec![refused(ResponseError::InvalidRequest, StrBytes::from_string(message)); requested.len()];
     }
     let deleted = services.control_plane.delete_acls(filters.iter().flatten().cloned().collect()).await;
     let mut deleted = match deleted {
         Ok(deleted) => deleted.into_iter(),
         Err(error) => {
             let message = StrBytes::from_string(error.to_string());
-            return vec![refused(error.code(), message); asked.len()];
+            return vec![refused(error.code(), message); requested.len()];
         }
     };
     // A filter with an unsupported value matches nothing.

@@ -46,24 +46,24 @@ const OLDEST: i16 = 1;
 const KINDS_FROM: i16 = 3;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: DescribeConfigsRequest = match request.version {
+    let requested: DescribeConfigsRequest = match request.version {
         0 => request.decode_extended(SHAPE, OLDEST, NO_SYNONYMS)?,
         _ => request.decode(SHAPE)?,
     };
     services.control_plane.refresh_settings().await;
-    let documented = asked.include_documentation && request.version >= KINDS_FROM;
+    let documented = requested.include_documentation && request.version >= KINDS_FROM;
     let shown = Shown {
-        synonyms: asked.include_synonyms,
+        synonyms: requested.include_synonyms,
         documentation: documented,
         kinds: request.version >= KINDS_FROM,
     };
     let access = request.access(&services.authorizer);
-    let answer = |resource: &DescribeConfigsResource| {
+    let outcome = |resource: &DescribeConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let allowed = allowed(&access, Operation::DescribeConfigs, kind, name);
         result(resource, allowed.and_then(|()| describe(&services, resource)), &shown)
     };
-    let results = merged(asked.resources).iter().map(answer).collect();
+    let results = merged(requested.resources).iter().map(outcome).collect();
     let response = DescribeConfigsResponse::default().with_results(results);
     match request.version {
         0 => reply_in_version_0(&request, &response),
@@ -143,12 +143,16 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
         BROKER => {
             let id = services.metadata.image().broker.id;
             match name.parse() {
-                Ok(asked) if id == asked => Ok(describe_broker(&services.metadata.image().config, id)),
-                Ok(asked) => {
-                    let asked: i32 = asked;
+                Ok(requested) if id == requested => {
+                    Ok(describe_broker(&services.metadata.image().config, id))
+                }
+                Ok(requested) => {
+                    let requested: i32 = requested;
                     Err((
                         ResponseError::InvalidRequest,
-                        format!("Unexpected broker id, expected {id} or empty string, but received {asked}"),
+                        format!(
+                            "Unexpected broker id, expected {id} or empty string, but received {requested}"
+                        ),
                     ))
                 }
                 Err(_not_a_number) => Err((
@@ -161,11 +165,13 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
             let id = services.metadata.image().broker.id;
             let refuse = |message| Err((ResponseError::InvalidRequest, message));
             match name.parse::<i32>() {
-                Ok(asked) if asked == id => Ok(loggers::levels()
+                Ok(requested) if requested == id => Ok(loggers::levels()
                     .into_iter()
                     .map(|(name, level)| Described::logger(name, level))
                     .collect()),
-                Ok(asked) => refuse(format!("Unexpected broker id, expected {id} but received {asked}")),
+                Ok(requested) => {
+                    refuse(format!("Unexpected broker id, expected {id} but received {requested}"))
+                }
                 Err(_) if name.is_empty() => refuse("Broker id must not be empty".to_owned()),
                 Err(_not_a_number) => refuse(format!("Broker id must be an integer, but it is: {name}")),
             }
@@ -237,14 +243,14 @@ mod tests {
 
     #[test]
     fn a_resource_is_answered_once_with_all_keys_that_were_asked_for() {
-        let asked = vec![
+        let requested = vec![
             resource("a", Some(&["x"])),
             resource("b", Some(&["x"])),
             resource("a", Some(&["y"])),
             resource("b", None),
             resource("b", Some(&["y"])),
         ];
-        assert_eq!(merged(asked), [resource("a", Some(&["x", "y"])), resource("b", None)]);
+        assert_eq!(merged(requested), [resource("a", Some(&["x", "y"])), resource("b", None)]);
     }
 
     /// `7`, `+7`, `07`, `007`... were a resource each: a request of 100,000 of them was answered with as many

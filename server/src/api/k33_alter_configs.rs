@@ -29,40 +29,40 @@ const RESOURCE: &Shape = &[fixed(1), string(), array(CONFIG)];
 pub const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AlterConfigsRequest = request.decode(SHAPE)?;
+    let requested: AlterConfigsRequest = request.decode(SHAPE)?;
     let broker = services.metadata.image().broker.id;
     let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {
         allowed(&access, Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
     };
     let (mut alterations, mut refusals) = (Vec::new(), Vec::new());
-    let named = asked.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
-    for (resource, once) in asked.resources.iter().zip(each_once(named)) {
+    let named = requested.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
+    for (resource, once) in requested.resources.iter().zip(each_once(named)) {
         let planned = once.and_then(|()| allowed(resource)).and_then(|()| alteration(resource, broker));
         refusals.push(planned.map(|planned| alterations.push(planned)).err());
     }
-    let mut answers = services.alter_configs(alterations, asked.validate_only).await.into_iter();
-    let responses = asked.resources.iter().zip(refusals).map(|(resource, refusal)| {
-        let answered = || answers.next()?.err().map(|error| (error.code(), error.to_string()));
+    let mut results = services.alter_configs(alterations, requested.validate_only).await.into_iter();
+    let responses = requested.resources.iter().zip(refusals).map(|(resource, refusal)| {
+        let answered = || results.next()?.err().map(|error| (error.code(), error.to_string()));
         response(resource, refusal.or_else(answered))
     });
     request.reply(&AlterConfigsResponse::default().with_responses(responses.collect()))
 }
 
-fn alteration(asked: &AlterConfigsResource, broker: i32) -> Result<Alteration, Refusal> {
-    let resource = resource(asked.resource_type, &asked.resource_name, broker)?;
+fn alteration(requested: &AlterConfigsResource, broker: i32) -> Result<Alteration, Refusal> {
+    let resource = resource(requested.resource_type, &requested.resource_name, broker)?;
     let edit = |config: &kafka_protocol::messages::alter_configs_request::AlterableConfig| ConfigEdit {
         name: config.name.to_string(),
         kind: EditKind::Set,
         value: config.value.as_ref().map(ToString::to_string),
     };
-    Ok(Alteration { resource, edits: asked.configs.iter().map(edit).collect(), replaces: true })
+    Ok(Alteration { resource, edits: requested.configs.iter().map(edit).collect(), replaces: true })
 }
 
-fn response(asked: &AlterConfigsResource, refusal: Option<Refusal>) -> AlterConfigsResourceResponse {
+fn response(requested: &AlterConfigsResource, refusal: Option<Refusal>) -> AlterConfigsResourceResponse {
     let response = AlterConfigsResourceResponse::default()
-        .with_resource_type(asked.resource_type)
-        .with_resource_name(asked.resource_name.clone());
+        .with_resource_type(requested.resource_type)
+        .with_resource_name(requested.resource_name.clone());
     match refusal {
         None => response.with_error_message(None),
         Some((error, message)) => {

@@ -36,14 +36,14 @@ const DIR: &Shape = &[string(), array(TOPIC)];
 pub const SHAPE: &Shape = &[array(DIR)];
 
 /// A partition and the directory that it is to be in.
-type Question = (PartitionId, PathBuf);
+type Query = (PartitionId, PathBuf);
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let asked: AlterReplicaLogDirsRequest = request.decode_as(SHAPE, version)?;
+    let requested: AlterReplicaLogDirsRequest = request.decode_as(SHAPE, version)?;
     let is_allowed = request.access(&services.authorizer).allows_cluster(Operation::Alter);
-    let (mut places, mut questions) = (Vec::new(), Vec::new());
-    for dir in asked.dirs {
+    let (mut places, mut queries) = (Vec::new(), Vec::new());
+    for dir in requested.dirs {
         let path = Path::new(dir.path.as_str());
         for topic in dir.topics {
             for index in topic.partitions {
@@ -52,14 +52,14 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
                     false => Err(ResponseError::ClusterAuthorizationFailed),
                 };
                 places.push((topic.name.clone(), index, checked.as_ref().err().copied()));
-                questions.extend(checked.ok());
+                queries.extend(checked.ok());
             }
         }
     }
-    let mut answers = scatter(&services, questions, answer_all).await.into_iter();
+    let mut outcomes = scatter(&services, queries, run_queries).await.into_iter();
     let mut topics: BTreeMap<TopicName, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for (name, index, refusal) in places {
-        let answered = || answers.next().flatten().unwrap_or(Some(ResponseError::NotLeaderOrFollower));
+        let answered = || outcomes.next().flatten().unwrap_or(Some(ResponseError::NotLeaderOrFollower));
         let error = refusal.map_or_else(answered, Some);
         let result = AlterReplicaLogDirPartitionResult::default().with_partition_index(index);
         let code = error.map_or(errors::NONE, |error| error.code());
@@ -78,7 +78,7 @@ fn checked(
     path: &Path,
     topic: &str,
     index: i32,
-) -> Result<(ShardId, Question), ResponseError> {
+) -> Result<(ShardId, Query), ResponseError> {
     let is_path = |dir: &&PathBuf| std::path::absolute(dir).is_ok_and(|dir| dir == path);
     let dir = services.config.log_dirs.iter().find(is_path).ok_or(ResponseError::LogDirNotFound)?;
     let id =
@@ -86,14 +86,14 @@ fn checked(
     Ok((services.owning_shard(id), (id, dir.clone())))
 }
 
-async fn answer_all(services: Rc<DataServices>, questions: Vec<Question>) -> Vec<Option<ResponseError>> {
-    let mut answers = Vec::with_capacity(questions.len());
-    for (id, dir) in questions {
+async fn run_queries(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Option<ResponseError>> {
+    let mut outcomes = Vec::with_capacity(queries.len());
+    for (id, dir) in queries {
         let begun = services.storage.relocate(id, &dir).await;
-        answers.push(begun.err().map(|error| {
+        outcomes.push(begun.err().map(|error| {
             tracing::warn!(partition = %id, %error, "Failed to move the partition to log directory {}", dir.display());
             ResponseError::KafkaStorageError
         }));
     }
-    answers
+    outcomes
 }

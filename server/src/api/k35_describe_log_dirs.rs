@@ -50,18 +50,18 @@ struct Found {
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let asked: DescribeLogDirsRequest = request.decode_as(SHAPE, version)?;
-    let wanted: Wanted = asked.topics.map(|topics| {
+    let requested: DescribeLogDirsRequest = request.decode_as(SHAPE, version)?;
+    let wanted: Wanted = requested.topics.map(|topics| {
         let mut wanted: HashMap<String, HashSet<i32>> = HashMap::new();
         for topic in topics {
             wanted.entry(topic.topic.to_string()).or_default().extend(topic.partitions);
         }
         Arc::new(wanted)
     });
-    let questions = (0..services.shards).map(|home| (ShardId(home), wanted.clone())).collect();
-    let answers = scatter(&services, questions, look_all).await;
+    let queries = (0..services.shards).map(|owner| (ShardId(owner), wanted.clone())).collect();
+    let outcomes = scatter(&services, queries, inspect_all).await;
     let mut dirs: BTreeMap<PathBuf, Found> = BTreeMap::new();
-    for (dir, part) in answers.into_iter().flatten().flatten() {
+    for (dir, part) in outcomes.into_iter().flatten().flatten() {
         let found = dirs.entry(dir).or_default();
         found.failed |= part.failed;
         found.space = found.space.or(part.space);
@@ -72,11 +72,11 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     request.reply_as(&response, version, API.is_flexible(request.version))
 }
 
-async fn look_all(services: Rc<DataServices>, questions: Vec<Wanted>) -> Vec<Vec<(PathBuf, Found)>> {
-    questions.into_iter().map(|wanted| look(&services, &wanted)).collect()
+async fn inspect_all(services: Rc<DataServices>, queries: Vec<Wanted>) -> Vec<Vec<(PathBuf, Found)>> {
+    queries.into_iter().map(|wanted| inspect(&services, &wanted)).collect()
 }
 
-fn look(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
+fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
     let is_wanted = |topic: &str, index: i32| match wanted {
         None => true,
         Some(wanted) => wanted.get(topic).is_some_and(|indexes| indexes.contains(&index)),
@@ -92,15 +92,18 @@ fn look(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
         if log.id().topic == METADATA_TOPIC_ID || !is_wanted(&name.topic, name.partition) {
             continue;
         }
-        let mut tell = |dir: &Path, described: DescribeLogDirsPartition| {
+        let mut report = |dir: &Path, described: DescribeLogDirsPartition| {
             if let Some(found) = dirs.get_mut(dir) {
                 found.partitions.push((name.topic.clone(), described.with_partition_index(name.partition)));
             }
         };
-        tell(log.volume().dir(), described(log.size_bytes()));
+        report(log.volume().dir(), described(log.size_bytes()));
         if let Some(future) = log.relocation() {
             let lag = (log.end() - future.end()).max(0);
-            tell(future.dir(), described(future.size_bytes()).with_offset_lag(lag).with_is_future_key(true));
+            report(
+                future.dir(),
+                described(future.size_bytes()).with_offset_lag(lag).with_is_future_key(true),
+            );
         }
     }
     dirs.into_iter().collect()

@@ -35,7 +35,7 @@ pub const API: Api = Api {
 pub const SHAPE: &Shape = &[bytes()];
 
 async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: SaslAuthenticateRequest = request.decode(SHAPE)?;
+    let requested: SaslAuthenticateRequest = request.decode(SHAPE)?;
     let refused = |error: ResponseError, message: String| {
         let response = SaslAuthenticateResponse::default()
             .with_error_code(error.code())
@@ -46,7 +46,7 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
     let sasl = security.settings.sasl.as_ref();
     let taken = match sasl {
         Some(sasl) => {
-            take(&services, &request.client, sasl, &asked.auth_bytes).await.map(|taken| (sasl, taken))
+            take(&services, &request.client, sasl, &requested.auth_bytes).await.map(|taken| (sasl, taken))
         }
         None => None,
     };
@@ -59,11 +59,11 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
             refused(ResponseError::IllegalSaslState, message.to_owned())
         }
         Some((_, Ok(step))) => {
-            let (answer, limit) = match step {
-                Step::Continue(answer) => (answer, None),
-                Step::Done(answer, limit) => (answer, limit),
+            let (result, limit) = match step {
+                Step::Continue(result) => (result, None),
+                Step::Done(result, limit) => (result, limit),
             };
-            let mut response = SaslAuthenticateResponse::default().with_auth_bytes(answer.into());
+            let mut response = SaslAuthenticateResponse::default().with_auth_bytes(result.into());
             if request.version > 0 {
                 response.session_lifetime_ms = limit.map_or(0, millis);
             }
@@ -136,9 +136,9 @@ impl Authenticator for OnListener<'_> {
 
     fn token(&self, message: &[u8]) -> Result<Result<TokenIdentity, Refusal>, Denied> {
         let rules = self.sasl.tokens.as_ref().ok_or(Denied::Credentials("OAUTHBEARER"))?;
-        let judged = security::validate_token(message, rules, self.keys, self.now_ms())?;
+        let validated = security::validate_token(message, rules, self.keys, self.now_ms())?;
         // Now, because the client need not send the message that ends the exchange.
-        if let Err(Refusal { user, why, .. }) = &judged {
+        if let Err(Refusal { user, why, .. }) = &validated {
             log_failure(
                 self.services,
                 self.client,
@@ -147,7 +147,7 @@ impl Authenticator for OnListener<'_> {
                 &format!("Invalid token: {why}"),
             );
         }
-        Ok(judged)
+        Ok(validated)
     }
 
     fn now_ms(&self) -> i64 {
@@ -156,7 +156,7 @@ impl Authenticator for OnListener<'_> {
 }
 
 /// Handles a raw SASL token without Kafka framing, and responds in the same form.
-pub fn answer_bare(
+pub fn handle_bare_token(
     services: &Rc<AuthenticationServices>,
     client: &Rc<Client>,
     token: Bytes,
@@ -170,10 +170,10 @@ pub fn answer_bare(
             None => None,
         };
         match taken {
-            Some(Ok(Step::Continue(answer) | Step::Done(answer, _))) => {
-                let mut frame = BytesMut::with_capacity(answer.len() + 4);
-                frame.put_u32(u32::try_from(answer.len()).unwrap_or(0));
-                frame.put_slice(&answer);
+            Some(Ok(Step::Continue(result) | Step::Done(result, _))) => {
+                let mut frame = BytesMut::with_capacity(result.len() + 4);
+                frame.put_u32(u32::try_from(result.len()).unwrap_or(0));
+                frame.put_slice(&result);
                 Ok(Reply::Frame(Frame::from(frame.freeze())))
             }
             denied => {

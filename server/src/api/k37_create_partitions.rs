@@ -36,22 +36,22 @@ const TOPIC: &Shape = &[string(), fixed(4), array(ASSIGNMENT)];
 pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: CreatePartitionsRequest = request.decode(SHAPE)?;
+    let requested: CreatePartitionsRequest = request.decode(SHAPE)?;
     let mut named: HashMap<&str, usize> = HashMap::new();
-    for topic in &asked.topics {
+    for topic in &requested.topics {
         *named.entry(topic.name.as_str()).or_default() += 1;
     }
     let access = request.access(&services.authorizer);
-    let once = asked.topics.iter().filter(|topic| named[topic.name.as_str()] == 1);
+    let once = requested.topics.iter().filter(|topic| named[topic.name.as_str()] == 1);
     let (once, refused): (Vec<_>, Vec<_>) =
         once.partition(|topic| access.allows_topic(Operation::Alter, &topic.name));
     let expansions: Vec<Expansion> = once.iter().map(|topic| expansion(topic)).collect();
-    let limit = Duration::from_millis(u64::try_from(asked.timeout_ms).unwrap_or(0));
-    let validate_only = asked.validate_only;
+    let limit = Duration::from_millis(u64::try_from(requested.timeout_ms).unwrap_or(0));
+    let validate_only = requested.validate_only;
     let create = async |expansions: Vec<Expansion>, dry: bool| {
         services.control_plane.create_partitions(expansions, dry, limit).await
     };
-    let answers = if validate_only {
+    let outcomes = if validate_only {
         create(expansions, true).await
     } else {
         let strictly = (request.version >= STRICT_FROM, services.io.now());
@@ -64,8 +64,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     };
     let mut results: Vec<_> = once
         .iter()
-        .zip(answers)
-        .map(|(topic, answer)| match answer {
+        .zip(outcomes)
+        .map(|(topic, response)| match response {
             Ok(()) => result(topic.name.clone(), None),
             Err(error) => result(topic.name.clone(), Some((error.code(), error.to_string()))),
         })

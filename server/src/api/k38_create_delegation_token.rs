@@ -29,8 +29,8 @@ pub const SHAPE: &Shape = &[string().since(3), string().since(3), array(RENEWER)
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let asked: CreateDelegationTokenRequest = request.decode_as(SHAPE, version)?;
-    let response = match create(&services, &request, &asked).await {
+    let requested: CreateDelegationTokenRequest = request.decode_as(SHAPE, version)?;
+    let response = match create(&services, &request, &requested).await {
         Ok((token, token_hmac)) => {
             let (kind, name) = token::parts(&token.owner);
             let (requester_kind, requester) = token::parts(&token.requester);
@@ -69,26 +69,31 @@ fn without_requester(response: CreateDelegationTokenResponse) -> CreateDelegatio
 async fn create(
     services: &Rc<AdminServices>,
     request: &Request,
-    asked: &CreateDelegationTokenRequest,
+    requested: &CreateDelegationTokenRequest,
 ) -> Result<(DelegationTokenRecord, Vec<u8>), ResponseError> {
     let (requester, config) = token::requester(services, request)?;
-    let named = asked.owner_principal_name.as_ref().filter(|name| !name.is_empty());
+    let named = requested.owner_principal_name.as_ref().filter(|name| !name.is_empty());
     let owner = named.map_or_else(
         || requester.clone(),
-        |name| format!("{}:{}", asked.owner_principal_type.as_deref().unwrap_or("User"), name.as_str()),
+        |name| format!("{}:{}", requested.owner_principal_type.as_deref().unwrap_or("User"), name.as_str()),
     );
     let access = request.access(&services.authorizer);
     if owner != requester && !access.allows(Operation::CreateTokens, ResourceKind::User, &owner) {
         return Err(ResponseError::DelegationTokenAuthorizationFailed);
     }
     if token::split(&owner).0 != "User"
-        || asked.renewers.iter().any(|renewer| &*renewer.principal_type != "User")
+        || requested.renewers.iter().any(|renewer| &*renewer.principal_type != "User")
     {
         return Err(ResponseError::InvalidPrincipalType);
     }
-    let renewers = asked.renewers.iter().map(|renewer| format!("User:{}", renewer.principal_name.as_str()));
-    let wanted =
-        TokenRequest { owner, requester, renewers: renewers.collect(), lifetime_ms: asked.max_lifetime_ms };
+    let renewers =
+        requested.renewers.iter().map(|renewer| format!("User:{}", renewer.principal_name.as_str()));
+    let wanted = TokenRequest {
+        owner,
+        requester,
+        renewers: renewers.collect(),
+        lifetime_ms: requested.max_lifetime_ms,
+    };
     let random = (u128::from(services.io.random()) << 64 | u128::from(services.io.random())).to_be_bytes();
     let token = delegation::create(wanted, config, random, services.io.wall_clock_ms());
     let record = token.clone();

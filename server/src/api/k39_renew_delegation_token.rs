@@ -24,10 +24,14 @@ pub const SHAPE: &Shape = &[bytes(), fixed(8)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let asked: RenewDelegationTokenRequest = request.decode_as(SHAPE, version)?;
-    let turned =
-        token::change(&services, &request, asked.hmac.clone(), ExpiryChange::Renew(asked.renew_period_ms))
-            .await;
+    let requested: RenewDelegationTokenRequest = request.decode_as(SHAPE, version)?;
+    let turned = token::change(
+        &services,
+        &request,
+        requested.hmac.clone(),
+        ExpiryChange::Renew(requested.renew_period_ms),
+    )
+    .await;
     let response = RenewDelegationTokenResponse::default()
         .with_error_code(turned.as_ref().err().map_or(0, ResponseError::code))
         .with_expiry_timestamp_ms(turned.unwrap_or(-1));

@@ -24,12 +24,12 @@ pub const SHAPE: &Shape = &[bytes(), fixed(8)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let asked: ExpireDelegationTokenRequest = request.decode_as(SHAPE, version)?;
+    let requested: ExpireDelegationTokenRequest = request.decode_as(SHAPE, version)?;
     let turned = token::change(
         &services,
         &request,
-        asked.hmac.clone(),
-        ExpiryChange::Expire(asked.expiry_time_period_ms),
+        requested.hmac.clone(),
+        ExpiryChange::Expire(requested.expiry_time_period_ms),
     )
     .await;
     let response = ExpireDelegationTokenResponse::default()

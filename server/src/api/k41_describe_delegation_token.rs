@@ -34,8 +34,8 @@ pub const SHAPE: &Shape = &[array(OWNER)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);
-    let asked: DescribeDelegationTokenRequest = request.decode_as(SHAPE, version)?;
-    let response = match describe(&services, &request, &asked) {
+    let requested: DescribeDelegationTokenRequest = request.decode_as(SHAPE, version)?;
+    let response = match describe(&services, &request, &requested) {
         Ok(tokens) => DescribeDelegationTokenResponse::default().with_tokens(tokens),
         Err(error) => DescribeDelegationTokenResponse::default().with_error_code(error.code()),
     };
@@ -45,10 +45,10 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
 fn describe(
     services: &AdminServices,
     request: &Request,
-    asked: &DescribeDelegationTokenRequest,
+    requested: &DescribeDelegationTokenRequest,
 ) -> Result<Vec<DescribedDelegationToken>, ResponseError> {
     let (principal, config) = token::requester(services, request)?;
-    let owners = asked.owners.as_ref().map(|owners| {
+    let owners = requested.owners.as_ref().map(|owners| {
         let owner = |owner: &DescribeDelegationTokenOwner| {
             format!("{}:{}", owner.principal_type.as_str(), owner.principal_name.as_str())
         };

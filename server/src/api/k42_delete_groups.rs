@@ -27,12 +27,12 @@ pub const API: Api = Api {
 pub const SHAPE: &Shape = &[plain_array(&string())];
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut asked: DeleteGroupsRequest = request.decode(SHAPE)?;
+    let mut requested: DeleteGroupsRequest = request.decode(SHAPE)?;
     let mut seen = std::collections::HashSet::new();
-    asked.groups_names.retain(|group| seen.insert(group.clone()));
+    requested.groups_names.retain(|group| seen.insert(group.clone()));
     let access = request.access(&services.authorizer);
     let (allowed, refused): (Vec<_>, Vec<_>) =
-        asked.groups_names.into_iter().partition(|group| access.allows_group(Operation::Delete, group));
+        requested.groups_names.into_iter().partition(|group| access.allows_group(Operation::Delete, group));
     let deleted =
         group::delete(&services.groups, allowed.iter().map(|group| group.0.clone()).collect()).await;
     let results = allowed.into_iter().zip(deleted).map(|(group, result)| {

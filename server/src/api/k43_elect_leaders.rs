@@ -46,34 +46,34 @@ fn election(kind: i8) -> Option<Election> {
 const CODE_FROM: i16 = 1;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: ElectLeadersRequest = request.decode(SHAPE)?;
+    let requested: ElectLeadersRequest = request.decode(SHAPE)?;
     if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
-        return request.reply(&refused(&asked, request.version));
+        return request.reply(&refused(&requested, request.version));
     }
-    let election = election(asked.election_type);
+    let election = election(requested.election_type);
     let unknown_kind = election.is_none();
     let mut controls = services.control_plane.is_controller();
     if let Some(election) = election.filter(|_| controls) {
-        let partitions = asked.topic_partitions.as_deref().map(named);
+        let partitions = requested.topic_partitions.as_deref().map(named);
         match services.control_plane.elect_leaders(election, partitions).await {
-            Some(Ok(elected)) => return request.reply(&told(elected)),
+            Some(Ok(elected)) => return request.reply(&reported(elected)),
             // The controller has moved to another broker.
             Some(Err(_)) => controls = false,
             None => (),
         }
     }
     let image = services.metadata.image();
-    let answer = |index: i32, topic: &str| match unknown_kind {
+    let outcome = |index: i32, topic: &str| match unknown_kind {
         _ if !controls => (ResponseError::NotController, None),
         true => (ResponseError::InvalidRequest, Some("Unknown election type.")),
         false => {
-            let error = elect(&image, topic, index, asked.election_type);
+            let error = elect(&image, topic, index, requested.election_type);
             (error, Some(message(error)))
         }
     };
     let topic = |topic: TopicPartitions| {
         let results = topic.partitions.iter().map(|index| {
-            let (error, message) = answer(*index, &topic.topic);
+            let (error, message) = outcome(*index, &topic.topic);
             PartitionResult::default()
                 .with_partition_id(*index)
                 .with_error_code(error.code())
@@ -82,7 +82,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         let results = results.collect();
         ReplicaElectionResult::default().with_topic(topic.topic).with_partition_result(results)
     };
-    let results = asked.topic_partitions.unwrap_or_default().into_iter().map(topic).collect();
+    let results = requested.topic_partitions.unwrap_or_default().into_iter().map(topic).collect();
     let mut response = ElectLeadersResponse::default().with_replica_election_results(results);
     if controls && unknown_kind && request.version >= CODE_FROM {
         response.error_code = ResponseError::InvalidRequest.code();
@@ -90,14 +90,14 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&response)
 }
 
-fn refused(asked: &ElectLeadersRequest, version: i16) -> ElectLeadersResponse {
+fn refused(requested: &ElectLeadersRequest, version: i16) -> ElectLeadersResponse {
     let code = ResponseError::ClusterAuthorizationFailed.code();
     let of = |topic: &TopicPartitions| {
         let result = |index: &i32| PartitionResult::default().with_partition_id(*index).with_error_code(code);
         let results = topic.partitions.iter().map(result).collect();
         ReplicaElectionResult::default().with_topic(topic.topic.clone()).with_partition_result(results)
     };
-    let results = asked.topic_partitions.iter().flatten().map(of).collect();
+    let results = requested.topic_partitions.iter().flatten().map(of).collect();
     let mut response = ElectLeadersResponse::default().with_replica_election_results(results);
     if version >= CODE_FROM {
         response.error_code = code;
@@ -114,7 +114,7 @@ fn named(topics: &[TopicPartitions]) -> Vec<(String, i32)> {
 }
 
 /// Groups the controller's results by topic.
-fn told(elected: Vec<ElectionResult>) -> ElectLeadersResponse {
+fn reported(elected: Vec<ElectionResult>) -> ElectLeadersResponse {
     let mut results: Vec<ReplicaElectionResult> = Vec::new();
     for ((topic, index), done) in elected {
         let result = PartitionResult::default().with_partition_id(index);

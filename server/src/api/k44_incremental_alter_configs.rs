@@ -43,17 +43,17 @@ const APPEND: i8 = 2;
 const SUBTRACT: i8 = 3;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: IncrementalAlterConfigsRequest = request.decode(SHAPE)?;
+    let requested: IncrementalAlterConfigsRequest = request.decode(SHAPE)?;
     let broker = services.metadata.image().broker.id;
     let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {
         allowed(&access, Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
     };
     let (mut alterations, mut outcomes) = (Vec::new(), Vec::new());
-    let named = asked.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
-    for (resource, once) in asked.resources.iter().zip(each_once(named)) {
+    let named = requested.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
+    for (resource, once) in requested.resources.iter().zip(each_once(named)) {
         let planned = once.and_then(|()| allowed(resource)).and_then(|()| match resource.resource_type {
-            BROKER_LOGGER => alter_loggers(resource, broker, asked.validate_only).map(|()| Outcome::Done),
+            BROKER_LOGGER => alter_loggers(resource, broker, requested.validate_only).map(|()| Outcome::Done),
             _ => {
                 alterations.push(alteration(resource, broker)?);
                 Ok(Outcome::Planned)
@@ -61,13 +61,13 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         });
         outcomes.push(planned.unwrap_or_else(Outcome::Refused));
     }
-    let mut answers = services.alter_configs(alterations, asked.validate_only).await.into_iter();
-    let responses = asked.resources.iter().zip(outcomes).map(|(resource, outcome)| {
+    let mut results = services.alter_configs(alterations, requested.validate_only).await.into_iter();
+    let responses = requested.resources.iter().zip(outcomes).map(|(resource, outcome)| {
         let refusal = match outcome {
             Outcome::Refused(refusal) => Some(refusal),
             Outcome::Done => None,
             Outcome::Planned => {
-                answers.next().and_then(Result::err).map(|error| (error.code(), error.to_string()))
+                results.next().and_then(Result::err).map(|error| (error.code(), error.to_string()))
             }
         };
         response(resource, refusal)
@@ -83,10 +83,10 @@ enum Outcome {
 }
 
 /// Sets the levels of loggers, all of a request's or none.
-fn alter_loggers(asked: &AlterConfigsResource, broker: i32, validate_only: bool) -> Result<(), Refusal> {
-    let edits = edits(asked)?;
+fn alter_loggers(requested: &AlterConfigsResource, broker: i32, validate_only: bool) -> Result<(), Refusal> {
+    let edits = edits(requested)?;
     metadata::check_edits(&edits).map_err(|error| (error.code(), error.to_string()))?;
-    own_id(&asked.resource_name, broker)?;
+    own_id(&requested.resource_name, broker)?;
     for (logger, level) in logger_levels(&edits)?.into_iter().filter(|_| !validate_only) {
         loggers::set(logger, level).map_err(|error| (ResponseError::InvalidConfig, error.to_string()))?;
     }
@@ -115,14 +115,14 @@ fn logger_levels(edits: &[ConfigEdit]) -> Result<Vec<(&str, Option<&str>)>, Refu
     Ok(levels)
 }
 
-fn alteration(asked: &AlterConfigsResource, broker: i32) -> Result<Alteration, Refusal> {
-    let resource = resource(asked.resource_type, &asked.resource_name, broker)?;
-    Ok(Alteration { resource, edits: edits(asked)?, replaces: false })
+fn alteration(requested: &AlterConfigsResource, broker: i32) -> Result<Alteration, Refusal> {
+    let resource = resource(requested.resource_type, &requested.resource_name, broker)?;
+    Ok(Alteration { resource, edits: edits(requested)?, replaces: false })
 }
 
-fn edits(asked: &AlterConfigsResource) -> Result<Vec<ConfigEdit>, Refusal> {
-    let mut edits = Vec::with_capacity(asked.configs.len());
-    for config in &asked.configs {
+fn edits(requested: &AlterConfigsResource) -> Result<Vec<ConfigEdit>, Refusal> {
+    let mut edits = Vec::with_capacity(requested.configs.len());
+    for config in &requested.configs {
         let kind = match config.config_operation {
             SET => EditKind::Set,
             DELETE => EditKind::Delete,
@@ -141,10 +141,10 @@ fn edits(asked: &AlterConfigsResource) -> Result<Vec<ConfigEdit>, Refusal> {
     Ok(edits)
 }
 
-fn response(asked: &AlterConfigsResource, refusal: Option<Refusal>) -> AlterConfigsResourceResponse {
+fn response(requested: &AlterConfigsResource, refusal: Option<Refusal>) -> AlterConfigsResourceResponse {
     let response = AlterConfigsResourceResponse::default()
-        .with_resource_type(asked.resource_type)
-        .with_resource_name(asked.resource_name.clone());
+        .with_resource_type(requested.resource_type)
+        .with_resource_name(requested.resource_name.clone());
     match refusal {
         None => response.with_error_message(None),
         Some((error, message)) => {
@@ -168,11 +168,11 @@ mod tests {
                 .with_value(value.map(StrBytes::from_static_str))
         };
         let said = |configs: Vec<AlterableConfig>| {
-            let asked = AlterConfigsResource::default()
+            let requested = AlterConfigsResource::default()
                 .with_resource_type(BROKER_LOGGER)
                 .with_resource_name(StrBytes::from_static_str("7"))
                 .with_configs(configs);
-            alter_loggers(&asked, 7, true).unwrap_err()
+            alter_loggers(&requested, 7, true).unwrap_err()
         };
         let invalid = |text: &str| (ResponseError::InvalidRequest, text.to_owned());
         let twice = vec![edit("root", SET, Some("INFO")), edit("root", SET, Some("DEBUG"))];

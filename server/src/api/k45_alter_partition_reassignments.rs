@@ -38,31 +38,33 @@ pub const SHAPE: &Shape = &[fixed(4), fixed(1).since(1), array(TOPIC)];
 type Refusal = (ResponseError, String);
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AlterPartitionReassignmentsRequest = request.decode(SHAPE)?;
-    let judged = if services.control_plane.is_controller() { judge(&services, &asked).await } else { None };
-    let Some(judged) = judged else {
+    let requested: AlterPartitionReassignmentsRequest = request.decode(SHAPE)?;
+    let validated =
+        if services.control_plane.is_controller() { validate(&services, &requested).await } else { None };
+    let Some(validated) = validated else {
         let refused = AlterPartitionReassignmentsResponse::default()
             .with_error_code(ResponseError::NotController.code())
             .with_error_message(Some(StrBytes::from_static_str(errors::NOT_CONTROLLER)));
         return request.reply(&refused);
     };
-    let mut judged = judged.into_iter();
-    let topics = asked.topics.into_iter().map(|topic| {
-        let answers = topic.partitions.iter().zip(judged.by_ref());
-        let partitions =
-            answers.map(|(partition, judged)| answer(partition.partition_index, judged)).collect();
+    let mut validated = validated.into_iter();
+    let topics = requested.topics.into_iter().map(|topic| {
+        let results = topic.partitions.iter().zip(validated.by_ref());
+        let partitions = results
+            .map(|(partition, validated)| build_response(partition.partition_index, validated))
+            .collect();
         ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
     });
     let response = AlterPartitionReassignmentsResponse::default()
-        .with_allow_replication_factor_change(asked.allow_replication_factor_change)
+        .with_allow_replication_factor_change(requested.allow_replication_factor_change)
         .with_error_message(Some(StrBytes::from_static_str("")))
         .with_responses(topics.collect());
     request.reply(&response)
 }
 
-fn answer(index: i32, judged: Result<(), Refusal>) -> ReassignablePartitionResponse {
+fn build_response(index: i32, validated: Result<(), Refusal>) -> ReassignablePartitionResponse {
     let response = ReassignablePartitionResponse::default().with_partition_index(index);
-    match judged {
+    match validated {
         Ok(()) => response.with_error_message(None),
         Err((error, message)) => {
             response.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)))
@@ -71,11 +73,12 @@ fn answer(index: i32, judged: Result<(), Refusal>) -> ReassignablePartitionRespo
 }
 
 /// One result per partition, in request order, or `None` if another broker is the controller.
-async fn judge(
+async fn validate(
     services: &AdminServices,
-    asked: &AlterPartitionReassignmentsRequest,
+    requested: &AlterPartitionReassignmentsRequest,
 ) -> Option<Vec<Result<(), Refusal>>> {
-    let partitions = asked.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
+    let partitions =
+        requested.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)));
     let wanted = partitions.map(|(topic, partition)| {
         let name = (topic.name.to_string(), partition.partition_index);
         checked(partition).map(|target| (name, target))
@@ -93,14 +96,14 @@ async fn judge(
     let verdict = |wanted: Result<ReassignmentTarget, Refusal>| {
         let target = wanted?;
         let moved = moved.next().unwrap_or(Err(ReassignmentError::NotStored));
-        moved.map_err(|refusal| told(refusal, &target))
+        moved.map_err(|refusal| reported(refusal, &target))
     };
     Some(wanted.into_iter().map(verdict).collect())
 }
 
 /// The target replicas of a partition, if the list is well-formed.
-fn checked(asked: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusal> {
-    let Some(replicas) = &asked.replicas else { return Ok(None) };
+fn checked(requested: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusal> {
+    let Some(replicas) = &requested.replicas else { return Ok(None) };
     let invalid = |message| Err((ResponseError::InvalidReplicaAssignment, message));
     let distinct: HashSet<&BrokerId> = replicas.iter().collect();
     let replicas: Vec<i32> = replicas.iter().map(|id| id.0).collect();
@@ -136,7 +139,7 @@ fn stay(
 }
 
 /// Kafka's message for it.
-fn told(refusal: ReassignmentError, ((topic, index), target): &ReassignmentTarget) -> Refusal {
+fn reported(refusal: ReassignmentError, ((topic, index), target): &ReassignmentTarget) -> Refusal {
     match refusal {
         ReassignmentError::Unknown => {
             (ResponseError::UnknownTopicOrPartition, "The partition does not exist.".to_owned())
@@ -178,11 +181,11 @@ mod tests {
     fn refusal(image: &MetadataImage, topic: &str, ids: Option<&[i32]>) -> String {
         let ids = ids.map(|ids| ids.iter().copied().map(BrokerId).collect());
         let partition = ReassignablePartition::default().with_partition_index(0).with_replicas(ids);
-        let judged = checked(&partition).and_then(|target| {
+        let validated = checked(&partition).and_then(|target| {
             let wanted = ((topic.to_owned(), 0), target);
-            stay(image, &wanted).map_err(|refusal| told(refusal, &wanted))
+            stay(image, &wanted).map_err(|refusal| reported(refusal, &wanted))
         });
-        judged.err().map(|(_, message)| message).unwrap_or_default()
+        validated.err().map(|(_, message)| message).unwrap_or_default()
     }
 
     #[test]

@@ -35,13 +35,13 @@ const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 pub const SHAPE: &Shape = &[fixed(4), array(TOPIC)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: ListPartitionReassignmentsRequest = request.decode(SHAPE)?;
+    let requested: ListPartitionReassignmentsRequest = request.decode(SHAPE)?;
     if !services.control_plane.is_controller() {
         return request.reply(&not_controller());
     }
-    let partitions = asked.topics.as_deref().map(named);
+    let partitions = requested.topics.as_deref().map(named);
     let topics = match services.control_plane.reassignments(partitions).await {
-        None => ongoing(&services.metadata.image(), &asked),
+        None => ongoing(&services.metadata.image(), &requested),
         Some(Ok(moving)) => by_topic(moving),
         // The controller has moved to another broker.
         Some(Err(_)) => return request.reply(&not_controller()),
@@ -70,7 +70,7 @@ fn named(topics: &[ListPartitionReassignmentsTopics]) -> Vec<(String, i32)> {
 fn by_topic(moving: Vec<Reassignment>) -> Vec<OngoingTopicReassignment> {
     let mut topics: Vec<OngoingTopicReassignment> = Vec::new();
     for Reassignment { partition: (topic, index), replicas, adding, removing } in moving {
-        let partition = told(index, &replicas, &adding, &removing);
+        let partition = reported(index, &replicas, &adding, &removing);
         match topics.last_mut().filter(|last| last.name.as_str() == topic) {
             Some(last) => last.partitions.push(partition),
             None => {
@@ -84,7 +84,7 @@ fn by_topic(moving: Vec<Reassignment>) -> Vec<OngoingTopicReassignment> {
     topics
 }
 
-fn told(index: i32, replicas: &[i32], adding: &[i32], removing: &[i32]) -> OngoingPartitionReassignment {
+fn reported(index: i32, replicas: &[i32], adding: &[i32], removing: &[i32]) -> OngoingPartitionReassignment {
     OngoingPartitionReassignment::default()
         .with_partition_index(index)
         .with_replicas(broker_ids(replicas))
@@ -95,15 +95,15 @@ fn told(index: i32, replicas: &[i32], adding: &[i32], removing: &[i32]) -> Ongoi
 /// Of the topics that are asked for, or of all.
 fn ongoing(
     image: &MetadataImage,
-    asked: &ListPartitionReassignmentsRequest,
+    requested: &ListPartitionReassignmentsRequest,
 ) -> Vec<OngoingTopicReassignment> {
-    let Some(topics) = &asked.topics else {
+    let Some(topics) = &requested.topics else {
         let all = |topic: &Arc<Topic>| moving(topic, topic.partition_ids().map(|id| id.index));
         return image.topics().filter_map(all).collect();
     };
-    let named = topics.iter().filter_map(|asked| {
-        let wanted: BTreeSet<i32> = asked.partition_indexes.iter().copied().collect();
-        moving(image.topic(&asked.name)?, wanted)
+    let named = topics.iter().filter_map(|requested| {
+        let wanted: BTreeSet<i32> = requested.partition_indexes.iter().copied().collect();
+        moving(image.topic(&requested.name)?, wanted)
     });
     named.collect()
 }
@@ -113,7 +113,7 @@ fn moving(topic: &Topic, partitions: impl IntoIterator<Item = i32>) -> Option<On
     let moving = |index| {
         let placement = &topic.state(index)?.placement;
         let is_moving = !(placement.adding.is_empty() && placement.removing.is_empty());
-        is_moving.then(|| told(index, &placement.replicas, &placement.adding, &placement.removing))
+        is_moving.then(|| reported(index, &placement.replicas, &placement.adding, &placement.removing))
     };
     let partitions: Vec<_> = partitions.into_iter().filter_map(moving).collect();
     let name = || TopicName(StrBytes::from_string(topic.name.clone()));

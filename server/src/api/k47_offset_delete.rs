@@ -30,16 +30,16 @@ const TOPIC: &Shape = &[string(), array(&[fixed(4)])];
 pub const SHAPE: &Shape = &[string(), array(TOPIC)];
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: OffsetDeleteRequest = request.decode(SHAPE)?;
+    let requested: OffsetDeleteRequest = request.decode(SHAPE)?;
     let access = request.access(&services.authorizer);
-    if !access.allows_group(Operation::Delete, &asked.group_id) {
+    if !access.allows_group(Operation::Delete, &requested.group_id) {
         let code = ResponseError::GroupAuthorizationFailed.code();
         return request.reply(&OffsetDeleteResponse::default().with_error_code(code));
     }
     let (mut known, mut partitions) = (Vec::new(), Vec::new());
     {
         let image = services.metadata.image();
-        for topic in &asked.topics {
+        for topic in &requested.topics {
             let is_allowed = access.allows_topic(Operation::Read, &topic.name);
             for partition in &topic.partitions {
                 let exists = image.partition(&topic.name, partition.partition_index).is_some();
@@ -54,8 +54,8 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
             }
         }
     }
-    match group::delete_offsets(&services.groups, asked.group_id.0.clone(), partitions).await {
-        Ok(results) => request.reply(&respond(asked, &known, results)),
+    match group::delete_offsets(&services.groups, requested.group_id.0.clone(), partitions).await {
+        Ok(results) => request.reply(&respond(requested, &known, results)),
         Err(error) => {
             request.reply(&OffsetDeleteResponse::default().with_error_code(errors::of_group(error).code()))
         }
@@ -63,7 +63,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
 }
 
 fn respond(
-    asked: OffsetDeleteRequest,
+    requested: OffsetDeleteRequest,
     known: &[Result<(), ResponseError>],
     results: Vec<Result<(), GroupError>>,
 ) -> OffsetDeleteResponse {
@@ -73,7 +73,7 @@ fn respond(
         Some(Err(error)) => error.code(),
         None => ResponseError::UnknownTopicOrPartition.code(),
     };
-    let topics = asked.topics.into_iter().map(|topic| {
+    let topics = requested.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             OffsetDeleteResponsePartition::default()
                 .with_partition_index(partition.partition_index)

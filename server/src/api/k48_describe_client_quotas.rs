@@ -37,13 +37,13 @@ enum Wanted<'a> {
 type Filter<'a> = Vec<(&'static str, Wanted<'a>)>;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: DescribeClientQuotasRequest = request.decode(SHAPE)?;
+    let requested: DescribeClientQuotasRequest = request.decode(SHAPE)?;
     let response = DescribeClientQuotasResponse::default();
-    let response = match filter(&asked.components) {
+    let response = match filter(&requested.components) {
         Ok(filter) => {
             services.control_plane.refresh_settings().await;
             let image = services.metadata.image();
-            let all = image.quotas().iter().filter(|(entity, _)| matches(entity, &filter, asked.strict));
+            let all = image.quotas().iter().filter(|(entity, _)| matches(entity, &filter, requested.strict));
             let entries = all.map(|(entity, quotas)| {
                 let value = |(key, value): (&String, &f64)| {
                     ValueData::default().with_key(StrBytes::from_string(key.clone())).with_value(*value)
@@ -121,7 +121,7 @@ fn filter(components: &[ComponentData]) -> Result<Filter<'_>, (ResponseError, St
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::quota::Name;
+    use thalweg_metadata::quota::Name;
 
     #[test]
     fn a_filter_finds_what_has_all_that_it_names() {

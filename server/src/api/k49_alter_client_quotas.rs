@@ -7,7 +7,9 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntryData as Asked};
+use kafka_protocol::messages::alter_client_quotas_request::{
+    AlterClientQuotasRequest, EntryData as Requested,
+};
 use kafka_protocol::messages::alter_client_quotas_response::{
     AlterClientQuotasResponse, EntityData, EntryData,
 };
@@ -34,8 +36,8 @@ const ENTRY: &Shape = &[array(ENTITY), array(OP)];
 pub const SHAPE: &Shape = &[array(ENTRY), fixed(1)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AlterClientQuotasRequest = request.decode(SHAPE)?;
-    let judged: Vec<Result<QuotaChange, String>> = {
+    let requested: AlterClientQuotasRequest = request.decode(SHAPE)?;
+    let validated: Vec<Result<QuotaChange, String>> = {
         let image = services.metadata.image();
         let bytes = |entity: &Entity| entity.parts().iter().filter_map(|(_, name)| name.map(str::len)).sum();
         let mut occupancy = Occupancy::of(image.quotas().iter().map(|(entity, _)| bytes(entity)));
@@ -48,18 +50,18 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
                 Ok(change)
             }
         };
-        asked.entries.iter().map(|entry| judge(entry).and_then(&mut admitted)).collect()
+        requested.entries.iter().map(|entry| validate(entry).and_then(&mut admitted)).collect()
     };
-    let changes: Vec<QuotaChange> = judged.iter().flatten().cloned().collect();
-    let idle = asked.validate_only || changes.is_empty();
+    let changes: Vec<QuotaChange> = validated.iter().flatten().cloned().collect();
+    let idle = requested.validate_only || changes.is_empty();
     let stored = if idle { Ok(()) } else { services.control_plane.set_quotas(changes).await };
-    let answer = |(asked, judged): (Asked, Result<QuotaChange, String>)| {
-        let outcome = judged.map_err(|message| (ResponseError::InvalidRequest, message));
+    let response = |(requested, validated): (Requested, Result<QuotaChange, String>)| {
+        let outcome = validated.map_err(|message| (ResponseError::InvalidRequest, message));
         let outcome = outcome.and_then(|_| match &stored {
             Ok(()) => Ok(()),
             Err(error) => Err((error.code(), error.to_string())),
         });
-        let entity = asked.entity.into_iter().map(|entity| {
+        let entity = requested.entity.into_iter().map(|entity| {
             EntityData::default().with_entity_type(entity.entity_type).with_entity_name(entity.entity_name)
         });
         let entry = EntryData::default().with_entity(entity.collect());
@@ -70,15 +72,15 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
             }
         }
     };
-    let entries = asked.entries.into_iter().zip(judged).map(answer).collect();
+    let entries = requested.entries.into_iter().zip(validated).map(response).collect();
     request.reply(&AlterClientQuotasResponse::default().with_entries(entries))
 }
 
-fn judge(asked: &Asked) -> Result<QuotaChange, String> {
-    let parts = asked.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
+fn validate(requested: &Requested) -> Result<QuotaChange, String> {
+    let parts = requested.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
     let entity = Entity::of(parts).map_err(|error| error.to_string())?;
     check_address(&entity).map_err(|misfit| misfit.to_string())?;
-    let quotas = asked.ops.iter().map(|op| {
+    let quotas = requested.ops.iter().map(|op| {
         let value = if op.remove { None } else { Some(value_of(&entity, &op.key, op.value)?) };
         Ok((op.key.to_string(), value))
     });

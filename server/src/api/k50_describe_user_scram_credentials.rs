@@ -28,11 +28,11 @@ const USER: &Shape = &[string()];
 pub const SHAPE: &Shape = &[array(USER)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: DescribeUserScramCredentialsRequest = request.decode(SHAPE)?;
+    let requested: DescribeUserScramCredentialsRequest = request.decode(SHAPE)?;
     services.control_plane.refresh_settings().await;
     let image = services.metadata.image();
     let names: Vec<String> =
-        asked.users.unwrap_or_default().iter().map(|user| user.name.to_string()).collect();
+        requested.users.unwrap_or_default().iter().map(|user| user.name.to_string()).collect();
     let mut counts: HashMap<&str, usize> = HashMap::new();
     names.iter().for_each(|name| *counts.entry(name).or_default() += 1);
     let results = if names.is_empty() {

@@ -45,19 +45,19 @@ type Refusal = (ResponseError, &'static str);
 /// What becomes of one credential; None deletes it.
 type Change = (Mechanism, Option<Credential>);
 
-type Judged = Result<Change, Refusal>;
+type Validated = Result<Change, Refusal>;
 
 /// All changes of each user, in the order of the request.
 type Plan<'a> = Vec<(&'a StrBytes, Result<Vec<Change>, Refusal>)>;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: AlterUserScramCredentialsRequest = request.decode(SHAPE)?;
+    let requested: AlterUserScramCredentialsRequest = request.decode(SHAPE)?;
     let plan = if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
-        refuse_all(&asked, (ResponseError::ClusterAuthorizationFailed, "Cluster authorization failed."))
+        refuse_all(&requested, (ResponseError::ClusterAuthorizationFailed, "Cluster authorization failed."))
     } else if services.control_plane.is_controller() {
-        plan(&asked, &services.metadata.image())
+        plan(&requested, &services.metadata.image())
     } else {
-        refuse_all(&asked, (ResponseError::NotController, errors::NOT_CONTROLLER))
+        refuse_all(&requested, (ResponseError::NotController, errors::NOT_CONTROLLER))
     };
     // Each user gets a result of its own, so users are stored together only if that is atomic.
     let together = if services.control_plane.sets_users_atomically() { plan.len().max(1) } else { 1 };
@@ -88,15 +88,15 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&AlterUserScramCredentialsResponse::default().with_results(results))
 }
 
-fn refuse_all(asked: &AlterUserScramCredentialsRequest, refusal: Refusal) -> Plan<'_> {
-    let deletions = asked.deletions.iter().map(|deletion| &deletion.name);
-    let users = deletions.chain(asked.upsertions.iter().map(|upsertion| &upsertion.name));
+fn refuse_all(requested: &AlterUserScramCredentialsRequest, refusal: Refusal) -> Plan<'_> {
+    let deletions = requested.deletions.iter().map(|deletion| &deletion.name);
+    let users = deletions.chain(requested.upsertions.iter().map(|upsertion| &upsertion.name));
     by_user(users.map(|user| (user, Err(refusal))))
 }
 
-fn plan<'a>(asked: &'a AlterUserScramCredentialsRequest, image: &MetadataImage) -> Plan<'a> {
-    let deletions = asked.deletions.iter().map(|deletion| (&deletion.name, delete(deletion)));
-    let upsertions = asked.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(upsertion)));
+fn plan<'a>(requested: &'a AlterUserScramCredentialsRequest, image: &MetadataImage) -> Plan<'a> {
+    let deletions = requested.deletions.iter().map(|deletion| (&deletion.name, delete(deletion)));
+    let upsertions = requested.upsertions.iter().map(|upsertion| (&upsertion.name, upsert(upsertion)));
     let mut plan = by_user(deletions.chain(upsertions));
     let mut occupancy = Occupancy::of(image.users().map(|(user, _)| user.len()));
     for (user, planned) in &mut plan {
@@ -110,14 +110,14 @@ fn plan<'a>(asked: &'a AlterUserScramCredentialsRequest, image: &MetadataImage) 
 }
 
 /// One error rejects all changes of that user. If there are several, the last one is reported, as in Kafka.
-fn by_user<'a>(judged: impl Iterator<Item = (&'a StrBytes, Judged)>) -> Plan<'a> {
+fn by_user<'a>(validated: impl Iterator<Item = (&'a StrBytes, Validated)>) -> Plan<'a> {
     let (mut places, mut plan) = (HashMap::new(), Plan::new());
-    for (user, judged) in judged {
+    for (user, validated) in validated {
         let place = *places.entry(user).or_insert_with(|| {
             plan.push((user, Ok(Vec::new())));
             plan.len() - 1
         });
-        match (&mut plan[place].1, judged) {
+        match (&mut plan[place].1, validated) {
             (planned, Err(refusal)) => *planned = Err(refusal),
             (Ok(changes), Ok(change)) => changes.push(change),
             (Err(_), Ok(_)) => {}
@@ -126,23 +126,23 @@ fn by_user<'a>(judged: impl Iterator<Item = (&'a StrBytes, Judged)>) -> Plan<'a>
     plan
 }
 
-fn delete(asked: &ScramCredentialDeletion) -> Judged {
-    Ok((check(&asked.name, asked.mechanism)?, None))
+fn delete(requested: &ScramCredentialDeletion) -> Validated {
+    Ok((check(&requested.name, requested.mechanism)?, None))
 }
 
-fn upsert(asked: &ScramCredentialUpsertion) -> Judged {
-    let mechanism = check(&asked.name, asked.mechanism)?;
-    if asked.iterations < *SCRAM_ITERATIONS.start() {
+fn upsert(requested: &ScramCredentialUpsertion) -> Validated {
+    let mechanism = check(&requested.name, requested.mechanism)?;
+    if requested.iterations < *SCRAM_ITERATIONS.start() {
         return Err((ResponseError::UnacceptableCredential, "Too few iterations"));
     }
-    if asked.iterations > *SCRAM_ITERATIONS.end() {
+    if requested.iterations > *SCRAM_ITERATIONS.end() {
         return Err((ResponseError::UnacceptableCredential, "Too many iterations"));
     }
-    if asked.salt.len() > SCRAM_SALT_BYTES_MAX {
+    if requested.salt.len() > SCRAM_SALT_BYTES_MAX {
         return Err((ResponseError::UnacceptableCredential, "Salt is too long"));
     }
-    let (salt, salted) = (asked.salt.to_vec(), &asked.salted_password);
-    Ok((mechanism, Some(Credential::new(mechanism, salt, salted, asked.iterations.unsigned_abs()))))
+    let (salt, salted) = (requested.salt.to_vec(), &requested.salted_password);
+    Ok((mechanism, Some(Credential::new(mechanism, salt, salted, requested.iterations.unsigned_abs()))))
 }
 
 fn check(user: &str, mechanism: i8) -> Result<Mechanism, Refusal> {
@@ -201,10 +201,10 @@ mod tests {
                 .with_mechanism(*mechanism)
                 .with_iterations(*iterations)
         };
-        let asked = AlterUserScramCredentialsRequest::default()
+        let requested = AlterUserScramCredentialsRequest::default()
             .with_deletions(deletions.iter().map(deletion).collect())
             .with_upsertions(upsertions.iter().map(upsertion).collect());
-        plan(&asked, &MetadataImage::sample(1, &[]))
+        plan(&requested, &MetadataImage::sample(1, &[]))
             .into_iter()
             .map(|(_, planned)| planned.err().map(|(error, _)| error))
             .collect()

@@ -33,9 +33,9 @@ const UPGRADE_TYPE_FROM: i16 = 1;
 const UPGRADE: i8 = 1;
 
 async fn handle(_services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: UpdateFeaturesRequest = request.decode(SHAPE)?;
+    let requested: UpdateFeaturesRequest = request.decode(SHAPE)?;
     let response = UpdateFeaturesResponse::default().with_error_message(None);
-    let mut refusals = asked.feature_updates.iter().map(|update| refusal(update, request.version));
+    let mut refusals = requested.feature_updates.iter().map(|update| refusal(update, request.version));
     let response = match request.version {
         ONE_RESULT_FROM.. => match refusals.next() {
             None => response,
@@ -44,7 +44,7 @@ async fn handle(_services: Rc<AdminServices>, request: Request) -> Result<Reply,
                 .with_error_message(Some(StrBytes::from_string(first))),
         },
         _ => {
-            let results = asked.feature_updates.iter().zip(refusals.by_ref()).map(|(update, message)| {
+            let results = requested.feature_updates.iter().zip(refusals.by_ref()).map(|(update, message)| {
                 UpdatableFeatureResult::default()
                     .with_feature(update.feature.clone())
                     .with_error_code(ResponseError::InvalidRequest.code())

@@ -31,11 +31,11 @@ const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: DescribeClusterRequest = request.decode(SHAPE)?;
+    let requested: DescribeClusterRequest = request.decode(SHAPE)?;
     let image = services.metadata.image();
-    let response = match asked.endpoint_type {
+    let response = match requested.endpoint_type {
         BROKERS => {
-            cluster(&image, &request.access(&services.authorizer), &asked, &request.client.listener.name)
+            cluster(&image, &request.access(&services.authorizer), &requested, &request.client.listener.name)
         }
         CONTROLLERS => refused(ResponseError::UnsupportedEndpointType, "There is no controller listener."),
         _ => refused(ResponseError::InvalidRequest, "Unknown endpoint type."),
@@ -46,23 +46,26 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
 fn cluster(
     image: &MetadataImage,
     access: &Access,
-    asked: &DescribeClusterRequest,
+    requested: &DescribeClusterRequest,
     listener: &str,
 ) -> DescribeClusterResponse {
-    let told = |(broker, endpoint): (&Broker, &Endpoint)| {
+    let reported = |(broker, endpoint): (&Broker, &Endpoint)| {
         DescribeClusterBroker::default()
             .with_broker_id(BrokerId(broker.id))
             .with_host(StrBytes::from_string(endpoint.host.clone()))
             .with_port(i32::from(endpoint.port))
             .with_rack(broker.rack.clone().map(StrBytes::from_string))
     };
-    let operations =
-        if asked.include_cluster_authorized_operations { cluster_operations(access) } else { NO_OPERATIONS };
+    let operations = if requested.include_cluster_authorized_operations {
+        cluster_operations(access)
+    } else {
+        NO_OPERATIONS
+    };
     DescribeClusterResponse::default()
         .with_error_message(None)
         .with_cluster_id(StrBytes::from_string(image.broker.cluster_id.clone()))
         .with_controller_id(BrokerId(image.controller().unwrap_or(-1)))
-        .with_brokers(image.nodes(listener).map(told).collect())
+        .with_brokers(image.nodes(listener).map(reported).collect())
         .with_cluster_authorized_operations(operations)
 }
 

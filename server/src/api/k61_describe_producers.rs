@@ -33,23 +33,23 @@ const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 pub const SHAPE: &Shape = &[array(TOPIC)];
 
 /// Producers, each with the first offset of its open transaction.
-type Answer = Result<Vec<(ProducerEntry, Option<i64>)>, ResponseError>;
+type QueryResult = Result<Vec<(ProducerEntry, Option<i64>)>, ResponseError>;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut asked: DescribeProducersRequest = request.decode(SHAPE)?;
+    let mut requested: DescribeProducersRequest = request.decode(SHAPE)?;
     let mut seen = HashSet::new();
-    for topic in &mut asked.topics {
+    for topic in &mut requested.topics {
         topic.partition_indexes.retain(|index| seen.insert((topic.name.clone(), *index)));
     }
-    let mut questions: Vec<(ShardId, PartitionId)> = Vec::new();
+    let mut queries: Vec<(ShardId, PartitionId)> = Vec::new();
     let mut known = Vec::new();
     {
         let (access, image) = (request.access(&services.authorizer), services.metadata.image());
-        for topic in &asked.topics {
+        for topic in &requested.topics {
             let is_allowed = access.allows_topic(Operation::Read, &topic.name);
             for index in &topic.partition_indexes {
                 let id = image.partition(&topic.name, *index).filter(|_| is_allowed);
-                questions.extend(id.map(|id| (services.owning_shard(id), id)));
+                queries.extend(id.map(|id| (services.owning_shard(id), id)));
                 known.push(match id {
                     Some(_) => Ok(()),
                     None if is_allowed => Err(ResponseError::UnknownTopicOrPartition),
@@ -58,12 +58,12 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
             }
         }
     }
-    let mut answers = scatter(&services, questions, look_all).await.into_iter();
+    let mut outcomes = scatter(&services, queries, inspect_all).await.into_iter();
     let mut results = known.into_iter().map(|known| match known {
-        Ok(()) => answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
+        Ok(()) => outcomes.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
         Err(error) => Err(error),
     });
-    let topics = asked.topics.into_iter().map(|topic| {
+    let topics = requested.topics.into_iter().map(|topic| {
         let partitions = topic.partition_indexes.iter().zip(results.by_ref());
         let partitions = partitions.map(|(index, result)| partition(*index, result)).collect();
         TopicResponse::default().with_name(topic.name).with_partitions(partitions)
@@ -71,8 +71,8 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     request.reply(&DescribeProducersResponse::default().with_topics(topics.collect()))
 }
 
-async fn look_all(services: Rc<DataServices>, questions: Vec<PartitionId>) -> Vec<Answer> {
-    let look = |id| {
+async fn inspect_all(services: Rc<DataServices>, queries: Vec<PartitionId>) -> Vec<QueryResult> {
+    let inspect = |id| {
         // A follower knows them as well, and may be asked (`--broker-id`).
         let log = services.storage.log(id).map_or_else(|| services.replicas.leader_log(id), Ok)?;
         let with_transaction = |producer: ProducerEntry| {
@@ -81,12 +81,12 @@ async fn look_all(services: Rc<DataServices>, questions: Vec<PartitionId>) -> Ve
         };
         Ok(log.active_producers().into_iter().map(with_transaction).collect())
     };
-    questions.into_iter().map(look).collect()
+    queries.into_iter().map(inspect).collect()
 }
 
-fn partition(index: i32, answer: Answer) -> PartitionResponse {
+fn partition(index: i32, outcome: QueryResult) -> PartitionResponse {
     let response = PartitionResponse::default().with_partition_index(index);
-    match answer {
+    match outcome {
         Ok(producers) => response
             .with_error_message(None)
             .with_active_producers(producers.into_iter().map(producer).collect()),

@@ -32,9 +32,9 @@ pub const API: Api = Api {
 pub const SHAPE: &Shape = &[plain_array(&string())];
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let mut asked: DescribeTransactionsRequest = request.decode(SHAPE)?;
+    let mut requested: DescribeTransactionsRequest = request.decode(SHAPE)?;
     let mut seen = HashSet::new();
-    asked.transactional_ids.retain(|id| seen.insert(id.clone()));
+    requested.transactional_ids.retain(|id| seen.insert(id.clone()));
     let (access, services) = (&request.access(&services.authorizer), &services);
     let describe = |id: TransactionalId| async move {
         let found = match access.allows_transaction(Operation::Describe, &id) {
@@ -48,7 +48,7 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
             Err(error) => TransactionState::default().with_transactional_id(id).with_error_code(error.code()),
         }
     };
-    let states = join_in_batches(asked.transactional_ids.into_iter().map(describe), LOOKUPS_MAX).await;
+    let states = join_in_batches(requested.transactional_ids.into_iter().map(describe), LOOKUPS_MAX).await;
     request.reply(&DescribeTransactionsResponse::default().with_transaction_states(states))
 }
 

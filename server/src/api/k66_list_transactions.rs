@@ -34,8 +34,8 @@ pub const SHAPE: &Shape =
 const PASSING: &[&str] = &["Dead", "PrepareEpochFence"];
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: ListTransactionsRequest = request.decode(SHAPE)?;
-    let pattern = asked.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
+    let requested: ListTransactionsRequest = request.decode(SHAPE)?;
+    let pattern = requested.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty());
     let pattern = match pattern.map(compile).transpose() {
         Ok(pattern) => pattern,
         Err(_) => {
@@ -44,15 +44,15 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
         }
     };
     let phase_of = |name: &StrBytes| Phase::ALL.into_iter().find(|phase| phase.name() == &**name);
-    let phases = asked.state_filters.iter().filter_map(phase_of).collect();
-    let ids = asked.producer_id_filters.iter().map(|id| id.0).collect();
+    let phases = requested.state_filters.iter().filter_map(phase_of).collect();
+    let ids = requested.producer_id_filters.iter().map(|id| id.0).collect();
     let filter = Filter {
-        phases: if asked.state_filters.is_empty() { Scope::All } else { Scope::Only(phases) },
-        producer_ids: if asked.producer_id_filters.is_empty() { Scope::All } else { Scope::Only(ids) },
-        duration_ms: if request.version >= 1 { asked.duration_filter } else { -1 },
+        phases: if requested.state_filters.is_empty() { Scope::All } else { Scope::Only(phases) },
+        producer_ids: if requested.producer_id_filters.is_empty() { Scope::All } else { Scope::Only(ids) },
+        duration_ms: if request.version >= 1 { requested.duration_filter } else { -1 },
     };
     let is_unknown = |name: &StrBytes| phase_of(name).is_none() && !PASSING.contains(&&**name);
-    let unknown = asked.state_filters.iter().filter(|name| is_unknown(name)).cloned().collect();
+    let unknown = requested.state_filters.iter().filter(|name| is_unknown(name)).cloned().collect();
     let response = ListTransactionsResponse::default().with_unknown_state_filters(unknown);
     let access = request.access(&services.authorizer);
     let is_seen = |id: &str| access.would_allow(Operation::Describe, ResourceKind::TransactionalId, id);

@@ -31,12 +31,12 @@ const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: ListConfigResourcesRequest = request.decode(SHAPE)?;
+    let requested: ListConfigResourcesRequest = request.decode(SHAPE)?;
     let all = [TOPIC, BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP];
     let wanted = match request.version {
         0 => vec![CLIENT_METRICS],
-        _ if asked.resource_types.is_empty() => all.to_vec(),
-        _ => asked.resource_types,
+        _ if requested.resource_types.is_empty() => all.to_vec(),
+        _ => requested.resource_types,
     };
     let response = ListConfigResourcesResponse::default();
     if !wanted.iter().all(|kind| all.contains(kind)) {

@@ -36,18 +36,18 @@ const CURSOR: &Shape = &[string(), fixed(4)];
 pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), optional(CURSOR)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let asked: DescribeTopicPartitionsRequest = request.decode(SHAPE)?;
+    let requested: DescribeTopicPartitionsRequest = request.decode(SHAPE)?;
     let image = services.metadata.image();
-    let from = asked.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
+    let from = requested.cursor.as_ref().map(|cursor| (cursor.topic_name.as_str(), cursor.partition_index));
     let first = from.map_or("", |(name, _)| name);
     let access = request.access(&services.authorizer);
     let is_seen = |name: &&str| access.would_allow(Operation::Describe, ResourceKind::Topic, name);
-    let names: BTreeSet<&str> = match asked.topics.is_empty() {
+    let names: BTreeSet<&str> = match requested.topics.is_empty() {
         true => image.topics().map(|topic| topic.name.as_str()).filter(is_seen).collect(),
-        false => asked.topics.iter().map(|topic| topic.name.as_str()).collect(),
+        false => requested.topics.iter().map(|topic| topic.name.as_str()).collect(),
     };
     let limit =
-        usize::try_from(asked.response_partition_limit).unwrap_or(0).clamp(1, DESCRIBED_PARTITIONS_MAX);
+        usize::try_from(requested.response_partition_limit).unwrap_or(0).clamp(1, DESCRIBED_PARTITIONS_MAX);
     let mut page = Page { image: &image, access: &access, left: limit, topics: Vec::new(), next: None };
     for name in names.range(first..) {
         let start = from.filter(|(at, _)| at == name).map_or(0, |(_, index)| index);

@@ -120,7 +120,7 @@ pub enum Handler {
 
 impl Api {
     /// Whether `version` is supported.
-    pub const fn answers(&self, version: i16) -> bool {
+    pub const fn supports(&self, version: i16) -> bool {
         self.versions.0 <= version && version <= self.versions.1
     }
 

@@ -10,7 +10,7 @@ use super::{Api, RequestError, find, shape};
 /// Parses `body` as a request of API `key` in `version`: its shape first, then its fields. None for an API
 /// that is not parsed so, and for a version that is not answered.
 pub fn parse(key: i16, version: i16, body: &Bytes) -> Option<Result<(), RequestError>> {
-    let api = find(key).filter(|api| api.answers(version))?;
+    let api = find(key).filter(|api| api.supports(version))?;
     Some(by_shape(api, version, body)?.and_then(|decode| decode(api, version, body)))
 }
 

@@ -61,7 +61,7 @@ pub enum RequestError {
     Malformed(String),
     /// A Produce with acks=0 failed: closing is the only way to tell the client.
     #[error("a Produce request with acks=0 failed: {0}")]
-    Unanswerable(String),
+    FailedWithoutAcks(String),
     /// A raw SASL token failed. There is no response that could carry the error.
     #[error("{0}")]
     Unauthenticated(String),

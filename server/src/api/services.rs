@@ -3,16 +3,14 @@
 //! A handler that needs something else gets a new field here, or belongs to another family.
 
 use std::cell::OnceCell;
-use std::future::Future;
 use std::ops::Deref;
-use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
 use thalweg_coordinator::{GroupCoordinator, TransactionCoordinator};
 use thalweg_engine::reactor::Io;
-use thalweg_metadata::{Alteration, AlterationError, ChangeError, ControlPlane, Metadata};
+use thalweg_metadata::{Alteration, AlterationError, ChangeError, ControlPlane, Metadata, Pending};
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::Shard;
 
@@ -87,7 +85,7 @@ pub trait ConfigWriter {
         self: Rc<Self>,
         alterations: Vec<Alteration>,
         validate_only: bool,
-    ) -> Pin<Box<dyn Future<Output = Vec<Result<(), AlterationError>>>>>;
+    ) -> Pending<'static, Vec<Result<(), AlterationError>>>;
 }
 
 impl AdminServices {

@@ -63,7 +63,7 @@ pub async fn change(
     wanted: ExpiryChange,
 ) -> Result<i64, ResponseError> {
     let (principal, _) = requester(services, request)?;
-    let asks = principal.clone();
+    let requester_name = principal.clone();
     let (config, now_ms) = (services.config.delegation.clone(), services.io.wall_clock_ms());
     let config = config.ok_or(ResponseError::DelegationTokenAuthDisabled)?;
     let changing = services.control_plane.change_tokens(move |tokens| {
@@ -72,6 +72,6 @@ pub async fn change(
         Ok((vec![record], ends_ms))
     });
     let ends_ms = changing.await.map_err(|error| code(&error))?;
-    tracing::info!("{asks} changed the expiry time of a delegation token");
+    tracing::info!("{requester_name} changed the expiry time of a delegation token");
     Ok(ends_ms)
 }

@@ -11,6 +11,6 @@ mod refusal;
 
 pub use access::{Access, Authorizer};
 pub use thalweg_metadata::acl::{
-    Acls, Binding, CLUSTER, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Requester,
-    Resource, ResourceKind, any_or,
+    Binding, CLUSTER, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Requester, Resource,
+    ResourceKind, any_or,
 };

@@ -127,7 +127,7 @@ impl Rig {
     }
 
     fn ask<R: Request + 'static>(&self, version: i16, request: R) -> R::Response {
-        self.connected(async move |mut peer| peer.ask_as_client(R::KEY, version, &request).await.unwrap())
+        self.connected(async move |mut peer| peer.client_request(R::KEY, version, &request).await.unwrap())
     }
 
     fn create(&self, name: &str, partitions: i32) {

@@ -15,16 +15,16 @@ use crate::group;
 use crate::listener::{self, Started, Startup};
 
 struct ServerHost {
-    shard: Rc<ShardServices>,
+    services: Rc<ShardServices>,
     /// What the preflight checks have loaded for the listeners.
     startup: RefCell<Startup>,
     listeners: RefCell<Option<Started>>,
 }
 
 /// The control plane holds it weakly, so the caller keeps it for as long as requests are served.
-pub(crate) fn new(shard: &Rc<ShardServices>, startup: Startup) -> Rc<dyn Host> {
+pub(crate) fn new(services: &Rc<ShardServices>, startup: Startup) -> Rc<dyn Host> {
     Rc::new(ServerHost {
-        shard: Rc::clone(shard),
+        services: Rc::clone(services),
         startup: RefCell::new(startup),
         listeners: RefCell::default(),
     })
@@ -33,7 +33,7 @@ pub(crate) fn new(shard: &Rc<ShardServices>, startup: Startup) -> Rc<dyn Host> {
 impl Host for ServerHost {
     fn start_services(&self) -> Pending<'_, ()> {
         Box::pin(async {
-            on_all_shards(&self.shard, |there| async move {
+            on_all_shards(&self.services, |there| async move {
                 there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
                 there.storage.maintain();
                 there.groups.start();
@@ -41,14 +41,19 @@ impl Host for ServerHost {
                 there.replicas.start();
             })
             .await;
-            self.shard.io.spawn("expired tokens", token_expiry::sweep(Rc::clone(&self.shard))).detach();
+            let ShardServices { config, control_plane, .. } = &*self.services;
+            if let Some(config) = config.delegation.clone() {
+                let sweep = token_expiry::sweep(self.services.io.clone(), config, Rc::clone(control_plane));
+                self.services.io.spawn("expired tokens", sweep).detach();
+            }
         })
     }
 
     fn open_listeners(&self) -> Pending<'_, Result<Vec<AdvertisedListener>, FatalError>> {
         Box::pin(async {
-            let listeners =
-                listener::start(&self.shard.listeners, self.startup.take()).await.map_err(FatalError::new)?;
+            let listeners = listener::start(&self.services.listeners, self.startup.take())
+                .await
+                .map_err(FatalError::new)?;
             let advertised = listeners.endpoints();
             self.listeners.replace(Some(listeners));
             Ok(advertised)
@@ -56,51 +61,51 @@ impl Host for ServerHost {
     }
 
     fn started(&self, partitions: &str) {
-        let (image, config) = (self.shard.metadata.image(), &self.shard.config);
+        let (image, config) = (self.services.metadata.image(), &self.services.config);
         self.listeners.take().inspect(Started::announce);
-        self.shard.metrics.set_serving(true);
+        self.services.metrics.set_serving(true);
         let dirs: Vec<_> = config.log_dirs.iter().map(|dir| dir.display().to_string()).collect();
         tracing::info!(
             "[KafkaServer id={}] started: cluster {}, {} shards, log.dirs {}, {partitions}, durability {}",
             image.broker.id,
             image.broker.cluster_id,
-            self.shard.shards,
+            self.services.shards,
             dirs.join(","),
             config.topic_defaults.log.durability,
         );
     }
 
     fn stopping(&self, reason: &str) {
-        self.shard.metrics.set_serving(false);
-        let id = self.shard.metadata.image().broker.id;
+        self.services.metrics.set_serving(false);
+        let id = self.services.metadata.image().broker.id;
         tracing::info!(event = "shutdown_requested", "[KafkaServer id={id}] shutting down ({reason})");
     }
 
     fn hold_clients(&self) -> Pending<'_, ()> {
         Box::pin(async {
-            on_all_shards(&self.shard, |there| async move { there.connections.hold_clients() }).await;
+            on_all_shards(&self.services, |there| async move { there.connections.hold_clients() }).await;
         })
     }
 
     fn admit_clients(&self) -> Pending<'_, ()> {
         Box::pin(async {
-            on_all_shards(&self.shard, |there| async move { there.connections.admit_clients() }).await;
+            on_all_shards(&self.services, |there| async move { there.connections.admit_clients() }).await;
         })
     }
 
     fn set_not_ready(&self, reason: Option<NotReady>) {
-        self.shard.metrics.set_not_ready(reason);
+        self.services.metrics.set_not_ready(reason);
     }
 
     fn read_providers(&self, settings: DynamicConfig) -> Pending<'_, bool> {
-        Box::pin(async move { listener::read_providers(&self.shard.listeners, &settings).await })
+        Box::pin(async move { listener::read_providers(&self.services.listeners, &settings).await })
     }
 
     fn broker_settings_changed(&self) {
-        self.shard.listeners.stored_settings_changed();
+        self.services.listeners.stored_settings_changed();
     }
 
     fn topics_deleted(&self, topics: HashSet<String>) -> Pending<'_, ()> {
-        Box::pin(group::topics_deleted(&self.shard.groups, topics))
+        Box::pin(group::topics_deleted(&self.services.groups, topics))
     }
 }

@@ -1,5 +1,6 @@
 //! A cluster member's listeners under connection limits and stored settings. `tests/secured` tests TLS with real files.
 
+use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -9,8 +10,8 @@ use thalweg_zookeeper::testing::cluster;
 use thalweg_zookeeper::testing::node::{self, BrokerNode, path};
 
 use super::rig::{Rig, run_on};
+use crate::api::ConfigWriter;
 use crate::config::{describe_broker, resolve};
-use crate::listener;
 use crate::metadata::{Alteration, ConfigEdit, ConfigResource, EditKind};
 
 const METADATA: (i16, i16) = (3, 1);
@@ -112,7 +113,7 @@ impl Rig {
         };
         let edits = settings.iter().map(edit).collect();
         let alteration = Alteration { resource: ConfigResource::Broker, edits, replaces: false };
-        let answer = listener::alter_configs(&self.shard.listeners, vec![alteration], false).await.remove(0);
+        let answer = Rc::clone(&self.shard.listeners).alter_configs(vec![alteration], false).await.remove(0);
         answer.map_err(|error| error.to_string())
     }
 

@@ -188,14 +188,14 @@ impl Rig {
     /// Sends [`metadata`](Self::metadata), and leaves time for what follows from it.
     pub async fn tell_metadata(&self, controller_epoch: i32, topics: &[Topic]) {
         let request = self.metadata(controller_epoch, topics);
-        assert_eq!(self.connect().await.ask(&request).await.unwrap().error_code, 0);
+        assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
         self.pause(1).await;
     }
 
     /// The same with [`roles`](Self::roles).
     pub async fn tell_roles(&self, controller_epoch: i32, topic: Topic) {
         let request = self.roles(controller_epoch, topic);
-        assert_eq!(self.connect().await.ask(&request).await.unwrap().error_code, 0);
+        assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
         self.pause(1).await;
     }
 

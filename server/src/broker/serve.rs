@@ -200,7 +200,7 @@ impl Broker {
 
     /// The main task of each shard. It returns when the broker has shut down.
     pub async fn run(&self, shard: Rc<ShardServices>) {
-        shard.io.spawn("metrics", metrics::answer(Rc::clone(&shard.sampler))).detach();
+        shard.io.spawn("metrics", metrics::serve_samples(Rc::clone(&shard.sampler))).detach();
         if shard.id != CONTROLLER_SHARD {
             return shard.ended.wait().await;
         }

@@ -35,7 +35,7 @@ fn a_topic_waits_for_its_settings_while_zookeeper_is_unreachable() {
         rig.store(ORDERS, LONG_RETENTION);
         rig.cut_zookeeper(3);
         let request = rig.metadata(1, &[ORDERS]);
-        assert_eq!(rig.connect().await.ask(&request).await.unwrap().error_code, 0);
+        assert_eq!(rig.connect().await.request(&request).await.unwrap().error_code, 0);
         let image = rig.shard.metadata.snapshot();
         assert_eq!(image.topic("orders").unwrap().config.log.retention_ms, Some(999_999_999_999));
     });
@@ -116,12 +116,12 @@ fn an_alteration_applies_to_what_zookeeper_has() {
 }
 
 /// Asks for the metadata of all topics. The cell gets the number of partitions in the response, or the error.
-async fn ask_as_client(rig: &Rig) -> Rc<RefCell<Option<std::io::Result<usize>>>> {
+async fn client_request(rig: &Rig) -> Rc<RefCell<Option<std::io::Result<usize>>>> {
     let (mut client, outcome) = (rig.connect().await, Rc::new(RefCell::new(None)));
     let noted = Rc::clone(&outcome);
     let asking = async move {
         let request = MetadataRequest::default().with_topics(None);
-        let answer = client.ask_as_client::<MetadataResponse>(3, 12, &request).await;
+        let answer = client.client_request::<MetadataResponse>(3, 12, &request).await;
         noted.replace(Some(
             answer.map(|answer| answer.topics.iter().map(|topic| topic.partitions.len()).sum()),
         ));
@@ -140,7 +140,7 @@ fn clients_are_answered_only_once_the_metadata_is_complete() {
         rig.store(("deleted", 3, 1), "");
         rig.put(&path::delete_topic("deleted"), "");
         rig.store(("leaderless", 4, 0), "");
-        let outcome = ask_as_client(&rig).await;
+        let outcome = client_request(&rig).await;
         for part in [&[][..], &[("a", 1, 2)], &[("b", 2, 1)], &[("b", 2, 3)]] {
             assert!(outcome.borrow().is_none(), "before {part:?}");
             rig.tell_metadata(1, part).await;
@@ -152,7 +152,7 @@ fn clients_are_answered_only_once_the_metadata_is_complete() {
 #[test]
 fn a_client_is_disconnected_if_no_metadata_comes() {
     run(&[], async |rig| {
-        let outcome = ask_as_client(&rig).await;
+        let outcome = client_request(&rig).await;
         rig.pause(20).await;
         assert!(outcome.take().unwrap().is_err());
     });
@@ -165,7 +165,7 @@ fn a_topic_that_the_controller_leaves_out_does_not_block_the_others_for_ever() {
         rig.tell_metadata(1, &[]).await;
         assert_eq!(rig.shard.metrics.not_ready(), Some(readiness::PARTIAL_METADATA));
         rig.pause(70).await;
-        assert_eq!(ask_as_client(&rig).await.take().unwrap().unwrap(), 0);
+        assert_eq!(client_request(&rig).await.take().unwrap().unwrap(), 0);
     });
 }
 
@@ -224,10 +224,10 @@ fn a_marker_is_dropped_only_for_a_partition_that_zookeeper_confirms_as_deleted()
 fn a_controllers_request_may_have_200_000_partitions() {
     run(&[], async |rig| {
         let (large, mut controller) = (("large", 1, 200_000), rig.connect().await);
-        assert_eq!(controller.ask(&rig.metadata(2, &[large])).await.unwrap().error_code, 0);
+        assert_eq!(controller.request(&rig.metadata(2, &[large])).await.unwrap().error_code, 0);
         assert_eq!(rig.shard.metadata.image().topic("large").unwrap().partitions.len(), 200_000);
         // Of an earlier controller, so that it is decoded and no log is created.
-        let answer = controller.ask(&rig.roles(1, large)).await.unwrap();
+        let answer = controller.request(&rig.roles(1, large)).await.unwrap();
         assert_eq!(answer.error_code, ResponseError::StaleControllerEpoch.code());
     });
 }

@@ -278,7 +278,7 @@ async fn run_connection(
     match serve::serve(Rc::clone(connections), &transport, Rc::clone(&client), input).await {
         Outcome::Ended(end) => {
             // A client that does not listen is not waited for.
-            let _told = connections.io.timeout(TLS_CLOSE_TIMEOUT, transport.close()).await;
+            let _closed = connections.io.timeout(TLS_CLOSE_TIMEOUT, transport.close()).await;
             log_end(connections, &end, &client);
         }
         Outcome::Moves(to, input) => {

@@ -51,7 +51,7 @@ impl ConnectionState {
 
     pub fn unpack(self, connections: &Connections) -> (Session, PendingInput) {
         if let Some(session) = self.fetch_session {
-            connections.fetch_sessions.take_over(session);
+            connections.fetch_sessions.import(session);
         }
         (Session::resume(self.session_snapshot), self.input)
     }
@@ -69,7 +69,7 @@ pub fn depart(
     let (peer, connection_id) = (client.peer, client.connection_id);
     tracing::debug!(%peer, connection = connection_id, "Moving the connection to shard {}", to.0);
     ticket.move_to(to);
-    let fetch_session = connections.fetch_sessions.give_up(client.affinity.fetch_session());
+    let fetch_session = connections.fetch_sessions.export(client.affinity.fetch_session());
     let carried = Some(Box::new(ConnectionState {
         input,
         session_snapshot: client.session.hand_over(),

@@ -290,7 +290,7 @@ async fn receive(
 ) -> (io::Result<usize>, BytesMut) {
     if loan.is_moving() {
         // One at a time: many buffers that grow at once would add up to a long stall.
-        let _alone = connections.moving().acquire(1).await;
+        let _permit = connections.moving().acquire(1).await;
         while loan.is_moving() {
             loan.move_slice();
             connections.io.yield_now().await;
@@ -586,13 +586,13 @@ impl Connection {
         let soon = now.after(STALLED_REQUEST_MAX);
         let idle_at =
             self.connections.config.connections_idle_max.map(|idle_max| self.active.after(idle_max));
-        let look_at = match idle_at {
+        let check_at = match idle_at {
             Some(idle_at) if idle_at > now => idle_at.min(soon),
             Some(_) | None => soon,
         };
         self.connections
             .io
-            .sleep_until(self.login.as_ref().map_or(look_at, |login| look_at.min(login.deadline())))
+            .sleep_until(self.login.as_ref().map_or(check_at, |login| check_at.min(login.deadline())))
     }
 
     /// Why the connection must end now although nothing happened on it.

@@ -60,7 +60,7 @@ static NEEDED: &[(&Api, Operation, Refuse)] = &[
         let refused = DescribeLogDirsResponse::default().with_error_code(error_code);
         request.reply_as(&refused, request.version.max(1), request.api.is_flexible(request.version))
     }),
-    (&k45_alter_partition_reassignments::API, Operation::Alter, refuse_moves),
+    (&k45_alter_partition_reassignments::API, Operation::Alter, refuse_reassignments),
     (&k46_list_partition_reassignments::API, Operation::Describe, |request| {
         let refused = ListPartitionReassignmentsResponse::default().with_error_code(CODE);
         request.reply(&refused.with_error_message(Some(message())))
@@ -115,8 +115,8 @@ pub async fn handle(dispatcher: Rc<Dispatcher>, request: Request) -> Result<Repl
 }
 
 fn refuse_quotas(request: &Request) -> Result<Reply, RequestError> {
-    let asked: AlterClientQuotasRequest = request.decode(k49_alter_client_quotas::SHAPE)?;
-    let entries = asked.entries.into_iter().map(|entry| {
+    let requested: AlterClientQuotasRequest = request.decode(k49_alter_client_quotas::SHAPE)?;
+    let entries = requested.entries.into_iter().map(|entry| {
         let entity = entry.entity.into_iter().map(|entity| {
             EntityData::default().with_entity_type(entity.entity_type).with_entity_name(entity.entity_name)
         });
@@ -126,10 +126,10 @@ fn refuse_quotas(request: &Request) -> Result<Reply, RequestError> {
     request.reply(&AlterClientQuotasResponse::default().with_entries(entries.collect()))
 }
 
-fn refuse_moves(request: &Request) -> Result<Reply, RequestError> {
-    let asked: AlterPartitionReassignmentsRequest =
+fn refuse_reassignments(request: &Request) -> Result<Reply, RequestError> {
+    let requested: AlterPartitionReassignmentsRequest =
         request.decode(k45_alter_partition_reassignments::SHAPE)?;
-    let topics = asked.topics.into_iter().map(|topic| {
+    let topics = requested.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {
             ReassignablePartitionResponse::default()
                 .with_partition_index(partition.partition_index)
@@ -144,14 +144,14 @@ fn refuse_moves(request: &Request) -> Result<Reply, RequestError> {
 }
 
 fn refuse_credentials(request: &Request) -> Result<Reply, RequestError> {
-    let asked: DescribeUserScramCredentialsRequest =
+    let requested: DescribeUserScramCredentialsRequest =
         request.decode(k50_describe_user_scram_credentials::SHAPE)?;
     let result = |_: UserName| {
         DescribeUserScramCredentialsResult::default()
             .with_error_code(CODE)
             .with_error_message(Some(message()))
     };
-    let results = asked.users.unwrap_or_default().into_iter().map(result).collect();
+    let results = requested.users.unwrap_or_default().into_iter().map(result).collect();
     let refused = DescribeUserScramCredentialsResponse::default().with_error_code(CODE);
     request.reply(&refused.with_error_message(Some(message())).with_results(results))
 }

@@ -50,7 +50,7 @@ impl Dispatcher {
 
     /// Handles a SASL token that arrives without a request header, as it does after SaslHandshake version 0.
     pub fn start_bare_token(&self, client: &Rc<Client>, token: Bytes) -> HandlerFuture {
-        k36_sasl_authenticate::answer_bare(&self.handlers.authentication, client, token)
+        k36_sasl_authenticate::handle_bare_token(&self.handlers.authentication, client, token)
     }
 
     fn invoke(&self, request: Request) -> HandlerFuture {
@@ -102,7 +102,7 @@ pub fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
         let (key, version) = (peek.api_key, peek.api_version);
         return Err(DispatchError::Api { key, version, client_id: client_id_of(frame) });
     };
-    if api.answers(peek.api_version) || api.key == k18_api_versions::API.key {
+    if api.supports(peek.api_version) || api.key == k18_api_versions::API.key {
         return Ok(api);
     }
     let (first, last) = api.versions;
@@ -138,7 +138,7 @@ pub fn start(
     frame: Bytes,
 ) -> Result<HandlerFuture, DispatchError> {
     let peek = RequestPeek::parse(&frame)?;
-    if !api.answers(peek.api_version) {
+    if !api.supports(peek.api_version) {
         // The header of an unknown version cannot be trusted beyond its fixed fields, and is not needed.
         return Ok(k18_api_versions::fallback(peek.correlation_id));
     }

@@ -1,12 +1,11 @@
 //! A request that alters this broker's listeners: it is stored only if it can be applied, and applied before it is answered.
 
 use std::collections::BTreeSet;
-use std::future::Future;
-use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine::reactor::sync::oneshot;
+use thalweg_metadata::Pending;
 use thalweg_runtime::detached_call_on;
 use thalweg_security::placeholder;
 
@@ -25,18 +24,18 @@ impl ConfigWriter for Listeners {
         self: Rc<Self>,
         alterations: Vec<Alteration>,
         validate_only: bool,
-    ) -> Pin<Box<dyn Future<Output = Vec<Result<(), AlterationError>>>>> {
+    ) -> Pending<'static, Vec<Result<(), AlterationError>>> {
         Box::pin(async move { alter_configs(&self, alterations, validate_only).await })
     }
 }
 
 /// Alters configurations, or checks whether they could be (`validate_only`). One response per alteration, in their order.
-pub async fn alter_configs(
+async fn alter_configs(
     listeners: &Rc<Listeners>,
     alterations: Vec<Alteration>,
     validate_only: bool,
 ) -> Vec<Result<(), AlterationError>> {
-    let (mut answers, mut others) = (Vec::new(), Vec::new());
+    let (mut results, mut others) = (Vec::new(), Vec::new());
     let mut stored = listeners.metadata.image().config.stored();
     for alteration in alterations {
         if !matches!(alteration.resource, ConfigResource::Topic(_)) {
@@ -48,14 +47,14 @@ pub async fn alter_configs(
             .iter()
             .any(|edit| is_listener_setting(&edit.name) || placeholder::is_key(&edit.name));
         if alteration.resource == ConfigResource::Broker && (is_named || alteration.replaces) {
-            answers.push(Some(alter_on_first_shard(listeners, alteration, validate_only).await));
+            results.push(Some(alter_on_first_shard(listeners, alteration, validate_only).await));
         } else {
-            answers.push(None);
+            results.push(None);
             others.push(alteration);
         }
     }
     let mut stored = listeners.control_plane.alter_configs(others, validate_only).await.into_iter();
-    answers.into_iter().filter_map(|answer| answer.or_else(|| stored.next())).collect()
+    results.into_iter().filter_map(|result| result.or_else(|| stored.next())).collect()
 }
 
 /// Has the files that placeholders in `stored` name read off the shard, before these settings are validated or applied. Returns whether
@@ -89,30 +88,30 @@ async fn alter_on_first_shard(
     validate_only: bool,
 ) -> Result<(), AlterationError> {
     let run = move |there: Rc<Listeners>| async move {
-        let ((answer, answered), io) = (oneshot(), there.io.clone());
-        let task = async move { answer.send(alter(&there, alteration, validate_only).await) };
+        let ((result, received), io) = (oneshot(), there.io.clone());
+        let task = async move { result.send(alter(&there, alteration, validate_only).await) };
         io.spawn("listener change", task).detach();
-        answered.await.ok()
+        received.await.ok()
     };
-    let answered = detached_call_on(listeners, CONTROLLER_SHARD, run).await;
-    answered.ok().flatten().unwrap_or(Err(ChangeError::Closing.into()))
+    let received = detached_call_on(listeners, CONTROLLER_SHARD, run).await;
+    received.ok().flatten().unwrap_or(Err(ChangeError::Closing.into()))
 }
 
 async fn alter(
     listeners: &Rc<Listeners>,
-    asked: Alteration,
+    requested: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
     let _lock = listeners.lock.acquire(1).await;
     let applied = listeners.applied().ok_or(ChangeError::Closing)?;
     let before = StoredListeners::of(&listeners.config, &listeners.metadata.image().config.stored());
-    let after = stored_after(listeners, &asked)?;
+    let after = stored_after(listeners, &requested)?;
     if before.is_empty() && after.is_empty() {
-        return store(listeners, asked, validate_only).await;
+        return store(listeners, requested, validate_only).await;
     }
     let (file, old) = (Arc::clone(&listeners.config), before.clone());
     let encoded =
-        applied.blocking.run(move || encode_passwords(asked, &file, &old)).await.map_err(refused)?;
+        applied.blocking.run(move || encode_passwords(requested, &file, &old)).await.map_err(refused)?;
     let after = stored_after(listeners, &encoded)?;
     let changed: BTreeSet<String> = before.differences(&after).into_iter().map(str::to_owned).collect();
     if !listeners.config.applies_stored_listeners {
@@ -203,8 +202,8 @@ async fn store(
     alteration: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
-    let mut answers = listeners.control_plane.alter_configs(vec![alteration], validate_only).await;
-    answers.pop().unwrap_or(Err(ChangeError::Closing.into()))
+    let mut results = listeners.control_plane.alter_configs(vec![alteration], validate_only).await;
+    results.pop().unwrap_or(Err(ChangeError::Closing.into()))
 }
 
 /// Stores the passwords again that are not encoded with `password.encoder.secret`, so that the old secret can be dropped.

@@ -18,7 +18,7 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub use alteration::{alter_configs, read_providers};
+pub use alteration::read_providers;
 pub use reconfiguration::{StartError, Started, Startup, start};
 pub use setup::{Setup, SetupError, name_listeners};
 use thalweg_config::BrokerConfig;

@@ -210,7 +210,7 @@ pub(super) fn endpoints<'a>(
 /// Applies stored settings that no request to this broker has applied: those that were written to ZooKeeper directly, and those
 /// that failed before. For as long as the shard runs.
 async fn follow(listeners: Rc<Listeners>) {
-    let (complaints, mut has_failed) = (LogLimiter::new(), false);
+    let (log_limiter, mut has_failed) = (LogLimiter::new(), false);
     loop {
         let changed = listeners.stored_changed.notified();
         listeners.connections.limits_changed();
@@ -224,7 +224,7 @@ async fn follow(listeners: Rc<Listeners>) {
                 changed.await;
             }
             Err(error) => {
-                let is_due = complaints.due(String::new(), listeners.io.now()).is_some();
+                let is_due = log_limiter.due(String::new(), listeners.io.now()).is_some();
                 if !std::mem::replace(&mut has_failed, true) || is_due {
                     tracing::error!(
                         "Failed to apply the stored listener settings: {error}. Listeners that refuse new connections until that \

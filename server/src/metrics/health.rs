@@ -3,7 +3,7 @@
 use super::view::View;
 
 /// The current problems. Empty during startup and shutdown.
-pub(super) fn complaints(view: &View<'_>) -> Vec<String> {
+pub(super) fn problems(view: &View<'_>) -> Vec<String> {
     if !view.is_serving {
         return Vec::new();
     }

@@ -61,15 +61,15 @@ pub(super) fn respond(source: &Source, path: &str) -> Response {
     match path {
         "/" => Response { status: "200 OK", content_type: "text/html; charset=utf-8", body: PAGE.to_owned() },
         "/status.json" => {
-            let body = status::write(&source.look());
+            let body = status::write(&source.view());
             Response { status: "200 OK", content_type: "application/json", body }
         }
         "/metrics" => {
-            Response { status: "200 OK", content_type: CONTENT_TYPE, body: families::write(&source.look()) }
+            Response { status: "200 OK", content_type: CONTENT_TYPE, body: families::write(&source.view()) }
         }
-        "/healthz" => match health::complaints(&source.look()) {
-            complaints if complaints.is_empty() => Response::text("200 OK", "ok\n"),
-            complaints => Response::text("503 Service Unavailable", complaints.join("\n") + "\n"),
+        "/healthz" => match health::problems(&source.view()) {
+            problems if problems.is_empty() => Response::text("200 OK", "ok\n"),
+            problems => Response::text("503 Service Unavailable", problems.join("\n") + "\n"),
         },
         "/readyz" if source.is_serving() => match source.not_ready() {
             None => Response::text("200 OK", "ok\n"),

@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 pub use listener::listen;
-pub use sample::{Sampler, answer};
+pub use sample::{Sampler, serve_samples};
 pub use view::Source;
 
 use sample_request::SampleRequest;

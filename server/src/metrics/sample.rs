@@ -76,17 +76,17 @@ pub struct Sampler {
 }
 
 /// Serves sample requests until the shard stops.
-pub async fn answer(sampler: Rc<Sampler>) {
+pub async fn serve_samples(sampler: Rc<Sampler>) {
     let mut traffic = TrafficSums::default();
     loop {
         sampler.metrics.sample_request.requested().await;
-        let sample = look(&sampler, &mut traffic).await;
+        let sample = take_sample(&sampler, &mut traffic).await;
         sampler.metrics.sample_request.respond(sample);
     }
 }
 
 /// `traffic` is what there was before, and takes up what came since.
-pub(super) async fn look(sampler: &Sampler, traffic: &mut TrafficSums) -> Sample {
+pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) -> Sample {
     let mut partitions = Vec::new();
     for some in sampler.shard.storage.logs().chunks(TOPICS_PER_TURN) {
         let users = some.iter().filter(|log| log.id().topic != METADATA_TOPIC_ID);

@@ -19,7 +19,7 @@ pub(super) struct SampleRequest {
 
 #[derive(Default)]
 struct State {
-    is_asked: bool,
+    is_requested: bool,
     waiting: Option<Waker>,
     latest: Option<(Instant, Arc<Sample>)>,
 }
@@ -43,7 +43,7 @@ impl SampleRequest {
         if state.latest.as_ref().is_some_and(|(at, _)| at.elapsed() < SAMPLE_FRESH) {
             return;
         }
-        state.is_asked = true;
+        state.is_requested = true;
         let waiting = state.waiting.take();
         drop(state);
         if let Some(waiting) = waiting {
@@ -54,11 +54,11 @@ impl SampleRequest {
     /// Waits until `deadline` for the requested sample, if one was requested.
     pub fn wait(&self, deadline: Instant) -> SampleResponse {
         let timeout = deadline.saturating_duration_since(Instant::now());
-        let waited = self.answered.wait_timeout_while(self.state(), timeout, |state| state.is_asked);
+        let waited = self.answered.wait_timeout_while(self.state(), timeout, |state| state.is_requested);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         SampleResponse {
             sample: state.latest.as_ref().map(|(_, sample)| Arc::clone(sample)),
-            is_overdue: state.is_asked,
+            is_overdue: state.is_requested,
         }
     }
 
@@ -66,7 +66,7 @@ impl SampleRequest {
     pub async fn requested(&self) {
         poll_fn(|cx| {
             let mut state = self.state();
-            if state.is_asked {
+            if state.is_requested {
                 return Poll::Ready(());
             }
             state.waiting = Some(cx.waker().clone());
@@ -79,7 +79,7 @@ impl SampleRequest {
     pub fn respond(&self, sample: Sample) {
         let mut state = self.state();
         state.latest = Some((Instant::now(), Arc::new(sample)));
-        state.is_asked = false;
+        state.is_requested = false;
         self.answered.notify_all();
     }
 }

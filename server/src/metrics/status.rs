@@ -18,7 +18,7 @@ pub(super) fn write(view: &View<'_>) -> String {
     let status = json!({
         "now": seconds(SystemTime::now()),
         "broker": broker(view),
-        "complaints": complaints(view),
+        "complaints": problems(view),
         "traffic": {
             "records": traffic.appended_records,
             "appended": traffic.appended_bytes,
@@ -57,7 +57,7 @@ fn broker(view: &View<'_>) -> Value {
 }
 
 /// What `/readyz` and `/healthz` say, and what is wrong with replicas, which no restart fixes.
-fn complaints(view: &View<'_>) -> Vec<String> {
+fn problems(view: &View<'_>) -> Vec<String> {
     let Replicas { under_replicated, under_minimum, offline, .. } = Replicas::of(&view.image);
     let partitions = [
         (offline, "Offline partitions in the cluster (no leader, so no reads or writes)"),
@@ -69,7 +69,7 @@ fn complaints(view: &View<'_>) -> Vec<String> {
     ];
     let partitions = partitions.into_iter().filter(|(count, _)| *count > 0);
     let partitions = partitions.map(|(count, what)| format!("{what}: {count}"));
-    view.source.not_ready().into_iter().chain(health::complaints(view)).chain(partitions).collect()
+    view.source.not_ready().into_iter().chain(health::problems(view)).chain(partitions).collect()
 }
 
 fn requests(view: &View<'_>) -> Vec<Value> {

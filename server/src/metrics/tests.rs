@@ -11,7 +11,7 @@ use thalweg_protocol::batch::BatchBuilder;
 use thalweg_zookeeper::testing::readiness;
 
 use super::http::respond;
-use super::sample::{Sample, TrafficSums, look};
+use super::sample::{Sample, TrafficSums, take_sample};
 use super::*;
 use crate::api::k00_produce;
 use crate::coordinator_tests::Rig;
@@ -111,7 +111,7 @@ fn source() -> (Rig, Source) {
         commit(&shard.groups, text(GROUP), nobody, vec![(text("busy"), 0, offset)]).await.unwrap();
         let produce = shard.metrics.counters.requests(k00_produce::API.key).unwrap();
         produce.answered.observe(Duration::from_millis(3));
-        let mut sample = look(&shard.sampler, &mut TrafficSums::default()).await;
+        let mut sample = take_sample(&shard.sampler, &mut TrafficSums::default()).await;
         // The simulated disk has another one.
         sample.directories[0].path.clone_from(&shard.config.log_dirs[0]);
         shard.metrics.set_serving(true);
@@ -153,7 +153,7 @@ fn what_is_scraped_is_well_formed_and_says_what_happened() {
 #[test]
 fn there_are_no_more_series_than_were_asked_for_and_the_busiest_are_among_them() {
     let (_rig, source) = source();
-    let view = source.look();
+    let view = source.view();
     let names = |max| topics::busiest(&view, max).iter().map(|topic| topic.topic.name.clone()).collect();
     let (one, all): (Vec<String>, Vec<String>) = (names(1), names(100));
     assert!(one == ["__consumer_offsets"] || one == ["busy"], "{one:?}");

@@ -66,7 +66,7 @@ impl Source {
     }
 
     /// Asks every shard, and waits for a bounded time.
-    pub(super) fn look(&self) -> View<'_> {
+    pub(super) fn view(&self) -> View<'_> {
         let is_serving = self.is_serving();
         if is_serving {
             self.shards.iter().for_each(|shard| shard.sample_request.request());

@@ -228,6 +228,6 @@ mod tests {
         let owner = |number: usize| Owner { user: String::new(), client_id: format!("{number:16384}") };
         let _held: Vec<_> =
             (0..2000).map(|number| table.meter(owner(number), windows, Monotonic(0))).collect();
-        assert_eq!(table.len(), crate::bounds::LONG_NAMES_BYTES_MAX / 16384 + 1);
+        assert_eq!(table.len(), thalweg_runtime::bounds::LONG_NAMES_BYTES_MAX / 16384 + 1);
     }
 }

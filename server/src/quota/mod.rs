@@ -19,7 +19,4 @@ pub use change::change;
 pub use meter::Meters;
 pub use quota_state::{ClientQuotas, QuotaManager, QuotaState, Usage};
 pub use rate::Rate;
-pub use thalweg_metadata::quota::{
-    CONNECTION_RATE, Entity, EntityError, InvalidQuota, Kind, Name, check_address, is_quota, text_of,
-    value_of,
-};
+pub use thalweg_metadata::quota::{Entity, InvalidQuota, Kind, check_address, value_of};

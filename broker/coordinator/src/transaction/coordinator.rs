@@ -7,7 +7,7 @@ use std::sync::Arc;
 use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{OneshotReceiver, OneshotSender, OwnedPermit, Semaphore, oneshot};
 use thalweg_metadata::InternalTopic;
-use thalweg_net::{BrokerDirectory, Connector, Endpoint, LogLimiter, Peers};
+use thalweg_net::{BrokerDirectory, Connector, Endpoint, LogLimiter, PeerPool};
 use thalweg_protocol::batch::BatchView;
 use thalweg_protocol::coordinator::transaction::encode_key;
 use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
@@ -35,9 +35,9 @@ pub struct Transactions {
     pub(super) groups: Rc<GroupCoordinator>,
     connector: Arc<Connector>,
     /// Connections for WriteTxnMarkers.
-    pub(super) leaders: Peers,
+    pub(super) leaders: PeerPool,
     /// Connections for AddPartitionsToTxn. They are separate so that slow markers do not delay producers.
-    pub(super) coordinators: Peers,
+    pub(super) coordinators: PeerPool,
     pub(super) verifications: Verifications,
     count: Cell<usize>,
     /// The bytes of all [long](occupancy) transactional ids.
@@ -214,8 +214,8 @@ impl TransactionCoordinator {
         let transactions = Transactions {
             groups,
             connector,
-            leaders: Peers::default(),
-            coordinators: Peers::default(),
+            leaders: PeerPool::default(),
+            coordinators: PeerPool::default(),
             verifications: Verifications::default(),
             count: Cell::new(0),
             long_id_bytes: Cell::new(0),

@@ -129,7 +129,7 @@ async fn send(
     targets: Vec<PartitionName>,
 ) -> Vec<PartitionName> {
     let request = request(marker, &targets);
-    match transactions.state.leaders.ask(transactions, leader, WRITE_MARKERS, &request).await {
+    match transactions.state.leaders.request(transactions, leader, WRITE_MARKERS, &request).await {
         Ok(response) => targets.into_iter().filter(|target| !is_written(&response, target)).collect(),
         Err(error) => {
             tracing::debug!("Failed to send a transaction marker to broker {leader}: {error}. Retrying.");

@@ -91,7 +91,10 @@ async fn send(
         if coordinators.latest_version(transactions, broker, ADD_PARTITIONS).await? < BETWEEN_BROKERS {
             return Ok(None);
         }
-        coordinators.ask(transactions, broker, (ADD_PARTITIONS, BETWEEN_BROKERS), &request).await.map(Some)
+        coordinators
+            .request(transactions, broker, (ADD_PARTITIONS, BETWEEN_BROKERS), &request)
+            .await
+            .map(Some)
     };
     let response: std::io::Result<Option<AddPartitionsToTxnResponse>> = sent.await;
     match response {

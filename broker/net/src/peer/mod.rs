@@ -103,7 +103,7 @@ impl Peer {
     ///
     /// # Errors
     /// If the connection fails, the request times out or the response is malformed.
-    pub async fn ask<R: Request>(&mut self, request: &R) -> io::Result<R::Response> {
+    pub async fn request<R: Request>(&mut self, request: &R) -> io::Result<R::Response> {
         let mut body = BytesMut::new();
         request.encode(&mut body).map_err(|error| invalid(&error))?;
         let response = self.exchange(R::API_KEY, R::VERSION, &body).await?;
@@ -113,8 +113,8 @@ impl Peer {
     /// Sends a request of the client protocol. `version` must be a flexible version.
     ///
     /// # Errors
-    /// As [`ask`](Self::ask).
-    pub async fn ask_as_client<A: Decodable>(
+    /// As [`ask`](Self::request).
+    pub async fn client_request<A: Decodable>(
         &mut self,
         api_key: i16,
         version: i16,

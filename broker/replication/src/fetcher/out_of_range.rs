@@ -56,7 +56,7 @@ async fn leader_offset(
     timestamp: i64,
 ) -> io::Result<Option<i64>> {
     let request = request::list_offsets(context, fetch, timestamp);
-    let response: ListOffsetsResponse = peer.ask_as_client(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
+    let response: ListOffsetsResponse = peer.client_request(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
     let found = response.topics.first().and_then(|topic| topic.partitions.first());
     Ok(found.filter(|found| found.error_code == 0).map(|found| found.offset))
 }

@@ -114,7 +114,7 @@ async fn fetch(
         None => peer.insert(connect(context, fetcher).await?),
     };
     let request = request::fetch(context, fetches, class);
-    let response: FetchResponse = peer.ask_as_client(FETCH.0, FETCH.1, &request).await?;
+    let response: FetchResponse = peer.client_request(FETCH.0, FETCH.1, &request).await?;
     if let Some(error) = ResponseError::try_from_code(response.error_code) {
         return Err(io::Error::other(format!("the leader responded with {error}")));
     }

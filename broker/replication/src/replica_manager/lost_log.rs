@@ -178,7 +178,7 @@ async fn log_ends(
     let mut peer =
         Peer::connect(&replicas.io, &replicas.connector, &endpoint, "log-recovery", LOG_RECOVERY_TIMEOUT)
             .await?;
-    let response: ListOffsetsResponse = peer.ask_as_client(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
+    let response: ListOffsetsResponse = peer.client_request(LIST_OFFSETS.0, LIST_OFFSETS.1, &request).await?;
     let ends = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().filter(|found| found.error_code == 0).map(|found| {
             (

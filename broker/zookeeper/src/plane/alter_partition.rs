@@ -84,7 +84,7 @@ async fn send(
     queued: &BTreeMap<TopicPartition, QueuedProposal>,
 ) -> std::io::Result<AlterPartitionResponse> {
     let request = request(member.metadata.image().broker.id, broker_epoch_on(member), queued);
-    controller.peer(member).await?.ask(&request).await
+    controller.peer(member).await?.request(&request).await
 }
 
 fn request(

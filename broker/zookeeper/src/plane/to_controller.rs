@@ -104,7 +104,7 @@ pub async fn controlled_shutdown(member: &Rc<ClusterMember>) {
             broker_id: member.metadata.image().broker.id,
             broker_epoch: broker_epoch_on(member),
         };
-        let sent = async { controller.peer(member).await?.ask(&request).await };
+        let sent = async { controller.peer(member).await?.request(&request).await };
         match sent.await {
             Ok(response) if response.error_code == NO_ERROR => {
                 let left = response.remaining_partitions.len();
@@ -162,7 +162,7 @@ pub async fn create_topics(
         .with_timeout_ms(i32::try_from(CLIENT_WAIT_MAX.as_millis()).unwrap_or(i32::MAX));
     let (key, version) = CREATE_TOPICS;
     let mut controller = ControllerChannel::default();
-    let sent = async { controller.peer(member).await?.ask_as_client(key, version, &request).await };
+    let sent = async { controller.peer(member).await?.client_request(key, version, &request).await };
     let response: CreateTopicsResponse = match sent.await {
         Ok(response) => response,
         Err(error) => {
@@ -207,7 +207,7 @@ async fn allocate(member: &ClusterMember, controller: &mut ControllerChannel) ->
         .with_broker_epoch(broker_epoch_on(member));
     let (key, version) = ALLOCATE_PRODUCER_IDS;
     let response: AllocateProducerIdsResponse =
-        controller.peer(member).await?.ask_as_client(key, version, &request).await?;
+        controller.peer(member).await?.client_request(key, version, &request).await?;
     if response.error_code != NO_ERROR {
         return Err(io::Error::other(format!(
             "the controller responded with error code {}",

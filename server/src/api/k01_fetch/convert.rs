@@ -69,8 +69,8 @@ async fn convert_one(
         }
         onward.fetch_offset = found.next_offset;
         let places = resolve(&services.metadata.image(), std::slice::from_ref(&onward), version, |_| true);
-        let asked = std::slice::from_ref(&onward);
-        read_all(services, asked, &places, bytes_max, &reader, std::slice::from_mut(found)).await;
+        let requested = std::slice::from_ref(&onward);
+        read_all(services, requested, &places, bytes_max, &reader, std::slice::from_mut(found)).await;
         if let Some(error) = found.error() {
             return Err(error);
         }

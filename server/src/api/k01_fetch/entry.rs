@@ -60,15 +60,15 @@ pub struct Entry {
 }
 
 impl Entry {
-    fn new(topic: &TopicKey, asked: &FetchPartition) -> Entry {
+    fn new(topic: &TopicKey, requested: &FetchPartition) -> Entry {
         Entry {
             topic: topic.clone(),
-            index: asked.index,
-            fetch_offset: asked.fetch_offset,
-            bytes_max: usize::try_from(asked.max_bytes).unwrap_or(0),
-            current_leader_epoch: asked.current_leader_epoch,
-            last_fetched_epoch: asked.last_fetched_epoch,
-            log_start: asked.log_start_offset,
+            index: requested.index,
+            fetch_offset: requested.fetch_offset,
+            bytes_max: usize::try_from(requested.max_bytes).unwrap_or(0),
+            current_leader_epoch: requested.current_leader_epoch,
+            last_fetched_epoch: requested.last_fetched_epoch,
+            log_start: requested.log_start_offset,
         }
     }
 }
@@ -78,7 +78,7 @@ pub fn entries(fetch: &FetchRequest) -> Vec<Entry> {
     let mut entries = Vec::with_capacity(fetch.topics().map(|topic| topic.partitions.len()).sum());
     for topic in fetch.topics() {
         let key = TopicKey::of(topic.topic);
-        entries.extend(topic.partitions.map(|asked| Entry::new(&key, &asked)));
+        entries.extend(topic.partitions.map(|requested| Entry::new(&key, &requested)));
     }
     entries
 }

@@ -111,7 +111,7 @@ async fn find(
     let deadline =
         request.received.after(Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0)));
     let bytes_min = usize::try_from(fetch.min_bytes).unwrap_or(0).min(bytes_max(services, fetch));
-    let mut patience = Patience { services, request, deadline };
+    let mut long_poll = LongPoll { services, request, deadline };
     let mut seen: Option<Vec<Bounds>> = None;
     let reader = reader(services, request, fetch);
     let access = request.access(&services.authorizer);
@@ -130,14 +130,14 @@ async fn find(
         let mut found = probe_all(services, entries, &places, &reader).await;
         let bounds: Vec<Bounds> = found.iter().filter_map(|found| found.bounds.ok()).collect();
         // A watch also ends when a log closes: there is nothing to wait for then.
-        let in_vain = seen.as_ref() == Some(&bounds);
-        let is_last = in_vain || entries.is_empty() || has_news(&found) || patience.is_over();
+        let is_unchanged = seen.as_ref() == Some(&bounds);
+        let is_last = is_unchanged || entries.is_empty() || has_updates(&found) || long_poll.is_over();
         if is_last || may_hold(entries, &found, bytes_min) {
             let reserved = read_within(services, request, fetch, entries, &places, &reader, &mut found).await;
             let bytes: usize = found.iter().map(Found::record_bytes).sum();
             // Only whole batches leave, so what a limit ends may be a little less than was asked for.
             let is_enough = bytes >= bytes_min || found.iter().any(|found| found.has_rest);
-            if is_last || is_enough || has_news(&found) || patience.is_over() {
+            if is_last || is_enough || has_updates(&found) || long_poll.is_over() {
                 return (found, reserved);
             }
         }
@@ -146,7 +146,7 @@ async fn find(
         // waits for a level, not an edge.
         let watch = Watch::start(services, &places, &found, reader.isolation);
         drop(found);
-        patience.wait(watch).await;
+        long_poll.wait(watch).await;
     }
 }
 
@@ -168,8 +168,8 @@ fn near(services: &DataServices, rack: &str) -> Option<Arc<[i32]>> {
 }
 
 /// Whether there is something to report without waiting for records.
-fn has_news(found: &[Found]) -> bool {
-    found.iter().any(Found::is_news)
+fn has_updates(found: &[Found]) -> bool {
+    found.iter().any(Found::is_update)
 }
 
 /// Reads what there is, with the memory that this may take reserved.
@@ -186,7 +186,7 @@ async fn read_within(
     let is_old = request.version < FORMAT_2_FROM;
     // The decompressed size is unknown in advance, so only a few conversions run at once, each until its result is
     // charged.
-    let _turn = if is_old { Some(services.conversions.turn_down().await) } else { None };
+    let _permit = if is_old { Some(services.conversions.turn_down().await) } else { None };
     let (bytes_max, mut reserved) = reserve(services, request, fetch, first.batch_bytes_max).await;
     read_all(services, entries, places, bytes_max, reader, found).await;
     if is_old {
@@ -197,13 +197,13 @@ async fn read_within(
 }
 
 /// How long a fetch may still wait.
-struct Patience<'a> {
+struct LongPoll<'a> {
     services: &'a DataServices,
     request: &'a Request,
     deadline: Monotonic,
 }
 
-impl Patience<'_> {
+impl LongPoll<'_> {
     fn is_over(&self) -> bool {
         self.services.io.now() >= self.deadline || self.request.client.gone.is_set()
     }

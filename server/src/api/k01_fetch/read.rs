@@ -72,7 +72,7 @@ impl Found {
     }
 
     /// Whether there is something to report without waiting for records.
-    pub fn is_news(&self) -> bool {
+    pub fn is_update(&self) -> bool {
         self.bounds.as_ref().map_or(true, |bounds| bounds.diverging.is_some() || bounds.nearest.is_some())
     }
 
@@ -95,7 +95,7 @@ pub struct Reader {
 
 /// A probe request that is sent to the owning shard.
 #[derive(Debug)]
-struct Look {
+struct Probe {
     partition: PartitionId,
     fetch_offset: i64,
     current_leader_epoch: i32,
@@ -111,9 +111,9 @@ pub async fn probe_all(
     places: &[Place],
     reader: &Reader,
 ) -> Vec<Found> {
-    let looks = entries.iter().zip(places).filter_map(|(entry, place)| {
+    let probes = entries.iter().zip(places).filter_map(|(entry, place)| {
         let partition = place.ok()?;
-        let look = Look {
+        let probe = Probe {
             partition,
             fetch_offset: entry.fetch_offset,
             current_leader_epoch: entry.current_leader_epoch,
@@ -121,31 +121,32 @@ pub async fn probe_all(
             log_start: entry.log_start,
             reader: reader.clone(),
         };
-        Some((services.owning_shard(partition), look))
+        Some((services.owning_shard(partition), probe))
     });
-    let mut answers = scatter(services, looks.collect(), look_all).await.into_iter();
+    let mut results = scatter(services, probes.collect(), probe_here).await.into_iter();
     let mut probed = |place: &Place| match place {
         Err(error) => Err(*error),
-        Ok(_) => answers.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
+        Ok(_) => results.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)),
     };
     places.iter().map(|place| Found::new(probed(place))).collect()
 }
 
-async fn look_all(services: Rc<DataServices>, looks: Vec<Look>) -> Vec<Result<Bounds, ResponseError>> {
-    looks.iter().map(|look| self::look(&services, look)).collect()
+async fn probe_here(services: Rc<DataServices>, probes: Vec<Probe>) -> Vec<Result<Bounds, ResponseError>> {
+    probes.iter().map(|probe| self::probe(&services, probe)).collect()
 }
 
-fn look(services: &Rc<DataServices>, look: &Look) -> Result<Bounds, ResponseError> {
-    let Reader { isolation, follower, from_any, near } = &look.reader;
-    let refusal = |error| services.replicas.role_error(look.partition, look.current_leader_epoch, error);
-    let log = services.replicas.readable_log(look.partition, *from_any).map_err(refusal)?;
+fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseError> {
+    let Reader { isolation, follower, from_any, near } = &probe.reader;
+    let refusal = |error| services.replicas.role_error(probe.partition, probe.current_leader_epoch, error);
+    let log = services.replicas.readable_log(probe.partition, *from_any).map_err(refusal)?;
     if let Some(corruption) = log.corruption() {
         return Err(errors::of_read(&corruption.into()));
     }
-    crate::replica::check_leader_epoch(look.current_leader_epoch, log.leader_epoch())?;
-    let diverging = diverging(&log, look);
+    crate::replica::check_leader_epoch(probe.current_leader_epoch, log.leader_epoch())?;
+    let diverging = diverging(&log, probe);
     // A broker that is no replica is not told to truncate (KAFKA-13837). Otherwise `fetched` refuses it.
-    if diverging != Ok(None) && follower.is_some_and(|id| !services.replicas.has_follower(look.partition, id))
+    if diverging != Ok(None)
+        && follower.is_some_and(|id| !services.replicas.has_follower(probe.partition, id))
     {
         return Err(ResponseError::NotLeaderOrFollower);
     }
@@ -154,17 +155,17 @@ fn look(services: &Rc<DataServices>, look: &Look) -> Result<Bounds, ResponseErro
     let visible_end = log.visible_end(*isolation);
     let near = near.as_ref().filter(|_| diverging.is_none());
     let nearest = near
-        .and_then(|near| services.replicas.preferred_read_replica(look.partition, near, look.fetch_offset));
-    let mut readable = diverging.is_none() && nearest.is_none() && look.fetch_offset < visible_end;
+        .and_then(|near| services.replicas.preferred_read_replica(probe.partition, near, probe.fetch_offset));
+    let mut readable = diverging.is_none() && nearest.is_none() && probe.fetch_offset < visible_end;
     if let Some(follower) = follower.filter(|_| diverging.is_none()) {
         services.replicas.record_follower_fetch(
-            look.partition,
+            probe.partition,
             follower,
-            look.log_start..look.fetch_offset,
+            probe.log_start..probe.fetch_offset,
         )?;
-        readable = readable && !services.replicas.is_follower_throttled(look.partition, follower);
+        readable = readable && !services.replicas.is_follower_throttled(probe.partition, follower);
     }
-    let readable_bytes = if readable { log.readable_bytes(look.fetch_offset, *isolation) } else { Some(0) };
+    let readable_bytes = if readable { log.readable_bytes(probe.fetch_offset, *isolation) } else { Some(0) };
     let last_stable = log.last_stable();
     let batch_bytes_max = log.options().message_bytes_max as usize;
     Ok(Bounds {
@@ -182,19 +183,19 @@ fn look(services: &Rc<DataServices>, look: &Look) -> Result<Bounds, ResponseErro
 }
 
 /// Where the reader's log and this one diverge, if they do. Otherwise the fetch offset must be in range.
-fn diverging(log: &Log, look: &Look) -> Result<Option<EpochEndOffset>, ResponseError> {
-    if look.fetch_offset < log.log_start() {
+fn diverging(log: &Log, probe: &Probe) -> Result<Option<EpochEndOffset>, ResponseError> {
+    if probe.fetch_offset < log.log_start() {
         return Err(ResponseError::OffsetOutOfRange);
     }
-    if look.last_fetched_epoch < 0 {
+    if probe.last_fetched_epoch < 0 {
         // Kafka lets a reader wait between the high watermark and the end of the log.
-        return if look.fetch_offset <= log.end() { Ok(None) } else { Err(ResponseError::OffsetOutOfRange) };
+        return if probe.fetch_offset <= log.end() { Ok(None) } else { Err(ResponseError::OffsetOutOfRange) };
     }
-    let end = log.epoch_end(look.last_fetched_epoch);
+    let end = log.epoch_end(probe.last_fetched_epoch);
     if end.epoch < 0 {
         return Err(ResponseError::OffsetOutOfRange);
     }
-    let parts = end.epoch < look.last_fetched_epoch || end.end_offset < look.fetch_offset;
+    let parts = end.epoch < probe.last_fetched_epoch || end.end_offset < probe.fetch_offset;
     Ok(parts.then_some(EpochEndOffset { epoch: end.epoch, end_offset: end.end_offset }))
 }
 
@@ -218,7 +219,7 @@ struct Read {
 }
 
 /// What a read brought.
-struct Brought {
+struct RecordsRead {
     records: Vec<Bytes>,
     aborted: Vec<AbortedTransaction>,
     next_offset: i64,
@@ -252,10 +253,10 @@ pub async fn read_all(
                 Read { partition, request: *request, isolation, from_any, follower, current_leader_epoch };
             Some((services.owning_shard(partition), read))
         });
-        let brought = scatter(services, reads.collect(), bring_all).await;
-        for ((at, _), brought) in leased.iter().zip(brought) {
-            let brought = brought.unwrap_or(Err(ResponseError::NotLeaderOrFollower));
-            settle(&mut found[*at], brought);
+        let records_read = scatter(services, reads.collect(), read_records_here).await;
+        for ((at, _), records_read) in leased.iter().zip(records_read) {
+            let records_read = records_read.unwrap_or(Err(ResponseError::NotLeaderOrFollower));
+            settle(&mut found[*at], records_read);
             let bytes = found[*at].record_bytes();
             any |= bytes > 0;
             left = left.saturating_sub(bytes);
@@ -281,9 +282,9 @@ fn lease(entries: &[Entry], waiting: &[usize], mut left: usize, any: bool) -> Ve
     leased
 }
 
-fn settle(found: &mut Found, brought: Result<Brought, ResponseError>) {
-    match brought {
-        Ok(Brought {
+fn settle(found: &mut Found, records_read: Result<RecordsRead, ResponseError>) {
+    match records_read {
+        Ok(RecordsRead {
             records,
             aborted,
             next_offset,
@@ -303,11 +304,14 @@ fn settle(found: &mut Found, brought: Result<Brought, ResponseError>) {
     }
 }
 
-async fn bring_all(services: Rc<DataServices>, reads: Vec<Read>) -> Vec<Result<Brought, ResponseError>> {
-    join_in_batches(reads.into_iter().map(|read| bring(Rc::clone(&services), read)), LOOKUPS_MAX).await
+async fn read_records_here(
+    services: Rc<DataServices>,
+    reads: Vec<Read>,
+) -> Vec<Result<RecordsRead, ResponseError>> {
+    join_in_batches(reads.into_iter().map(|read| read_records(Rc::clone(&services), read)), LOOKUPS_MAX).await
 }
 
-async fn bring(services: Rc<DataServices>, read: Read) -> Result<Brought, ResponseError> {
+async fn read_records(services: Rc<DataServices>, read: Read) -> Result<RecordsRead, ResponseError> {
     let log = services.replicas.readable_log(read.partition, read.from_any)?;
     match log.read_isolated(read.request, read.isolation).await {
         Ok(slice) => {
@@ -317,7 +321,7 @@ async fn bring(services: Rc<DataServices>, read: Read) -> Result<Brought, Respon
                 let bytes = slice.bytes.iter().map(Bytes::len).sum();
                 services.replicas.record_sent_bytes(read.partition, follower, bytes);
             }
-            Ok(Brought {
+            Ok(RecordsRead {
                 aborted: match read.isolation {
                     Isolation::Committed => log.aborted_in(read.request.offset..slice.next_offset),
                     Isolation::Uncommitted | Isolation::Replica => Vec::new(),
@@ -341,7 +345,7 @@ async fn bring(services: Rc<DataServices>, read: Read) -> Result<Brought, Respon
 }
 
 /// The owning shard of a resolved partition.
-pub fn home(services: &DataServices, place: &Place) -> Option<(ShardId, PartitionId)> {
+pub fn owner(services: &DataServices, place: &Place) -> Option<(ShardId, PartitionId)> {
     let partition = place.ok()?;
     Some((services.owning_shard(partition), partition))
 }

@@ -130,7 +130,7 @@ impl FetchSessions {
         random: impl FnMut() -> u64,
     ) -> Result<Context, ResponseError> {
         if fetch.session_epoch != FINAL_EPOCH && fetch.session_epoch != INITIAL_EPOCH {
-            return self.go_on(fetch, now);
+            return self.continue_session(fetch, now);
         }
         self.remove(&mut self.sessions.borrow_mut(), fetch.session_id);
         let entries = entries(fetch);
@@ -141,7 +141,7 @@ impl FetchSessions {
         Ok(Context { session_id, entries, is_new: true })
     }
 
-    fn go_on(&self, fetch: &FetchRequest, now: Monotonic) -> Result<Context, ResponseError> {
+    fn continue_session(&self, fetch: &FetchRequest, now: Monotonic) -> Result<Context, ResponseError> {
         let mut sessions = self.sessions.borrow_mut();
         let session = sessions.get_mut(&fetch.session_id).ok_or(ResponseError::FetchSessionIdNotFound)?;
         if session.epoch != fetch.session_epoch {
@@ -224,13 +224,13 @@ impl FetchSessions {
     }
 
     /// The session with that id, if there is one, for the shard to which its connection moves.
-    pub fn give_up(&self, id: i32) -> Option<OpenSession> {
+    pub fn export(&self, id: i32) -> Option<OpenSession> {
         let session = self.remove(&mut self.sessions.borrow_mut(), id)?;
         Some(OpenSession { id, session })
     }
 
     /// Keeps a session of another shard, where there is room. Where there is none its client starts over.
-    pub fn take_over(&self, open: OpenSession) {
+    pub fn import(&self, open: OpenSession) {
         if !self.make_room(open.session.weight, open.session.used) {
             return;
         }
@@ -332,7 +332,7 @@ impl Session {
             self.order.insert(self.next_place, cached);
             self.next_place += 1;
         }
-        has_records || changed || found.is_news()
+        has_records || changed || found.is_update()
     }
 }
 
@@ -351,13 +351,13 @@ mod tests {
     /// A request about partitions of `t`, each from its offset.
     fn request(session: (i32, i32), partitions: &[(i32, i64)], forgotten: &[i32]) -> FetchRequest {
         let name = || TopicName(StrBytes::from_static_str("t"));
-        let asked = partitions.iter().map(|(index, offset)| {
+        let requested = partitions.iter().map(|(index, offset)| {
             FetchPartition::default()
                 .with_partition(*index)
                 .with_fetch_offset(*offset)
                 .with_partition_max_bytes(100)
         });
-        let topic = FetchTopic::default().with_topic(name()).with_partitions(asked.collect());
+        let topic = FetchTopic::default().with_topic(name()).with_partitions(requested.collect());
         let gone = ForgottenTopic::default().with_topic(name()).with_partitions(forgotten.to_vec());
         let request = fetch_request::FetchRequest::default()
             .with_session_id(session.0)

@@ -17,7 +17,7 @@ use thalweg_engine::reactor::sync::Latch;
 use thalweg_runtime::call_on;
 
 use super::entry::Place;
-use super::read::{Found, home};
+use super::read::{Found, owner};
 use crate::api::DataServices;
 
 /// One shard's share of all watches.
@@ -61,14 +61,14 @@ impl Watch {
         };
         let mut marks: HashMap<ShardId, Vec<Mark>> = HashMap::new();
         for (place, found) in places.iter().zip(found) {
-            let (Some((home, partition)), Ok(bounds)) = (home(services, place), &found.bounds) else {
+            let (Some((owner, partition)), Ok(bounds)) = (owner(services, place), &found.bounds) else {
                 continue;
             };
             let mark = (partition, bounds.role, bounds.visible_end, isolation);
-            if home == services.id {
+            if owner == services.id {
                 watch.here.push(mark)
             } else {
-                marks.entry(home).or_default().push(mark)
+                marks.entry(owner).or_default().push(mark)
             }
         }
         for (target, marks) in marks {
@@ -138,12 +138,12 @@ fn wait_there(services: &Rc<DataServices>, origin: ShardId, number: u64, marks: 
     let here = Rc::clone(services);
     let task = services.io.spawn("fetch watch", async move {
         any_of(waits(&here, &marks)).await;
-        let told = call_on(&here, origin, move |there| async move {
+        let notified = call_on(&here, origin, move |there| async move {
             if let Some(grown) = there.fetch_watches.own.borrow().get(&number) {
                 grown.set();
             }
         });
-        if told.await.is_err() {
+        if notified.await.is_err() {
             tracing::debug!(?origin, "Could not wake a delayed fetch: its shard has stopped");
         }
     });

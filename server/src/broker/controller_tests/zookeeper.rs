@@ -65,7 +65,7 @@ impl Rig {
         };
         let topics = vec![TopicAlteration { name: "t".to_owned(), partitions: vec![asked] }];
         let request = AlterPartitionRequest { broker_id: 1, broker_epoch, topics };
-        self.connected(async move |mut peer| peer.ask(&request).await.unwrap().error_code)
+        self.connected(async move |mut peer| peer.request(&request).await.unwrap().error_code)
     }
 
     pub(super) fn broker_epoch(&self) -> i64 {

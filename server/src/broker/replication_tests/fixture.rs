@@ -112,7 +112,7 @@ impl Fixture {
                 (id, Some(format!("rack-{id}")), port(id).into());
             request.live_brokers.push(broker);
         }
-        assert_eq!(self.connect().await.ask(&request).await.unwrap().error_code, 0);
+        assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
     }
 
     pub fn leader_and_isr(&self, state: LeaderAndIsrPartition) -> LeaderAndIsrRequest {
@@ -124,7 +124,7 @@ impl Fixture {
 
     /// The error of the request, or else of its first partition.
     pub async fn send_leader_and_isr(&self, request: &LeaderAndIsrRequest) -> Outcome {
-        let response = self.connect().await.ask(request).await.unwrap();
+        let response = self.connect().await.request(request).await.unwrap();
         outcome(response.error_code)?;
         outcome(response.topics[0].partitions[0].error_code)
     }
@@ -150,7 +150,7 @@ impl Fixture {
 
     /// The error of the request, or else of its first partition.
     pub async fn send_stop_replica(&self, request: &StopReplicaRequest) -> Outcome {
-        let response = self.connect().await.ask(request).await.unwrap();
+        let response = self.connect().await.request(request).await.unwrap();
         outcome(response.error_code)?;
         outcome(response.partitions[0].error_code)
     }

@@ -74,8 +74,8 @@ pub fn validate(
     now_ms: i64,
 ) -> Result<Result<TokenIdentity, Refusal>, Denied> {
     let message = Message::parse(message).ok_or(Denied::Credentials("OAUTHBEARER"))?;
-    let proved = Token::parse(message.token).map_err(Refusal::from).and_then(|token| {
-        let (claim, proved) = match (rules, keys) {
+    let identity = Token::parse(message.token).map_err(Refusal::from).and_then(|token| {
+        let (claim, identity) = match (rules, keys) {
             (TokenRules::Unsecured(rules), _) => {
                 (&rules.principal, unsecured::validate(&token, rules, now_ms))
             }
@@ -85,16 +85,16 @@ pub fn validate(
             (TokenRules::Signed(rules), None) => (&rules.principal, Err("no JWKS keys are loaded".into())),
         };
         let user = || token.text(claim).ok().flatten().unwrap_or_default().to_owned();
-        proved.map_err(|refusal| Refusal { user: user(), ..refusal })
+        identity.map_err(|refusal| Refusal { user: user(), ..refusal })
     });
-    if let Ok(proved) = &proved
-        && !["", proved.user.as_str()].contains(&message.authorization.as_str())
+    if let Ok(identity) = &identity
+        && !["", identity.user.as_str()].contains(&message.authorization.as_str())
     {
         return Err(Denied::Malformed(
             "Client requested an authorization id that is different from the token's principal name",
         ));
     }
-    Ok(proved)
+    Ok(identity)
 }
 
 /// Any bytes as a client's message, and as keys.
@@ -107,8 +107,8 @@ pub(super) fn parse(bytes: &[u8]) {
         clock_skew: std::time::Duration::ZERO,
     };
     let rules = TokenRules::Unsecured(rules);
-    let _judged = validate(bytes, &rules, None, 0);
-    let _judged = validate(&[b"n,,\x01auth=Bearer ", bytes, b"\x01\x01"].concat(), &rules, None, 0);
+    let _validated = validate(bytes, &rules, None, 0);
+    let _validated = validate(&[b"n,,\x01auth=Bearer ", bytes, b"\x01\x01"].concat(), &rules, None, 0);
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let _keys = key::parse_set(text);
     let ours = key::parse_set(A_KEY).unwrap_or_default();

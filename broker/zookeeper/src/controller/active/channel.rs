@@ -84,7 +84,7 @@ impl ActiveController {
         };
         let (code, is_done) = match message {
             Message::LeaderAndIsr(request) => {
-                let response = open.ask(request).await?;
+                let response = open.request(request).await?;
                 // What an earlier incarnation had says nothing about the disk of this one.
                 if response.error_code == 0 && self.is_current(id, epoch) {
                     self.note_served(id, served(request, &response));
@@ -92,9 +92,9 @@ impl ActiveController {
                 }
                 (response.error_code, true)
             }
-            Message::UpdateMetadata(request) => (open.ask(request).await?.error_code, true),
+            Message::UpdateMetadata(request) => (open.request(request).await?.error_code, true),
             Message::StopReplica(request) => {
-                let response = open.ask(request).await?;
+                let response = open.request(request).await?;
                 let deleted: BTreeSet<(&str, i32)> = request
                     .topics
                     .iter()

@@ -51,7 +51,7 @@ impl<D: BrokerDirectory> BrokerDirectory for Rc<D> {
 
 /// There is one pool per shard and purpose, so that slow requests of one kind do not delay the others.
 #[derive(Default)]
-pub struct Peers(RefCell<HashMap<i32, Rc<BrokerConnections>>>);
+pub struct PeerPool(RefCell<HashMap<i32, Rc<BrokerConnections>>>);
 
 struct BrokerConnections {
     permits: Semaphore,
@@ -60,12 +60,12 @@ struct BrokerConnections {
     latest: Cell<Option<(i16, i16)>>,
 }
 
-impl Peers {
+impl PeerPool {
     /// Sends a request of the client protocol to `broker`, in a flexible version. If a connection breaks, it may be sent twice.
     ///
     /// # Errors
     /// If the broker is not alive or does not respond in time.
-    pub async fn ask<A: Decodable>(
+    pub async fn request<A: Decodable>(
         &self,
         directory: &impl BrokerDirectory,
         broker: i32,
@@ -81,7 +81,7 @@ impl Peers {
                 Some(peer) => peer,
                 None => connect(directory, broker).await?,
             };
-            match peer.ask_as_client(api_key, version, request).await {
+            match peer.client_request(api_key, version, request).await {
                 Ok(response) => {
                     connections.idle.borrow_mut().push(peer);
                     return Ok(response);
@@ -101,7 +101,7 @@ impl Peers {
     /// The highest version of an API that `broker` supports; -1 if it supports none.
     ///
     /// # Errors
-    /// As [`ask`](Self::ask).
+    /// As [`ask`](Self::request).
     pub async fn latest_version(
         &self,
         directory: &impl BrokerDirectory,
@@ -115,7 +115,7 @@ impl Peers {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("thalweg"))
             .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-        let response: ApiVersionsResponse = self.ask(directory, broker, API_VERSIONS, &request).await?;
+        let response: ApiVersionsResponse = self.request(directory, broker, API_VERSIONS, &request).await?;
         let known = response.api_keys.iter().find(|known| known.api_key == api_key);
         let latest = known.map_or(-1, |known| known.max_version);
         connections.latest.set(Some((api_key, latest)));
