@@ -9,15 +9,15 @@ pub const PARTITIONS_PER_CREATION_MAX: usize = 10_000;
 pub const CONFIG_TEXT_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Dynamic settings of one broker, or of the cluster's default. Unknown keys are stored too.
-pub const DYNAMIC_SETTINGS_MAX: usize = 1000;
+pub(crate) const DYNAMIC_SETTINGS_MAX: usize = 1000;
 
 /// Distinct replica lists that the image caches, so that partitions share them.
-pub const PLACEMENTS_MAX: usize = 4096;
+pub(crate) const PLACEMENTS_MAX: usize = 4096;
 
 /// Authorized resource names that a connection caches for each operation and resource type.
-pub const REMEMBERED_NAMES_MAX: usize = 100;
+pub(crate) const REMEMBERED_NAMES_MAX: usize = 100;
 
 /// Delegation tokens that exist at the same time, and renewers of one token.
-pub const DELEGATION_TOKENS_MAX: usize = 10_000;
+pub(crate) const DELEGATION_TOKENS_MAX: usize = 10_000;
 
-pub const TOKEN_RENEWERS_MAX: usize = 100;
+pub(crate) const TOKEN_RENEWERS_MAX: usize = 100;
