@@ -247,7 +247,8 @@ mod tests {
             refused("t,0,5\nt,5\n").starts_with("Line 2 of the reset plan is neither topic,partition,offset")
         );
         assert!(
-            refused("\nt,0,5\n\nt,x,5\n").starts_with("Line 4 of the reset plan has no partition but `x`")
+            refused("\nt,0,5\n\nt,x,5\n")
+                .starts_with("Line 4 of the reset plan has `x` instead of a numeric")
         );
         assert!(
             refused("Thema;Teil;Stand\nt;0;5\n").ends_with("name the columns topic, partition and offset")

@@ -200,8 +200,8 @@ mod tests {
     #[test]
     fn nonsense_is_named() {
         assert!(BatchHeader::decode(&[0; 61]).unwrap_err().contains("invalid batch length 0"));
-        assert!(BatchHeader::decode(&[2; 60]).unwrap_err().contains("60 bytes"));
+        assert!(BatchHeader::decode(&[2; 60]).unwrap_err().contains("60 of 61 bytes"));
         assert!(BatchHeader::decode(&[3; 61]).unwrap_err().contains("record format 3"));
-        assert!(BatchHeader::decode(&[0; 16]).unwrap_err().contains("16 bytes"));
+        assert!(BatchHeader::decode(&[0; 16]).unwrap_err().contains(": 16 of "));
     }
 }

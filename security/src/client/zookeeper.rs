@@ -88,6 +88,6 @@ mod tests {
         assert!(user("Client { a.B required password \"x\"; };", "").unwrap_err().contains("line 1, column"));
         let missing =
             of_options(&JavaOptions("-Djava.security.auth.login.config=/no/where".to_owned())).unwrap_err();
-        assert!(missing.contains("KAFKA_OPTS names /no/where"), "{missing}");
+        assert!(missing.contains("/no/where, named in KAFKA_OPTS"), "{missing}");
     }
 }
