@@ -216,8 +216,7 @@ mod tests {
     }
 
     fn run(pipeline: &mut Pipeline) -> Vec<u8> {
-        static CONNECTION: &Waker = Waker::noop();
-        pipeline.poll(&mut Context::from_waker(CONNECTION)).unwrap();
+        pipeline.poll(&mut Context::from_waker(Waker::noop())).unwrap();
         let mut out = Vec::new();
         pipeline.drain(&mut out);
         out.concat()

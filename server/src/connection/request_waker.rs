@@ -35,8 +35,9 @@ impl RequestWaker {
         RequestWaker { waker: Waker::from(Arc::clone(&signal)), signal }
     }
 
+    /// The data pointer identifies a task. [`Waker::will_wake`] also compares vtables, which the compiler may duplicate.
     pub fn wakes(&self, connection: &Waker) -> bool {
-        self.signal.connection.will_wake(connection)
+        self.signal.connection.data() == connection.data()
     }
 
     /// Whether it was woken since the last call.
