@@ -9,8 +9,8 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::error::{AppendError, ReadError, Rejection};
 use thalweg_protocol::batch::Reject;
 
-use crate::group::GroupError;
-use crate::transaction::TransactionError;
+use thalweg_coordinator::group::GroupError;
+use thalweg_coordinator::transaction::TransactionError;
 
 /// The code of "no error".
 pub const NONE: i16 = 0;

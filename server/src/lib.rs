@@ -11,13 +11,6 @@
 
 #![forbid(unsafe_code)]
 
-pub use thalweg_config as config;
-use thalweg_coordinator::{group, transaction};
-pub use thalweg_metadata as metadata;
-use thalweg_metadata::delegation;
-use thalweg_replication as replica;
-use thalweg_runtime::budget;
-
 pub mod api;
 mod authorizer;
 mod bounds;

@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_metadata::ConfigResource;
 
 use crate::authorizer::{Access, Operation};
-use crate::metadata::ConfigResource;
 
 pub const TOPIC: i8 = 2;
 pub const BROKER: i8 = 4;

@@ -175,7 +175,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::budget::MemoryBudget;
+    use thalweg_runtime::budget::MemoryBudget;
 
     /// What a request has too much of.
     fn excess<M: Message>(request: &M, version: i16, partitions_max: usize) -> Option<&'static str> {

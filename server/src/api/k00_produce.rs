@@ -15,14 +15,17 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::transaction::{self, Producer};
 use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Appended, LogOptions, Origin, TransactionPass};
+use thalweg_metadata::{MetadataImage, Topic};
 use thalweg_protocol::TopicRef;
 use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
 use thalweg_protocol::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, RecordRefusal, TopicProduceResponse,
 };
+use thalweg_replication::{Awaited, Until};
 use thalweg_runtime::{join_all, long_call_on, scatter};
 
 use super::{Api, DataServices, Frame, Handler, Reply, Request, RequestError};
@@ -30,9 +33,6 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::conversion::ConversionError;
 use crate::errors;
-use crate::metadata::{MetadataImage, Topic};
-use crate::replica::{Awaited, Until};
-use crate::transaction::{self, Producer};
 
 pub const API: Api = Api {
     key: 0,

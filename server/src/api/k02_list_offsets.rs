@@ -22,6 +22,7 @@ use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Isolation, Log};
 use thalweg_protocol::wire::{Reader, WireError};
+use thalweg_replication::DEBUGGING_REPLICA;
 use thalweg_runtime::{join_in_batches, scatter};
 
 use super::k01_fetch::isolation;
@@ -30,7 +31,6 @@ use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
-use crate::replica::DEBUGGING_REPLICA;
 
 pub const API: Api = Api {
     key: 2,
@@ -212,7 +212,7 @@ async fn run_query(services: Rc<DataServices>, query: Query) -> Result<QueryResu
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }
-    crate::replica::check_leader_epoch(query.current_leader_epoch, log.leader_epoch())?;
+    thalweg_replication::check_leader_epoch(query.current_leader_epoch, log.leader_epoch())?;
     let is_catching_up = query.is_monotonic
         && services.replicas.is_catching_up(query.partition)
         && !Canary::LatestOffsetGoesBack.is_active();

@@ -17,15 +17,15 @@ use kafka_protocol::messages::metadata_response::{
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{
+    self, Broker, CreationFault, Endpoint, MetadataImage, Partition, Topic, TopicSpec, check_topic_name,
+};
 use uuid::Uuid;
 
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::bounds::AUTO_CREATIONS_MAX;
-use crate::metadata::{
-    self, Broker, CreationFault, Endpoint, MetadataImage, Partition, Topic, TopicSpec, check_topic_name,
-};
 
 pub const API: Api = Api {
     key: 3,
@@ -199,7 +199,7 @@ async fn create_missing(
     }
     let names: Vec<String> = specs.iter().map(|spec| spec.name.clone()).collect();
     let results = services.control_plane.auto_create_topics(specs).await;
-    let refusal = |(name, result): (String, Result<_, metadata::CreationError>)| match result {
+    let refusal = |(name, result): (String, Result<_, thalweg_metadata::CreationError>)| match result {
         Ok(_) => None,
         // Another request created the topic first.
         Err(error) if error.fault == CreationFault::Exists => None,

@@ -12,6 +12,8 @@ use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::group::{self, Commit, CommittedOffset, GroupError, Identity};
+use thalweg_metadata::MetadataImage;
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 use thalweg_protocol::wire::{Reader, WireError};
 
@@ -20,8 +22,6 @@ use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{COLD_REQUEST_BYTES_MAX, REQUEST_ELEMENTS_MAX};
 use crate::errors;
-use crate::group::{self, Commit, CommittedOffset, GroupError, Identity};
-use crate::metadata::MetadataImage;
 
 pub const API: Api = Api {
     key: 8,

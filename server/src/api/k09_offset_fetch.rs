@@ -17,12 +17,12 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::group::{self, CommittedOffset, Fetched, OffsetQuery, Unstable};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::errors;
-use crate::group::{self, CommittedOffset, Fetched, OffsetQuery, Unstable};
 
 pub const API: Api = Api {
     key: 9,

@@ -12,12 +12,12 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::MetadataImage;
 
 use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
-use crate::metadata::MetadataImage;
 
 pub const API: Api = Api {
     key: 10,
@@ -55,11 +55,11 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
         // An unauthorized request does not create the topic.
         _ if is_refused => Err(ResponseError::CoordinatorNotAvailable),
         GROUP => match services.groups.ensure_topic().await {
-            Ok(()) => Ok(crate::metadata::OFFSETS_TOPIC),
+            Ok(()) => Ok(thalweg_metadata::OFFSETS_TOPIC),
             Err(error) => Err(errors::of_group(error)),
         },
         TRANSACTION => match services.transactions.ensure_topic().await {
-            Ok(()) => Ok(crate::metadata::TRANSACTIONS_TOPIC),
+            Ok(()) => Ok(thalweg_metadata::TRANSACTIONS_TOPIC),
             Err(error) => Err(errors::of_transaction(error)),
         },
         _ => Err(ResponseError::InvalidRequest),

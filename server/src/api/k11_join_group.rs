@@ -10,13 +10,13 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::JoinGroupRequest;
 use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::group::{self, GroupError, Join, Joined, JoinedMember};
 
 use super::shape::{Shape, array, bytes, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::bounds::{CLIENT_TEXT_BYTES_MAX, LOGGED_BYTES_MAX};
 use crate::errors;
-use crate::group::{self, GroupError, Join, Joined, JoinedMember};
 
 pub const API: Api = Api {
     key: 11,

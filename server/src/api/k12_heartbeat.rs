@@ -7,12 +7,12 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use thalweg_coordinator::group::{self, Identity};
 
 use super::shape::{Shape, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
-use crate::group::{self, Identity};
 
 pub const API: Api = Api {
     key: 12,

@@ -7,13 +7,13 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use kafka_protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
+use thalweg_coordinator::group::{self, GroupError, Identity};
 
 use super::shape::{Shape, array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::bounds::LOGGED_BYTES_MAX;
 use crate::errors;
-use crate::group::{self, GroupError, Identity};
 
 pub const API: Api = Api {
     key: 13,

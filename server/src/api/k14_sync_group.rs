@@ -7,12 +7,12 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
+use thalweg_coordinator::group::{self, GroupError, Identity, Sync, Synced};
 
 use super::shape::{Shape, array, bytes, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
-use crate::group::{self, GroupError, Identity, Sync, Synced};
 
 pub const API: Api = Api {
     key: 14,

@@ -12,13 +12,13 @@ use kafka_protocol::messages::describe_groups_response::{
 };
 use kafka_protocol::messages::{DescribeGroupsRequest, GroupId};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::group::{self, Described, DescribedMember, GroupError, Phase};
 
 use super::k03_metadata::NO_OPERATIONS;
 use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Operation, ResourceKind};
 use crate::errors;
-use crate::group::{self, Described, DescribedMember, GroupError, Phase};
 
 pub const API: Api = Api {
     key: 15,

@@ -9,13 +9,13 @@ use std::rc::Rc;
 use kafka_protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 use kafka_protocol::messages::{GroupId, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::group::Phase;
+use thalweg_coordinator::group::{self, Listed};
 
 use super::shape::{Shape, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::errors;
-use crate::group::Phase;
-use crate::group::{self, Listed};
 
 pub const API: Api = Api {
     key: 16,
@@ -83,7 +83,7 @@ fn respond(group: Listed, version: i16) -> ListedGroup {
 mod tests {
     use super::super::encode_reply;
     use super::*;
-    use crate::group::Phase;
+    use thalweg_coordinator::group::Phase;
 
     fn listed() -> Listed {
         let text = StrBytes::from_static_str;

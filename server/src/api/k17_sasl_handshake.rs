@@ -8,11 +8,11 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SaslHandshakeRequest, SaslHandshakeResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::Mechanism;
 
 use super::k36_sasl_authenticate::log_failure;
 use super::shape::{Shape, string};
 use super::{Api, AuthenticationServices, Handler, Reply, Request, RequestError};
-use crate::config::Mechanism;
 
 pub const API: Api = Api {
     key: 17,

@@ -15,12 +15,12 @@ use kafka_protocol::messages::create_topics_response::{
     CreatableTopicConfigs, CreatableTopicResult, CreateTopicsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::{BrokerConfig, TopicConfig, describe_topic};
+use thalweg_metadata::{Creation, CreationError, TopicSpec};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
-use crate::config::{BrokerConfig, TopicConfig, describe_topic};
-use crate::metadata::{Creation, CreationError, TopicSpec};
 use crate::quota;
 
 pub const API: Api = Api {
@@ -153,7 +153,7 @@ fn result(
 }
 
 fn configs(broker: &BrokerConfig, topic: &TopicConfig) -> Vec<CreatableTopicConfigs> {
-    let shown = |key: crate::config::Described| {
+    let shown = |key: thalweg_config::Described| {
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_string(key.name))
             .with_value(key.value.map(StrBytes::from_string))

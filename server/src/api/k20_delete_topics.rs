@@ -14,12 +14,12 @@ use kafka_protocol::messages::TopicName;
 use kafka_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use kafka_protocol::messages::delete_topics_response::{DeletableTopicResult, DeleteTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{ChangeError, DeletionError, TopicRef};
 use uuid::Uuid;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
-use crate::metadata::{ChangeError, DeletionError, TopicRef};
 
 pub const API: Api = Api {
     key: 20,

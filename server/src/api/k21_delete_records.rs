@@ -16,14 +16,14 @@ use kafka_protocol::messages::delete_records_response::{
 use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::volume::Volume;
+use thalweg_metadata::MetadataImage;
+use thalweg_replication::{Awaited, Until};
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
-use crate::metadata::MetadataImage;
-use crate::replica::{Awaited, Until};
 
 pub const API: Api = Api {
     key: 21,

@@ -10,12 +10,12 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use thalweg_coordinator::transaction::{self, Producer};
 
 use super::shape::{Shape, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::errors;
-use crate::transaction::{self, Producer};
 
 pub const API: Api = Api {
     key: 22,

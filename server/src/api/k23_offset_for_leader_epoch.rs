@@ -145,7 +145,7 @@ fn run_query(services: &DataServices, query: &Query) -> Result<EpochEnd, Respons
     if log.corruption().is_some() {
         return Err(ResponseError::KafkaStorageError);
     }
-    crate::replica::check_leader_epoch(query.current_leader_epoch, log.leader_epoch())?;
+    thalweg_replication::check_leader_epoch(query.current_leader_epoch, log.leader_epoch())?;
     Ok(log.epoch_end(query.leader_epoch))
 }
 

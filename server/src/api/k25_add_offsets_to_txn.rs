@@ -4,12 +4,12 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use thalweg_coordinator::transaction::{self, Producer};
 
 use super::shape::{Shape, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
-use crate::transaction::{self, Producer};
 
 pub const API: Api = Api {
     key: 25,

@@ -13,6 +13,7 @@ use kafka_protocol::messages::write_txn_markers_response::{
 };
 use kafka_protocol::messages::{ProducerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::transaction::{self, MarkerError};
 use thalweg_engine::log::TransactionMarker;
 use thalweg_protocol::wire::{Reader, WireError};
 
@@ -20,7 +21,6 @@ use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices, oldest};
 use crate::authorizer::Operation;
 use crate::errors;
-use crate::transaction::{self, MarkerError};
 
 pub const API: Api = Api {
     key: 27,

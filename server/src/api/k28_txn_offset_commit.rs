@@ -13,15 +13,15 @@ use kafka_protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::group::{self, CommittedOffset, Identity};
+use thalweg_coordinator::transaction::{self, OffsetCommitError, Producer, TransactionalProducer};
+use thalweg_metadata::MetadataImage;
+use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
-use crate::group::{self, CommittedOffset, Identity};
-use crate::metadata::MetadataImage;
-use crate::transaction::{self, OffsetCommitError, Producer, TransactionalProducer};
-use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 
 pub const API: Api = Api {
     key: 28,

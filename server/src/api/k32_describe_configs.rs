@@ -13,16 +13,16 @@ use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::{
+    ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,
+};
+use thalweg_metadata::check_topic_name;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, GROUP, Refusal, TOPIC, allowed};
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Operation;
-use crate::config::{
-    ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,
-};
 use crate::loggers;
-use crate::metadata::check_topic_name;
 
 pub const API: Api = Api {
     key: 32,

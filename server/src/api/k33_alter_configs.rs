@@ -8,12 +8,12 @@ use std::rc::Rc;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource};
 use kafka_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{Alteration, ConfigEdit, EditKind};
 
 use super::config_resource::{Refusal, allowed, each_once, resource};
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
-use crate::metadata::{Alteration, ConfigEdit, EditKind};
 
 pub const API: Api = Api {
     key: 33,

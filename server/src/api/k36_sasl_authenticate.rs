@@ -11,14 +11,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::{Mechanism, SaslSettings};
+use thalweg_metadata::MetadataImage;
 
 use super::shape::{Shape, bytes};
 use super::{
     Api, AuthenticationServices, Client, Frame, Handler, HandlerFuture, Reply, Request, RequestError,
 };
-use crate::config::{Mechanism, SaslSettings};
-
-use crate::metadata::MetadataImage;
 use crate::security::{
     self, Authenticator, Denied, KeyRing, LoginFailure, Refusal, Step, TokenIdentity, scram,
 };

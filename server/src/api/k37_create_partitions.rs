@@ -15,11 +15,11 @@ use kafka_protocol::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::Expansion;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
-use crate::metadata::Expansion;
 use crate::quota;
 
 pub const API: Api = Api {

@@ -9,11 +9,11 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::format::metadata_record::DelegationTokenRecord;
+use thalweg_metadata::delegation::{self, TokenRequest};
 
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
-use crate::delegation::{self, TokenRequest};
 
 pub const API: Api = Api {
     key: 38,

@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{RenewDelegationTokenRequest, RenewDelegationTokenResponse};
+use thalweg_metadata::delegation::ExpiryChange;
 
 use super::shape::{Shape, bytes, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
-use crate::delegation::ExpiryChange;
 
 pub const API: Api = Api {
     key: 39,

@@ -13,12 +13,12 @@ use kafka_protocol::messages::describe_delegation_token_response::{
 };
 use kafka_protocol::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::Secret;
+use thalweg_metadata::delegation::{DelegationToken, token_hmac};
 
 use super::shape::{Shape, array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
-use crate::config::Secret;
-use crate::delegation::{DelegationToken, token_hmac};
 
 pub const API: Api = Api {
     key: 41,

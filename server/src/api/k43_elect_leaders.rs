@@ -13,11 +13,11 @@ use kafka_protocol::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{Election, ElectionResult, MetadataImage, Partition};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
-use crate::metadata::{Election, ElectionResult, MetadataImage, Partition};
 
 pub const API: Api = Api {
     key: 43,

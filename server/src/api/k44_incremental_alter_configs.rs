@@ -15,13 +15,13 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{Alteration, ConfigEdit, EditKind};
 
 use super::config_resource::{BROKER_LOGGER, Refusal, allowed, each_once, own_id, resource};
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::loggers::{self, LoggerError};
-use crate::metadata::{self, Alteration, ConfigEdit, EditKind};
 
 pub const API: Api = Api {
     key: 44,
@@ -85,7 +85,7 @@ enum Outcome {
 /// Sets the levels of loggers, all of a request's or none.
 fn alter_loggers(requested: &AlterConfigsResource, broker: i32, validate_only: bool) -> Result<(), Refusal> {
     let edits = edits(requested)?;
-    metadata::check_edits(&edits).map_err(|error| (error.code(), error.to_string()))?;
+    thalweg_metadata::check_edits(&edits).map_err(|error| (error.code(), error.to_string()))?;
     own_id(&requested.resource_name, broker)?;
     for (logger, level) in logger_levels(&edits)?.into_iter().filter(|_| !validate_only) {
         loggers::set(logger, level).map_err(|error| (ResponseError::InvalidConfig, error.to_string()))?;

@@ -15,11 +15,11 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{MetadataImage, ReassignmentError, ReassignmentTarget};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
-use crate::metadata::{MetadataImage, ReassignmentError, ReassignmentTarget};
 
 pub const API: Api = Api {
     key: 45,

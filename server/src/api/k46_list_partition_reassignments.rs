@@ -15,12 +15,12 @@ use kafka_protocol::messages::{
     ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{MetadataImage, Reassignment, Topic};
 
 use super::k03_metadata::broker_ids;
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
-use crate::metadata::{MetadataImage, Reassignment, Topic};
 
 pub const API: Api = Api {
     key: 46,

@@ -10,12 +10,12 @@ use kafka_protocol::messages::OffsetDeleteRequest;
 use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
+use thalweg_coordinator::group::{self, GroupError};
 
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
-use crate::group::{self, GroupError};
 
 pub const API: Api = Api {
     key: 47,

@@ -14,11 +14,11 @@ use kafka_protocol::messages::alter_client_quotas_response::{
     AlterClientQuotasResponse, EntityData, EntryData,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::QuotaChange;
 use thalweg_runtime::occupancy::Occupancy;
 
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
-use crate::metadata::QuotaChange;
 use crate::quota::{Entity, InvalidQuota, check_address, value_of};
 
 pub const API: Api = Api {

@@ -9,10 +9,10 @@ use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::MetadataImage;
 
 use super::shape::{Shape, array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
-use crate::metadata::MetadataImage;
 use crate::security::scram::{Credential, mechanism_of, type_of};
 
 pub const API: Api = Api {

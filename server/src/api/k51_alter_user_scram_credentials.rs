@@ -15,15 +15,15 @@ use kafka_protocol::messages::alter_user_scram_credentials_response::{
     AlterUserScramCredentialsResponse, AlterUserScramCredentialsResult,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::Mechanism;
+use thalweg_metadata::MetadataImage;
 use thalweg_runtime::occupancy::Occupancy;
 
 use super::shape::{Shape, array, bytes, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
-use crate::config::Mechanism;
 use crate::errors;
-use crate::metadata::MetadataImage;
 use crate::security::scram::{Credential, mechanism_of_type};
 
 pub const API: Api = Api {

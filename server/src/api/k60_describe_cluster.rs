@@ -9,12 +9,12 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{Broker, Endpoint, MetadataImage};
 
 use super::k03_metadata::{NO_OPERATIONS, cluster_operations};
 use super::shape::{Shape, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Access;
-use crate::metadata::{Broker, Endpoint, MetadataImage};
 
 pub const API: Api = Api {
     key: 60,

@@ -11,6 +11,7 @@ use kafka_protocol::messages::describe_transactions_response::{
 };
 use kafka_protocol::messages::{DescribeTransactionsRequest, ProducerId, TopicName, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::transaction::{self, Transaction};
 use thalweg_runtime::join_in_batches;
 
 use super::shape::{Shape, plain_array, string};
@@ -18,7 +19,6 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
-use crate::transaction::{self, Transaction};
 
 pub const API: Api = Api {
     key: 65,

@@ -9,14 +9,14 @@ use kafka_protocol::messages::list_transactions_response::{ListTransactionsRespo
 use kafka_protocol::messages::{ListTransactionsRequest, ProducerId, TransactionalId};
 use kafka_protocol::protocol::StrBytes;
 use regex_lite::{Regex, RegexBuilder};
+use thalweg_coordinator::transaction::Listed;
+use thalweg_coordinator::transaction::{self, Filter, Phase, Scope};
 
 use super::shape::{Shape, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Operation, ResourceKind};
 use crate::bounds::{MATCHED_BYTES_PER_TURN, PATTERN_BYTES_MAX};
 use crate::errors;
-use crate::transaction::Listed;
-use crate::transaction::{self, Filter, Phase, Scope};
 
 pub const API: Api = Api {
     key: 66,

@@ -9,11 +9,11 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::ListConfigResourcesRequest;
 use kafka_protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::MetadataImage;
 
 use super::config_resource::{BROKER, BROKER_LOGGER, TOPIC};
 use super::shape::{Shape, fixed, plain_array};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
-use crate::metadata::MetadataImage;
 
 pub const API: Api = Api {
     key: 74,

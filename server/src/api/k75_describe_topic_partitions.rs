@@ -14,13 +14,13 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 };
 use kafka_protocol::messages::{BrokerId, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_metadata::{MetadataImage, Partition, Topic, check_topic_name};
 
 use super::k03_metadata::{NO_OPERATIONS, broker_ids};
 use super::shape::{Shape, array, fixed, optional, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::bounds::DESCRIBED_PARTITIONS_MAX;
-use crate::metadata::{MetadataImage, Partition, Topic, check_topic_name};
 
 pub const API: Api = Api {
     key: 75,

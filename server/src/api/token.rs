@@ -5,10 +5,10 @@ use std::rc::Rc;
 use bytes::Bytes;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::{DelegationConfig, Protocol};
+use thalweg_metadata::delegation::{self, ExpiryChange, TokenError};
 
 use super::{AdminServices, Request};
-use crate::config::{DelegationConfig, Protocol};
-use crate::delegation::{self, ExpiryChange, TokenError};
 use crate::security::ANONYMOUS;
 
 /// The requester's principal and the token configuration.

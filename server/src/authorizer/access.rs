@@ -3,12 +3,12 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_config::AuthorizerConfig;
 use thalweg_engine::io::Monotonic;
 use thalweg_metadata::Metadata;
 use thalweg_metadata::acl::{Acls, CLUSTER, Operation, Requester, ResourceKind, Verdict};
 
 use super::refusal;
-use crate::config::AuthorizerConfig;
 
 /// See the module. Costs nothing where there is no authorizer.
 pub struct Access(Option<Rules>);

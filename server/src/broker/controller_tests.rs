@@ -13,6 +13,7 @@ use std::time::Duration;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
+use thalweg_config::resolve;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_engine::reactor::MeshEnd;
@@ -20,6 +21,7 @@ use thalweg_engine::recovery::{RecoveryOptions, recover};
 use thalweg_engine::runtime::{ShardContext, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_lifecycle::{StopRequest, identity};
+use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_runtime::Shard;
 use thalweg_standalone::StandaloneFactory;
@@ -27,8 +29,6 @@ use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper, factory};
 
 use super::services::ShardServices;
 use crate::broker::Broker;
-use crate::config::resolve;
-use crate::metadata::Endpoint;
 use crate::security::Connector;
 
 /// Virtual time that anything may take.

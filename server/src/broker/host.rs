@@ -5,13 +5,13 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use thalweg_config::DynamicConfig;
+use thalweg_coordinator::group;
 use thalweg_lifecycle::{FatalError, Host, NotReady};
 use thalweg_metadata::{AdvertisedListener, Pending};
 use thalweg_runtime::on_all_shards;
 
 use super::services::ShardServices;
 use super::token_expiry;
-use crate::group;
 use crate::listener::{self, Started, Startup};
 
 struct ServerHost {

@@ -4,15 +4,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use thalweg_config::{describe_broker, resolve};
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::reactor::Socket;
+use thalweg_metadata::{Alteration, ConfigEdit, ConfigResource, EditKind};
 use thalweg_zookeeper::testing::cluster;
 use thalweg_zookeeper::testing::node::{self, BrokerNode, path};
 
 use super::rig::{Rig, run_on};
 use crate::api::ConfigWriter;
-use crate::config::{describe_broker, resolve};
-use crate::metadata::{Alteration, ConfigEdit, ConfigResource, EditKind};
 
 const METADATA: (i16, i16) = (3, 1);
 const SASL_HANDSHAKE: (i16, i16) = (17, 1);

@@ -41,7 +41,7 @@ pub(crate) use services::Shared;
 use thalweg_lifecycle::Selector;
 use thalweg_lifecycle::identity::{self, IdentityError};
 
-use crate::config::{BrokerConfig, ConfigError, Properties, PropertiesError, resolve_file};
+use thalweg_config::{BrokerConfig, ConfigError, Properties, PropertiesError, resolve_file};
 
 /// Runs the program with these arguments (without its name) until it has ended.
 pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selector]) -> ExitCode {

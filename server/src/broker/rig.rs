@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thalweg_config::resolve;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_engine::reactor::{Io, MeshEnd};
@@ -12,6 +13,7 @@ use thalweg_engine::recovery::{RecoveryOptions, recover};
 use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_lifecycle::{StopRequest, identity};
+use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LeaderAndIsrTopic, UpdateMetadataBroker,
@@ -24,8 +26,6 @@ use uuid::Uuid;
 
 use super::Broker;
 use super::services::ShardServices;
-use crate::config::resolve;
-use crate::metadata::Endpoint;
 
 /// Virtual time that anything may take.
 const LIMIT: Duration = Duration::from_secs(600);

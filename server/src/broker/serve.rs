@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use nix::sys::resource::{Resource, getrlimit};
+use thalweg_config::{BrokerConfig, StoredListeners};
 use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::error::StartError;
 use thalweg_engine::runtime::{self, EngineOptions};
@@ -20,17 +21,16 @@ use thalweg_engine::volume::SharedSyncs;
 use thalweg_lifecycle::{
     BrokerContext, ControlPlaneFactory, FatalError, Identity, Selector, StopRequest, select,
 };
+use thalweg_metadata::{BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage};
+use thalweg_replication::Membership;
+use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, on_all_shards};
 
 use super::host;
 use super::services::{ShardServices, Shared};
-use crate::budget::MemoryBudget;
-use crate::config::{BrokerConfig, StoredListeners};
 use crate::listener::{self, Blocking, Setup, Startup, name_listeners};
-use crate::metadata::{BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage};
 use crate::metrics::{self, ShardMetrics, Source};
 use crate::quota::Meters;
-use crate::replica::Membership;
 use crate::security::Connector;
 
 /// Why the broker could not start, or did not shut down cleanly.

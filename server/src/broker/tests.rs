@@ -6,15 +6,15 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{MetadataRequest, MetadataResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::transaction::deliver;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::TransactionMarker;
+use thalweg_metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
 use thalweg_zookeeper::testing::node::path;
 use thalweg_zookeeper::testing::{Op, cluster, readiness};
 use uuid::Uuid;
 
 use super::rig::{Rig, Topic, run};
-use crate::metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, EditKind};
-use crate::transaction::deliver;
 
 const ORDERS: Topic = ("orders", 5, 1);
 const LONG_RETENTION: &str = r#""retention.ms":"999999999999""#;

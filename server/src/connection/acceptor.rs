@@ -9,13 +9,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thalweg_config::Listener;
 use thalweg_engine::io::{ListenOptions, ListenerId};
 use thalweg_engine::reactor::{Socket, Task};
 
 use super::admission::Gate;
 use super::{Arrival, Connections, LOG_LIMITER, adopt, relocation};
 use crate::bounds::ACCEPT_PAUSE;
-use crate::config::Listener;
 use crate::security::ActiveListener;
 
 /// A listener that could not be opened.

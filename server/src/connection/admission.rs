@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use thalweg_config::BrokerConfig;
 use thalweg_config::Windows;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::Monotonic;
 
 use crate::bounds::{ADDRESSES_KEPT_MAX, CONNECTIONS_HELD_MAX};
-use crate::config::BrokerConfig;
 use crate::quota::Rate;
 
 /// Counts of open connections.
@@ -245,7 +245,7 @@ mod tests {
             connections_per_ip_max: per_ip_max,
             connections_per_ip_overrides: HashMap::from([("10.0.0.9".parse().unwrap(), 1)]),
             connection_rate_max: 2,
-            ..crate::config::resolve(crate::config::Properties::default(), 1).unwrap().0
+            ..thalweg_config::resolve(thalweg_config::Properties::default(), 1).unwrap().0
         }
     }
 
@@ -319,7 +319,7 @@ mod tests {
     }
 
     fn of_file(settings: &[(&str, &str)]) -> BrokerConfig {
-        crate::config::resolve(settings.iter().copied().collect(), 1).unwrap().0
+        thalweg_config::resolve(settings.iter().copied().collect(), 1).unwrap().0
     }
 
     #[test]

@@ -44,7 +44,7 @@ mod tests {
 
     use super::*;
     use crate::coordinator_tests::Rig;
-    use crate::metadata::TopicSpec;
+    use thalweg_metadata::TopicSpec;
 
     const STEP: Duration = Duration::from_micros(10);
 

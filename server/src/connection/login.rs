@@ -1,9 +1,9 @@
 //! Limits on a connection before its first authentication: a few small messages, within a short time. Does no I/O.
 
+use thalweg_config::SaslSettings;
 use thalweg_engine::io::Monotonic;
 
 use crate::bounds::{LOGIN_MESSAGES_MAX, LOGIN_TIMEOUT};
-use crate::config::SaslSettings;
 
 /// Why a connection is closed before its login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]

@@ -45,13 +45,13 @@ use crate::api::k01_fetch::FetchSessions;
 use crate::api::{Client, ShardAffinity};
 use crate::bounds::HANDSHAKE_MAX;
 use crate::bounds::{DRAIN_MAX, SHARD_LOGIN_BYTES, SHARD_REQUEST_BYTES, TLS_CLOSE_TIMEOUT};
-use crate::config::BrokerConfig;
 use crate::counters::Counters;
 use crate::dispatch::Dispatcher;
 use crate::quota::QuotaState;
 use crate::response_memory::ResponseMemory;
 use crate::security::ActiveListener;
 use crate::security::{Encryption, Transport};
+use thalweg_config::BrokerConfig;
 
 /// Those of all shards, as they have one log.
 static LOG_LIMITER: LogLimiter = LogLimiter::new();

@@ -10,6 +10,7 @@
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_config::BrokerConfig;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::reactor::Socket;
 use thalweg_runtime::call_on;
@@ -19,7 +20,6 @@ use super::inbox::Inbox;
 use super::{Arrival, Connections, adopt};
 use crate::api::Client;
 use crate::api::k01_fetch::OpenSession;
-use crate::config::BrokerConfig;
 use crate::security::ActiveListener;
 use crate::security::{Session, SessionSnapshot};
 

@@ -12,6 +12,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
 use nix::errno::Errno;
+use thalweg_config::{Properties, resolve};
+use thalweg_coordinator::group::testing::{self, GROUPS_RESPONSE_BYTES_MAX, LOAD_BACKOFF_MAX};
+use thalweg_coordinator::group::*;
 use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
@@ -22,20 +25,17 @@ use thalweg_engine::recovery::{RecoveryOptions, recover};
 use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_engine::volume::SharedSyncs;
+use thalweg_metadata::OFFSETS_TOPIC;
+use thalweg_metadata::{
+    self, Alteration, BrokerInfo, ConfigEdit, ConfigResource, EditKind, Metadata, MetadataImage, TopicRef,
+};
 use thalweg_runtime::Shard;
+use thalweg_runtime::budget::MemoryBudget;
+use thalweg_standalone::testing::StandalonePlane;
 use uuid::Uuid;
 
 use crate::broker::{ShardServices, Shared};
-use crate::budget::MemoryBudget;
-use crate::config::{Properties, resolve};
-use crate::group::testing::{self, GROUPS_RESPONSE_BYTES_MAX, LOAD_BACKOFF_MAX};
-use crate::group::*;
-use crate::metadata::OFFSETS_TOPIC;
-use crate::metadata::{
-    self, Alteration, BrokerInfo, ConfigEdit, ConfigResource, EditKind, Metadata, MetadataImage, TopicRef,
-};
 use crate::security::Connector;
-use thalweg_standalone::testing::StandalonePlane;
 
 /// Virtual time that anything may take.
 const LIMIT: Duration = Duration::from_secs(600);
@@ -153,7 +153,7 @@ impl Rig {
     }
 
     fn create_long_topic(&self) {
-        let spec = metadata::TopicSpec::with_defaults(long_topic().to_string());
+        let spec = thalweg_metadata::TopicSpec::with_defaults(long_topic().to_string());
         let created =
             self.run(async |shard| shard.control_plane.auto_create_topics(vec![spec]).await.remove(0));
         created.unwrap();

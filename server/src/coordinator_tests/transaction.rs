@@ -4,15 +4,15 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::transaction::{Producer, TransactionError, add_partitions, end, initialize};
 use thalweg_engine::error::AppendError;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::log::{Appended, Log, Origin, TransactionPass};
+use thalweg_metadata::TopicSpec;
 use thalweg_protocol::batch::BatchBuilder;
 
 use super::Rig;
 use crate::broker::ShardServices;
-use crate::metadata::TopicSpec;
-use crate::transaction::{Producer, TransactionError, add_partitions, end, initialize};
 
 const TOPIC: StrBytes = StrBytes::from_static_str("t");
 const ID: StrBytes = StrBytes::from_static_str("id");

@@ -4,8 +4,12 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_config::{BrokerConfig, DynamicConfig, StoredListeners, is_listener_setting, is_password};
 use thalweg_engine::reactor::sync::oneshot;
 use thalweg_metadata::Pending;
+use thalweg_metadata::{
+    self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigEdit, ConfigResource, EditKind,
+};
 use thalweg_runtime::detached_call_on;
 use thalweg_security::placeholder;
 
@@ -13,11 +17,7 @@ use super::reconfiguration::{apply, endpoints};
 use super::setup::Setup;
 use super::{Blocking, Listeners, SetupError, validation};
 use crate::api::ConfigWriter;
-use crate::config::{BrokerConfig, DynamicConfig, StoredListeners, is_listener_setting, is_password};
 use crate::connection;
-use crate::metadata::{
-    self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigEdit, ConfigResource, EditKind,
-};
 
 impl ConfigWriter for Listeners {
     fn alter_configs(
@@ -39,7 +39,7 @@ async fn alter_configs(
     let mut stored = listeners.metadata.image().config.stored();
     for alteration in alterations {
         if !matches!(alteration.resource, ConfigResource::Topic(_)) {
-            metadata::edit_stored(&mut stored, &alteration);
+            thalweg_metadata::edit_stored(&mut stored, &alteration);
             read_providers(listeners, &stored).await;
         }
         let is_named = alteration
@@ -145,7 +145,7 @@ async fn alter(
 
 fn stored_after(listeners: &Listeners, alteration: &Alteration) -> Result<StoredListeners, AlterationError> {
     let image = listeners.metadata.snapshot();
-    let broker = metadata::settings_after(alteration, &image, &[])?;
+    let broker = thalweg_metadata::settings_after(alteration, &image, &[])?;
     Ok(StoredListeners::of(&listeners.config, &DynamicConfig { broker, ..image.config.stored() }))
 }
 

@@ -5,6 +5,8 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_config::{Listener, StoredListeners, split_prefix};
+use thalweg_metadata::AdvertisedListener;
 use thalweg_net::LogLimiter;
 use thalweg_runtime::first_of;
 
@@ -12,9 +14,7 @@ use super::alteration::reencode_passwords;
 use super::setup::{Setup, SetupError};
 use super::{ActiveListener, Applied, Blocking, Listeners};
 use crate::bounds::{CERTIFICATE_CHECK_INTERVAL, LISTENER_RETRY_EVERY};
-use crate::config::{Listener, StoredListeners, split_prefix};
 use crate::connection;
-use crate::metadata::AdvertisedListener;
 
 /// What the checks before a start leave for the listeners.
 #[derive(Default)]
@@ -314,9 +314,9 @@ async fn watch_stores(listeners: Rc<Listeners>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::resolve;
     use crate::listener::host_name;
     use crate::listener::name_listeners;
+    use thalweg_config::resolve;
 
     #[test]
     fn advertised_addresses_fall_back_to_the_host_and_the_bound_port() {

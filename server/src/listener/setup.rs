@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use super::host_name;
-use crate::config::{
+use thalweg_config::{
     BrokerConfig, EncoderError, Listener, StoredListeners, StoredListenersError, TokenRules,
 };
+
+use super::host_name;
 use crate::connection::ListenError;
 use crate::security::{
     Acceptor, Connector, ConnectorError, KeyRing, KeyRingError, ListenerSecurity, TlsError, TrialClient,

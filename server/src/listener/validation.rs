@@ -4,11 +4,11 @@
 
 use std::collections::BTreeSet;
 
+use thalweg_config::{TlsSettings, is_store_key, split_prefix};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::setup::Setup;
 use super::{ListenerSecurity, SetupError};
-use crate::config::{TlsSettings, is_store_key, split_prefix};
 
 /// Checks the change from `old` to `new`. It blocks for a few TLS handshakes.
 pub(super) fn check(old: &Setup, new: &Setup, changed: &BTreeSet<String>) -> Result<(), SetupError> {
@@ -127,7 +127,7 @@ impl Names {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::resolve;
+    use thalweg_config::resolve;
 
     #[test]
     fn each_kind_of_name_may_change_only_with_its_own_setting() {

@@ -99,7 +99,7 @@ mod tests {
     use std::time::SystemTime;
 
     use super::*;
-    use crate::metadata::{Metadata, MetadataImage};
+    use thalweg_metadata::{Metadata, MetadataImage};
 
     #[test]
     fn clients_that_send_nothing_hold_up_nobody() {

@@ -1,6 +1,6 @@
 //! Partition counts by this broker's role and by replication state, from the metadata image.
 
-use crate::metadata::MetadataImage;
+use thalweg_metadata::MetadataImage;
 
 /// Numbers of partitions.
 #[derive(Debug, Default, PartialEq, Eq)]

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_coordinator::GroupCoordinator;
+use thalweg_coordinator::group::{self, Positions};
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine::log::{Log, Traffic};
 use thalweg_engine::meter::Durations;
@@ -20,7 +21,6 @@ use uuid::Uuid;
 use super::ShardMetrics;
 use crate::bounds::TOPICS_PER_TURN;
 use crate::connection::Connections;
-use crate::group::{self, Positions};
 use crate::security::Encryption;
 
 /// See the module.

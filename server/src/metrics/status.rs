@@ -4,12 +4,12 @@ use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
+use thalweg_config::{ConfigSource, Synonym, describe_broker};
 use thalweg_engine::meter::BUCKET_BOUNDS;
 
 use super::replicas::Replicas;
 use super::view::View;
 use super::{health, lag, process, topics};
-use crate::config::{ConfigSource, Synonym, describe_broker};
 
 /// The response to `/status.json`.
 pub(super) fn write(view: &View<'_>) -> String {

@@ -5,8 +5,10 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::group::{CommittedOffset, Identity, commit};
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::meter::Durations;
+use thalweg_metadata::{Metadata, MetadataImage, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_zookeeper::testing::readiness;
 
@@ -15,8 +17,6 @@ use super::sample::{Sample, TrafficSums, take_sample};
 use super::*;
 use crate::api::k00_produce;
 use crate::coordinator_tests::Rig;
-use crate::group::{CommittedOffset, Identity, commit};
-use crate::metadata::{Metadata, MetadataImage, TopicSpec};
 
 const GROUP: &str = "a \"group\"\\ of\n{users}";
 
@@ -303,7 +303,7 @@ fn super_users_and_urls_with_credentials_are_neither_described_nor_on_the_page()
         (URL, "https://login.example/hunter2/token?tenant=a", true),
     ] {
         let image = MetadataImage::sample(1, &[(name, value)]);
-        let described = format!("{:?}", crate::config::describe_broker(&image.config, 1));
+        let described = format!("{:?}", thalweg_config::describe_broker(&image.config, 1));
         let status = respond(&source_of(image, ShardMetrics::default()), "/status.json").body;
         assert!(status.contains(name));
         assert_eq!([&described, &status].map(|text| text.contains("hunter2")), [is_shown; 2], "{value}");

@@ -4,10 +4,10 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 
 use thalweg_engine::log::Traffic;
+use thalweg_metadata::Topic;
 use uuid::Uuid;
 
 use super::view::View;
-use crate::metadata::Topic;
 
 /// A topic as far as it is on this broker.
 pub(super) struct TopicUse<'a> {

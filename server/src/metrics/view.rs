@@ -10,6 +10,7 @@ use std::time::{Instant, SystemTime};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::Traffic;
 use thalweg_engine::meter::Durations;
+use thalweg_metadata::{Metadata, MetadataImage};
 use uuid::Uuid;
 
 use super::ShardMetrics;
@@ -17,7 +18,6 @@ use super::sample::Sample;
 use super::sample_request::SampleResponse;
 use crate::api::{APIS, Api};
 use crate::bounds::SAMPLE_TIMEOUT;
-use crate::metadata::{Metadata, MetadataImage};
 
 /// Where a view comes from.
 pub struct Source {

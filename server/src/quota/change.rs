@@ -4,9 +4,9 @@
 //! while they have no tokens. Requests of older clients are accepted, and the client is throttled afterwards.
 
 use thalweg_engine::io::Monotonic;
+use thalweg_metadata::ChangeError;
 
 use super::quota_state::QuotaState;
-use crate::metadata::ChangeError;
 
 /// Applies the `wanted` changes with `make`. It first calls `make` in validate-only mode, so that invalid changes cost
 /// no tokens. `partitions` returns the number of partitions of a result.

@@ -9,12 +9,12 @@ use bytes::Bytes;
 use thalweg_config::{QuotaConfig, Windows};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::Io;
+use thalweg_metadata::Metadata;
 use thalweg_metadata::quota::{Entity, Kind};
 
 use super::limit::{Owner, limit};
 use super::meter::{Expiring, Meter, MeterTable, Meters, MutationMeter};
 use crate::counters::Counters;
-use crate::metadata::Metadata;
 use crate::security::ANONYMOUS;
 
 /// A hundredth of a second of a shard each second, in nanoseconds.

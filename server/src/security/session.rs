@@ -15,7 +15,7 @@ use super::scram::{Credential, Exchange};
 use super::{Denied, User, plain};
 use crate::authorizer::Requester;
 
-use crate::config::{Mechanism, SaslSettings};
+use thalweg_config::{Mechanism, SaslSettings};
 
 /// APIs that need no authentication: ApiVersions, SaslHandshake and SaslAuthenticate.
 const OPEN_TO_ALL: [i16; 3] = [18, 17, 36];
@@ -328,7 +328,7 @@ mod tests {
     use std::net::Ipv6Addr;
 
     use super::*;
-    use crate::config::Secret;
+    use thalweg_config::Secret;
 
     const PRODUCE: i16 = 0;
     const API_VERSIONS: i16 = 18;

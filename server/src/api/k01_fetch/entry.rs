@@ -9,7 +9,7 @@ use thalweg_protocol::batch::Codec;
 use thalweg_protocol::fetch::{FetchPartition, FetchRequest};
 use uuid::Uuid;
 
-use crate::metadata::{MetadataImage, Topic};
+use thalweg_metadata::{MetadataImage, Topic};
 
 /// A topic as the client names it, kept beyond its request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]

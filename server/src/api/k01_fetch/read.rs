@@ -142,7 +142,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
     if let Some(corruption) = log.corruption() {
         return Err(errors::of_read(&corruption.into()));
     }
-    crate::replica::check_leader_epoch(probe.current_leader_epoch, log.leader_epoch())?;
+    thalweg_replication::check_leader_epoch(probe.current_leader_epoch, log.leader_epoch())?;
     let diverging = diverging(&log, probe);
     // A broker that is no replica is not told to truncate (KAFKA-13837). Otherwise `fetched` refuses it.
     if diverging != Ok(None)
@@ -316,7 +316,7 @@ async fn read_records(services: Rc<DataServices>, read: Read) -> Result<RecordsR
     match log.read_isolated(read.request, read.isolation).await {
         Ok(slice) => {
             // The log may have been truncated and written again since the fetch offset was validated.
-            crate::replica::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
+            thalweg_replication::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
             if let Some(follower) = read.follower {
                 let bytes = slice.bytes.iter().map(Bytes::len).sum();
                 services.replicas.record_sent_bytes(read.partition, follower, bytes);

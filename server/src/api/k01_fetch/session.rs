@@ -10,8 +10,10 @@ use std::collections::{BTreeMap, HashMap, hash_map};
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_config::BrokerConfig;
 use thalweg_engine::io::Monotonic;
 use thalweg_protocol::fetch::FetchRequest;
+use thalweg_runtime::budget::MemoryBudget;
 
 use super::entry::{Entry, TopicKey, entries};
 use super::read::Found;
@@ -19,8 +21,6 @@ use crate::bounds::{
     FETCH_SESSION_PARTITION_BYTES, FETCH_SESSION_PARTITIONS_MAX, FETCH_SESSIONS_PARTITIONS_MAX,
     USUAL_NAME_BYTES_MAX,
 };
-use crate::budget::MemoryBudget;
-use crate::config::BrokerConfig;
 
 /// A session that was not used for so long makes room for a new one (Kafka's
 /// `MIN_INCREMENTAL_FETCH_SESSION_EVICTION_MS`).
@@ -465,7 +465,7 @@ mod tests {
 
     #[test]
     fn the_partitions_of_all_sessions_follow_the_memory() {
-        let config = crate::config::resolve(Default::default(), 1).unwrap().0;
+        let config = thalweg_config::resolve(Default::default(), 1).unwrap().0;
         let fits =
             |memory| FetchSessions::new(&config, 2, &MemoryBudget::new(memory, None)).make_room(500_000, NOW);
         assert!(!fits(512 << 20) && fits(4 << 30));

@@ -3,10 +3,10 @@
 use kafka_protocol::error::ResponseError::{
     FencedLeaderEpoch, NotLeaderOrFollower, OffsetOutOfRange, UnknownLeaderEpoch,
 };
+use thalweg_replication::DEBUGGING_REPLICA;
 
 use super::client::{CONSUMER, Fetch, LATEST, ListOffsets, batches};
 use super::fixture::{Fixture, Outcome, follower, leader, run};
-use crate::replica::DEBUGGING_REPLICA;
 
 /// Each request that has a current leader epoch: its name, whether a follower serves it, and the outcome.
 async fn ask_all(broker: &Fixture, leader_epoch: i32) -> [(&'static str, bool, Outcome); 7] {

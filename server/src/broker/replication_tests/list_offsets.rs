@@ -3,11 +3,11 @@
 use bytes::{Buf, BufMut, BytesMut};
 use kafka_protocol::error::ResponseError::{LeaderNotAvailable, OffsetNotAvailable};
 use kafka_protocol::messages::ListOffsetsRequest;
+use thalweg_replication::DEBUGGING_REPLICA;
 
 use super::client::{CONSUMER, EARLIEST, LATEST, ListOffsets};
 use super::fixture::{Fixture, Outcome, TOPIC, follower, leader, outcome, run};
 use super::mock::TIMESTAMP;
-use crate::replica::DEBUGGING_REPLICA;
 
 async fn offset(broker: &Fixture, asked: ListOffsets) -> Outcome<i64> {
     broker.list_offsets(asked).await.map(|(offset, _)| offset)

@@ -5,10 +5,10 @@ use nix::errno::Errno;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_protocol::control::LeaderAndIsrPartition;
+use thalweg_replication::bounds::LOG_CREATION_BACKOFF;
 
 use super::fixture::{PARTITION, follower, leader, run};
 use crate::coordinator_tests::Rig;
-use crate::replica::bounds::LOG_CREATION_BACKOFF;
 
 #[test]
 fn a_replica_whose_log_cannot_be_created_is_offline_until_it_can() {

@@ -8,6 +8,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use thalweg_config::{KeySource, Listener, TokenRules};
 use thalweg_net::token::Token;
 use thalweg_security::client;
 use thalweg_security::place::Patience;
@@ -16,7 +17,6 @@ use thalweg_security::trust::TrustStore;
 use super::Refusal;
 use super::key::{self, Key};
 use crate::bounds::TOKEN_KEYS_READ_EVERY_MIN;
-use crate::config::{KeySource, Listener, TokenRules};
 
 /// Why a listener's keys could not be loaded.
 #[derive(Debug, Clone, thiserror::Error)]

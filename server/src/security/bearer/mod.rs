@@ -15,11 +15,12 @@ mod unsecured;
 
 pub use key_ring::{KeyRing, KeyRingError};
 
-use super::User;
-use crate::config::TokenRules;
 use message::Message;
+use thalweg_config::TokenRules;
 use thalweg_net::token::Token;
 use thalweg_security::Denied;
+
+use super::User;
 
 /// Whom a token vouches for.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,7 +100,7 @@ pub fn validate(
 
 /// Any bytes as a client's message, and as keys.
 pub(super) fn parse(bytes: &[u8]) {
-    use crate::config::UnsecuredRules;
+    use thalweg_config::UnsecuredRules;
     let rules = UnsecuredRules {
         principal: "sub".to_owned(),
         scope: "scope".to_owned(),

@@ -1,10 +1,10 @@
 //! Validates the claims of a token with a verified signature, by the rules of Kafka's
 //! `OAuthBearerValidatorCallbackHandler` and its JWT library.
 
+use thalweg_config::SignedRules;
 use thalweg_net::token::Token;
 
 use super::{Refusal, TokenIdentity};
-use crate::config::SignedRules;
 
 /// # Errors
 /// [`Refusal`].
@@ -78,7 +78,7 @@ mod tests {
     use thalweg_security::place::Place;
 
     use super::*;
-    use crate::config::KeySource;
+    use thalweg_config::KeySource;
     use thalweg_net::token::written;
 
     fn rules(audiences: &[&str], issuer: Option<&str>) -> SignedRules {

@@ -1,10 +1,10 @@
 //! Validates unsigned tokens, by the rules of Kafka's `OAuthBearerUnsecuredValidatorCallbackHandler`. They are for
 //! development only: any client can claim any identity.
 
+use thalweg_config::UnsecuredRules;
 use thalweg_net::token::Token;
 
 use super::{Refusal, TokenIdentity};
-use crate::config::UnsecuredRules;
 
 /// # Errors
 /// [`Refusal`].

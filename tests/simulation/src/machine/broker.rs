@@ -9,6 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use thalweg_config::resolve;
 use thalweg_engine::format::meta_properties;
 use thalweg_engine::io::sim::SimWorld;
 use thalweg_engine::io::{Driver, Monotonic};
@@ -20,7 +21,6 @@ use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_runtime::Shard;
 use thalweg_server::broker::Broker;
 use thalweg_server::broker::ShardServices;
-use thalweg_server::config::resolve;
 use thalweg_zookeeper::testing::{SessionStore, factory};
 
 use super::process::Process;
