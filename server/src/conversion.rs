@@ -20,7 +20,7 @@ use thalweg_protocol::wire::WireError;
 use crate::bounds::{CONVERSIONS_DOWN_MAX, CONVERTED_BYTES_PER_TURN};
 
 /// Limits the concurrent conversions of one shard.
-pub struct Conversions {
+pub(crate) struct Conversions {
     up: Semaphore,
     down: Semaphore,
 }
@@ -33,7 +33,7 @@ impl Default for Conversions {
 
 /// Why a produced message set is not taken.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConversionError {
+pub(crate) enum ConversionError {
     /// The bytes changed on their way.
     #[error("{0}")]
     Corrupt(MessageError),
@@ -61,7 +61,7 @@ fn invalid(what: impl Into<String>) -> ConversionError {
 impl Conversions {
     /// Makes one batch of each message set; what is of format 2 already stays as it is. The caller appends them
     /// before it waits for anything else.
-    pub async fn up(&self, io: &Io, produced: Vec<Bytes>) -> Vec<Result<Bytes, ConversionError>> {
+    pub(crate) async fn up(&self, io: &Io, produced: Vec<Bytes>) -> Vec<Result<Bytes, ConversionError>> {
         let _permit = self.up.acquire(1).await;
         let mut batches = Vec::with_capacity(produced.len());
         for records in produced {
@@ -88,7 +88,7 @@ impl Conversions {
 
     /// A permit for [`down`]. Each conversion may decompress to `UNPACKED_BYTES_MAX`, so the caller keeps the permit
     /// until the result is charged to the memory budget.
-    pub async fn turn_down(&self) -> OwnedPermit {
+    pub(crate) async fn turn_down(&self) -> OwnedPermit {
         self.down.acquire(1).await
     }
 }
@@ -98,7 +98,7 @@ impl Conversions {
 ///
 /// # Errors
 /// What is wrong with the batches, in words.
-pub async fn down(
+pub(crate) async fn down(
     io: &Io,
     batches: &[Bytes],
     format: i8,

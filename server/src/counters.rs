@@ -17,7 +17,7 @@ const API_KEYS: usize = 96;
 
 /// See the module. On cache lines of its own: other shards write theirs all the time.
 #[repr(align(128))]
-pub struct Counters {
+pub(crate) struct Counters {
     /// Bytes received from clients, and bytes sent to them.
     pub received_bytes: Counter,
     pub sent_bytes: Counter,
@@ -32,7 +32,7 @@ pub struct Counters {
 
 /// The requests of one API.
 #[derive(Default)]
-pub struct Requests {
+pub(crate) struct Requests {
     /// How long they took, from their start until the response was ready.
     pub answered: Histogram,
     /// Those that ended their connection.
@@ -53,17 +53,17 @@ impl Default for Counters {
 }
 
 impl Counters {
-    pub fn requests(&self, api_key: i16) -> Option<&Requests> {
+    pub(crate) fn requests(&self, api_key: i16) -> Option<&Requests> {
         self.requests.get(usize::try_from(api_key).ok()?)
     }
 
-    pub fn throttled_ms(&self, kind: Kind) -> &Counter {
+    pub(crate) fn throttled_ms(&self, kind: Kind) -> &Counter {
         &self.throttled_ms[kind as usize]
     }
 }
 
 /// How often there was which error.
-pub struct Refusals(Box<[Counter]>);
+pub(crate) struct Refusals(Box<[Counter]>);
 
 impl Default for Refusals {
     fn default() -> Refusals {
@@ -72,41 +72,41 @@ impl Default for Refusals {
 }
 
 impl Refusals {
-    pub fn count(&self, error: ResponseError) {
+    pub(crate) fn count(&self, error: ResponseError) {
         let place = usize::try_from(error.code() + 1).ok().filter(|place| *place < ERROR_CODES);
         self.0[place.unwrap_or(0)].add(1);
     }
 
     /// Those that there were, each with its number.
-    pub fn counted(&self) -> impl Iterator<Item = (ResponseError, u64)> {
+    pub(crate) fn counted(&self) -> impl Iterator<Item = (ResponseError, u64)> {
         let counted = (-1..).zip(&self.0).filter(|(_, counter)| counter.get() > 0);
         counted.filter_map(|(code, counter): (i16, &Counter)| Some((code.err()?, counter.get())))
     }
 }
 
 /// Times the requests of a connection.
-pub struct Stopwatch {
+pub(crate) struct Stopwatch {
     io: Io,
     counters: Arc<Counters>,
 }
 
 impl Stopwatch {
-    pub fn new(io: &Io, counters: &Arc<Counters>) -> Stopwatch {
+    pub(crate) fn new(io: &Io, counters: &Arc<Counters>) -> Stopwatch {
         Stopwatch { io: io.clone(), counters: Arc::clone(counters) }
     }
 
     /// The moment at which a request begins.
-    pub fn begin(&self) -> Monotonic {
+    pub(crate) fn begin(&self) -> Monotonic {
         self.io.recent()
     }
 
     /// The moment at which it ends.
-    pub fn now(&self) -> Monotonic {
+    pub(crate) fn now(&self) -> Monotonic {
         self.io.now()
     }
 
     /// Its response is ready, or it ends its connection.
-    pub fn end(&self, api_key: i16, took: Duration, has_response: bool) {
+    pub(crate) fn end(&self, api_key: i16, took: Duration, has_response: bool) {
         let Some(requests) = self.counters.requests(api_key) else { return };
         if has_response {
             requests.answered.observe(took);

@@ -13,10 +13,10 @@ use thalweg_coordinator::group::GroupError;
 use thalweg_coordinator::transaction::TransactionError;
 
 /// The code of "no error".
-pub const NONE: i16 = 0;
+pub(crate) const NONE: i16 = 0;
 
 /// Why a produced batch is malformed.
-pub fn of_reject(reject: &Reject) -> ResponseError {
+pub(crate) fn of_reject(reject: &Reject) -> ResponseError {
     match reject {
         Reject::Length { .. } | Reject::UnknownMagic { .. } | Reject::Crc { .. } => {
             ResponseError::CorruptMessage
@@ -37,10 +37,10 @@ pub fn of_reject(reject: &Reject) -> ResponseError {
 }
 
 /// What Kafka says with NOT_CONTROLLER, where it says anything.
-pub const NOT_CONTROLLER: &str = "This is not the correct controller for this cluster.";
+pub(crate) const NOT_CONTROLLER: &str = "This is not the correct controller for this cluster.";
 
 /// Why a well-formed batch was not acknowledged.
-pub fn of_append(error: &AppendError) -> ResponseError {
+pub(crate) fn of_append(error: &AppendError) -> ResponseError {
     match error {
         AppendError::Rejected(rejection) => of_rejection(rejection),
         AppendError::NoSpace { .. }
@@ -68,7 +68,7 @@ fn of_rejection(rejection: &Rejection) -> ResponseError {
 }
 
 /// Why a read returned nothing.
-pub fn of_read(error: &ReadError) -> ResponseError {
+pub(crate) fn of_read(error: &ReadError) -> ResponseError {
     match error {
         ReadError::OutOfRange { .. } => ResponseError::OffsetOutOfRange,
         ReadError::Io(_) | ReadError::NoMemory { .. } => ResponseError::KafkaStorageError,
@@ -78,7 +78,7 @@ pub fn of_read(error: &ReadError) -> ResponseError {
 }
 
 /// Why a consumer group does not do what it is asked.
-pub fn of_group(error: GroupError) -> ResponseError {
+pub(crate) fn of_group(error: GroupError) -> ResponseError {
     match error {
         GroupError::InvalidGroupId => ResponseError::InvalidGroupId,
         GroupError::InvalidSessionTimeout => ResponseError::InvalidSessionTimeout,
@@ -101,7 +101,7 @@ pub fn of_group(error: GroupError) -> ResponseError {
 }
 
 /// Why a transaction does not go on as it is asked.
-pub fn of_transaction(error: TransactionError) -> ResponseError {
+pub(crate) fn of_transaction(error: TransactionError) -> ResponseError {
     match error {
         TransactionError::InvalidId => ResponseError::InvalidRequest,
         TransactionError::InvalidTimeout => ResponseError::InvalidTransactionTimeout,
@@ -119,7 +119,7 @@ pub fn of_transaction(error: TransactionError) -> ResponseError {
 
 /// The same for who produces or commits offsets: what clients of those requests can go on from. `raises_epoch`: in the newer
 /// protocol, whose clients wait for the end of the transaction before.
-pub fn in_produce(error: TransactionError, raises_epoch: bool) -> ResponseError {
+pub(crate) fn in_produce(error: TransactionError, raises_epoch: bool) -> ResponseError {
     match error {
         TransactionError::Fenced => ResponseError::InvalidProducerEpoch,
         TransactionError::NotInTransaction if !raises_epoch => ResponseError::InvalidTxnState,
@@ -132,7 +132,7 @@ pub fn in_produce(error: TransactionError, raises_epoch: bool) -> ResponseError 
 }
 
 /// The code of a response about a transaction. Clients that do not know PRODUCER_FENCED are told INVALID_PRODUCER_EPOCH.
-pub fn transaction_code(error: Option<TransactionError>, knows_fenced: bool) -> i16 {
+pub(crate) fn transaction_code(error: Option<TransactionError>, knows_fenced: bool) -> i16 {
     match error {
         Some(TransactionError::Fenced) if !knows_fenced => ResponseError::InvalidProducerEpoch.code(),
         error => error.map_or(NONE, |error| of_transaction(error).code()),
@@ -140,6 +140,6 @@ pub fn transaction_code(error: Option<TransactionError>, knows_fenced: bool) -> 
 }
 
 /// The code of a response: 0 where there is no error.
-pub fn group_code(error: Option<GroupError>) -> i16 {
+pub(crate) fn group_code(error: Option<GroupError>) -> i16 {
     error.map_or(NONE, |error| of_group(error).code())
 }

@@ -10,6 +10,7 @@
 //! `Arc`, such as the configuration and the metadata image.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod api;
 mod authorizer;

@@ -9,7 +9,7 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::filter::Targets;
 
-pub const ROOT: &str = "root";
+pub(crate) const ROOT: &str = "root";
 
 /// Loggers other than `root`: the targets that this server's lines name.
 const CRATES: &[&str] = &["thalweg_engine", "thalweg_protocol", SERVER];
@@ -32,7 +32,7 @@ const LEVELS: &[(&str, LevelFilter)] = &[
 
 /// Why a level was not set. The texts are Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum LoggerError {
+pub(crate) enum LoggerError {
     #[error("Logger {0} does not exist!")]
     Unknown(String),
     #[error(
@@ -56,12 +56,12 @@ struct Loggers {
 static LOGGERS: Loggers = Loggers { set: Mutex::new(BTreeMap::new()), reload: OnceLock::new() };
 
 /// Once, when lines begin to be written.
-pub fn attach(reload: Reload) {
+pub(crate) fn attach(reload: Reload) {
     drop(LOGGERS.reload.set(reload));
 }
 
 /// Every logger and its effective level.
-pub fn levels() -> Vec<(&'static str, &'static str)> {
+pub(crate) fn levels() -> Vec<(&'static str, &'static str)> {
     let set = LOGGERS.set.lock().unwrap_or_else(PoisonError::into_inner);
     all().map(|logger| (logger, level_of(&set, logger))).collect()
 }
@@ -70,7 +70,7 @@ pub fn levels() -> Vec<(&'static str, &'static str)> {
 ///
 /// # Errors
 /// [`LoggerError`].
-pub fn set(logger: &str, level: Option<&str>) -> Result<(), LoggerError> {
+pub(crate) fn set(logger: &str, level: Option<&str>) -> Result<(), LoggerError> {
     let (logger, level) = check(logger, level)?;
     let mut set = LOGGERS.set.lock().unwrap_or_else(PoisonError::into_inner);
     match level {
@@ -87,7 +87,10 @@ pub fn set(logger: &str, level: Option<&str>) -> Result<(), LoggerError> {
 ///
 /// # Errors
 /// [`LoggerError`].
-pub fn check(logger: &str, level: Option<&str>) -> Result<(&'static str, Option<&'static str>), LoggerError> {
+pub(crate) fn check(
+    logger: &str,
+    level: Option<&str>,
+) -> Result<(&'static str, Option<&'static str>), LoggerError> {
     let known = all().find(|known| *known == logger);
     let known = known.ok_or_else(|| LoggerError::Unknown(logger.to_owned()))?;
     let Some(level) = level else {
@@ -118,7 +121,7 @@ fn filter(set: &BTreeMap<&'static str, &'static str>) -> Targets {
 }
 
 /// Extends the level of the logger `thalweg_server` to the broker's crates, which have no loggers of their own.
-pub fn with_broker_crates(levels: Targets) -> Targets {
+pub(crate) fn with_broker_crates(levels: Targets) -> Targets {
     let Some(server) = levels.iter().find_map(|(target, level)| (target == SERVER).then_some(level)) else {
         return levels;
     };

@@ -13,7 +13,7 @@ use crate::bounds::{SHARD_UNSENT_BYTES, SHARD_UNSENT_BYTES_MAX};
 
 /// The account of one shard.
 #[derive(Default)]
-pub struct ResponseMemory {
+pub(crate) struct ResponseMemory {
     unsent_bytes: Cell<usize>,
     reserved_bytes: Cell<usize>,
     freed: Notify,
@@ -21,22 +21,22 @@ pub struct ResponseMemory {
 
 impl ResponseMemory {
     /// Bytes of unsent responses and of reservations.
-    pub fn used_bytes(&self) -> usize {
+    pub(crate) fn used_bytes(&self) -> usize {
         self.unsent_bytes.get() + self.reserved_bytes.get()
     }
 
     /// What may be used before responses get smaller, bytes.
-    pub fn room(&self) -> usize {
+    pub(crate) fn room(&self) -> usize {
         SHARD_UNSENT_BYTES.saturating_sub(self.used_bytes())
     }
 
     /// Whether the budget is exhausted, so that slow clients block others.
-    pub fn is_spent(&self) -> bool {
+    pub(crate) fn is_spent(&self) -> bool {
         self.room() == 0
     }
 
     /// Waits until another response may be built.
-    pub async fn available(&self) {
+    pub(crate) async fn available(&self) {
         loop {
             let freed = self.freed.notified();
             if self.used_bytes() < SHARD_UNSENT_BYTES_MAX {
@@ -47,7 +47,7 @@ impl ResponseMemory {
     }
 
     /// Counts a response that is being built.
-    pub fn reserve(self: &Rc<Self>, bytes: usize) -> Reservation {
+    pub(crate) fn reserve(self: &Rc<Self>, bytes: usize) -> Reservation {
         let mut reservation = Reservation { memory: Rc::clone(self), bytes: 0 };
         reservation.resize(bytes);
         reservation
@@ -63,14 +63,14 @@ impl ResponseMemory {
 }
 
 /// A response that is being built; given back when dropped.
-pub struct Reservation {
+pub(crate) struct Reservation {
     memory: Rc<ResponseMemory>,
     bytes: usize,
 }
 
 impl Reservation {
     /// What it really is.
-    pub fn resize(&mut self, bytes: usize) {
+    pub(crate) fn resize(&mut self, bytes: usize) {
         self.memory.change(&self.memory.reserved_bytes, self.bytes, bytes);
         self.bytes = bytes;
     }
@@ -83,37 +83,37 @@ impl Drop for Reservation {
 }
 
 /// One connection's share; given back when dropped.
-pub struct Unsent {
+pub(crate) struct Unsent {
     memory: Rc<ResponseMemory>,
     bytes: usize,
 }
 
 impl Unsent {
     /// `memory`: the account of the connection's shard.
-    pub fn new(memory: &Rc<ResponseMemory>) -> Unsent {
+    pub(crate) fn new(memory: &Rc<ResponseMemory>) -> Unsent {
         Unsent { memory: Rc::clone(memory), bytes: 0 }
     }
 
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub fn add(&mut self, bytes: usize) {
+    pub(crate) fn add(&mut self, bytes: usize) {
         self.reset_to(self.bytes + bytes);
     }
 
     /// `bytes` were taken by the client.
-    pub fn subtract(&mut self, bytes: usize) {
+    pub(crate) fn subtract(&mut self, bytes: usize) {
         self.reset_to(self.bytes.saturating_sub(bytes));
     }
 
-    pub fn reset_to(&mut self, bytes: usize) {
+    pub(crate) fn reset_to(&mut self, bytes: usize) {
         self.memory.change(&self.memory.unsent_bytes, self.bytes, bytes);
         self.bytes = bytes;
     }
 
     /// Whether this connection's unsent responses block others.
-    pub fn is_in_the_way(&self) -> bool {
+    pub(crate) fn is_in_the_way(&self) -> bool {
         self.bytes > 0 && self.memory.is_spent()
     }
 }

@@ -11,6 +11,7 @@
 //! [`BrokerConfig`] exists only if every value was valid. A configuration never changes: a dynamic change creates a new one.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod authorizer;
 pub mod bounds;

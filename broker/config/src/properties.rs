@@ -69,7 +69,7 @@ impl Properties {
     ///
     /// # Errors
     /// For a provider that cannot be set up, or a placeholder that cannot be resolved.
-    pub fn resolve_placeholders(mut self) -> Result<Properties, PlaceholderError> {
+    pub(crate) fn resolve_placeholders(mut self) -> Result<Properties, PlaceholderError> {
         if !self.providers.have_allowlist() {
             self.providers = Providers::of(&self.values)?;
         }

@@ -63,7 +63,7 @@ impl TopicConfig {
     ///
     /// # Errors
     /// As Kafka validates: INVALID_CONFIG with the error's text.
-    pub fn with_overrides<'a>(
+    pub(crate) fn with_overrides<'a>(
         &self,
         overrides: impl IntoIterator<Item = (&'a str, &'a str)>,
     ) -> Result<TopicConfig, InvalidTopicConfig> {

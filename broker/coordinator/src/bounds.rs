@@ -3,64 +3,64 @@
 use std::time::Duration;
 
 /// A batch is closed at this size, or at `max.message.bytes` if that is smaller.
-pub const BATCH_BYTES: usize = 256 << 10;
+pub(crate) const BATCH_BYTES: usize = 256 << 10;
 
 /// An upper bound of what a record takes in a batch besides its key and value: lengths, attributes and deltas.
-pub const RECORD_OVERHEAD_BYTES: usize = 40;
+pub(crate) const RECORD_OVERHEAD_BYTES: usize = 40;
 
 /// The size of one read while a partition loads.
-pub const LOAD_READ_BYTES: usize = 1 << 20;
+pub(crate) const LOAD_READ_BYTES: usize = 1 << 20;
 
 const _: () = assert!(BATCH_BYTES <= LOAD_READ_BYTES);
 
 /// The first backoff after a failed read or marker. It doubles up to [`LOAD_BACKOFF_MAX`] or [`MARKER_BACKOFF_MAX`].
-pub const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_BACKOFF_MIN: Duration = Duration::from_millis(100);
 pub const LOAD_BACKOFF_MAX: Duration = Duration::from_secs(30);
-pub const MARKER_BACKOFF_MAX: Duration = Duration::from_secs(1);
+pub(crate) const MARKER_BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 const _: () = assert!(RETRY_BACKOFF_MIN.as_millis() <= LOAD_BACKOFF_MAX.as_millis());
 const _: () = assert!(RETRY_BACKOFF_MIN.as_millis() <= MARKER_BACKOFF_MAX.as_millis());
 
 /// How many records a load replays before it yields to other tasks.
-pub const RECORDS_PER_YIELD: u64 = 2000;
+pub(crate) const RECORDS_PER_YIELD: u64 = 2000;
 
 /// How many groups a scan visits before it yields to other tasks.
-pub const GROUPS_PER_YIELD: usize = 1000;
+pub(crate) const GROUPS_PER_YIELD: usize = 1000;
 
-pub const GROUPS_PER_SHARD_MAX: usize = 200_000;
+pub(crate) const GROUPS_PER_SHARD_MAX: usize = 200_000;
 
 /// The members and pending member ids of one group, whatever `group.max.size` says.
-pub const GROUP_MEMBERS_MAX: usize = 100_000;
+pub(crate) const GROUP_MEMBERS_MAX: usize = 100_000;
 
 /// The memory of all members of one group.
-pub const GROUP_MEMBER_BYTES_MAX: usize = 64 << 20;
+pub(crate) const GROUP_MEMBER_BYTES_MAX: usize = 64 << 20;
 
 /// A group with more subscribed topics is treated as subscribed to all.
-pub const SUBSCRIBED_TOPICS_MAX: usize = 100_000;
+pub(crate) const SUBSCRIBED_TOPICS_MAX: usize = 100_000;
 
 /// How long the first JoinGroup of a member may wait. The member cannot send heartbeats yet.
-pub const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
+pub(crate) const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
 /// In a group with this many members, and for all pending member ids, deadlines are rounded up to [`GROUP_TICK_MS`].
-pub const GROUP_TICK_MEMBERS: usize = 100;
-pub const GROUP_TICK_MS: u64 = 100;
+pub(crate) const GROUP_TICK_MEMBERS: usize = 100;
+pub(crate) const GROUP_TICK_MS: u64 = 100;
 
 /// What one shard adds to a response about several groups. The group that crosses the limit is returned whole.
 pub const GROUPS_RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// The committed offsets and groups of one shard that metrics and the status page show.
-pub const GROUP_POSITIONS_MAX: usize = 100_000;
+pub(crate) const GROUP_POSITIONS_MAX: usize = 100_000;
 
 /// Of the members of a group that time out together, the log names this many and counts the rest.
-pub const REMOVED_MEMBERS_LOGGED_MAX: usize = 20;
+pub(crate) const REMOVED_MEMBERS_LOGGED_MAX: usize = 20;
 
 /// How much of a name from a client goes into a log line.
-pub const LOGGED_BYTES_MAX: usize = 120;
+pub(crate) const LOGGED_BYTES_MAX: usize = 120;
 
-pub const TRANSACTIONAL_IDS_PER_SHARD_MAX: usize = 1_000_000;
+pub(crate) const TRANSACTIONAL_IDS_PER_SHARD_MAX: usize = 1_000_000;
 
 /// How long a request waits for the previous transaction to complete before it gets CONCURRENT_TRANSACTIONS.
-pub const TRANSACTION_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const TRANSACTION_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The transactions for which a shard caches the partitions that have been added.
-pub const CACHED_TRANSACTIONS_MAX: usize = 10_000;
+pub(crate) const CACHED_TRANSACTIONS_MAX: usize = 10_000;

@@ -13,6 +13,7 @@
 //! clock; nothing here depends on which control plane runs.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod bounds;
 pub mod group;

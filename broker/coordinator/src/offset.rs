@@ -65,22 +65,22 @@ pub(crate) struct Offsets {
 }
 
 impl Offsets {
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.count == 0
     }
 
     /// The number of partitions with an offset that is stored or being written.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.count
     }
 
     /// The memory that the offsets take.
-    pub fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         self.count * (OFFSET_BYTES + self.name_bytes) + self.extra_bytes
     }
 
     /// An upper bound of how much [`bytes`](Self::bytes) grows with `commits`.
-    pub fn growth(&self, commits: &[Commit]) -> usize {
+    pub(crate) fn growth(&self, commits: &[Commit]) -> usize {
         let of_offset = |(topic, partition, committed): &Commit| match self
             .topics
             .get(topic)
@@ -95,16 +95,16 @@ impl Offsets {
     }
 
     /// Call this before the offsets are first charged.
-    pub fn set_group_name_bytes(&mut self, bytes: usize) {
+    pub(crate) fn set_group_name_bytes(&mut self, bytes: usize) {
         self.name_bytes = occupancy::long_bytes(bytes);
     }
 
-    pub fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
+    pub(crate) fn get(&self, topic: &str, partition: i32) -> Option<&CommittedOffset> {
         self.topics.get(topic.as_bytes())?.get(&partition)?.committed.as_ref()
     }
 
     /// All stored offsets, by topic and partition.
-    pub fn iter(&self) -> impl Iterator<Item = (&StrBytes, i32, &CommittedOffset)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&StrBytes, i32, &CommittedOffset)> {
         self.topics.iter().flat_map(|(topic, slots)| {
             slots
                 .iter()
@@ -114,7 +114,7 @@ impl Offsets {
 
     /// The offsets that have outlived their retention and have no write in flight. `retention_start` says since when the retention
     /// of an offset counts; None keeps it.
-    pub fn expired(
+    pub(crate) fn expired(
         &self,
         now_ms: i64,
         retention_ms: i64,
@@ -137,29 +137,29 @@ impl Offsets {
     }
 
     /// The partitions that need a tombstone when the group is removed.
-    pub fn keys(&self) -> Vec<(StrBytes, i32)> {
+    pub(crate) fn keys(&self) -> Vec<(StrBytes, i32)> {
         self.keys_where(|_| true)
     }
 
     /// The [`keys`](Self::keys) of some topics.
-    pub fn keys_where(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<(StrBytes, i32)> {
+    pub(crate) fn keys_where(&self, is_chosen: impl Fn(&str) -> bool) -> Vec<(StrBytes, i32)> {
         let chosen = self.topics.iter().filter(|(topic, _)| is_chosen(topic));
         chosen.flat_map(|(topic, slots)| slots.keys().map(|index| (topic.clone(), *index))).collect()
     }
 
     /// Whether an offset is stored or being written.
-    pub fn contains(&self, topic: &str, partition: i32) -> bool {
+    pub(crate) fn contains(&self, topic: &str, partition: i32) -> bool {
         self.topics.get(topic.as_bytes()).is_some_and(|slots| slots.contains_key(&partition))
     }
 
     /// Registers a write. [`complete`](Self::complete) must follow.
-    pub fn begin(&mut self, topic: &str, partition: i32) {
+    pub(crate) fn begin(&mut self, topic: &str, partition: i32) {
         self.slot(topic, partition).pending += 1;
     }
 
     /// Ends a write: `stored` has the offset and the log offset of its batch, or is None if the write failed. An offset that is
     /// later in the log stays, because a transaction may commit after it.
-    pub fn complete(&mut self, topic: &str, partition: i32, stored: Option<(CommittedOffset, i64)>) {
+    pub(crate) fn complete(&mut self, topic: &str, partition: i32, stored: Option<(CommittedOffset, i64)>) {
         let Some(slot) = self.topics.get_mut(topic.as_bytes()).and_then(|slots| slots.get_mut(&partition))
         else {
             return;
@@ -176,7 +176,7 @@ impl Offsets {
     }
 
     /// Applies a record during a load.
-    pub fn load(&mut self, topic: &str, partition: i32, committed: CommittedOffset) {
+    pub(crate) fn load(&mut self, topic: &str, partition: i32, committed: CommittedOffset) {
         let slot = self.slot(topic, partition);
         let before = slot.extra_bytes();
         (slot.committed, slot.at) = (Some(committed), -1);
@@ -185,7 +185,7 @@ impl Offsets {
     }
 
     /// Removes an offset whose tombstone is stored. Writes in flight are not affected.
-    pub fn remove(&mut self, topic: &str, partition: i32) {
+    pub(crate) fn remove(&mut self, topic: &str, partition: i32) {
         let Some(slots) = self.topics.get_mut(topic.as_bytes()) else { return };
         let Some(slot) = slots.get_mut(&partition) else { return };
         self.extra_bytes -= slot.extra_bytes();

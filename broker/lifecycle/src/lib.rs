@@ -11,6 +11,7 @@
 //! plane, so the control plane holds the server and the replica manager weakly.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod bounds;
 mod error;

@@ -9,6 +9,7 @@
 //! requests are validated here once for all control planes. This crate does no I/O and stores nothing.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod acl;
 pub mod alteration;

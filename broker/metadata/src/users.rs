@@ -7,14 +7,14 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 
 /// By user. Copying it costs nothing.
 #[derive(Debug, Clone, Default)]
-pub struct Users(Arc<BTreeMap<String, BTreeMap<String, String>>>);
+pub(crate) struct Users(Arc<BTreeMap<String, BTreeMap<String, String>>>);
 
 impl Users {
-    pub fn get(&self, user: &str) -> Option<&BTreeMap<String, String>> {
+    pub(crate) fn get(&self, user: &str) -> Option<&BTreeMap<String, String>> {
         self.0.get(user)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &BTreeMap<String, String>)> {
         self.0.iter().map(|(user, settings)| (user.as_str(), settings))
     }
 

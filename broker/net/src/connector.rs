@@ -104,7 +104,7 @@ impl Connector {
     ///
     /// # Errors
     /// A [`Refusal`] while there is no token to log in with.
-    pub fn begin_login(&self, client_id: &str) -> io::Result<Option<(Login, Vec<u8>)>> {
+    pub(crate) fn begin_login(&self, client_id: &str) -> io::Result<Option<(Login, Vec<u8>)>> {
         let begin = |credentials: &Credentials| Ok(Some(Login::begin(credentials, client_id)));
         match &self.security()?.sasl {
             None => Ok(None),

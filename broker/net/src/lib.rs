@@ -9,6 +9,7 @@
 //! log line or an error; this crate does not know the cluster's metadata, so callers say where a broker is.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod bounds;
 mod connector;

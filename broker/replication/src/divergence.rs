@@ -2,14 +2,14 @@
 
 /// Where an epoch ends in a log: the largest known epoch up to the requested one, and the offset after its last record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct EpochEnd {
+pub(crate) struct EpochEnd {
     pub epoch: i32,
     pub end_offset: i64,
 }
 
 /// The offset to which a follower truncates a log that ends at `end`. `leader` is the leader's end of the follower's last epoch,
 /// and `local` the follower's end of the epoch that the leader returned. The next fetch may lead to another truncation.
-pub fn truncation_offset(leader: EpochEnd, local: EpochEnd, end: i64) -> i64 {
+pub(crate) fn truncation_offset(leader: EpochEnd, local: EpochEnd, end: i64) -> i64 {
     match (leader.epoch, local.epoch) {
         // The follower knows neither that epoch nor an earlier one.
         (_, ..0) => end.min(leader.end_offset),

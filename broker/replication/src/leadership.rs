@@ -43,7 +43,7 @@ impl Progress {
 
 /// The state that the leader of one partition keeps.
 #[derive(Debug)]
-pub struct Leadership {
+pub(crate) struct Leadership {
     broker_id: i32,
     /// The log end offset when this epoch began. A follower behind it may lack acknowledged records.
     epoch_start: i64,
@@ -60,7 +60,7 @@ pub struct Leadership {
 
 impl Leadership {
     /// Begins the leadership of `broker_id`, whose log ends at `end`.
-    pub fn begin(
+    pub(crate) fn begin(
         broker_id: i32,
         assignment: Assignment,
         end: i64,
@@ -86,13 +86,13 @@ impl Leadership {
         }
     }
 
-    pub fn assignment(&self) -> &Assignment {
+    pub(crate) fn assignment(&self) -> &Assignment {
         &self.assignment
     }
 
     /// The leader stays, in a new epoch. Its log ends at `end`. What followers reported before is void: any of them may have
     /// restarted with less, or followed a leader that this broker never heard of.
-    pub fn reassign(&mut self, assignment: Assignment, end: i64, now: Monotonic) {
+    pub(crate) fn reassign(&mut self, assignment: Assignment, end: i64, now: Monotonic) {
         let next = Leadership::begin(self.broker_id, assignment, end, now, self.lag_max);
         let before = std::mem::replace(self, next);
         (self.first_epoch, self.start_required) = (before.first_epoch, before.start_required);
@@ -107,7 +107,7 @@ impl Leadership {
     }
 
     /// Whether the high watermark depends on any follower.
-    pub fn waits_for_followers(&self, now: Monotonic) -> bool {
+    pub(crate) fn waits_for_followers(&self, now: Monotonic) -> bool {
         self.awaited(now).next().is_some()
     }
 
@@ -129,7 +129,7 @@ impl Leadership {
     }
 
     /// Records a follower's fetch at `offset` while the leader's log ends at `end`. Returns false if the broker is not a replica.
-    pub fn record_fetch(&mut self, follower: i32, offset: i64, end: i64, now: Monotonic) -> bool {
+    pub(crate) fn record_fetch(&mut self, follower: i32, offset: i64, end: i64, now: Monotonic) -> bool {
         let Some(progress) = self.followers.get_mut(&follower) else { return false };
         if offset >= end {
             progress.caught_up = Some(now);
@@ -144,19 +144,19 @@ impl Leadership {
     }
 
     /// Records a follower's log start offset. Returns whether it has changed.
-    pub fn record_log_start(&mut self, follower: i32, offset: i64) -> bool {
+    pub(crate) fn record_log_start(&mut self, follower: i32, offset: i64) -> bool {
         self.followers
             .get_mut(&follower)
             .is_some_and(|progress| std::mem::replace(&mut progress.start, offset) != offset)
     }
 
     /// From now on a follower joins the ISR only once it has deleted the records below `offset`.
-    pub fn require_start(&mut self, offset: i64) {
+    pub(crate) fn require_start(&mut self, offset: i64) {
         self.start_required = self.start_required.max(offset);
     }
 
     /// Whether the ISR, and every live follower that fetches, has deleted the records below `offset`.
-    pub fn has_deleted_below(&self, offset: i64, is_live: impl Fn(i32) -> bool) -> bool {
+    pub(crate) fn has_deleted_below(&self, offset: i64, is_live: impl Fn(i32) -> bool) -> bool {
         let counts = |id: i32, progress: &Progress| {
             self.maximal_isr().any(|one| one == id) || progress.end >= 0 && is_live(id)
         };
@@ -164,12 +164,12 @@ impl Leadership {
     }
 
     /// The offset at which this leader epoch began.
-    pub fn epoch_start(&self) -> i64 {
+    pub(crate) fn epoch_start(&self) -> i64 {
         self.epoch_start
     }
 
     /// Whether this broker has led since `epoch`, so that what it appended then is still in its log.
-    pub fn has_led_since(&self, epoch: i32) -> bool {
+    pub(crate) fn has_led_since(&self, epoch: i32) -> bool {
         let since = if Canary::EpochChangeFailsWrites.is_active() {
             self.assignment.leader_epoch
         } else {
@@ -180,7 +180,7 @@ impl Leadership {
 
     /// The replica that serves a consumer at `offset` (KIP-392): the most advanced in-sync follower in the consumer's rack. None if
     /// the leader is in that rack itself.
-    pub fn preferred_read_replica(&self, same_rack: &[i32], offset: i64) -> Option<i32> {
+    pub(crate) fn preferred_read_replica(&self, same_rack: &[i32], offset: i64) -> Option<i32> {
         let serves = |id: &i32, progress: &Progress| {
             let has_it = (progress.start..=progress.end).contains(&offset);
             has_it && same_rack.contains(id) && self.assignment.isr.contains(id)
@@ -191,12 +191,12 @@ impl Leadership {
     }
 
     /// The high watermark of a log whose leader has committed everything below `end`.
-    pub fn high_watermark(&self, end: i64, now: Monotonic) -> i64 {
+    pub(crate) fn high_watermark(&self, end: i64, now: Monotonic) -> i64 {
         self.awaited(now).map(|progress| progress.end).fold(end, i64::min)
     }
 
     /// The proposal that adds the followers that have caught up, if there are any.
-    pub fn isr_expansion(&self, high_watermark: i64) -> Option<IsrProposal> {
+    pub(crate) fn isr_expansion(&self, high_watermark: i64) -> Option<IsrProposal> {
         let is_caught_up = |progress: &Progress| {
             let is_fresh = progress.has_fetched || Canary::StaleProgressJoinsIsr.is_active();
             is_fresh
@@ -212,7 +212,7 @@ impl Leadership {
     }
 
     /// The proposal that removes the followers that have lagged for longer than `replica.lag.time.max.ms`, if there are any.
-    pub fn isr_shrink(&self, end: i64, now: Monotonic) -> Option<IsrProposal> {
+    pub(crate) fn isr_shrink(&self, end: i64, now: Monotonic) -> Option<IsrProposal> {
         let keeps_up = |id: &i32| {
             *id == self.broker_id
                 || self.followers.get(id).is_some_and(|progress| {
@@ -229,13 +229,13 @@ impl Leadership {
     }
 
     /// Notes that this proposal is being sent to the controller.
-    pub fn begin_proposal(&mut self, proposal: &IsrProposal) {
+    pub(crate) fn begin_proposal(&mut self, proposal: &IsrProposal) {
         self.proposed_isr = Some(proposal.isr.clone());
         self.followers.values_mut().for_each(|progress| progress.has_fetched = false);
     }
 
     /// Takes the ISR and partition epoch from the controller's response. None: it has not attempted the change.
-    pub fn end_proposal(&mut self, confirmed: Option<(Vec<i32>, i32)>) {
+    pub(crate) fn end_proposal(&mut self, confirmed: Option<(Vec<i32>, i32)>) {
         self.proposed_isr = None;
         if let Some((isr, partition_epoch)) = confirmed
             && partition_epoch > self.assignment.partition_epoch
@@ -245,7 +245,7 @@ impl Leadership {
     }
 
     /// A follower's lag in records, and the time since it was last caught up.
-    pub fn lag(&self, follower: i32, end: i64, now: Monotonic) -> Option<(i64, Duration)> {
+    pub(crate) fn lag(&self, follower: i32, end: i64, now: Monotonic) -> Option<(i64, Duration)> {
         let progress = self.followers.get(&follower)?;
         let since = progress.caught_up.map_or(Duration::ZERO, |at| now.since(at));
         Some((end - progress.end.max(0), since))

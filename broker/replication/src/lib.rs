@@ -17,6 +17,7 @@
 //! Leader elections are not here: the control plane holds them.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 pub mod bounds;
 mod divergence;

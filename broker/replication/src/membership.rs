@@ -32,7 +32,7 @@ impl Membership {
     }
 
     /// `replica.lag.time.max.ms`: a follower that has not caught up for this long leaves the ISR.
-    pub fn lag_max(&self) -> Duration {
+    pub(crate) fn lag_max(&self) -> Duration {
         self.lag_max
     }
 }

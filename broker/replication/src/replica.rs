@@ -44,7 +44,7 @@ pub(crate) enum Role {
 }
 
 impl Replica {
-    pub fn new(log: Rc<Log>) -> Replica {
+    pub(crate) fn new(log: Rc<Log>) -> Replica {
         Replica {
             id: log.id(),
             name: log.name().clone(),
@@ -61,7 +61,13 @@ impl Replica {
         }
     }
 
-    pub fn become_leader(&self, broker_id: i32, assignment: Assignment, now: Monotonic, lag_max: Duration) {
+    pub(crate) fn become_leader(
+        &self,
+        broker_id: i32,
+        assignment: Assignment,
+        now: Monotonic,
+        lag_max: Duration,
+    ) {
         let end = self.log.end();
         let mut role = self.role.borrow_mut();
         match &mut *role {
@@ -75,7 +81,7 @@ impl Replica {
         }
     }
 
-    pub fn become_follower(&self, leader: i32, leader_epoch: i32) {
+    pub(crate) fn become_follower(&self, leader: i32, leader_epoch: i32) {
         self.log.let_tell(true);
         // Every leader has the records below the high watermark.
         let high_watermark = self.log.high_watermark();
@@ -86,7 +92,7 @@ impl Replica {
     }
 
     /// From now on the replica neither leads nor follows.
-    pub fn stop(&self, leader_epoch: i32) {
+    pub(crate) fn stop(&self, leader_epoch: i32) {
         self.log.begin_epoch(leader_epoch, false);
         self.become_follower(NO_LEADER, leader_epoch);
         self.is_stopped.set(true);
@@ -94,7 +100,7 @@ impl Replica {
     }
 
     /// On the leader: advances the high watermark to the offset that every in-sync replica has reached.
-    pub fn update_high_watermark(&self, now: Monotonic) {
+    pub(crate) fn update_high_watermark(&self, now: Monotonic) {
         let role = self.role.borrow();
         let Role::Leader(leadership) = &*role else { return };
         self.log.let_tell(leadership.waits_for_followers(now));
@@ -102,19 +108,19 @@ impl Replica {
     }
 
     #[inline]
-    pub fn is_leader(&self) -> bool {
+    pub(crate) fn is_leader(&self) -> bool {
         matches!(&*self.role.borrow(), Role::Leader(_))
     }
 
     /// Reads the leader's state. None on a follower.
-    pub fn as_leader<R>(&self, read: impl FnOnce(&Leadership) -> R) -> Option<R> {
+    pub(crate) fn as_leader<R>(&self, read: impl FnOnce(&Leadership) -> R) -> Option<R> {
         match &*self.role.borrow() {
             Role::Leader(leadership) => Some(read(leadership)),
             Role::Follower { .. } => None,
         }
     }
 
-    pub fn leader_epoch(&self) -> i32 {
+    pub(crate) fn leader_epoch(&self) -> i32 {
         match &*self.role.borrow() {
             Role::Leader(leadership) => leadership.assignment().leader_epoch,
             Role::Follower { leader_epoch, .. } => *leader_epoch,
@@ -122,7 +128,7 @@ impl Replica {
     }
 
     /// Whether the replica is a running follower in `leader_epoch`.
-    pub fn follows_in(&self, leader_epoch: i32) -> bool {
+    pub(crate) fn follows_in(&self, leader_epoch: i32) -> bool {
         !self.is_stopped.get()
             && matches!(&*self.role.borrow(), Role::Follower { leader_epoch: epoch, .. } if *epoch == leader_epoch)
     }
@@ -142,35 +148,35 @@ pub(crate) struct ReplicaTable(RefCell<ByPartition<Rc<Replica>>>);
 
 impl ReplicaTable {
     #[inline]
-    pub fn get(&self, id: PartitionId) -> Option<Rc<Replica>> {
+    pub(crate) fn get(&self, id: PartitionId) -> Option<Rc<Replica>> {
         self.0.borrow().get(&id).cloned()
     }
 
-    pub fn insert(&self, replica: Rc<Replica>) {
+    pub(crate) fn insert(&self, replica: Rc<Replica>) {
         self.0.borrow_mut().insert(replica.id, replica);
     }
 
-    pub fn remove(&self, id: PartitionId) -> Option<Rc<Replica>> {
+    pub(crate) fn remove(&self, id: PartitionId) -> Option<Rc<Replica>> {
         self.0.borrow_mut().remove(&id)
     }
 
-    pub fn any(&self, matches: impl FnMut(&Rc<Replica>) -> bool) -> bool {
+    pub(crate) fn any(&self, matches: impl FnMut(&Rc<Replica>) -> bool) -> bool {
         self.0.borrow().values().any(matches)
     }
 
-    pub fn leaders(&self) -> Vec<Rc<Replica>> {
+    pub(crate) fn leaders(&self) -> Vec<Rc<Replica>> {
         self.0.borrow().values().filter(|replica| replica.is_leader()).cloned().collect()
     }
 
     /// The replica of a partition and its leader epoch, if it follows `leader`.
-    pub fn follower_of(&self, leader: i32, id: PartitionId) -> Option<(Rc<Replica>, i32)> {
+    pub(crate) fn follower_of(&self, leader: i32, id: PartitionId) -> Option<(Rc<Replica>, i32)> {
         let replica = self.get(id)?;
         let leader_epoch = replica.epoch_under(leader)?;
         Some((replica, leader_epoch))
     }
 
     /// All replicas that follow `leader`, with their leader epochs, ordered by partition.
-    pub fn followers_of(&self, leader: i32) -> Vec<(Rc<Replica>, i32)> {
+    pub(crate) fn followers_of(&self, leader: i32) -> Vec<(Rc<Replica>, i32)> {
         let all = self.0.borrow();
         let followers =
             all.values().filter_map(|replica| Some((Rc::clone(replica), replica.epoch_under(leader)?)));

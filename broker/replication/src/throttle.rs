@@ -21,7 +21,7 @@ pub(crate) struct Throttle {
 
 impl Throttle {
     /// Records a transfer of `bytes`.
-    pub fn record(&self, bytes: usize, rate: u64, now: Monotonic) {
+    pub(crate) fn record(&self, bytes: usize, rate: u64, now: Monotonic) {
         let cost_ns =
             (bytes as u128 * 1_000_000_000 / u128::from(rate.max(1))).try_into().unwrap_or(u64::MAX);
         self.set_rate(rate, now);
@@ -30,7 +30,7 @@ impl Throttle {
         let _before = self.paid_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, paid);
     }
 
-    pub fn is_exceeded(&self, rate: u64, now: Monotonic) -> bool {
+    pub(crate) fn is_exceeded(&self, rate: u64, now: Monotonic) -> bool {
         self.set_rate(rate, now);
         Monotonic(self.paid_at.load(Ordering::Relaxed)).since(now) > BURST
     }

@@ -15,6 +15,7 @@
 //! crate knows nothing of Kafka's protocol or of any particular service.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod blocking;
 pub mod bounds;

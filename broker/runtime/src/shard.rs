@@ -79,12 +79,12 @@ impl Shard {
         found?.1.upgrade()?.downcast().ok()
     }
 
-    /// Runs `work` with the service `S` of `target`. Prefer [`call_on`](crate::call_on); this is for a method of `S` that has only
-    /// `&self`.
+    /// Runs `work` with the service `S` of `target`. Not public, because it reaches any service: [`call_on`](crate::call_on)
+    /// requires the caller to hold an `S`.
     ///
     /// # Errors
     /// [`ShardGone`].
-    pub async fn call_service<S: Sharded, R: Send + 'static, Fut: Future<Output = R> + 'static>(
+    pub(crate) async fn call_service<S: Sharded, R: Send + 'static, Fut: Future<Output = R> + 'static>(
         &self,
         target: ShardId,
         work: impl FnOnce(Rc<S>) -> Fut + Send + 'static,

@@ -21,13 +21,13 @@ pub(crate) struct Ticket<'a> {
 
 impl DetachedCalls {
     /// Wakes the caller that holds ticket `number`, if it still waits.
-    pub fn complete(&self, number: u64) {
+    pub(crate) fn complete(&self, number: u64) {
         if let Some(completed) = self.tickets.borrow().get(&number) {
             completed.set();
         }
     }
 
-    pub fn ticket(&self) -> Ticket<'_> {
+    pub(crate) fn ticket(&self) -> Ticket<'_> {
         let (number, completed) = (self.next.get(), Latch::new());
         self.next.set(number + 1);
         self.tickets.borrow_mut().insert(number, completed.clone());

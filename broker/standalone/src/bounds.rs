@@ -4,23 +4,23 @@ use std::ops::Range;
 use std::time::Duration;
 
 /// The interval between attempts to create logs that could not be created with their topics.
-pub const UNFINISHED_CREATIONS_EVERY: Duration = Duration::from_secs(5);
+pub(crate) const UNFINISHED_CREATIONS_EVERY: Duration = Duration::from_secs(5);
 
 /// Bytes of a batch of metadata records.
-pub const METADATA_BATCH_BYTES_MAX: u32 = 16 << 20;
+pub(crate) const METADATA_BATCH_BYTES_MAX: u32 = 16 << 20;
 
 /// Records of one batch of a snapshot of the metadata, bytes; what a batch adds to them is below the
 /// difference to [`METADATA_BATCH_BYTES_MAX`].
-pub const METADATA_SNAPSHOT_BATCH_BYTES: usize = 1 << 20;
+pub(crate) const METADATA_SNAPSHOT_BATCH_BYTES: usize = 1 << 20;
 
 /// Bytes that one read of the metadata log takes at start.
-pub const METADATA_READ_BYTES: usize = 4 << 20;
+pub(crate) const METADATA_READ_BYTES: usize = 4 << 20;
 
 /// The range of a broker's first producer id: far above what Kafka reaches, which counts from 0, and exactly representable for
 /// clients that use floating-point numbers.
-pub const PRODUCER_ID_STARTS: Range<i64> = 1 << 40..1 << 52;
+pub(crate) const PRODUCER_ID_STARTS: Range<i64> = 1 << 40..1 << 52;
 
 /// Topics whose logs are created at the same time.
-pub const TOPIC_CREATIONS_MAX: usize = 64;
+pub(crate) const TOPIC_CREATIONS_MAX: usize = 64;
 
 const _: () = assert!(METADATA_SNAPSHOT_BATCH_BYTES * 8 <= METADATA_BATCH_BYTES_MAX as usize);

@@ -60,7 +60,7 @@ pub(crate) trait Shards {
 }
 
 /// See the module.
-pub struct Controller<S, H> {
+pub(crate) struct Controller<S, H> {
     pub(crate) source: S,
     pub(crate) shards: H,
     pub(crate) metadata: Arc<Metadata>,

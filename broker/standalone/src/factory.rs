@@ -56,7 +56,7 @@ impl ControlPlaneFactory for StandaloneFactory {
                 return Err(MetadataStartError::Degraded(unusable).into());
             }
             if let Some(dir) = unidentified_dirs.first().cloned() {
-                let missing = "the metadata log is in none of them".to_owned();
+                let missing = "the metadata log was not found in any log directory".to_owned();
                 return Err(MetadataStartError::Unidentified { dir, missing }.into());
             }
         }

@@ -9,6 +9,7 @@
 //! and applied on every shard before it is acknowledged. Nothing is concluded from a missing log while a log directory is offline.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod adoption;
 mod amend;

@@ -39,7 +39,7 @@ impl Deref for LogService {
 }
 
 impl LogService {
-    pub fn new(shard: &Rc<Shard>, context: &BrokerContext) -> Rc<LogService> {
+    pub(crate) fn new(shard: &Rc<Shard>, context: &BrokerContext) -> Rc<LogService> {
         shard.register(LogService {
             shard: Rc::clone(shard),
             config: Arc::clone(&context.config),
@@ -49,12 +49,12 @@ impl LogService {
         })
     }
 
-    pub fn set_host(&self, host: &Rc<dyn Host>) {
+    pub(crate) fn set_host(&self, host: &Rc<dyn Host>) {
         assert!(self.host.set(Rc::downgrade(host)).is_ok(), "a broker starts once");
     }
 
     /// None once the broker has shut down.
-    pub fn host(&self) -> Option<Rc<dyn Host>> {
+    pub(crate) fn host(&self) -> Option<Rc<dyn Host>> {
         self.host.get()?.upgrade()
     }
 }

@@ -17,7 +17,7 @@ use crate::start::{MetadataStartError, check_unidentified_dirs, missing_log};
 
 /// The log directories of a start.
 #[derive(Clone, Copy)]
-pub struct LogDirs<'a> {
+pub(crate) struct LogDirs<'a> {
     pub usable: &'a [PathBuf],
     /// Those without `meta.properties`, beside others that have it.
     pub unidentified_dirs: &'a [PathBuf],
@@ -29,7 +29,7 @@ pub struct LogDirs<'a> {
 ///
 /// # Errors
 /// If the log is damaged, or a partition is missing that may be on a disk that is not mounted.
-pub async fn check(
+pub(crate) async fn check(
     io: &Io,
     directory: &Path,
     empty: MetadataImage,

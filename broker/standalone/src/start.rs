@@ -95,7 +95,7 @@ pub(crate) async fn start(
             return Err(MetadataStartError::Degraded(unusable));
         }
         check_unidentified_dirs(unidentified_dirs, || {
-            Some("the metadata log is in none of them".to_owned())
+            Some("the metadata log was not found in any log directory".to_owned())
         })?;
     }
     let source = EmbeddedLog::open(&shard.io, &shard.storage, shard.config.metadata_snapshot_bytes).await?;
@@ -187,7 +187,7 @@ pub(crate) fn check_unidentified_dirs(
 pub(crate) fn missing_log(image: &MetadataImage) -> Option<String> {
     image.topics().find_map(|topic| {
         let missing = topic.missing_logs(0).next()?;
-        Some(format!("partition {}-{} is in none of them", topic.name, missing.index))
+        Some(format!("partition {}-{} was not found in any log directory", topic.name, missing.index))
     })
 }
 

@@ -4,97 +4,97 @@ use std::time::Duration;
 
 /// The attempts of a controlled shutdown (`controlled.shutdown.max.retries`), and the backoff between them, which is 5 s in
 /// Kafka.
-pub const CONTROLLED_SHUTDOWN_ATTEMPTS: u32 = 4;
+pub(crate) const CONTROLLED_SHUTDOWN_ATTEMPTS: u32 = 4;
 
-pub const CONTROLLED_SHUTDOWN_BACKOFF: Duration = Duration::from_millis(500);
+pub(crate) const CONTROLLED_SHUTDOWN_BACKOFF: Duration = Duration::from_millis(500);
 
 /// Replicas of the topics that coordinators keep their state in (Kafka's default).
-pub const COORDINATOR_REPLICAS: usize = 3;
+pub(crate) const COORDINATOR_REPLICAS: usize = 3;
 
 /// The default `transaction.state.log.min.isr` if there are more replicas than that, as in Kafka. Otherwise it is 1, or any
 /// broker failure would stop all transactions.
-pub const COORDINATOR_REPLICAS_IN_SYNC: i16 = 2;
+pub(crate) const COORDINATOR_REPLICAS_IN_SYNC: i16 = 2;
 
 /// How long a broker waits for producer ids or an automatically created topic, on behalf of a client.
-pub const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
+pub(crate) const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 
 /// The timeout of a request to the controller.
-pub const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CONTROLLER_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A request that ZooKeeper takes, bytes without their length (`jute.maxbuffer`); a longer one closes its connection.
-pub const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 0xf_ffff;
+pub(crate) const ZOOKEEPER_REQUEST_BYTES_MAX: usize = 0xf_ffff;
 
 /// The largest ZooKeeper response, bytes: the names of a million topics.
-pub const ZOOKEEPER_REPLY_BYTES_MAX: usize = 64 << 20;
+pub(crate) const ZOOKEEPER_REPLY_BYTES_MAX: usize = 64 << 20;
 
 /// The longest backoff between two rounds over ZooKeeper's servers.
-pub const ZOOKEEPER_PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(crate) const ZOOKEEPER_PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// First timeout for ZooKeeper's answer to a session request; it doubles each time it expires, so a slow server is still reached.
 /// ZooKeeper 3.6 neither answers nor closes a connection that it accepts while it starts.
-pub const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const ZOOKEEPER_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The interval between two log lines about an unreachable ZooKeeper.
-pub const ZOOKEEPER_LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+pub(crate) const ZOOKEEPER_LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The backoff before a ZooKeeper request is retried.
-pub const ZOOKEEPER_REPEAT_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const ZOOKEEPER_REPEAT_PAUSE: Duration = Duration::from_millis(100);
 
 /// How long a shutdown waits for ZooKeeper to close the session.
-pub const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const ZOOKEEPER_CLOSE_MAX: Duration = Duration::from_secs(3);
 
 /// How long a broker waits for its new ZooKeeper session to be stored before it registers without that.
-pub const SESSION_STORE_MAX: Duration = Duration::from_secs(3);
+pub(crate) const SESSION_STORE_MAX: Duration = Duration::from_secs(3);
 
 /// The interval between attempts to register a broker id that is taken.
-pub const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
+pub(crate) const REGISTRATION_PAUSE: Duration = Duration::from_millis(500);
 
 /// Beyond two of its own session timeouts, how long a starting broker waits for a registration with its id or address to go away.
 /// That broker's timeout is not known; Kafka's default is 18 s.
-pub const STALE_REGISTRATION_MARGIN: Duration = Duration::from_secs(15);
+pub(crate) const STALE_REGISTRATION_MARGIN: Duration = Duration::from_secs(15);
 
 /// How long a first start waits for a ZooKeeper on this machine if `zookeeper.connection.timeout.ms` is not set: as long as Kafka.
-pub const LOCAL_ZOOKEEPER_WAIT: Duration = Duration::from_secs(18);
+pub(crate) const LOCAL_ZOOKEEPER_WAIT: Duration = Duration::from_secs(18);
 
 /// How long a starting broker waits for more of the metadata. A controller leaves out a topic whose nodes it cannot parse, and
 /// that must not keep every other topic from being served.
-pub const METADATA_SILENCE_MAX: Duration = Duration::from_secs(60);
+pub(crate) const METADATA_SILENCE_MAX: Duration = Duration::from_secs(60);
 
 /// How long a cluster member is not ready for one reason before it logs that.
-pub const NOT_READY_WARNING_AFTER: Duration = Duration::from_secs(10);
+pub(crate) const NOT_READY_WARNING_AFTER: Duration = Duration::from_secs(10);
 
 /// How long a transaction coordinator waits for ZooKeeper to say whether a topic is deleted, before it retries its other markers.
-pub const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
+pub(crate) const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
 
 /// How long change notifications are kept, as in Kafka. Every broker has read them by then.
-pub const NOTIFICATION_RETENTION: Duration = Duration::from_secs(15 * 60);
+pub(crate) const NOTIFICATION_RETENTION: Duration = Duration::from_secs(15 * 60);
 
 /// A topic's assignment and settings in ZooKeeper, bytes. The rest of a request is for paths and ACLs.
 pub const TOPIC_NODES_BYTES_MAX: usize = ZOOKEEPER_REQUEST_BYTES_MAX - (8 << 10);
 
 /// The backoff before a request to or from the controller is retried.
-pub const CONTROLLER_BACKOFF: Duration = Duration::from_millis(100);
+pub(crate) const CONTROLLER_BACKOFF: Duration = Duration::from_millis(100);
 
 /// The timeout of the controller's requests (Kafka's `controller.socket.timeout.ms`).
-pub const BROKER_CALL_MAX: Duration = Duration::from_secs(30);
+pub(crate) const BROKER_CALL_MAX: Duration = Duration::from_secs(30);
 
 /// How long after a failover the controller first checks the leader imbalance, as in Kafka.
-pub const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const FIRST_REBALANCE_AFTER: Duration = Duration::from_secs(5);
 
 /// How often a controller repeats LeaderAndIsr for offline replicas, whose brokers may not report that they have recovered.
-pub const OFFLINE_REPLICA_RETRY_INTERVAL: Duration = Duration::from_secs(300);
+pub(crate) const OFFLINE_REPLICA_RETRY_INTERVAL: Duration = Duration::from_secs(300);
 
 /// How long a CreateTopics response waits until all brokers know the topic.
-pub const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(1);
+pub(crate) const METADATA_PROPAGATION_MAX: Duration = Duration::from_secs(1);
 
 /// How long a Describe request waits to read the latest changes from ZooKeeper.
-pub const REFRESH_MAX: Duration = Duration::from_secs(1);
+pub(crate) const REFRESH_MAX: Duration = Duration::from_secs(1);
 
 /// Partitions whose leader or ISR is written in one transaction.
-pub const CHANGES_WRITTEN_AT_ONCE: usize = 500;
+pub(crate) const CHANGES_WRITTEN_AT_ONCE: usize = 500;
 
 /// Partitions whose reassignment is written in one transaction. ZooKeeper accepts 1 MiB.
-pub const REASSIGNMENTS_WRITTEN_AT_ONCE: usize = 1000;
+pub(crate) const REASSIGNMENTS_WRITTEN_AT_ONCE: usize = 1000;
 
 /// Partitions of one change of the controller that get a line of their own in the log.
-pub const CHANGES_LOGGED_MAX: usize = 10;
+pub(crate) const CHANGES_LOGGED_MAX: usize = 10;

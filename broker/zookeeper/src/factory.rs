@@ -13,11 +13,11 @@ use crate::cluster::SessionStore;
 use crate::plane::{Ensemble, ZooKeeperPlane};
 
 /// See the module.
-pub struct ZooKeeperFactory(Arc<Ensemble>);
+pub(crate) struct ZooKeeperFactory(Arc<Ensemble>);
 
 impl ZooKeeperFactory {
     /// `reason` says in the log why this broker is a cluster member.
-    pub fn new(servers: ConnectString, store: SessionStore, reason: String) -> ZooKeeperFactory {
+    pub(crate) fn new(servers: ConnectString, store: SessionStore, reason: String) -> ZooKeeperFactory {
         ZooKeeperFactory(Arc::new(Ensemble::new(servers, store, reason)))
     }
 }

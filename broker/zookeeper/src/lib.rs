@@ -11,6 +11,7 @@
 //! takes partition roles only from the controller's requests, and serves no client from partial metadata.
 
 #![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
 
 mod bounds;
 mod client;

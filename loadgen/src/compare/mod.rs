@@ -175,7 +175,7 @@ fn pairs<'p>(a: &'p [Point], b: &'p [Point]) -> Result<Vec<(&'p Point, &'p Point
         .flat_map(|one| b.iter().filter(move |other| are_one(one, other)).map(move |other| (one, other)))
         .collect();
     if found.is_empty() {
-        return Err("A and B have no point in common".into());
+        return Err("the result sets A and B share no parameter combination".into());
     }
     Ok(found)
 }

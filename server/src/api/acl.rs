@@ -13,7 +13,8 @@ use crate::authorizer::{
     ResourceKind, any_or,
 };
 
-pub const ACL: &Shape = &[fixed(1), string(), fixed(1).since(1), string(), string(), fixed(1), fixed(1)];
+pub(crate) const ACL: &Shape =
+    &[fixed(1), string(), fixed(1).since(1), string(), string(), fixed(1), fixed(1)];
 
 /// First version with ACLs about users (KIP-373).
 const USERS_FROM: i16 = 3;
@@ -21,7 +22,7 @@ const USERS_FROM: i16 = 3;
 const ANY: i8 = 1;
 
 /// The error for a client that may not change ACLs, or `None` if it may.
-pub fn refusal(access: &Access) -> Option<(ResponseError, StrBytes)> {
+pub(crate) fn refusal(access: &Access) -> Option<(ResponseError, StrBytes)> {
     if !access.is_restricted() {
         let message = StrBytes::from_static_str("No Authorizer is configured.");
         return Some((ResponseError::SecurityDisabled, message));
@@ -32,7 +33,7 @@ pub fn refusal(access: &Access) -> Option<(ResponseError, StrBytes)> {
 
 /// An ACL or a filter, as it is on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Fields<'a> {
+pub(crate) struct Fields<'a> {
     kind: i8,
     name: Option<&'a str>,
     pattern: i8,
@@ -45,7 +46,7 @@ pub struct Fields<'a> {
 impl<'a> Fields<'a> {
     /// # Errors
     /// If the fields are truncated or one is UNKNOWN. Kafka closes the connection in both cases.
-    pub fn read(from: &mut Reader<'a>, version: i16) -> Result<Fields<'a>, RequestError> {
+    pub(crate) fn read(from: &mut Reader<'a>, version: i16) -> Result<Fields<'a>, RequestError> {
         let fields = Fields::read_all(from, version)?;
         let Fields { kind, pattern, operation, permission, .. } = fields;
         match [kind, pattern, operation, permission].contains(&0) {
@@ -71,7 +72,7 @@ impl<'a> Fields<'a> {
     }
 
     /// The fields as a filter, or `None` for a filter that matches nothing.
-    pub fn filter(&self, version: i16) -> Option<Filter> {
+    pub(crate) fn filter(&self, version: i16) -> Option<Filter> {
         let text = |text: Option<&str>| text.map(str::to_owned);
         Some(Filter {
             kind: any_or(self.kind, ResourceKind::of_code)?,
@@ -89,7 +90,7 @@ impl<'a> Fields<'a> {
     ///
     /// # Errors
     /// Kafka's message for an invalid binding.
-    pub fn binding(&self, version: i16) -> Result<Binding, String> {
+    pub(crate) fn binding(&self, version: i16) -> Result<Binding, String> {
         let invalid = |field: &str, code: i8| {
             format!("Invalid {field} {}", if code == ANY { "ANY" } else { "UNKNOWN" })
         };
@@ -120,7 +121,7 @@ impl<'a> Fields<'a> {
 }
 
 /// Whether clients of a version know of ACLs for such a resource.
-pub fn is_known(kind: ResourceKind, version: i16) -> bool {
+pub(crate) fn is_known(kind: ResourceKind, version: i16) -> bool {
     kind != ResourceKind::User || version >= USERS_FROM
 }
 
@@ -136,7 +137,7 @@ pub fn parse(body: &[u8], version: i16, flexible: bool) -> Result<(), RequestErr
 }
 
 /// Kafka's message for CLUSTER_AUTHORIZATION_FAILED.
-pub fn cluster_denied_message() -> StrBytes {
+pub(crate) fn cluster_denied_message() -> StrBytes {
     StrBytes::from_static_str("Cluster authorization failed.")
 }
 

@@ -8,14 +8,14 @@ use crate::bounds::{AFFINITY_BYTES_MAX, AFFINITY_REQUESTS_MIN};
 
 /// The requests in a row whose partitions were all on one other shard.
 #[derive(Default)]
-pub struct ShardAffinity {
+pub(crate) struct ShardAffinity {
     latest: Cell<Option<(ShardId, u32)>>,
     fetch_session: Cell<i32>,
 }
 
 impl ShardAffinity {
     /// Notes where the partitions of a request live.
-    pub fn note(&self, here: ShardId, mut owners: impl Iterator<Item = ShardId>) {
+    pub(crate) fn note(&self, here: ShardId, mut owners: impl Iterator<Item = ShardId>) {
         let Some(owner) = owners.next() else { return };
         let is_remote = owner != here && owners.all(|other| other == owner);
         let before = self.latest.get().filter(|(to, _)| *to == owner).map_or(0, |(_, count)| count);
@@ -23,24 +23,24 @@ impl ShardAffinity {
     }
 
     /// Notes how many bytes of records went with the latest request, either way.
-    pub fn carried(&self, bytes: usize) {
+    pub(crate) fn carried(&self, bytes: usize) {
         if bytes > AFFINITY_BYTES_MAX {
             self.latest.set(None);
         }
     }
 
     /// Notes the fetch session that the client uses; 0 for none.
-    pub fn note_fetch_session(&self, id: i32) {
+    pub(crate) fn note_fetch_session(&self, id: i32) {
         self.fetch_session.set(id);
     }
 
     /// The fetch session that moves with the connection; 0 for none.
-    pub fn fetch_session(&self) -> i32 {
+    pub(crate) fn fetch_session(&self) -> i32 {
         self.fetch_session.get()
     }
 
     /// Where the connection would better be.
-    pub fn destination(&self) -> Option<ShardId> {
+    pub(crate) fn destination(&self) -> Option<ShardId> {
         self.latest.get().filter(|(_, count)| *count >= AFFINITY_REQUESTS_MIN).map(|(to, _)| to)
     }
 }

@@ -8,20 +8,20 @@ use thalweg_metadata::ConfigResource;
 
 use crate::authorizer::{Access, Operation};
 
-pub const TOPIC: i8 = 2;
-pub const BROKER: i8 = 4;
-pub const BROKER_LOGGER: i8 = 8;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
+pub(super) const BROKER_LOGGER: i8 = 8;
 /// KIP-848.
-pub const GROUP: i8 = 32;
+pub(super) const GROUP: i8 = 32;
 
 /// The error code and message for a rejected resource.
-pub type Refusal = (ResponseError, String);
+pub(super) type Refusal = (ResponseError, String);
 
 /// Authorizes an operation on a configuration. Broker configurations need the permission on the cluster.
 ///
 /// # Errors
 /// The same as in Kafka 3.2.0.
-pub fn allowed(access: &Access, operation: Operation, kind: i8, name: &str) -> Result<(), Refusal> {
+pub(super) fn allowed(access: &Access, operation: Operation, kind: i8, name: &str) -> Result<(), Refusal> {
     let (is_allowed, error, what) = match kind {
         TOPIC => (access.allows_topic(operation, name), ResponseError::TopicAuthorizationFailed, "Topic"),
         GROUP => (access.allows_group(operation, name), ResponseError::GroupAuthorizationFailed, "Group"),
@@ -34,7 +34,7 @@ pub fn allowed(access: &Access, operation: Operation, kind: i8, name: &str) -> R
 ///
 /// # Errors
 /// As Kafka 3.2.0 refuses.
-pub fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResource, Refusal> {
+pub(super) fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResource, Refusal> {
     match kind {
         TOPIC if name.is_empty() => {
             Err((ResponseError::InvalidRequest, "Default topic resources are not allowed.".to_owned()))
@@ -48,7 +48,9 @@ pub fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResource, Ref
 
 /// For each resource of a request, whether its type and name are unique. Duplicates are all rejected, because the
 /// client's intent is ambiguous.
-pub fn each_once<'a>(resources: impl Iterator<Item = (i8, &'a str)> + Clone) -> Vec<Result<(), Refusal>> {
+pub(super) fn each_once<'a>(
+    resources: impl Iterator<Item = (i8, &'a str)> + Clone,
+) -> Vec<Result<(), Refusal>> {
     let mut times: HashMap<(i8, &str), usize> = HashMap::new();
     for resource in resources.clone() {
         *times.entry(resource).or_default() += 1;
@@ -61,7 +63,7 @@ pub fn each_once<'a>(resources: impl Iterator<Item = (i8, &'a str)> + Clone) -> 
 ///
 /// # Errors
 /// As Kafka 3.2.0 refuses.
-pub fn own_id(name: &str, broker: i32) -> Result<(), Refusal> {
+pub(super) fn own_id(name: &str, broker: i32) -> Result<(), Refusal> {
     let message = match name.parse::<i32>() {
         Ok(id) if id == broker => return Ok(()),
         Ok(id) => format!("Unexpected broker id, expected {broker}, but received {id}"),

@@ -34,7 +34,7 @@ use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::conversion::ConversionError;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 0,
     name: "Produce",
     versions: (0, 13),

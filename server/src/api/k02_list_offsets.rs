@@ -32,7 +32,7 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 2,
     name: "ListOffsets",
     versions: (0, 10),
@@ -43,7 +43,7 @@ pub const API: Api = Api {
 
 const PARTITION: &Shape = &[fixed(4), fixed(4).since(4), fixed(8), fixed(4).until(0)];
 const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub const SHAPE: &Shape = &[fixed(4), fixed(1).since(2), array(TOPIC), fixed(4).since(10)];
+pub(crate) const SHAPE: &Shape = &[fixed(4), fixed(1).since(2), array(TOPIC), fixed(4).since(10)];
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -96,7 +96,7 @@ const OLDEST: i16 = 1;
 ///
 /// # Errors
 /// If it ends early.
-pub fn read_old(body: &[u8]) -> Result<ListOffsetsRequest, WireError> {
+pub(crate) fn read_old(body: &[u8]) -> Result<ListOffsetsRequest, WireError> {
     let mut reader = Reader::new(body, false);
     let replica = reader.i32()?;
     let topics = oldest::elements(&mut reader, |reader| {

@@ -27,7 +27,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::bounds::AUTO_CREATIONS_MAX;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 3,
     name: "Metadata",
     versions: (0, 13),
@@ -37,10 +37,11 @@ pub const API: Api = Api {
 };
 
 const TOPIC: &Shape = &[fixed(16).since(10), string()];
-pub const SHAPE: &Shape = &[array(TOPIC), fixed(1).since(4), fixed(1).since(8).until(10), fixed(1).since(8)];
+pub(crate) const SHAPE: &Shape =
+    &[array(TOPIC), fixed(1).since(4), fixed(1).since(8).until(10), fixed(1).since(8)];
 
 /// "Not asked for", in fields of authorized operations.
-pub const NO_OPERATIONS: i32 = i32::MIN;
+pub(crate) const NO_OPERATIONS: i32 = i32::MIN;
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 12;
@@ -75,7 +76,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
 }
 
 /// What the client may do to the cluster, for who may see it.
-pub fn cluster_operations(access: &Access) -> i32 {
+pub(crate) fn cluster_operations(access: &Access) -> i32 {
     match access.allows_cluster(Operation::Describe) {
         true => access.operations(ResourceKind::Cluster, CLUSTER),
         false => 0,
@@ -285,7 +286,7 @@ fn described_partition(
 }
 
 /// For a list in a response.
-pub fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
+pub(crate) fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
     ids.iter().copied().map(BrokerId).collect()
 }
 

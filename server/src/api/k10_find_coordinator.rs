@@ -19,7 +19,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 10,
     name: "FindCoordinator",
     versions: (0, 6),
@@ -28,7 +28,7 @@ pub const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[string().until(3), fixed(1).since(1), plain_array(&string()).since(4)];
+pub(crate) const SHAPE: &Shape = &[string().until(3), fixed(1).since(1), plain_array(&string()).since(4)];
 
 /// First version that asks for several keys.
 const SEVERAL_FROM: i16 = 4;

@@ -14,7 +14,7 @@ use super::k36_sasl_authenticate::log_failure;
 use super::shape::{Shape, string};
 use super::{Api, AuthenticationServices, Handler, Reply, Request, RequestError};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 17,
     name: "SaslHandshake",
     versions: (0, 1),
@@ -23,7 +23,7 @@ pub const API: Api = Api {
     handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[string()];
+pub(crate) const SHAPE: &Shape = &[string()];
 
 async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: SaslHandshakeRequest = request.decode(SHAPE)?;

@@ -18,7 +18,7 @@ use super::{
     APIS, Api, AuthenticationServices, Handler, HandlerFuture, Reply, Request, RequestError, encode_reply,
 };
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 18,
     name: "ApiVersions",
     versions: (0, 4),
@@ -27,7 +27,7 @@ pub const API: Api = Api {
     handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[string().since(3), string().since(3)];
+pub(crate) const SHAPE: &Shape = &[string().since(3), string().since(3)];
 
 async fn handle(_services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
     let body: ApiVersionsRequest = request.decode(SHAPE)?;
@@ -59,7 +59,7 @@ pub(super) fn table() -> ApiVersionsResponse {
 }
 
 /// Answers a request of a version that is not known.
-pub fn fallback(correlation_id: i32) -> HandlerFuture {
+pub(crate) fn fallback(correlation_id: i32) -> HandlerFuture {
     let response = ApiVersionsResponse::default()
         .with_error_code(ResponseError::UnsupportedVersion.code())
         .with_api_keys(vec![advertised(&API)]);

@@ -23,7 +23,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::quota;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 19,
     name: "CreateTopics",
     versions: (0, 7),
@@ -35,7 +35,7 @@ pub const API: Api = Api {
 const ASSIGNMENT: &Shape = &[fixed(4), plain_array(&fixed(4))];
 const CONFIG: &Shape = &[string(), string()];
 const TOPIC: &Shape = &[string(), fixed(4), fixed(2), array(ASSIGNMENT), array(CONFIG)];
-pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1).since(1)];
+pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1).since(1)];
 
 /// What version 0 lacks at its end: `validate_only`.
 const NOT_ONLY_VALIDATE: &[u8] = &[0];

@@ -21,7 +21,7 @@ use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, Operation};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 20,
     name: "DeleteTopics",
     versions: (0, 6),
@@ -31,7 +31,7 @@ pub const API: Api = Api {
 };
 
 const TOPIC: &Shape = &[string(), fixed(16)];
-pub const SHAPE: &Shape = &[array(TOPIC).since(6), plain_array(&string()).until(5), fixed(4)];
+pub(crate) const SHAPE: &Shape = &[array(TOPIC).since(6), plain_array(&string()).until(5), fixed(4)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: DeleteTopicsRequest = request.decode_as(SHAPE, request.version.max(OLDEST))?;

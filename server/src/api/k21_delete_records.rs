@@ -25,7 +25,7 @@ use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 21,
     name: "DeleteRecords",
     versions: (0, 2),
@@ -36,7 +36,7 @@ pub const API: Api = Api {
 
 const PARTITION: &Shape = &[fixed(4), fixed(8)];
 const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub const SHAPE: &Shape = &[array(TOPIC), fixed(4)];
+pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4)];
 
 /// A log and the first offset that stays.
 type Query = (PartitionId, i64);

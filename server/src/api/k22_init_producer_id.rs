@@ -17,7 +17,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 22,
     name: "InitProducerId",
     versions: (0, 5),
@@ -26,7 +26,7 @@ pub const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[string(), fixed(4), fixed(8).since(3), fixed(2).since(3)];
+pub(crate) const SHAPE: &Shape = &[string(), fixed(4), fixed(8).since(3), fixed(2).since(3)];
 
 /// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;

@@ -24,7 +24,7 @@ use super::shape::{Shape, array, fixed, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Access, CLUSTER, Operation, ResourceKind};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 23,
     name: "OffsetForLeaderEpoch",
     versions: (0, 4),
@@ -35,7 +35,7 @@ pub const API: Api = Api {
 
 const PARTITION: &Shape = &[fixed(4), fixed(4).since(2), fixed(4)];
 const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub const SHAPE: &Shape = &[fixed(4).since(3), array(TOPIC)];
+pub(crate) const SHAPE: &Shape = &[fixed(4).since(3), array(TOPIC)];
 
 struct Query {
     partition: PartitionId,
@@ -68,7 +68,7 @@ const OLDEST: i16 = 2;
 ///
 /// # Errors
 /// If it ends early.
-pub fn read_old(body: &[u8]) -> Result<OffsetForLeaderEpochRequest, WireError> {
+pub(crate) fn read_old(body: &[u8]) -> Result<OffsetForLeaderEpochRequest, WireError> {
     let topics = oldest::elements(&mut Reader::new(body, false), |reader| {
         let name = TopicName(StrBytes::from_string(reader.string()?.to_owned()));
         let partitions = oldest::elements(reader, |reader| {

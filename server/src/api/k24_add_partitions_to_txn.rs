@@ -21,7 +21,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 24,
     name: "AddPartitionsToTxn",
     versions: (0, 5),
@@ -32,7 +32,7 @@ pub const API: Api = Api {
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 const TRANSACTION: &Shape = &[string(), fixed(8), fixed(2), fixed(1), array(TOPIC)];
-pub const SHAPE: &Shape = &[
+pub(crate) const SHAPE: &Shape = &[
     array(TRANSACTION).since(4),
     string().until(3),
     fixed(8).until(3),

@@ -11,7 +11,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 25,
     name: "AddOffsetsToTxn",
     versions: (0, 4),
@@ -20,7 +20,7 @@ pub const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[string(), fixed(8), fixed(2), string()];
+pub(crate) const SHAPE: &Shape = &[string(), fixed(8), fixed(2), string()];
 
 /// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;

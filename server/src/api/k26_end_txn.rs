@@ -14,7 +14,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 26,
     name: "EndTxn",
     versions: (0, 5),
@@ -23,7 +23,7 @@ pub const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[string(), fixed(8), fixed(2), fixed(1)];
+pub(crate) const SHAPE: &Shape = &[string(), fixed(8), fixed(2), fixed(1)];
 
 /// First version that supports PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;

@@ -22,7 +22,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices, old
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 27,
     name: "WriteTxnMarkers",
     versions: (0, 1),
@@ -33,7 +33,7 @@ pub const API: Api = Api {
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 const MARKER: &Shape = &[fixed(8), fixed(2), fixed(1), array(TOPIC), fixed(4)];
-pub const SHAPE: &Shape = &[array(MARKER)];
+pub(crate) const SHAPE: &Shape = &[array(MARKER)];
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let is_old = request.version < OLDEST;
@@ -54,7 +54,7 @@ const OLDEST: i16 = 1;
 ///
 /// # Errors
 /// If it ends early.
-pub fn read_old(body: &[u8]) -> Result<WriteTxnMarkersRequest, WireError> {
+pub(crate) fn read_old(body: &[u8]) -> Result<WriteTxnMarkersRequest, WireError> {
     let mut reader = Reader::new(body, false);
     let markers = oldest::elements(&mut reader, |reader| {
         let marker = WritableTxnMarker::default()

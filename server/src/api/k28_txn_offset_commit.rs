@@ -23,7 +23,7 @@ use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 28,
     name: "TxnOffsetCommit",
     versions: (0, 5),
@@ -34,7 +34,7 @@ pub const API: Api = Api {
 
 const PARTITION: &Shape = &[fixed(4), fixed(8), fixed(4).since(2), string()];
 const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub const SHAPE: &Shape = &[
+pub(crate) const SHAPE: &Shape = &[
     string(),
     string(),
     fixed(8),

@@ -16,7 +16,7 @@ use super::shape::Shape;
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::{Binding, Operation};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 29,
     name: "DescribeAcls",
     versions: (0, 3),
@@ -25,7 +25,7 @@ pub const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = ACL;
+pub(crate) const SHAPE: &Shape = ACL;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let body = request.checked_body(SHAPE)?;

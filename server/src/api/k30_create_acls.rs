@@ -15,7 +15,7 @@ use super::shape::{Shape, array};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Binding;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 30,
     name: "CreateAcls",
     versions: (0, 3),
@@ -24,7 +24,7 @@ pub const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[array(ACL)];
+pub(crate) const SHAPE: &Shape = &[array(ACL)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let body = request.checked_body(SHAPE)?;

@@ -18,7 +18,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Binding;
 use crate::bounds::ACL_MATCH_FILTERS_MAX;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 31,
     name: "DeleteAcls",
     versions: (0, 3),
@@ -27,7 +27,7 @@ pub const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[array(ACL)];
+pub(crate) const SHAPE: &Shape = &[array(ACL)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let body = request.checked_body(SHAPE)?;

@@ -24,7 +24,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Operation;
 use crate::loggers;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 32,
     name: "DescribeConfigs",
     versions: (0, 4),
@@ -34,7 +34,7 @@ pub const API: Api = Api {
 };
 
 const RESOURCE: &Shape = &[fixed(1), string(), plain_array(&string())];
-pub const SHAPE: &Shape = &[array(RESOURCE), fixed(1).since(1), fixed(1).since(3)];
+pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1).since(1), fixed(1).since(3)];
 
 /// What version 0 lacks at its end: `include_synonyms`.
 const NO_SYNONYMS: &[u8] = &[0];

@@ -15,7 +15,7 @@ use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 33,
     name: "AlterConfigs",
     versions: (0, 2),
@@ -26,7 +26,7 @@ pub const API: Api = Api {
 
 const CONFIG: &Shape = &[string(), string()];
 const RESOURCE: &Shape = &[fixed(1), string(), array(CONFIG)];
-pub const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
+pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: AlterConfigsRequest = request.decode(SHAPE)?;

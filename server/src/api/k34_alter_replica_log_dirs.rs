@@ -22,7 +22,7 @@ use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 34,
     name: "AlterReplicaLogDirs",
     versions: (0, 2),
@@ -33,7 +33,7 @@ pub const API: Api = Api {
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
 const DIR: &Shape = &[string(), array(TOPIC)];
-pub const SHAPE: &Shape = &[array(DIR)];
+pub(crate) const SHAPE: &Shape = &[array(DIR)];
 
 /// A partition and the directory that it is to be in.
 type Query = (PartitionId, PathBuf);

@@ -23,7 +23,7 @@ use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 35,
     name: "DescribeLogDirs",
     versions: (0, 4),
@@ -33,7 +33,7 @@ pub const API: Api = Api {
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-pub const SHAPE: &Shape = &[array(TOPIC)];
+pub(crate) const SHAPE: &Shape = &[array(TOPIC)];
 
 /// The partitions that are asked for; None for all.
 type Wanted = Option<Arc<HashMap<String, HashSet<i32>>>>;

@@ -22,7 +22,7 @@ use crate::security::{
     self, Authenticator, Denied, KeyRing, LoginFailure, Refusal, Step, TokenIdentity, scram,
 };
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 36,
     name: "SaslAuthenticate",
     versions: (0, 2),
@@ -31,7 +31,7 @@ pub const API: Api = Api {
     handler: Handler::Authentication(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[bytes()];
+pub(crate) const SHAPE: &Shape = &[bytes()];
 
 async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: SaslAuthenticateRequest = request.decode(SHAPE)?;
@@ -155,7 +155,7 @@ impl Authenticator for OnListener<'_> {
 }
 
 /// Handles a raw SASL token without Kafka framing, and responds in the same form.
-pub fn handle_bare_token(
+pub(crate) fn handle_bare_token(
     services: &Rc<AuthenticationServices>,
     client: &Rc<Client>,
     token: Bytes,

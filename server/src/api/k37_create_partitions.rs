@@ -22,7 +22,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::quota;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 37,
     name: "CreatePartitions",
     versions: (0, 3),
@@ -33,7 +33,7 @@ pub const API: Api = Api {
 
 const ASSIGNMENT: &Shape = &[plain_array(&fixed(4))];
 const TOPIC: &Shape = &[string(), fixed(4), array(ASSIGNMENT)];
-pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1)];
+pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: CreatePartitionsRequest = request.decode(SHAPE)?;

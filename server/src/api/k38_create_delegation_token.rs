@@ -15,7 +15,7 @@ use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 38,
     name: "CreateDelegationToken",
     versions: (0, 3),
@@ -25,7 +25,7 @@ pub const API: Api = Api {
 };
 
 const RENEWER: &Shape = &[string(), string()];
-pub const SHAPE: &Shape = &[string().since(3), string().since(3), array(RENEWER), fixed(8)];
+pub(crate) const SHAPE: &Shape = &[string().since(3), string().since(3), array(RENEWER), fixed(8)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);

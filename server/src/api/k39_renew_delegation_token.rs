@@ -11,7 +11,7 @@ use thalweg_metadata::delegation::ExpiryChange;
 use super::shape::{Shape, bytes, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 39,
     name: "RenewDelegationToken",
     versions: (0, 2),
@@ -20,7 +20,7 @@ pub const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[bytes(), fixed(8)];
+pub(crate) const SHAPE: &Shape = &[bytes(), fixed(8)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);

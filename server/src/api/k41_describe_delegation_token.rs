@@ -20,7 +20,7 @@ use super::shape::{Shape, array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, token};
 use crate::authorizer::{Operation, ResourceKind};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 41,
     name: "DescribeDelegationToken",
     versions: (0, 3),
@@ -30,7 +30,7 @@ pub const API: Api = Api {
 };
 
 const OWNER: &Shape = &[string(), string()];
-pub const SHAPE: &Shape = &[array(OWNER)];
+pub(crate) const SHAPE: &Shape = &[array(OWNER)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let version = request.version.max(1);

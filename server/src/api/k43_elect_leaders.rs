@@ -19,7 +19,7 @@ use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 43,
     name: "ElectLeaders",
     versions: (0, 2),
@@ -29,7 +29,7 @@ pub const API: Api = Api {
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-pub const SHAPE: &Shape = &[fixed(1).since(1), array(TOPIC), fixed(4)];
+pub(crate) const SHAPE: &Shape = &[fixed(1).since(1), array(TOPIC), fixed(4)];
 
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;

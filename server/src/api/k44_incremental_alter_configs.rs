@@ -23,7 +23,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 use crate::loggers::{self, LoggerError};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 44,
     name: "IncrementalAlterConfigs",
     versions: (0, 1),
@@ -34,7 +34,7 @@ pub const API: Api = Api {
 
 const CONFIG: &Shape = &[string(), fixed(1), string()];
 const RESOURCE: &Shape = &[fixed(1), string(), array(CONFIG)];
-pub const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
+pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
 
 // Operations, as the protocol numbers them.
 const SET: i8 = 0;

@@ -21,7 +21,7 @@ use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 45,
     name: "AlterPartitionReassignments",
     versions: (0, 1),
@@ -32,7 +32,7 @@ pub const API: Api = Api {
 
 const PARTITION: &Shape = &[fixed(4), plain_array(&fixed(4))];
 const TOPIC: &Shape = &[string(), array(PARTITION)];
-pub const SHAPE: &Shape = &[fixed(4), fixed(1).since(1), array(TOPIC)];
+pub(crate) const SHAPE: &Shape = &[fixed(4), fixed(1).since(1), array(TOPIC)];
 
 /// Kafka's code and message for a partition that is not moved.
 type Refusal = (ResponseError, String);

@@ -22,7 +22,7 @@ use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 46,
     name: "ListPartitionReassignments",
     versions: (0, 0),
@@ -32,7 +32,7 @@ pub const API: Api = Api {
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-pub const SHAPE: &Shape = &[fixed(4), array(TOPIC)];
+pub(crate) const SHAPE: &Shape = &[fixed(4), array(TOPIC)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: ListPartitionReassignmentsRequest = request.decode(SHAPE)?;

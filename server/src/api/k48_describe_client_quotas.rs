@@ -14,7 +14,7 @@ use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::quota::Entity;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 48,
     name: "DescribeClientQuotas",
     versions: (0, 1),
@@ -24,7 +24,7 @@ pub const API: Api = Api {
 };
 
 const COMPONENT: &Shape = &[string(), fixed(1), string()];
-pub const SHAPE: &Shape = &[array(COMPONENT), fixed(1)];
+pub(crate) const SHAPE: &Shape = &[array(COMPONENT), fixed(1)];
 
 /// Names that a component of the filter lets through.
 #[derive(Clone, Copy)]

@@ -21,7 +21,7 @@ use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::quota::{Entity, InvalidQuota, check_address, value_of};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 49,
     name: "AlterClientQuotas",
     versions: (0, 1),
@@ -33,7 +33,7 @@ pub const API: Api = Api {
 const ENTITY: &Shape = &[string(), string()];
 const OP: &Shape = &[string(), fixed(8), fixed(1)];
 const ENTRY: &Shape = &[array(ENTITY), array(OP)];
-pub const SHAPE: &Shape = &[array(ENTRY), fixed(1)];
+pub(crate) const SHAPE: &Shape = &[array(ENTRY), fixed(1)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: AlterClientQuotasRequest = request.decode(SHAPE)?;

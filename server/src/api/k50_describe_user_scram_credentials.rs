@@ -15,7 +15,7 @@ use super::shape::{Shape, array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::security::scram::{Credential, mechanism_of, type_of};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 50,
     name: "DescribeUserScramCredentials",
     versions: (0, 0),
@@ -25,7 +25,7 @@ pub const API: Api = Api {
 };
 
 const USER: &Shape = &[string()];
-pub const SHAPE: &Shape = &[array(USER)];
+pub(crate) const SHAPE: &Shape = &[array(USER)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: DescribeUserScramCredentialsRequest = request.decode(SHAPE)?;

@@ -26,7 +26,7 @@ use crate::bounds::{SCRAM_ITERATIONS, SCRAM_SALT_BYTES_MAX};
 use crate::errors;
 use crate::security::scram::{Credential, mechanism_of_type};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 51,
     name: "AlterUserScramCredentials",
     versions: (0, 0),
@@ -37,7 +37,7 @@ pub const API: Api = Api {
 
 const DELETION: &Shape = &[string(), fixed(1)];
 const UPSERTION: &Shape = &[string(), fixed(1), fixed(4), bytes(), bytes()];
-pub const SHAPE: &Shape = &[array(DELETION), array(UPSERTION)];
+pub(crate) const SHAPE: &Shape = &[array(DELETION), array(UPSERTION)];
 
 /// Why nothing changes for a user.
 type Refusal = (ResponseError, &'static str);

@@ -14,7 +14,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 57,
     name: "UpdateFeatures",
     versions: (0, 2),
@@ -24,7 +24,7 @@ pub const API: Api = Api {
 };
 
 const UPDATE: &Shape = &[string(), fixed(2), fixed(1)];
-pub const SHAPE: &Shape = &[fixed(4), array(UPDATE), fixed(1).since(1)];
+pub(crate) const SHAPE: &Shape = &[fixed(4), array(UPDATE), fixed(1).since(1)];
 
 /// First version without results of their own for the features.
 const ONE_RESULT_FROM: i16 = 2;

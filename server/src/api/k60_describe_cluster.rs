@@ -16,7 +16,7 @@ use super::shape::{Shape, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Access;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 60,
     name: "DescribeCluster",
     versions: (0, 2),
@@ -25,7 +25,7 @@ pub const API: Api = Api {
     handler: Handler::Admin(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[fixed(1), fixed(1).since(1), fixed(1).since(2)];
+pub(crate) const SHAPE: &Shape = &[fixed(1), fixed(1).since(1), fixed(1).since(2)];
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;

@@ -20,7 +20,7 @@ use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 61,
     name: "DescribeProducers",
     versions: (0, 0),
@@ -30,7 +30,7 @@ pub const API: Api = Api {
 };
 
 const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
-pub const SHAPE: &Shape = &[array(TOPIC)];
+pub(crate) const SHAPE: &Shape = &[array(TOPIC)];
 
 /// Producers, each with the first offset of its open transaction.
 type QueryResult = Result<Vec<(ProducerEntry, Option<i64>)>, ResponseError>;

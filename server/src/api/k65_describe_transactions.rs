@@ -20,7 +20,7 @@ use crate::authorizer::{Access, Operation};
 use crate::bounds::LOOKUPS_MAX;
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 65,
     name: "DescribeTransactions",
     versions: (0, 0),
@@ -29,7 +29,7 @@ pub const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[plain_array(&string())];
+pub(crate) const SHAPE: &Shape = &[plain_array(&string())];
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let mut requested: DescribeTransactionsRequest = request.decode(SHAPE)?;

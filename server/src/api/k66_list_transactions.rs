@@ -18,7 +18,7 @@ use crate::authorizer::{Operation, ResourceKind};
 use crate::bounds::{MATCHED_BYTES_PER_TURN, PATTERN_BYTES_MAX};
 use crate::errors;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 66,
     name: "ListTransactions",
     versions: (0, 2),
@@ -27,7 +27,7 @@ pub const API: Api = Api {
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape =
+pub(crate) const SHAPE: &Shape =
     &[plain_array(&string()), plain_array(&fixed(8)), fixed(8).since(1), string().since(2)];
 
 /// States of Kafka that are never seen from outside.

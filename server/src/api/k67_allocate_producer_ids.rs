@@ -7,7 +7,7 @@ use kafka_protocol::messages::{AllocateProducerIdsRequest, AllocateProducerIdsRe
 use super::shape::{Shape, fixed};
 use super::{Api, Handler, InterBrokerServices, Reply, Request, RequestError};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 67,
     name: "AllocateProducerIds",
     versions: (0, 0),
@@ -16,7 +16,7 @@ pub const API: Api = Api {
     handler: Handler::InterBroker(|services, request| Box::pin(handle(services, request))),
 };
 
-pub const SHAPE: &Shape = &[fixed(4), fixed(8)];
+pub(crate) const SHAPE: &Shape = &[fixed(4), fixed(8)];
 
 async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
     let body: AllocateProducerIdsRequest = request.decode(SHAPE)?;

@@ -15,7 +15,7 @@ use super::config_resource::{BROKER, BROKER_LOGGER, TOPIC};
 use super::shape::{Shape, fixed, plain_array};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 74,
     name: "ListConfigResources",
     versions: (0, 1),
@@ -25,7 +25,7 @@ pub const API: Api = Api {
 };
 
 const TYPE: super::shape::Field = fixed(1);
-pub const SHAPE: &Shape = &[plain_array(&TYPE).since(1)];
+pub(crate) const SHAPE: &Shape = &[plain_array(&TYPE).since(1)];
 
 const CLIENT_METRICS: i8 = 16;
 const GROUP: i8 = 32;

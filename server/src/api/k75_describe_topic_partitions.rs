@@ -22,7 +22,7 @@ use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
 use crate::bounds::DESCRIBED_PARTITIONS_MAX;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 75,
     name: "DescribeTopicPartitions",
     versions: (0, 0),
@@ -33,7 +33,7 @@ pub const API: Api = Api {
 
 const TOPIC: &Shape = &[string()];
 const CURSOR: &Shape = &[string(), fixed(4)];
-pub const SHAPE: &Shape = &[array(TOPIC), fixed(4), optional(CURSOR)];
+pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4), optional(CURSOR)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: DescribeTopicPartitionsRequest = request.decode(SHAPE)?;

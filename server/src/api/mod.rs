@@ -1,6 +1,6 @@
 //! Kafka's request APIs, one file per API key.
 //!
-//! Each file defines a `pub const API: Api` with its supported versions. The dispatch table, the ApiVersions response
+//! Each file defines a constant `API: Api` with its supported versions. The dispatch table, the ApiVersions response
 //! and the table in `docs/kafka.md` are derived from or tested against these constants, so they cannot drift apart. A
 //! handler runs on the shard that owns the connection and returns a [`Reply`]; it never touches the socket.
 //! `crate::errors` maps errors of the lower layers to Kafka's error codes.
@@ -10,67 +10,67 @@ mod affinity;
 mod config_resource;
 pub(crate) mod control;
 mod control_limits;
-pub mod k00_produce;
-pub mod k01_fetch;
-pub mod k02_list_offsets;
-pub mod k03_metadata;
-pub mod k04_leader_and_isr;
-pub mod k05_stop_replica;
-pub mod k06_update_metadata;
-pub mod k07_controlled_shutdown;
+pub(crate) mod k00_produce;
+pub(crate) mod k01_fetch;
+pub(crate) mod k02_list_offsets;
+pub(crate) mod k03_metadata;
+pub(crate) mod k04_leader_and_isr;
+pub(crate) mod k05_stop_replica;
+pub(crate) mod k06_update_metadata;
+pub(crate) mod k07_controlled_shutdown;
 pub mod k08_offset_commit;
 pub mod k09_offset_fetch;
-pub mod k10_find_coordinator;
+pub(crate) mod k10_find_coordinator;
 pub mod k11_join_group;
 pub mod k12_heartbeat;
 pub mod k13_leave_group;
 pub mod k14_sync_group;
 pub mod k15_describe_groups;
 pub mod k16_list_groups;
-pub mod k17_sasl_handshake;
-pub mod k18_api_versions;
-pub mod k19_create_topics;
-pub mod k20_delete_topics;
-pub mod k21_delete_records;
-pub mod k22_init_producer_id;
-pub mod k23_offset_for_leader_epoch;
-pub mod k24_add_partitions_to_txn;
-pub mod k25_add_offsets_to_txn;
-pub mod k26_end_txn;
-pub mod k27_write_txn_markers;
-pub mod k28_txn_offset_commit;
-pub mod k29_describe_acls;
-pub mod k30_create_acls;
-pub mod k31_delete_acls;
-pub mod k32_describe_configs;
-pub mod k33_alter_configs;
-pub mod k34_alter_replica_log_dirs;
-pub mod k35_describe_log_dirs;
-pub mod k36_sasl_authenticate;
-pub mod k37_create_partitions;
-pub mod k38_create_delegation_token;
-pub mod k39_renew_delegation_token;
-pub mod k40_expire_delegation_token;
-pub mod k41_describe_delegation_token;
+pub(crate) mod k17_sasl_handshake;
+pub(crate) mod k18_api_versions;
+pub(crate) mod k19_create_topics;
+pub(crate) mod k20_delete_topics;
+pub(crate) mod k21_delete_records;
+pub(crate) mod k22_init_producer_id;
+pub(crate) mod k23_offset_for_leader_epoch;
+pub(crate) mod k24_add_partitions_to_txn;
+pub(crate) mod k25_add_offsets_to_txn;
+pub(crate) mod k26_end_txn;
+pub(crate) mod k27_write_txn_markers;
+pub(crate) mod k28_txn_offset_commit;
+pub(crate) mod k29_describe_acls;
+pub(crate) mod k30_create_acls;
+pub(crate) mod k31_delete_acls;
+pub(crate) mod k32_describe_configs;
+pub(crate) mod k33_alter_configs;
+pub(crate) mod k34_alter_replica_log_dirs;
+pub(crate) mod k35_describe_log_dirs;
+pub(crate) mod k36_sasl_authenticate;
+pub(crate) mod k37_create_partitions;
+pub(crate) mod k38_create_delegation_token;
+pub(crate) mod k39_renew_delegation_token;
+pub(crate) mod k40_expire_delegation_token;
+pub(crate) mod k41_describe_delegation_token;
 pub mod k42_delete_groups;
-pub mod k43_elect_leaders;
-pub mod k44_incremental_alter_configs;
-pub mod k45_alter_partition_reassignments;
-pub mod k46_list_partition_reassignments;
+pub(crate) mod k43_elect_leaders;
+pub(crate) mod k44_incremental_alter_configs;
+pub(crate) mod k45_alter_partition_reassignments;
+pub(crate) mod k46_list_partition_reassignments;
 pub mod k47_offset_delete;
-pub mod k48_describe_client_quotas;
-pub mod k49_alter_client_quotas;
-pub mod k50_describe_user_scram_credentials;
-pub mod k51_alter_user_scram_credentials;
-pub mod k56_alter_partition;
-pub mod k57_update_features;
-pub mod k60_describe_cluster;
-pub mod k61_describe_producers;
-pub mod k65_describe_transactions;
-pub mod k66_list_transactions;
-pub mod k67_allocate_producer_ids;
-pub mod k74_list_config_resources;
-pub mod k75_describe_topic_partitions;
+pub(crate) mod k48_describe_client_quotas;
+pub(crate) mod k49_alter_client_quotas;
+pub(crate) mod k50_describe_user_scram_credentials;
+pub(crate) mod k51_alter_user_scram_credentials;
+pub(crate) mod k56_alter_partition;
+pub(crate) mod k57_update_features;
+pub(crate) mod k60_describe_cluster;
+pub(crate) mod k61_describe_producers;
+pub(crate) mod k65_describe_transactions;
+pub(crate) mod k66_list_transactions;
+pub(crate) mod k67_allocate_producer_ids;
+pub(crate) mod k74_list_config_resources;
+pub(crate) mod k75_describe_topic_partitions;
 mod oldest;
 pub mod parse;
 mod request;
@@ -82,34 +82,35 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
-pub use affinity::ShardAffinity;
-pub use request::{Client, Frame, Reply, Request, RequestError, encode_reply};
-pub use services::{
+pub(crate) use affinity::ShardAffinity;
+pub use request::RequestError;
+pub(crate) use request::{Client, Frame, Reply, Request, encode_reply};
+pub(crate) use services::{
     AdminServices, AuthenticationServices, ConfigWriter, DataServices, GroupServices, InterBrokerServices,
     TransactionServices,
 };
 
 /// What a handler returns: the response, or a reason to close this connection.
-pub type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, RequestError>>>>;
+pub(crate) type HandlerFuture = Pin<Box<dyn Future<Output = Result<Reply, RequestError>>>>;
 
 /// One API of the protocol: its key, its supported versions and its handler.
 pub struct Api {
     pub key: i16,
     /// Kafka's name, as in `docs/kafka.md` and in log lines.
-    pub name: &'static str,
+    pub(crate) name: &'static str,
     /// The first and last supported version, both inclusive, as advertised.
     pub versions: (i16, i16),
     /// First version with compact lengths and tagged fields (KIP-482); `i16::MAX` if none.
-    pub flexible: i16,
+    pub(crate) flexible: i16,
     /// Whether consecutive requests of this API on a connection may run concurrently. Any other request starts when all
     /// earlier ones have completed, and blocks the later ones.
-    pub overlaps: bool,
-    pub handler: Handler,
+    pub(crate) overlaps: bool,
+    pub(crate) handler: Handler,
 }
 
 /// The function that handles an API, by the services that it receives.
 #[derive(Clone, Copy)]
-pub enum Handler {
+pub(crate) enum Handler {
     Data(fn(Rc<DataServices>, Request) -> HandlerFuture),
     Group(fn(Rc<GroupServices>, Request) -> HandlerFuture),
     Transaction(fn(Rc<TransactionServices>, Request) -> HandlerFuture),
@@ -196,7 +197,7 @@ pub static APIS: &[&Api] = &[
 ];
 
 /// The API with this `key`, if it is supported.
-pub fn find(key: i16) -> Option<&'static Api> {
+pub(crate) fn find(key: i16) -> Option<&'static Api> {
     APIS.iter().copied().find(|api| api.key == key)
 }
 

@@ -14,7 +14,7 @@ const THROTTLE_BYTES: usize = 4;
 ///
 /// # Errors
 /// [`RequestError::Encode`] if a string or the whole is longer than the format allows.
-pub fn reply(
+pub(super) fn reply(
     request: &Request,
     write: impl FnOnce(&mut Writer<'_>) -> Result<(), EncodeError>,
 ) -> Result<Reply, RequestError> {
@@ -28,7 +28,7 @@ pub fn reply(
 ///
 /// # Errors
 /// As any encoding.
-pub fn reply_without_throttle<M: Encodable>(
+pub(super) fn reply_without_throttle<M: Encodable>(
     request: &Request,
     message: &M,
     version: i16,
@@ -42,7 +42,7 @@ pub fn reply_without_throttle<M: Encodable>(
 ///
 /// # Errors
 /// If it ends early.
-pub fn elements<'a, T>(
+pub(super) fn elements<'a, T>(
     reader: &mut Reader<'a>,
     mut element: impl FnMut(&mut Reader<'a>) -> Result<T, WireError>,
 ) -> Result<Vec<T>, WireError> {

@@ -20,7 +20,7 @@ use crate::security::ActiveListener;
 use crate::security::Session;
 
 /// Who sent a request: shared by all requests of one connection.
-pub struct Client {
+pub(crate) struct Client {
     /// Unique among the connections of this process.
     pub connection_id: u64,
     pub peer: SocketAddr,
@@ -39,7 +39,7 @@ pub struct Client {
 }
 
 /// One decoded request header with its body, which still is bytes.
-pub struct Request {
+pub(crate) struct Request {
     pub api: &'static Api,
     pub version: i16,
     pub correlation_id: i32,
@@ -73,7 +73,7 @@ pub enum RequestError {
 /// A complete response frame: length prefix, response header, body; in pieces so that
 /// record bytes are not copied.
 #[derive(Debug, Default)]
-pub struct Frame {
+pub(crate) struct Frame {
     pub pieces: Vec<Bytes>,
 }
 
@@ -85,19 +85,14 @@ impl From<Bytes> for Frame {
 
 impl Frame {
     /// Bytes on the wire.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.pieces.iter().map(Bytes::len).sum()
-    }
-
-    /// Whether there is nothing to send.
-    pub fn is_empty(&self) -> bool {
-        self.pieces.iter().all(Bytes::is_empty)
     }
 }
 
 /// What the connection does once a request has been handled.
 #[derive(Debug)]
-pub enum Reply {
+pub(crate) enum Reply {
     Frame(Frame),
     /// The last one: the connection ends once it is sent.
     Last(Frame),
@@ -107,7 +102,7 @@ pub enum Reply {
 
 impl Reply {
     /// The same, and the connection ends with it.
-    pub fn then_close(self) -> Reply {
+    pub(crate) fn then_close(self) -> Reply {
         match self {
             Reply::Frame(frame) => Reply::Last(frame),
             other => other,
@@ -117,7 +112,7 @@ impl Reply {
 
 impl Request {
     /// What the sender may do, by the ACLs as they are now.
-    pub fn access(&self, authorizer: &Authorizer) -> Access {
+    pub(crate) fn access(&self, authorizer: &Authorizer) -> Access {
         authorizer.access(|| self.client.session.who(self.client.peer.ip()), self.api.name, self.received)
     }
 
@@ -126,7 +121,7 @@ impl Request {
     ///
     /// # Errors
     /// [`RequestError::Malformed`]: the caller passes it on, the connection is closed.
-    pub fn decode<M: Decodable>(&self, shape: &Shape) -> Result<M, RequestError> {
+    pub(crate) fn decode<M: Decodable>(&self, shape: &Shape) -> Result<M, RequestError> {
         self.decode_as(shape, self.version)
     }
 
@@ -135,7 +130,7 @@ impl Request {
     ///
     /// # Errors
     /// As `decode`.
-    pub fn decode_as<M: Decodable>(&self, shape: &Shape, version: i16) -> Result<M, RequestError> {
+    pub(crate) fn decode_as<M: Decodable>(&self, shape: &Shape, version: i16) -> Result<M, RequestError> {
         self.decode_extended(shape, version, &[])
     }
 
@@ -144,7 +139,7 @@ impl Request {
     ///
     /// # Errors
     /// As `decode`.
-    pub fn decode_extended<M: Decodable>(
+    pub(crate) fn decode_extended<M: Decodable>(
         &self,
         shape: &Shape,
         version: i16,
@@ -162,7 +157,7 @@ impl Request {
     ///
     /// # Errors
     /// As `decode`.
-    pub fn checked_body(&self, shape: &Shape) -> Result<Bytes, RequestError> {
+    pub(crate) fn checked_body(&self, shape: &Shape) -> Result<Bytes, RequestError> {
         let body = self.body()?;
         shape::check(shape, &body, self.version, self.api.is_flexible(self.version))?;
         Ok(body)
@@ -185,7 +180,7 @@ impl Request {
     ///
     /// # Errors
     /// [`RequestError::Encode`] if a field is set that this version does not have.
-    pub fn reply<M: Encodable>(&self, message: &M) -> Result<Reply, RequestError> {
+    pub(crate) fn reply<M: Encodable>(&self, message: &M) -> Result<Reply, RequestError> {
         self.reply_as(message, self.version, self.api.is_flexible(self.version))
     }
 
@@ -194,7 +189,7 @@ impl Request {
     ///
     /// # Errors
     /// As `reply`.
-    pub fn reply_as<M: Encodable>(
+    pub(crate) fn reply_as<M: Encodable>(
         &self,
         message: &M,
         version: i16,
@@ -208,7 +203,7 @@ impl Request {
 ///
 /// # Errors
 /// [`RequestError::Encode`] if a field is set that `version` does not have.
-pub fn encode_reply<M: Encodable>(
+pub(crate) fn encode_reply<M: Encodable>(
     correlation_id: i32,
     flexible_header: bool,
     message: &M,

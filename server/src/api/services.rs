@@ -22,7 +22,7 @@ use crate::response_memory::ResponseMemory;
 use crate::security::LoginPace;
 
 /// For Produce, Fetch and the other APIs that work on partitions. Their handlers call this service on each partition's shard.
-pub struct DataServices {
+pub(crate) struct DataServices {
     pub(crate) shard: Rc<Shard>,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) metadata: Arc<Metadata>,
@@ -47,7 +47,7 @@ impl Deref for DataServices {
 }
 
 /// For group membership and committed offsets.
-pub struct GroupServices {
+pub(crate) struct GroupServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) metadata: Arc<Metadata>,
@@ -56,7 +56,7 @@ pub struct GroupServices {
 }
 
 /// For transactions and producer ids, and for FindCoordinator, which serves both coordinators.
-pub struct TransactionServices {
+pub(crate) struct TransactionServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) metadata: Arc<Metadata>,
@@ -68,7 +68,7 @@ pub struct TransactionServices {
 }
 
 /// For the APIs that describe or change the cluster's metadata.
-pub struct AdminServices {
+pub(crate) struct AdminServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) metadata: Arc<Metadata>,
@@ -79,7 +79,7 @@ pub struct AdminServices {
 }
 
 /// Stores changes of dynamic settings, and applies those that reconfigure this broker's listeners.
-pub trait ConfigWriter {
+pub(crate) trait ConfigWriter {
     /// Returns one result per alteration, in their order.
     fn alter_configs(
         self: Rc<Self>,
@@ -102,7 +102,7 @@ impl AdminServices {
 }
 
 /// For the APIs that a client may use before it has authenticated.
-pub struct AuthenticationServices {
+pub(crate) struct AuthenticationServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
     /// Holds the SCRAM credentials and the delegation tokens.
@@ -111,7 +111,7 @@ pub struct AuthenticationServices {
 }
 
 /// For the requests between the controller and the brokers. Dispatch authorizes them.
-pub struct InterBrokerServices {
+pub(crate) struct InterBrokerServices {
     pub(crate) control_plane: Rc<dyn ControlPlane>,
     /// The most partitions that one such request may name.
     pub(crate) controller_partitions_max: usize,

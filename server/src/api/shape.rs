@@ -35,44 +35,44 @@ enum Kind {
 }
 
 /// A field of `bytes` bytes: int8 1, bool 1, int16 2, int32 4, int64 8, uuid 16.
-pub const fn fixed(bytes: usize) -> Field {
+pub(crate) const fn fixed(bytes: usize) -> Field {
     Field { first: 0, last: i16::MAX, kind: Kind::Fixed(bytes) }
 }
 
 /// A string, nullable or not; compact in a flexible version.
-pub const fn string() -> Field {
+pub(crate) const fn string() -> Field {
     Field { first: 0, last: i16::MAX, kind: Kind::Str }
 }
 
 /// Bytes, nullable or not; compact in a flexible version.
-pub const fn bytes() -> Field {
+pub(crate) const fn bytes() -> Field {
     Field { first: 0, last: i16::MAX, kind: Kind::Bytes }
 }
 
 /// A struct that may be null: a byte below 0 where it is.
-pub const fn optional(fields: &'static Shape) -> Field {
+pub(crate) const fn optional(fields: &'static Shape) -> Field {
     Field { first: 0, last: i16::MAX, kind: Kind::Optional(fields) }
 }
 
 /// An array of structs, nullable or not; compact in a flexible version, and each element
 /// then ends in tagged fields.
-pub const fn array(element: &'static Shape) -> Field {
+pub(crate) const fn array(element: &'static Shape) -> Field {
     Field { first: 0, last: i16::MAX, kind: Kind::Array(element) }
 }
 
 /// An array of int32, string or another plain type.
-pub const fn plain_array(element: &'static Field) -> Field {
+pub(crate) const fn plain_array(element: &'static Field) -> Field {
     Field { first: 0, last: i16::MAX, kind: Kind::Plain(element) }
 }
 
 impl Field {
     /// Present from version `first` on.
-    pub const fn since(self, first: i16) -> Field {
+    pub(crate) const fn since(self, first: i16) -> Field {
         Field { first, last: self.last, kind: self.kind }
     }
 
     /// Present up to version `last`.
-    pub const fn until(self, last: i16) -> Field {
+    pub(crate) const fn until(self, last: i16) -> Field {
         Field { first: self.first, last, kind: self.kind }
     }
 }
@@ -122,7 +122,7 @@ pub fn check(shape: &Shape, body: &[u8], version: i16, flexible: bool) -> Result
 ///
 /// # Errors
 /// [`RequestError::Malformed`].
-pub fn check_repeated_names(bytes: usize) -> Result<(), RequestError> {
+pub(crate) fn check_repeated_names(bytes: usize) -> Result<(), RequestError> {
     if bytes > REPEATED_NAME_BYTES_MAX {
         Err(RequestError::Malformed(Fault::Names.to_string()))
     } else {

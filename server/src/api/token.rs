@@ -16,7 +16,7 @@ use crate::security::ANONYMOUS;
 /// # Errors
 /// DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client is unauthenticated or authenticated with a token; otherwise
 /// DELEGATION_TOKEN_AUTH_DISABLED if tokens are disabled.
-pub fn requester<'a>(
+pub(super) fn requester<'a>(
     services: &'a AdminServices,
     request: &Request,
 ) -> Result<(String, &'a DelegationConfig), ResponseError> {
@@ -31,7 +31,7 @@ pub fn requester<'a>(
     Ok((principal, config.ok_or(ResponseError::DelegationTokenAuthDisabled)?))
 }
 
-pub fn code(error: &TokenError) -> ResponseError {
+pub(super) fn code(error: &TokenError) -> ResponseError {
     match error {
         TokenError::NotFound => ResponseError::DelegationTokenNotFound,
         TokenError::NotTheirs => ResponseError::DelegationTokenOwnerMismatch,
@@ -42,12 +42,12 @@ pub fn code(error: &TokenError) -> ResponseError {
 }
 
 /// Type and name of a principal.
-pub fn split(principal: &str) -> (&str, &str) {
+pub(super) fn split(principal: &str) -> (&str, &str) {
     principal.split_once(':').unwrap_or(("User", principal))
 }
 
 /// The same, to be sent.
-pub fn parts(principal: &str) -> (StrBytes, StrBytes) {
+pub(super) fn parts(principal: &str) -> (StrBytes, StrBytes) {
     let (kind, name) = split(principal);
     (StrBytes::from_string(kind.to_owned()), StrBytes::from_string(name.to_owned()))
 }
@@ -56,7 +56,7 @@ pub fn parts(principal: &str) -> (StrBytes, StrBytes) {
 ///
 /// # Errors
 /// Kafka's error code.
-pub async fn change(
+pub(super) async fn change(
     services: &Rc<AdminServices>,
     request: &Request,
     shown: Bytes,

@@ -11,7 +11,7 @@ use thalweg_metadata::acl::{Acls, CLUSTER, Operation, Requester, ResourceKind, V
 use super::refusal;
 
 /// See the module. Costs nothing where there is no authorizer.
-pub struct Access(Option<Rules>);
+pub(crate) struct Access(Option<Rules>);
 
 struct Rules {
     config: Arc<AuthorizerConfig>,
@@ -25,23 +25,23 @@ struct Rules {
 
 /// Decides on requests by the ACLs of the current metadata image.
 #[derive(Clone)]
-pub struct Authorizer {
+pub(crate) struct Authorizer {
     config: Option<Arc<AuthorizerConfig>>,
     metadata: Arc<Metadata>,
 }
 
 impl Authorizer {
-    pub fn new(config: Option<Arc<AuthorizerConfig>>, metadata: Arc<Metadata>) -> Authorizer {
+    pub(crate) fn new(config: Option<Arc<AuthorizerConfig>>, metadata: Arc<Metadata>) -> Authorizer {
         Authorizer { config, metadata }
     }
 
     /// Whether `authorizer.class.name` is set.
-    pub fn is_enabled(&self) -> bool {
+    pub(crate) fn is_enabled(&self) -> bool {
         self.config.is_some()
     }
 
     /// The access of one request. `who` is called only if the authorizer is enabled; `api` and `received` are for the log.
-    pub fn access(
+    pub(crate) fn access(
         &self,
         who: impl FnOnce() -> Rc<Requester>,
         api: &'static str,
@@ -59,12 +59,12 @@ impl Authorizer {
 
 impl Access {
     /// Whether anything can be refused.
-    pub fn is_restricted(&self) -> bool {
+    pub(crate) fn is_restricted(&self) -> bool {
         self.0.is_some()
     }
 
     /// Whether the operation is allowed on the named resource. A denial is logged.
-    pub fn allows(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
+    pub(crate) fn allows(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         let Some(rules) = &self.0 else { return true };
         let is_allowed = rules.allow(operation, kind, name);
         if !is_allowed {
@@ -74,28 +74,28 @@ impl Access {
     }
 
     /// The same without logging, for resources that the client did not name or can reach through another permission.
-    pub fn would_allow(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
+    pub(crate) fn would_allow(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         self.0.as_ref().is_none_or(|rules| rules.allow(operation, kind, name))
     }
 
-    pub fn allows_topic(&self, operation: Operation, name: &str) -> bool {
+    pub(crate) fn allows_topic(&self, operation: Operation, name: &str) -> bool {
         self.allows(operation, ResourceKind::Topic, name)
     }
 
-    pub fn allows_group(&self, operation: Operation, name: &str) -> bool {
+    pub(crate) fn allows_group(&self, operation: Operation, name: &str) -> bool {
         self.allows(operation, ResourceKind::Group, name)
     }
 
-    pub fn allows_transaction(&self, operation: Operation, id: &str) -> bool {
+    pub(crate) fn allows_transaction(&self, operation: Operation, id: &str) -> bool {
         self.allows(operation, ResourceKind::TransactionalId, id)
     }
 
-    pub fn allows_cluster(&self, operation: Operation) -> bool {
+    pub(crate) fn allows_cluster(&self, operation: Operation) -> bool {
         self.allows(operation, ResourceKind::Cluster, CLUSTER)
     }
 
     /// Whether there is any topic that may be written to.
-    pub fn allows_some_writing(&self) -> bool {
+    pub(crate) fn allows_some_writing(&self) -> bool {
         self.0.as_ref().is_none_or(|rules| {
             let by_default = rules.config.allows_without_acl;
             let (write, topic) = (Operation::Write, ResourceKind::Topic);
@@ -104,7 +104,7 @@ impl Access {
     }
 
     /// All that may be done to it, a bit for each operation (KIP-430).
-    pub fn operations(&self, kind: ResourceKind, name: &str) -> i32 {
+    pub(crate) fn operations(&self, kind: ResourceKind, name: &str) -> i32 {
         let allowed = kind.operations().iter().filter(|operation| self.would_allow(**operation, kind, name));
         allowed.fold(0, |bits, operation| bits | 1 << operation.code())
     }

@@ -9,8 +9,8 @@
 mod access;
 mod refusal;
 
-pub use access::{Access, Authorizer};
-pub use thalweg_metadata::acl::{
+pub(crate) use access::{Access, Authorizer};
+pub(crate) use thalweg_metadata::acl::{
     Binding, CLUSTER, Entry, Filter, Operation, PatternFilter, PatternKind, Permission, Requester, Resource,
     ResourceKind, any_or,
 };

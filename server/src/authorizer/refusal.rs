@@ -16,7 +16,7 @@ static LOGGED: Mutex<Option<HashMap<Kind, (Monotonic, u32)>>> = Mutex::new(None)
 type Kind = (&'static str, Operation, ResourceKind);
 
 /// Logs the denial of a request that was received at `now`.
-pub fn log(
+pub(super) fn log(
     api: &'static str,
     who: &Requester,
     (operation, kind, name): (Operation, ResourceKind, &str),

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 /// Shown with `--help`, and when the command line makes no sense.
-pub const USAGE: &str = "\
+pub(super) const USAGE: &str = "\
 USAGE: thalweg-server server.properties [--override property=value]*
 Option               Description
 ------               -----------
@@ -15,7 +15,7 @@ Option               Description
 
 /// What to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Command {
+pub(super) enum Command {
     Serve { file: PathBuf, overrides: Vec<String> },
     Version,
     Help,
@@ -26,7 +26,7 @@ impl Command {
     ///
     /// # Errors
     /// What is wrong; the caller shows it with [`USAGE`].
-    pub fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, String> {
+    pub(super) fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, String> {
         let mut arguments = arguments.into_iter();
         let mut file = None;
         let mut overrides = Vec::new();

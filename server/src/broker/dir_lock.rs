@@ -16,7 +16,7 @@ const FILE_NAME: &str = ".lock";
 
 /// A directory's lock; dropping it lets another server in.
 #[derive(Debug)]
-pub struct DirLock {
+pub(super) struct DirLock {
     _file: File,
     /// The file, if this start has created it and may still be refused: it is removed again then.
     provisional: Option<PathBuf>,
@@ -24,7 +24,7 @@ pub struct DirLock {
 
 impl DirLock {
     /// Leaves the file in the directory when the lock is dropped.
-    pub fn keep_file(&mut self) {
+    pub(super) fn keep_file(&mut self) {
         self.provisional = None;
     }
 }
@@ -40,7 +40,7 @@ impl Drop for DirLock {
 
 /// Why a log directory could not be locked.
 #[derive(Debug, thiserror::Error)]
-pub enum LockError {
+pub(crate) enum LockError {
     #[error(
         "log directory {} is in use by another broker (Thalweg or Kafka). Stop that broker, or change log.dirs", dir.display()
     )]
@@ -53,7 +53,7 @@ pub enum LockError {
 ///
 /// # Errors
 /// [`LockError`].
-pub fn lock(dir: &Path) -> Result<DirLock, LockError> {
+pub(super) fn lock(dir: &Path) -> Result<DirLock, LockError> {
     let path = dir.join(FILE_NAME);
     let failed = |source| LockError::Io { path: path.clone(), source };
     loop {

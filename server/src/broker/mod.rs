@@ -32,8 +32,8 @@ mod token_expiry;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
-pub use arguments::{Command, USAGE};
-pub use dir_lock::LockError;
+use arguments::{Command, USAGE};
+use dir_lock::LockError;
 pub use serve::{Broker, ServeError};
 pub use services::ShardServices;
 #[cfg(test)]
@@ -73,7 +73,7 @@ pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selec
 
 /// Why the broker failed to start or to shut down cleanly.
 #[derive(Debug, thiserror::Error)]
-pub enum BrokerError {
+pub(crate) enum BrokerError {
     #[error(transparent)]
     Properties(#[from] PropertiesError),
     #[error("{file}: {source}")]
@@ -94,7 +94,7 @@ pub enum BrokerError {
 
 impl BrokerError {
     /// The event code of the log line that reports this error, if it has one.
-    pub fn event(&self) -> Option<&'static str> {
+    pub(crate) fn event(&self) -> Option<&'static str> {
         match self {
             Self::Lock(LockError::Taken { .. }) => Some("log_dir_locked"),
             Self::Serve(error) => error.event(),

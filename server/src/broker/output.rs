@@ -29,7 +29,7 @@ use crate::bounds::LOG_MESSAGE_BYTES_MAX;
 use crate::loggers;
 
 /// Starts writing. Called once; later calls do nothing.
-pub fn start() {
+pub(super) fn start() {
     let set = std::env::var("RUST_LOG").ok().filter(|levels| !levels.is_empty());
     let levels = set.and_then(|levels| levels.parse::<Targets>().ok());
     let levels = levels.unwrap_or_else(|| Targets::new().with_default(LevelFilter::INFO));

@@ -1,7 +1,7 @@
 //! A panic in any thread aborts the process. Other threads would wait for it forever, whereas an abort is an ordinary
 //! crash that the journals recover from.
 
-pub fn end_the_process() {
+pub(super) fn end_the_process() {
     let told = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         told(panic);

@@ -40,22 +40,22 @@ const SETTINGS: [(&str, &str); 6] = [
 ];
 
 /// Name, id and number of partitions.
-pub type Topic = (&'static str, u128, i32);
+pub(crate) type Topic = (&'static str, u128, i32);
 
 /// See the module.
-pub struct Rig {
+pub(crate) struct Rig {
     pub broker: Rc<Broker>,
     pub shard: Rc<ShardServices>,
     pub zookeeper: Rc<SimulatedZooKeeper>,
 }
 
 /// Runs `test` beside a broker that has had time to register. ZooKeeper has the `nodes` before, and broker 7 as controller.
-pub fn run(nodes: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static) {
+pub(crate) fn run(nodes: &[(&str, &str)], test: impl AsyncFnOnce(Rig) + 'static) {
     run_on(&SimWorld::new(SimOptions::new(1)), &[], nodes, test);
 }
 
 /// The same on a given machine, with more `settings` for the broker.
-pub fn run_on(
+pub(crate) fn run_on(
     world: &SimWorld,
     settings: &[(&str, &str)],
     nodes: &[(&str, &str)],
@@ -86,7 +86,7 @@ pub fn run_on(
 }
 
 /// Recovers the log directories, and opens them for a broker with one shard.
-pub async fn open_shard(io: &Io, options: &EngineOptions) -> ShardContext {
+pub(crate) async fn open_shard(io: &Io, options: &EngineOptions) -> ShardContext {
     let (dirs, defaults) = (options.dirs.clone(), Arc::new(options.default_log_options.clone()));
     let memory_bytes_max = options.cache_bytes;
     let recovery =
@@ -101,23 +101,23 @@ pub async fn open_shard(io: &Io, options: &EngineOptions) -> ShardContext {
 }
 
 impl Rig {
-    pub async fn pause(&self, seconds: u64) {
+    pub(crate) async fn pause(&self, seconds: u64) {
         self.shard.io.sleep(Duration::from_secs(seconds)).await;
     }
 
-    pub async fn connect(&self) -> Peer {
+    pub(crate) async fn connect(&self) -> Peer {
         let at = Endpoint { host: "127.0.0.1".to_owned(), port: 9092 };
         Peer::connect(&self.shard.io, &self.shard.connector, &at, "test", LIMIT).await.unwrap()
     }
 
     /// Writes a node, whether it exists or not.
-    pub fn put(&self, path: &str, data: impl Into<Vec<u8>>) {
+    pub(crate) fn put(&self, path: &str, data: impl Into<Vec<u8>>) {
         let exists = self.zookeeper.tree.borrow().get(path).is_some();
         self.zookeeper.change(&[if exists { Op::set(path, data, -1) } else { Op::create(path, data) }]);
     }
 
     /// Puts a topic into ZooKeeper, with its `settings` as the members of a JSON object.
-    pub fn store(&self, (name, id, partitions): Topic, settings: &str) {
+    pub(crate) fn store(&self, (name, id, partitions): Topic, settings: &str) {
         self.put(
             &path::config(&format!("topics/{name}")),
             format!(r#"{{"version":1,"config":{{{settings}}}}}"#),
@@ -132,7 +132,7 @@ impl Rig {
     }
 
     /// The controller's UpdateMetadata: broker 1 leads every partition.
-    pub fn metadata(&self, controller_epoch: i32, topics: &[Topic]) -> UpdateMetadataRequest {
+    pub(crate) fn metadata(&self, controller_epoch: i32, topics: &[Topic]) -> UpdateMetadataRequest {
         let partition = |index| UpdateMetadataPartition {
             index,
             controller_epoch,
@@ -160,7 +160,7 @@ impl Rig {
     }
 
     /// Its LeaderAndIsr that says the same.
-    pub fn roles(&self, controller_epoch: i32, (name, id, partitions): Topic) -> LeaderAndIsrRequest {
+    pub(crate) fn roles(&self, controller_epoch: i32, (name, id, partitions): Topic) -> LeaderAndIsrRequest {
         let partition = |index| LeaderAndIsrPartition {
             index,
             controller_epoch,
@@ -186,21 +186,21 @@ impl Rig {
     }
 
     /// Sends [`metadata`](Self::metadata), and leaves time for what follows from it.
-    pub async fn tell_metadata(&self, controller_epoch: i32, topics: &[Topic]) {
+    pub(crate) async fn tell_metadata(&self, controller_epoch: i32, topics: &[Topic]) {
         let request = self.metadata(controller_epoch, topics);
         assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
         self.pause(1).await;
     }
 
     /// The same with [`roles`](Self::roles).
-    pub async fn tell_roles(&self, controller_epoch: i32, topic: Topic) {
+    pub(crate) async fn tell_roles(&self, controller_epoch: i32, topic: Topic) {
         let request = self.roles(controller_epoch, topic);
         assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
         self.pause(1).await;
     }
 
     /// Makes ZooKeeper unreachable for a while, from now on.
-    pub fn cut_zookeeper(&self, seconds: u64) {
+    pub(crate) fn cut_zookeeper(&self, seconds: u64) {
         self.zookeeper.open.set(false);
         self.zookeeper.disconnect();
         let (io, zookeeper) = (self.shard.io.clone(), Rc::clone(&self.zookeeper));
@@ -211,7 +211,7 @@ impl Rig {
         self.shard.io.spawn("heal", heal).detach();
     }
 
-    pub fn broker_epoch(&self) -> i64 {
+    pub(crate) fn broker_epoch(&self) -> i64 {
         cluster(&self.shard.lifecycle).broker_epoch().unwrap()
     }
 }

@@ -49,7 +49,7 @@ pub enum ServeError {
 
 impl ServeError {
     /// The event code of the log line that reports this error, if it has one.
-    pub fn event(&self) -> Option<&'static str> {
+    pub(crate) fn event(&self) -> Option<&'static str> {
         match self {
             Self::ControlPlane(error) => error.event(),
             _ => None,

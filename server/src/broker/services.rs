@@ -36,7 +36,7 @@ use crate::quota::{Meters, QuotaManager};
 use crate::security::LoginPace;
 
 /// What a shard shares with other threads.
-pub struct Shared {
+pub(crate) struct Shared {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
     /// None for a broker that does not replicate.
@@ -50,22 +50,24 @@ pub struct Shared {
 /// Owns the services of one shard, and lets the startup code start and stop them.
 pub struct ShardServices {
     shard: Rc<Shard>,
-    pub config: Arc<BrokerConfig>,
-    pub metadata: Arc<Metadata>,
-    pub connector: Arc<Connector>,
-    pub metrics: Arc<ShardMetrics>,
-    pub budget: Arc<MemoryBudget>,
-    pub control_plane: Rc<dyn ControlPlane>,
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) metadata: Arc<Metadata>,
+    #[cfg(test)]
+    pub(crate) connector: Arc<Connector>,
+    pub(crate) metrics: Arc<ShardMetrics>,
+    #[cfg(test)]
+    pub(crate) budget: Arc<MemoryBudget>,
+    pub(crate) control_plane: Rc<dyn ControlPlane>,
     /// The same control plane, for startup and shutdown.
-    pub lifecycle: Rc<dyn Lifecycle>,
-    pub replicas: Rc<ReplicaManager>,
-    pub groups: Rc<GroupCoordinator>,
-    pub transactions: Rc<TransactionCoordinator>,
-    pub connections: Rc<Connections>,
-    pub listeners: Rc<Listeners>,
-    pub sampler: Rc<Sampler>,
+    pub(crate) lifecycle: Rc<dyn Lifecycle>,
+    pub(crate) replicas: Rc<ReplicaManager>,
+    pub(crate) groups: Rc<GroupCoordinator>,
+    pub(crate) transactions: Rc<TransactionCoordinator>,
+    pub(crate) connections: Rc<Connections>,
+    pub(crate) listeners: Rc<Listeners>,
+    pub(crate) sampler: Rc<Sampler>,
     /// Set when this shard has shut down.
-    pub ended: Latch,
+    pub(crate) ended: Latch,
 }
 
 impl Deref for ShardServices {
@@ -78,13 +80,13 @@ impl Deref for ShardServices {
 
 impl ShardServices {
     /// Called once per shard, before its reactor runs any task.
-    pub fn new(shard: &Rc<Shard>, lifecycle: Rc<dyn Lifecycle>, shared: Shared) -> Rc<ShardServices> {
+    pub(crate) fn new(shard: &Rc<Shard>, lifecycle: Rc<dyn Lifecycle>, shared: Shared) -> Rc<ShardServices> {
         let backend = Backend::new(shard, &lifecycle, &shared);
         let handlers = backend.handlers(shard, &shared);
         let admin = Rc::clone(&handlers.admin);
         let connections = connections(shard, &shared, handlers);
         let Backend { control_plane, replicas, groups, transactions } = backend;
-        let Shared { config, metadata, connector, metrics, budget, .. } = shared;
+        let Shared { config, metadata, connector, metrics, .. } = shared;
         let dependencies = listener::Dependencies {
             config: Arc::clone(&config),
             metadata: Arc::clone(&metadata),
@@ -105,9 +107,11 @@ impl ShardServices {
             shard: Rc::clone(shard),
             config,
             metadata,
+            #[cfg(test)]
             connector,
             metrics,
-            budget,
+            #[cfg(test)]
+            budget: shared.budget,
             control_plane,
             lifecycle,
             replicas,

@@ -13,7 +13,7 @@ use thalweg_lifecycle::StopRequest;
 ///
 /// # Errors
 /// As pthread_sigmask(3) and pthread_create(3).
-pub fn listen() -> std::io::Result<StopRequest> {
+pub(super) fn listen() -> std::io::Result<StopRequest> {
     let mut signals = SigSet::from_iter([Signal::SIGTERM, Signal::SIGINT, Signal::SIGQUIT]);
     if !ignored(&std::fs::read_to_string("/proc/self/status")?, Signal::SIGHUP) {
         signals.add(Signal::SIGHUP);

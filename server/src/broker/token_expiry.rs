@@ -9,7 +9,7 @@ use thalweg_metadata::delegation::removal;
 use thalweg_metadata::{ControlPlane, Tokens};
 
 /// Periodically removes expired tokens while this broker is the controller. Runs until the shard stops.
-pub async fn sweep(io: Io, config: Arc<DelegationConfig>, control_plane: Rc<dyn ControlPlane>) {
+pub(super) async fn sweep(io: Io, config: Arc<DelegationConfig>, control_plane: Rc<dyn ControlPlane>) {
     loop {
         io.sleep(config.check_every).await;
         if !control_plane.is_controller() {

@@ -70,7 +70,7 @@ impl Acceptor {
 }
 
 /// Accepts on `listeners` and on no others from now on. Returns the bound address of each, or why it cannot be bound.
-pub fn listen(
+pub(crate) fn listen(
     connections: &Rc<Connections>,
     listeners: &[Arc<ActiveListener>],
 ) -> Vec<Result<SocketAddr, ListenError>> {
@@ -107,7 +107,7 @@ pub fn listen(
 }
 
 /// Of the listeners that are open.
-pub fn bound_addresses(connections: &Connections) -> Vec<SocketAddr> {
+pub(crate) fn bound_addresses(connections: &Connections) -> Vec<SocketAddr> {
     let acceptors = connections.acceptors.borrow();
     acceptors.iter().filter_map(|acceptor| Some(acceptor.sockets.as_ref()?.bound)).collect()
 }
@@ -125,7 +125,7 @@ pub(super) fn protected(connections: &Connections) -> Option<Arc<ActiveListener>
 ///
 /// # Errors
 /// As bind(2).
-pub fn probe(connections: &Connections, listener: &Listener) -> Result<(), ListenError> {
+pub(crate) fn probe(connections: &Connections, listener: &Listener) -> Result<(), ListenError> {
     let (own, mut trial) = (bound_addresses(connections), listener.clone());
     if own.contains(&listener.bind) {
         return Ok(());

@@ -21,7 +21,7 @@ use crate::bounds::{ADDRESSES_KEPT_MAX, CONNECTIONS_HELD_MAX};
 use crate::quota::Rate;
 
 /// Counts of open connections.
-pub struct Admission {
+pub(super) struct Admission {
     by_shard: Arc<[AtomicUsize]>,
     by_ip: RefCell<HashMap<IpAddr, Arc<AtomicUsize>>>,
     /// Connections that leave file descriptors for the files.
@@ -34,7 +34,7 @@ pub struct Admission {
 }
 
 /// The counts of one listener.
-pub struct Gate {
+pub(super) struct Gate {
     pub name: String,
     /// It is the inter-broker listener among several: only its own limits keep its connections waiting.
     pub is_protected: Cell<bool>,
@@ -43,7 +43,7 @@ pub struct Gate {
 }
 
 impl Gate {
-    pub fn new(name: &str) -> Gate {
+    pub(super) fn new(name: &str) -> Gate {
         Gate {
             name: name.to_owned(),
             is_protected: Cell::new(false),
@@ -74,7 +74,7 @@ impl Second {
 }
 
 /// One open connection in the counts; dropping it counts it out.
-pub struct Ticket {
+pub(super) struct Ticket {
     by_shard: Arc<[AtomicUsize]>,
     shard: usize,
     ip: Arc<AtomicUsize>,
@@ -83,7 +83,7 @@ pub struct Ticket {
 
 impl Ticket {
     /// The connection goes on on that shard.
-    pub fn move_to(&mut self, shard: ShardId) {
+    pub(super) fn move_to(&mut self, shard: ShardId) {
         self.by_shard[self.shard].fetch_sub(1, Ordering::Relaxed);
         self.shard = usize::from(shard.0);
         self.by_shard[self.shard].fetch_add(1, Ordering::Relaxed);
@@ -93,13 +93,13 @@ impl Ticket {
 /// Why an address gets no connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("address {ip} already has the configured maximum of {limit} connections (max.connections.per.ip)")]
-pub struct TooMany {
+pub(super) struct TooMany {
     ip: IpAddr,
     limit: usize,
 }
 
 impl Admission {
-    pub fn new(shards: u16, sockets_max: usize) -> Admission {
+    pub(super) fn new(shards: u16, sockets_max: usize) -> Admission {
         Admission {
             by_shard: (0..shards).map(|_| AtomicUsize::default()).collect(),
             by_ip: RefCell::default(),
@@ -111,12 +111,12 @@ impl Admission {
     }
 
     /// Open connections of all shards.
-    pub fn open(&self) -> usize {
+    pub(super) fn open(&self) -> usize {
         self.by_shard.iter().map(|count| count.load(Ordering::Relaxed)).sum()
     }
 
     /// What the next connection has to wait for: Kafka leaves it in the listener's backlog.
-    pub fn limit_reached(&self, config: &BrokerConfig, gate: &Gate) -> Option<&'static str> {
+    pub(super) fn limit_reached(&self, config: &BrokerConfig, gate: &Gate) -> Option<&'static str> {
         let (open, is_protected) = (self.open(), gate.is_protected.get());
         if open >= config.connections_max && !is_protected {
             Some("max.connections")
@@ -131,13 +131,13 @@ impl Admission {
     }
 
     /// Connections above the broker's limit.
-    pub fn excess(&self, config: &BrokerConfig) -> usize {
+    pub(super) fn excess(&self, config: &BrokerConfig) -> usize {
         self.open().saturating_sub(config.connections_max.min(self.sockets_max))
     }
 
     /// How long the next connection of a listener has to wait for `max.connection.creation.rate`, the broker's or its own, and
     /// counts it if not at all.
-    pub fn throttle(&self, config: &BrokerConfig, gate: &Gate, now: Monotonic) -> Option<Duration> {
+    pub(super) fn throttle(&self, config: &BrokerConfig, gate: &Gate, now: Monotonic) -> Option<Duration> {
         let both = [
             (&gate.second, config.connection_rate_max_of(&gate.name)),
             (&self.second, config.connection_rate_max),
@@ -152,7 +152,13 @@ impl Admission {
 
     /// The throttle time for an address that opens more than `limit` connections per second, at most one window. As in
     /// Kafka, the connection is held for that long before it is closed, because clients retry immediately.
-    pub fn quota_delay(&self, windows: Windows, limit: f64, ip: IpAddr, now: Monotonic) -> Option<Duration> {
+    pub(super) fn quota_delay(
+        &self,
+        windows: Windows,
+        limit: f64,
+        ip: IpAddr,
+        now: Monotonic,
+    ) -> Option<Duration> {
         let now_ms = now.0 / 1_000_000;
         let mut rates = self.rates.borrow_mut();
         if rates.len() >= ADDRESSES_KEPT_MAX {
@@ -171,7 +177,7 @@ impl Admission {
     }
 
     /// A place among the connections that are held; None if there are too many.
-    pub fn hold(&self) -> Option<Holding> {
+    pub(super) fn hold(&self) -> Option<Holding> {
         (self.held.get() < CONNECTIONS_HELD_MAX).then(|| {
             self.held.set(self.held.get() + 1);
             Holding(Rc::clone(&self.held))
@@ -182,7 +188,7 @@ impl Admission {
     ///
     /// # Errors
     /// [`TooMany`] if the address is at its limit: Kafka closes the connection.
-    pub fn admit(
+    pub(super) fn admit(
         &self,
         config: &BrokerConfig,
         gate: &Gate,
@@ -219,7 +225,7 @@ impl Admission {
 }
 
 /// See [`Admission::hold`].
-pub struct Holding(Rc<Cell<usize>>);
+pub(super) struct Holding(Rc<Cell<usize>>);
 
 impl Drop for Holding {
     fn drop(&mut self) {

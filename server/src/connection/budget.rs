@@ -18,7 +18,7 @@ use thalweg_engine::reactor::sync::{Notified, Notify};
 use crate::bounds::{LARGE_REQUEST_BYTES, STALLED_REQUEST_MAX};
 
 /// The account of one shard.
-pub struct RequestBudget {
+pub(super) struct RequestBudget {
     used_bytes: Cell<usize>,
     limit_bytes: usize,
     freed: Notify,
@@ -27,21 +27,21 @@ pub struct RequestBudget {
 
 /// What one connection holds.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct Hold {
+pub(super) struct Hold {
     pub bytes: usize,
     /// In the middle of receiving a large request: when its last bytes came.
     pub receiving_since: Option<Monotonic>,
 }
 
 /// One connection's entry in the account; what it holds is given back when dropped.
-pub struct Charge {
+pub(super) struct Charge {
     budget: Rc<RequestBudget>,
     key: usize,
     bytes: usize,
 }
 
 impl RequestBudget {
-    pub fn new(limit_bytes: usize) -> Rc<RequestBudget> {
+    pub(super) fn new(limit_bytes: usize) -> Rc<RequestBudget> {
         Rc::new(RequestBudget {
             used_bytes: Cell::new(0),
             limit_bytes,
@@ -57,24 +57,24 @@ impl RequestBudget {
     }
 
     /// Whether large requests have to wait.
-    pub fn is_spent(&self) -> bool {
+    pub(super) fn is_spent(&self) -> bool {
         self.used_bytes.get() >= self.limit_bytes
     }
 
     /// Resolves when somebody gave back memory after this call. Look again then.
-    pub fn freed(&self) -> Notified {
+    pub(super) fn freed(&self) -> Notified {
         self.freed.notified()
     }
 }
 
 impl Charge {
-    pub fn new(budget: &Rc<RequestBudget>) -> Charge {
+    pub(super) fn new(budget: &Rc<RequestBudget>) -> Charge {
         let key = budget.holders.borrow_mut().insert(Hold::default());
         Charge { budget: Rc::clone(budget), key, bytes: 0 }
     }
 
     /// Sets what the connection holds now.
-    pub fn set(&mut self, hold: Hold) {
+    pub(super) fn set(&mut self, hold: Hold) {
         if let Some(holder) = self.budget.holders.borrow_mut().get_mut(self.key) {
             *holder = hold;
         }
@@ -92,7 +92,7 @@ impl Charge {
     }
 
     /// Bytes that the connection may take on top of what it holds; 0 when it must wait.
-    pub fn room(&self) -> usize {
+    pub(super) fn room(&self) -> usize {
         let (used, limit) = (self.budget.used_bytes.get(), self.budget.limit_bytes);
         if used == self.bytes {
             return usize::MAX;
@@ -104,7 +104,7 @@ impl Charge {
 
     /// Whether the connection must be closed: large requests are waiting for memory, its own has made no progress for
     /// [`STALLED_REQUEST_MAX`], and no larger one has stalled for that long.
-    pub fn must_give_way(&self, now: Monotonic) -> bool {
+    pub(super) fn must_give_way(&self, now: Monotonic) -> bool {
         let holders = self.budget.holders.borrow();
         let is_stalled =
             |hold: &Hold| hold.receiving_since.is_some_and(|since| now.since(since) >= STALLED_REQUEST_MAX);

@@ -15,14 +15,14 @@ use crate::bounds::COALESCING_WAIT_MAX;
 
 /// Of one connection.
 #[derive(Default)]
-pub struct Coalescing {
+pub(super) struct Coalescing {
     /// While responses wait.
     timeout: Option<Sleep>,
 }
 
 impl Coalescing {
     /// Whether the responses that `pipeline` has drained leave now. If not, the task is woken when that may have changed.
-    pub fn should_send(&mut self, pipeline: &Pipeline, io: &Io, cx: &mut Context<'_>) -> bool {
+    pub(super) fn should_send(&mut self, pipeline: &Pipeline, io: &Io, cx: &mut Context<'_>) -> bool {
         if pipeline.has_pending_in_round() {
             let timeout = self.timeout.get_or_insert_with(|| io.sleep(COALESCING_WAIT_MAX));
             if Pin::new(timeout).poll(cx).is_pending() {

@@ -18,7 +18,7 @@ use crate::security::ActiveListener;
 type Rank = (Monotonic, u64);
 
 /// Keeps the broker at its limit. On shard 0, for as long as it runs.
-pub async fn close_excess(connections: Rc<Connections>) {
+pub(crate) async fn close_excess(connections: Rc<Connections>) {
     let excess = || connections.admission.excess(&connections.metadata.image().config);
     loop {
         let changed = connections.limits_changed.notified();
@@ -79,7 +79,7 @@ fn lowest_ranks(
 
 /// Ends the connections of removed listeners on all shards. Running requests have [`DRAIN_MAX`] to be answered: one of them may
 /// be the request that removed the listener.
-pub async fn close_removed(connections: &Rc<Connections>) {
+pub(crate) async fn close_removed(connections: &Rc<Connections>) {
     on_all_shards(connections, |there| async move {
         let is_removed = |client: &Client| client.listener.is_removed();
         for (_, served) in there.served.borrow().iter().filter(|(_, served)| is_removed(&served.client)) {

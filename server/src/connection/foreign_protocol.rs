@@ -2,7 +2,7 @@
 
 /// A protocol other than Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ForeignProtocol {
+pub(super) enum ForeignProtocol {
     /// The URL is not logged, because it may contain a secret.
     #[error("received an HTTP request, but this port serves only the Kafka protocol")]
     Http,
@@ -32,7 +32,7 @@ const METHODS: &[&[u8]] = &[
 
 impl ForeignProtocol {
     /// The protocol of `bytes`, which failed to parse as a Kafka request.
-    pub fn of(bytes: &[u8]) -> Option<ForeignProtocol> {
+    pub(super) fn of(bytes: &[u8]) -> Option<ForeignProtocol> {
         if METHODS.iter().any(|method| bytes.starts_with(method)) {
             return Some(ForeignProtocol::Http);
         }

@@ -19,7 +19,7 @@ use crate::bounds::{
 const WAITING_FRAMES_MAX: usize = WAITING_BYTES_MAX / (SIZE_BYTES + HEADER_BYTES_MIN);
 
 /// The receiving end of one connection.
-pub struct Inbox {
+pub(super) struct Inbox {
     buffer: BytesMut,
     /// What a pending receive has of it.
     lent: Option<Lent>,
@@ -35,7 +35,7 @@ pub struct Inbox {
 }
 
 /// A buffer to receive into.
-pub struct Loan {
+pub(super) struct Loan {
     /// What was received so far, and where it lies if it need not move.
     received: BytesMut,
     /// A larger buffer, not yet filled, that it has to move to first.
@@ -44,19 +44,19 @@ pub struct Loan {
 
 impl Loan {
     /// Whether a slice has to be moved before the buffer can be received into.
-    pub fn is_moving(&self) -> bool {
+    pub(super) fn is_moving(&self) -> bool {
         self.larger.as_ref().is_some_and(|larger| larger.len() < self.received.len())
     }
 
     /// Moves at most [`RECEIVE_MOVE_BYTES`] to the larger buffer.
-    pub fn move_slice(&mut self) {
+    pub(super) fn move_slice(&mut self) {
         let Some(larger) = &mut self.larger else { return };
         let end = self.received.len().min(larger.len() + RECEIVE_MOVE_BYTES);
         larger.extend_from_slice(&self.received[larger.len()..end]);
     }
 
     /// The buffer, with everything that was received so far in it.
-    pub fn into_buffer(mut self) -> BytesMut {
+    pub(super) fn into_buffer(mut self) -> BytesMut {
         while self.is_moving() {
             self.move_slice();
         }
@@ -77,7 +77,7 @@ struct Lent {
 
 impl Inbox {
     /// `frame_bytes_max`: `socket.request.max.bytes`.
-    pub fn new(frame_bytes_max: usize) -> Inbox {
+    pub(super) fn new(frame_bytes_max: usize) -> Inbox {
         Inbox {
             buffer: BytesMut::new(),
             lent: None,
@@ -92,7 +92,7 @@ impl Inbox {
 
     /// Gives the buffer away with room to receive into; it comes back through [`received`](Self::received).
     /// It grows by at most `growth_bytes_max`, or by as much as a small buffer has.
-    pub fn lend(&mut self, growth_bytes_max: usize) -> Loan {
+    pub(super) fn lend(&mut self, growth_bytes_max: usize) -> Loan {
         let received = std::mem::take(&mut self.buffer);
         let room = self
             .room_for(&received, growth_bytes_max > LARGE_REQUEST_BYTES)
@@ -140,7 +140,7 @@ impl Inbox {
     ///
     /// # Errors
     /// If a size is invalid. The connection must then be closed.
-    pub fn received(&mut self, buffer: BytesMut) -> Result<(), FrameError> {
+    pub(super) fn received(&mut self, buffer: BytesMut) -> Result<(), FrameError> {
         self.buffer = buffer;
         self.lent = None;
         while let Split::Frame(frame) = self.splitter.split(&mut self.buffer)? {
@@ -158,59 +158,59 @@ impl Inbox {
     }
 
     /// Takes the buffer back unread: the connection has ended.
-    pub fn drop_lent(&mut self, buffer: BytesMut) {
+    pub(super) fn drop_lent(&mut self, buffer: BytesMut) {
         drop(buffer);
         self.lent = None;
     }
 
     /// What was received of the next request.
-    pub fn unread(&self) -> &[u8] {
+    pub(super) fn unread(&self) -> &[u8] {
         &self.buffer
     }
 
     /// The size of the request that is being received, as it says itself. Not known while the buffer is lent.
-    pub fn announced_bytes(&self) -> Option<usize> {
+    pub(super) fn announced_bytes(&self) -> Option<usize> {
         self.splitter.frame_bytes(&self.buffer).ok().flatten()
     }
 
     /// The oldest complete request.
-    pub fn front(&self) -> Option<&Bytes> {
+    pub(super) fn front(&self) -> Option<&Bytes> {
         self.frames.front()
     }
 
     /// Takes the oldest complete request.
-    pub fn pop(&mut self) -> Option<Bytes> {
+    pub(super) fn pop(&mut self) -> Option<Bytes> {
         let frame = self.frames.pop_front()?;
         self.frames_bytes -= frame.len();
         Some(frame)
     }
 
     /// Forgets the requests that wait and the part of one.
-    pub fn discard(&mut self) {
+    pub(super) fn discard(&mut self) {
         self.frames.clear();
         self.frames_bytes = 0;
         self.buffer = BytesMut::new();
     }
 
     /// Whether so much waits that the connection should not be read.
-    pub fn is_full(&self) -> bool {
+    pub(super) fn is_full(&self) -> bool {
         self.frames_bytes >= WAITING_BYTES_MAX || self.frames.len() >= WAITING_FRAMES_MAX
     }
 
     /// Memory held: the buffer and the requests that wait, bytes. The buffer that waits for the first bytes
     /// of a request is not counted: it is small, and idle connections must not use up what requests may hold.
-    pub fn held_bytes(&self) -> usize {
+    pub(super) fn held_bytes(&self) -> usize {
         let lent = self.lent.filter(|lent| lent.received > 0).map_or(0, |lent| lent.capacity);
         self.buffer.capacity() + lent + self.frames_bytes
     }
 
     /// Whether part of a request has been received.
-    pub fn is_inside_frame(&self) -> bool {
+    pub(super) fn is_inside_frame(&self) -> bool {
         !self.buffer.is_empty() || self.lent.is_some_and(|lent| lent.received > 0)
     }
 
     /// Forgets what the client has proven, so that a quiet connection falls back to a small buffer.
-    pub fn forget_proven(&mut self) {
+    pub(super) fn forget_proven(&mut self) {
         self.proven_bytes = RECEIVE_BYTES_MIN;
         self.last_burst_bytes = 0;
     }

@@ -7,7 +7,7 @@ use crate::bounds::{LOGIN_MESSAGES_MAX, LOGIN_TIMEOUT};
 
 /// Why a connection is closed before its login.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum LoginExcess {
+pub(super) enum LoginExcess {
     #[error(
         "Invalid receive (size = {bytes} larger than sasl.server.max.receive.size={limit}) before authentication. \
          Check that the client's security.protocol matches the listener"
@@ -20,14 +20,14 @@ pub enum LoginExcess {
 }
 
 /// A first login that is not complete.
-pub struct PendingLogin {
+pub(super) struct PendingLogin {
     deadline: Monotonic,
     messages: u32,
     message_bytes_max: usize,
 }
 
 impl PendingLogin {
-    pub fn new(settings: &SaslSettings, now: Monotonic) -> PendingLogin {
+    pub(super) fn new(settings: &SaslSettings, now: Monotonic) -> PendingLogin {
         PendingLogin {
             deadline: now.after(LOGIN_TIMEOUT),
             messages: 0,
@@ -35,11 +35,11 @@ impl PendingLogin {
         }
     }
 
-    pub fn deadline(&self) -> Monotonic {
+    pub(super) fn deadline(&self) -> Monotonic {
         self.deadline
     }
 
-    pub fn count_message(&mut self) {
+    pub(super) fn count_message(&mut self) {
         self.messages += 1;
     }
 
@@ -47,7 +47,7 @@ impl PendingLogin {
     ///
     /// # Errors
     /// [`LoginExcess`].
-    pub fn check(&self, bytes: usize) -> Result<(), LoginExcess> {
+    pub(super) fn check(&self, bytes: usize) -> Result<(), LoginExcess> {
         if bytes > self.message_bytes_max {
             return Err(LoginExcess::Size { bytes, limit: self.message_bytes_max });
         }

@@ -31,10 +31,10 @@ use thalweg_engine::reactor::sync::{Latch, Notify, Semaphore, WaitGroup};
 use thalweg_engine::reactor::{Socket, Task};
 
 use acceptor::Acceptor;
-pub use acceptor::{ListenError, bound_addresses, listen, probe};
+pub(crate) use acceptor::{ListenError, bound_addresses, listen, probe};
 use admission::{Admission, Ticket};
 use budget::RequestBudget;
-pub use eviction::{close_excess, close_removed};
+pub(crate) use eviction::{close_excess, close_removed};
 use relocation::{ConnectionState, PendingInput};
 use serve::{End, Outcome};
 use thalweg_metadata::Metadata;
@@ -57,7 +57,7 @@ use thalweg_config::BrokerConfig;
 static LOG_LIMITER: LogLimiter = LogLimiter::new();
 
 /// What one shard knows of its connections.
-pub struct Connections {
+pub(crate) struct Connections {
     shard: Rc<Shard>,
     config: Arc<BrokerConfig>,
     metadata: Arc<Metadata>,
@@ -102,7 +102,7 @@ struct Arrival {
 }
 
 /// What [`Connections`] is built from.
-pub struct Dependencies {
+pub(crate) struct Dependencies {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
     pub dispatcher: Dispatcher,
@@ -120,7 +120,7 @@ impl Deref for Connections {
 }
 
 impl Connections {
-    pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<Connections> {
+    pub(crate) fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<Connections> {
         let Dependencies { config, metadata, dispatcher, counters, fetch_sessions, response_memory } =
             dependencies;
         let (shards, sockets_max) = (shard.shards, shard.storage.connections_max());
@@ -152,37 +152,37 @@ impl Connections {
     }
 
     /// Memory of the responses that the shard's connections build and have not sent yet.
-    pub fn response_memory(&self) -> &Rc<ResponseMemory> {
+    pub(crate) fn response_memory(&self) -> &Rc<ResponseMemory> {
         &self.response_memory
     }
 
     /// Starts no request that [needs metadata](crate::dispatch::needs_metadata) until [`admit_clients`](Self::admit_clients).
     /// Once, before the listeners open.
-    pub fn hold_clients(&self) {
+    pub(crate) fn hold_clients(&self) {
         self.holds_clients.set(true);
     }
 
-    pub fn admit_clients(&self) {
+    pub(crate) fn admit_clients(&self) {
         self.holds_clients.set(false);
         self.admitted.set();
     }
 
-    pub fn holds_clients(&self) -> bool {
+    pub(crate) fn holds_clients(&self) -> bool {
         self.holds_clients.get()
     }
 
     /// Ready once [`admit_clients`](Self::admit_clients) has been called.
-    pub async fn clients_admitted(&self) {
+    pub(crate) async fn clients_admitted(&self) {
         self.admitted.wait().await;
     }
 
     /// Open connections of this shard.
-    pub fn open(&self) -> usize {
+    pub(crate) fn open(&self) -> usize {
         self.open.members()
     }
 
     /// Those with TLS, by who encrypts.
-    pub fn encrypted(&self) -> [(Encryption, usize); 2] {
+    pub(crate) fn encrypted(&self) -> [(Encryption, usize); 2] {
         self.encrypted.each_ref().map(|(by, connections)| (*by, connections.members()))
     }
 
@@ -202,13 +202,13 @@ impl Connections {
     }
 
     /// Tells that the broker may have more connections than `max.connections`. On shard 0.
-    pub fn limits_changed(&self) {
+    pub(crate) fn limits_changed(&self) {
         self.limits_changed.notify_all();
     }
 
     /// Stops accepting (on shard 0), lets running requests end and responses leave for at most
     /// [`DRAIN_MAX`], then closes this shard's connections.
-    pub async fn shutdown(&self) {
+    pub(crate) async fn shutdown(&self) {
         self.acceptors.take().iter_mut().for_each(|acceptor| acceptor.close(self));
         self.closing.set();
         self.served.borrow().iter().for_each(|(_, served)| served.client.gone.set());

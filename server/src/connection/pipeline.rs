@@ -18,7 +18,7 @@ use crate::counters::Stopwatch;
 
 /// The requests that run on one connection.
 #[derive(Default)]
-pub struct Pipeline {
+pub(super) struct Pipeline {
     slots: VecDeque<Slot>,
     running: usize,
     running_bytes: usize,
@@ -53,19 +53,19 @@ enum State {
 /// A request that ended its connection.
 #[derive(Debug, thiserror::Error)]
 #[error("{api}: {source}")]
-pub struct Failed {
+pub(super) struct Failed {
     pub api: &'static str,
     pub source: RequestError,
 }
 
 impl Pipeline {
     /// One whose requests are timed.
-    pub fn timed(stopwatch: Stopwatch) -> Pipeline {
+    pub(super) fn timed(stopwatch: Stopwatch) -> Pipeline {
         Pipeline { stopwatch: Some(stopwatch), ..Pipeline::default() }
     }
 
     /// Whether a request of `api` and that size may start now.
-    pub fn admits(&self, api: &Api, request_bytes: usize) -> bool {
+    pub(super) fn admits(&self, api: &Api, request_bytes: usize) -> bool {
         if self.running == 0 {
             return true;
         }
@@ -77,7 +77,7 @@ impl Pipeline {
     }
 
     /// Adds a request that [`admits`](Self::admits) allowed; it starts with the next [`poll`](Self::poll).
-    pub fn start(&mut self, api: &'static Api, request_bytes: usize, handler: HandlerFuture) {
+    pub(super) fn start(&mut self, api: &'static Api, request_bytes: usize, handler: HandlerFuture) {
         debug_assert!(self.admits(api, request_bytes));
         self.barrier = !api.overlaps;
         self.running += 1;
@@ -99,7 +99,7 @@ impl Pipeline {
     /// The first request that asks for the end of the connection. It gets no response and neither
     /// do those behind it, which are dropped: a client must not take a later response for this
     /// one's. Those before it go on.
-    pub fn poll(&mut self, cx: &mut Context<'_>) -> Result<bool, Failed> {
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Result<bool, Failed> {
         self.round += 1;
         let mut progressed = false;
         // One clock read serves all requests that complete together.
@@ -153,7 +153,7 @@ impl Pipeline {
     }
 
     /// Moves the responses that may leave now behind `out`; returns their bytes.
-    pub fn drain(&mut self, out: &mut Vec<Bytes>) -> usize {
+    pub(super) fn drain(&mut self, out: &mut Vec<Bytes>) -> usize {
         let mut bytes = 0;
         while let Some(Slot { state: State::Done(_), round, .. }) = self.slots.front() {
             self.drained_round = Some(*round);
@@ -173,22 +173,22 @@ impl Pipeline {
     }
 
     /// Whether a request still runs that came together with the latest one that was drained.
-    pub fn has_pending_in_round(&self) -> bool {
+    pub(super) fn has_pending_in_round(&self) -> bool {
         self.slots.front().is_some_and(|next| Some(next.round) == self.drained_round)
     }
 
     /// Whether the last response has been drained.
-    pub fn is_over(&self) -> bool {
+    pub(super) fn is_over(&self) -> bool {
         self.is_over
     }
 
     /// Whether nothing runs and nothing waits to be drained.
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }
 
     /// Bytes of the requests that run.
-    pub fn running_bytes(&self) -> usize {
+    pub(super) fn running_bytes(&self) -> usize {
         self.running_bytes
     }
 }

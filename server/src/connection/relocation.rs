@@ -24,14 +24,14 @@ use crate::security::ActiveListener;
 use crate::security::{Session, SessionSnapshot};
 
 /// What a client has sent and was not started yet.
-pub struct PendingInput {
+pub(super) struct PendingInput {
     pub inbox: Inbox,
     /// Of its latest request.
     pub client_id: String,
 }
 
 /// What a connection takes along.
-pub struct ConnectionState {
+pub(super) struct ConnectionState {
     input: PendingInput,
     session_snapshot: SessionSnapshot,
     fetch_session: Option<OpenSession>,
@@ -39,7 +39,7 @@ pub struct ConnectionState {
 
 impl ConnectionState {
     /// Of a connection that was just accepted.
-    pub fn new(config: &BrokerConfig, listener: &ActiveListener) -> ConnectionState {
+    pub(super) fn new(config: &BrokerConfig, listener: &ActiveListener) -> ConnectionState {
         let inbox = Inbox::new(config.request_bytes_max);
         let session_snapshot = Session::new(listener.protocol.has_sasl()).hand_over();
         ConnectionState {
@@ -49,7 +49,7 @@ impl ConnectionState {
         }
     }
 
-    pub fn unpack(self, connections: &Connections) -> (Session, PendingInput) {
+    pub(super) fn unpack(self, connections: &Connections) -> (Session, PendingInput) {
         if let Some(session) = self.fetch_session {
             connections.fetch_sessions.import(session);
         }
@@ -58,7 +58,7 @@ impl ConnectionState {
 }
 
 /// Sends a connection to the shard `to`, where it goes on.
-pub fn depart(
+pub(super) fn depart(
     connections: &Rc<Connections>,
     to: ShardId,
     socket: Socket,
@@ -84,7 +84,7 @@ pub fn depart(
 }
 
 /// Has another shard take over a connection.
-pub fn hand_over(connections: &Rc<Connections>, to: ShardId, arrival: Arrival) {
+pub(super) fn hand_over(connections: &Rc<Connections>, to: ShardId, arrival: Arrival) {
     let (caller, peer) = (Rc::clone(connections), arrival.peer);
     let carry = async move {
         let adopted = call_on(&caller, to, move |there| async move { adopt(&there, arrival) }).await;

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Wake, Waker};
 
 /// See the module. A later request may reuse it: a stale wake costs that one a poll.
-pub struct RequestWaker {
+pub(super) struct RequestWaker {
     signal: Arc<Signal>,
     waker: Waker,
 }
@@ -30,23 +30,23 @@ impl Wake for Signal {
 
 impl RequestWaker {
     /// One that also wakes the `connection`.
-    pub fn new(connection: &Waker) -> RequestWaker {
+    pub(super) fn new(connection: &Waker) -> RequestWaker {
         let signal = Arc::new(Signal { is_woken: AtomicBool::new(false), connection: connection.clone() });
         RequestWaker { waker: Waker::from(Arc::clone(&signal)), signal }
     }
 
     /// The data pointer identifies a task. [`Waker::will_wake`] also compares vtables, which the compiler may duplicate.
-    pub fn wakes(&self, connection: &Waker) -> bool {
+    pub(super) fn wakes(&self, connection: &Waker) -> bool {
         self.signal.connection.data() == connection.data()
     }
 
     /// Whether it was woken since the last call.
-    pub fn take_woken(&self) -> bool {
+    pub(super) fn take_woken(&self) -> bool {
         let is_woken = &self.signal.is_woken;
         is_woken.load(Ordering::Relaxed) && is_woken.swap(false, Ordering::Acquire)
     }
 
-    pub fn context(&self) -> Context<'_> {
+    pub(super) fn context(&self) -> Context<'_> {
         Context::from_waker(&self.waker)
     }
 }

@@ -39,7 +39,7 @@ use crate::security::Transport;
 
 /// Why a connection ended.
 #[derive(Debug, thiserror::Error)]
-pub enum End {
+pub(super) enum End {
     #[error("the client disconnected")]
     Closed,
     #[error("the client disconnected in the middle of a request")]
@@ -82,7 +82,7 @@ pub enum End {
 
 impl End {
     /// The rate-limiting key if this deserves a warning: the client sent something invalid, or blocks others.
-    pub fn warning_kind(&self) -> Option<String> {
+    pub(super) fn warning_kind(&self) -> Option<String> {
         match self {
             End::Closed
             | End::ClosedInside
@@ -111,7 +111,7 @@ impl End {
 }
 
 /// How a connection ends here.
-pub enum Outcome {
+pub(super) enum Outcome {
     Ended(End),
     /// It goes on on another shard.
     Moves(ShardId, PendingInput),
@@ -158,7 +158,7 @@ struct Connection {
 ///
 /// Requests that were received whole before the client closed are carried out: a producer
 /// with acks=0 sends and closes.
-pub async fn serve(
+pub(super) async fn serve(
     connections: Rc<Connections>,
     socket: &Transport,
     client: Rc<Client>,

@@ -95,7 +95,7 @@ fn needed(request: &Request) -> Option<&'static (&'static Api, Operation, Refuse
 }
 
 /// Whether the request needs this check before its handler runs.
-pub fn concerns(request: &Request) -> bool {
+pub(super) fn concerns(request: &Request) -> bool {
     needed(request).is_some()
 }
 
@@ -103,7 +103,7 @@ pub fn concerns(request: &Request) -> bool {
 ///
 /// # Errors
 /// As that.
-pub async fn handle(dispatcher: Rc<Dispatcher>, request: Request) -> Result<Reply, RequestError> {
+pub(super) async fn handle(dispatcher: Rc<Dispatcher>, request: Request) -> Result<Reply, RequestError> {
     match needed(&request) {
         Some((_, operation, refuse))
             if !request.access(&dispatcher.authorizer).allows_cluster(*operation) =>

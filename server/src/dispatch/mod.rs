@@ -26,7 +26,7 @@ use crate::bounds::LOGGED_BYTES_MAX;
 use crate::quota::QuotaManager;
 
 /// The services of each family of handlers.
-pub struct Handlers {
+pub(crate) struct Handlers {
     pub data: Rc<DataServices>,
     pub group: Rc<GroupServices>,
     pub transaction: Rc<TransactionServices>,
@@ -36,7 +36,7 @@ pub struct Handlers {
 }
 
 /// Routes the requests of one shard. It passes each handler the services of its family, and gives no other access to them.
-pub struct Dispatcher {
+pub(crate) struct Dispatcher {
     io: Io,
     authorizer: Authorizer,
     quotas: QuotaManager,
@@ -44,12 +44,17 @@ pub struct Dispatcher {
 }
 
 impl Dispatcher {
-    pub fn new(io: Io, authorizer: Authorizer, quotas: QuotaManager, handlers: Handlers) -> Dispatcher {
+    pub(crate) fn new(
+        io: Io,
+        authorizer: Authorizer,
+        quotas: QuotaManager,
+        handlers: Handlers,
+    ) -> Dispatcher {
         Dispatcher { io, authorizer, quotas, handlers }
     }
 
     /// Handles a SASL token that arrives without a request header, as it does after SaslHandshake version 0.
-    pub fn start_bare_token(&self, client: &Rc<Client>, token: Bytes) -> HandlerFuture {
+    pub(crate) fn start_bare_token(&self, client: &Rc<Client>, token: Bytes) -> HandlerFuture {
         k36_sasl_authenticate::handle_bare_token(&self.handlers.authentication, client, token)
     }
 
@@ -68,7 +73,7 @@ impl Dispatcher {
 
 /// Why a frame ends its connection.
 #[derive(Debug, thiserror::Error)]
-pub enum DispatchError {
+pub(crate) enum DispatchError {
     #[error("malformed request header: {0}")]
     Header(#[from] WireError),
     #[error(
@@ -88,7 +93,7 @@ pub enum DispatchError {
 }
 
 /// Kafka's name for an API, whether or not it is supported.
-pub fn name_of(key: i16) -> Option<String> {
+pub(crate) fn name_of(key: i16) -> Option<String> {
     ApiKey::try_from(key).ok().map(|api| format!("{api:?}"))
 }
 
@@ -96,7 +101,7 @@ pub fn name_of(key: i16) -> Option<String> {
 ///
 /// # Errors
 /// If the API or version is not supported. ApiVersions is always accepted.
-pub fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
+pub(crate) fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
     let peek = RequestPeek::parse(frame)?;
     let Some(api) = api::find(peek.api_key) else {
         let (key, version) = (peek.api_key, peek.api_version);
@@ -112,7 +117,7 @@ pub fn api_of(frame: &[u8]) -> Result<&'static Api, DispatchError> {
 
 /// Whether a request must wait until a cluster member has its metadata. Logins and what is exchanged with the controller cannot:
 /// the metadata comes that way.
-pub fn needs_metadata(api: &Api) -> bool {
+pub(crate) fn needs_metadata(api: &Api) -> bool {
     const INDEPENDENT: [&Api; 9] = [
         &api::k04_leader_and_isr::API,
         &api::k05_stop_replica::API,
@@ -131,7 +136,7 @@ pub fn needs_metadata(api: &Api) -> bool {
 ///
 /// # Errors
 /// As [`api_of`], and if the header is malformed.
-pub fn start(
+pub(crate) fn start(
     dispatcher: &Rc<Dispatcher>,
     client: &Rc<Client>,
     api: &'static Api,
@@ -174,7 +179,7 @@ fn client_id(frame: &[u8]) -> &str {
 
 /// Notes who sent `frame`, for the log line of a request that turns out to be damaged. Clients keep their id,
 /// so this compares and does not copy.
-pub fn note_client_id(noted: &mut String, frame: &[u8]) {
+pub(crate) fn note_client_id(noted: &mut String, frame: &[u8]) {
     let field = frame.get(HEADER_BYTES_MIN..).and_then(<[u8]>::split_first_chunk);
     if let Some((length, id)) = field
         && usize::from(u16::from_be_bytes(*length)) == noted.len()

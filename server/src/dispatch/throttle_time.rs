@@ -60,7 +60,7 @@ fn place(api: &Api, version: i16) -> Option<Place> {
 }
 
 /// Sets the throttle time in a response.
-pub fn set(reply: Reply, api: &Api, version: i16, throttle: Duration) -> Reply {
+pub(super) fn set(reply: Reply, api: &Api, version: i16, throttle: Duration) -> Reply {
     let throttle_ms = i32::try_from(throttle.as_millis()).unwrap_or(i32::MAX);
     let write = |mut frame: Frame| {
         if let Some(piece) = frame.pieces.first_mut() {

@@ -59,7 +59,7 @@ async fn alter_configs(
 
 /// Has the files that placeholders in `stored` name read off the shard, before these settings are validated or applied. Returns whether
 /// there are any.
-pub async fn read_providers(listeners: &Rc<Listeners>, stored: &DynamicConfig) -> bool {
+pub(crate) async fn read_providers(listeners: &Rc<Listeners>, stored: &DynamicConfig) -> bool {
     if !stored.uses_providers() {
         return false;
     }

@@ -18,9 +18,9 @@ use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
 
-pub use alteration::read_providers;
-pub use reconfiguration::{StartError, Started, Startup, start};
-pub use setup::{Setup, SetupError, name_listeners};
+pub(crate) use alteration::read_providers;
+pub(crate) use reconfiguration::{StartError, Started, Startup, start};
+pub(crate) use setup::{Setup, SetupError, name_listeners};
 use thalweg_config::BrokerConfig;
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
 use thalweg_metadata::{ControlPlane, Metadata};
@@ -31,7 +31,7 @@ use crate::connection::Connections;
 use crate::security::{ActiveListener, ListenerSecurity};
 
 /// What shard 0 knows of the listeners.
-pub struct Listeners {
+pub(crate) struct Listeners {
     shard: Rc<Shard>,
     config: Arc<BrokerConfig>,
     metadata: Arc<Metadata>,
@@ -54,7 +54,7 @@ struct Applied {
 }
 
 /// What [`Listeners`] is built from.
-pub struct Dependencies {
+pub(crate) struct Dependencies {
     pub config: Arc<BrokerConfig>,
     pub metadata: Arc<Metadata>,
     pub control_plane: Rc<dyn ControlPlane>,
@@ -72,7 +72,7 @@ impl Deref for Listeners {
 }
 
 impl Listeners {
-    pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<Listeners> {
+    pub(crate) fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<Listeners> {
         let Dependencies { config, metadata, control_plane, connections, connector } = dependencies;
         shard.register(Listeners {
             shard: Rc::clone(shard),
@@ -89,7 +89,7 @@ impl Listeners {
     }
 
     /// Tells that the metadata image has other stored settings of this broker.
-    pub fn stored_settings_changed(&self) {
+    pub(crate) fn stored_settings_changed(&self) {
         self.stored_changed.notify_all();
     }
 
@@ -100,7 +100,7 @@ impl Listeners {
 
 /// Where the work runs that reads files, resolves names and derives keys.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Blocking {
+pub(crate) enum Blocking {
     /// On the shard: a simulation has no other thread.
     #[default]
     Inline,

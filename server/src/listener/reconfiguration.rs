@@ -18,7 +18,7 @@ use crate::connection;
 
 /// What the checks before a start leave for the listeners.
 #[derive(Default)]
-pub struct Startup {
+pub(crate) struct Startup {
     pub blocking: Blocking,
     /// Of the file alone, if it is built already.
     pub of_file: Option<Setup>,
@@ -37,16 +37,16 @@ pub enum StartError {
 }
 
 /// The listeners that are open, with their bound addresses.
-pub struct Started(Vec<(Listener, SocketAddr)>);
+pub(crate) struct Started(Vec<(Listener, SocketAddr)>);
 
 impl Started {
     /// The addresses that clients are given.
-    pub fn endpoints(&self) -> Vec<AdvertisedListener> {
+    pub(crate) fn endpoints(&self) -> Vec<AdvertisedListener> {
         endpoints(self.0.iter().map(|(listener, bound)| (listener, *bound)))
     }
 
     /// One log line per listener.
-    pub fn announce(&self) {
+    pub(crate) fn announce(&self) {
         for (listener, bound) in &self.0 {
             let advertised = match endpoints([(listener, *bound)].into_iter()).pop() {
                 Some(endpoint) => format!("advertised as {}:{}", endpoint.host, endpoint.port),
@@ -61,7 +61,7 @@ impl Started {
 ///
 /// # Errors
 /// [`StartError`].
-pub async fn start(listeners: &Rc<Listeners>, startup: Startup) -> Result<Started, StartError> {
+pub(crate) async fn start(listeners: &Rc<Listeners>, startup: Startup) -> Result<Started, StartError> {
     let Startup { blocking, mut of_file } = startup;
     let _lock = listeners.lock.acquire(1).await;
     if !listeners.config.applies_stored_listeners {

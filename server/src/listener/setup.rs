@@ -38,7 +38,7 @@ pub enum SetupError {
 }
 
 /// See the module.
-pub struct Setup {
+pub(crate) struct Setup {
     pub(super) stored: StoredListeners,
     pub(super) listeners: Vec<Arc<ListenerSecurity>>,
     /// Index of the inter-broker listener.
@@ -55,7 +55,7 @@ impl Setup {
     ///
     /// # Errors
     /// The first setting that cannot be applied.
-    pub fn build(
+    pub(crate) fn build(
         file: &BrokerConfig,
         stored: StoredListeners,
         connects_to_brokers: bool,
@@ -113,7 +113,7 @@ fn token_rules(listener: &Listener) -> Option<&TokenRules> {
 }
 
 /// Listeners without a host are advertised by this machine's name. Asking for it may take seconds.
-pub fn name_listeners(listeners: &mut [Listener]) {
+pub(crate) fn name_listeners(listeners: &mut [Listener]) {
     let mut name = None;
     for listener in listeners {
         if let Some((host @ None, _)) = &mut listener.advertised {

@@ -30,7 +30,7 @@ pub(super) struct Family<'a> {
 }
 
 impl Exposition {
-    pub fn family(&mut self, kind: Kind, name: &'static str, help: &'static str) -> Family<'_> {
+    pub(super) fn family(&mut self, kind: Kind, name: &'static str, help: &'static str) -> Family<'_> {
         let kind = match kind {
             Kind::Counter => "counter",
             Kind::Gauge => "gauge",
@@ -41,26 +41,26 @@ impl Exposition {
     }
 
     /// A metric with one sample.
-    pub fn counter(&mut self, name: &'static str, help: &'static str, value: impl Display) {
+    pub(super) fn counter(&mut self, name: &'static str, help: &'static str, value: impl Display) {
         self.family(Kind::Counter, name, help).sample(&[], value);
     }
 
     /// As [`counter`](Self::counter), for what also falls.
-    pub fn gauge(&mut self, name: &'static str, help: &'static str, value: impl Display) {
+    pub(super) fn gauge(&mut self, name: &'static str, help: &'static str, value: impl Display) {
         self.family(Kind::Gauge, name, help).sample(&[], value);
     }
 
-    pub fn finish(self) -> String {
+    pub(super) fn finish(self) -> String {
         self.0
     }
 }
 
 impl Family<'_> {
-    pub fn sample(&mut self, labels: Labels<'_>, value: impl Display) {
+    pub(super) fn sample(&mut self, labels: Labels<'_>, value: impl Display) {
         self.line("", labels, None, value);
     }
 
-    pub fn histogram(&mut self, labels: Labels<'_>, durations: &Durations) {
+    pub(super) fn histogram(&mut self, labels: Labels<'_>, durations: &Durations) {
         let mut below = 0;
         for (bound, count) in BUCKET_BOUNDS.iter().zip(durations.buckets) {
             below += count;

@@ -15,12 +15,12 @@ pub(super) enum Hosts {
 
 impl Hosts {
     /// For a listener that is `configured` with this host, and `bound` to that address.
-    pub fn of(configured: &str, bound: SocketAddr) -> Hosts {
+    pub(super) fn of(configured: &str, bound: SocketAddr) -> Hosts {
         if bound.ip().to_canonical().is_loopback() { Hosts::Local(configured.to_owned()) } else { Hosts::Any }
     }
 
     /// Whether a request with this line and these headers is answered. One without the header is: browsers always send it.
-    pub fn admit(&self, head: &[u8]) -> bool {
+    pub(super) fn admit(&self, head: &[u8]) -> bool {
         let Hosts::Local(configured) = self else { return true };
         let head = String::from_utf8_lossy(head);
         let headers = head.lines().skip(1).take_while(|line| !line.is_empty());

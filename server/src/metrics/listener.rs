@@ -21,7 +21,7 @@ struct HttpConnection {
 }
 
 /// Serves HTTP at `listener` (host and port) until the process exits. If that fails, the broker continues without it.
-pub fn listen(listener: Option<&(String, u16)>, source: Source) {
+pub(crate) fn listen(listener: Option<&(String, u16)>, source: Source) {
     let Some((host, port)) = listener else { return };
     let started = bind(host, *port).and_then(|socket| {
         let address = socket.local_addr()?;

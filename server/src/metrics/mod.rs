@@ -30,9 +30,9 @@ mod view;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
-pub use listener::listen;
-pub use sample::{Sampler, serve_samples};
-pub use view::Source;
+pub(crate) use listener::listen;
+pub(crate) use sample::{Sampler, serve_samples};
+pub(crate) use view::Source;
 
 use sample_request::SampleRequest;
 
@@ -41,7 +41,7 @@ use thalweg_lifecycle::NotReady;
 
 /// The state that a shard shares with the HTTP threads.
 #[derive(Default)]
-pub struct ShardMetrics {
+pub(crate) struct ShardMetrics {
     pub counters: Arc<Counters>,
     sample_request: SampleRequest,
     is_serving: AtomicBool,
@@ -50,22 +50,22 @@ pub struct ShardMetrics {
 
 impl ShardMetrics {
     /// Those of all shards, in their order.
-    pub fn of_shards(shards: u16) -> Vec<Arc<ShardMetrics>> {
+    pub(crate) fn of_shards(shards: u16) -> Vec<Arc<ShardMetrics>> {
         (0..shards).map(|_| Arc::default()).collect()
     }
 
     /// Sets whether the broker serves clients. Called on shard 0.
-    pub fn set_serving(&self, is_serving: bool) {
+    pub(crate) fn set_serving(&self, is_serving: bool) {
         self.is_serving.store(is_serving, Ordering::Relaxed);
     }
 
     /// Sets why a running cluster member is not ready, if it is not. Called on shard 0.
-    pub fn set_not_ready(&self, why: Option<NotReady>) {
+    pub(crate) fn set_not_ready(&self, why: Option<NotReady>) {
         *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner) = why;
     }
 
     /// What [`set_not_ready`](Self::set_not_ready) said last.
-    pub fn not_ready(&self) -> Option<NotReady> {
+    pub(crate) fn not_ready(&self) -> Option<NotReady> {
         *self.not_ready.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

@@ -16,7 +16,7 @@ pub(super) struct Replicas {
 }
 
 impl Replicas {
-    pub fn of(image: &MetadataImage) -> Replicas {
+    pub(super) fn of(image: &MetadataImage) -> Replicas {
         let mut found = Replicas::default();
         let me = image.broker.id;
         for topic in image.topics() {

@@ -67,7 +67,7 @@ pub(super) struct Partition {
 }
 
 /// The parts of a shard that are sampled.
-pub struct Sampler {
+pub(crate) struct Sampler {
     pub shard: Rc<Shard>,
     pub metadata: Arc<Metadata>,
     pub metrics: Arc<ShardMetrics>,
@@ -76,7 +76,7 @@ pub struct Sampler {
 }
 
 /// Serves sample requests until the shard stops.
-pub async fn serve_samples(sampler: Rc<Sampler>) {
+pub(crate) async fn serve_samples(sampler: Rc<Sampler>) {
     let mut traffic = TrafficSums::default();
     loop {
         sampler.metrics.sample_request.requested().await;

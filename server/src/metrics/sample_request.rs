@@ -38,7 +38,7 @@ impl SampleRequest {
     }
 
     /// Requests a sample, unless the last one is still fresh.
-    pub fn request(&self) {
+    pub(super) fn request(&self) {
         let mut state = self.state();
         if state.latest.as_ref().is_some_and(|(at, _)| at.elapsed() < SAMPLE_FRESH) {
             return;
@@ -52,7 +52,7 @@ impl SampleRequest {
     }
 
     /// Waits until `deadline` for the requested sample, if one was requested.
-    pub fn wait(&self, deadline: Instant) -> SampleResponse {
+    pub(super) fn wait(&self, deadline: Instant) -> SampleResponse {
         let timeout = deadline.saturating_duration_since(Instant::now());
         let waited = self.answered.wait_timeout_while(self.state(), timeout, |state| state.is_requested);
         let (state, _) = waited.unwrap_or_else(PoisonError::into_inner);
@@ -63,7 +63,7 @@ impl SampleRequest {
     }
 
     /// On the shard: ready once somebody asks. One task waits.
-    pub async fn requested(&self) {
+    pub(super) async fn requested(&self) {
         poll_fn(|cx| {
             let mut state = self.state();
             if state.is_requested {
@@ -76,7 +76,7 @@ impl SampleRequest {
     }
 
     /// On the shard: the response.
-    pub fn respond(&self, sample: Sample) {
+    pub(super) fn respond(&self, sample: Sample) {
         let mut state = self.state();
         state.latest = Some((Instant::now(), Arc::new(sample)));
         state.is_requested = false;

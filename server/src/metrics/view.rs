@@ -20,7 +20,7 @@ use crate::api::{APIS, Api};
 use crate::bounds::SAMPLE_TIMEOUT;
 
 /// Where a view comes from.
-pub struct Source {
+pub(crate) struct Source {
     pub metadata: Arc<Metadata>,
     pub shards: Vec<Arc<ShardMetrics>>,
     /// When the process started.
@@ -78,17 +78,17 @@ impl Source {
 }
 
 impl View<'_> {
-    pub fn samples(&self) -> impl Iterator<Item = &Sample> {
+    pub(super) fn samples(&self) -> impl Iterator<Item = &Sample> {
         self.responses.iter().filter_map(|answer| answer.sample.as_deref())
     }
 
     /// A number of all shards together.
-    pub fn sum(&self, of: impl Fn(&Sample) -> u64) -> u64 {
+    pub(super) fn sum(&self, of: impl Fn(&Sample) -> u64) -> u64 {
         self.samples().map(of).sum()
     }
 
     /// The requests of every API that somebody has used.
-    pub fn requests(&self) -> Vec<ApiRequests> {
+    pub(super) fn requests(&self) -> Vec<ApiRequests> {
         let of_api = |api: &&'static Api| {
             let mut found = ApiRequests { name: api.name, answered: Durations::default(), closed: 0 };
             for requests in self.source.shards.iter().filter_map(|shard| shard.counters.requests(api.key)) {
@@ -102,7 +102,7 @@ impl View<'_> {
     }
 
     /// Every configured log directory. One that no shard has did not open.
-    pub fn directories(&self) -> BTreeMap<&Path, Directory<'_>> {
+    pub(super) fn directories(&self) -> BTreeMap<&Path, Directory<'_>> {
         let config = &self.image.config;
         let mut all: BTreeMap<&Path, Directory<'_>> =
             config.log_dirs.iter().map(|dir| (dir.as_path(), Directory::default())).collect();
@@ -122,14 +122,14 @@ impl View<'_> {
     }
 
     /// What producers and consumers did.
-    pub fn all_traffic(&self) -> Traffic {
+    pub(super) fn all_traffic(&self) -> Traffic {
         let mut all = Traffic::default();
         self.samples().for_each(|sample| all += sample.traffic.all);
         all
     }
 
     /// The same for each topic.
-    pub fn traffic(&self) -> HashMap<Uuid, Traffic> {
+    pub(super) fn traffic(&self) -> HashMap<Uuid, Traffic> {
         let mut traffic: HashMap<Uuid, Traffic> = HashMap::new();
         for (topic, more) in self.samples().flat_map(|sample| &sample.traffic.by_topic) {
             *traffic.entry(*topic).or_default() += *more;
@@ -138,13 +138,13 @@ impl View<'_> {
     }
 
     /// The offset after the last that consumers may see, of every partition with a replica here.
-    pub fn ends(&self) -> HashMap<PartitionId, i64> {
+    pub(super) fn ends(&self) -> HashMap<PartitionId, i64> {
         let partitions = self.samples().flat_map(|sample| &sample.partitions);
         partitions.map(|partition| (partition.id, partition.high_watermark)).collect()
     }
 
     /// Whether this broker decides on the metadata.
-    pub fn is_controller(&self) -> bool {
+    pub(super) fn is_controller(&self) -> bool {
         self.image.controller() == Some(self.image.broker.id)
     }
 }

@@ -8,7 +8,7 @@ use super::rate::as_millis;
 
 /// What is left for one client. It begins full.
 #[derive(Debug, Default)]
-pub struct Bucket(Option<Level>);
+pub(super) struct Bucket(Option<Level>);
 
 #[derive(Debug, Clone, Copy)]
 struct Level {
@@ -23,7 +23,7 @@ impl Bucket {
     ///
     /// # Errors
     /// How long it takes until there are some, ms.
-    pub fn take(&mut self, windows: Windows, limit: f64, tokens: f64, now_ms: u64) -> Result<(), u64> {
+    pub(super) fn take(&mut self, windows: Windows, limit: f64, tokens: f64, now_ms: u64) -> Result<(), u64> {
         let left = self.level(windows, limit, now_ms);
         if left < 0.0 {
             return Err(missing_ms(left, limit));
@@ -33,14 +33,14 @@ impl Bucket {
     }
 
     /// Takes `tokens` whether there are any or not; how long it takes then until there are some, ms.
-    pub fn force(&mut self, windows: Windows, limit: f64, tokens: f64, now_ms: u64) -> u64 {
+    pub(super) fn force(&mut self, windows: Windows, limit: f64, tokens: f64, now_ms: u64) -> u64 {
         let left = self.level(windows, limit, now_ms) - tokens;
         self.set(windows, limit, left, now_ms);
         if left < 0.0 { missing_ms(left, limit) } else { 0 }
     }
 
     /// Whether it is full again, so that a new one would say the same.
-    pub fn is_expired(&self, now_ms: u64) -> bool {
+    pub(super) fn is_expired(&self, now_ms: u64) -> bool {
         self.0.is_none_or(|level| now_ms >= level.full_at_ms)
     }
 

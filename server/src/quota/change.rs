@@ -10,7 +10,7 @@ use super::quota_state::QuotaState;
 
 /// Applies the `wanted` changes with `make`. It first calls `make` in validate-only mode, so that invalid changes cost
 /// no tokens. `partitions` returns the number of partitions of a result.
-pub async fn change<W: Clone, T, E: From<ChangeError>>(
+pub(crate) async fn change<W: Clone, T, E: From<ChangeError>>(
     quota_state: &QuotaState,
     (is_strict, now): (bool, Monotonic),
     wanted: Vec<W>,

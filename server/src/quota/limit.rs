@@ -13,14 +13,18 @@ use thalweg_metadata::quota::{Entity, Name};
 
 /// Who shares a quota.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Owner {
+pub(crate) struct Owner {
     /// Empty: whoever it is.
     pub user: String,
     pub client_id: String,
 }
 
 /// The quota of `user` with `client_id`, as far as `quota_of` knows one. A client without an id has only those of its user.
-pub fn limit(user: &str, client_id: &str, quota_of: impl Fn(&Entity) -> Option<f64>) -> Option<(f64, Owner)> {
+pub(super) fn limit(
+    user: &str,
+    client_id: &str,
+    quota_of: impl Fn(&Entity) -> Option<f64>,
+) -> Option<(f64, Owner)> {
     let named = |name: &str| Name::Is(name.to_owned());
     let both = [
         Entity::Both(named(user), named(client_id)),

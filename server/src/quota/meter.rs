@@ -20,7 +20,7 @@ use crate::bounds::METERS_MAX;
 
 /// What one owner of a quota has used.
 #[derive(Debug, Default)]
-pub struct Meter {
+pub(crate) struct Meter {
     rate: Mutex<Rate>,
     /// Used, and not in the rate yet.
     beside: AtomicI64,
@@ -28,7 +28,7 @@ pub struct Meter {
 
 impl Meter {
     /// Records `amount`, and returns the resulting throttle time.
-    pub fn charge(&self, windows: Windows, limit: f64, amount: i64, now: Monotonic) -> Duration {
+    pub(crate) fn charge(&self, windows: Windows, limit: f64, amount: i64, now: Monotonic) -> Duration {
         self.beside.fetch_add(amount, Ordering::Relaxed);
         let Some(mut rate) = self.try_rate() else { return Duration::ZERO };
         let now_ms = millis(now);
@@ -43,7 +43,13 @@ impl Meter {
     ///
     /// # Errors
     /// The throttle time. Nothing is recorded.
-    pub fn offer(&self, windows: Windows, limit: f64, amount: i64, now: Monotonic) -> Result<(), Duration> {
+    pub(crate) fn offer(
+        &self,
+        windows: Windows,
+        limit: f64,
+        amount: i64,
+        now: Monotonic,
+    ) -> Result<(), Duration> {
         let Some(mut rate) = self.try_rate() else {
             self.beside.fetch_add(amount, Ordering::Relaxed);
             return Ok(());
@@ -75,17 +81,23 @@ fn millis(now: Monotonic) -> u64 {
 
 /// The remaining mutation tokens of a quota owner. It is rarely used, so callers wait for the lock.
 #[derive(Debug, Default)]
-pub struct MutationMeter(Mutex<Bucket>);
+pub(crate) struct MutationMeter(Mutex<Bucket>);
 
 impl MutationMeter {
     /// # Errors
     /// As [`Bucket::take`].
-    pub fn take(&self, windows: Windows, limit: f64, tokens: f64, now: Monotonic) -> Result<(), Duration> {
+    pub(crate) fn take(
+        &self,
+        windows: Windows,
+        limit: f64,
+        tokens: f64,
+        now: Monotonic,
+    ) -> Result<(), Duration> {
         self.bucket().take(windows, limit, tokens, millis(now)).map_err(Duration::from_millis)
     }
 
     /// As [`Bucket::force`].
-    pub fn force(&self, windows: Windows, limit: f64, tokens: f64, now: Monotonic) -> Duration {
+    pub(crate) fn force(&self, windows: Windows, limit: f64, tokens: f64, now: Monotonic) -> Duration {
         Duration::from_millis(self.bucket().force(windows, limit, tokens, millis(now)))
     }
 
@@ -95,7 +107,7 @@ impl MutationMeter {
 }
 
 /// What can be forgotten once a new one would say the same.
-pub trait Expiring: Default {
+pub(crate) trait Expiring: Default {
     fn is_expired(&self, windows: Windows, now: Monotonic) -> bool;
 }
 
@@ -114,7 +126,7 @@ impl Expiring for MutationMeter {
 
 /// The meters of one kind of quota.
 #[derive(Debug)]
-pub struct MeterTable<T>(Mutex<Kept<T>>);
+pub(crate) struct MeterTable<T>(Mutex<Kept<T>>);
 
 #[derive(Debug)]
 struct Kept<T> {
@@ -141,7 +153,7 @@ const TIDY_MIN: usize = 64;
 
 impl<T: Expiring> MeterTable<T> {
     /// The meter of `owner`. Those who come when there are too many share one.
-    pub fn meter(&self, owner: Owner, windows: Windows, now: Monotonic) -> Arc<T> {
+    pub(crate) fn meter(&self, owner: Owner, windows: Windows, now: Monotonic) -> Arc<T> {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(meter) = kept.meters.get(&owner) {
             return Arc::clone(meter);
@@ -168,7 +180,7 @@ impl<T: Expiring> MeterTable<T> {
 
 /// All meters of a broker, shared by its shards.
 #[derive(Debug, Default)]
-pub struct Meters {
+pub(crate) struct Meters {
     pub produce: MeterTable<Meter>,
     pub fetch: MeterTable<Meter>,
     pub request: MeterTable<Meter>,

@@ -15,8 +15,8 @@ mod meter;
 mod quota_state;
 mod rate;
 
-pub use change::change;
-pub use meter::Meters;
-pub use quota_state::{ClientQuotas, QuotaManager, QuotaState, Usage};
-pub use rate::Rate;
-pub use thalweg_metadata::quota::{Entity, InvalidQuota, Kind, check_address, value_of};
+pub(crate) use change::change;
+pub(crate) use meter::Meters;
+pub(crate) use quota_state::{ClientQuotas, QuotaManager, QuotaState, Usage};
+pub(crate) use rate::Rate;
+pub(crate) use thalweg_metadata::quota::{Entity, InvalidQuota, Kind, check_address, value_of};

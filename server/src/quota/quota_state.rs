@@ -22,7 +22,7 @@ const PERCENT: f64 = 10_000_000.0;
 
 /// See the module.
 #[derive(Default)]
-pub struct QuotaState {
+pub(crate) struct QuotaState {
     /// What was found for the latest request that had a quota.
     found: RefCell<Option<Rc<ClientQuotas>>>,
     /// The quotas of the request that is being handled, if it is one that nothing overlaps.
@@ -35,7 +35,7 @@ pub struct QuotaState {
 }
 
 /// The quotas of a user and client id.
-pub struct ClientQuotas {
+pub(crate) struct ClientQuotas {
     /// Of the metadata's quotas.
     version: u64,
     user: Option<String>,
@@ -61,12 +61,12 @@ impl Quota<Meter> {
 
 impl QuotaState {
     /// When the connection is read from again, if it is not now.
-    pub fn muted_until(&self, now: Monotonic) -> Option<Monotonic> {
+    pub(crate) fn muted_until(&self, now: Monotonic) -> Option<Monotonic> {
         Some(self.muted_until.get()).filter(|until| *until > now)
     }
 
     /// Record bytes that a Fetch may answer with: what is more would be too much by itself.
-    pub fn fetch_bytes_max(&self) -> i32 {
+    pub(crate) fn fetch_bytes_max(&self) -> i32 {
         let current = self.current.borrow();
         let quota = current.as_ref().and_then(|found| found.fetch.as_ref());
         quota
@@ -76,7 +76,7 @@ impl QuotaState {
     }
 
     /// Whether a Fetch may return this many record bytes. If not, the response is empty and the client is throttled.
-    pub fn fetch(&self, bytes: usize, now: Monotonic) -> bool {
+    pub(crate) fn fetch(&self, bytes: usize, now: Monotonic) -> bool {
         let current = self.current.borrow();
         let Some(quota) = current.as_ref().and_then(|found| found.fetch.as_ref()) else { return true };
         let bytes = i64::try_from(bytes).unwrap_or(i64::MAX);
@@ -90,13 +90,13 @@ impl QuotaState {
     }
 
     /// Whether changes of topics cost the client something.
-    pub fn limits_mutations(&self) -> bool {
+    pub(crate) fn limits_mutations(&self) -> bool {
         self.current.borrow().as_ref().is_some_and(|found| found.mutation.is_some())
     }
 
     /// Charges for created or deleted partitions. Returns false if a strict quota rejects the change; otherwise the
     /// client is throttled afterwards.
-    pub fn pay(&self, partitions: usize, is_strict: bool, now: Monotonic) -> bool {
+    pub(crate) fn pay(&self, partitions: usize, is_strict: bool, now: Monotonic) -> bool {
         let current = self.current.borrow();
         let Some(quota) = current.as_ref().and_then(|found| found.mutation.as_ref()) else { return true };
         let tokens = f64::from(u32::try_from(partitions).unwrap_or(u32::MAX));
@@ -111,7 +111,7 @@ impl QuotaState {
     }
 
     /// What is being handled is for another broker.
-    pub fn exempt(&self) {
+    pub(crate) fn exempt(&self) {
         self.is_exempt.set(self.current.borrow().is_some());
     }
 }
@@ -161,7 +161,7 @@ fn with_meter<T: Expiring>(
 }
 
 /// What a request has used.
-pub struct Usage {
+pub(crate) struct Usage {
     /// [`Kind::Produce`] and [`Kind::Fetch`] for those APIs, [`Kind::Mutation`] for all others.
     pub kind: Kind,
     pub request_bytes: usize,
@@ -172,21 +172,21 @@ pub struct Usage {
 }
 
 /// What the handler of a request has reported through its [`QuotaState`].
-pub struct Reported {
+pub(crate) struct Reported {
     throttle: Duration,
     is_exempt: bool,
 }
 
 impl QuotaState {
     /// Lets the handler that starts now see `quotas`, unless its request may overlap with others.
-    pub fn begin_request(&self, quotas: &Rc<ClientQuotas>, overlaps: bool) {
+    pub(crate) fn begin_request(&self, quotas: &Rc<ClientQuotas>, overlaps: bool) {
         if !overlaps {
             self.current.replace(Some(Rc::clone(quotas)));
         }
     }
 
     /// Ends what [`begin_request`](Self::begin_request) began, whether the handler has succeeded or not.
-    pub fn end_request(&self, overlaps: bool) -> Reported {
+    pub(crate) fn end_request(&self, overlaps: bool) -> Reported {
         let mut throttle = Duration::ZERO;
         if !overlaps {
             self.current.take();
@@ -197,7 +197,7 @@ impl QuotaState {
 }
 
 /// Finds the quotas of clients and charges their requests. There is one per shard; the meters are shared by all.
-pub struct QuotaManager {
+pub(crate) struct QuotaManager {
     io: Io,
     config: QuotaConfig,
     metadata: Arc<Metadata>,
@@ -206,7 +206,7 @@ pub struct QuotaManager {
 }
 
 impl QuotaManager {
-    pub fn new(
+    pub(crate) fn new(
         io: Io,
         config: QuotaConfig,
         metadata: Arc<Metadata>,
@@ -217,7 +217,7 @@ impl QuotaManager {
     }
 
     /// The quotas of a client, if it has any. `user` is not called on a broker that has never had a quota.
-    pub fn find(
+    pub(crate) fn find(
         &self,
         quota_state: &QuotaState,
         user: impl FnOnce() -> Option<String>,
@@ -239,7 +239,7 @@ impl QuotaManager {
     }
 
     /// Charges a completed request. Returns the throttle time, for which the connection is muted.
-    pub fn charge(
+    pub(crate) fn charge(
         &self,
         quota_state: &QuotaState,
         quotas: &ClientQuotas,

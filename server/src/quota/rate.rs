@@ -10,13 +10,13 @@ struct Sample {
 
 /// What was used in the latest samples. A sample begins with the first use after the one before has ended.
 #[derive(Debug, Default)]
-pub struct Rate {
+pub(crate) struct Rate {
     samples: Vec<Sample>,
     current: usize,
 }
 
 impl Rate {
-    pub fn record(&mut self, windows: Windows, amount: i64, now_ms: u64) {
+    pub(crate) fn record(&mut self, windows: Windows, amount: i64, now_ms: u64) {
         let is_complete = |sample: &Sample| now_ms.saturating_sub(sample.start_ms) >= windows.size_ms;
         let fresh = Sample { start_ms: now_ms, sum: 0 };
         if self.samples.get(self.current).is_some_and(is_complete) {
@@ -34,7 +34,7 @@ impl Rate {
 
     /// How long nothing may be used for the rate to fall to `limit` a second, ms; 0 where it is not above. A limit of 0 or less
     /// is none, as with Kafka.
-    pub fn throttle_ms(&mut self, windows: Windows, limit: f64, now_ms: u64) -> u64 {
+    pub(crate) fn throttle_ms(&mut self, windows: Windows, limit: f64, now_ms: u64) -> u64 {
         if limit <= 0.0 {
             return 0;
         }
@@ -51,12 +51,12 @@ impl Rate {
     }
 
     /// Whether nothing counts any more, so that a new one would say the same.
-    pub fn is_expired(&self, windows: Windows, now_ms: u64) -> bool {
+    pub(crate) fn is_expired(&self, windows: Windows, now_ms: u64) -> bool {
         self.samples.iter().all(|sample| now_ms.saturating_sub(sample.start_ms) >= windows.span_ms())
     }
 
     /// Whether anything was used lately.
-    pub fn is_quiet(&mut self, windows: Windows, now_ms: u64) -> bool {
+    pub(crate) fn is_quiet(&mut self, windows: Windows, now_ms: u64) -> bool {
         self.forget(windows, now_ms);
         self.samples.iter().all(|sample| sample.sum == 0)
     }
@@ -82,7 +82,7 @@ fn millis(ms: u64) -> f64 {
 
 /// Rounded, and as a response can say it.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the value is clamped first")]
-pub fn as_millis(ms: f64) -> u64 {
+pub(super) fn as_millis(ms: f64) -> u64 {
     (ms + 0.5).floor().clamp(0.0, f64::from(i32::MAX)) as u64
 }
 

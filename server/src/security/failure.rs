@@ -12,7 +12,7 @@ use crate::bounds::{LOG_REPEAT_INTERVAL, LOGGED_BYTES_MAX, LOGIN_FAILURES_LOGGED
 static RECENT: Mutex<Recent> = Mutex::new(Recent { logged: Vec::new(), suppressed: 0 });
 
 /// A login that was refused.
-pub struct LoginFailure<'a> {
+pub(crate) struct LoginFailure<'a> {
     pub peer: SocketAddr,
     pub listener: &'a str,
     pub mechanism: &'a str,
@@ -23,7 +23,7 @@ pub struct LoginFailure<'a> {
 
 impl LoginFailure<'_> {
     /// Logs it at INFO as Kafka does, or at DEBUG if it is beyond the rate.
-    pub fn log(&self, now: Monotonic) {
+    pub(crate) fn log(&self, now: Monotonic) {
         let LoginFailure { peer, listener, reason, .. } = *self;
         let shortened = |text: &str| text.chars().take(LOGGED_BYTES_MAX).collect::<String>();
         let (user, mechanism) = (shortened(self.user), shortened(self.mechanism));

@@ -10,7 +10,7 @@ use thalweg_net::Acceptor;
 use super::KeyRing;
 
 /// A listener from when it is added until it is removed. Its connections share it, on all shards.
-pub struct ActiveListener {
+pub(crate) struct ActiveListener {
     /// In upper case.
     pub name: String,
     pub protocol: Protocol,
@@ -21,7 +21,7 @@ pub struct ActiveListener {
 }
 
 /// The settings of a listener, and what was loaded for them.
-pub struct ListenerSecurity {
+pub(crate) struct ListenerSecurity {
     pub settings: Listener,
     pub tls: Option<Acceptor>,
     /// Where clients log in with signed tokens.
@@ -29,7 +29,7 @@ pub struct ListenerSecurity {
 }
 
 impl ActiveListener {
-    pub fn new(security: Arc<ListenerSecurity>) -> ActiveListener {
+    pub(crate) fn new(security: Arc<ListenerSecurity>) -> ActiveListener {
         ActiveListener {
             name: security.settings.name.clone(),
             protocol: security.settings.protocol,
@@ -40,30 +40,30 @@ impl ActiveListener {
     }
 
     /// What a handshake or a login that begins now is checked against.
-    pub fn security(&self) -> Arc<ListenerSecurity> {
+    pub(crate) fn security(&self) -> Arc<ListenerSecurity> {
         self.security.load_full()
     }
 
     /// Whether new connections are refused.
-    pub fn is_suspended(&self) -> bool {
+    pub(crate) fn is_suspended(&self) -> bool {
         self.is_suspended.load(Ordering::Relaxed)
     }
 
     /// Whether its connections are to be closed.
-    pub fn is_removed(&self) -> bool {
+    pub(crate) fn is_removed(&self) -> bool {
         self.is_removed.load(Ordering::Acquire)
     }
 
     /// Applies to handshakes and logins that begin from now on.
-    pub fn set_security(&self, security: Arc<ListenerSecurity>) {
+    pub(crate) fn set_security(&self, security: Arc<ListenerSecurity>) {
         self.security.store(security);
     }
 
-    pub fn set_suspended(&self, is_suspended: bool) {
+    pub(crate) fn set_suspended(&self, is_suspended: bool) {
         self.is_suspended.store(is_suspended, Ordering::Relaxed);
     }
 
-    pub fn mark_removed(&self) {
+    pub(crate) fn mark_removed(&self) {
         self.is_removed.store(true, Ordering::Release);
     }
 }

@@ -13,19 +13,18 @@ mod pace;
 mod plain;
 mod session;
 
-pub use bearer::{KeyRing, KeyRingError, Refusal, TokenIdentity, validate as validate_token};
-pub use failure::LoginFailure;
-pub use listener::{ActiveListener, ListenerSecurity};
-pub use pace::LoginPace;
-pub use session::{ANONYMOUS, Authenticator, Session, SessionSnapshot, Step};
-pub use thalweg_net::{
+pub(crate) use bearer::{KeyRing, KeyRingError, Refusal, TokenIdentity, validate as validate_token};
+pub(crate) use failure::LoginFailure;
+pub(crate) use listener::{ActiveListener, ListenerSecurity};
+pub(crate) use pace::LoginPace;
+pub(crate) use session::{ANONYMOUS, Authenticator, Session, SessionSnapshot, Step};
+pub(crate) use thalweg_net::{
     Acceptor, Connector, ConnectorError, Encryption, TlsError, Transport, TrialClient,
-    connect_tls as shake_hands_as_client,
 };
-pub use thalweg_security::{Denied, scram};
+pub(crate) use thalweg_security::{Denied, scram};
 
 /// The name of an authenticated user.
-pub type User = String;
+pub(crate) type User = String;
 
 /// Entry point for the fuzz target: feeds bytes to every parser of credentials.
 pub fn parse(bytes: &[u8]) {

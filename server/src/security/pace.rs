@@ -12,7 +12,7 @@ use thalweg_engine::reactor::sync::Semaphore;
 use crate::bounds::{LOGIN_PAUSE_FACTOR, LOGIN_PAUSE_MAX, LOGIN_SLICE, LOGIN_STEP_COST_MIN};
 
 /// See the module. One for each shard.
-pub struct LoginPace {
+pub(crate) struct LoginPace {
     lock: Semaphore,
     /// Since the last pause.
     spent: Cell<Duration>,
@@ -26,7 +26,7 @@ impl Default for LoginPace {
 
 impl LoginPace {
     /// Runs one step of a login when the pace allows it.
-    pub async fn run<T>(&self, io: &Io, step: impl FnOnce() -> T) -> T {
+    pub(crate) async fn run<T>(&self, io: &Io, step: impl FnOnce() -> T) -> T {
         let _lock = self.lock.acquire(1).await;
         if self.spent.get() >= LOGIN_SLICE {
             io.sleep((self.spent.get() * LOGIN_PAUSE_FACTOR).min(LOGIN_PAUSE_MAX)).await;

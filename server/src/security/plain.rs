@@ -10,7 +10,7 @@ use super::User;
 ///
 /// # Errors
 /// [`Denied`].
-pub fn validate(token: &[u8], users: &BTreeMap<String, Secret>) -> Result<User, Denied> {
+pub(super) fn validate(token: &[u8], users: &BTreeMap<String, Secret>) -> Result<User, Denied> {
     let malformed = Denied::Malformed("Invalid SASL/PLAIN response: expected 3 tokens");
     let text = std::str::from_utf8(token).map_err(|_not_text| malformed.clone())?;
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
@@ -31,7 +31,7 @@ pub fn validate(token: &[u8], users: &BTreeMap<String, Secret>) -> Result<User, 
 }
 
 /// The user that a token names. Empty for a malformed one, in which the password could be anywhere.
-pub fn claimed_user(token: &[u8]) -> User {
+pub(super) fn claimed_user(token: &[u8]) -> User {
     let parts: Vec<&[u8]> = token.splitn(4, |byte| *byte == 0).collect();
     let [_, user, _] = parts[..] else { return User::new() };
     String::from_utf8_lossy(user).into_owned()

@@ -22,7 +22,7 @@ const OPEN_TO_ALL: [i16; 3] = [18, 17, 36];
 
 /// One connection's authentication.
 #[derive(Default)]
-pub struct Session {
+pub(crate) struct Session {
     state: RefCell<State>,
     /// The authenticated user. Re-authentication cannot change it.
     known: OnceCell<User>,
@@ -65,7 +65,7 @@ enum State {
 }
 
 /// The authentication state of a connection that is moving to another shard.
-pub struct SessionSnapshot {
+pub(crate) struct SessionSnapshot {
     state: State,
     known: Option<User>,
     mechanism: Option<Mechanism>,
@@ -74,14 +74,14 @@ pub struct SessionSnapshot {
 
 /// What to do after a token.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Step {
+pub(crate) enum Step {
     Continue(Vec<u8>),
     /// Authenticated, for as long as this.
     Done(Vec<u8>, Option<Duration>),
 }
 
 /// The source of the credentials that clients are checked against.
-pub trait Authenticator {
+pub(crate) trait Authenticator {
     /// What is kept of a user's password.
     fn credential(&self, mechanism: Mechanism, user: &str) -> Option<Credential>;
     /// The same for a delegation token: by its id, with who its owner is.
@@ -97,13 +97,13 @@ pub trait Authenticator {
 
 impl Session {
     /// Of a listener that has SASL, or not.
-    pub fn new(has_sasl: bool) -> Session {
+    pub(crate) fn new(has_sasl: bool) -> Session {
         let state = RefCell::new(if has_sasl { State::Begins } else { State::Open });
         Session { state, ..Session::default() }
     }
 
     /// What another shard goes on with; nothing is left here.
-    pub fn hand_over(&self) -> SessionSnapshot {
+    pub(crate) fn hand_over(&self) -> SessionSnapshot {
         let (known, is_delegated) = (self.known.get().cloned(), self.is_delegated.get());
         SessionSnapshot {
             state: self.state.take(),
@@ -114,7 +114,7 @@ impl Session {
     }
 
     /// As it was on the shard that the connection comes from.
-    pub fn resume(proved: SessionSnapshot) -> Session {
+    pub(crate) fn resume(proved: SessionSnapshot) -> Session {
         let known = proved.known.map_or_else(OnceCell::new, OnceCell::from);
         let is_delegated = Cell::new(proved.is_delegated);
         let mechanism = proved.mechanism.map_or_else(OnceCell::new, OnceCell::from);
@@ -122,7 +122,7 @@ impl Session {
     }
 
     /// Whether a request of this API may start.
-    pub fn admits(&self, api_key: i16, now: Monotonic) -> bool {
+    pub(crate) fn admits(&self, api_key: i16, now: Monotonic) -> bool {
         OPEN_TO_ALL.contains(&api_key)
             || match &*self.state.borrow() {
                 State::Open => true,
@@ -134,13 +134,13 @@ impl Session {
     }
 
     /// Whether the client is not in the middle of a login, or before its first.
-    pub fn is_established(&self) -> bool {
+    pub(crate) fn is_established(&self) -> bool {
         matches!(&*self.state.borrow(), State::Open | State::Known { .. })
     }
 
     /// The mechanism that `token` belongs to and the user that the client claims to be, for the log; before it is
     /// [taken](Self::take). None if this is not the time for a token, or the login has failed already.
-    pub fn claim(&self, token: &[u8]) -> Option<(Mechanism, User)> {
+    pub(crate) fn claim(&self, token: &[u8]) -> Option<(Mechanism, User)> {
         match &*self.state.borrow() {
             State::Chosen { mechanism: Mechanism::Plain, .. } => {
                 Some((Mechanism::Plain, plain::claimed_user(token)))
@@ -154,7 +154,7 @@ impl Session {
     }
 
     /// Whether the next frame is a token by itself.
-    pub fn awaits_bare_token(&self) -> bool {
+    pub(crate) fn awaits_bare_token(&self) -> bool {
         matches!(
             &*self.state.borrow(),
             State::Chosen { is_bare: true, .. }
@@ -164,7 +164,7 @@ impl Session {
     }
 
     /// The client chooses a mechanism that the listener has. False if this is not the time for it.
-    pub fn choose(&self, mechanism: Mechanism, is_bare: bool) -> bool {
+    pub(crate) fn choose(&self, mechanism: Mechanism, is_bare: bool) -> bool {
         let mut state = self.state.borrow_mut();
         let may = match &*state {
             State::Begins => true,
@@ -183,7 +183,7 @@ impl Session {
     ///
     /// # Errors
     /// [`Denied`]; the connection is to end then.
-    pub fn take(
+    pub(crate) fn take(
         &self,
         token: &[u8],
         settings: &SaslSettings,
@@ -268,7 +268,7 @@ impl Session {
     }
 
     /// Who the client is, as far as that is proved.
-    pub fn user(&self) -> Option<User> {
+    pub(crate) fn user(&self) -> Option<User> {
         match &*self.state.borrow() {
             State::Known { .. } => self.known.get().cloned(),
             State::Open => self.certified.get().cloned(),
@@ -277,17 +277,17 @@ impl Session {
     }
 
     /// Whether it was a delegation token that proved it.
-    pub fn is_delegated(&self) -> bool {
+    pub(crate) fn is_delegated(&self) -> bool {
         self.is_delegated.get()
     }
 
     /// Says whom the client's certificate names. The first time counts.
-    pub fn certify(&self, name: User) {
+    pub(crate) fn certify(&self, name: User) {
         self.certified.get_or_init(|| name);
     }
 
     /// Who asks from `address`, as ACLs name it. Not before the client is known.
-    pub fn who(&self, address: IpAddr) -> Rc<Requester> {
+    pub(crate) fn who(&self, address: IpAddr) -> Rc<Requester> {
         let named = || {
             let name = self.known.get().or_else(|| self.certified.get());
             let principal = format!("User:{}", name.map_or(ANONYMOUS, String::as_str));
@@ -313,7 +313,7 @@ fn session_length(
 }
 
 /// The user name of an unauthenticated client.
-pub const ANONYMOUS: &str = "ANONYMOUS";
+pub(crate) const ANONYMOUS: &str = "ANONYMOUS";
 
 /// An address as Java prints it: without leaving out zeros.
 fn host(address: IpAddr) -> String {

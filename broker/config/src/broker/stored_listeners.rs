@@ -25,8 +25,9 @@ pub struct StoredListeners {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum StoredListenersError {
     #[error(
-        "{0} cannot be set dynamically in this form: a store needs a listener's prefix, a listener's setting needs a broker id, \
-         and the rest belongs in server.properties. Delete the stored value, or put the same one into server.properties"
+        "{0} cannot be set dynamically in this form: keystore and truststore settings need the prefix listener.name.NAME., \
+         listener settings must be set per broker, and all others belong in server.properties. \
+         Delete the stored value, or put the same one into server.properties"
     )]
     Misplaced(String),
     #[error("{name}: {source}")]

@@ -6,7 +6,7 @@
 use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind};
 
 /// By name.
-pub static BROKER_KEYS: &[Key] = &[
+pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("advertised.listeners", Kind::String, None, "The addresses that clients connect to, as a comma-separated list of NAME://HOST:PORT. Defaults to listeners."),
     Key::new("allow.everyone.if.no.acl.found", Kind::Boolean, Some("false"), "With an authorizer: whether every user may access a resource that has no ACL. Creating a delegation token for another user always requires an ACL."),
     Key::new("authorizer.class.name", Kind::String, Some(""), "Enables ACLs: kafka.security.authorizer.AclAuthorizer or org.apache.kafka.metadata.authorizer.StandardAuthorizer, which behave the same. If unset, every request is allowed."),
@@ -192,6 +192,6 @@ pub static BROKER_KEYS: &[Key] = &[
 ];
 
 /// The row of `name`.
-pub fn find(name: &str) -> Option<&'static Key> {
+pub(crate) fn find(name: &str) -> Option<&'static Key> {
     BROKER_KEYS.iter().chain(crate::keys::security_keys::all()).find(|key| key.name == name)
 }

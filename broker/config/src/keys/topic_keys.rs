@@ -7,7 +7,7 @@
 use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind};
 
 /// By name.
-pub static TOPIC_KEYS: &[Key] = &[
+pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("cleanup.policy", Kind::List, Some("delete"), "How old records are removed: delete removes segments according to retention, compact keeps the latest record of each key.").check(Check::EachOneOf(&["compact", "delete"])).synonym("log.cleanup.policy"),
     Key::new("compression.type", Kind::String, Some("producer"), "The codec in which batches are stored. producer keeps them as they arrive; any other value recompresses batches that arrive in a different codec.").check(Check::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])).synonym("compression.type"),
     Key::new("delete.retention.ms", Kind::Long, Some("86400000"), "How long a tombstone is kept after compaction first sees it.").check(Check::Min(0)).synonym("log.cleaner.delete.retention.ms"),
@@ -38,7 +38,7 @@ pub static TOPIC_KEYS: &[Key] = &[
 ];
 
 /// Keys that Kafka 3.2.0 accepts and shows only where they are set (tiered storage that is not finished there).
-pub static HIDDEN_TOPIC_KEYS: &[Key] = &[
+pub(crate) static HIDDEN_TOPIC_KEYS: &[Key] = &[
     Key::new("local.retention.bytes", Kind::Long, Some("-2"), "No effect: there is no tiered storage.")
         .check(Check::Min(-2)),
     Key::new("local.retention.ms", Kind::Long, Some("-2"), "No effect: there is no tiered storage.")
@@ -47,7 +47,7 @@ pub static HIDDEN_TOPIC_KEYS: &[Key] = &[
 ];
 
 /// The row of `name`.
-pub fn find(name: &str) -> Option<&'static Key> {
+pub(crate) fn find(name: &str) -> Option<&'static Key> {
     TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).find(|key| key.name == name)
 }
 

@@ -31,7 +31,7 @@ const FORMAT: &str = "No effect: records are stored in format 2.";
 const CHECKPOINTS: &str = "No effect: checkpoints are written as journal space is needed.";
 
 /// By name. `doc` is the effect.
-pub static UNSUPPORTED_KEYS: &[Key] = &[
+pub(crate) static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("alter.log.dirs.replication.quota.window.num", Kind::Int, Some("11"), MOVES)
         .check(Check::Min(1)),
     Key::new("alter.log.dirs.replication.quota.window.size.seconds", Kind::Int, Some("1"), MOVES)
@@ -133,6 +133,6 @@ pub static UNSUPPORTED_KEYS: &[Key] = &[
 ];
 
 /// The row of `name`.
-pub fn find(name: &str) -> Option<&'static Key> {
+pub(crate) fn find(name: &str) -> Option<&'static Key> {
     UNSUPPORTED_KEYS.iter().find(|key| key.name == name)
 }

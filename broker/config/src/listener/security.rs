@@ -71,7 +71,7 @@ pub(crate) struct OfListener<'a> {
 }
 
 impl<'a> OfListener<'a> {
-    pub fn new(reader: &'a Reader<'a>, listener: &str) -> OfListener<'a> {
+    pub(crate) fn new(reader: &'a Reader<'a>, listener: &str) -> OfListener<'a> {
         OfListener {
             reader,
             prefix: format!("listener.name.{}.", listener.to_lowercase()),
@@ -80,11 +80,11 @@ impl<'a> OfListener<'a> {
     }
 
     /// The value that is set with this listener's prefix.
-    pub fn own(&self, name: &str) -> Option<&str> {
+    pub(crate) fn own(&self, name: &str) -> Option<&str> {
         self.reader.raw(&format!("{}{name}", self.prefix)).map(str::trim)
     }
 
-    pub fn text(&self, name: &str) -> Result<Option<String>, ConfigError> {
+    pub(crate) fn text(&self, name: &str) -> Result<Option<String>, ConfigError> {
         match self.own(name) {
             Some(own) => Ok(Some(own.to_owned()).filter(|own| !own.is_empty())),
             None => Ok(self.reader.text(name)?),

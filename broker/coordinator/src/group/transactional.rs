@@ -50,7 +50,7 @@ fn pending_bytes(topic: &str, committed: &CommittedOffset) -> usize {
 }
 
 impl PendingOffsets {
-    pub fn new(budget: &MemoryBudget) -> PendingOffsets {
+    pub(super) fn new(budget: &MemoryBudget) -> PendingOffsets {
         PendingOffsets {
             by_producer: RefCell::default(),
             ended_while_loading: RefCell::default(),
@@ -78,7 +78,7 @@ impl PendingOffsets {
     }
 
     /// Restores an offset that the load found at log offset `at` without a marker.
-    pub fn restore(
+    pub(super) fn restore(
         &self,
         groups: &GroupCoordinator,
         slot: &Rc<Slot>,
@@ -92,14 +92,19 @@ impl PendingOffsets {
     }
 
     /// The partitions for which a group has a pending offset.
-    pub fn of_group(&self, slot: &Rc<Slot>) -> HashSet<(StrBytes, i32)> {
+    pub(super) fn of_group(&self, slot: &Rc<Slot>) -> HashSet<(StrBytes, i32)> {
         let all = self.by_producer.borrow();
         let of_group = all.values().flatten().filter(|pending| Rc::ptr_eq(&pending.slot, slot));
         of_group.map(|pending| (pending.topic.clone(), pending.index)).collect()
     }
 
     /// The records of a commit are stored or have failed.
-    pub fn complete(&self, groups: &GroupCoordinator, commit: CommitNumber, stored: Result<i64, StoreError>) {
+    pub(super) fn complete(
+        &self,
+        groups: &GroupCoordinator,
+        commit: CommitNumber,
+        stored: Result<i64, StoreError>,
+    ) {
         let mut all = self.by_producer.borrow_mut();
         let is_part = |pending: &PendingOffset| pending.commit == commit;
         let Some(offsets) = all.values_mut().find(|offsets| offsets.iter().any(is_part)) else { return };
@@ -123,7 +128,7 @@ impl PendingOffsets {
     }
 
     /// Applies the markers that were written during the load.
-    pub fn catch_up(&self, groups: &GroupCoordinator) {
+    pub(super) fn catch_up(&self, groups: &GroupCoordinator) {
         for (producer_id, commits) in self.ended_while_loading.take() {
             self.end(groups, producer_id, commits);
         }

@@ -26,9 +26,9 @@ use thalweg_replication::ReplicaManager;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, call_on};
 
-pub use partition::{LoadState, Partition, StoreError, TransactionalWriter};
-pub use record_set::RecordSet;
-pub use timer::{Timer, Timers};
+pub(crate) use partition::{LoadState, Partition, StoreError, TransactionalWriter};
+pub(crate) use record_set::RecordSet;
+pub(crate) use timer::{Timer, Timers};
 
 use crate::placement::partition_of;
 

@@ -18,7 +18,7 @@ use crate::producer::Producer;
 
 /// How far loading has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum LoadState {
+pub(crate) enum LoadState {
     Loading,
     Ready,
     /// The log cannot be replayed. The cause has been logged.
@@ -51,7 +51,7 @@ impl From<&AppendError> for StoreError {
 
 /// The producer in whose transaction records are written.
 #[derive(Clone, Copy)]
-pub struct TransactionalWriter {
+pub(crate) struct TransactionalWriter {
     pub producer: Producer,
     /// The verification guard.
     pub guard: Option<TransactionPass>,

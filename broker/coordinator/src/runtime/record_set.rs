@@ -6,7 +6,7 @@ use crate::bounds::RECORD_OVERHEAD_BYTES;
 
 /// See the module.
 #[derive(Default)]
-pub struct RecordSet {
+pub(crate) struct RecordSet {
     bytes: Vec<u8>,
     /// Where the key and the value of each record end. A tombstone has no value.
     ends: Vec<(usize, Option<usize>)>,
@@ -14,36 +14,36 @@ pub struct RecordSet {
 
 impl RecordSet {
     /// Adds a record. Each closure appends its bytes to the buffer that it is given.
-    pub fn push(&mut self, key: impl FnOnce(&mut Vec<u8>), value: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn push(&mut self, key: impl FnOnce(&mut Vec<u8>), value: impl FnOnce(&mut Vec<u8>)) {
         key(&mut self.bytes);
         let key_end = self.bytes.len();
         value(&mut self.bytes);
         self.ends.push((key_end, Some(self.bytes.len())));
     }
 
-    pub fn push_tombstone(&mut self, key: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn push_tombstone(&mut self, key: impl FnOnce(&mut Vec<u8>)) {
         key(&mut self.bytes);
         self.ends.push((self.bytes.len(), None));
     }
 
     /// Removes the last record.
-    pub fn pop(&mut self) {
+    pub(crate) fn pop(&mut self) {
         self.ends.pop();
         let end = self.ends.last().map_or(0, |(key_end, value_end)| value_end.unwrap_or(*key_end));
         self.bytes.truncate(end);
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.ends.is_empty()
     }
 
     /// The number of records.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.ends.len()
     }
 
     /// An upper bound of the bytes that the records take in a batch.
-    pub fn batch_bytes(&self) -> usize {
+    pub(crate) fn batch_bytes(&self) -> usize {
         self.bytes.len() + self.ends.len() * RECORD_OVERHEAD_BYTES
     }
 

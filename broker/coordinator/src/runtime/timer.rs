@@ -22,25 +22,25 @@ pub struct Timer {
 }
 
 /// The deadlines of one shard's slots.
-pub struct Timers<T> {
+pub(crate) struct Timers<T> {
     queue: RefCell<BTreeMap<(Monotonic, u64), Rc<T>>>,
     has_earlier: Notify,
     numbers: Cell<u64>,
 }
 
 impl<T: AsRef<Timer>> Timers<T> {
-    pub fn new() -> Timers<T> {
+    pub(crate) fn new() -> Timers<T> {
         Timers { queue: RefCell::default(), has_earlier: Notify::new(), numbers: Cell::new(0) }
     }
 
     /// A timer without a deadline, for a new slot.
-    pub fn create(&self) -> Timer {
+    pub(crate) fn create(&self) -> Timer {
         self.numbers.set(self.numbers.get() + 1);
         Timer { number: self.numbers.get(), due: Cell::new(None) }
     }
 
     /// Replaces the deadline of `slot`. None cancels it.
-    pub fn set(&self, slot: &Rc<T>, due: Option<Monotonic>) {
+    pub(crate) fn set(&self, slot: &Rc<T>, due: Option<Monotonic>) {
         let timer = T::as_ref(slot);
         let previous = timer.due.replace(due);
         if due == previous {
@@ -59,7 +59,7 @@ impl<T: AsRef<Timer>> Timers<T> {
     }
 
     /// Calls `fire` for each slot whose deadline has passed. Never returns.
-    pub async fn run(&self, io: &Io, mut fire: impl FnMut(&Rc<T>)) {
+    pub(crate) async fn run(&self, io: &Io, mut fire: impl FnMut(&Rc<T>)) {
         loop {
             let has_earlier = self.has_earlier.notified();
             while let Some(slot) = self.pop_due(io.now()) {

@@ -110,7 +110,7 @@ pub(super) struct Stored(OneshotReceiver<Result<i64, StoreError>>);
 impl Stored {
     /// # Errors
     /// [`TransactionError::NotAvailable`] if the write failed. The cause has been logged.
-    pub async fn wait(self) -> Result<(), TransactionError> {
+    pub(super) async fn wait(self) -> Result<(), TransactionError> {
         match self.0.await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(TransactionError::NotAvailable),

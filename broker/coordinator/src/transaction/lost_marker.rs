@@ -24,7 +24,7 @@ pub(super) struct Decisions {
 
 impl Decisions {
     /// Applies one record. Records must come in log order.
-    pub fn note(&mut self, transaction: &Transaction) {
+    pub(super) fn note(&mut self, transaction: &Transaction) {
         let Transaction { producer, phase, partitions, .. } = transaction;
         for partition in partitions {
             let decided = self.by_partition.entry(partition.clone()).or_default();
@@ -38,7 +38,7 @@ impl Decisions {
     }
 
     /// Ends the decided transactions that are still open in a partition of this broker.
-    pub async fn rewrite_lost_markers(
+    pub(super) async fn rewrite_lost_markers(
         self,
         transactions: &Rc<TransactionCoordinator>,
         coordinator_epoch: i32,

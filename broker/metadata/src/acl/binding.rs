@@ -83,8 +83,8 @@ named! {
 }
 
 /// Matches every resource name and every host. `User:*` matches every principal.
-pub const WILDCARD: &str = "*";
-pub const EVERYBODY: &str = "User:*";
+pub(super) const WILDCARD: &str = "*";
+pub(crate) const EVERYBODY: &str = "User:*";
 
 /// The name of the cluster resource.
 pub const CLUSTER: &str = "kafka-cluster";

@@ -53,7 +53,7 @@ pub(super) struct FilterIndex<'a> {
 }
 
 impl<'a> FilterIndex<'a> {
-    pub fn new(filters: &'a [Filter]) -> FilterIndex<'a> {
+    pub(super) fn new(filters: &'a [Filter]) -> FilterIndex<'a> {
         let (mut places, mut seen) = (HashMap::<_, Vec<usize>>::new(), HashSet::new());
         for (place, filter) in filters.iter().enumerate().filter(|(_, filter)| seen.insert(*filter)) {
             let name = filter.name.as_deref().filter(|_| !filter.is_by_match());
@@ -66,7 +66,7 @@ impl<'a> FilterIndex<'a> {
     }
 
     /// The position of the first filter that matches `binding`.
-    pub fn first(&self, binding: &'a Binding) -> Option<usize> {
+    pub(super) fn first(&self, binding: &'a Binding) -> Option<usize> {
         let texts = [&binding.resource.name, &binding.entry.principal, &binding.entry.host];
         let keys =
             (0..8).map(|given: u8| [0, 1, 2].map(|at| (given >> at & 1 == 1).then_some(texts[at].as_str())));

@@ -31,7 +31,7 @@ impl Kind {
 }
 
 /// Connections per second from an address.
-pub const CONNECTION_RATE: &str = "connection_creation_rate";
+pub(crate) const CONNECTION_RATE: &str = "connection_creation_rate";
 
 /// Whether `key` is a quota of any entity type.
 pub fn is_quota(key: &str) -> bool {

@@ -5,5 +5,5 @@ mod key;
 mod table;
 
 pub use entity::{Entity, EntityError, Name};
-pub use key::{CONNECTION_RATE, InvalidQuota, Kind, check_address, is_quota, text_of, value_of};
+pub use key::{InvalidQuota, Kind, check_address, is_quota, text_of, value_of};
 pub use table::{QuotaChange, Quotas, quota_record};

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use thalweg_engine::format::metadata_record::{ClientQuotaRecord, MetadataRecord};
 
-use super::{CONNECTION_RATE, Entity, Name};
+use super::key::CONNECTION_RATE;
+use super::{Entity, Name};
 
 /// Quota values by entity and key. Cloning is cheap.
 #[derive(Debug, Clone, Default)]

@@ -12,7 +12,7 @@ use crate::bounds::{PEER_BUFFER_BYTES_MAX, PEER_BUFFER_SHRINK_RATIO, RECEIVE_BYT
 
 /// The receive buffer of one connection. Drop it after any error.
 #[derive(Default)]
-pub struct Receiver {
+pub(super) struct Receiver {
     /// What is left of the allocation behind the last response.
     buffer: BytesMut,
     /// Of the allocation.
@@ -24,7 +24,7 @@ impl Receiver {
     ///
     /// # Errors
     /// When the connection ends, or the response has more than `bytes_max`.
-    pub async fn receive(
+    pub(super) async fn receive(
         &mut self,
         bytes_max: usize,
         recv: impl AsyncFn(BytesMut, usize) -> (io::Result<usize>, BytesMut),

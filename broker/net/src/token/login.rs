@@ -19,7 +19,7 @@ use super::Token;
 use crate::bounds::{LOG_REPEAT_INTERVAL, TOKEN_REFRESH_INTERVAL_MIN};
 
 /// The current token. There is one per broker.
-pub struct LoginToken {
+pub(crate) struct LoginToken {
     current: ArcSwapOption<Held>,
     /// Ends the thread together with this.
     _lives: Sender<()>,
@@ -42,7 +42,11 @@ impl LoginToken {
     ///
     /// # Errors
     /// If the thread cannot be started.
-    pub fn open(listener: &str, source: TokenSource, renewal: TokenRenewal) -> io::Result<Arc<LoginToken>> {
+    pub(crate) fn open(
+        listener: &str,
+        source: TokenSource,
+        renewal: TokenRenewal,
+    ) -> io::Result<Arc<LoginToken>> {
         let (lives, ended) = channel();
         let token = Arc::new(LoginToken { current: ArcSwapOption::empty(), _lives: lives });
         let mut refresher =
@@ -56,7 +60,7 @@ impl LoginToken {
     }
 
     /// What this broker logs in with; None without a valid token.
-    pub fn credentials(&self) -> Option<Credentials> {
+    pub(crate) fn credentials(&self) -> Option<Credentials> {
         self.credentials_at(wall_ms())
     }
 

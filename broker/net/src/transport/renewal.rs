@@ -26,7 +26,7 @@ pub(crate) struct Reloadable<T> {
 impl<T> Reloadable<T> {
     /// # Errors
     /// Why it cannot be made, beginning with `what`.
-    pub fn new(
+    pub(crate) fn new(
         what: String,
         settings: TlsSettings,
         make: fn(&TlsSettings) -> Result<T, TlsError>,
@@ -37,16 +37,16 @@ impl<T> Reloadable<T> {
         Ok(Reloadable { what, settings, make, current: ArcSwap::from_pointee(made), certificate, written })
     }
 
-    pub fn certificate(&self) -> Arc<Vec<u8>> {
+    pub(crate) fn certificate(&self) -> Arc<Vec<u8>> {
         self.certificate.load_full()
     }
 
-    pub fn current(&self) -> Arc<T> {
+    pub(crate) fn current(&self) -> Arc<T> {
         self.current.load_full()
     }
 
     /// Reloads the files if they have changed. If they cannot be used, the current value stays.
-    pub fn refresh(&self) {
+    pub(crate) fn refresh(&self) {
         let now = written(&self.settings);
         let mut known = self.written.lock().unwrap_or_else(PoisonError::into_inner);
         if *known == now {

@@ -17,7 +17,7 @@ pub(super) struct Suite {
 
 impl Suite {
     /// The suite that the handshake has negotiated.
-    pub fn of(session: &Connection) -> Option<Suite> {
+    pub(super) fn of(session: &Connection) -> Option<Suite> {
         let (version, common) = match session.negotiated_cipher_suite()? {
             SupportedCipherSuite::Tls12(suite) => (TlsVersion::Tls12, &suite.common),
             SupportedCipherSuite::Tls13(suite) => (TlsVersion::Tls13, &suite.common),
@@ -42,7 +42,7 @@ impl Suite {
     ///
     /// # Errors
     /// If it has records to send, or its configuration keeps secrets inside.
-    pub fn keys(self, session: Connection) -> Result<(TlsKey, TlsKey), Error> {
+    pub(super) fn keys(self, session: Connection) -> Result<(TlsKey, TlsKey), Error> {
         let ExtractedSecrets { tx, rx } = session.dangerous_extract_secrets()?;
         Ok((self.key(tx)?, self.key(rx)?))
     }

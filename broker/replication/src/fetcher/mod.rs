@@ -60,12 +60,12 @@ struct Fetcher {
 }
 
 impl Fetchers {
-    pub fn new(context: Context) -> Fetchers {
+    pub(crate) fn new(context: Context) -> Fetchers {
         Fetchers { context: Rc::new(context), by_leader: RefCell::default() }
     }
 
     /// Starts or wakes the fetcher for `leader`, after a replica has become its follower.
-    pub fn follow(&self, leader: i32, endpoint: Endpoint) {
+    pub(crate) fn follow(&self, leader: i32, endpoint: Endpoint) {
         let mut by_leader = self.by_leader.borrow_mut();
         if let Some(fetcher) = by_leader.get(&leader) {
             fetcher.endpoint.replace(endpoint);

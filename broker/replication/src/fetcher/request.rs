@@ -14,9 +14,9 @@ use crate::replica::Replica;
 
 /// API key and version, as in Kafka 3.2.0. This version names topics by id.
 pub(super) const FETCH: (i16, i16) = (1, 13);
-pub const LIST_OFFSETS: (i16, i16) = (2, 7);
+pub(crate) const LIST_OFFSETS: (i16, i16) = (2, 7);
 /// Asks ListOffsets for the log end offset.
-pub const LATEST_TIMESTAMP: i64 = -1;
+pub(crate) const LATEST_TIMESTAMP: i64 = -1;
 /// Asks ListOffsets for the log start offset.
 pub(super) const EARLIEST_TIMESTAMP: i64 = -2;
 
@@ -29,13 +29,13 @@ pub(super) struct PartitionFetch {
 }
 
 impl PartitionFetch {
-    pub fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
+    pub(super) fn new(replica: Rc<Replica>, leader_epoch: i32) -> PartitionFetch {
         PartitionFetch { position: position(&replica), replica, leader_epoch }
     }
 
     /// Whether the role and the log are still as they were at the request. A stale response would truncate records that were
     /// fetched since, and acknowledged.
-    pub fn is_current(&self) -> bool {
+    pub(super) fn is_current(&self) -> bool {
         self.replica.follows_in(self.leader_epoch) && position(&self.replica) == self.position
     }
 }

@@ -40,7 +40,7 @@ pub(super) struct Schedule {
 
 impl Schedule {
     /// The replicas that the connection of `class` fetches from `leader` next, with their leader epochs.
-    pub fn replicas(&self, context: &Context, leader: i32, class: Class) -> Vec<(Rc<Replica>, i32)> {
+    pub(super) fn replicas(&self, context: &Context, leader: i32, class: Class) -> Vec<(Rc<Replica>, i32)> {
         let now = context.io.now();
         let window = ACTIVE_PARTITION_WINDOW.max(2 * context.config.follower.wait_max);
         let follower = |id: &PartitionId| context.table.follower_of(leader, *id);
@@ -83,13 +83,13 @@ impl Schedule {
     }
 
     /// Notes that a partition has received records.
-    pub fn mark_active(&self, id: PartitionId, now: Monotonic) {
+    pub(super) fn mark_active(&self, id: PartitionId, now: Monotonic) {
         if self.active.borrow_mut().insert(id, now).is_none() {
             self.changed.notify_all();
         }
     }
 
-    pub fn set_lagging(&self, id: PartitionId, is_lagging: bool) {
+    pub(super) fn set_lagging(&self, id: PartitionId, is_lagging: bool) {
         let mut lagging = self.lagging.borrow_mut();
         let has_changed = if is_lagging { lagging.insert(id) } else { lagging.remove(&id) };
         if has_changed {

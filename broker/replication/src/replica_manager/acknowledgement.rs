@@ -39,7 +39,7 @@ impl ReplicaManager {
     /// is empty, and nothing is allocated.
     #[inline]
     pub fn collect_awaited<T>(&self, appends: impl Iterator<Item = T>) -> Vec<T> {
-        if self.is_standalone() { Vec::new() } else { appends.collect() }
+        if self.replicates() { appends.collect() } else { Vec::new() }
     }
 
     /// Waits for partitions of any shards concurrently, up to `timeout`. Returns one outcome for each, in their order.
@@ -49,7 +49,7 @@ impl ReplicaManager {
         timeout: Duration,
     ) -> Vec<Result<(), ResponseError>> {
         let mut outcomes = vec![Ok(()); awaited.len()];
-        if self.is_standalone() {
+        if !self.replicates() {
             return outcomes;
         }
         let deadline = self.io.now().after(timeout);
@@ -83,7 +83,7 @@ impl ReplicaManager {
         partition: PartitionId,
         last_offset: i64,
     ) -> Result<(), ResponseError> {
-        if self.is_standalone() {
+        if !self.replicates() {
             return Ok(());
         }
         let replica = self.table.get(partition).ok_or(ResponseError::NotLeaderOrFollower)?;
@@ -103,7 +103,7 @@ impl ReplicaManager {
 
     fn min_isr(&self, partition: PartitionId) -> usize {
         let image = self.metadata.image();
-        let topic = image.topic_by_id(partition.topic).filter(|_| !self.is_standalone());
+        let topic = image.topic_by_id(partition.topic).filter(|_| self.replicates());
         topic.map_or(1, |topic| usize::try_from(topic.config.min_insync_replicas).unwrap_or(1))
     }
 

@@ -17,7 +17,7 @@ impl ReplicaManager {
     /// NOT_LEADER_OR_FOLLOWER, or KAFKA_STORAGE_ERROR if a standalone broker has no such log.
     #[inline]
     pub fn leader_log(&self, id: PartitionId) -> Result<Rc<Log>, ResponseError> {
-        if self.is_standalone() {
+        if !self.replicates() {
             return self.storage.log(id).ok_or(ResponseError::KafkaStorageError);
         }
         let replica = self.table.get(id).filter(|replica| replica.is_leader());
@@ -61,13 +61,13 @@ impl ReplicaManager {
 
     /// Whether this broker leads a partition, provided that the partition exists.
     pub fn is_leader(&self, id: PartitionId) -> bool {
-        self.is_standalone() || self.table.get(id).is_some_and(|replica| replica.is_leader())
+        !self.replicates() || self.table.get(id).is_some_and(|replica| replica.is_leader())
     }
 
     /// Whether this broker is the coordinator for a partition of an internal topic, whose id in the metadata is `topic`. In a
     /// cluster the role decides, which may arrive before the metadata has the topic.
     pub fn is_coordinator(&self, id: PartitionId, topic: Option<Uuid>) -> bool {
-        if self.is_standalone() { Some(id.topic) == topic } else { self.is_leader(id) }
+        if self.replicates() { self.is_leader(id) } else { Some(id.topic) == topic }
     }
 
     /// Whether this broker leads the partition and its high watermark may still be below the previous leader's (KIP-207).
@@ -78,7 +78,7 @@ impl ReplicaManager {
 
     /// Whether a request with this `replica_id` counts as a replica's. A standalone broker has no other replicas.
     pub fn is_replica_id(&self, replica_id: i32) -> bool {
-        (replica_id >= 0 || replica_id == DEBUGGING_REPLICA) && !self.is_standalone()
+        (replica_id >= 0 || replica_id == DEBUGGING_REPLICA) && self.replicates()
     }
 
     /// The replica to which the leader redirects a consumer at `offset` (KIP-392). `same_rack`: the brokers in the consumer's rack.
@@ -95,7 +95,7 @@ impl ReplicaManager {
     /// An upper bound of [`isr_size`](Self::isr_size) for the partitions of all shards.
     #[inline]
     pub fn isr_size_max(&self) -> usize {
-        if self.is_standalone() { 1 } else { usize::MAX }
+        if self.replicates() { usize::MAX } else { 1 }
     }
 
     /// The state that the controller has confirmed for a partition that this broker leads in a cluster.

@@ -126,14 +126,15 @@ impl ReplicaManager {
             .detach();
     }
 
-    /// None on a standalone broker.
+    /// None on a broker that does not replicate.
     pub fn membership(&self) -> Option<&Arc<Membership>> {
         self.membership.as_ref()
     }
 
+    /// Whether partitions can have replicas on other brokers. If not, this broker leads every partition of which it has a log.
     #[inline]
-    fn is_standalone(&self) -> bool {
-        self.membership.is_none()
+    fn replicates(&self) -> bool {
+        self.membership.is_some()
     }
 
     fn broker_id(&self) -> i32 {

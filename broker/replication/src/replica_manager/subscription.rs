@@ -17,7 +17,7 @@ type Callback = Rc<dyn Fn(PartitionId) -> Option<Pin<Box<dyn Future<Output = ()>
 pub(super) struct Subscriptions(RefCell<Vec<(&'static str, Callback)>>);
 
 impl Subscriptions {
-    pub async fn notify(&self, replica: &Replica) {
+    pub(super) async fn notify(&self, replica: &Replica) {
         let Some(callback) = self.of(&replica.name.topic) else { return };
         if let Some(notified) = callback(replica.id) {
             notified.await;

@@ -22,15 +22,16 @@ mod reply;
 mod request;
 mod requirement;
 mod session;
-pub mod simulated;
+pub(crate) mod simulated;
 #[cfg(test)]
 mod tests;
 mod transport;
-pub mod tree;
+pub(crate) mod tree;
 mod watches;
 
-pub use error::ZkError;
-pub use reply::{OpReply, Stat};
-pub use request::{Access, CreateMode, Op};
-pub use session::{Credentials, Event, Options, ZooKeeper};
-pub use thalweg_config::ConnectString;
+pub(crate) use error::ZkError;
+pub(crate) use reply::{OpReply, Stat};
+pub use request::Op;
+pub(crate) use request::{Access, CreateMode};
+pub(crate) use session::{Credentials, Event, Options, ZooKeeper};
+pub(crate) use thalweg_config::ConnectString;

@@ -4,30 +4,30 @@ use super::jute::Writer;
 
 /// Opcodes.
 pub(super) mod kind {
-    pub const CREATE: i32 = 1;
-    pub const DELETE: i32 = 2;
-    pub const EXISTS: i32 = 3;
-    pub const GET: i32 = 4;
-    pub const SET: i32 = 5;
-    pub const SYNC: i32 = 9;
-    pub const PING: i32 = 11;
-    pub const CHILDREN: i32 = 12;
-    pub const CHECK: i32 = 13;
-    pub const MULTI: i32 = 14;
-    pub const SET_WATCHES: i32 = 101;
-    pub const SASL: i32 = 102;
-    pub const CLOSE: i32 = -11;
+    pub(crate) const CREATE: i32 = 1;
+    pub(crate) const DELETE: i32 = 2;
+    pub(crate) const EXISTS: i32 = 3;
+    pub(crate) const GET: i32 = 4;
+    pub(crate) const SET: i32 = 5;
+    pub(crate) const SYNC: i32 = 9;
+    pub(crate) const PING: i32 = 11;
+    pub(crate) const CHILDREN: i32 = 12;
+    pub(crate) const CHECK: i32 = 13;
+    pub(crate) const MULTI: i32 = 14;
+    pub(crate) const SET_WATCHES: i32 = 101;
+    pub(crate) const SASL: i32 = 102;
+    pub(crate) const CLOSE: i32 = -11;
     /// Of a part of a multi that failed; also ends the list.
-    pub const ERROR: i32 = -1;
+    pub(crate) const ERROR: i32 = -1;
 }
 
 /// Reserved xids, which belong to no call.
 pub(super) mod xid {
     /// Calls are counted from 1.
-    pub const LOGIN: i32 = 0;
-    pub const EVENT: i32 = -1;
-    pub const PING: i32 = -2;
-    pub const SET_WATCHES: i32 = -8;
+    pub(crate) const LOGIN: i32 = 0;
+    pub(crate) const EVENT: i32 = -1;
+    pub(crate) const PING: i32 = -2;
+    pub(crate) const SET_WATCHES: i32 = -8;
 }
 
 /// How long a node lives, and whether the server adds a number to its name.

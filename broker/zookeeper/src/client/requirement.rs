@@ -22,7 +22,12 @@ pub(super) struct Requirement {
 
 impl Requirement {
     /// Reads the node on a connection that has nothing in flight. Closes the session if the check fails.
-    pub async fn verify(&self, socket: &Transport, frames: &mut Frames, chroot: &str) -> Result<(), End> {
+    pub(super) async fn verify(
+        &self,
+        socket: &Transport,
+        frames: &mut Frames,
+        chroot: &str,
+    ) -> Result<(), End> {
         let frame = request(1, kind::GET, &request::read(&self.path, false, chroot))?;
         socket.send_counting(vec![frame], |_| ()).await?;
         let response = frames.next().await?;

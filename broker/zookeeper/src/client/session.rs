@@ -24,7 +24,7 @@ use crate::bounds::ZOOKEEPER_REPEAT_PAUSE;
 
 /// The settings of a session.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub(crate) struct Options {
     pub servers: ConnectString,
     /// The requested session timeout. The servers limit it to between 2 and 20 ticks.
     pub session_timeout: Duration,
@@ -64,7 +64,7 @@ pub enum Change {
 
 /// A change of the session's state, or a watch that has fired.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub(crate) enum Event {
     /// `is_new`: a new session has begun, without the ephemeral nodes and watches of an earlier one.
     Connected {
         credentials: Credentials,
@@ -131,14 +131,14 @@ impl Shared {
 }
 
 /// A ZooKeeper session. Dropping it leaves the session to expire; [`close`](Self::close) ends it at once.
-pub struct ZooKeeper {
+pub(crate) struct ZooKeeper {
     shared: Rc<Shared>,
     _connection: Task<()>,
 }
 
 impl ZooKeeper {
     /// Begins to connect. Calls wait until there is a session.
-    pub fn start(io: &Io, options: Options) -> ZooKeeper {
+    pub(crate) fn start(io: &Io, options: Options) -> ZooKeeper {
         let shared = Rc::new(Shared {
             io: io.clone(),
             credentials: RefCell::new(options.resume.clone().unwrap_or_default()),
@@ -160,13 +160,13 @@ impl ZooKeeper {
 
     /// From now on a new session is used only if `check` accepts the data of the node at `path`, or its absence. Until a server
     /// passes, calls wait and the reason is logged.
-    pub fn require(&self, path: &str, check: impl Fn(Option<&[u8]>) -> Result<(), String> + 'static) {
+    pub(crate) fn require(&self, path: &str, check: impl Fn(Option<&[u8]>) -> Result<(), String> + 'static) {
         let requirement = Requirement { path: path.to_owned(), check: Box::new(check) };
         self.shared.requirement.replace(Some(Rc::new(requirement)));
     }
 
     /// The next event; for one task.
-    pub async fn next_event(&self) -> Event {
+    pub(crate) async fn next_event(&self) -> Event {
         loop {
             let event_added = self.shared.event_added.notified();
             let event = self.shared.events.borrow_mut().pop_front();
@@ -198,7 +198,7 @@ impl ZooKeeper {
     }
 
     /// Creates a node. Its parent must be there.
-    pub fn create(&self, op: Op) -> impl Future<Output = Result<Created, ZkError>> + use<> {
+    pub(crate) fn create(&self, op: Op) -> impl Future<Output = Result<Created, ZkError>> + use<> {
         debug_assert!(matches!(op, Op::Create { .. }));
         let response = self.call(op.kind(), self.body(&op), None);
         let chroot = self.chroot().to_owned();
@@ -206,7 +206,7 @@ impl ZooKeeper {
     }
 
     /// Changes the data of a node that has this version; -1 is any.
-    pub fn set(
+    pub(crate) fn set(
         &self,
         path: &str,
         data: &[u8],
@@ -218,14 +218,18 @@ impl ZooKeeper {
     }
 
     /// Deletes a node without children that has this version; -1 is any.
-    pub fn delete(&self, path: &str, version: i32) -> impl Future<Output = Result<(), ZkError>> + use<> {
+    pub(crate) fn delete(
+        &self,
+        path: &str,
+        version: i32,
+    ) -> impl Future<Output = Result<(), ZkError>> + use<> {
         let op = Op::Delete { path: path.to_owned(), version };
         let response = self.call(op.kind(), self.body(&op), None);
         async move { received(response).await.map(drop) }
     }
 
     /// The node's stat, if it exists. With `watch`, its next creation, data change or deletion is an event.
-    pub fn exists(
+    pub(crate) fn exists(
         &self,
         path: &str,
         watch: bool,
@@ -242,7 +246,7 @@ impl ZooKeeper {
     }
 
     /// A node's data. None if it does not exist; no watch is set then.
-    pub fn get(
+    pub(crate) fn get(
         &self,
         path: &str,
         watch: bool,
@@ -262,7 +266,7 @@ impl ZooKeeper {
     }
 
     /// Names of the children of a node, in no order.
-    pub fn children(
+    pub(crate) fn children(
         &self,
         path: &str,
         watch: bool,
@@ -273,7 +277,10 @@ impl ZooKeeper {
     }
 
     /// Applies all operations atomically.
-    pub fn multi(&self, ops: &[Op]) -> impl Future<Output = Result<Vec<OpReply>, MultiFailure>> + use<> {
+    pub(crate) fn multi(
+        &self,
+        ops: &[Op],
+    ) -> impl Future<Output = Result<Vec<OpReply>, MultiFailure>> + use<> {
         let response =
             self.call(kind::MULTI, request::multi(ops, self.chroot(), self.shared.options.access), None);
         let chroot = self.chroot().to_owned();
@@ -281,19 +288,19 @@ impl ZooKeeper {
     }
 
     /// Ready when the server has caught up with what was written elsewhere before the call.
-    pub fn sync(&self) -> impl Future<Output = Result<(), ZkError>> + use<> {
+    pub(crate) fn sync(&self) -> impl Future<Output = Result<(), ZkError>> + use<> {
         let response = self.call(kind::SYNC, request::sync("/", self.chroot()), None);
         async move { received(response).await.map(drop) }
     }
 
     /// Ends the session: its ephemeral nodes are gone when this is ready. Calls after it fail.
-    pub fn close(&self) -> impl Future<Output = Result<(), ZkError>> + use<> {
+    pub(crate) fn close(&self) -> impl Future<Output = Result<(), ZkError>> + use<> {
         let response = self.call(kind::CLOSE, Vec::new(), None);
         async move { received(response).await.map(drop) }
     }
 
     /// Retries `call` after a connection loss or session expiry. For reads and idempotent writes.
-    pub async fn with_retries<T, F>(&self, mut call: impl FnMut(&ZooKeeper) -> F) -> Result<T, ZkError>
+    pub(crate) async fn with_retries<T, F>(&self, mut call: impl FnMut(&ZooKeeper) -> F) -> Result<T, ZkError>
     where
         F: Future<Output = Result<T, ZkError>>,
     {
@@ -311,7 +318,7 @@ impl ZooKeeper {
     ///
     /// # Errors
     /// Any [`ZkError`] that is not transient.
-    pub async fn ensure(&self, paths: &[&str]) -> Result<(), ZkError> {
+    pub(crate) async fn ensure(&self, paths: &[&str]) -> Result<(), ZkError> {
         let with_parents = |path: &&str| {
             let ends = path.match_indices('/').map(|(at, _)| at).skip(1).chain([path.len()]);
             ends.map(|end| path[..end].to_owned()).collect::<Vec<_>>()
@@ -338,7 +345,7 @@ impl ZooKeeper {
     ///
     /// # Errors
     /// As [`ensure`](Self::ensure).
-    pub async fn ensure_chroot(&self) -> Result<(), ZkError> {
+    pub(crate) async fn ensure_chroot(&self) -> Result<(), ZkError> {
         if self.with_retries(|zk| zk.exists("/", false)).await?.is_some() {
             return Ok(());
         }
@@ -359,12 +366,12 @@ impl ZooKeeper {
     }
 
     /// The negotiated session timeout.
-    pub fn session_timeout(&self) -> Duration {
+    pub(crate) fn session_timeout(&self) -> Duration {
         self.shared.negotiated_timeout.get()
     }
 
     /// The current session. Its id is 0 if there is none.
-    pub fn credentials(&self) -> Credentials {
+    pub(crate) fn credentials(&self) -> Credentials {
         self.shared.credentials.borrow().clone()
     }
 }

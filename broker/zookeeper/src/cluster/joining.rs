@@ -194,7 +194,7 @@ pub(super) async fn await_vacancy(
         }
         if looks == 0 {
             tracing::warn!(
-                "Waiting up to {limit:?} for the ZooKeeper session of a broker that may have crashed: {conflict}"
+                "Waiting up to {limit:?} for the ZooKeeper session of a previous broker process to expire: {conflict}"
             );
         }
         looks += 1;

@@ -23,10 +23,12 @@ mod session_store;
 mod tests;
 mod tokens;
 
-pub use acls::ChangedAcls;
-pub use configs::{Settings, SettingsError};
-pub use contact::{Contact, Epochs};
-pub use joining::JoinOptions;
+pub(crate) use acls::ChangedAcls;
+pub use configs::Settings;
+pub(crate) use configs::SettingsError;
+pub(crate) use contact::{Contact, Epochs};
+pub(crate) use joining::JoinOptions;
 pub use membership::Cluster;
-pub use session_store::{FILE_NAME as SESSION_FILE, SessionStore};
-pub use tokens::TokenNode;
+pub(crate) use session_store::FILE_NAME as SESSION_FILE;
+pub use session_store::SessionStore;
+pub(crate) use tokens::TokenNode;

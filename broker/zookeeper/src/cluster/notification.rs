@@ -18,20 +18,20 @@ pub(super) struct NotificationLog {
 
 impl NotificationLog {
     /// The operation that creates a notification.
-    pub fn notification(self, data: Vec<u8>) -> Op {
+    pub(super) fn notification(self, data: Vec<u8>) -> Op {
         let path = format!("{}/{}", self.folder, self.prefix);
         Op::Create { path, data, mode: CreateMode::PersistentSequential }
     }
 
     /// Creates a notification.
-    pub async fn notify(self, zk: &ZooKeeper, data: Vec<u8>) -> Result<(), ZkError> {
+    pub(super) async fn notify(self, zk: &ZooKeeper, data: Vec<u8>) -> Result<(), ZkError> {
         let notification = self.notification(data);
         zk.with_retries(|zk| zk.create(notification.clone())).await.map(drop)
     }
 
     /// Gives `take` the path and data of each notification from the number `next` on, advances `next`, and watches for more.
     /// Returns whether a notification was removed before this broker had read it.
-    pub async fn read(
+    pub(super) async fn read(
         self,
         zk: &ZooKeeper,
         io: &Io,

@@ -35,7 +35,7 @@ use crate::client::{Op, ZkError, ZooKeeper};
 /// Another broker is controller, or may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("this broker is no longer the active controller")]
-pub struct Resigned;
+pub(super) struct Resigned;
 
 /// What has to be read again.
 #[derive(Default)]

@@ -17,7 +17,7 @@ use crate::node::path;
 use crate::stale::Stale;
 
 /// See the module.
-pub struct Candidate {
+pub(crate) struct Candidate {
     pub(crate) config: ControllerConfig,
     /// There may be no controller.
     pub(crate) vacant: Stale,
@@ -37,7 +37,7 @@ impl Candidate {
     }
 
     /// The active controller, while this broker is it.
-    pub fn active(&self) -> Option<Rc<ActiveController>> {
+    pub(crate) fn active(&self) -> Option<Rc<ActiveController>> {
         self.active.borrow().clone()
     }
 

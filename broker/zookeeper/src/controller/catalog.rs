@@ -9,7 +9,7 @@ use super::placement::{Origin, Place, place};
 use super::state::State;
 
 /// See the module.
-pub struct ClusterCatalog<'a> {
+pub(super) struct ClusterCatalog<'a> {
     pub state: &'a State,
     pub config: &'a BrokerConfig,
 }
@@ -46,7 +46,12 @@ impl Catalog for ClusterCatalog<'_> {
 
 impl ClusterCatalog<'_> {
     /// The replicas of new partitions of `topic`, for a layout that was validated against this catalog.
-    pub fn assign(&self, topic: &str, layout: ReplicaLayout, random: impl Fn() -> u64) -> Vec<Vec<i32>> {
+    pub(super) fn assign(
+        &self,
+        topic: &str,
+        layout: ReplicaLayout,
+        random: impl Fn() -> u64,
+    ) -> Vec<Vec<i32>> {
         let (partitions, replicas) = match layout {
             ReplicaLayout::Given(replicas) => return replicas,
             ReplicaLayout::Spread { partitions, replicas } => (partitions, replicas),

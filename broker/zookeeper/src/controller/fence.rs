@@ -8,14 +8,14 @@ use crate::client::{Op, OpReply, ZkError, ZooKeeper};
 
 /// The right to write, as long as nobody has been elected since.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fence {
+pub(super) struct Fence {
     pub epoch: i32,
     version: i32,
 }
 
 /// Why a write of the controller failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum WriteError {
+pub(super) enum WriteError {
     /// Another broker is controller, or this one's session has ended.
     Fenced,
     /// The operation at this index, not counting the fence, has failed.
@@ -29,7 +29,7 @@ impl Fence {
     ///
     /// # Errors
     /// As [`ZkError`]. The next attempt shows whether this one has succeeded.
-    pub async fn elect(zk: &ZooKeeper, id: i32, now_ms: i64) -> Result<Option<Fence>, ZkError> {
+    pub(super) async fn elect(zk: &ZooKeeper, id: i32, now_ms: i64) -> Result<Option<Fence>, ZkError> {
         let found = zk.get(path::CONTROLLER_EPOCH, false).await?;
         let Some((data, stat)) = found else {
             return match zk.create(Op::create(path::CONTROLLER_EPOCH, "0")).await {
@@ -63,7 +63,7 @@ impl Fence {
     ///
     /// # Errors
     /// As [`ZkError`].
-    pub async fn is_current(self, zk: &ZooKeeper) -> Result<bool, ZkError> {
+    pub(super) async fn is_current(self, zk: &ZooKeeper) -> Result<bool, ZkError> {
         let epoch = zk.with_retries(|zk| zk.exists(path::CONTROLLER_EPOCH, true)).await?;
         let controller = zk.with_retries(|zk| zk.exists(path::CONTROLLER, false)).await?;
         Ok(epoch.is_some_and(|stat| stat.version == self.version)
@@ -71,7 +71,7 @@ impl Fence {
     }
 
     /// A fenced write. The request is queued at once, so several can be in flight.
-    pub fn write(
+    pub(super) fn write(
         self,
         zk: &Rc<ZooKeeper>,
         ops: Vec<Op>,

@@ -30,8 +30,8 @@ mod simulation;
 mod state;
 mod topics;
 
-pub use active::ActiveController;
-pub use assignment::Assignment;
-pub use candidate::Candidate;
-pub use state::{Election, ReassignmentError};
+pub(crate) use active::ActiveController;
+pub(crate) use assignment::Assignment;
+pub(crate) use candidate::Candidate;
+pub(crate) use state::{Election, ReassignmentError};
 pub use topics::TopicError;

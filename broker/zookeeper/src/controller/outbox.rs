@@ -10,14 +10,14 @@ use std::rc::Rc;
 use thalweg_protocol::control::{LeaderAndIsrRequest, StopReplicaRequest, UpdateMetadataRequest};
 
 /// Name of the topic and index of the partition.
-pub type Name = (Rc<str>, i32);
+pub(super) type Name = (Rc<str>, i32);
 
 /// A broker responds only when it has applied all partitions of a request.
 const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;
 
 /// A request to a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Message {
+pub(super) enum Message {
     LeaderAndIsr(LeaderAndIsrRequest),
     UpdateMetadata(UpdateMetadataRequest),
     StopReplica(StopReplicaRequest),
@@ -25,7 +25,7 @@ pub enum Message {
 
 /// The partitions that a request is about.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Subject {
+pub(super) enum Subject {
     /// Each with whether the replica is new.
     Roles(Vec<(Name, bool)>),
     Metadata(Vec<Name>),
@@ -35,7 +35,7 @@ pub enum Subject {
 
 /// See the module.
 #[derive(Clone, Debug, Default)]
-pub struct Outbox {
+pub(super) struct Outbox {
     roles: BTreeMap<Name, bool>,
     metadata: BTreeSet<Name>,
     /// The topics of the UpdateMetadata that is in flight.
@@ -48,26 +48,26 @@ pub struct Outbox {
 }
 
 impl Outbox {
-    pub fn role(&mut self, name: &Name, is_new: bool) {
+    pub(super) fn role(&mut self, name: &Name, is_new: bool) {
         *self.roles.entry(name.clone()).or_default() |= is_new;
         self.stops.remove(name);
     }
 
-    pub fn metadata(&mut self, name: &Name) {
+    pub(super) fn metadata(&mut self, name: &Name) {
         self.metadata.insert(name.clone());
     }
 
-    pub fn brokers(&mut self) {
+    pub(super) fn brokers(&mut self) {
         self.brokers = true;
     }
 
-    pub fn stop(&mut self, name: &Name, delete: bool) {
+    pub(super) fn stop(&mut self, name: &Name, delete: bool) {
         *self.stops.entry(name.clone()).or_default() |= delete;
         self.roles.remove(name);
     }
 
     /// Takes the subject of the next request.
-    pub fn take(&mut self) -> Option<Subject> {
+    pub(super) fn take(&mut self) -> Option<Subject> {
         if !self.has_full_metadata {
             self.brokers = false;
             return Some(self.take_metadata(BTreeSet::new()));
@@ -96,20 +96,20 @@ impl Outbox {
     }
 
     /// Notes that the last request has succeeded.
-    pub fn answered(&mut self) {
+    pub(super) fn answered(&mut self) {
         self.has_full_metadata = true;
         self.in_flight_topics.clear();
     }
 
     /// Whether the broker has the latest metadata of a topic.
-    pub fn is_propagated(&self, topic: &Rc<str>) -> bool {
+    pub(super) fn is_propagated(&self, topic: &Rc<str>) -> bool {
         let first = (Rc::clone(topic), i32::MIN);
         let is_waiting = self.metadata.range(first..).next().is_some_and(|(next, _)| next == topic);
         !is_waiting && !self.in_flight_topics.contains(topic)
     }
 
     /// Queues the subject of a failed request again.
-    pub fn requeue(&mut self, subject: Subject) {
+    pub(super) fn requeue(&mut self, subject: Subject) {
         self.in_flight_topics.clear();
         match subject {
             Subject::Roles(roles) => {

@@ -7,7 +7,7 @@ use super::assignment::Assignment;
 
 /// A live broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Broker {
+pub(super) struct Broker {
     /// The transaction that registered it: higher after each start.
     pub epoch: i64,
     pub node: BrokerNode,
@@ -15,11 +15,11 @@ pub struct Broker {
     pub stopping: bool,
 }
 
-pub type Brokers = BTreeMap<i32, Broker>;
+pub(super) type Brokers = BTreeMap<i32, Broker>;
 
 /// What a partition's `state` node says.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leadership {
+pub(super) struct Leadership {
     /// -1: none.
     pub leader: i32,
     pub leader_epoch: i32,
@@ -37,7 +37,7 @@ pub struct Leadership {
 impl Leadership {
     /// `written`: the transaction that last changed the node. Its writer may not have seen a registration just before that, so
     /// it counts only where the node does not say more, or has been copied from a ZooKeeper with higher transaction ids.
-    pub fn read(node: &StateNode, version: i32, written: i64) -> Leadership {
+    pub(super) fn read(node: &StateNode, version: i32, written: i64) -> Leadership {
         let as_of = node.thalweg_broker_epoch.map_or(written, |known| known.min(written));
         Leadership {
             leader: node.leader,
@@ -56,7 +56,7 @@ impl Leadership {
         Leadership { leader_epoch: self.leader_epoch + 1, controller_epoch, as_of, ..self.clone() }
     }
 
-    pub fn node(&self) -> StateNode {
+    pub(super) fn node(&self) -> StateNode {
         StateNode {
             version: 1,
             leader: self.leader,
@@ -71,7 +71,7 @@ impl Leadership {
 
 /// One partition.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Partition {
+pub(super) struct Partition {
     pub assigned: Assignment,
     /// None until it has had a leader.
     pub leadership: Option<Leadership>,
@@ -85,35 +85,35 @@ pub struct Partition {
 
 impl Partition {
     /// Whether it has a `state` node. Brokers may have logs of it then, and must know that it exists.
-    pub fn has_state(&self) -> bool {
+    pub(super) fn has_state(&self) -> bool {
         self.leadership.is_some() || self.is_unreadable
     }
 
     /// Whether a broker's replica is online, and the broker is not in controlled shutdown.
-    pub fn is_available(&self, id: i32, brokers: &Brokers) -> bool {
+    pub(super) fn is_available(&self, id: i32, brokers: &Brokers) -> bool {
         brokers.get(&id).is_some_and(|broker| !broker.stopping) && !self.failed.contains(&id)
     }
 
     /// Whether a broker's replica is online.
-    pub fn is_live(&self, id: i32, brokers: &Brokers) -> bool {
+    pub(super) fn is_live(&self, id: i32, brokers: &Brokers) -> bool {
         brokers.contains_key(&id) && !self.failed.contains(&id)
     }
 
     /// Whether a broker has registered since the leader epoch began. It may have lost records, or its whole disk.
-    pub fn has_restarted(&self, id: i32, brokers: &Brokers) -> bool {
+    pub(super) fn has_restarted(&self, id: i32, brokers: &Brokers) -> bool {
         let epochs = self.leadership.as_ref().zip(brokers.get(&id));
         epochs.is_some_and(|(now, broker)| broker.epoch > now.as_of)
     }
 
     /// Whether the leader epoch has to rise, to fence the requests that speak for an earlier incarnation of a replica
     /// (KAFKA-14139).
-    pub fn needs_fencing(&self, brokers: &Brokers) -> bool {
+    pub(super) fn needs_fencing(&self, brokers: &Brokers) -> bool {
         self.assigned.replicas.iter().any(|id| self.has_restarted(*id, brokers))
     }
 
     /// The leadership that these live brokers require, if it differs from the current one. Its `version` is that of the node to
     /// change.
-    pub fn settled(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
+    pub(super) fn settled(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let Some(now) = &self.leadership else { return self.first(brokers, controller_epoch) };
         let (leader, isr) = self.elected(now, brokers)?;
         let is_same = leader == now.leader && isr == now.isr && !self.needs_fencing(brokers);
@@ -168,7 +168,7 @@ impl Partition {
     }
 
     /// A preferred leader election, if the preferred replica can lead and does not.
-    pub fn preferred(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
+    pub(super) fn preferred(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let (now, first) = (self.leadership.as_ref()?, *self.assigned.replicas.first()?);
         let may_lead =
             now.isr.contains(&first) && self.is_available(first, brokers) && !self.needs_fencing(brokers);
@@ -177,7 +177,7 @@ impl Partition {
     }
 
     /// An unclean election, where no member of the ISR can lead. What only the other replicas have is lost.
-    pub fn unclean_election(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
+    pub(super) fn unclean_election(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let now = self.leadership.as_ref()?;
         let available = |id: &&i32| self.is_available(**id, brokers);
         if self.is_live(now.leader, brokers) || now.isr.iter().any(|id| available(&id)) {
@@ -191,7 +191,12 @@ impl Partition {
     }
 
     /// The leadership in a new epoch once `members` are the only replicas. None while none of them can lead.
-    pub fn among(&self, members: &[i32], brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
+    pub(super) fn among(
+        &self,
+        members: &[i32],
+        brokers: &Brokers,
+        controller_epoch: i32,
+    ) -> Option<Leadership> {
         let now = self.leadership.as_ref()?;
         let isr: Vec<i32> = now.isr.iter().copied().filter(|id| members.contains(id)).collect();
         let stays = members.contains(&now.leader) || now.leader == -1 && !isr.is_empty();

@@ -18,12 +18,12 @@ use super::assignment::Assignment;
 use super::outbox::{Name, Outbox};
 use super::partition::{Broker, Brokers, Leadership, Partition};
 
-pub use reassignment::{ReassignmentError, ReassignmentStep};
-pub use request::{Election, alteration_response, refused_alteration};
+pub(crate) use reassignment::{ReassignmentError, ReassignmentStep};
+pub(crate) use request::{Election, alteration_response, refused_alteration};
 
 /// One topic.
 #[derive(Clone, Debug, Default)]
-pub struct Topic {
+pub(super) struct Topic {
     pub id: Uuid,
     pub partitions: BTreeMap<i32, Partition>,
     /// The replicas (partition index, broker) that have not confirmed their deletion yet. None unless the topic is being deleted.
@@ -34,7 +34,7 @@ pub struct Topic {
 
 /// A leadership that is to be written to its node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Change {
+pub(super) struct Change {
     pub name: Name,
     pub new: Leadership,
     /// There is no node yet.
@@ -45,7 +45,7 @@ pub struct Change {
 
 /// See the module.
 #[derive(Clone, Debug)]
-pub struct State {
+pub(super) struct State {
     id: i32,
     epoch: i32,
     /// The name of the inter-broker listener.
@@ -63,7 +63,7 @@ pub struct State {
 
 impl State {
     /// A controller that has just been elected and knows nothing yet.
-    pub fn new(id: i32, epoch: i32, listener: String) -> State {
+    pub(super) fn new(id: i32, epoch: i32, listener: String) -> State {
         State {
             id,
             epoch,
@@ -78,33 +78,33 @@ impl State {
     }
 
     /// Brokers, topics and deletion marks have all been read once.
-    pub fn set_loaded(&mut self) {
+    pub(super) fn set_loaded(&mut self) {
         self.is_loaded = true;
     }
 
-    pub fn is_loaded(&self) -> bool {
+    pub(super) fn is_loaded(&self) -> bool {
         self.is_loaded
     }
 
-    pub fn brokers(&self) -> &Brokers {
+    pub(super) fn brokers(&self) -> &Brokers {
         &self.brokers
     }
 
-    pub fn topic(&self, name: &str) -> Option<&Topic> {
+    pub(super) fn topic(&self, name: &str) -> Option<&Topic> {
         self.topics.get(name)
     }
 
-    pub fn topics(&self) -> impl Iterator<Item = (&Rc<str>, &Topic)> {
+    pub(super) fn topics(&self) -> impl Iterator<Item = (&Rc<str>, &Topic)> {
         self.topics.iter()
     }
 
     /// A partition's leader.
-    pub fn leader(&self, name: &Name) -> Option<i32> {
+    pub(super) fn leader(&self, name: &Name) -> Option<i32> {
         self.partition(name)?.leadership.as_ref().map(|there| there.leader)
     }
 
     /// A partition's replica assignment.
-    pub fn assigned(&self, name: &Name) -> Option<&Assignment> {
+    pub(super) fn assigned(&self, name: &Name) -> Option<&Assignment> {
         self.partition(name).map(|partition| &partition.assigned)
     }
 
@@ -126,7 +126,7 @@ impl State {
     }
 
     /// Sets the registered brokers, each with its broker epoch: the transaction that registered it.
-    pub fn set_brokers(&mut self, found: BTreeMap<i32, (i64, BrokerNode)>) {
+    pub(super) fn set_brokers(&mut self, found: BTreeMap<i32, (i64, BrokerNode)>) {
         let is_same = |id: &i32, epoch: i64| self.brokers.get(id).is_some_and(|known| known.epoch == epoch);
         let started: BTreeSet<i32> =
             found.iter().filter(|(id, (epoch, _))| !is_same(id, *epoch)).map(|(id, _)| *id).collect();
@@ -178,7 +178,7 @@ impl State {
     }
 
     /// A topic as ZooKeeper has it, new or with other partitions than before. Leaderships that are known already stay.
-    pub fn set_topic(&mut self, name: &str, id: Uuid, partitions: BTreeMap<i32, Partition>) {
+    pub(super) fn set_topic(&mut self, name: &str, id: Uuid, partitions: BTreeMap<i32, Partition>) {
         if self.topics.get(name).is_some_and(|known| known.id != id) {
             // Somebody has removed the nodes by hand, and created another topic of that name.
             self.forget_topic(name);
@@ -209,14 +209,14 @@ impl State {
     }
 
     /// The nodes of the topic are gone.
-    pub fn forget_topic(&mut self, name: &str) {
+    pub(super) fn forget_topic(&mut self, name: &str) {
         self.topics.remove(name);
         self.unsettled.retain(|(topic, _)| **topic != *name);
         self.reassigning.retain(|(topic, _)| **topic != *name);
     }
 
     /// The topics whose `unclean.leader.election.enable` has to be read before [`due`](Self::due) is called.
-    pub fn unknown_unclean_settings(&self) -> BTreeSet<Rc<str>> {
+    pub(super) fn unknown_unclean_settings(&self) -> BTreeSet<Rc<str>> {
         let is_undecided = |(topic, index): &&Name| {
             let Some(there) = self.topics.get(topic).filter(|there| there.allows_unclean.is_none()) else {
                 return false;
@@ -228,14 +228,14 @@ impl State {
     }
 
     /// Sets a topic's `unclean.leader.election.enable`.
-    pub fn set_unclean_allowed(&mut self, topic: &str, allows_unclean: bool) {
+    pub(super) fn set_unclean_allowed(&mut self, topic: &str, allows_unclean: bool) {
         if let Some(there) = self.topics.get_mut(topic) {
             there.allows_unclean = Some(allows_unclean);
         }
     }
 
     /// Forgets the cached setting of a topic, or with None of all topics.
-    pub fn forget_settings(&mut self, of: Option<&str>) {
+    pub(super) fn forget_settings(&mut self, of: Option<&str>) {
         for (name, topic) in self.topics.iter_mut().filter(|(name, _)| of.is_none_or(|of| *of == ***name)) {
             topic.allows_unclean = None;
             let leaderless = topic
@@ -247,7 +247,7 @@ impl State {
     }
 
     /// The changes to write. One whose write fails is returned again after [`State::reread`].
-    pub fn due(&mut self) -> Vec<Change> {
+    pub(super) fn due(&mut self) -> Vec<Change> {
         let unsettled = std::mem::take(&mut self.unsettled);
         let change = |name: Name| {
             let partition = self.partition(&name).filter(|_| self.topics[&name.0].deletion.is_none())?;
@@ -261,7 +261,7 @@ impl State {
     }
 
     /// Applies a change that was written to ZooKeeper, where its node now has `version`.
-    pub fn written(&mut self, change: Change, version: i32) {
+    pub(super) fn written(&mut self, change: Change, version: i32) {
         let Change { name, new, is_first, by_leader } = change;
         let Some(partition) = self.partition_mut(&name) else { return };
         if !by_leader {
@@ -280,7 +280,7 @@ impl State {
     }
 
     /// Applies a `state` node that was read again, and may differ from the known state.
-    pub fn reread(&mut self, name: &Name, mut found: Option<Leadership>) {
+    pub(super) fn reread(&mut self, name: &Name, mut found: Option<Leadership>) {
         let Some(partition) = self.partition_mut(name) else { return };
         if let Some((found, known)) = found.as_mut().zip(partition.leadership.as_ref()) {
             // The time of the node's last write does not tell which registrations its writer knew.
@@ -295,7 +295,7 @@ impl State {
     }
 
     /// The partition's `state` node cannot be parsed.
-    pub fn set_unreadable(&mut self, name: &Name) {
+    pub(super) fn set_unreadable(&mut self, name: &Name) {
         let Some(partition) = self.partition_mut(name) else { return };
         (partition.leadership, partition.is_unreadable) = (None, true);
         self.queue_metadata(name);
@@ -331,7 +331,7 @@ impl State {
 
     /// Gives partitions back to their preferred leaders, for each broker that has lost more than `percent_max` of those that
     /// prefer it. As in Kafka, not while any partition is being reassigned.
-    pub fn rebalance(&self, percent_max: usize) -> Vec<Change> {
+    pub(super) fn rebalance(&self, percent_max: usize) -> Vec<Change> {
         if self.reassigning.iter().any(|(topic, _)| !self.is_deleting(topic)) {
             return Vec::new();
         }

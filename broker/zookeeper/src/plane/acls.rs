@@ -20,7 +20,7 @@ use crate::error::ClusterError;
 ///
 /// # Errors
 /// [`ClusterError`], also for a node that cannot be read; a connection loss is retried.
-pub async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
+pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
     let Some(cluster) = member.cluster.get() else { return Ok(()) };
     cluster.ensure_acl_nodes().await?;
     reload_changed(member, cluster).await?;
@@ -28,7 +28,7 @@ pub async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
 }
 
 /// Follows all changes. For as long as the shard runs.
-pub async fn follow(member: Rc<ClusterMember>) {
+pub(super) async fn follow(member: Rc<ClusterMember>) {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return };
     loop {
         cluster.some_changed_acls().await;
@@ -96,7 +96,7 @@ fn failed(error: ClusterError) -> ChangeError {
 ///
 /// # Errors
 /// If a write to ZooKeeper failed.
-pub async fn create(member: &Rc<ClusterMember>, bindings: Vec<Binding>) -> Result<(), ChangeError> {
+pub(super) async fn create(member: &Rc<ClusterMember>, bindings: Vec<Binding>) -> Result<(), ChangeError> {
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
     let mut resources: BTreeMap<Resource, Vec<Entry>> = BTreeMap::new();
     for Binding { resource, entry } in bindings {
@@ -115,7 +115,7 @@ pub async fn create(member: &Rc<ClusterMember>, bindings: Vec<Binding>) -> Resul
 ///
 /// # Errors
 /// As [`create`].
-pub async fn delete(
+pub(super) async fn delete(
     member: &Rc<ClusterMember>,
     filters: Vec<Filter>,
 ) -> Result<Vec<Vec<Binding>>, ChangeError> {
@@ -144,7 +144,7 @@ pub async fn delete(
 }
 
 /// Applies the changes made through any broker so far, if ZooKeeper responds in time, so that a client reads its own writes.
-pub async fn refresh(member: &Rc<ClusterMember>) {
+pub(super) async fn refresh(member: &Rc<ClusterMember>) {
     let refresh = |there: Rc<ClusterMember>| async move {
         let Some(cluster) = there.cluster.get().map(Rc::clone) else { return };
         let (known, here) = (Latch::new(), Rc::clone(&there));

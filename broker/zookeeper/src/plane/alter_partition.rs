@@ -20,7 +20,7 @@ use crate::bounds::CONTROLLER_BACKOFF;
 
 /// The proposals that wait to be sent. On the controller shard.
 #[derive(Default)]
-pub struct ProposalQueue {
+pub(super) struct ProposalQueue {
     waiting: RefCell<Vec<QueuedProposal>>,
     added: Notify,
 }
@@ -47,7 +47,7 @@ pub(super) async fn propose(
 }
 
 /// Sends the queued proposals, with retries. For as long as the shard runs.
-pub async fn run(member: Rc<ClusterMember>) {
+pub(super) async fn run(member: Rc<ClusterMember>) {
     let mut controller = ControllerChannel::default();
     // A response has one entry for each partition, so a later proposal replaces an earlier one, which ends as stale.
     let mut left: BTreeMap<TopicPartition, QueuedProposal> = BTreeMap::new();

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI32, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use kafka_protocol::error::ResponseError;
-use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
+use thalweg_runtime::{CONTROLLER_SHARD, call_on, detached_call_on};
 
 use super::member::ClusterMember;
 use crate::cluster::Epochs;
@@ -27,13 +27,13 @@ impl ControllerEpochs {
     ///
     /// # Errors
     /// STALE_CONTROLLER_EPOCH if a later controller has sent a request.
-    pub fn check(&self, epoch: i32) -> Result<(), ResponseError> {
+    pub(super) fn check(&self, epoch: i32) -> Result<(), ResponseError> {
         let highest = self.highest.fetch_max(epoch, Ordering::Relaxed);
         if epoch < highest { Err(ResponseError::StaleControllerEpoch) } else { Ok(()) }
     }
 
     /// Whether an UpdateMetadata is the first of its controller to this registration, so that earlier ones may have been missed.
-    pub fn begins_metadata(&self, epochs: Epochs) -> bool {
+    pub(super) fn begins_metadata(&self, epochs: Epochs) -> bool {
         self.last_metadata.lock().unwrap_or_else(PoisonError::into_inner).replace(epochs) != Some(epochs)
     }
 }
@@ -42,7 +42,7 @@ impl ControllerEpochs {
 ///
 /// # Errors
 /// STALE_CONTROLLER_EPOCH or STALE_BROKER_EPOCH.
-pub async fn check(
+pub(super) async fn check(
     member: &Rc<ClusterMember>,
     controller_epoch: i32,
     broker_epoch: i64,
@@ -62,14 +62,14 @@ pub async fn check(
 }
 
 /// The epoch of this broker's registration; -1 while it has none. On the controller's shard.
-pub fn broker_epoch_on(member: &ClusterMember) -> i64 {
+pub(super) fn broker_epoch_on(member: &ClusterMember) -> i64 {
     member.cluster.get().and_then(|cluster| cluster.broker_epoch()).unwrap_or(-1)
 }
 
 /// Notes that a LeaderAndIsr with these epochs has been applied: a broker with replicas is not ready before.
-pub async fn note_roles(member: &ClusterMember, controller_epoch: i32, broker_epoch: i64) {
+pub(super) async fn note_roles(member: &Rc<ClusterMember>, controller_epoch: i32, broker_epoch: i64) {
     let epochs = Epochs { controller: controller_epoch, broker: broker_epoch };
-    let noted = member.call_service(CONTROLLER_SHARD, move |there: Rc<ClusterMember>| async move {
+    let noted = call_on(member, CONTROLLER_SHARD, move |there| async move {
         if let Some(cluster) = there.cluster.get() {
             cluster.note_roles(epochs);
         }

@@ -36,10 +36,10 @@ use crate::cluster::Cluster;
 use crate::node::BrokerNode;
 
 /// See the module.
-pub struct ZooKeeperPlane(Rc<ClusterMember>);
+pub(crate) struct ZooKeeperPlane(Rc<ClusterMember>);
 
 impl ZooKeeperPlane {
-    pub fn new(
+    pub(crate) fn new(
         shard: &Rc<Shard>,
         context: &Arc<BrokerContext>,
         ensemble: &Arc<Ensemble>,
@@ -49,7 +49,7 @@ impl ZooKeeperPlane {
     }
 
     /// On the controller shard, once the broker has joined.
-    pub fn cluster(&self) -> Option<&Rc<Cluster>> {
+    pub(crate) fn cluster(&self) -> Option<&Rc<Cluster>> {
         self.0.cluster.get()
     }
 

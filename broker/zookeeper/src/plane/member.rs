@@ -22,7 +22,7 @@ use crate::cluster::{Cluster, JoinOptions, SessionStore};
 use crate::error::ClusterError;
 
 /// The cluster that this broker belongs to, as all its shards know it.
-pub struct Ensemble {
+pub(crate) struct Ensemble {
     servers: ConnectString,
     store: SessionStore,
     /// Why this broker is a cluster member, for the log.
@@ -31,13 +31,13 @@ pub struct Ensemble {
 }
 
 impl Ensemble {
-    pub fn new(servers: ConnectString, store: SessionStore, reason: String) -> Ensemble {
+    pub(crate) fn new(servers: ConnectString, store: SessionStore, reason: String) -> Ensemble {
         Ensemble { servers, store, reason, epochs: ControllerEpochs::default() }
     }
 
     /// # Errors
     /// If the ZooKeeper login cannot be read.
-    pub fn join_options(&self, context: &BrokerContext) -> Result<JoinOptions, ClusterError> {
+    pub(crate) fn join_options(&self, context: &BrokerContext) -> Result<JoinOptions, ClusterError> {
         let identity = &context.identity;
         Ok(JoinOptions {
             zookeeper: self.servers.clone(),
@@ -84,7 +84,7 @@ impl Deref for ClusterMember {
 }
 
 impl ClusterMember {
-    pub fn new(
+    pub(super) fn new(
         shard: &Rc<Shard>,
         context: &Arc<BrokerContext>,
         ensemble: &Arc<Ensemble>,
@@ -110,12 +110,12 @@ impl ClusterMember {
 
     /// # Errors
     /// BROKER_NOT_AVAILABLE once the broker has shut down.
-    pub fn replicas(&self) -> Result<Rc<ReplicaManager>, ResponseError> {
+    pub(super) fn replicas(&self) -> Result<Rc<ReplicaManager>, ResponseError> {
         self.replicas.get().and_then(Weak::upgrade).ok_or(ResponseError::BrokerNotAvailable)
     }
 
     /// None once the broker has shut down.
-    pub fn host(&self) -> Option<Rc<dyn Host>> {
+    pub(super) fn host(&self) -> Option<Rc<dyn Host>> {
         self.host.get()?.upgrade()
     }
 }

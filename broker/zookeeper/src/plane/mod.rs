@@ -20,5 +20,5 @@ mod to_controller;
 mod tokens;
 mod update_metadata;
 
-pub use interface::ZooKeeperPlane;
-pub use member::Ensemble;
+pub(crate) use interface::ZooKeeperPlane;
+pub(crate) use member::Ensemble;

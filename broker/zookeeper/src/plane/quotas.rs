@@ -16,7 +16,7 @@ use crate::error::ClusterError;
 const DEFAULT: &str = "<default>";
 
 /// The entity of a path such as `users/U` or `users/U/clients/C`. None if it is no quota entity.
-pub fn entity_of(path: &str) -> Option<Entity> {
+pub(super) fn entity_of(path: &str) -> Option<Entity> {
     let name = |part: &str| match part {
         DEFAULT => Some(Name::Default),
         part => Some(Name::Is(plain(part)?.into_owned())),
@@ -42,7 +42,7 @@ fn path_of(entity: &Entity) -> String {
 }
 
 /// The records that turn an entity's quotas in `image` into the `wanted` ones.
-pub fn records(entity: &Entity, image: &MetadataImage, wanted: &Settings) -> Vec<MetadataRecord> {
+pub(super) fn records(entity: &Entity, image: &MetadataImage, wanted: &Settings) -> Vec<MetadataRecord> {
     let known = image.quotas().get(entity);
     let known = |key: &str| known.and_then(|quotas| quotas.get(key)).copied();
     let mut wanted_now = Vec::new();
@@ -68,7 +68,7 @@ pub fn records(entity: &Entity, image: &MetadataImage, wanted: &Settings) -> Vec
 ///
 /// # Errors
 /// If a write to ZooKeeper failed.
-pub async fn set(member: &Rc<ClusterMember>, changes: Vec<QuotaChange>) -> Result<(), ChangeError> {
+pub(super) async fn set(member: &Rc<ClusterMember>, changes: Vec<QuotaChange>) -> Result<(), ChangeError> {
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
     for change in changes {
@@ -88,7 +88,7 @@ pub async fn set(member: &Rc<ClusterMember>, changes: Vec<QuotaChange>) -> Resul
 ///
 /// # Errors
 /// If a read from ZooKeeper failed.
-pub async fn paths(cluster: &Cluster) -> Result<Vec<String>, ClusterError> {
+pub(super) async fn paths(cluster: &Cluster) -> Result<Vec<String>, ClusterError> {
     let mut paths = Vec::new();
     for kind in ["users", "clients", "ips"] {
         paths.extend(cluster.entities(kind).await?.into_iter().map(|name| format!("{kind}/{name}")));

@@ -10,6 +10,7 @@ use thalweg_metadata::{
     ExpansionError, Reassignment, ReassignmentTarget, TopicRef, TopicSpec,
 };
 use thalweg_protocol::control::{AlterPartitionRequest, AlterPartitionResponse};
+use thalweg_runtime::call_on;
 use uuid::Uuid;
 
 use super::member::ClusterMember;
@@ -18,7 +19,7 @@ use crate::controller::{ActiveController, Assignment, Election, ReassignmentErro
 
 /// Runs `work` on the controller shard. None if the broker is shutting down.
 async fn in_cluster<R, Fut>(
-    member: &ClusterMember,
+    member: &Rc<ClusterMember>,
     work: impl FnOnce(Rc<ClusterMember>, Rc<Cluster>) -> Fut + Send + 'static,
 ) -> Option<R>
 where
@@ -26,7 +27,7 @@ where
     Fut: Future<Output = R> + 'static,
 {
     let _long = member.mesh().long_call(CONTROLLER_SHARD).await;
-    let call = member.call_service(CONTROLLER_SHARD, move |there: Rc<ClusterMember>| async move {
+    let call = call_on(member, CONTROLLER_SHARD, move |there| async move {
         let cluster = there.cluster.get().map(Rc::clone)?;
         Some(work(there, cluster).await)
     });
@@ -42,7 +43,7 @@ async fn active_controller(cluster: &Cluster) -> Option<Rc<ActiveController>> {
 
 /// As [`in_cluster`], with the active controller; NOT_CONTROLLER if this broker is not it.
 async fn as_controller<R, Fut>(
-    member: &ClusterMember,
+    member: &Rc<ClusterMember>,
     work: impl FnOnce(Rc<ActiveController>) -> Fut + Send + 'static,
 ) -> Result<R, ResponseError>
 where
@@ -59,8 +60,8 @@ where
 }
 
 /// AlterPartition, on the active controller.
-pub async fn alter_partition(
-    member: &ClusterMember,
+pub(super) async fn alter_partition(
+    member: &Rc<ClusterMember>,
     request: AlterPartitionRequest,
 ) -> Result<AlterPartitionResponse, ResponseError> {
     as_controller(member, |active| async move { active.alter_partition(request).await }).await
@@ -70,8 +71,8 @@ pub async fn alter_partition(
 ///
 /// # Errors
 /// The error code of the response.
-pub async fn stop_broker(
-    member: &ClusterMember,
+pub(super) async fn stop_broker(
+    member: &Rc<ClusterMember>,
     id: i32,
     epoch: i64,
 ) -> Result<Vec<(String, i32)>, ResponseError> {
@@ -86,8 +87,8 @@ pub async fn stop_broker(
 ///
 /// # Errors
 /// The error code of the response.
-pub async fn next_producer_ids(
-    member: &ClusterMember,
+pub(super) async fn next_producer_ids(
+    member: &Rc<ClusterMember>,
     id: i32,
     epoch: i64,
 ) -> Result<(i64, i32), ResponseError> {
@@ -108,8 +109,8 @@ pub async fn next_producer_ids(
 
 /// Creates topics, and returns each with its replication factor. Waits up to `limit` for their leaders. None if the broker is
 /// shutting down.
-pub async fn create_topics(
-    member: &ClusterMember,
+pub(super) async fn create_topics(
+    member: &Rc<ClusterMember>,
     specs: Vec<TopicSpec>,
     validate_only: bool,
     limit: Duration,
@@ -131,8 +132,8 @@ pub async fn create_topics(
 }
 
 /// Elects leaders for these partitions, or for all.
-pub async fn elect_leaders(
-    member: &ClusterMember,
+pub(super) async fn elect_leaders(
+    member: &Rc<ClusterMember>,
     election: Election,
     requested: Option<Vec<(String, i32)>>,
 ) -> Option<Result<Vec<ElectionResult>, ResponseError>> {
@@ -144,8 +145,8 @@ pub async fn elect_leaders(
 }
 
 /// Starts or cancels reassignments. One result for each, in order.
-pub async fn reassign(
-    member: &ClusterMember,
+pub(super) async fn reassign(
+    member: &Rc<ClusterMember>,
     requested: Vec<ReassignmentTarget>,
 ) -> Option<Result<Vec<Result<(), ReassignmentError>>, ResponseError>> {
     let reassign = move |active: Rc<ActiveController>| async move {
@@ -156,8 +157,8 @@ pub async fn reassign(
 }
 
 /// The reassignments in progress, of these partitions or of all.
-pub async fn reassignments(
-    member: &ClusterMember,
+pub(super) async fn reassignments(
+    member: &Rc<ClusterMember>,
     requested: Option<Vec<(String, i32)>>,
 ) -> Option<Result<Vec<Reassignment>, ResponseError>> {
     let list = move |active: Rc<ActiveController>| async move {
@@ -173,8 +174,8 @@ pub async fn reassignments(
 
 /// Deletes topics, and waits up to `limit` until they are gone. A broker that is down deletes its replicas when it is back. None
 /// if this broker is shutting down.
-pub async fn delete_topics(
-    member: &ClusterMember,
+pub(super) async fn delete_topics(
+    member: &Rc<ClusterMember>,
     topics: Vec<TopicRef>,
     limit: Duration,
 ) -> Option<Vec<Result<(String, Uuid), DeletionError>>> {
@@ -193,8 +194,8 @@ pub async fn delete_topics(
 }
 
 /// Adds partitions to topics, and waits up to `limit` for their leaders. None if the broker is shutting down.
-pub async fn create_partitions(
-    member: &ClusterMember,
+pub(super) async fn create_partitions(
+    member: &Rc<ClusterMember>,
     expansions: Vec<Expansion>,
     validate_only: bool,
     limit: Duration,

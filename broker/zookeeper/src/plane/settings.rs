@@ -115,7 +115,7 @@ impl Entity<'_> {
 }
 
 /// Reads an entity's settings, applies them on all shards, and tells the controller.
-pub async fn reload(member: &Rc<ClusterMember>, entity: &str) {
+pub(super) async fn reload(member: &Rc<ClusterMember>, entity: &str) {
     if let Err(error) = try_reload(member, entity).await {
         tracing::warn!(
             "Cannot read the configuration of {entity}: {error}. The previous configuration still applies."
@@ -194,7 +194,7 @@ async fn broker_settings(
 }
 
 /// Applies the settings that `change` has altered to the listeners and to the logs of all shards.
-pub async fn reconfigure(member: &Rc<ClusterMember>, change: &MetadataDelta) {
+pub(super) async fn reconfigure(member: &Rc<ClusterMember>, change: &MetadataDelta) {
     if change.is_broker_configured {
         member.host().inspect(|host| host.broker_settings_changed());
     }
@@ -205,7 +205,7 @@ pub async fn reconfigure(member: &Rc<ClusterMember>, change: &MetadataDelta) {
 
 /// Alters configurations for the whole cluster, or only validates. One result for each, in order. An acknowledged change is
 /// applied here, and the other brokers have been notified.
-pub async fn alter(
+pub(super) async fn alter(
     member: &Rc<ClusterMember>,
     alterations: Vec<Alteration>,
     validate_only: bool,
@@ -262,7 +262,7 @@ async fn alter_one(
 ///
 /// # Errors
 /// If a write to ZooKeeper failed.
-pub async fn set_users(
+pub(super) async fn set_users(
     member: &Rc<ClusterMember>,
     settings: Vec<(String, &'static str, Option<String>)>,
 ) -> Result<(), ChangeError> {
@@ -284,7 +284,7 @@ pub async fn set_users(
 ///
 /// # Errors
 /// When the brokers' settings cannot be read. Topics inherit from them, so the file's values must not take their place.
-pub async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
+pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return Ok(()) };
     // First, so that a notification that is removed unread from now on leaves a gap.
     cluster.read_changed_settings().await?;
@@ -307,7 +307,7 @@ pub async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
 }
 
 /// Follows all changes. For as long as the shard runs.
-pub async fn follow(member: Rc<ClusterMember>) {
+pub(super) async fn follow(member: Rc<ClusterMember>) {
     let Some(cluster) = member.cluster.get().map(Rc::clone) else { return };
     loop {
         cluster.some_changed_settings().await;
@@ -323,7 +323,7 @@ async fn reload_changed(member: &Rc<ClusterMember>, cluster: &Cluster) {
 }
 
 /// Applies the changes made through any broker so far, if ZooKeeper responds in time, so that a client reads its own writes.
-pub async fn refresh(member: &Rc<ClusterMember>) {
+pub(super) async fn refresh(member: &Rc<ClusterMember>) {
     let refresh = |there: Rc<ClusterMember>| async move {
         let Some(cluster) = there.cluster.get().map(Rc::clone) else { return };
         let read = there.io.timeout(REFRESH_MAX, cluster.read_changed_settings());
@@ -336,7 +336,7 @@ pub async fn refresh(member: &Rc<ClusterMember>) {
 }
 
 /// The settings of topics that the image does not have yet, by name and id. Waits for ZooKeeper; None if the broker stops.
-pub async fn of_topics(
+pub(super) async fn of_topics(
     member: &Rc<ClusterMember>,
     topics: Vec<(String, Uuid)>,
 ) -> Option<Vec<MetadataRecord>> {
@@ -364,7 +364,7 @@ async fn of_topic(member: &ClusterMember, name: &str, id: Uuid) -> Option<Settin
 
 /// The options of the logs of the topic with this name and id. Waits for ZooKeeper if the metadata does not have the topic yet:
 /// a controller may tell replicas of a topic before it tells clients.
-pub async fn log_options(member: &Rc<ClusterMember>, name: &str, id: Uuid) -> Arc<LogOptions> {
+pub(super) async fn log_options(member: &Rc<ClusterMember>, name: &str, id: Uuid) -> Arc<LogOptions> {
     let known = || {
         let image = member.metadata.image();
         image.topic(name).filter(|topic| topic.id == id).map(|topic| Arc::clone(&topic.config.log))

@@ -24,18 +24,18 @@ use crate::bounds::{
 };
 
 /// The error code of a successful response.
-pub const NO_ERROR: i16 = 0;
+pub(super) const NO_ERROR: i16 = 0;
 
 /// A connection to the controller, which is replaced after a failover.
 #[derive(Default)]
-pub struct ControllerChannel(Option<(i32, Peer)>);
+pub(super) struct ControllerChannel(Option<(i32, Peer)>);
 
 impl ControllerChannel {
     /// The connection, opened if necessary.
     ///
     /// # Errors
     /// If no controller is known, or it cannot be reached.
-    pub async fn peer(&mut self, member: &ClusterMember) -> io::Result<&mut Peer> {
+    pub(super) async fn peer(&mut self, member: &ClusterMember) -> io::Result<&mut Peer> {
         let unknown = || io::Error::other("no controller is known");
         let image = member.metadata.snapshot();
         let controller = image.controller().ok_or_else(unknown)?;
@@ -51,13 +51,13 @@ impl ControllerChannel {
     }
 
     /// Drops the connection after an error.
-    pub fn forget(&mut self) {
+    pub(super) fn forget(&mut self) {
         self.0 = None;
     }
 }
 
 /// The block of producer ids that the controller has allocated to this broker.
-pub struct ProducerIds {
+pub(super) struct ProducerIds {
     /// The next one, and the one behind the last.
     left: std::cell::Cell<(i64, i64)>,
     lock: Semaphore,
@@ -70,7 +70,7 @@ impl Default for ProducerIds {
 }
 
 /// An unused producer id. None if the controller allocates no block within the time that a client waits.
-pub async fn next_producer_id(member: &Rc<ClusterMember>) -> Option<i64> {
+pub(super) async fn next_producer_id(member: &Rc<ClusterMember>) -> Option<i64> {
     let ids = &member.producer_ids;
     let _lock = ids.lock.acquire(1).await;
     let deadline = member.io.now().after(CLIENT_WAIT_MAX);
@@ -97,7 +97,7 @@ pub async fn next_producer_id(member: &Rc<ClusterMember>) -> Option<i64> {
 
 /// Controlled shutdown: asks the controller to move this broker's leaderships. A partition without another in-sync replica goes
 /// offline.
-pub async fn controlled_shutdown(member: &Rc<ClusterMember>) {
+pub(super) async fn controlled_shutdown(member: &Rc<ClusterMember>) {
     let mut controller = ControllerChannel::default();
     for _ in 0..CONTROLLED_SHUTDOWN_ATTEMPTS {
         let request = ControlledShutdownRequest {
@@ -142,7 +142,7 @@ pub async fn controlled_shutdown(member: &Rc<ClusterMember>) {
 const CREATE_TOPICS: (i16, i16) = (19, 7);
 
 /// Asks the controller to create topics that a client or a coordinator needs now. One result for each, in order.
-pub async fn create_topics(
+pub(super) async fn create_topics(
     member: &Rc<ClusterMember>,
     specs: &[TopicSpec],
 ) -> Vec<Result<Creation, CreationError>> {

@@ -45,7 +45,7 @@ fn record(node: &TokenNode) -> Option<DelegationTokenRecord> {
 }
 
 /// Follows all changes. For as long as the shard runs.
-pub async fn follow(member: Rc<ClusterMember>) {
+pub(super) async fn follow(member: Rc<ClusterMember>) {
     let Some(cluster) = member.cluster.get().map(Rc::clone).filter(|_| member.config.delegation.is_some())
     else {
         return;
@@ -110,7 +110,7 @@ fn apply(member: &ClusterMember, record: &MetadataRecord) {
 ///
 /// # Errors
 /// [`TokenError`]; some of them may have changed.
-pub async fn update(member: &Rc<ClusterMember>, update: TokenUpdate) -> Result<(), TokenError> {
+pub(super) async fn update(member: &Rc<ClusterMember>, update: TokenUpdate) -> Result<(), TokenError> {
     let failed = |error: ClusterError| ChangeError::Storage(error.to_string());
     let cluster = member.cluster.get().ok_or(ChangeError::Closing)?;
     let _lock = cluster.tokens_lock().acquire(1).await;

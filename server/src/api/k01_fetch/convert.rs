@@ -11,12 +11,12 @@ use crate::api::DataServices;
 use crate::conversion;
 
 /// First version whose clients read record format 2, and the first below it that read format 1.
-pub const FORMAT_2_FROM: i16 = 4;
+pub(super) const FORMAT_2_FROM: i16 = 4;
 const FORMAT_1_FROM: i16 = 2;
 
 /// Converts the records that were read to message sets of `bytes_max` in total; the last message may exceed the
 /// remainder. The caller holds a [permit](crate::conversion::Conversions::turn_down).
-pub async fn convert_down(
+pub(super) async fn convert_down(
     services: &Rc<DataServices>,
     version: i16,
     entries: &[Entry],

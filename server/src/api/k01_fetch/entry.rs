@@ -13,13 +13,13 @@ use thalweg_metadata::{MetadataImage, Topic};
 
 /// A topic as the client names it, kept beyond its request.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub enum TopicKey {
+pub(crate) enum TopicKey {
     Name(Arc<str>),
     Id(Uuid),
 }
 
 impl TopicKey {
-    pub fn of(topic: TopicRef<'_>) -> TopicKey {
+    pub(crate) fn of(topic: TopicRef<'_>) -> TopicKey {
         match topic {
             TopicRef::Name(name) => TopicKey::Name(Arc::from(name)),
             TopicRef::Id(id) => TopicKey::Id(id),
@@ -27,7 +27,7 @@ impl TopicKey {
     }
 
     /// Bytes of its name; 0 for an id.
-    pub fn name_bytes(&self) -> usize {
+    pub(crate) fn name_bytes(&self) -> usize {
         match self {
             TopicKey::Name(name) => name.len(),
             TopicKey::Id(_) => 0,
@@ -35,7 +35,7 @@ impl TopicKey {
     }
 
     /// As the response names it.
-    pub fn as_ref(&self) -> TopicRef<'_> {
+    pub(crate) fn as_ref(&self) -> TopicRef<'_> {
         match self {
             TopicKey::Name(name) => TopicRef::Name(name),
             TopicKey::Id(id) => TopicRef::Id(*id),
@@ -45,7 +45,7 @@ impl TopicKey {
 
 /// What is asked about one partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Entry {
+pub(crate) struct Entry {
     pub topic: TopicKey,
     pub index: i32,
     pub fetch_offset: i64,
@@ -74,7 +74,7 @@ impl Entry {
 }
 
 /// The partitions of a request, in its order.
-pub fn entries(fetch: &FetchRequest) -> Vec<Entry> {
+pub(super) fn entries(fetch: &FetchRequest) -> Vec<Entry> {
     let mut entries = Vec::with_capacity(fetch.topics().map(|topic| topic.partitions.len()).sum());
     for topic in fetch.topics() {
         let key = TopicKey::of(topic.topic);
@@ -84,10 +84,10 @@ pub fn entries(fetch: &FetchRequest) -> Vec<Entry> {
 }
 
 /// Where an entry's partition is, or why there is none.
-pub type Place = Result<PartitionId, ResponseError>;
+pub(super) type Place = Result<PartitionId, ResponseError>;
 
 /// Looks every entry up in the metadata. `may_read`: whether the client may, by the topic's name.
-pub fn resolve(
+pub(super) fn resolve(
     image: &MetadataImage,
     entries: &[Entry],
     version: i16,
@@ -97,7 +97,7 @@ pub fn resolve(
 }
 
 /// Whether a topic's records are converted for clients that read older formats.
-pub fn converts_down(image: &MetadataImage, topic: &TopicKey) -> bool {
+pub(super) fn converts_down(image: &MetadataImage, topic: &TopicKey) -> bool {
     find(image, topic).ok().is_none_or(|topic| topic.config.converts_down)
 }
 

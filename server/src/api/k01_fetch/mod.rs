@@ -31,12 +31,12 @@ use thalweg_protocol::fetch::FetchRequest;
 use convert::{FORMAT_2_FROM, convert_down};
 use entry::{Entry, Place, resolve};
 use read::{Bounds, Found, Reader, may_hold, probe_all, read_all};
-pub use respond::isolation;
+pub(crate) use respond::isolation;
 use session::{Context, Visible};
-pub use session::{FetchSessions, OpenSession};
+pub(crate) use session::{FetchSessions, OpenSession};
 use thalweg_engine::log::Isolation;
 use thalweg_runtime::first_of;
-pub use watch::FetchWatches;
+pub(crate) use watch::FetchWatches;
 use watch::Watch;
 
 use super::{Api, DataServices, Handler, Reply, Request, RequestError, shape};
@@ -46,7 +46,7 @@ use crate::bounds::{
 };
 use crate::response_memory::Reservation;
 
-pub const API: Api = Api {
+pub(crate) const API: Api = Api {
     key: 1,
     name: "Fetch",
     versions: (0, 18),

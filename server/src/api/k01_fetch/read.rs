@@ -23,7 +23,7 @@ use crate::errors;
 
 /// Bounds of a log when it was looked at.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Bounds {
+pub(crate) struct Bounds {
     pub high_watermark: i64,
     /// The last stable offset: the start of the first open transaction.
     pub last_stable: i64,
@@ -46,7 +46,7 @@ pub struct Bounds {
 
 /// What is known of one entry.
 #[derive(Debug, Clone)]
-pub struct Found {
+pub(crate) struct Found {
     pub bounds: Result<Bounds, ResponseError>,
     pub records: Vec<Bytes>,
     /// Of these records; their readers leave them out if they want committed ones.
@@ -59,31 +59,31 @@ pub struct Found {
 
 impl Found {
     /// Nothing is read yet.
-    pub fn new(bounds: Result<Bounds, ResponseError>) -> Found {
+    pub(crate) fn new(bounds: Result<Bounds, ResponseError>) -> Found {
         Found { bounds, records: Vec::new(), aborted: Vec::new(), next_offset: -1, has_rest: false }
     }
 
-    pub fn error(&self) -> Option<ResponseError> {
+    pub(crate) fn error(&self) -> Option<ResponseError> {
         self.bounds.as_ref().err().copied()
     }
 
-    pub fn is_readable(&self) -> bool {
+    pub(crate) fn is_readable(&self) -> bool {
         self.bounds.as_ref().is_ok_and(|bounds| bounds.readable)
     }
 
     /// Whether there is something to report without waiting for records.
-    pub fn is_update(&self) -> bool {
+    pub(crate) fn is_update(&self) -> bool {
         self.bounds.as_ref().map_or(true, |bounds| bounds.diverging.is_some() || bounds.nearest.is_some())
     }
 
-    pub fn record_bytes(&self) -> usize {
+    pub(crate) fn record_bytes(&self) -> usize {
         self.records.iter().map(Bytes::len).sum()
     }
 }
 
 /// Who reads.
 #[derive(Debug, Clone)]
-pub struct Reader {
+pub(super) struct Reader {
     pub isolation: Isolation,
     /// The broker that asks for its own copy, if it is one.
     pub follower: Option<i32>,
@@ -105,7 +105,7 @@ struct Probe {
 }
 
 /// Looks at every entry that has a place.
-pub async fn probe_all(
+pub(super) async fn probe_all(
     services: &Rc<DataServices>,
     entries: &[Entry],
     places: &[Place],
@@ -200,7 +200,7 @@ fn diverging(log: &Log, probe: &Probe) -> Result<Option<EpochEndOffset>, Respons
 }
 
 /// Whether reading may bring `bytes_min`: as far as is known without reading.
-pub fn may_hold(entries: &[Entry], found: &[Found], bytes_min: usize) -> bool {
+pub(super) fn may_hold(entries: &[Entry], found: &[Found], bytes_min: usize) -> bool {
     let promised = entries.iter().zip(found).filter_map(|(entry, found)| {
         let bounds = found.bounds.ok()?;
         Some(bounds.readable_bytes.map_or(bytes_min, |bytes| bytes.min(entry.bytes_max)))
@@ -231,7 +231,7 @@ struct RecordsRead {
 }
 
 /// Reads the readable entries, in request order, until `bytes_max` is used up.
-pub async fn read_all(
+pub(super) async fn read_all(
     services: &Rc<DataServices>,
     entries: &[Entry],
     places: &[Place],
@@ -345,7 +345,7 @@ async fn read_records(services: Rc<DataServices>, read: Read) -> Result<RecordsR
 }
 
 /// The owning shard of a resolved partition.
-pub fn owner(services: &DataServices, place: &Place) -> Option<(ShardId, PartitionId)> {
+pub(super) fn owner(services: &DataServices, place: &Place) -> Option<(ShardId, PartitionId)> {
     let partition = place.ok()?;
     Some((services.owning_shard(partition), partition))
 }

@@ -16,7 +16,7 @@ use crate::errors;
 const READ_COMMITTED: i8 = 1;
 
 /// Which records the client wants to see.
-pub fn isolation(level: i8) -> Isolation {
+pub(crate) fn isolation(level: i8) -> Isolation {
     if level == READ_COMMITTED { Isolation::Committed } else { Isolation::Uncommitted }
 }
 
@@ -24,17 +24,17 @@ pub fn isolation(level: i8) -> Isolation {
 const STORAGE_ERROR_FROM: i16 = 6;
 
 /// A response with a top-level error: the client's fetch session is invalid.
-pub fn refused(request: &Request, error: ResponseError) -> Result<Reply, RequestError> {
+pub(super) fn refused(request: &Request, error: ResponseError) -> Result<Reply, RequestError> {
     frame(request, FetchResponse { error_code: error.code(), session_id: 0, ..empty() })
 }
 
 /// The response to a throttled client. It contains no partitions.
-pub fn without_records(request: &Request, session_id: i32) -> Result<Reply, RequestError> {
+pub(super) fn without_records(request: &Request, session_id: i32) -> Result<Reply, RequestError> {
     frame(request, FetchResponse { session_id, ..empty() })
 }
 
 /// The response about every entry that is visible, topics and partitions in the order of service.
-pub fn encode(
+pub(super) fn encode(
     request: &Request,
     fetch: &FetchRequest,
     context: &Context,

@@ -34,7 +34,7 @@ const INITIAL_EPOCH: i32 = 0;
 const TOPIC_IDS_FROM: i16 = 13;
 
 /// The sessions of one shard.
-pub struct FetchSessions {
+pub(crate) struct FetchSessions {
     sessions: RefCell<HashMap<i32, Session>>,
     /// The [weights](weight) of all their partitions.
     partitions: Cell<usize>,
@@ -43,14 +43,14 @@ pub struct FetchSessions {
 }
 
 /// A session between two shards.
-pub struct OpenSession {
+pub(crate) struct OpenSession {
     id: i32,
     session: Session,
 }
 
 /// What a request is about, once its session is known.
 #[derive(Debug)]
-pub struct Context {
+pub(crate) struct Context {
     /// 0: no session.
     pub session_id: i32,
     /// The partitions, in the order in which bytes are handed out.
@@ -61,14 +61,14 @@ pub struct Context {
 
 /// Which entries the response is about.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Visible(Vec<bool>);
+pub(crate) struct Visible(Vec<bool>);
 
 impl Visible {
-    pub fn all(count: usize) -> Visible {
+    pub(crate) fn all(count: usize) -> Visible {
         Visible(vec![true; count])
     }
 
-    pub fn shows(&self, at: usize) -> bool {
+    pub(crate) fn shows(&self, at: usize) -> bool {
         self.0.get(at).copied().unwrap_or(true)
     }
 }
@@ -96,7 +96,7 @@ struct Cached {
 }
 
 impl FetchSessions {
-    pub fn new(config: &BrokerConfig, shards: u16, budget: &MemoryBudget) -> FetchSessions {
+    pub(crate) fn new(config: &BrokerConfig, shards: u16, budget: &MemoryBudget) -> FetchSessions {
         let shards = usize::from(shards).max(1);
         let partitions_max = budget.fetch_session_bytes / shards / FETCH_SESSION_PARTITION_BYTES;
         FetchSessions {
@@ -111,11 +111,13 @@ impl FetchSessions {
     }
 
     /// Sessions that are open.
-    pub fn len(&self) -> usize {
+    #[cfg(test)]
+    fn len(&self) -> usize {
         self.sessions.borrow().len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    #[cfg(test)]
+    fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
@@ -123,7 +125,7 @@ impl FetchSessions {
     ///
     /// # Errors
     /// The session is unknown or its epoch is wrong. The client starts over with a full fetch.
-    pub fn open(
+    pub(crate) fn open(
         &self,
         fetch: &FetchRequest,
         now: Monotonic,
@@ -224,13 +226,13 @@ impl FetchSessions {
     }
 
     /// The session with that id, if there is one, for the shard to which its connection moves.
-    pub fn export(&self, id: i32) -> Option<OpenSession> {
+    pub(crate) fn export(&self, id: i32) -> Option<OpenSession> {
         let session = self.remove(&mut self.sessions.borrow_mut(), id)?;
         Some(OpenSession { id, session })
     }
 
     /// Keeps a session of another shard, where there is room. Where there is none its client starts over.
-    pub fn import(&self, open: OpenSession) {
+    pub(crate) fn import(&self, open: OpenSession) {
         if !self.make_room(open.session.weight, open.session.used) {
             return;
         }
@@ -248,7 +250,7 @@ impl FetchSessions {
 
     /// Returns the session id for a throttled response. A newly opened session is removed again, because clients ignore
     /// the session id of a response without partitions (KIP-219).
-    pub fn postpone(&self, context: &Context) -> i32 {
+    pub(crate) fn postpone(&self, context: &Context) -> i32 {
         if context.is_new {
             self.remove(&mut self.sessions.borrow_mut(), context.session_id);
             return 0;
@@ -257,7 +259,7 @@ impl FetchSessions {
     }
 
     /// Records the state that is about to be sent, and returns the entries that the response includes.
-    pub fn update(&self, id: i32, entries: &[Entry], found: &[Found], is_new: bool) -> Visible {
+    pub(crate) fn update(&self, id: i32, entries: &[Entry], found: &[Found], is_new: bool) -> Visible {
         let mut sessions = self.sessions.borrow_mut();
         let Some(session) = sessions.get_mut(&id) else { return Visible::all(entries.len()) };
         let shown = entries.iter().zip(found).map(|(entry, found)| session.note(entry, found) || is_new);

@@ -22,7 +22,7 @@ use crate::api::DataServices;
 
 /// One shard's share of all watches.
 #[derive(Default)]
-pub struct FetchWatches {
+pub(crate) struct FetchWatches {
     next: Cell<u64>,
     /// Watches that were started here.
     own: RefCell<HashMap<u64, Latch>>,
@@ -34,7 +34,7 @@ pub struct FetchWatches {
 type Mark = (PartitionId, LogRole, i64, Isolation);
 
 /// Waits for growth.
-pub struct Watch {
+pub(super) struct Watch {
     services: Rc<DataServices>,
     number: u64,
     here: Vec<Mark>,
@@ -44,7 +44,7 @@ pub struct Watch {
 
 impl Watch {
     /// Watches every place that was probed without an error, beyond the end that was seen.
-    pub fn start(
+    pub(super) fn start(
         services: &Rc<DataServices>,
         places: &[Place],
         found: &[Found],
@@ -99,7 +99,7 @@ impl Watch {
     }
 
     /// Resolves when one of the partitions grew, has another role, or is gone.
-    pub async fn grown(self) {
+    pub(super) async fn grown(self) {
         let mut here = pin_all(waits(&self.services, &self.here));
         let mut elsewhere = std::pin::pin!(self.grown.wait());
         std::future::poll_fn(|cx| {

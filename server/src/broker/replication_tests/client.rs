@@ -21,11 +21,11 @@ use thalweg_protocol::batch::{BatchBuilder, BatchView};
 use super::fixture::{Fixture, Outcome, TOPIC, TOPIC_ID, outcome};
 use super::mock::{TIMESTAMP, address, batch, read_frame, write_frame};
 
-pub const CONSUMER: i32 = -1;
-pub const LATEST: i64 = -1;
-pub const EARLIEST: i64 = -2;
+pub(super) const CONSUMER: i32 = -1;
+pub(super) const LATEST: i64 = -1;
+pub(super) const EARLIEST: i64 = -2;
 /// The timeout of requests that wait, longer than a follower takes to leave the ISR.
-pub const LONG_WAIT_MS: i32 = 100_000;
+pub(super) const LONG_WAIT_MS: i32 = 100_000;
 
 fn name() -> TopicName {
     TopicName(StrBytes::from_static_str(TOPIC.0))
@@ -33,7 +33,7 @@ fn name() -> TopicName {
 
 /// A fetch of one partition.
 #[derive(Clone, Copy, Debug)]
-pub struct Fetch {
+pub(super) struct Fetch {
     pub version: i16,
     pub replica: i32,
     pub index: i32,
@@ -48,7 +48,7 @@ pub struct Fetch {
 
 impl Fetch {
     /// By a follower or a [`CONSUMER`], without epochs and without waiting.
-    pub fn by(replica: i32, offset: i64) -> Fetch {
+    pub(super) fn by(replica: i32, offset: i64) -> Fetch {
         Fetch {
             version: 13,
             replica,
@@ -63,11 +63,11 @@ impl Fetch {
         }
     }
 
-    pub fn waiting(self) -> Fetch {
+    pub(super) fn waiting(self) -> Fetch {
         Fetch { wait_ms: LONG_WAIT_MS, ..self }
     }
 
-    pub fn request(self) -> FetchRequest {
+    pub(super) fn request(self) -> FetchRequest {
         let partition = FetchPartition::default()
             .with_partition(self.index)
             .with_fetch_offset(self.offset)
@@ -89,7 +89,7 @@ impl Fetch {
 
 /// ListOffsets for partition 0.
 #[derive(Clone, Copy, Debug)]
-pub struct ListOffsets {
+pub(super) struct ListOffsets {
     pub version: i16,
     pub replica: i32,
     pub timestamp: i64,
@@ -98,13 +98,13 @@ pub struct ListOffsets {
 }
 
 impl ListOffsets {
-    pub fn by(replica: i32, timestamp: i64) -> ListOffsets {
+    pub(super) fn by(replica: i32, timestamp: i64) -> ListOffsets {
         ListOffsets { version: 7, replica, timestamp, leader_epoch: -1, read_committed: false }
     }
 }
 
 /// The base offset and the leader epoch of each batch.
-pub fn batches(mut records: &[u8]) -> Vec<(i64, i32)> {
+pub(super) fn batches(mut records: &[u8]) -> Vec<(i64, i32)> {
     let mut found = Vec::new();
     while !records.is_empty() {
         let length = 12 + u32::from_be_bytes(records[8..12].try_into().unwrap()) as usize;
@@ -116,13 +116,13 @@ pub fn batches(mut records: &[u8]) -> Vec<(i64, i32)> {
 }
 
 /// The base offsets of the batches in a response.
-pub fn offsets(data: &PartitionData) -> Vec<i64> {
+pub(super) fn offsets(data: &PartitionData) -> Vec<i64> {
     batches(data.records.as_deref().unwrap_or_default()).into_iter().map(|(offset, _)| offset).collect()
 }
 
 impl Fixture {
     /// Returns the response with its header.
-    pub async fn exchange<R: Request>(&self, version: i16, body: &[u8]) -> Bytes {
+    pub(super) async fn exchange<R: Request>(&self, version: i16, body: &[u8]) -> Bytes {
         let socket = self.shard.io.connect(address(1)).await.unwrap();
         let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
         let mut frame = BytesMut::new();
@@ -132,7 +132,7 @@ impl Fixture {
         read_frame(&socket).await.unwrap()
     }
 
-    pub async fn call<R: Request>(&self, version: i16, request: &R) -> R::Response {
+    pub(super) async fn call<R: Request>(&self, version: i16, request: &R) -> R::Response {
         let mut body = BytesMut::new();
         request.encode(&mut body, version).unwrap();
         let mut response = self.exchange::<R>(version, &body).await;
@@ -140,17 +140,17 @@ impl Fixture {
         R::Response::decode(&mut response, version).unwrap()
     }
 
-    pub async fn fetch(&self, fetch: Fetch) -> Outcome<PartitionData> {
+    pub(super) async fn fetch(&self, fetch: Fetch) -> Outcome<PartitionData> {
         let data = self.call(fetch.version, &fetch.request()).await.responses.remove(0).partitions.remove(0);
         outcome(data.error_code).map(|()| data)
     }
 
     /// A follower reports that it has everything below `offset`.
-    pub async fn replicate(&self, follower: i32, offset: i64) {
+    pub(super) async fn replicate(&self, follower: i32, offset: i64) {
         self.fetch(Fetch::by(follower, offset)).await.unwrap();
     }
 
-    pub async fn produce_batch(&self, acks: i16, batch: Vec<u8>) -> PartitionProduceResponse {
+    pub(super) async fn produce_batch(&self, acks: i16, batch: Vec<u8>) -> PartitionProduceResponse {
         let partition = PartitionProduceData::default().with_records(Some(batch.into()));
         let topic = TopicProduceData::default().with_name(name()).with_partition_data(vec![partition]);
         let request = ProduceRequest::default().with_acks(acks).with_timeout_ms(LONG_WAIT_MS);
@@ -163,33 +163,33 @@ impl Fixture {
     }
 
     /// Produces one record, and returns its offset.
-    pub async fn produce(&self, acks: i16) -> Outcome<i64> {
+    pub(super) async fn produce(&self, acks: i16) -> Outcome<i64> {
         let response = self.produce_batch(acks, batch(0, -1)).await;
         outcome(response.error_code).map(|()| response.base_offset)
     }
 
     /// Produces so many batches of one record with `acks=1`.
-    pub async fn append(&self, count: usize) {
+    pub(super) async fn append(&self, count: usize) {
         for _ in 0..count {
             self.produce(1).await.unwrap();
         }
     }
 
     /// Appends the first record of a transaction, without a coordinator.
-    pub async fn begin_transaction(&self, producer_id: i64) {
+    pub(super) async fn begin_transaction(&self, producer_id: i64) {
         let batch =
             BatchBuilder::new().producer(producer_id, 0, 0).transactional().record(TIMESTAMP, None, None);
         let origin = Origin::Producer(self.log().transaction_pass(producer_id));
         self.log().append_for(origin, batch.build().into()).await.unwrap();
     }
 
-    pub async fn end_transaction(&self, producer_id: i64, commits: bool) {
+    pub(super) async fn end_transaction(&self, producer_id: i64, commits: bool) {
         let marker = TransactionMarker { producer_id, epoch: 0, coordinator_epoch: 0, commits };
         self.log().end_transaction(marker).await.unwrap();
     }
 
     /// The offset, and its leader epoch.
-    pub async fn list_offsets(&self, asked: ListOffsets) -> Outcome<(i64, i32)> {
+    pub(super) async fn list_offsets(&self, asked: ListOffsets) -> Outcome<(i64, i32)> {
         let partition = ListOffsetsPartition::default().with_timestamp(asked.timestamp);
         let partitions = vec![partition.with_current_leader_epoch(asked.leader_epoch)];
         let request = ListOffsetsRequest::default()
@@ -201,7 +201,7 @@ impl Fixture {
     }
 
     /// OffsetForLeaderEpoch: an epoch, and its end offset.
-    pub async fn end_of_epoch(&self, epoch: i32, current_leader_epoch: i32) -> Outcome<(i32, i64)> {
+    pub(super) async fn end_of_epoch(&self, epoch: i32, current_leader_epoch: i32) -> Outcome<(i32, i64)> {
         let partition = OffsetForLeaderPartition::default().with_leader_epoch(epoch);
         let partitions = vec![partition.with_current_leader_epoch(current_leader_epoch)];
         let topic = OffsetForLeaderTopic::default().with_topic(name()).with_partitions(partitions);
@@ -211,7 +211,7 @@ impl Fixture {
     }
 
     /// Returns the new log start offset.
-    pub async fn delete_records(&self, offset: i64) -> Outcome<i64> {
+    pub(super) async fn delete_records(&self, offset: i64) -> Outcome<i64> {
         let partitions = vec![DeleteRecordsPartition::default().with_offset(offset)];
         let topic = DeleteRecordsTopic::default().with_name(name()).with_partitions(partitions);
         let request = DeleteRecordsRequest::default().with_timeout_ms(LONG_WAIT_MS).with_topics(vec![topic]);

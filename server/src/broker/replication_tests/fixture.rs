@@ -19,21 +19,21 @@ use uuid::Uuid;
 use super::mock::{MockController, MockLeader, port};
 use crate::broker::rig::{self, Rig, Topic};
 
-pub const TOPIC: Topic = ("orders", 5, 2);
-pub const TOPIC_ID: Uuid = Uuid::from_u128(TOPIC.1);
+pub(super) const TOPIC: Topic = ("orders", 5, 2);
+pub(super) const TOPIC_ID: Uuid = Uuid::from_u128(TOPIC.1);
 /// The partition of all tests that need only one.
-pub const PARTITION: PartitionId = PartitionId { topic: TOPIC_ID, index: 0 };
+pub(super) const PARTITION: PartitionId = PartitionId { topic: TOPIC_ID, index: 0 };
 /// Seconds after which a follower that has stopped fetching is proposed to leave the ISR, with the default settings.
-pub const ISR_EXPIRY: u64 = 46;
+pub(super) const ISR_EXPIRY: u64 = 46;
 
-pub type Outcome<T = ()> = Result<T, ResponseError>;
+pub(super) type Outcome<T = ()> = Result<T, ResponseError>;
 
-pub fn outcome(error_code: i16) -> Outcome {
+pub(super) fn outcome(error_code: i16) -> Outcome {
     ResponseError::try_from_code(error_code).map_or(Ok(()), Err)
 }
 
 /// Broker 1 leads partition 0. The partition epoch is ten times the leader epoch.
-pub fn leader(leader_epoch: i32, isr: &[i32]) -> LeaderAndIsrPartition {
+pub(super) fn leader(leader_epoch: i32, isr: &[i32]) -> LeaderAndIsrPartition {
     LeaderAndIsrPartition {
         index: 0,
         controller_epoch: 1,
@@ -50,13 +50,13 @@ pub fn leader(leader_epoch: i32, isr: &[i32]) -> LeaderAndIsrPartition {
 }
 
 /// Broker 1 follows broker 2, the [`MockLeader`].
-pub fn follower(leader_epoch: i32) -> LeaderAndIsrPartition {
+pub(super) fn follower(leader_epoch: i32) -> LeaderAndIsrPartition {
     LeaderAndIsrPartition { leader: 2, ..leader(leader_epoch, &[1, 2]) }
 }
 
 /// What differs from the defaults.
 #[derive(Default)]
-pub struct Setup {
+pub(super) struct Setup {
     pub world: Option<SimWorld>,
     pub broker: &'static [(&'static str, &'static str)],
     pub zookeeper: &'static [(&'static str, &'static str)],
@@ -65,7 +65,7 @@ pub struct Setup {
 }
 
 /// See the module.
-pub struct Fixture {
+pub(super) struct Fixture {
     rig: Rig,
     pub world: SimWorld,
     pub leader: Rc<MockLeader>,
@@ -81,11 +81,11 @@ impl Deref for Fixture {
 }
 
 /// Runs `test` when the broker has the metadata, and no role yet.
-pub fn run(test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
+pub(super) fn run(test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
     run_with(Setup::default(), test);
 }
 
-pub fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
+pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
     let world = setup.world.unwrap_or_else(|| SimWorld::new(SimOptions::new(1)));
     rig::run_on(&world.clone(), setup.broker, setup.zookeeper, async move |rig| {
         rig.store(TOPIC, setup.topic);
@@ -98,7 +98,7 @@ pub fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
 
 impl Fixture {
     /// UpdateMetadata with `state` for both partitions. Broker N is in the rack "rack-N".
-    pub async fn update_metadata(&self, state: &LeaderAndIsrPartition) {
+    pub(super) async fn update_metadata(&self, state: &LeaderAndIsrPartition) {
         let mut request: UpdateMetadataRequest = self.metadata(1, &[TOPIC]);
         for partition in &mut request.topics[0].partitions {
             (partition.leader, partition.leader_epoch) = (state.leader, state.leader_epoch);
@@ -115,7 +115,7 @@ impl Fixture {
         assert_eq!(self.connect().await.request(&request).await.unwrap().error_code, 0);
     }
 
-    pub fn leader_and_isr(&self, state: LeaderAndIsrPartition) -> LeaderAndIsrRequest {
+    pub(super) fn leader_and_isr(&self, state: LeaderAndIsrPartition) -> LeaderAndIsrRequest {
         let live = LiveLeader { broker_id: 2, host: "127.0.0.1".to_owned(), port: port(2).into() };
         let mut request = LeaderAndIsrRequest { live_leaders: vec![live], ..self.roles(1, TOPIC) };
         request.topics[0].partitions = vec![state];
@@ -123,21 +123,21 @@ impl Fixture {
     }
 
     /// The error of the request, or else of its first partition.
-    pub async fn send_leader_and_isr(&self, request: &LeaderAndIsrRequest) -> Outcome {
+    pub(super) async fn send_leader_and_isr(&self, request: &LeaderAndIsrRequest) -> Outcome {
         let response = self.connect().await.request(request).await.unwrap();
         outcome(response.error_code)?;
         outcome(response.topics[0].partitions[0].error_code)
     }
 
-    pub async fn try_assign(&self, state: LeaderAndIsrPartition) -> Outcome {
+    pub(super) async fn try_assign(&self, state: LeaderAndIsrPartition) -> Outcome {
         self.send_leader_and_isr(&self.leader_and_isr(state)).await
     }
 
-    pub async fn assign(&self, state: LeaderAndIsrPartition) {
+    pub(super) async fn assign(&self, state: LeaderAndIsrPartition) {
         self.try_assign(state).await.unwrap();
     }
 
-    pub fn stop_replica(&self, leader_epoch: i32, delete: bool) -> StopReplicaRequest {
+    pub(super) fn stop_replica(&self, leader_epoch: i32, delete: bool) -> StopReplicaRequest {
         let partitions = vec![StopReplicaPartition { index: 0, leader_epoch, delete }];
         let topics = vec![StopReplicaTopic { name: TOPIC.0.to_owned(), partitions }];
         StopReplicaRequest {
@@ -149,41 +149,41 @@ impl Fixture {
     }
 
     /// The error of the request, or else of its first partition.
-    pub async fn send_stop_replica(&self, request: &StopReplicaRequest) -> Outcome {
+    pub(super) async fn send_stop_replica(&self, request: &StopReplicaRequest) -> Outcome {
         let response = self.connect().await.request(request).await.unwrap();
         outcome(response.error_code)?;
         outcome(response.partitions[0].error_code)
     }
 
-    pub async fn stop(&self, leader_epoch: i32, delete: bool) -> Outcome {
+    pub(super) async fn stop(&self, leader_epoch: i32, delete: bool) -> Outcome {
         self.send_stop_replica(&self.stop_replica(leader_epoch, delete)).await
     }
 
-    pub fn log(&self) -> Rc<Log> {
+    pub(super) fn log(&self) -> Rc<Log> {
         self.shard.storage.log(PARTITION).unwrap()
     }
 
-    pub fn has_log(&self) -> bool {
+    pub(super) fn has_log(&self) -> bool {
         self.shard.storage.log(PARTITION).is_some()
     }
 
-    pub fn is_leader(&self) -> bool {
+    pub(super) fn is_leader(&self) -> bool {
         self.shard.replicas.is_leader(PARTITION)
     }
 
     /// The ISR that the controller has confirmed to the leader, and its partition epoch.
-    pub fn isr(&self) -> (Vec<i32>, i32) {
+    pub(super) fn isr(&self) -> (Vec<i32>, i32) {
         let assignment = self.shard.replicas.assignment(PARTITION).expect("broker 1 leads");
         (assignment.isr, assignment.partition_epoch)
     }
 
     /// How often the broker has made the controller send LeaderAndIsr again.
-    pub fn log_dir_events(&self) -> usize {
+    pub(super) fn log_dir_events(&self) -> usize {
         self.zookeeper.tree.borrow().children(path::LOG_DIR_EVENTS).len()
     }
 
     /// Starts a request that is expected to wait, and checks that it does.
-    pub async fn start_waiting<T: 'static>(
+    pub(super) async fn start_waiting<T: 'static>(
         self: &Rc<Self>,
         request: impl AsyncFnOnce(Rc<Fixture>) -> T + 'static,
     ) -> Waiting<T> {
@@ -195,7 +195,7 @@ impl Fixture {
 }
 
 /// A request whose timeout is much longer than the second of virtual time that each of these methods gives it.
-pub struct Waiting<T> {
+pub(super) struct Waiting<T> {
     fixture: Rc<Fixture>,
     task: Task<T>,
 }
@@ -205,11 +205,11 @@ impl<T: 'static> Waiting<T> {
         self.fixture.shard.io.timeout(Duration::from_secs(1), &mut self.task).await.ok()
     }
 
-    pub async fn assert_waits(&mut self) {
+    pub(super) async fn assert_waits(&mut self) {
         assert!(self.poll().await.is_none(), "the request was answered");
     }
 
-    pub async fn response(mut self) -> T {
+    pub(super) async fn response(mut self) -> T {
         self.poll().await.expect("the request is answered")
     }
 }

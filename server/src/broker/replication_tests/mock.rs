@@ -29,18 +29,18 @@ use thalweg_protocol::control::{
 use super::fixture::{TOPIC, TOPIC_ID};
 
 /// Not so old that retention deletes the records.
-pub const TIMESTAMP: i64 = 4_000_000_000_000;
+pub(super) const TIMESTAMP: i64 = 4_000_000_000_000;
 
-pub fn port(broker: i32) -> u16 {
+pub(super) fn port(broker: i32) -> u16 {
     9091 + u16::try_from(broker).unwrap()
 }
 
-pub fn address(broker: i32) -> SocketAddr {
+pub(super) fn address(broker: i32) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], port(broker)))
 }
 
 /// None: the connection has ended.
-pub async fn read_frame(socket: &Socket) -> Option<Bytes> {
+pub(super) async fn read_frame(socket: &Socket) -> Option<Bytes> {
     let read = async |bytes: usize| {
         let mut buffer = BytesMut::with_capacity(bytes);
         while buffer.len() < bytes {
@@ -55,7 +55,7 @@ pub async fn read_frame(socket: &Socket) -> Option<Bytes> {
     read(length as usize).await
 }
 
-pub async fn write_frame(socket: &Socket, frame: BytesMut) -> Option<()> {
+pub(super) async fn write_frame(socket: &Socket, frame: BytesMut) -> Option<()> {
     let length = Bytes::copy_from_slice(&u32::try_from(frame.len()).unwrap().to_be_bytes());
     socket.send_counting(vec![length, frame.freeze()], false, |_| ()).await.ok()
 }
@@ -86,7 +86,7 @@ fn listen(io: &Io, broker: i32, respond: impl AsyncFn(RequestHeader, Bytes) -> O
 }
 
 /// The batch of one record that every log has at this offset, if it has it from this epoch.
-pub fn batch(offset: i64, epoch: i32) -> Vec<u8> {
+pub(super) fn batch(offset: i64, epoch: i32) -> Vec<u8> {
     BatchBuilder::new()
         .base_offset(offset)
         .leader_epoch(epoch)
@@ -96,7 +96,7 @@ pub fn batch(offset: i64, epoch: i32) -> Vec<u8> {
 
 /// A partition of the [`MockLeader`].
 #[derive(Default)]
-pub struct MockLog {
+pub(super) struct MockLog {
     pub start: i64,
     /// The leader epoch of each offset, from 0.
     pub epochs: Vec<i32>,
@@ -145,7 +145,7 @@ impl MockLog {
 
 /// Broker 2. It answers Fetch and ListOffsets from logs that the test edits.
 #[derive(Default)]
-pub struct MockLeader {
+pub(super) struct MockLeader {
     logs: RefCell<[MockLog; 2]>,
     /// How long a response that is built from now on takes to arrive, unless it is empty.
     pub delay: Cell<Duration>,
@@ -161,7 +161,7 @@ pub struct MockLeader {
 }
 
 impl MockLeader {
-    pub fn start(io: &Io) -> Rc<MockLeader> {
+    pub(super) fn start(io: &Io) -> Rc<MockLeader> {
         let leader = Rc::<MockLeader>::default();
         let (mock, timer) = (Rc::clone(&leader), io.clone());
         listen(io, 2, async move |header, mut request| {
@@ -183,7 +183,7 @@ impl MockLeader {
         leader
     }
 
-    pub fn log(&self, index: i32) -> RefMut<'_, MockLog> {
+    pub(super) fn log(&self, index: i32) -> RefMut<'_, MockLog> {
         RefMut::map(self.logs.borrow_mut(), |logs| &mut logs[index as usize])
     }
 
@@ -226,19 +226,19 @@ impl MockLeader {
 }
 
 /// Broker 7. It hands each AlterPartition request to the test.
-pub struct MockController {
+pub(super) struct MockController {
     io: Io,
     received: RefCell<VecDeque<Proposal>>,
 }
 
 /// An AlterPartition request. Dropping it closes its connection.
-pub struct Proposal {
+pub(super) struct Proposal {
     pub request: AlterPartitionRequest,
     response: OneshotSender<AlterPartitionResponse>,
 }
 
 impl MockController {
-    pub fn start(io: &Io) -> Rc<MockController> {
+    pub(super) fn start(io: &Io) -> Rc<MockController> {
         let controller = Rc::new(MockController { io: io.clone(), received: RefCell::default() });
         let mock = Rc::clone(&controller);
         listen(io, 7, async move |_, request| {
@@ -253,7 +253,7 @@ impl MockController {
     }
 
     /// The next request, if one comes within so many seconds.
-    pub async fn within(&self, seconds: u64) -> Option<Proposal> {
+    pub(super) async fn within(&self, seconds: u64) -> Option<Proposal> {
         for _ in 0..20 * seconds {
             if let Some(proposal) = self.received.borrow_mut().pop_front() {
                 return Some(proposal);
@@ -263,36 +263,36 @@ impl MockController {
         None
     }
 
-    pub async fn next(&self) -> Proposal {
+    pub(super) async fn next(&self) -> Proposal {
         self.within(3).await.expect("the leader sends AlterPartition")
     }
 
-    pub async fn is_idle(&self) -> bool {
+    pub(super) async fn is_idle(&self) -> bool {
         self.within(3).await.is_none()
     }
 }
 
 impl Proposal {
-    pub fn partitions(&self) -> &[PartitionAlteration] {
+    pub(super) fn partitions(&self) -> &[PartitionAlteration] {
         &self.request.topics[0].partitions
     }
 
     /// Of the only partition.
-    pub fn isr(&self) -> &[i32] {
+    pub(super) fn isr(&self) -> &[i32] {
         let [partition] = self.partitions() else { panic!("{:?}", self.request) };
         &partition.new_isr
     }
 
-    pub fn accept(self) {
+    pub(super) fn accept(self) {
         self.respond(0, Some(0));
     }
 
-    pub fn refuse_partitions(self, error: ResponseError) {
+    pub(super) fn refuse_partitions(self, error: ResponseError) {
         self.respond(0, Some(error.code()));
     }
 
     /// `of_partitions`: None leaves them out.
-    pub fn respond(self, error_code: i16, of_partitions: Option<i16>) {
+    pub(super) fn respond(self, error_code: i16, of_partitions: Option<i16>) {
         let partitions = self.partitions().iter().filter_map(|asked| {
             Some(AlteredPartition {
                 index: asked.index,

@@ -13,7 +13,7 @@ use thalweg_net::token::{BASE64, Token};
 
 use crate::bounds::TOKEN_KEYS_MAX;
 
-pub struct Key {
+pub(super) struct Key {
     /// `kid`
     id: Option<String>,
     /// `alg`: the one that it is for, if that is said.
@@ -37,7 +37,7 @@ enum Public {
 ///
 /// # Errors
 /// Why the text is no key set.
-pub fn parse_set(json: &str) -> Result<Vec<Key>, String> {
+pub(super) fn parse_set(json: &str) -> Result<Vec<Key>, String> {
     let set: Value =
         serde_json::from_str(json).map_err(|error| format!("the key set is not valid JSON: {error}"))?;
     let keys = set
@@ -72,14 +72,14 @@ impl Key {
     }
 
     /// Whether a token that names this key, or none, may be signed with it.
-    pub fn is_for(&self, token: &Token<'_>) -> bool {
+    pub(super) fn is_for(&self, token: &Token<'_>) -> bool {
         let id = token.header.get("kid").and_then(Value::as_str);
         id.is_none_or(|id| self.id.as_deref() == Some(id))
             && self.algorithm.as_deref().is_none_or(|algorithm| algorithm == token.algorithm())
     }
 
     /// Whether the token's signature is made with this key.
-    pub fn has_signed(&self, token: &Token<'_>) -> bool {
+    pub(super) fn has_signed(&self, token: &Token<'_>) -> bool {
         let message = token.signed.as_bytes();
         match &self.public {
             Public::Rsa { modulus, exponent } => rsa(token.algorithm()).is_some_and(|parameters| {

@@ -26,7 +26,7 @@ pub struct KeyRingError {
     why: String,
 }
 
-pub struct KeyRing {
+pub(crate) struct KeyRing {
     listener: String,
     keys: ArcSwap<Vec<Key>>,
     /// Has them read again.
@@ -38,7 +38,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// If its keys cannot be read.
-    pub fn of(listener: &Listener) -> Result<Option<Arc<KeyRing>>, KeyRingError> {
+    pub(crate) fn of(listener: &Listener) -> Result<Option<Arc<KeyRing>>, KeyRingError> {
         let tokens = listener.sasl.as_ref().and_then(|sasl| sasl.tokens.as_ref());
         let Some(TokenRules::Signed(rules)) = tokens else { return Ok(None) };
         let failed = |why| KeyRingError { listener: listener.name.clone(), why };
@@ -66,7 +66,7 @@ impl KeyRing {
     ///
     /// # Errors
     /// [`Refusal`].
-    pub fn verify(&self, token: &Token<'_>) -> Result<(), Refusal> {
+    pub(crate) fn verify(&self, token: &Token<'_>) -> Result<(), Refusal> {
         if token.header.contains_key("crit") {
             return Err("the token header requires an unsupported extension (crit)".into());
         }

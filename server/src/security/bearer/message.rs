@@ -3,7 +3,7 @@
 
 const SEPARATOR: char = '\x01';
 
-pub struct Message<'a> {
+pub(super) struct Message<'a> {
     /// Who the client wants to be; empty if it does not say.
     pub authorization: String,
     pub token: &'a str,
@@ -11,7 +11,7 @@ pub struct Message<'a> {
 
 impl Message<'_> {
     /// None for what Kafka does not take either.
-    pub fn parse(message: &[u8]) -> Option<Message<'_>> {
+    pub(super) fn parse(message: &[u8]) -> Option<Message<'_>> {
         let text = std::str::from_utf8(message).ok()?;
         let (authorization, rest) = text.strip_prefix("n,")?.split_once(',')?;
         let authorization = match authorization {

@@ -13,7 +13,7 @@ mod message;
 mod signed;
 mod unsecured;
 
-pub use key_ring::{KeyRing, KeyRingError};
+pub(crate) use key_ring::{KeyRing, KeyRingError};
 
 use message::Message;
 use thalweg_config::TokenRules;
@@ -24,7 +24,7 @@ use super::User;
 
 /// Whom a token vouches for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TokenIdentity {
+pub(crate) struct TokenIdentity {
     pub user: User,
     /// The expiry time, in wall-clock milliseconds.
     pub until_ms: i64,
@@ -32,7 +32,7 @@ pub struct TokenIdentity {
 
 /// A token that is not taken.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal {
+pub(crate) struct Refusal {
     /// For operators.
     pub why: String,
     /// Whom the token names, unverified; empty if it cannot be read.
@@ -43,7 +43,7 @@ pub struct Refusal {
 
 impl Refusal {
     /// What the client is told, as Kafka writes it.
-    pub fn answer(&self) -> String {
+    pub(crate) fn answer(&self) -> String {
         match &self.scope {
             Some(scope) => format!("{{\"status\":\"insufficient_scope\", \"scope\":\"{scope}\"}}"),
             None => "{\"status\":\"invalid_token\"}".to_owned(),
@@ -68,7 +68,7 @@ impl From<&str> for Refusal {
 /// # Errors
 /// [`Denied`] if the message violates the mechanism. A rejected token is not an error yet: the client is informed, and
 /// sends one more message.
-pub fn validate(
+pub(crate) fn validate(
     message: &[u8],
     rules: &TokenRules,
     keys: Option<&KeyRing>,

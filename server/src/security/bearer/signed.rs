@@ -8,7 +8,11 @@ use super::{Refusal, TokenIdentity};
 
 /// # Errors
 /// [`Refusal`].
-pub fn validate(token: &Token<'_>, rules: &SignedRules, now_ms: i64) -> Result<TokenIdentity, Refusal> {
+pub(super) fn validate(
+    token: &Token<'_>,
+    rules: &SignedRules,
+    now_ms: i64,
+) -> Result<TokenIdentity, Refusal> {
     let until_ms = valid_until(token, rules, now_ms)?;
     check_audience(token, rules)?;
     if let Some(expected) = &rules.issuer

@@ -8,7 +8,11 @@ use super::{Refusal, TokenIdentity};
 
 /// # Errors
 /// [`Refusal`].
-pub fn validate(token: &Token<'_>, rules: &UnsecuredRules, now_ms: i64) -> Result<TokenIdentity, Refusal> {
+pub(super) fn validate(
+    token: &Token<'_>,
+    rules: &UnsecuredRules,
+    now_ms: i64,
+) -> Result<TokenIdentity, Refusal> {
     if token.algorithm() != "none" || !token.signature.is_empty() {
         return Err(
             "the token is signed, but this listener accepts only unsecured tokens; see sasl.server.callback.handler.class".into()

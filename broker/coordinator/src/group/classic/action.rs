@@ -11,7 +11,7 @@ use crate::group::record::GroupMetadata;
 
 /// The time of an event. The state machine itself reads no clock.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Clock {
+pub(crate) struct Clock {
     /// For timeouts.
     pub now: Monotonic,
     /// Milliseconds since the epoch, for records.
@@ -21,7 +21,7 @@ pub struct Clock {
 /// Identifies a request that waits for its response: the shard of its connection, and a number on that shard. It is opaque to the
 /// state machine.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub struct Ticket {
+pub(crate) struct Ticket {
     pub shard: ShardId,
     pub number: u64,
 }
@@ -124,7 +124,7 @@ pub struct Identity {
 
 /// What the state machine asks its coordinator to do.
 #[derive(Debug)]
-pub enum Action {
+pub(crate) enum Action {
     RespondToJoin(Ticket, Joined),
     RespondToSync(Ticket, Synced),
     /// Write this record, and report the result to `Group::stored`.
@@ -135,7 +135,7 @@ pub enum Action {
 
 /// The timeout that a member has missed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Timeout {
+pub(crate) enum Timeout {
     #[error("it sent no heartbeat within session.timeout.ms")]
     Heartbeat,
     #[error("it did not rejoin within the rebalance timeout (max.poll.interval.ms)")]

@@ -27,7 +27,7 @@ pub struct DescribedMember {
 }
 
 impl Group {
-    pub fn describe(&self) -> Described {
+    pub(crate) fn describe(&self) -> Described {
         let protocol = self.protocol.clone().filter(|_| self.phase == Phase::Stable);
         let members = self.members.values().map(|member| DescribedMember {
             member_id: member.id.clone(),

@@ -12,7 +12,7 @@ use crate::group::error::GroupError;
 
 impl Group {
     /// Handles a JoinGroup request. The response is an [`Action`], now or when the join phase completes.
-    pub fn join(&mut self, clock: Clock, ticket: Ticket, join: Join, out: &mut Vec<Action>) {
+    pub(crate) fn join(&mut self, clock: Clock, ticket: Ticket, join: Join, out: &mut Vec<Action>) {
         let refused = match self.check_join(&join) {
             Ok(()) if join.member_id.is_empty() => return self.join_as_new(clock, ticket, join, out),
             Ok(()) => return self.join_again(clock, ticket, join, out),
@@ -67,7 +67,7 @@ impl Group {
     }
 
     /// Bytes that a join adds to what its member holds. The member keeps its assignment.
-    pub fn growth(&self, join: &Join) -> usize {
+    pub(crate) fn growth(&self, join: &Join) -> usize {
         let replaced = self.member_of(join).map_or(0, |member| member.bytes() - member.assignment.len());
         join_bytes(join).saturating_sub(replaced)
     }

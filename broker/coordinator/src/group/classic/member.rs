@@ -30,26 +30,26 @@ pub(super) struct Member {
 
 impl Member {
     /// Whether a join with these protocols changes nothing.
-    pub fn matches(&self, protocols: &[(StrBytes, Bytes)]) -> bool {
+    pub(super) fn matches(&self, protocols: &[(StrBytes, Bytes)]) -> bool {
         self.protocols == protocols
     }
 
-    pub fn metadata(&self, protocol: &[u8]) -> Bytes {
+    pub(super) fn metadata(&self, protocol: &[u8]) -> Bytes {
         let found = self.protocols.iter().find(|(name, _)| name.as_bytes() == protocol);
         found.map_or_else(Bytes::new, |(_, metadata)| metadata.clone())
     }
 
     /// Its most preferred protocol among the candidates.
-    pub fn vote(&self, is_candidate: impl Fn(&StrBytes) -> bool) -> Option<&StrBytes> {
+    pub(super) fn vote(&self, is_candidate: impl Fn(&StrBytes) -> bool) -> Option<&StrBytes> {
         self.protocols.iter().map(|(name, _)| name).find(|name| is_candidate(name))
     }
 
     /// Its approximate memory.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         held_bytes(self.id.len(), &self.client_id, &self.client_host, &self.protocols) + self.assignment.len()
     }
 
-    pub fn joined(&self, protocol: &[u8]) -> JoinedMember {
+    pub(super) fn joined(&self, protocol: &[u8]) -> JoinedMember {
         JoinedMember {
             member_id: self.id.clone(),
             instance_id: self.instance_id.clone(),

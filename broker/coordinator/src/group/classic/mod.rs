@@ -18,6 +18,8 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub use action::{Action, Clock, Identity, Join, Joined, JoinedMember, StoreId, Sync, Synced, Ticket};
+pub(super) use action::{Action, Clock, StoreId, Ticket};
+pub use action::{Identity, Join, Joined, JoinedMember, Sync, Synced};
 pub use describe::{Described, DescribedMember};
-pub use state::{Group, Limits, Phase};
+pub use state::Phase;
+pub(super) use state::{Group, Limits};

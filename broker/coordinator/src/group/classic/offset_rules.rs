@@ -12,7 +12,7 @@ impl Group {
     ///
     /// # Errors
     /// Only members may commit, except that an empty group accepts commits without a generation.
-    pub fn check_commit(&mut self, clock: Clock, who: &Identity) -> Result<(), GroupError> {
+    pub(crate) fn check_commit(&mut self, clock: Clock, who: &Identity) -> Result<(), GroupError> {
         if self.phase == Phase::Dead {
             return Err(GroupError::NotAvailable);
         }
@@ -36,7 +36,7 @@ impl Group {
     ///
     /// # Errors
     /// If it names a member or generation that is not current.
-    pub fn check_transactional_commit(&self, who: &Identity) -> Result<(), GroupError> {
+    pub(crate) fn check_transactional_commit(&self, who: &Identity) -> Result<(), GroupError> {
         if self.phase == Phase::Dead {
             return Err(GroupError::NotAvailable);
         }
@@ -70,7 +70,7 @@ impl Group {
     ///
     /// # Errors
     /// [`GroupError::NonEmpty`] for the whole request, [`GroupError::Subscribed`] for the topic.
-    pub fn check_offset_delete(&self, topic: &str) -> Result<(), GroupError> {
+    pub(crate) fn check_offset_delete(&self, topic: &str) -> Result<(), GroupError> {
         match self.phase {
             Phase::Dead => Err(GroupError::NotFound),
             Phase::Empty => Ok(()),
@@ -84,7 +84,7 @@ impl Group {
     ///
     /// # Errors
     /// [`GroupError::NonEmpty`], [`GroupError::NotFound`].
-    pub fn begin_deletion(&mut self, clock: Clock) -> Result<(), GroupError> {
+    pub(crate) fn begin_deletion(&mut self, clock: Clock) -> Result<(), GroupError> {
         match self.phase {
             Phase::Empty => {
                 self.enter(Phase::Dead, clock);
@@ -98,7 +98,7 @@ impl Group {
     }
 
     /// Revives the group after its tombstones failed to be stored.
-    pub fn undo_deletion(&mut self, clock: Clock) {
+    pub(crate) fn undo_deletion(&mut self, clock: Clock) {
         if self.phase == Phase::Dead {
             self.enter(Phase::Empty, clock);
         }

@@ -16,24 +16,24 @@ pub(super) struct Pending {
 }
 
 impl Pending {
-    pub fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.due.len()
     }
 
-    pub fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.due.is_empty()
     }
 
     /// Their approximate memory.
-    pub fn bytes(&self) -> usize {
+    pub(super) fn bytes(&self) -> usize {
         self.bytes
     }
 
-    pub fn contains(&self, id: &[u8]) -> bool {
+    pub(super) fn contains(&self, id: &[u8]) -> bool {
         self.due.contains_key(id)
     }
 
-    pub fn insert(&mut self, id: StrBytes, due: Monotonic) {
+    pub(super) fn insert(&mut self, id: StrBytes, due: Monotonic) {
         let bytes = held_bytes(&id);
         if self.due.insert(id, due).is_none() {
             self.bytes += bytes;
@@ -41,14 +41,14 @@ impl Pending {
     }
 
     /// Returns whether the id was pending.
-    pub fn remove(&mut self, id: &[u8]) -> bool {
+    pub(super) fn remove(&mut self, id: &[u8]) -> bool {
         let Some((id, _)) = self.due.remove_entry(id) else { return false };
         self.bytes -= held_bytes(&id);
         true
     }
 
     /// Removes the expired ids, and returns whether there were any.
-    pub fn expire(&mut self, now: Monotonic) -> bool {
+    pub(super) fn expire(&mut self, now: Monotonic) -> bool {
         let before = self.due.len();
         self.due.retain(|id, due| {
             let stays = *due > now;
@@ -58,7 +58,7 @@ impl Pending {
         self.due.len() < before
     }
 
-    pub fn earliest(&self) -> Option<Monotonic> {
+    pub(super) fn earliest(&self) -> Option<Monotonic> {
         self.due.values().min().copied()
     }
 }

@@ -197,7 +197,7 @@ impl Group {
     }
 
     /// Handles the result of an [`Action::Store`].
-    pub fn stored(
+    pub(crate) fn stored(
         &mut self,
         clock: Clock,
         id: StoreId,

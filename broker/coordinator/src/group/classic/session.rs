@@ -14,7 +14,7 @@ impl Group {
     ///
     /// # Errors
     /// Why the member has to rejoin.
-    pub fn heartbeat(&mut self, clock: Clock, who: &Identity) -> Result<(), GroupError> {
+    pub(crate) fn heartbeat(&mut self, clock: Clock, who: &Identity) -> Result<(), GroupError> {
         if self.phase == Phase::Dead {
             return Err(GroupError::NotAvailable);
         }
@@ -47,7 +47,12 @@ impl Group {
     ///
     /// # Errors
     /// If the member is unknown or fenced.
-    pub fn leave(&mut self, clock: Clock, who: &Identity, out: &mut Vec<Action>) -> Result<(), GroupError> {
+    pub(crate) fn leave(
+        &mut self,
+        clock: Clock,
+        who: &Identity,
+        out: &mut Vec<Action>,
+    ) -> Result<(), GroupError> {
         if self.phase == Phase::Dead {
             return Err(GroupError::NotAvailable);
         }
@@ -95,7 +100,7 @@ impl Group {
     }
 
     /// The partition is being unloaded: waiting requests get NOT_COORDINATOR, and all deadlines are cancelled.
-    pub fn unload(&mut self, clock: Clock, out: &mut Vec<Action>) {
+    pub(crate) fn unload(&mut self, clock: Clock, out: &mut Vec<Action>) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.joining.take() {
                 let refused = Joined::refused(member.id.clone(), GroupError::NotCoordinator);
@@ -111,7 +116,7 @@ impl Group {
     }
 
     /// Handles the deadlines that have passed. Call it when [`due`](Group::due) is reached; an earlier call is harmless.
-    pub fn tick(&mut self, clock: Clock, out: &mut Vec<Action>) {
+    pub(crate) fn tick(&mut self, clock: Clock, out: &mut Vec<Action>) {
         let is_due = |at: Monotonic| at <= clock.now;
         let silent: Vec<_> = self
             .members

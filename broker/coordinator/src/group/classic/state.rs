@@ -61,7 +61,7 @@ impl Phase {
 
 /// The limits of a group.
 #[derive(Debug, Clone, Copy)]
-pub struct Limits {
+pub(crate) struct Limits {
     /// `group.max.size`, capped by the broker's own limit.
     pub members_max: usize,
     /// The memory of all members together.
@@ -92,7 +92,7 @@ pub(super) enum Purpose {
 
 /// See the module.
 #[derive(Debug)]
-pub struct Group {
+pub(crate) struct Group {
     pub(super) limits: Limits,
     pub(super) phase: Phase,
     /// When the phase began, in milliseconds since the epoch; None if the loaded record has no timestamp.
@@ -127,7 +127,7 @@ pub struct Group {
 
 impl Group {
     /// An empty group.
-    pub fn new(limits: Limits) -> Group {
+    pub(crate) fn new(limits: Limits) -> Group {
         Group {
             limits,
             phase: Phase::Empty,
@@ -154,7 +154,7 @@ impl Group {
     }
 
     /// A group from its record. Each member starts a new session.
-    pub fn loaded(limits: Limits, stored: Option<GroupMetadata>, clock: Clock) -> Group {
+    pub(crate) fn loaded(limits: Limits, stored: Option<GroupMetadata>, clock: Clock) -> Group {
         let mut group = Group::new(limits);
         let Some(stored) = stored else { return group };
         group.generation = stored.generation;
@@ -197,7 +197,7 @@ impl Group {
     }
 
     /// The memory that its members take.
-    pub fn held_bytes(&self) -> usize {
+    pub(crate) fn held_bytes(&self) -> usize {
         // The protocol type outlasts the members.
         let protocol_type = self.protocol_type.as_ref().map_or(0, |kind| occupancy::long_bytes(kind.len()));
         let subscribed = self.subscribed.as_ref().map_or(0, BTreeSet::len) * SUBSCRIBED_TOPIC_BYTES;
@@ -205,33 +205,33 @@ impl Group {
     }
 
     /// The part of [`held_bytes`](Self::held_bytes) that is assignments.
-    pub fn assigned_bytes(&self) -> usize {
+    pub(crate) fn assigned_bytes(&self) -> usize {
         self.members.values().map(|member| member.assignment.len()).sum()
     }
 
-    pub fn phase(&self) -> Phase {
+    pub(crate) fn phase(&self) -> Phase {
         self.phase
     }
 
-    pub fn generation(&self) -> i32 {
+    pub(crate) fn generation(&self) -> i32 {
         self.generation
     }
 
-    pub fn protocol_type(&self) -> Option<&StrBytes> {
+    pub(crate) fn protocol_type(&self) -> Option<&StrBytes> {
         self.protocol_type.as_ref()
     }
 
-    pub fn member_count(&self) -> usize {
+    pub(crate) fn member_count(&self) -> usize {
         self.members.len()
     }
 
     /// When `tick` has to be called next; None if the group has no deadline.
-    pub fn due(&self) -> Option<Monotonic> {
+    pub(crate) fn due(&self) -> Option<Monotonic> {
         self.due
     }
 
     /// Whether it has no members, no pending member ids and no write in flight.
-    pub fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.phase == Phase::Empty && self.pending.is_empty() && self.storing.is_empty()
     }
 
@@ -355,7 +355,7 @@ impl Group {
     }
 
     /// Whether the group subscribes to `topic`; true if its subscriptions are unknown.
-    pub fn is_subscribed(&self, topic: &str) -> bool {
+    pub(crate) fn is_subscribed(&self, topic: &str) -> bool {
         self.subscribed.as_ref().is_none_or(|topics| topics.contains(topic))
     }
 

@@ -10,7 +10,7 @@ use crate::group::error::GroupError;
 
 impl Group {
     /// Handles a SyncGroup request. The response is an [`Action`], now or when the leader's assignment is stored.
-    pub fn sync(&mut self, clock: Clock, ticket: Ticket, sync: Sync, out: &mut Vec<Action>) {
+    pub(crate) fn sync(&mut self, clock: Clock, ticket: Ticket, sync: Sync, out: &mut Vec<Action>) {
         if let Err(error) = self.check_sync(&sync) {
             return out.push(Action::RespondToSync(ticket, Synced::refused(error)));
         }

@@ -16,10 +16,10 @@ use super::{ActiveController, Failure};
 use crate::bounds::CONTROLLER_REQUEST_TIMEOUT;
 
 /// The outcome of one partition's leader election.
-pub type Elected = (Name, Result<(), ResponseError>);
+pub(super) type Elected = (Name, Result<(), ResponseError>);
 
 /// A partition and its target replicas. None cancels its reassignment.
-pub type Wanted = (Name, Option<Vec<i32>>);
+pub(super) type Wanted = (Name, Option<Vec<i32>>);
 
 /// A queued request, and the channel for its response.
 pub(super) enum Command {

@@ -6,12 +6,12 @@ use std::rc::Rc;
 use super::{State, Topic};
 
 impl State {
-    pub fn is_deleting(&self, name: &str) -> bool {
+    pub(crate) fn is_deleting(&self, name: &str) -> bool {
         self.topics.get(name).is_some_and(|topic| topic.deletion.is_some())
     }
 
     /// Begins to delete a topic.
-    pub fn delete_topic(&mut self, name: &str) {
+    pub(crate) fn delete_topic(&mut self, name: &str) {
         let Some(topic) = self.topics.get_mut(name).filter(|topic| topic.deletion.is_none()) else { return };
         let replicas = topic.partitions.iter();
         let replicas =
@@ -38,7 +38,7 @@ impl State {
     }
 
     /// The topics whose nodes can be removed: all their logs are deleted, and every live broker knows of the deletion.
-    pub fn deleted(&self) -> Vec<Rc<str>> {
+    pub(crate) fn deleted(&self) -> Vec<Rc<str>> {
         let is_deleted = |topic: &Topic| topic.deletion.as_ref().is_some_and(BTreeSet::is_empty);
         let gone = self.topics.iter().filter(|(name, topic)| is_deleted(topic) && self.is_propagated(name));
         gone.map(|(name, _)| Rc::clone(name)).collect()

@@ -19,7 +19,7 @@ const BEING_DELETED: i32 = -2;
 
 impl State {
     /// The next request to a broker, with the broker's epoch and the request's subject.
-    pub fn next_message(&mut self, id: i32) -> Option<(i64, Subject, Message)> {
+    pub(crate) fn next_message(&mut self, id: i32) -> Option<(i64, Subject, Message)> {
         let broker_epoch = self.brokers.get(&id).filter(|_| self.is_loaded)?.epoch;
         loop {
             let about = self.outboxes.get_mut(&id)?.take()?;
@@ -46,7 +46,7 @@ impl State {
     }
 
     /// Queues a failed request again, unless the broker has restarted.
-    pub fn failed(&mut self, id: i32, broker_epoch: i64, about: Subject) {
+    pub(crate) fn failed(&mut self, id: i32, broker_epoch: i64, about: Subject) {
         if self.is_current(id, broker_epoch)
             && let Some(outbox) = self.outboxes.get_mut(&id)
         {
@@ -55,25 +55,25 @@ impl State {
     }
 
     /// Notes that the last request to the broker has succeeded.
-    pub fn answered(&mut self, id: i32) {
+    pub(crate) fn answered(&mut self, id: i32) {
         self.outboxes.get_mut(&id).into_iter().for_each(Outbox::answered);
     }
 
     /// Whether every live broker has the latest metadata of a topic.
-    pub fn is_propagated(&self, topic: &str) -> bool {
+    pub(crate) fn is_propagated(&self, topic: &str) -> bool {
         let topic = Rc::from(topic);
         self.outboxes.values().all(|outbox| outbox.is_propagated(&topic))
     }
 
     /// The broker has removed the log of a replica.
-    pub fn removed(&mut self, id: i32, name: &Name) {
+    pub(crate) fn removed(&mut self, id: i32, name: &Name) {
         if let Some(replicas) = self.topics.get_mut(&name.0).and_then(|topic| topic.deletion.as_mut()) {
             replicas.remove(&(name.1, id));
         }
     }
 
     /// Queues all of a broker's roles again.
-    pub fn queue_all_roles(&mut self, id: i32) {
+    pub(crate) fn queue_all_roles(&mut self, id: i32) {
         let mine = self.names().filter(|(_, there)| there.assigned.replicas.contains(&id));
         let mine: Vec<Name> =
             mine.filter(|(_, there)| there.leadership.is_some()).map(|(name, _)| name).collect();
@@ -88,7 +88,7 @@ impl State {
     }
 
     /// A broker's LeaderAndIsr response says whether it has a usable log. Returns whether the replica failed or recovered.
-    pub fn set_served(&mut self, id: i32, name: &Name, is_served: bool) -> bool {
+    pub(crate) fn set_served(&mut self, id: i32, name: &Name, is_served: bool) -> bool {
         let partition = self.topics.get_mut(&name.0).and_then(|topic| topic.partitions.get_mut(&name.1));
         let Some(partition) = partition.filter(|there| there.assigned.replicas.contains(&id)) else {
             return false;
@@ -107,7 +107,7 @@ impl State {
     }
 
     /// Queues the roles of offline replicas again, because they may have recovered.
-    pub fn retry_failed_replicas(&mut self) {
+    pub(crate) fn retry_failed_replicas(&mut self) {
         let failed = self.names().filter(|(_, there)| !there.failed.is_empty());
         let failed: Vec<Name> = failed.map(|(name, _)| name).collect();
         failed.iter().for_each(|name| self.retry_failed(name));
@@ -121,7 +121,7 @@ impl State {
     }
 
     /// Queues the roles of offline replicas again where the ISR has changed while `request` was in flight.
-    pub fn retry_if_outdated(&mut self, request: &LeaderAndIsrRequest) {
+    pub(crate) fn retry_if_outdated(&mut self, request: &LeaderAndIsrRequest) {
         for topic in &request.topics {
             let topic_name: Rc<str> = Rc::from(&*topic.name);
             for role in &topic.partitions {
@@ -265,7 +265,7 @@ impl State {
     }
 
     /// A broker's inter-broker endpoint.
-    pub fn address(&self, id: i32) -> Option<(String, u16)> {
+    pub(crate) fn address(&self, id: i32) -> Option<(String, u16)> {
         let endpoints = self.brokers.get(&id)?.node.endpoints();
         let endpoint = endpoints.into_iter().find(|endpoint| endpoint.listener == self.listener)?;
         Some((endpoint.host, endpoint.port))

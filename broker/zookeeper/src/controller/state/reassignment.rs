@@ -11,11 +11,11 @@ use super::super::outbox::Name;
 use super::super::partition::Leadership;
 use super::State;
 
-pub use thalweg_metadata::ReassignmentError;
+pub(crate) use thalweg_metadata::ReassignmentError;
 
 /// A new assignment and the leadership that goes with it. Both are written in one transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReassignmentStep {
+pub(crate) struct ReassignmentStep {
     pub name: Name,
     pub before: Assignment,
     pub assigned: Assignment,
@@ -27,7 +27,7 @@ impl State {
     ///
     /// # Errors
     /// [`ReassignmentError`].
-    pub fn reassign(
+    pub(crate) fn reassign(
         &self,
         name: &Name,
         target: Option<&[i32]>,
@@ -54,7 +54,11 @@ impl State {
     ///
     /// # Errors
     /// Why the entry cannot be carried out.
-    pub fn planned(&self, name: &Name, target: &[i32]) -> Result<Option<ReassignmentStep>, &'static str> {
+    pub(crate) fn planned(
+        &self,
+        name: &Name,
+        target: &[i32],
+    ) -> Result<Option<ReassignmentStep>, &'static str> {
         let distinct: BTreeSet<&i32> = target.iter().filter(|id| **id >= 0).collect();
         if target.is_empty() || distinct.len() < target.len() {
             return Err("the replicas must be distinct broker ids, at least one");
@@ -70,7 +74,7 @@ impl State {
     }
 
     /// The final steps of the reassignments whose new replicas are all in sync.
-    pub fn completed_reassignments(&self) -> Vec<ReassignmentStep> {
+    pub(crate) fn completed_reassignments(&self) -> Vec<ReassignmentStep> {
         let end = |name: &Name| {
             let step = self.step(name, self.partition(name)?.assigned.clone())?;
             (!step.assigned.is_reassigning()).then_some(step)
@@ -96,7 +100,7 @@ impl State {
     }
 
     /// Applies a step that was written to ZooKeeper, where the `state` node now has `version`.
-    pub fn reassigned(&mut self, step: ReassignmentStep, version: i32) {
+    pub(crate) fn reassigned(&mut self, step: ReassignmentStep, version: i32) {
         let ReassignmentStep { name, assigned, new, .. } = step;
         let is_reassigning = assigned.is_reassigning();
         let Some(partition) = self.partition_mut(&name) else { return };
@@ -134,7 +138,7 @@ impl State {
     }
 
     /// The ongoing reassignments of these partitions, or of all.
-    pub fn reassignments(&self, requested: Option<&[(String, i32)]>) -> Vec<(Name, Assignment)> {
+    pub(crate) fn reassignments(&self, requested: Option<&[(String, i32)]>) -> Vec<(Name, Assignment)> {
         let current = |name: Name| {
             let assigned = self.partition(&name)?.assigned.clone();
             assigned.is_reassigning().then_some((name, assigned))

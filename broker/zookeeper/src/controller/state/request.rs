@@ -11,11 +11,11 @@ use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
 use super::{Change, State};
 
-pub use thalweg_metadata::Election;
+pub(crate) use thalweg_metadata::Election;
 
 impl State {
     /// The change or the error for each of the given partitions, or for all that need an election.
-    pub fn elect(
+    pub(crate) fn elect(
         &self,
         election: Election,
         requested: Option<&[(String, i32)]>,
@@ -67,7 +67,7 @@ impl State {
     ///
     /// # Errors
     /// If the broker is not registered, or `epoch` is stale.
-    pub fn stop_broker(&mut self, id: i32, epoch: i64) -> Result<(), ResponseError> {
+    pub(crate) fn stop_broker(&mut self, id: i32, epoch: i64) -> Result<(), ResponseError> {
         let broker = self.brokers.get_mut(&id).ok_or(ResponseError::BrokerNotAvailable)?;
         if epoch != -1 && epoch < broker.epoch {
             return Err(ResponseError::StaleBrokerEpoch);
@@ -83,7 +83,7 @@ impl State {
     }
 
     /// The replicated partitions that a broker still leads.
-    pub fn remaining(&self, id: i32) -> Vec<Name> {
+    pub(crate) fn remaining(&self, id: i32) -> Vec<Name> {
         let leads =
             |partition: &Partition| partition.leadership.as_ref().is_some_and(|there| there.leader == id);
         let led = self.names().filter(|(_, there)| there.assigned.replicas.len() > 1 && leads(there));
@@ -92,7 +92,7 @@ impl State {
     }
 
     /// Validates one partition of an AlterPartition request. Returns the change to write, or the response.
-    pub fn validate_alteration(
+    pub(crate) fn validate_alteration(
         &self,
         request: &AlterPartitionRequest,
         topic: &str,
@@ -147,12 +147,12 @@ impl State {
     }
 
     /// Whether `epoch` is that of the broker's current registration.
-    pub fn is_current(&self, broker: i32, epoch: i64) -> bool {
+    pub(crate) fn is_current(&self, broker: i32, epoch: i64) -> bool {
         self.brokers.get(&broker).is_some_and(|known| known.epoch == epoch)
     }
 
     /// The AlterPartition response with a partition's current state.
-    pub fn altered(&self, name: &Name) -> AlteredPartition {
+    pub(crate) fn altered(&self, name: &Name) -> AlteredPartition {
         match self.partition(name).and_then(|partition| partition.leadership.as_ref()) {
             Some(now) => altered(name.1, now),
             None => AlteredPartition {
@@ -177,12 +177,12 @@ fn altered(index: i32, now: &Leadership) -> AlteredPartition {
 }
 
 /// A response with a top-level error.
-pub fn refused_alteration(error: ResponseError) -> AlterPartitionResponse {
+pub(crate) fn refused_alteration(error: ResponseError) -> AlterPartitionResponse {
     AlterPartitionResponse { throttle_time_ms: 0, error_code: error.code(), topics: Vec::new() }
 }
 
 /// A response from its topics, in the order of the request.
-pub fn alteration_response(parts: Vec<(String, Vec<AlteredPartition>)>) -> AlterPartitionResponse {
+pub(crate) fn alteration_response(parts: Vec<(String, Vec<AlteredPartition>)>) -> AlterPartitionResponse {
     let topics = parts.into_iter().map(|(name, partitions)| AlteredTopic { name, partitions });
     AlterPartitionResponse { throttle_time_ms: 0, error_code: 0, topics: topics.collect() }
 }
