@@ -3,11 +3,14 @@
 
 pub mod acls;
 pub mod configs;
+pub mod elections;
 pub mod groups;
 mod leader;
 pub mod offsets;
 pub mod quotas;
+pub mod reassignments;
 pub mod records;
+pub mod throttles;
 pub mod topics;
 pub mod transactions;
 

@@ -1,0 +1,141 @@
+//! Partition reassignments: start, cancel and list them. Their throttles are in [`super::throttles`].
+
+use std::collections::BTreeMap;
+
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use kafka_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsTopics;
+use kafka_protocol::messages::{
+    AlterPartitionReassignmentsRequest, BrokerId, ListPartitionReassignmentsRequest,
+};
+
+use super::{Place, by_topic, settled, topic_name};
+use crate::client::{Client, ClientError, KafkaError, Target};
+
+/// The replicas of each partition, the preferred leader first.
+pub type Assignment = BTreeMap<Place, Vec<i32>>;
+
+/// The partitions that the controller rejected. It has accepted all others.
+pub type Rejections = BTreeMap<Place, KafkaError>;
+
+/// A reassignment in progress.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Reassignment {
+    /// All current replicas, including those that are being added and removed.
+    pub replicas: Vec<i32>,
+    pub adding: Vec<i32>,
+    pub removing: Vec<i32>,
+}
+
+impl Reassignment {
+    /// The replicas from before the reassignment, though not in their former order.
+    pub fn original(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.adding.contains(id)).collect()
+    }
+
+    /// The replicas after the reassignment.
+    pub fn target(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).collect()
+    }
+}
+
+/// All reassignments in progress.
+///
+/// # Errors
+/// The controller's refusal.
+pub fn list(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+    list_topics(client, None)
+}
+
+/// The reassignments in progress among these partitions.
+///
+/// # Errors
+/// The controller's refusal.
+pub fn list_of(client: &mut Client, places: &[Place]) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+    let topics = by_topic(places).into_iter().map(|(topic, partitions)| {
+        ListPartitionReassignmentsTopics::default()
+            .with_name(topic_name(topic))
+            .with_partition_indexes(partitions)
+    });
+    list_topics(client, Some(topics.collect()))
+}
+
+fn list_topics(
+    client: &mut Client,
+    topics: Option<Vec<ListPartitionReassignmentsTopics>>,
+) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+    let request = ListPartitionReassignmentsRequest::default()
+        .with_timeout_ms(client.settings().request_timeout_ms())
+        .with_topics(topics);
+    let response = client.call_checked(
+        &Target::Controller,
+        |_| request.clone(),
+        |response| settled(response.error_code, response.error_message.as_deref()),
+    )?;
+    let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
+    let mut found = BTreeMap::new();
+    for topic in &response.topics {
+        for partition in &topic.partitions {
+            let reassignment = Reassignment {
+                replicas: ids(&partition.replicas),
+                adding: ids(&partition.adding_replicas),
+                removing: ids(&partition.removing_replicas),
+            };
+            found.insert(Place::new(&topic.name, partition.partition_index), reassignment);
+        }
+    }
+    Ok(found)
+}
+
+/// Starts to move partitions to these replicas. A new target replaces that of a reassignment in progress.
+///
+/// # Errors
+/// The controller's refusal of the whole request.
+pub fn alter(client: &mut Client, targets: &Assignment) -> Result<Rejections, ClientError> {
+    send(client, targets.iter().map(|(place, replicas)| (place, Some(replicas.as_slice()))))
+}
+
+/// Cancels reassignments. A partition without one is rejected with NO_REASSIGNMENT_IN_PROGRESS.
+///
+/// # Errors
+/// The controller's refusal of the whole request.
+pub fn cancel(client: &mut Client, places: &[Place]) -> Result<Rejections, ClientError> {
+    send(client, places.iter().map(|place| (place, None)))
+}
+
+fn send<'a>(
+    client: &mut Client,
+    targets: impl Iterator<Item = (&'a Place, Option<&'a [i32]>)>,
+) -> Result<Rejections, ClientError> {
+    let request = AlterPartitionReassignmentsRequest::default()
+        .with_timeout_ms(client.settings().request_timeout_ms())
+        .with_topics(reassignable(targets));
+    let response = client.call_checked(
+        &Target::Controller,
+        |_| request.clone(),
+        |response| settled(response.error_code, response.error_message.as_deref()),
+    )?;
+    let mut rejections = Rejections::new();
+    for topic in &response.responses {
+        for partition in &topic.partitions {
+            let error = KafkaError::of(partition.error_code, partition.error_message.as_deref());
+            rejections.extend(error.map(|error| (Place::new(&topic.name, partition.partition_index), error)));
+        }
+    }
+    Ok(rejections)
+}
+
+fn reassignable<'a>(targets: impl Iterator<Item = (&'a Place, Option<&'a [i32]>)>) -> Vec<ReassignableTopic> {
+    let mut topics: BTreeMap<&str, Vec<ReassignablePartition>> = BTreeMap::new();
+    for (place, replicas) in targets {
+        let partition = ReassignablePartition::default()
+            .with_partition_index(place.partition)
+            .with_replicas(replicas.map(|ids| ids.iter().copied().map(BrokerId).collect()));
+        topics.entry(&place.topic).or_default().push(partition);
+    }
+    let topic = |(name, partitions)| {
+        ReassignableTopic::default().with_name(topic_name(name)).with_partitions(partitions)
+    };
+    topics.into_iter().map(topic).collect()
+}

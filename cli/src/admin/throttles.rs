@@ -1,0 +1,185 @@
+//! Replication throttles, set and cleared as Kafka's reassignment tool does it.
+//!
+//! A throttle has two parts: each topic lists its throttled replicas, and each broker has a rate. Setting a topic's
+//! lists replaces them, so [`Moves`] always includes the reassignments that are already in progress.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Place;
+use super::configs::{self, Change, Resource};
+use super::reassignments::{Assignment, Reassignment};
+use crate::client::{Client, ClientError};
+
+pub const LEADER_RATE: &str = "leader.replication.throttled.rate";
+pub const FOLLOWER_RATE: &str = "follower.replication.throttled.rate";
+pub const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
+pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
+
+/// The brokers that each partition is copied from and to.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Moves(BTreeMap<Place, Move>);
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+struct Move {
+    /// All original replicas, since any of them can become the leader.
+    sources: Vec<i32>,
+    destinations: Vec<i32>,
+}
+
+impl Moves {
+    /// The moves once `proposed` has been added to those `in_progress`. A proposed partition that is neither in
+    /// progress nor in `current` does not exist, and is left out.
+    pub fn new(
+        in_progress: &BTreeMap<Place, Reassignment>,
+        proposed: &Assignment,
+        current: &Assignment,
+    ) -> Moves {
+        let mut moves = BTreeMap::new();
+        for (place, reassignment) in in_progress {
+            let running =
+                Move { sources: reassignment.original(), destinations: reassignment.adding.clone() };
+            moves.insert(place.clone(), running);
+        }
+        for (place, replicas) in proposed {
+            let original = in_progress.get(place).map(Reassignment::original);
+            let Some(sources) = original.or_else(|| current.get(place).cloned()) else { continue };
+            let destinations = replicas.iter().copied().filter(|id| !sources.contains(id)).collect();
+            moves.insert(place.clone(), Move { sources, destinations });
+        }
+        Moves(moves)
+    }
+
+    /// Every source and destination.
+    pub fn brokers(&self) -> BTreeSet<i32> {
+        self.0.values().flat_map(|one| one.sources.iter().chain(&one.destinations)).copied().collect()
+    }
+
+    /// The leader and the follower list of each topic. Entries are `partition:broker`, sorted as text.
+    fn throttled_replicas(&self) -> BTreeMap<&str, [String; 2]> {
+        let mut topics: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
+        for (place, one) in &self.0 {
+            let entry = |broker: &i32| format!("{}:{broker}", place.partition);
+            let [leaders, followers] = topics.entry(&place.topic).or_default();
+            leaders.extend(one.sources.iter().map(entry));
+            followers.extend(one.destinations.iter().map(entry));
+        }
+        let joined = |entries: BTreeSet<String>| Vec::from_iter(entries).join(",");
+        topics.into_iter().map(|(topic, lists)| (topic, lists.map(joined))).collect()
+    }
+}
+
+/// Lists the moving replicas as throttled in their topics. That has no effect without [`set_rates`].
+///
+/// # Errors
+/// The first refusal.
+pub fn set_replicas(client: &mut Client, moves: &Moves) -> Result<(), ClientError> {
+    for (topic, [leaders, followers]) in moves.throttled_replicas() {
+        let changes = [
+            Change::Set(LEADER_REPLICAS.to_owned(), leaders),
+            Change::Set(FOLLOWER_REPLICAS.to_owned(), followers),
+        ];
+        configs::alter(client, &Resource::Topic(topic.to_owned()), &changes)?;
+    }
+    Ok(())
+}
+
+/// Sets the leader and the follower rate. Each broker stores its own, so all of them must be running.
+///
+/// # Errors
+/// The first refusal.
+pub fn set_rates(
+    client: &mut Client,
+    brokers: &BTreeSet<i32>,
+    bytes_per_second: i64,
+) -> Result<(), ClientError> {
+    let changes =
+        [LEADER_RATE, FOLLOWER_RATE].map(|key| Change::Set(key.to_owned(), bytes_per_second.to_string()));
+    alter_each(client, broker_resources(brokers), &changes)
+}
+
+/// Sets the rate of moves between the log directories of each broker.
+///
+/// # Errors
+/// The first refusal.
+pub fn set_log_dir_rate(
+    client: &mut Client,
+    brokers: &BTreeSet<i32>,
+    bytes_per_second: i64,
+) -> Result<(), ClientError> {
+    let change = Change::Set(LOG_DIR_RATE.to_owned(), bytes_per_second.to_string());
+    alter_each(client, broker_resources(brokers), &[change])
+}
+
+/// Removes all three rates from running brokers.
+///
+/// # Errors
+/// The first refusal.
+pub fn clear_rates(client: &mut Client, brokers: &BTreeSet<i32>) -> Result<(), ClientError> {
+    let changes = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE].map(|key| Change::Delete(key.to_owned()));
+    alter_each(client, broker_resources(brokers), &changes)
+}
+
+/// Removes both lists of throttled replicas from topics.
+///
+/// # Errors
+/// The first refusal.
+pub fn clear_replicas(client: &mut Client, topics: &BTreeSet<String>) -> Result<(), ClientError> {
+    let changes = [LEADER_REPLICAS, FOLLOWER_REPLICAS].map(|key| Change::Delete(key.to_owned()));
+    alter_each(client, topics.iter().cloned().map(Resource::Topic).collect(), &changes)
+}
+
+fn broker_resources(brokers: &BTreeSet<i32>) -> Vec<Resource> {
+    brokers.iter().map(|id| Resource::Broker(Some(*id))).collect()
+}
+
+/// Continues after a failure, so that a deleted topic or a stopped broker does not leave the others throttled.
+fn alter_each(client: &mut Client, resources: Vec<Resource>, changes: &[Change]) -> Result<(), ClientError> {
+    let mut outcome = Ok(());
+    for resource in &resources {
+        outcome = outcome.and(configs::alter(client, resource, changes));
+    }
+    outcome
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn assignment(partitions: &[(&str, i32, &[i32])]) -> Assignment {
+        partitions.iter().map(|(topic, index, ids)| (Place::new(topic, *index), ids.to_vec())).collect()
+    }
+
+    fn lists(moves: &Moves, topic: &str) -> [String; 2] {
+        moves.throttled_replicas().remove(topic).unwrap()
+    }
+
+    fn moving_from_1_to_3() -> BTreeMap<Place, Reassignment> {
+        let running = Reassignment { replicas: vec![2, 3, 1], adding: vec![3], removing: vec![1] };
+        BTreeMap::from([(Place::new("t", 0), running)])
+    }
+
+    #[test]
+    fn all_original_replicas_are_throttled_as_leaders_and_only_new_ones_as_followers() {
+        let current = assignment(&[("t", 2, &[1, 2]), ("t", 10, &[1]), ("u", 0, &[1, 2])]);
+        let proposed = assignment(&[("t", 2, &[2, 3]), ("t", 10, &[4]), ("u", 0, &[2, 1])]);
+        let moves = Moves::new(&BTreeMap::new(), &proposed, &current);
+        assert_eq!(lists(&moves, "t"), ["10:1,2:1,2:2", "10:4,2:3"]);
+        assert_eq!(lists(&moves, "u"), ["0:1,0:2", ""]);
+        assert_eq!(moves.brokers(), BTreeSet::from([1, 2, 3, 4]));
+    }
+
+    #[test]
+    fn an_additional_move_keeps_the_throttle_of_one_in_progress() {
+        let (current, proposed) = (assignment(&[("t", 1, &[4])]), assignment(&[("t", 1, &[5])]));
+        let moves = Moves::new(&moving_from_1_to_3(), &proposed, &current);
+        assert_eq!(lists(&moves, "t"), ["0:1,0:2,1:4", "0:3,1:5"]);
+    }
+
+    #[test]
+    fn a_replica_that_is_still_being_added_is_no_source() {
+        let (current, proposed) = (assignment(&[("t", 0, &[2, 3, 1])]), assignment(&[("t", 0, &[3, 4])]));
+        let moves = Moves::new(&moving_from_1_to_3(), &proposed, &current);
+        assert_eq!(lists(&moves, "t"), ["0:1,0:2", "0:3,0:4"]);
+    }
+}
