@@ -38,7 +38,7 @@ if [ -n "$port" ] && listens; then
 fi
 
 jars=$(kafka_jars 3.2.0)
-[ -d "$jars" ] || "$base/scripts/install-clients" kafka 3.2.0 || die "failed to install the ZooKeeper jars"
+[ -d "$jars" ] || "$base/scripts/install-kafka" 3.2.0 || die "failed to install the ZooKeeper jars"
 
 # The stop script knows by the first property which ones were started from here.
 # shellcheck disable=SC2206
