@@ -1,4 +1,4 @@
-//! `thalweg-server server.properties [--override property=value]*`
+//! `thalweg-server [--from-env] server.properties [--override property=value]*`
 
 use std::process::ExitCode;
 

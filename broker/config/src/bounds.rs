@@ -10,3 +10,9 @@ pub(crate) const REPLICA_FETCH_BACKOFF_MIN: Duration = Duration::from_millis(10)
 
 /// Sets of dynamic settings for which the values of config providers are kept.
 pub const PROVIDED_RESULTS_MAX: usize = 32;
+
+/// The longest cluster id that a user can choose, bytes. Kafka's own have 22.
+pub const CLUSTER_ID_BYTES_MAX: usize = 255;
+
+/// The largest file with a password that an environment variable can name, bytes.
+pub(crate) const CREDENTIALS_BYTES_MAX: usize = 64 << 10;

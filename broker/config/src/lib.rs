@@ -1,7 +1,7 @@
 //! Broker and topic settings: which keys exist, how they are validated, and their typed values.
 //!
 //! ```text
-//! file + --override -> Properties -> checked against the key tables -> BrokerConfig (typed, immutable, in an Arc)
+//! file + variables + --override -> Properties -> checked against the key tables -> BrokerConfig (typed, immutable, in an Arc)
 //! CreateTopics' configs -> checked against the topic keys -> TopicConfig (overrides + the engine's LogOptions)
 //! what was set since    -> BrokerConfig::with_dynamic -> another BrokerConfig, in the metadata image
 //! ```
@@ -20,6 +20,7 @@ mod cluster;
 mod connect_string;
 mod delegation;
 mod describe;
+mod environment;
 mod error;
 mod follower;
 mod group;
@@ -51,6 +52,7 @@ pub use delegation::DelegationConfig;
 pub use describe::{
     ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,
 };
+pub use environment::{ClusterIdVariable, Environment, Origins, VariableError};
 pub use error::ConfigError;
 pub use follower::FollowerConfig;
 pub use group::GroupConfig;

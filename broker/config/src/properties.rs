@@ -8,6 +8,13 @@ use thalweg_security::placeholder::{PlaceholderError, Providers, Resolved};
 
 use crate::keys::key::{Check, Kind};
 
+/// Pairs of keys that set the same thing.
+const SYNONYMS: [[&str; 2]; 3] = [
+    ["broker.id", "node.id"],
+    ["log.dirs", "log.dir"],
+    ["inter.broker.listener.name", "security.inter.broker.protocol"],
+];
+
 /// Keys and values as they were written. Sorted, so that every message about them is stable.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub struct Properties {
@@ -60,6 +67,15 @@ impl Properties {
             }
             _ => Err(PropertiesError::Override(setting.to_owned())),
         }
+    }
+
+    /// Sets the keys of `upper`, and removes their synonyms, which would contradict or overrule them.
+    pub(crate) fn overlay(&mut self, upper: &Properties) {
+        let replaced = SYNONYMS.iter().filter(|pair| pair.iter().any(|key| upper.get(key).is_some()));
+        for key in replaced.flatten() {
+            self.values.remove(*key);
+        }
+        upper.iter().for_each(|(key, value)| self.set(key.to_owned(), value.to_owned()));
     }
 
     /// Replaces the placeholders of config providers (KIP-421) in the values that were set since the last call. It blocks while it

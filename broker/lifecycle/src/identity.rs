@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
-use thalweg_config::BrokerConfig;
+use thalweg_config::{BrokerConfig, ClusterIdVariable};
 use thalweg_engine::format::meta_properties::{self, FILE_NAME, MetaProperties, MetaVersion};
 use thalweg_engine::format::{Malformed, topic_id};
 use thalweg_engine::reactor::Io;
@@ -24,6 +24,8 @@ pub struct Identity {
     pub cluster_id: String,
     /// Which ids were generated. A cluster replaces those with its own.
     pub is_new: NewIdentity,
+    /// The environment variable that demands this cluster id, if one does. A cluster with another id is not joined then.
+    pub cluster_id_variable: Option<&'static str>,
     /// Directories that do not have the file yet, and what it will hold.
     pub missing: Vec<(PathBuf, MetaProperties)>,
     /// The directories that it was read from.
@@ -47,6 +49,19 @@ impl Identity {
             (file.node_id, file.cluster_id) = (Some(broker_id), Some(cluster_id.to_owned()));
         }
         Identity { broker_id, cluster_id: cluster_id.to_owned(), ..self }
+    }
+
+    /// This identity with the cluster id of an environment variable.
+    ///
+    /// # Errors
+    /// If the directories have another.
+    pub fn with_cluster_id(self, wanted: ClusterIdVariable) -> Result<Identity, IdentityError> {
+        let ClusterIdVariable { variable, id } = wanted;
+        if !self.is_new.cluster_id && self.cluster_id != id {
+            return Err(IdentityError::Cluster { variable, configured: id, stored: self.cluster_id });
+        }
+        let broker_id = self.broker_id;
+        Ok(Identity { cluster_id_variable: Some(variable), ..self.in_cluster(broker_id, &id) })
     }
 
     /// Writes `meta.properties` into the directories that lack it.
@@ -88,6 +103,11 @@ pub enum IdentityError {
          directories from log.dirs", path.display(), other_path.display()
     )]
     Mixed { path: PathBuf, one: String, other_path: PathBuf, other: String },
+    #[error(
+        "Invalid cluster.id in meta.properties: {variable} is {configured}, but log.dirs belong to cluster {stored}. To keep the \
+         data, set {variable}={stored}; for a new cluster, use empty log.dirs"
+    )]
+    Cluster { variable: &'static str, configured: String, stored: String },
 }
 
 /// Reads the files of `dirs`, those of the `log.dirs` that can be used. A directory
@@ -141,7 +161,15 @@ pub fn read_with(
         directory_id: None,
     };
     let missing = missing.into_iter().map(|path| (path, file.clone())).collect();
-    Ok(Identity { broker_id, cluster_id, is_new, missing, dirs: dirs.to_vec(), foreign_start_ms })
+    Ok(Identity {
+        broker_id,
+        cluster_id,
+        is_new,
+        cluster_id_variable: None,
+        missing,
+        dirs: dirs.to_vec(),
+        foreign_start_ms,
+    })
 }
 
 /// Whether the directory's file, if there is one, can be read.
@@ -259,6 +287,17 @@ mod tests {
             Dirs::new(&[]).read(&[]).unwrap().unidentified_dirs().is_empty(),
             "a first start has no strangers"
         )
+    }
+
+    #[test]
+    fn a_variable_names_a_new_cluster_but_cannot_rename_one() {
+        let wanted = |id: &str| ClusterIdVariable { variable: "CLUSTER_ID", id: id.to_owned() };
+        let new = Dirs::new(&[]).read(&[]).unwrap().with_cluster_id(wanted("mine")).unwrap();
+        assert_eq!((new.cluster_id.as_str(), new.missing[1].1.cluster_id.as_deref()), ("mine", Some("mine")));
+        let stored = Dirs::new(&[("a", OURS)]).read(&[]).unwrap();
+        assert!(stored.clone().with_cluster_id(wanted("a4Ge7KMDR5CQgJP3Lxs6Rw")).is_ok());
+        let message = stored.with_cluster_id(wanted("mine")).unwrap_err().to_string();
+        assert!(message.contains("set CLUSTER_ID=a4Ge7KMDR5CQgJP3Lxs6Rw"), "{message}");
     }
 
     /// What Kafka made of the directories since cannot be told from a crash of ours otherwise.

@@ -24,6 +24,11 @@ pub enum ClusterError {
     )]
     NoCluster { stored: String },
     #[error(
+        "the ZooKeeper of zookeeper.connect holds cluster {found}, and {variable} names another. Check zookeeper.connect and its \
+         chroot path, or remove {variable}"
+    )]
+    UnwantedCluster { variable: &'static str, found: String },
+    #[error(
         "broker.id={id} is already registered by a running broker at {at}. Stop that broker, or give this one another broker.id \
          and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=standalone"
     )]
@@ -61,7 +66,7 @@ impl ClusterError {
     /// The event code of the log line that reports this error, if it has one.
     pub fn event(&self) -> Option<&'static str> {
         match self {
-            Self::OtherCluster { .. } => Some("cluster_id_mismatch"),
+            Self::OtherCluster { .. } | Self::UnwantedCluster { .. } => Some("cluster_id_mismatch"),
             Self::NoCluster { .. } => Some("cluster_id_missing"),
             _ => None,
         }

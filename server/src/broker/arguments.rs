@@ -1,12 +1,16 @@
-//! The command line, as Kafka's: `thalweg-server server.properties [--override property=value]*`.
+//! The command line, as Kafka's: `thalweg-server server.properties [--override property=value]*`. With `--from-env`, the file is
+//! optional.
 
 use std::path::PathBuf;
 
 /// Shown with `--help`, and when the command line makes no sense.
 pub(super) const USAGE: &str = "\
 USAGE: thalweg-server server.properties [--override property=value]*
+       thalweg-server --from-env [server.properties] [--override property=value]*
 Option               Description
 ------               -----------
+--from-env           Also read settings from KAFKA_* and KAFKA_CFG_* environment
+                       variables, which override the file, and CLUSTER_ID
 --override <String>  Optional property that should override values set in
                        server.properties file
 --version            Print version information and exit.
@@ -16,9 +20,17 @@ Option               Description
 /// What to do.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Command {
-    Serve { file: PathBuf, overrides: Vec<String> },
+    Serve(Sources),
     Version,
     Help,
+}
+
+/// Where the settings come from. Each source overrides those above it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Sources {
+    pub file: Option<PathBuf>,
+    pub from_env: bool,
+    pub overrides: Vec<String>,
 }
 
 impl Command {
@@ -28,12 +40,13 @@ impl Command {
     /// What is wrong; the caller shows it with [`USAGE`].
     pub(super) fn parse(arguments: impl IntoIterator<Item = String>) -> Result<Command, String> {
         let mut arguments = arguments.into_iter();
-        let mut file = None;
+        let (mut file, mut from_env) = (None, false);
         let mut overrides = Vec::new();
         while let Some(argument) = arguments.next() {
             match argument.as_str() {
                 "--version" => return Ok(Command::Version),
                 "--help" | "-h" => return Ok(Command::Help),
+                "--from-env" => from_env = true,
                 "--override" => match arguments.next() {
                     Some(setting) => overrides.push(setting),
                     None => return Err("Option override requires an argument".to_owned()),
@@ -48,10 +61,10 @@ impl Command {
                 },
             }
         }
-        match file {
-            Some(file) => Ok(Command::Serve { file, overrides }),
-            None => Err("The server.properties file is missing".to_owned()),
+        if file.is_none() && !from_env {
+            return Err("The server.properties file is missing".to_owned());
         }
+        Ok(Command::Serve(Sources { file, from_env, overrides }))
     }
 }
 
@@ -67,7 +80,17 @@ mod tests {
     fn a_file_and_any_number_of_overrides() {
         let serve = parse(&["f.properties", "--override", "a=1", "--override=b=2=3"]).unwrap();
         let overrides = vec!["a=1".to_owned(), "b=2=3".to_owned()];
-        assert_eq!(serve, Command::Serve { file: "f.properties".into(), overrides });
+        assert_eq!(
+            serve,
+            Command::Serve(Sources { file: Some("f.properties".into()), from_env: false, overrides })
+        );
+    }
+
+    #[test]
+    fn from_env_makes_the_file_optional() {
+        let serve = |file| Ok(Command::Serve(Sources { file, from_env: true, overrides: Vec::new() }));
+        assert_eq!(parse(&["--from-env"]), serve(None));
+        assert_eq!(parse(&["--from-env", "f"]), serve(Some("f".into())));
     }
 
     #[test]

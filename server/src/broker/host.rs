@@ -14,19 +14,30 @@ use super::services::ShardServices;
 use super::token_expiry;
 use crate::listener::{self, Started, Startup};
 
+/// What the broker logs once it accepts clients.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ReadyLines {
+    /// The `started` line.
+    Own,
+    /// Also the key phrases of a KRaft broker, which Testcontainers and health checks wait for.
+    WithKRafts,
+}
+
 struct ServerHost {
     services: Rc<ShardServices>,
     /// What the preflight checks have loaded for the listeners.
     startup: RefCell<Startup>,
     listeners: RefCell<Option<Started>>,
+    ready_lines: ReadyLines,
 }
 
 /// The control plane holds it weakly, so the caller keeps it for as long as requests are served.
-pub(crate) fn new(services: &Rc<ShardServices>, startup: Startup) -> Rc<dyn Host> {
+pub(crate) fn new(services: &Rc<ShardServices>, startup: Startup, ready_lines: ReadyLines) -> Rc<dyn Host> {
     Rc::new(ServerHost {
         services: Rc::clone(services),
         startup: RefCell::new(startup),
         listeners: RefCell::default(),
+        ready_lines,
     })
 }
 
@@ -73,6 +84,11 @@ impl Host for ServerHost {
             dirs.join(","),
             config.topic_defaults.log.durability,
         );
+        if self.ready_lines == ReadyLines::WithKRafts {
+            let id = image.broker.id;
+            tracing::info!("[Broker id={id}] Transitioning from RECOVERY to RUNNING");
+            tracing::info!("[Broker id={id}] Kafka Server started (Thalweg {})", env!("CARGO_PKG_VERSION"));
+        }
     }
 
     fn stopping(&self, reason: &str) {

@@ -4,6 +4,7 @@
 //! clean shutdown, otherwise 1.
 
 mod arguments;
+mod configuration;
 #[cfg(test)]
 mod controller_tests;
 mod dir_lock;
@@ -29,11 +30,13 @@ mod signal;
 mod tests;
 mod token_expiry;
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
-use arguments::{Command, USAGE};
+use arguments::{Command, Sources, USAGE};
+use configuration::Configuration;
 use dir_lock::LockError;
+use host::ReadyLines;
 pub use serve::{Broker, ServeError};
 pub use services::ShardServices;
 #[cfg(test)]
@@ -41,12 +44,12 @@ pub(crate) use services::Shared;
 use thalweg_lifecycle::Selector;
 use thalweg_lifecycle::identity::{self, IdentityError};
 
-use thalweg_config::{BrokerConfig, ConfigError, Properties, PropertiesError, resolve_file};
+use thalweg_config::{ConfigError, PropertiesError, VariableError};
 
 /// Runs the program with these arguments (without its name) until it has ended.
 pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selector]) -> ExitCode {
-    let (file, overrides) = match Command::parse(arguments) {
-        Ok(Command::Serve { file, overrides }) => (file, overrides),
+    let sources = match Command::parse(arguments) {
+        Ok(Command::Serve(sources)) => sources,
         Ok(Command::Version) => {
             println!("{}", env!("CARGO_PKG_VERSION"));
             return ExitCode::SUCCESS;
@@ -62,7 +65,7 @@ pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selec
     };
     output::start();
     panics::end_the_process();
-    match run(&file, &overrides, control_planes) {
+    match run(&sources, control_planes) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             tracing::error!(event = error.event(), "Exiting due to a fatal error: {error}");
@@ -76,8 +79,14 @@ pub fn main(arguments: impl IntoIterator<Item = String>, control_planes: &[Selec
 pub(crate) enum BrokerError {
     #[error(transparent)]
     Properties(#[from] PropertiesError),
-    #[error("{file}: {source}")]
-    Config { file: String, source: ConfigError },
+    #[error(transparent)]
+    Variable(#[from] VariableError),
+    /// `place`: the file, or environment variables.
+    #[error("{place}: {source}")]
+    Config { place: String, source: ConfigError },
+    /// An error that mentions keys which environment variables have set.
+    #[error("{source} (see {variables})")]
+    OfVariables { variables: String, source: Box<BrokerError> },
     #[error(transparent)]
     Lock(#[from] LockError),
     #[error(transparent)]
@@ -97,37 +106,34 @@ impl BrokerError {
     pub(crate) fn event(&self) -> Option<&'static str> {
         match self {
             Self::Lock(LockError::Taken { .. }) => Some("log_dir_locked"),
+            Self::Identity(IdentityError::Cluster { .. }) => Some("cluster_id_mismatch"),
+            Self::OfVariables { source, .. } => source.event(),
             Self::Serve(error) => error.event(),
             _ => None,
         }
     }
 }
 
-fn run(file: &Path, overrides: &[String], control_planes: &[Selector]) -> Result<(), BrokerError> {
+fn run(sources: &Sources, control_planes: &[Selector]) -> Result<(), BrokerError> {
     let stop = signal::listen().map_err(BrokerError::Signals)?;
-    let config = configure(file, overrides)?;
-    // The locks are held until exit: the engine must close every file before another broker may start.
-    let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;
-    let identity = identity::read(&config, &dirs)?;
-    let Some(broker) = serve::check(config, identity, stop, control_planes)? else { return Ok(()) };
-    locks.iter_mut().for_each(dir_lock::DirLock::keep_file);
-    dirs.iter().for_each(|dir| permissions::restrict(dir));
-    Ok(serve::run(broker)?)
-}
-
-/// Loads the configuration from `file` and `overrides`, and logs its warnings.
-fn configure(file: &Path, overrides: &[String]) -> Result<BrokerConfig, BrokerError> {
-    let mut properties = Properties::load(file)?;
-    for setting in overrides {
-        properties.apply_override(setting)?;
-    }
-    // The CPUs in the affinity mask, or the cgroup CPU quota rounded down. With more threads than that, all of them
-    // stall whenever the quota is exhausted.
-    let cores = std::thread::available_parallelism().map_err(BrokerError::Cores)?;
-    let (config, warnings) = resolve_file(properties, cores.get())
-        .map_err(|source| BrokerError::Config { file: file.display().to_string(), source })?;
-    for warning in warnings {
-        tracing::warn!(event = "config_warning", "{}: {warning}", file.display());
-    }
-    Ok(config)
+    let Configuration { config, cluster_id, origins } = configuration::load(sources)?;
+    let serve = || -> Result<(), BrokerError> {
+        // The locks are held until exit: the engine must close every file before another broker may start.
+        let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;
+        let mut identity = identity::read(&config, &dirs)?;
+        if let Some(wanted) = cluster_id {
+            identity = identity.with_cluster_id(wanted)?;
+        }
+        let ready_lines = if sources.from_env { ReadyLines::WithKRafts } else { ReadyLines::Own };
+        let Some(broker) = serve::check(config, identity, stop, control_planes, ready_lines)? else {
+            return Ok(());
+        };
+        locks.iter_mut().for_each(dir_lock::DirLock::keep_file);
+        dirs.iter().for_each(|dir| permissions::restrict(dir));
+        Ok(serve::run(broker)?)
+    };
+    serve().map_err(|error| match origins.mentioned_in(&error.to_string()) {
+        Some(variables) => BrokerError::OfVariables { variables, source: Box::new(error) },
+        None => error,
+    })
 }

@@ -26,7 +26,7 @@ use thalweg_replication::Membership;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, on_all_shards};
 
-use super::host;
+use super::host::{self, ReadyLines};
 use super::services::{ShardServices, Shared};
 use crate::listener::{self, Blocking, Setup, Startup, name_listeners};
 use crate::metrics::{self, ShardMetrics, Source};
@@ -63,12 +63,14 @@ pub(super) fn check(
     identity: Identity,
     stop: StopRequest,
     control_planes: &[Selector],
+    ready_lines: ReadyLines,
 ) -> Result<Option<Arc<Broker>>, ServeError> {
     name_listeners(&mut config.listeners);
     let control_plane = select(control_planes, &config, &identity, &stop)?;
     let memory_limit = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
     let memory_limit = Some(memory_limit.min(thalweg_engine::io::memory_limit_bytes()));
-    let broker = Arc::new(Broker { memory_limit, ..Broker::new(config, identity, control_plane, stop) });
+    let broker =
+        Arc::new(Broker { memory_limit, ready_lines, ..Broker::new(config, identity, control_plane, stop) });
     let context = &broker.context;
     metrics::listen(context.config.metrics.listener.as_ref(), broker.metrics_source());
     let startup = broker.load_listeners()?;
@@ -108,6 +110,7 @@ pub struct Broker {
     budget: OnceLock<Arc<MemoryBudget>>,
     /// What the process may allocate, bytes. None in a simulation, whose driver knows it.
     memory_limit: Option<u64>,
+    ready_lines: ReadyLines,
     failure: Mutex<Option<ServeError>>,
 }
 
@@ -139,6 +142,7 @@ impl Broker {
             meters: Arc::default(),
             budget: OnceLock::new(),
             memory_limit: None,
+            ready_lines: ReadyLines::Own,
             failure: Mutex::default(),
             context: Arc::new(BrokerContext {
                 config,
@@ -213,7 +217,7 @@ impl Broker {
     async fn lead(&self, shard: &Rc<ShardServices>) -> Result<(), ServeError> {
         let startup = std::mem::take(&mut *self.startup.lock().unwrap_or_else(PoisonError::into_inner));
         // It lives until the end, since requests that are being drained may still need it.
-        let host = host::new(shard, startup);
+        let host = host::new(shard, startup, self.ready_lines);
         let served = shard.lifecycle.run(Rc::clone(&host)).await;
         let ended = end(shard).await;
         served.map_err(ServeError::from).and(ended)

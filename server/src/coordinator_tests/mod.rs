@@ -132,7 +132,7 @@ impl Rig {
             budget: Arc::new(budget),
         };
         let shard = ShardServices::new(&shard, Rc::<StandalonePlane>::clone(&plane), shared);
-        let host = crate::broker::host::new(&shard, Default::default());
+        let host = crate::broker::host::new(&shard, Default::default(), crate::broker::host::ReadyLines::Own);
         let rig = Rig { runner, shard, _host: Rc::clone(&host) };
         rig.run(async move |shard| {
             plane.load(&host).await.unwrap();

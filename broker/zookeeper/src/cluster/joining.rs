@@ -30,6 +30,8 @@ pub struct JoinOptions {
     pub cluster_id: Option<String>,
     /// For a cluster that has none yet.
     pub proposed_cluster_id: String,
+    /// The environment variable that demands the proposed id, if one does.
+    pub cluster_id_variable: Option<&'static str>,
     /// The SASL login to ZooKeeper, if there is one.
     pub login: Option<Login>,
     /// For the controller's connections to the brokers.
@@ -119,6 +121,9 @@ impl JoinOptions {
                 propose_cluster_id(zk, &self.proposed_cluster_id).await?
             }
         };
+        if let Some(variable) = self.cluster_id_variable.filter(|_| id != self.proposed_cluster_id) {
+            return Err(ClusterError::UnwantedCluster { variable, found: id });
+        }
         let expected = id.clone();
         zk.require(path::CLUSTER_ID, move |found| {
             check_cluster_id(&expected, found).map_err(|why| why.to_string())

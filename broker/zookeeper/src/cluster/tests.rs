@@ -56,6 +56,7 @@ fn member(broker_id: Option<i32>, cluster_id: Option<&str>, left: Option<Credent
         reserved_broker_id_max: 1000,
         cluster_id: cluster_id.map(str::to_owned),
         proposed_cluster_id: "proposed".to_owned(),
+        cluster_id_variable: None,
         login: None,
         connector: Arc::new(Connector::plain("PLAINTEXT")),
         store: SessionStore::Memory(Arc::new(left.into())),

@@ -45,6 +45,7 @@ impl Ensemble {
             reserved_broker_id_max: context.config.reserved_broker_id_max,
             cluster_id: (!identity.is_new.cluster_id).then(|| identity.cluster_id.clone()),
             proposed_cluster_id: identity.cluster_id.clone(),
+            cluster_id_variable: identity.cluster_id_variable,
             login: zookeeper_login().map_err(ClusterError::Login)?,
             connector: Arc::clone(&context.connector),
             store: self.store.clone(),

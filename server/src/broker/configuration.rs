@@ -1,0 +1,50 @@
+//! Loads the configuration: the file, then the environment variables with `--from-env`, then each `--override`.
+
+use thalweg_config::{BrokerConfig, ClusterIdVariable, Environment, Origins, Properties, resolve_file};
+
+use super::BrokerError;
+use super::arguments::Sources;
+
+/// What a broker starts with.
+pub(super) struct Configuration {
+    pub config: BrokerConfig,
+    pub cluster_id: Option<ClusterIdVariable>,
+    pub origins: Origins,
+}
+
+/// Loads it, and logs its warnings. A message names the variables that it is about, or else the file.
+pub(super) fn load(sources: &Sources) -> Result<Configuration, BrokerError> {
+    let environment = Environment::new(std::env::vars_os());
+    let (properties, origins) = properties(sources, &environment)?;
+    let cluster_id = if sources.from_env { environment.cluster_id()? } else { None };
+    let file = sources.file.as_ref().map_or("--from-env".to_owned(), |file| file.display().to_string());
+    let place = |message: &str| origins.mentioned_in(message).unwrap_or_else(|| file.clone());
+    // The CPUs in the affinity mask, or the cgroup CPU quota rounded down. With more threads than that, all of them
+    // stall whenever the quota is exhausted.
+    let cores = std::thread::available_parallelism().map_err(BrokerError::Cores)?;
+    let (config, warnings) = resolve_file(properties, cores.get())
+        .map_err(|source| BrokerError::Config { place: place(&source.to_string()), source })?;
+    for warning in warnings {
+        tracing::warn!(event = "config_warning", "{}: {warning}", place(&warning));
+    }
+    Ok(Configuration { config, cluster_id, origins })
+}
+
+fn properties(sources: &Sources, environment: &Environment) -> Result<(Properties, Origins), BrokerError> {
+    let mut file = sources.file.as_deref().map(Properties::load).transpose()?.unwrap_or_default();
+    if sources.from_env {
+        let mut overrides = Properties::default();
+        sources.overrides.iter().try_for_each(|setting| overrides.apply_override(setting))?;
+        return Ok(environment.apply(file, &overrides)?);
+    }
+    sources.overrides.iter().try_for_each(|setting| file.apply_override(setting))?;
+    let unread = environment.unread(&file);
+    if !unread.is_empty() {
+        tracing::info!(
+            event = "environment_ignored",
+            "Ignoring the environment variables {}. To take settings from them, start with --from-env",
+            unread.join(", ")
+        );
+    }
+    Ok((file, Origins::default()))
+}
