@@ -253,8 +253,8 @@ document.addEventListener("DOMContentLoaded", () => {
     make(details, "pre", [p.server_command, p.command].filter(Boolean).join("\n"));
   }
   const gib = (b) => `${(b / 1073741824).toFixed(1)} GiB`, disk = (d) => (d && d.filesystem ? `${d.filesystem} on ${d.device} ${d.model} ${gib(d.size_bytes)}` : "-");
-  row($("hosts"), ["broker", "broker version", "broker CPUs", "host", "kernel", "CPU", "cores", "memory", "disk", "load generator"], "th").querySelectorAll("th").forEach((t) => t.classList.add("text"));
-  for (const h of data.hosts) row($("hosts"), [h.broker, h.server_version || "-", h.server_cpus || "-", h.name, h.kernel, h.cpu, h.cores, gib(h.memory_bytes), disk(h.disk) + (!h.disk?.filesystem ? "" : h.is_disk_of_data ? " (data directory)" : " (load generator's directory)"), h.load_generator]).querySelectorAll("td").forEach((t) => t.classList.add("text"));
+  row($("hosts"), ["broker", "broker version", "broker CPUs", "host", "kernel", "CPU", "cores", "memory", "disk", "load generator", "its I/O driver"], "th").querySelectorAll("th").forEach((t) => t.classList.add("text"));
+  for (const h of data.hosts) row($("hosts"), [h.broker, h.server_version || "-", h.server_cpus || "-", h.name, h.kernel, h.cpu, h.cores, gib(h.memory_bytes), disk(h.disk) + (!h.disk?.filesystem ? "" : h.is_disk_of_data ? " (data directory)" : " (load generator's directory)"), h.load_generator, h.load_io_driver]).querySelectorAll("td").forEach((t) => t.classList.add("text"));
 
   // ---- theme, size, print ----
   const setTheme = (dark) => { document.documentElement.classList.toggle("dark", dark); drawAll(); };

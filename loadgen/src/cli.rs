@@ -8,6 +8,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 
 use crate::compare::CompareOptions;
 use crate::compress::Codec;
+use crate::driver::DriverChoice;
 use crate::page::ReportOptions;
 use crate::payload::PROVED_HEAD;
 use crate::plan::{From, Traffic};
@@ -90,6 +91,9 @@ pub struct RunOptions {
     /// CPUs to pin the threads to, in turn: 0 or 0,2-3
     #[arg(long, value_name = "LIST", value_parser = cpu_list)]
     pub cpus: Option<CpuList>,
+    /// Kernel interface of the load generator; auto uses io_uring where it is available, and epoll elsewhere
+    #[arg(long, value_enum, default_value = "auto")]
+    pub io_driver: DriverChoice,
 
     /// Size of a record's value
     #[arg(long, default_value = "1KiB", value_parser = units::bytes)]
@@ -248,6 +252,7 @@ impl RunOptions {
     pub fn traffic(&self) -> Result<Traffic, String> {
         self.check()?;
         Ok(Traffic {
+            driver: self.io_driver.resolve(),
             producers: self.producers,
             consumers: self.consumers,
             record_bytes: self.record_size as usize,

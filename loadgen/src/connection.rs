@@ -1,8 +1,8 @@
-//! A broker connection on the worker's ring: whole requests out, whole response frames in, encrypted where the listener has TLS.
+//! A broker connection on the worker's runtime: whole requests out, whole response frames in, encrypted where the listener has TLS.
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, Write};
-use std::net::{Shutdown, SocketAddr};
+use std::net::SocketAddr;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -11,10 +11,9 @@ use rustls::ClientConnection;
 use thalweg_security::client::{Refusal, Stream};
 use thalweg_security::{Protocol, records};
 use tokio::sync::oneshot;
-use tokio_uring::buf::BoundedBuf;
-use tokio_uring::net::TcpStream;
 
 use crate::access::{Access, CONNECT_TIMEOUT};
+use crate::driver::{Driver, Socket};
 
 const READ_BYTES_FIRST: usize = 64 * 1024;
 /// Encrypted bytes that are read at once.
@@ -28,25 +27,24 @@ type Session = Rc<RefCell<ClientConnection>>;
 /// The sending side; clones share the socket.
 #[derive(Clone)]
 pub struct Connection {
-    stream: Rc<TcpStream>,
+    stream: Rc<Socket>,
     session: Option<Session>,
     /// [`close`](Self::close) was called on this or a clone.
     is_closed: Rc<Cell<bool>>,
 }
 
 impl Connection {
-    pub async fn open(address: SocketAddr, access: &Arc<Access>) -> io::Result<Self> {
+    pub async fn open(driver: Driver, address: SocketAddr, access: &Arc<Access>) -> io::Result<Self> {
         if access.protocol() != Protocol::Plaintext {
-            return Self::open_secured(address, access.clone()).await;
+            return Self::open_secured(driver, address, access.clone()).await;
         }
-        let connect = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address));
+        let connect = tokio::time::timeout(CONNECT_TIMEOUT, Socket::connect(driver, address));
         let stream = connect.await.map_err(|_elapsed| io::Error::from(io::ErrorKind::TimedOut))??;
-        stream.set_nodelay(true)?;
         Ok(Self { stream: Rc::new(stream), session: None, is_closed: Rc::default() })
     }
 
     /// On a thread of its own, since a handshake would hold up the worker's other connections for milliseconds.
-    async fn open_secured(address: SocketAddr, access: Arc<Access>) -> io::Result<Self> {
+    async fn open_secured(driver: Driver, address: SocketAddr, access: Arc<Access>) -> io::Result<Self> {
         let (tell, told) = oneshot::channel();
         std::thread::Builder::new().name("handshake".into()).spawn(move || {
             // Nobody waits any more if the run was ended meanwhile.
@@ -63,18 +61,20 @@ impl Connection {
             session.set_buffer_limit(None);
             Rc::new(RefCell::new(session))
         });
-        Ok(Self { stream: Rc::new(TcpStream::from_std(socket)), session, is_closed: Rc::default() })
+        Ok(Self { stream: Rc::new(Socket::from_std(driver, socket)?), session, is_closed: Rc::default() })
     }
 
     /// Sends `range` of `buffer`; the buffer comes back whatever happened.
     pub async fn send(&self, buffer: Vec<u8>, range: Range<usize>) -> (io::Result<()>, Vec<u8>) {
         let Some(session) = &self.session else {
-            let (result, slice) = self.stream.write_all(buffer.slice(range)).await;
-            return (result, slice.into_inner());
+            return self.stream.write_all(buffer, range).await;
         };
         let sealed = seal(&mut session.borrow_mut(), &buffer[range]);
         let result = match sealed {
-            Ok(records) => self.stream.write_all(records).await.0,
+            Ok(records) => {
+                let all = 0..records.len();
+                self.stream.write_all(records, all).await.0
+            }
             Err(error) => Err(error),
         };
         (result, buffer)
@@ -84,7 +84,7 @@ impl Connection {
     pub fn close(&self) {
         self.is_closed.set(true);
         // The peer may have closed first: there is nothing left to do about it then.
-        let _already_closed = self.stream.shutdown(Shutdown::Both);
+        let _already_closed = self.stream.shutdown();
     }
 
     pub fn frames(&self) -> Frames {
@@ -106,7 +106,7 @@ fn seal(session: &mut ClientConnection, plain: &[u8]) -> io::Result<Vec<u8>> {
 
 /// Splits what arrives into frames. Memory grows with bytes that came, never with a claimed length.
 pub struct Frames {
-    stream: Rc<TcpStream>,
+    stream: Rc<Socket>,
     is_closed: Rc<Cell<bool>>,
     encrypted: Option<Encrypted>,
     buffer: Vec<u8>,
@@ -170,15 +170,15 @@ impl Frames {
         if filled == self.buffer.capacity() {
             self.buffer.reserve(filled.max(READ_BYTES_FIRST));
         }
-        let (result, slice) = self.stream.read(std::mem::take(&mut self.buffer).slice(filled..)).await;
-        self.buffer = slice.into_inner();
+        let (result, buffer) = self.stream.read(std::mem::take(&mut self.buffer)).await;
+        self.buffer = buffer;
         Ok(result? > 0)
     }
 }
 
 impl Encrypted {
     /// Appends what comes next to `plain`; false at the end.
-    async fn read(&mut self, stream: &TcpStream, plain: &mut Vec<u8>) -> io::Result<bool> {
+    async fn read(&mut self, stream: &Socket, plain: &mut Vec<u8>) -> io::Result<bool> {
         let before = plain.len();
         let mut is_over = false;
         while plain.len() == before && !is_over {
@@ -203,13 +203,14 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+    use crate::driver::DriverChoice;
 
     #[test]
     fn a_broker_that_speaks_after_our_own_end_is_no_failure() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = listener.local_addr().unwrap();
-        tokio_uring::start(async {
-            let connection = Connection::open(address, &Arc::default()).await.unwrap();
+        let speak_late = async |driver| {
+            let connection = Connection::open(driver, address, &Arc::default()).await.unwrap();
             let (mut broker, _) = listener.accept().unwrap();
             connection.close();
             // As long as the reset has not come back.
@@ -217,6 +218,9 @@ mod tests {
                 std::thread::sleep(Duration::from_millis(1));
             }
             assert!(connection.frames().next().await.unwrap().is_none());
-        });
+        };
+        for driver in [DriverChoice::Auto.resolve(), Driver::Epoll] {
+            driver.block_on(speak_late(driver)).unwrap();
+        }
     }
 }

@@ -118,7 +118,13 @@ impl Consumer {
         loop {
             let session = match connection.take() {
                 Some(open) => self.session(open, window).await,
-                None => match Connection::open(self.address(), &self.share.plan.access).await {
+                None => match Connection::open(
+                    self.share.plan.traffic.driver,
+                    self.address(),
+                    &self.share.plan.access,
+                )
+                .await
+                {
                     Ok(open) => self.session(open, window).await,
                     Err(e) => Err(e),
                 },

@@ -28,6 +28,7 @@ pub mod compare;
 pub mod compress;
 pub mod connection;
 pub mod consumer;
+pub mod driver;
 pub mod fake_broker;
 pub mod host;
 pub mod ledger;

@@ -4,6 +4,7 @@
 use std::time::SystemTime;
 
 use crate::audit::Audit;
+use crate::driver::Driver;
 use crate::over_time::Interval;
 use crate::stats::{Latency, Stats};
 use crate::wire::error;
@@ -26,6 +27,8 @@ pub struct Measured {
     pub worker_busy: Vec<f64>,
     /// Share that each worker thread waited for a CPU which other work had.
     pub worker_starved: Vec<f64>,
+    /// The load generator's own, not the broker's.
+    pub driver: Driver,
     pub interrupted: bool,
     pub errors: Vec<String>,
     pub record_bytes: usize,

@@ -1,20 +1,16 @@
 //! When records are due, and waiting for that moment.
 //!
 //! A schedule is fixed before the run and never bends to what the broker does: that is what makes the loop
-//! open. The wait is a timerfd (high-resolution kernel timer) that the ring reads; it ends a little early,
+//! open. The wait is a timerfd (high-resolution kernel timer) that the driver reads; it ends a little early,
 //! then a spin that yields to the other connections of the worker.
 
 use std::cell::Cell;
 use std::io;
-use std::os::fd::AsFd;
 use std::rc::Rc;
 use std::time::Duration;
 
-use nix::sys::time::TimeSpec;
-use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
-use tokio_uring::fs::File;
-
 use crate::clock::Clock;
+use crate::driver::{Driver, Timer};
 
 /// How long before the due time a wait turns from sleeping to spinning.
 const SPIN_NS: u64 = 40_000;
@@ -60,26 +56,20 @@ impl Schedule {
 #[derive(Debug)]
 pub struct Alarm {
     clock: Clock,
-    timer: TimerFd,
-    /// The same timer, as the ring reads it.
-    expiry: File,
-    /// Lent to each read.
-    count: Vec<u8>,
+    timer: Timer,
     /// Nanoseconds the worker spent spinning, which its CPU figure leaves out.
     spun_ns: Rc<Cell<u64>>,
 }
 
 impl Alarm {
-    pub fn new(clock: Clock, spun_ns: Rc<Cell<u64>>) -> io::Result<Self> {
-        let timer = TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?;
-        let expiry = File::from_std(timer.as_fd().try_clone_to_owned()?.into());
-        Ok(Self { clock, timer, expiry, count: vec![0; 8], spun_ns })
+    pub fn new(driver: Driver, clock: Clock, spun_ns: Rc<Cell<u64>>) -> io::Result<Self> {
+        Ok(Self { clock, timer: Timer::new(driver)?, spun_ns })
     }
 
     pub async fn until(&mut self, due_ns: u64) -> io::Result<()> {
         let ahead = due_ns.saturating_sub(self.clock.now());
         if ahead > SPIN_NS {
-            self.sleep(ahead - SPIN_NS).await?;
+            self.timer.sleep(Duration::from_nanos(ahead - SPIN_NS)).await?;
         }
         loop {
             let before = self.clock.now();
@@ -89,14 +79,6 @@ impl Alarm {
             tokio::task::yield_now().await;
             self.spun_ns.set(self.spun_ns.get() + (self.clock.now() - before));
         }
-    }
-
-    async fn sleep(&mut self, ns: u64) -> io::Result<()> {
-        let wait = Expiration::OneShot(TimeSpec::from_duration(Duration::from_nanos(ns)));
-        self.timer.set(wait, TimerSetTimeFlags::empty())?;
-        let (result, count) = self.expiry.read_at(std::mem::take(&mut self.count), 0).await;
-        self.count = count;
-        result.map(drop)
     }
 }
 

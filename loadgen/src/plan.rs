@@ -10,6 +10,7 @@ use crate::buckets::LiveHistogram;
 use crate::clock::Clock;
 use crate::cluster::Placed;
 use crate::compress::Codec;
+use crate::driver::Driver;
 use crate::ledger::LedgerWriter;
 use crate::producer::Transactional;
 use crate::units::Rate;
@@ -25,6 +26,7 @@ pub enum From {
 /// Everything about the traffic itself; sizes in bytes.
 #[derive(Debug, Clone)]
 pub struct Traffic {
+    pub driver: Driver,
     pub producers: usize,
     pub consumers: usize,
     pub record_bytes: usize,

@@ -67,6 +67,7 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
         row(&format!("{name}, us"), cells.join("  "));
     }
     row("CPU, load generator", format!("{:.3} us/record", m.us_per_record(m.own_cpu_ns)));
+    row("I/O driver, load generator", m.driver.name().to_string());
     if let Some(cpu) = m.server_cpu_ns {
         let memory = m
             .server_resident_bytes
@@ -172,6 +173,7 @@ pub fn measured_json(m: &Measured) -> Value {
         "core_busy": m.core_busy,
         "worker_busy": m.worker_busy,
         "worker_starved": m.worker_starved,
+        "io_driver": m.driver.name(),
         "interrupted": m.interrupted,
         "audit": m.audit,
         "warnings": m.warnings(),

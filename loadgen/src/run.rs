@@ -351,6 +351,7 @@ impl Repeat<'_> {
             core_busy: cores.map(|(a, b)| b.saturating_sub(*a) as f64 / ticks).collect(),
             worker_busy,
             worker_starved,
+            driver: self.traffic.driver,
             interrupted: false,
             errors,
             record_bytes: self.traffic.record_bytes,
@@ -379,6 +380,7 @@ impl Repeat<'_> {
                 begin: plan.begin.clone(),
                 run: plan.run,
                 committed: self.traffic.committed,
+                driver: self.traffic.driver,
             };
             seen =
                 verify::read_back(log, verify::READ_TIMEOUT, &self.options.bootstrap_server, &plan.access)?;

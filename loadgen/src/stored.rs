@@ -63,6 +63,12 @@ impl Point {
         self.repeats.iter().filter_map(|r| r.pointer(pointer)?.as_f64()).collect()
     }
 
+    /// The load generator's I/O drivers over all repeats. A result that names none was measured with `io_uring`.
+    pub fn io_driver(&self) -> String {
+        let names = self.repeats.iter().map(|repeat| repeat["io_driver"].as_str().unwrap_or("uring"));
+        Vec::from_iter(names.collect::<BTreeSet<_>>()).join(", ")
+    }
+
     /// What its measurements warn of, one after the other.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
         self.repeats.iter().filter_map(|r| r["warnings"].as_array()).flatten().filter_map(Value::as_str)

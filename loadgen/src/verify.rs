@@ -14,6 +14,7 @@ use crate::cli::VerifyOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, Placed, by_leader};
 use crate::compress::Codec;
+use crate::driver::{Driver, DriverChoice};
 use crate::ledger::{self, Ledger};
 use crate::plan::{From, Plan, Progress, Traffic, Window};
 use crate::report;
@@ -25,8 +26,9 @@ use crate::worker::{self, Jobs};
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
 const LEADER_PATIENCE: Duration = Duration::from_secs(20);
 
-fn reading(timeout: Duration, committed: bool) -> Traffic {
+fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
     Traffic {
+        driver,
         producers: 0,
         consumers: 1,
         record_bytes: 1,
@@ -63,6 +65,7 @@ pub struct Written<'a> {
     pub run: u32,
     /// Without what aborted transactions wrote.
     pub committed: bool,
+    pub driver: Driver,
 }
 
 /// Reads to the present end.
@@ -72,7 +75,7 @@ pub fn read_back(
     bootstrap: &str,
     access: &Arc<Access>,
 ) -> Result<Seen, RunError> {
-    let Written { topics, placed, begin, run, committed } = written;
+    let Written { topics, placed, begin, run, committed, driver } = written;
     let ends = Cluster::new(bootstrap, None, access.clone()).offsets_once_led(
         topics,
         placed,
@@ -83,7 +86,7 @@ pub fn read_back(
         access: access.clone(),
         clock: Clock::start(),
         run,
-        traffic: reading(timeout, committed),
+        traffic: reading(driver, timeout, committed),
         topics: topics.to_vec(),
         placed: placed.to_vec(),
         begin,
@@ -167,7 +170,8 @@ pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let (topics, placed) = place(&mut cluster, &wanted)?;
     let begin = cluster.offsets_once_led(&topics, &placed, OffsetSpec::Earliest, LEADER_PATIENCE)?;
     let committed = !ledger.transactions.is_empty();
-    let written = Written { topics: &topics, placed: &placed, begin, run: 0, committed };
+    let driver = DriverChoice::Auto.resolve();
+    let written = Written { topics: &topics, placed: &placed, begin, run: 0, committed, driver };
     let seen = read_back(written, options.timeout, &options.bootstrap_server, &access)?;
     let verdict = audit(&ledger.acked, &ledger.transactions, seen);
     if let Some(path) = &options.json {

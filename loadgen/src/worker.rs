@@ -1,4 +1,4 @@
-//! One worker thread: an `io_uring` runtime of its own, and its share of the producers and consumers as tasks
+//! One worker thread: a runtime of its own, and its share of the producers and consumers as tasks
 //! on it. Workers share nothing on the hot path but progress counters that each writes alone.
 
 use std::cell::{Cell, RefCell};
@@ -19,7 +19,6 @@ use crate::plan::{Plan, Window};
 use crate::producer::{Assignment, Producer};
 use crate::stats::Stats;
 
-const RING_ENTRIES: u32 = 1024;
 const TICK: Duration = Duration::from_millis(100);
 
 /// A producer's share of the partitions, before it is bound to a thread.
@@ -60,9 +59,9 @@ pub fn spawn(
     gates: Arc<(Barrier, Barrier)>,
 ) -> io::Result<thread::JoinHandle<io::Result<Outcome>>> {
     thread::Builder::new().name(format!("worker-{number}")).spawn(move || {
-        let result = pin(jobs.cpu).and_then(|()| prepare());
-        match result {
-            Ok(runtime) => runtime.block_on(work(plan, number, jobs, &gates)),
+        let work = work(plan.clone(), number, jobs.clone(), &gates);
+        match pin(jobs.cpu).and_then(|()| plan.traffic.driver.block_on(work)) {
+            Ok(outcome) => outcome,
             Err(e) => {
                 plan.failed.store(true, Ordering::Release);
                 gates.0.wait();
@@ -80,19 +79,6 @@ fn pin(cpu: Option<usize>) -> io::Result<()> {
     nix::sched::sched_setaffinity(nix::unistd::Pid::from_raw(0), &set).map_err(|e| {
         io::Error::other(format!(
             "cannot pin to CPU {cpu}: {e}; set --cpus to CPUs that exist on this machine"
-        ))
-    })
-}
-
-fn prepare() -> io::Result<tokio_uring::Runtime> {
-    let mut ring = tokio_uring::uring_builder();
-    ring.setup_coop_taskrun().setup_taskrun_flag();
-    let mut builder = tokio_uring::builder();
-    builder.entries(RING_ENTRIES).uring_builder(&ring);
-    tokio_uring::Runtime::new(&builder).map_err(|e| {
-        io::Error::other(format!(
-            "io_uring is not available ({e}): it needs Linux 5.19 or newer, sysctl kernel.io_uring_disabled=0, \
-             a seccomp profile that allows it, and some memlock (ulimit -l)"
         ))
     })
 }
@@ -160,7 +146,7 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
             transacted: cells.transacted.clone(),
             spun_ns: cells.spun_ns.clone(),
         })?;
-        let connection = Connection::open(producer.address(), &plan.access).await?;
+        let connection = Connection::open(plan.traffic.driver, producer.address(), &plan.access).await?;
         lanes.producers.push((producer, connection));
     }
     for partitions in &jobs.consumers {
@@ -171,7 +157,7 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
             stats: cells.stats.clone(),
             seen: cells.seen.clone(),
         });
-        let connection = Connection::open(consumer.address(), &plan.access).await?;
+        let connection = Connection::open(plan.traffic.driver, consumer.address(), &plan.access).await?;
         lanes.consumers.push((consumer, connection));
     }
     Ok(lanes)
@@ -189,7 +175,7 @@ async fn run_lanes(
     let mut tasks = Vec::new();
     for (producer, connection) in lanes.producers {
         let (plan, errors) = (plan.clone(), cells.errors.clone());
-        tasks.push(tokio_uring::spawn(async move {
+        tasks.push(tokio::task::spawn_local(async move {
             if let Some(window) = plan.window.get() {
                 let result = producer.run(connection, window).await;
                 finish(&plan, window, &errors, "producer", result);
@@ -200,7 +186,7 @@ async fn run_lanes(
     let reading = Rc::new(Cell::new(lanes.consumers.len()));
     for (consumer, connection) in lanes.consumers {
         let (plan, errors, reading) = (plan.clone(), cells.errors.clone(), reading.clone());
-        tasks.push(tokio_uring::spawn(async move {
+        tasks.push(tokio::task::spawn_local(async move {
             if let Some(window) = plan.window.get() {
                 let result = consumer.run(connection, window).await;
                 finish(&plan, window, &errors, "consumer", result);

@@ -244,6 +244,10 @@ fn warnings(a: &[Point], b: &[Point], pairs: &[(&Point, &Point)]) -> Vec<String>
         if one.commit != other.commit {
             say(format!("the load generators differ: commit {} in A, {} in B", one.commit, other.commit));
         }
+        let drivers = (one.io_driver(), other.io_driver());
+        if drivers.0 != drivers.1 {
+            say(format!("the load generator's I/O driver is {} in A and {} in B", drivers.0, drivers.1));
+        }
         for key in WORKLOAD.into_iter().filter(|key| !is_said_by_both(one, other, key)) {
             if one.config[key] != other.config[key] {
                 let silent = if one.config[key].is_null() { "A" } else { "B" };

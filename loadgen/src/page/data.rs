@@ -178,7 +178,7 @@ fn host(p: &Point) -> Value {
         "broker": p.label, "name": p.host["name"], "kernel": p.host["kernel"], "cpu": p.host["cpu"],
         "cores": p.host["cores"], "memory_bytes": p.host["memory_bytes"], "disk": disk, "is_disk_of_data": is_of_data,
         "load_generator": p.commit, "server_version": p.server["version"], "server_cpus": p.server["cpus"],
-        "load_cpus": p.config["cpus"],
+        "load_cpus": p.config["cpus"], "load_io_driver": p.io_driver(),
     })
 }
 

@@ -100,7 +100,7 @@ impl Producer {
         });
         let none = ProducerId { id: -1, epoch: -1 };
         let id = assignment.plan.producer_ids.get(assignment.number as usize).copied().unwrap_or(none);
-        let alarm = Alarm::new(assignment.plan.clock, assignment.spun_ns.clone())?;
+        let alarm = Alarm::new(traffic.driver, assignment.plan.clock, assignment.spun_ns.clone())?;
         let cursor = assignment.partitions.len() * assignment.number as usize / assignment.of as usize;
         let flight = Rc::new(Flight::default());
         Ok(Self {
@@ -165,7 +165,8 @@ impl Producer {
     }
 
     async fn reopened(&mut self, window: &Window) -> io::Result<()> {
-        let connection = Connection::open(self.address(), &self.assignment.plan.access).await?;
+        let plan = &self.assignment.plan;
+        let connection = Connection::open(plan.traffic.driver, self.address(), &plan.access).await?;
         self.assignment.stats.borrow_mut().reconnects += 1;
         self.session(connection, window).await
     }

@@ -169,7 +169,8 @@ impl Transactions {
     async fn ask_once(&mut self, request: Vec<u8>, adds_partitions: bool) -> io::Result<i16> {
         if self.connection.is_none() {
             let (coordinator, access) = (self.transactional.coordinator, &self.assignment.plan.access);
-            let connection = Connection::open(coordinator, access).await?;
+            let connection =
+                Connection::open(self.assignment.plan.traffic.driver, coordinator, access).await?;
             let frames = connection.frames();
             self.connection = Some((connection, frames));
         }

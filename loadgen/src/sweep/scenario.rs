@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::text_file;
 
 /// Options that a point can set, by the name that `run` gives them.
-const RUN_OPTIONS: [&str; 19] = [
+const RUN_OPTIONS: [&str; 20] = [
     "topics",
     "partitions",
     "producers",
@@ -29,6 +29,7 @@ const RUN_OPTIONS: [&str; 19] = [
     "fetch-max-bytes",
     "partition-fetch-bytes",
     "threads",
+    "io-driver",
     "replication-factor",
     "transaction",
     "abort-every",
