@@ -181,8 +181,8 @@ impl Timer {
             Driver::Uring => {
                 Expiry::Uring { file: tokio_uring::fs::File::from_std(fd.into()), count: vec![0; 8] }
             }
-            // SAFETY: the `AsyncFd` owns the descriptor, and nothing replaces or closes it before it is dropped.
             Driver::Epoll => {
+                // SAFETY: the `AsyncFd` owns the descriptor, and nothing replaces or closes it before it is dropped.
                 Expiry::Epoll(unsafe { AsyncFd::register_with_interest(fd, Interest::READABLE) }?)
             }
         };
