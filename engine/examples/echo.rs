@@ -3,7 +3,7 @@
 //! `cargo run --release -p thalweg-engine --example echo -- [CONNECTIONS] [BYTES] [SECONDS]`
 //!
 //! Prints requests per second and the CPU time of the server's thread per request. The clients are another
-//! ring on the other core, with one request in flight per connection.
+//! reactor on the other core, with one request in flight per connection.
 
 use std::cell::Cell;
 use std::error::Error;
@@ -15,14 +15,11 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use nix::time::{ClockId, clock_gettime};
-use thalweg_engine::io::{ListenOptions, Probe, SocketId, UringDriver};
+use thalweg_engine::io::{DriverChoice, ListenOptions, SocketId};
 use thalweg_engine::reactor::{Io, Socket, allowed_cpus, spawn_shard};
 
 fn reactor() -> Io {
-    let nowhere: [&str; 0] = [];
-    let ring = Probe::run(&nowhere).map_err(|error| error.to_string());
-    let driver = ring.and_then(|found| UringDriver::new(&found).map_err(|error| error.to_string()));
-    Io::new(Rc::new(driver.unwrap_or_else(|error| panic!("{error}"))))
+    Io::new(DriverChoice::Auto.open().unwrap_or_else(|error| panic!("{error}")))
 }
 
 async fn echo(socket: Socket, request_bytes: usize, served: Rc<Cell<u64>>) {

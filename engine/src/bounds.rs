@@ -21,6 +21,9 @@ pub const SUBMISSION_ENTRIES: u32 = 1024;
 /// Entries of a ring's completion queue; more wait in the kernel.
 pub const COMPLETION_ENTRIES: u32 = 8192;
 
+/// Events that one `epoll_wait` returns; more wait in the kernel for the next turn.
+pub const EPOLL_EVENTS_MAX: usize = 1024;
+
 /// Buffers of one gathering send; a longer list is sent in several.
 pub const SEND_BUFFERS_MAX: usize = 64;
 
@@ -100,6 +103,19 @@ pub const WORKERS_PER_DIRECTORY: usize =
 /// The same of opens and reads, and of writes. The engine's own bounds are lower, unless hundreds of logs have left the journal.
 pub const DIRECTORY_READS_MAX: usize = 64;
 pub const DIRECTORY_WRITES_MAX: usize = 4 * SEGMENT_WRITERS;
+
+/// Threads per shard and log directory for file operations that io_uring does not perform; further operations wait for one. This many
+/// each for reads, durable writes and other direct writes, which wait for the device.
+pub const DEVICE_THREADS_MAX: usize = 16;
+
+/// The same for writes to the page cache, which mostly take CPU time.
+pub const BUFFERED_WRITE_THREADS_MAX: usize = 8;
+
+/// The same for syncs and changes of names and sizes. A checkpoint's syncs leave threads for the rest.
+pub const CHANGE_THREADS_MAX: usize = 2 * CHECKPOINT_SYNCS_MAX;
+
+/// The same for closing files.
+pub const CLOSE_THREADS_MAX: usize = 4;
 
 /// Threads that list directories and look up free space, per shard and log directory.
 pub const QUERY_THREADS_MAX: usize = 4;

@@ -20,6 +20,7 @@ const OWN_KEYS: &[&str] = &[
     "durability",
     "dynamic.listener.config.enable",
     "idle.poll.us",
+    "io.driver",
     "journal.bytes",
     "metrics.listener",
     "metrics.topics.max",
@@ -33,7 +34,7 @@ const OWN_KEYS: &[&str] = &[
 const SECTIONS: &[(&str, &[&str])] = &[
     ("Broker identity", &["broker.", "node.id", "reserved.broker."]),
     ("Listeners and connections", &["advertised.", "connections.max.idle", "controller.listener.", "dynamic.listener.", "fetch.", "inter.broker.", "listener", "max.connection", "max.incremental.", "security.inter.", "socket."]),
-    ("Threads and memory", &["cache.", "coordinator.", "idle.", "num.io.", "num.shards", "queued."]),
+    ("Threads and memory", &["cache.", "coordinator.", "idle.", "io.", "num.io.", "num.shards", "queued."]),
     ("Storage and durability", &["cold.", "durability", "journal.", "log.dir", "log.flush.", "metadata.log.", "write.behind."]),
     ("Topic creation and defaults", &["auto.create.", "compression.", "default.replication.", "delete.topic.", "log.message.", "message.", "num.partitions"]),
     ("Segments and retention", &["log.cleanup.", "log.index.", "log.preallocate", "log.retention.", "log.roll.", "log.segment."]),

@@ -1,10 +1,7 @@
 //! A reactor for the checks that come before the engine's probe and recovery, which write to the log directories.
 
-use std::path::{Path, PathBuf};
-use std::rc::Rc;
-
 use thalweg_engine::error::{IoFailure, StartError};
-use thalweg_engine::io::{Probe, UringDriver};
+use thalweg_engine::io::DriverChoice;
 use thalweg_engine::reactor::Io;
 
 use crate::error::FatalError;
@@ -12,12 +9,13 @@ use crate::error::FatalError;
 /// Runs `check` on a reactor of its own, which has probed no directory.
 ///
 /// # Errors
-/// That of `check`, or io_uring is not available.
-pub fn with_reactor<T>(check: impl AsyncFnOnce(&Io) -> Result<T, FatalError>) -> Result<T, FatalError> {
-    let no_dirs: [PathBuf; 0] = [];
-    let capabilities = Probe::run(&no_dirs).map_err(|error| StartError::Unsupported(error.to_string()))?;
-    let failed = |error| StartError::Io(IoFailure::new("set up", Path::new("io_uring"), error));
-    let io = Io::new(Rc::new(UringDriver::new(&capabilities).map_err(failed)?));
+/// That of `check`, or the driver is not available.
+pub fn with_reactor<T>(
+    driver: DriverChoice,
+    check: impl AsyncFnOnce(&Io) -> Result<T, FatalError>,
+) -> Result<T, FatalError> {
+    let failed = |error| StartError::Io(IoFailure::new("set up", "the I/O driver", error));
+    let io = Io::new(driver.open().map_err(failed)?);
     let checked = io.block_on(check(&io));
     io.shutdown();
     checked.map_err(failed)?

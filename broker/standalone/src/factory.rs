@@ -60,7 +60,7 @@ impl ControlPlaneFactory for StandaloneFactory {
                 return Err(MetadataStartError::Unidentified { dir, missing }.into());
             }
         }
-        with_reactor(async |io| {
+        with_reactor(context.config.io_driver, async |io| {
             preview::check_no_duplicates(io, &identity.dirs).await?;
             let Some(log) = log else { return Ok(()) };
             let dirs = LogDirs {

@@ -29,7 +29,7 @@ impl ControlPlaneFactory for ZooKeeperFactory {
 
     fn may_have_listener_settings(&self, context: &BrokerContext) -> Result<bool, FatalError> {
         let options = self.0.join_options(context)?;
-        with_reactor(async |io| {
+        with_reactor(context.config.io_driver, async |io| {
             match context.stop.unless_requested(options.stored_settings(io, &context.config.cluster)).await {
                 Some(Ok(stored)) => Ok(stored.keys().any(|name| is_listener_setting(name))),
                 Some(Err(error)) => {
@@ -46,7 +46,7 @@ impl ControlPlaneFactory for ZooKeeperFactory {
     /// Asks ZooKeeper whether this broker may join. Returns early on a stop request.
     fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
         let (options, config) = (self.0.join_options(context)?, &context.config);
-        with_reactor(async |io| {
+        with_reactor(context.config.io_driver, async |io| {
             preview::check_no_duplicates(io, &context.identity.dirs).await?;
             let checked =
                 context.stop.unless_requested(options.check(io, &config.cluster, &addresses(config))).await;

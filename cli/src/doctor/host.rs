@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::PathBuf;
 
-use thalweg_engine::io::{KernelTls, Probe};
+use thalweg_engine::io::{DriverChoice, KernelTls, SelectedDriver};
 
 use super::Finding::{self, Advice, Fault, Good};
 use super::size;
@@ -15,12 +15,12 @@ const OPEN_FILES_WANTED: u64 = 65_536;
 /// Memory below which caches have to be made smaller.
 const MEMORY_WANTED: u64 = 1 << 30;
 
-pub fn look(dirs: &[PathBuf]) -> Vec<Finding> {
+pub fn look(driver: DriverChoice, dirs: &[PathBuf]) -> Vec<Finding> {
     let there: Vec<&PathBuf> = dirs.iter().filter(|dir| dir.is_dir()).collect();
-    let mut findings = match Probe::run(&there) {
-        Err(error) => vec![Fault(error.to_string())],
-        Ok(found) => {
-            let ring = Good(format!("Linux {} with io_uring", release()));
+    let mut findings = match driver.select() {
+        Err(error) => vec![Fault(error.with_alternative())],
+        Ok(driver) => {
+            let found = driver.probe(&there);
             let files = match found.open_files_max {
                 most if most < OPEN_FILES_WANTED => Advice(format!(
                     "the open file limit is {most}, including connections: raise it with \
@@ -29,12 +29,23 @@ pub fn look(dirs: &[PathBuf]) -> Vec<Finding> {
                 most => Good(format!("the open file limit is {most}")),
             };
             let notes = found.notes.into_iter().map(Advice);
-            [ring, files].into_iter().chain(notes).collect()
+            [look_at_driver(&driver), files].into_iter().chain(notes).collect()
         }
     };
     findings.push(cores());
     findings.extend(memory());
     findings
+}
+
+fn look_at_driver(driver: &SelectedDriver) -> Finding {
+    match driver.advice() {
+        None => Good(format!("Linux {} with io_uring", release())),
+        Some(advice) => Advice(format!(
+            "Linux {}: the broker uses the {} I/O driver, which is slower than io_uring: {advice}",
+            release(),
+            driver.name()
+        )),
+    }
 }
 
 /// For a server that is to leave it to the kernel.

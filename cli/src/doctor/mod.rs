@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::{Path, PathBuf};
 
+use thalweg_engine::io::DriverChoice;
 use thalweg_security::placeholder;
 
 use crate::failure::Failure;
@@ -54,7 +55,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         (None, Some(config)) => config.log_dirs(),
         (None, None) => return Err(Failure::usage("Specify the broker's --config or its --log-dirs.")),
     };
-    let mut findings = host::look(&dirs);
+    let driver = config.as_ref().map_or(Ok(DriverChoice::Auto), Config::driver)?;
+    let mut findings = host::look(driver, &dirs);
     if config.is_some_and(|config| config.value("tls.kernel.enable") == Some("true")) {
         findings.push(host::look_at_tls());
     }
@@ -78,7 +80,7 @@ fn split(dirs: &str) -> Vec<PathBuf> {
 }
 
 /// The keys that the checks depend on.
-const KEYS: [&str; 3] = ["log.dirs", "log.dir", "tls.kernel.enable"];
+const KEYS: [&str; 4] = ["io.driver", "log.dirs", "log.dir", "tls.kernel.enable"];
 
 /// A server's configuration, as it reads it.
 struct Config(BTreeMap<String, String>);
@@ -95,6 +97,11 @@ impl Config {
 
     fn value(&self, key: &str) -> Option<&str> {
         self.0.get(key).map(|value| value.trim()).filter(|value| !value.is_empty())
+    }
+
+    fn driver(&self) -> Result<DriverChoice, Failure> {
+        DriverChoice::from_name(self.value("io.driver").unwrap_or("auto"))
+            .ok_or_else(|| Failure::message("io.driver must be one of: auto, uring, epoll"))
     }
 
     fn log_dirs(&self) -> Vec<PathBuf> {

@@ -46,7 +46,7 @@ impl OpId {
 pub struct FileId(pub i32);
 
 /// A connected stream socket. Valid on every driver of the process, so that a
-/// connection can move between shards.
+/// connection can move between shards: see [`Driver::release_socket`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct SocketId(pub i32);
 
@@ -313,6 +313,9 @@ pub trait Driver {
 
     /// Closes a listener; an `Accept` in flight completes with an error.
     fn close_listener(&self, listener: ListenerId);
+
+    /// Forgets a socket that stays open, before another driver uses it or anything else closes it. No operation on it may be in flight.
+    fn release_socket(&self, _socket: SocketId) {}
 
     /// Asks the kernel to take over the TLS of a connection, which goes on as before until it has [keys](Self::encrypt).
     /// Blocking but quick, as are the next two.

@@ -1,6 +1,7 @@
-//! How much memory the process may still take: what the machine has, less where a control group allows less.
+//! The memory of the process: its limit, and how much it may still take. Both are the machine's, or less where a control group
+//! allows less.
 //!
-//! Asked only before something unusually large is read: each answer opens a few small files of the kernel.
+//! Each answer reads a few small files of the kernel, so ask at startup or before an unusually large allocation.
 
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
@@ -29,20 +30,24 @@ const VERSIONS: [Version; 2] = [
     },
 ];
 
-/// Bytes; more than anybody has where it is not known.
+/// What the process may still take. Bytes; `u64::MAX` where it is not known.
 pub(crate) fn available_bytes() -> u64 {
-    let machine = read_to_string("/proc/meminfo").ok().and_then(|meminfo| field(&meminfo, "MemAvailable:"));
-    let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let groups = VERSIONS.iter().filter_map(|version| version.available_bytes(&own));
-    groups.chain(machine).min().unwrap_or(u64::MAX)
+    lowest("MemAvailable:", Version::available_bytes)
 }
 
 /// The memory of the machine, or the lowest limit of this process's control groups. Unlike what is available, it does not depend on
 /// what else runs or is cached at the moment. Bytes; `u64::MAX` where it is not known.
 pub fn memory_limit_bytes() -> u64 {
-    let machine = read_to_string("/proc/meminfo").ok().and_then(|meminfo| field(&meminfo, "MemTotal:"));
+    lowest("MemTotal:", Version::limit_bytes)
+}
+
+/// The minimum of a field of /proc/meminfo and of a figure of each control group that this process is in.
+fn lowest(machine_field: &str, of_group: fn(&Version, &Path) -> Option<u64>) -> u64 {
+    let machine = read_to_string("/proc/meminfo").ok().and_then(|meminfo| field(&meminfo, machine_field));
     let own = read_to_string("/proc/self/cgroup").unwrap_or_default();
-    let groups = VERSIONS.iter().filter_map(|version| version.limit_bytes(&own));
+    let groups = VERSIONS.iter().flat_map(|version| {
+        version.groups(&own).into_iter().filter_map(move |group| of_group(version, &group))
+    });
     groups.chain(machine).min().unwrap_or(u64::MAX)
 }
 
@@ -53,18 +58,14 @@ impl Version {
         group.ancestors().take_while(|group| group.starts_with(self.mount)).map(Path::to_path_buf).collect()
     }
 
-    fn limit_bytes(&self, own: &str) -> Option<u64> {
-        let limit = |group: &PathBuf| read_to_string(group.join(self.files[0])).ok()?.trim().parse().ok();
-        self.groups(own).iter().filter_map(limit).min()
+    /// None for a group without a limit, as in the next.
+    fn limit_bytes(&self, group: &Path) -> Option<u64> {
+        read_to_string(group.join(self.files[0])).ok()?.trim().parse().ok()
     }
 
-    /// What the group of this process leaves it, and those above it; None without a bound.
-    fn available_bytes(&self, own: &str) -> Option<u64> {
-        let of_group = |group: &PathBuf| {
-            let [max, current, stat] = self.files.map(|name| read_to_string(group.join(name)).ok());
-            of_group(&max?, &current?, &stat?, self.idle)
-        };
-        self.groups(own).iter().filter_map(of_group).min()
+    fn available_bytes(&self, group: &Path) -> Option<u64> {
+        let [max, current, stat] = self.files.map(|name| read_to_string(group.join(name)).ok());
+        of_group(&max?, &current?, &stat?, self.idle)
     }
 }
 

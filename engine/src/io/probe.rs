@@ -35,7 +35,7 @@ pub struct Capabilities {
     pub buffered_dirs: Vec<PathBuf>,
 }
 
-/// Why the engine cannot start on this machine. The text names the remedy.
+/// Why the engine cannot run on io_uring on this machine. The text names the remedy.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
     #[error(
@@ -63,6 +63,13 @@ pub enum StartError {
     Ring(io::Error),
 }
 
+impl StartError {
+    /// The error, and the way around it.
+    pub fn with_alternative(&self) -> String {
+        format!("{self}. Alternatively, set io.driver=epoll to run without io_uring")
+    }
+}
+
 /// Operations that the driver cannot do without.
 const NEEDED: [(u8, &str); 15] = [
     (opcode::Read::CODE, "READ"),
@@ -83,55 +90,84 @@ const NEEDED: [(u8, &str); 15] = [
 ];
 
 impl Probe {
-    /// Probes the machine, for an engine whose data lies in `dirs`, and raises the limit on open files.
+    /// Probes the machine, for an engine on io_uring whose data lies in `dirs`, and raises the limit on open files.
+    /// [`DriverChoice`](super::DriverChoice) does the same for either driver.
     ///
     /// # Errors
-    /// If the engine cannot run here. A directory that cannot be written to is no such reason.
+    /// If io_uring cannot be used here. A directory that cannot be written to is no such reason.
     pub fn run(dirs: &[impl AsRef<Path>]) -> Result<Capabilities, StartError> {
-        let mut notes = Vec::new();
-        let ring_truncates = probe_ring(&mut notes)?;
-        let open_files_max = raise_open_files(&mut notes);
-        let (mut failed_dirs, mut buffered_dirs) = (Vec::new(), Vec::new());
-        for dir in dirs.iter().map(AsRef::as_ref) {
-            match DirectWrites::of(dir) {
-                Ok(writes) => {
-                    notes.extend(writes.note(dir));
-                    if let DirectWrites::Blocks(_) = writes {
-                        buffered_dirs.push(dir.to_path_buf());
-                    }
-                }
-                Err(error) => failed_dirs.push((dir.to_path_buf(), error.to_string())),
-            }
-        }
-        Ok(Capabilities { ring_truncates, open_files_max, notes, failed_dirs, buffered_dirs })
+        Ok(machine(Some(ring()?), dirs))
     }
 }
 
-/// Returns whether the ring can truncate.
-fn probe_ring(notes: &mut Vec<String>) -> Result<bool, StartError> {
-    let (ring, mode) =
-        RingMode::best(8, 16).map_err(|error| explain_refusal(error, io_uring_disabled(), is_filtered()))?;
-    if mode != RingMode::Deferred {
-        notes.push(format!(
-            "Linux {} does not support deferred io_uring completions (added in 6.1). Completions interrupt \
-             the shard threads, which reduces performance",
-            release()
-        ));
+/// `ring`: None if the engine does not run on io_uring.
+pub(super) fn machine(ring: Option<RingSupport>, dirs: &[impl AsRef<Path>]) -> Capabilities {
+    let mut notes = ring.map(RingSupport::notes).unwrap_or_default();
+    let open_files_max = raise_open_files(&mut notes);
+    let (mut failed_dirs, mut buffered_dirs) = (Vec::new(), Vec::new());
+    for dir in dirs.iter().map(AsRef::as_ref) {
+        match DirectWrites::of(dir) {
+            Ok(writes) => {
+                notes.extend(writes.note(dir));
+                if let DirectWrites::Blocks(_) = writes {
+                    buffered_dirs.push(dir.to_path_buf());
+                }
+            }
+            Err(error) => failed_dirs.push((dir.to_path_buf(), error.to_string())),
+        }
     }
+    let ring_truncates = ring.is_some_and(|ring| ring.truncates);
+    Capabilities { ring_truncates, open_files_max, notes, failed_dirs, buffered_dirs }
+}
+
+/// What this kernel's io_uring has beyond the necessary.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct RingSupport {
+    mode: RingMode,
+    truncates: bool,
+}
+
+pub(super) fn ring() -> Result<RingSupport, StartError> {
+    let refused = |error| explain_refusal(error, io_uring_disabled(), is_filtered());
+    let (ring, mode) = RingMode::best(8, 16).map_err(refused)?;
     check_features(&ring)?;
+    // A seccomp profile may allow only some of the three calls.
+    ring.submit().map_err(refused)?;
     let mut probe = RingProbe::new();
-    ring.submitter().register_probe(&mut probe).map_err(StartError::Ring)?;
+    ring.submitter().register_probe(&mut probe).map_err(refused)?;
     if let Some((_, missing)) = NEEDED.iter().find(|(code, _)| !probe.is_supported(*code)) {
         return Err(StartError::TooOld { missing: format!("the operation {missing}"), release: release() });
     }
-    let ring_truncates = probe.is_supported(opcode::Ftruncate::CODE);
-    if !ring_truncates {
-        notes.push(format!(
-            "Linux {} cannot truncate files through io_uring (added in 6.9). Using a helper thread instead",
-            release()
-        ));
+    Ok(RingSupport { mode, truncates: probe.is_supported(opcode::Ftruncate::CODE) })
+}
+
+impl RingSupport {
+    /// Receives use a flag of Linux 5.19 that cannot be probed. That version also added the cooperative mode.
+    pub(super) fn unless_outdated(self) -> Result<RingSupport, StartError> {
+        if self.mode == RingMode::Plain {
+            let missing = "the setup flag IORING_SETUP_COOP_TASKRUN".into();
+            return Err(StartError::TooOld { missing, release: release() });
+        }
+        Ok(self)
     }
-    Ok(ring_truncates)
+
+    fn notes(self) -> Vec<String> {
+        let mut notes = Vec::new();
+        if self.mode != RingMode::Deferred {
+            notes.push(format!(
+                "Linux {} does not support deferred io_uring completions (added in 6.1). Completions interrupt \
+                 the shard threads, which reduces performance",
+                release()
+            ));
+        }
+        if !self.truncates {
+            notes.push(format!(
+                "Linux {} cannot truncate files through io_uring (added in 6.9). Using a helper thread instead",
+                release()
+            ));
+        }
+        notes
+    }
 }
 
 fn check_features(ring: &IoUring) -> Result<(), StartError> {
@@ -166,7 +202,7 @@ fn explain_refusal(error: io::Error, disabled: Option<u32>, filtered: bool) -> S
 /// What setting up a ring failed with, together with what mends it: the probe's small ring may have fitted where this one does not.
 pub(super) fn with_remedy(error: io::Error) -> io::Error {
     match error.raw_os_error() {
-        Some(libc::ENOMEM) => io::Error::other(StartError::NoMemory(error)),
+        Some(libc::ENOMEM) => io::Error::other(StartError::NoMemory(error).with_alternative()),
         _ => error,
     }
 }
@@ -290,11 +326,19 @@ impl DirectWrites {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::io::DriverChoice;
+
+    #[test]
+    fn a_ring_from_before_linux_5_19_is_outdated() {
+        let checked = |mode| RingSupport { mode, truncates: false }.unless_outdated();
+        assert!(matches!(checked(RingMode::Plain), Err(StartError::TooOld { .. })));
+        assert!(checked(RingMode::Cooperative).is_ok() && checked(RingMode::Deferred).is_ok());
+    }
 
     #[test]
     fn this_machine_is_fit_or_says_why() {
         let dir = tempfile::tempdir().unwrap();
-        let found = Probe::run(&[dir.path()]).unwrap();
+        let found = DriverChoice::Auto.select().unwrap().probe(&[dir.path()]);
         assert!(found.open_files_max > 0 && found.failed_dirs.is_empty());
         assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0, "the probe leaves nothing behind");
     }
@@ -326,7 +370,7 @@ mod tests {
 
     #[test]
     fn a_directory_that_is_not_there_is_named() {
-        let found = Probe::run(&["/nonexistent/thalweg"]).unwrap();
+        let found = DriverChoice::Epoll.select().unwrap().probe(&["/nonexistent/thalweg"]);
         let [(dir, _)] = &found.failed_dirs[..] else { panic!("{:?}", found.failed_dirs) };
         assert_eq!(dir, Path::new("/nonexistent/thalweg"));
     }

@@ -156,6 +156,7 @@ impl Socket {
     pub fn into_id(mut self) -> SocketId {
         let id = self.id();
         self.id = None;
+        self.io.driver().release_socket(id);
         id
     }
 }

@@ -9,11 +9,10 @@ use std::time::{Duration, Instant};
 use super::sync::oneshot;
 use super::*;
 use crate::bounds::{STALL_WARN, TASK_POLLS_PER_TURN_MAX};
-use crate::io::{Park, Probe, UringDriver};
+use crate::io::{DriverChoice, Park};
 
 pub(super) fn reactor() -> Io {
-    let nowhere: [&str; 0] = [];
-    Io::new(Rc::new(UringDriver::new(&Probe::run(&nowhere).unwrap()).unwrap()))
+    Io::new(DriverChoice::Auto.open().unwrap())
 }
 
 #[test]

@@ -3,7 +3,7 @@
 //! A shard has a CPU of its own where there are enough that no other broker of this machine has. What a broker has is
 //! claimed by the names of Unix sockets: they are seen by every process of a network namespace, whoever runs it, and are
 //! gone with their process however it ends. Brokers in containers of their own do not see each other. While others want a shard's
-//! CPU it may run on those of the broker's other shards (`io/uring/crowding.rs`).
+//! CPU it may run on those of the broker's other shards (`io/kernel/crowding.rs`).
 //!
 //! Under a quota of CPU time (control groups) nothing is pinned: the CPUs are shared with others, and a thread that may
 //! not leave a busy one loses what it is entitled to on the others. Nor does a shard look for work before it sleeps, as

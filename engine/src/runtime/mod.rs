@@ -13,7 +13,7 @@ use crate::bounds::{RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
 use crate::clean::CleanerOptions;
 use crate::error::{IoFailure, StartError};
 use crate::id::{PartitionId, ShardId};
-use crate::io::{Capabilities, Probe, UringDriver, available_bytes};
+use crate::io::{Capabilities, Driver, DriverChoice, DriverOptions, SelectedDriver, available_bytes};
 use crate::log::{LogOptions, LogSeed};
 use crate::reactor::{Io, Mesh, MeshEnd, spawn_shard};
 use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover};
@@ -61,7 +61,7 @@ pub struct ShardContext {
 
 /// Opens and recovers every directory, then runs `main` once per shard, each on its own pinned thread. `make`
 /// builds the shard's context, which other shards' calls will see; `attach` hands it its end of the mesh.
-/// Returns when every shard's `main` has returned.
+/// Returns when every shard's `main` has returned. The shards run on the driver that [`DriverChoice::Auto`] selects.
 ///
 /// # Errors
 /// What keeps the engine from starting, with what to change.
@@ -73,10 +73,24 @@ pub fn run<C: 'static>(
     attach: impl Fn(&C, Mesh<C>) + Send + Sync + 'static,
     main: impl AsyncFn(Rc<C>) + Send + Sync + 'static,
 ) -> Result<(), StartError> {
-    let capabilities =
-        Probe::run(&options.dirs).map_err(|error| StartError::Unsupported(error.to_string()))?;
+    let driver = DriverChoice::Auto.select().map_err(|error| StartError::Unsupported(error.to_string()))?;
+    run_on(&driver, options, make, attach, main)
+}
+
+/// As [`run`], on this driver.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_on<C: 'static>(
+    driver: &SelectedDriver,
+    options: EngineOptions,
+    make: impl Fn(ShardContext) -> C + Send + Sync + 'static,
+    attach: impl Fn(&C, Mesh<C>) + Send + Sync + 'static,
+    main: impl AsyncFn(Rc<C>) + Send + Sync + 'static,
+) -> Result<(), StartError> {
+    let capabilities = driver.probe(&options.dirs);
     capabilities.notes.iter().for_each(|note| tracing::warn!(event = "capability_missing", "{note}"));
-    let recovered = recover_all(&options, &capabilities)?;
+    let recovered = recover_all(driver, &options, &capabilities)?;
     report(&recovered.report, recovered.leader_epoch);
 
     let seeds = seeds(&options, &recovered);
@@ -85,16 +99,10 @@ pub fn run<C: 'static>(
     let linger = if cores.may_linger { options.idle_poll } else { Duration::ZERO };
     let mut threads = Vec::new();
     for (seed, end) in seeds.into_iter().zip(MeshEnd::wire(options.shards)) {
-        let (shared, capabilities) = (Arc::clone(&shared), capabilities.clone());
-        let (cpus, dirs) = (cores.shared(), options.dirs.clone());
-        let driver = move || {
-            let driver = UringDriver::new(&capabilities)?;
-            driver.isolate(&dirs);
-            if let Some(cpus) = &cpus {
-                driver.allow_cpus(cpus);
-            }
-            Ok(driver.lingering(linger))
-        };
+        let (shared, driver, capabilities) = (Arc::clone(&shared), driver.clone(), capabilities.clone());
+        let (isolate, allow_cpus) = (options.dirs.clone(), cores.shared());
+        let driver_options = DriverOptions { isolate, allow_cpus, lingering: linger, allow_workers: None };
+        let driver = move || driver.open(&capabilities, &driver_options);
         let shard = seed.shard.0;
         let body = move || {
             let _guard = AbortOnUnwind { shard };
@@ -117,12 +125,16 @@ pub fn run<C: 'static>(
     }
     let clean: Option<Vec<_>> = stopped.into_iter().collect();
     if let Some(shards) = clean {
-        with_reactor(&capabilities, 1, |io| async move { write_clean_stop(&io, &shards).await })??;
+        with_reactor(driver, &capabilities, 1, |io| async move { write_clean_stop(&io, &shards).await })??;
     }
     Ok(())
 }
 
-fn recover_all(options: &EngineOptions, capabilities: &Capabilities) -> Result<Recovered, StartError> {
+fn recover_all(
+    driver: &SelectedDriver,
+    options: &EngineOptions,
+    capabilities: &Capabilities,
+) -> Result<Recovered, StartError> {
     let recovery = RecoveryOptions {
         dirs: options.dirs.clone(),
         failed_dirs: capabilities.failed_dirs.clone(),
@@ -131,19 +143,19 @@ fn recover_all(options: &EngineOptions, capabilities: &Capabilities) -> Result<R
         // No shard has a cache yet.
         memory_bytes_max: options.cache_bytes,
     };
-    with_reactor(capabilities, RECOVERY_WORKERS, |io| async move { recover(&io, &recovery).await })?
+    with_reactor(driver, capabilities, RECOVERY_WORKERS, |io| async move { recover(&io, &recovery).await })?
 }
 
 /// Runs one future on a reactor of its own, on this thread, with this many calls of it blocking at a time.
 fn with_reactor<T, F: Future<Output = T>>(
+    driver: &SelectedDriver,
     capabilities: &Capabilities,
     workers: u32,
     work: impl FnOnce(Io) -> F,
 ) -> Result<T, StartError> {
-    let failed = |error| StartError::Io(IoFailure::new("set up", "io_uring", error));
-    let driver = UringDriver::new(capabilities).map_err(failed)?;
-    driver.allow_workers(workers);
-    let io = Io::new(Rc::new(driver));
+    let failed = |error| StartError::Io(IoFailure::new("set up", "the I/O driver", error));
+    let options = DriverOptions { allow_workers: Some(workers), ..DriverOptions::default() };
+    let io = Io::new(driver.open(capabilities, &options).map_err(failed)?);
     let outcome = io.block_on(work(io.clone())).map_err(failed);
     io.shutdown();
     outcome
@@ -233,13 +245,13 @@ impl Drop for AbortOnUnwind {
 fn run_shard<C: 'static>(
     seed: StorageSeed,
     end: MeshEnd<C>,
-    driver: &impl Fn() -> std::io::Result<UringDriver>,
+    driver: &impl Fn() -> std::io::Result<Rc<dyn Driver>>,
     make: &impl Fn(ShardContext) -> C,
     attach: &impl Fn(&C, Mesh<C>),
     main: &impl AsyncFn(Rc<C>),
 ) -> Result<Option<CleanStop>, StartError> {
-    let failed = |error| StartError::Io(IoFailure::new("run", "io_uring", error));
-    let io = Io::new(Rc::new(driver().map_err(failed)?));
+    let failed = |error| StartError::Io(IoFailure::new("run", "the I/O driver", error));
+    let io = Io::new(driver().map_err(failed)?);
     let (id, shards) = (seed.shard, seed.shards);
     let storage = io.block_on(Storage::open(&io, seed)).map_err(failed)??;
     let context = Rc::new(make(ShardContext { id, shards, io: io.clone(), storage: Rc::clone(&storage) }));

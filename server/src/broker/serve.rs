@@ -16,6 +16,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use thalweg_config::{BrokerConfig, StoredListeners};
 use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::error::StartError;
+use thalweg_engine::io::SelectedDriver;
 use thalweg_engine::runtime::{self, EngineOptions};
 use thalweg_engine::volume::SharedSyncs;
 use thalweg_lifecycle::{
@@ -66,11 +67,16 @@ pub(super) fn check(
     ready_lines: ReadyLines,
 ) -> Result<Option<Arc<Broker>>, ServeError> {
     name_listeners(&mut config.listeners);
+    let driver = Some(select_driver(&config)?);
     let control_plane = select(control_planes, &config, &identity, &stop)?;
     let memory_limit = getrlimit(Resource::RLIMIT_DATA).map_or(u64::MAX, |(soft, _)| soft);
     let memory_limit = Some(memory_limit.min(thalweg_engine::io::memory_limit_bytes()));
-    let broker =
-        Arc::new(Broker { memory_limit, ready_lines, ..Broker::new(config, identity, control_plane, stop) });
+    let broker = Arc::new(Broker {
+        memory_limit,
+        driver,
+        ready_lines,
+        ..Broker::new(config, identity, control_plane, stop)
+    });
     let context = &broker.context;
     metrics::listen(context.config.metrics.listener.as_ref(), broker.metrics_source());
     let startup = broker.load_listeners()?;
@@ -86,10 +92,26 @@ pub(super) fn check(
     Ok(Some(broker))
 }
 
+/// Logs which I/O driver runs, and how to get the faster one.
+fn select_driver(config: &BrokerConfig) -> Result<SelectedDriver, StartError> {
+    let driver =
+        config.io_driver.select().map_err(|error| StartError::Unsupported(error.with_alternative()))?;
+    let name = driver.name();
+    match driver.advice() {
+        None => tracing::info!(event = "io_driver_selected", "Using the {name} I/O driver"),
+        Some(advice) => tracing::info!(
+            event = "io_driver_selected",
+            "Using the {name} I/O driver, which is slower than io_uring: {advice}"
+        ),
+    }
+    Ok(driver)
+}
+
 /// Recovers the directories and serves.
 pub(super) fn run(broker: Arc<Broker>) -> Result<(), ServeError> {
     let shared = Arc::clone(&broker);
-    runtime::run(broker.engine_options(), Shard::new, Shard::attach, move |shard: Rc<Shard>| {
+    let Some(driver) = &broker.driver else { unreachable!("`check` has selected the driver") };
+    runtime::run_on(driver, broker.engine_options(), Shard::new, Shard::attach, move |shard: Rc<Shard>| {
         // The services are registered before the reactor runs, and so before the first call from another shard.
         let (broker, services) = (Arc::clone(&shared), shared.shard(&shard));
         async move { broker.run(services).await }
@@ -111,6 +133,8 @@ pub struct Broker {
     /// What the process may allocate, bytes. None in a simulation, whose driver knows it.
     memory_limit: Option<u64>,
     ready_lines: ReadyLines,
+    /// None in a simulation.
+    driver: Option<SelectedDriver>,
     failure: Mutex<Option<ServeError>>,
 }
 
@@ -143,6 +167,7 @@ impl Broker {
             budget: OnceLock::new(),
             memory_limit: None,
             ready_lines: ReadyLines::Own,
+            driver: None,
             failure: Mutex::default(),
             context: Arc::new(BrokerContext {
                 config,
@@ -183,6 +208,7 @@ impl Broker {
             metadata: Arc::clone(&self.context.metadata),
             shards: self.metrics.clone(),
             started: SystemTime::now(),
+            driver: self.driver.clone(),
         }
     }
 

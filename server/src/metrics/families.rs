@@ -37,6 +37,11 @@ fn process_and_broker(out: &mut Exposition, view: &View<'_>) {
     let labels = [("broker_id", &*broker.id.to_string()), ("cluster_id", &*broker.cluster_id)];
     out.family(Kind::Gauge, "thalweg_broker_info", "Always 1. The labels hold the broker id and cluster id.")
         .sample(&labels, 1);
+    let mut family =
+        out.family(Kind::Gauge, "thalweg_io_driver_info", "Always 1. The label holds the I/O driver.");
+    if let Some(driver) = &view.source.driver {
+        family.sample(&[("driver", driver.name())], 1);
+    }
     let started = view.source.started.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     out.gauge("thalweg_start_time_seconds", "Process start time, as Unix time.", started.as_secs_f64());
     let is_ready = view.is_serving && view.source.not_ready().is_none();

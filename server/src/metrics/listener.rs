@@ -106,7 +106,7 @@ mod tests {
         let socket = bind("127.0.0.1", 0).unwrap();
         let address = socket.local_addr().unwrap();
         let metadata = Arc::new(Metadata::new(MetadataImage::sample(1, &[])));
-        let source = Source { metadata, shards: Vec::new(), started: SystemTime::now() };
+        let source = Source { metadata, shards: Vec::new(), started: SystemTime::now(), driver: None };
         std::thread::spawn(move || accept(&socket, &Arc::new(source), &Hosts::Any));
         let connect = || TcpStream::connect(address).unwrap();
         let mut silent: Vec<TcpStream> = (0..HTTP_CONNECTIONS_MAX).map(|_| connect()).collect();

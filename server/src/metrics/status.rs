@@ -51,6 +51,7 @@ fn broker(view: &View<'_>) -> Value {
         "cluster": view.image.broker.cluster_id,
         "version": env!("CARGO_PKG_VERSION"),
         "started": seconds(view.source.started),
+        "driver": view.source.driver.as_ref().map(|driver| json!({ "name": driver.name(), "advice": driver.advice() })),
         "serving": view.is_serving,
         "controller": view.is_controller(),
     })

@@ -121,6 +121,7 @@ fn source() -> (Rig, Source) {
         metadata: Arc::clone(&rig.shard.metadata),
         shards: vec![Arc::clone(&rig.shard.metrics)],
         started: SystemTime::now(),
+        driver: thalweg_engine::io::DriverChoice::Epoll.select().ok(),
     };
     (rig, source)
 }
@@ -231,6 +232,7 @@ fn source_of(image: MetadataImage, shard: ShardMetrics) -> Source {
         metadata: Arc::new(Metadata::new(image)),
         shards: vec![Arc::new(shard)],
         started: SystemTime::now(),
+        driver: thalweg_engine::io::DriverChoice::Epoll.select().ok(),
     }
 }
 

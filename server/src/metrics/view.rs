@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
 use thalweg_engine::id::PartitionId;
+use thalweg_engine::io::SelectedDriver;
 use thalweg_engine::log::Traffic;
 use thalweg_engine::meter::Durations;
 use thalweg_metadata::{Metadata, MetadataImage};
@@ -25,6 +26,8 @@ pub(crate) struct Source {
     pub shards: Vec<Arc<ShardMetrics>>,
     /// When the process started.
     pub started: SystemTime,
+    /// None in a simulation.
+    pub driver: Option<SelectedDriver>,
 }
 
 /// See the module.

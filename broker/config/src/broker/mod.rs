@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_engine::clean::CleanerOptions;
+use thalweg_engine::io::DriverChoice;
 
 use self::dynamic::DynamicConfig;
 use self::listener_limits::ListenerLimits;
@@ -71,6 +72,8 @@ pub struct BrokerConfig {
     /// `idle.poll.us`: how long a shard that has been busy looks for work before its
     /// thread sleeps; zero never.
     pub idle_poll: Duration,
+    /// `io.driver`.
+    pub io_driver: DriverChoice,
     /// `tls.kernel.enable`: whether the kernel may encrypt connections with TLS.
     pub kernel_tls: bool,
 

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_engine::clean::CleanerOptions;
+use thalweg_engine::io::DriverChoice;
 use thalweg_security::placeholder;
 
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
@@ -116,6 +117,7 @@ fn broker_config(
         cache_bytes: reader.unsigned("cache.bytes")?,
         cold_read_rate: u64::try_from(reader.number("cold.read.bytes.per.second")?).ok(),
         idle_poll: Duration::from_micros(reader.unsigned("idle.poll.us")?),
+        io_driver: reader.text("io.driver")?.as_deref().and_then(DriverChoice::from_name).unwrap_or_default(),
         kernel_tls: reader.flag("tls.kernel.enable")?,
         partitions_default: reader.int("num.partitions")?,
         replication_factor_default: i16::try_from(reader.number("default.replication.factor")?)

@@ -94,11 +94,10 @@ pub(super) async fn receive(socket: &Socket) -> Result<BytesMut, HandshakeError>
 mod tests {
     use std::io::{Read, Write};
     use std::net::{SocketAddr, TcpStream};
-    use std::rc::Rc;
     use std::thread;
     use std::time::Duration;
 
-    use thalweg_engine::io::{KernelTls, ListenOptions, Probe, UringDriver};
+    use thalweg_engine::io::{DriverChoice, KernelTls, ListenOptions};
     use thalweg_engine::reactor::Io;
     use thalweg_security::records;
 
@@ -144,7 +143,7 @@ mod tests {
     #[test]
     fn what_comes_right_behind_a_handshake_is_not_lost() {
         let dir = tempfile::tempdir().unwrap();
-        let io = Io::new(Rc::new(UringDriver::new(&Probe::run(&[dir.path()]).unwrap()).unwrap()));
+        let io = Io::new(DriverChoice::Auto.open().unwrap());
         let options = ListenOptions { backlog: 8, ..ListenOptions::default() };
         let (listener, address) = io.driver().listen("127.0.0.1:0".parse().unwrap(), options).unwrap();
         let kernel = KernelTls::ask();

@@ -4,7 +4,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::io::Probe;
+use thalweg_engine::io::DriverChoice;
 use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_engine::reactor::Io;
 use thalweg_security::Secret;
@@ -144,9 +144,7 @@ fn every_word_is_understood() {
 fn a_real_zookeeper_says_the_same() {
     let connect =
         std::env::var("THALWEG_ZOOKEEPER").expect("THALWEG_ZOOKEEPER must name a ZooKeeper as HOST:PORT");
-    let nowhere: [&str; 0] = [];
-    let driver = thalweg_engine::io::UringDriver::new(&Probe::run(&nowhere).unwrap()).unwrap();
-    let io = Io::new(Rc::new(driver));
+    let io = Io::new(DriverChoice::Auto.open().unwrap());
     io.block_on(speak(io.clone(), connect.clone())).unwrap();
     io.block_on(speak(io.clone(), format!("{connect}/kafka/one"))).unwrap();
     io.shutdown();

@@ -4,12 +4,10 @@
 //! Everything that an entry points to lives on the heap and is owned by the [`InFlight`] of that entry,
 //! which moves freely meanwhile.
 
-use std::ffi::{CStr, CString, OsStr};
+use std::ffi::CString;
 use std::io;
-use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
+use std::net::SocketAddr;
 use std::os::fd::{IntoRawFd, OwnedFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use io_uring::types::{Fd, FsyncFlags};
@@ -17,14 +15,16 @@ use io_uring::{opcode, squeue};
 use nix::libc;
 use nix::sys::socket::{SockaddrLike, SockaddrStorage};
 
-use crate::bounds::{GATHERED_PARTS_MAX, SEND_BUFFERS_MAX, TRANSFER_BYTES_MAX};
-use crate::io::{AlignedBuf, Buffer, FileId, OpenMode, Outcome, RecordType, SocketId, privacy};
+use crate::bounds::{GATHERED_PARTS_MAX, TRANSFER_BYTES_MAX};
+use crate::io::kernel::file_call::{
+    DIRECTORY_MODE, FILE_MODE, WRITE_BACK_FLAGS, allocate_mode, open_flags, permissions, refuses_direct,
+};
+use crate::io::kernel::message::{Message, Peer, send_flags};
+use crate::io::{AlignedBuf, Buffer, FileId, OpenMode, Outcome, RecordType, SocketId};
 
 const HERE: Fd = Fd(libc::AT_FDCWD);
 /// Wait for the socket before the first try (linux/io_uring.h, Linux 5.19).
 const IORING_RECVSEND_POLL_FIRST: u16 = 1 << 0;
-const FILE_MODE: libc::mode_t = 0o644;
-const DIRECTORY_MODE: libc::mode_t = 0o755;
 
 /// What the kernel may read or write until the operation has finished.
 pub(super) enum InFlight {
@@ -78,27 +78,6 @@ pub(super) enum InFlight {
     Plain,
 }
 
-/// Where the kernel puts the address of an accepted connection.
-pub(super) struct Peer {
-    address: libc::sockaddr_storage,
-    len: libc::socklen_t,
-}
-
-/// A gathering send.
-pub(super) struct Message {
-    header: libc::msghdr,
-    parts: [libc::iovec; SEND_BUFFERS_MAX],
-    /// Sent along only with a record that is no application data.
-    control: RecordTypeControl,
-}
-
-/// What tells the kernel a record's type (CMSG_SPACE(1) bytes).
-#[repr(C)]
-struct RecordTypeControl {
-    header: libc::cmsghdr,
-    record_type: u8,
-}
-
 /// What becomes of an operation when its entry has finished.
 pub(super) enum Step {
     Done(io::Result<Outcome>, Buffer),
@@ -106,30 +85,13 @@ pub(super) enum Step {
     Next(InFlight, squeue::Entry),
 }
 
-pub(super) fn c_path(path: &Path) -> io::Result<CString> {
-    Ok(CString::new(path.as_os_str().as_bytes())?)
-}
-
-fn permissions(path: &CStr, usual: libc::mode_t) -> libc::mode_t {
-    privacy::mode(Path::new(OsStr::from_bytes(path.to_bytes())), usual)
-}
-
 fn transfer(len: usize) -> u32 {
     len.min(TRANSFER_BYTES_MAX) as u32
 }
 
 pub(super) fn open(path: CString, mode: OpenMode, direct: bool) -> (InFlight, squeue::Entry) {
-    let flags = match mode {
-        OpenMode::Direct => libc::O_RDWR | libc::O_DIRECT,
-        OpenMode::DirectCreate => libc::O_RDWR | libc::O_DIRECT | libc::O_CREAT | libc::O_TRUNC,
-        OpenMode::Buffered => libc::O_RDONLY,
-        OpenMode::BufferedCreate => libc::O_RDWR | libc::O_CREAT | libc::O_TRUNC,
-        OpenMode::WriteBehind => libc::O_RDWR,
-    };
-    let flags = if direct { flags } else { flags & !libc::O_DIRECT };
-    let permissions = permissions(&path, FILE_MODE);
-    let entry =
-        opcode::OpenAt::new(HERE, path.as_ptr()).flags(flags | libc::O_CLOEXEC).mode(permissions).build();
+    let (flags, permissions) = (open_flags(mode, direct), permissions(&path, FILE_MODE));
+    let entry = opcode::OpenAt::new(HERE, path.as_ptr()).flags(flags).mode(permissions).build();
     (InFlight::Open { path, mode, direct }, entry)
 }
 
@@ -198,14 +160,15 @@ pub(super) fn sync(file: FileId) -> (InFlight, squeue::Entry) {
 }
 
 pub(super) fn write_back(file: FileId, offset: u64, len: u64) -> (InFlight, squeue::Entry) {
-    let flags =
-        libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
     let len = u32::try_from(len).unwrap_or(0); // 0: to the end of the file
-    (InFlight::Plain, opcode::SyncFileRange::new(Fd(file.0), len).offset(offset).flags(flags).build())
+    (
+        InFlight::Plain,
+        opcode::SyncFileRange::new(Fd(file.0), len).offset(offset).flags(WRITE_BACK_FLAGS).build(),
+    )
 }
 
 pub(super) fn allocate(file: FileId, offset: u64, len: u64, extend: bool) -> (InFlight, squeue::Entry) {
-    let mode = if extend { 0 } else { libc::FALLOC_FL_KEEP_SIZE };
+    let mode = allocate_mode(extend);
     (InFlight::Plain, opcode::Fallocate::new(Fd(file.0), len).offset(offset).mode(mode).build())
 }
 
@@ -224,11 +187,9 @@ pub(super) fn close_file(file: FileId) -> (InFlight, squeue::Entry) {
 }
 
 pub(super) fn accept(listener: i32) -> (InFlight, squeue::Entry) {
-    // SAFETY: all zeros is a valid sockaddr_storage.
-    let address: libc::sockaddr_storage = unsafe { std::mem::zeroed() };
-    let mut peer = Box::new(Peer { address, len: size_of::<libc::sockaddr_storage>() as libc::socklen_t });
-    let address = (&raw mut peer.address).cast();
-    let entry = opcode::Accept::new(Fd(listener), address, &raw mut peer.len).flags(libc::SOCK_CLOEXEC);
+    let mut peer = Box::new(Peer::unknown());
+    let (address, len) = peer.as_target();
+    let entry = opcode::Accept::new(Fd(listener), address, len).flags(libc::SOCK_CLOEXEC);
     (InFlight::Accept { listener, peer }, entry.build())
 }
 
@@ -257,85 +218,18 @@ pub(super) fn send(
     record: Option<RecordType>,
     spare: &mut Vec<Box<Message>>,
 ) -> (InFlight, squeue::Entry) {
-    let truncated = data.len() > SEND_BUFFERS_MAX;
     // MSG_WAITALL: the kernel itself goes on after a short send (Linux 5.19; before, the caller does). Where it encrypts, it refuses that.
     let whole = if record.is_none() { libc::MSG_WAITALL } else { 0 };
-    let more = if more || truncated { libc::MSG_MORE } else { 0 };
-    let flags = libc::MSG_NOSIGNAL | whole | more;
+    let flags = send_flags(&data, more) | whole;
     let announced = record.filter(|record| *record != RecordType::DATA);
     if let ([one], None) = (data.as_slice(), announced) {
         let entry = opcode::Send::new(Fd(socket.0), one.as_ptr(), transfer(one.len())).flags(flags).build();
         return (InFlight::Send { _data: data, message: None }, entry);
     }
     let mut message = spare.pop().unwrap_or_else(Message::empty);
-    message.point_to(&data);
-    message.announce(announced);
-    let entry = opcode::SendMsg::new(Fd(socket.0), &raw const message.header).flags(flags as u32).build();
+    let entry =
+        opcode::SendMsg::new(Fd(socket.0), message.describe(&data, record)).flags(flags as u32).build();
     (InFlight::Send { _data: data, message: Some(message) }, entry)
-}
-
-impl Message {
-    fn empty() -> Box<Message> {
-        const NOTHING: libc::iovec = libc::iovec { iov_base: std::ptr::null_mut(), iov_len: 0 };
-        // SAFETY: all zeros is a valid msghdr: no address, no parts, no control data.
-        let header: libc::msghdr = unsafe { std::mem::zeroed() };
-        // SAFETY: all zeros is a valid cmsghdr.
-        let mut control: RecordTypeControl = unsafe { std::mem::zeroed() };
-        // SAFETY: it only adds numbers up.
-        control.header.cmsg_len = unsafe { libc::CMSG_LEN(1) } as _;
-        control.header.cmsg_level = libc::SOL_TLS;
-        control.header.cmsg_type = libc::TLS_SET_RECORD_TYPE;
-        Box::new(Message { header, parts: [NOTHING; SEND_BUFFERS_MAX], control })
-    }
-
-    /// Says of what type the record is; without that it is application data.
-    fn announce(&mut self, record: Option<RecordType>) {
-        let (control, length) = match record {
-            Some(RecordType(record_type)) => {
-                self.control.record_type = record_type;
-                ((&raw mut self.control).cast(), size_of::<RecordTypeControl>())
-            }
-            None => (std::ptr::null_mut(), 0),
-        };
-        self.header.msg_control = control;
-        self.header.msg_controllen = length as _;
-    }
-
-    fn point_to(&mut self, data: &[Bytes]) {
-        let mut room = TRANSFER_BYTES_MAX;
-        let mut count = 0;
-        for (part, bytes) in self.parts.iter_mut().zip(data) {
-            let len = bytes.len().min(room);
-            room -= len;
-            count += 1;
-            *part = libc::iovec { iov_base: bytes.as_ptr().cast_mut().cast(), iov_len: len };
-        }
-        self.header.msg_iov = self.parts.as_mut_ptr();
-        self.header.msg_iovlen = count;
-    }
-}
-
-impl Peer {
-    fn address(&self) -> SocketAddr {
-        match i32::from(self.address.ss_family) {
-            libc::AF_INET6 => {
-                // SAFETY: the kernel says that it wrote a sockaddr_in6, which fits
-                // and is aligned in the storage.
-                let v6 = unsafe { &*(&raw const self.address).cast::<libc::sockaddr_in6>() };
-                let ip = Ipv6Addr::from(v6.sin6_addr.s6_addr);
-                let port = u16::from_be(v6.sin6_port);
-                SocketAddr::V6(SocketAddrV6::new(ip, port, v6.sin6_flowinfo, v6.sin6_scope_id))
-            }
-            libc::AF_INET => {
-                // SAFETY: the kernel says that it wrote a sockaddr_in, which fits
-                // and is aligned in the storage.
-                let v4 = unsafe { &*(&raw const self.address).cast::<libc::sockaddr_in>() };
-                let ip = Ipv4Addr::from(u32::from_be(v4.sin_addr.s_addr));
-                SocketAddr::V4(SocketAddrV4::new(ip, u16::from_be(v4.sin_port)))
-            }
-            _ => SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::UNSPECIFIED, 0)),
-        }
-    }
 }
 
 impl InFlight {
@@ -396,15 +290,10 @@ impl InFlight {
 fn finish_open(value: io::Result<i32>, path: CString, mode: OpenMode, direct: bool) -> Step {
     match value {
         Ok(file) => Step::Done(Ok(Outcome::File(FileId(file))), Buffer::None),
-        // A file system without O_DIRECT refuses it so; the probe at start has told the operator.
-        Err(error) if direct && error.raw_os_error() == Some(libc::EINVAL) && is_direct(mode) => {
+        Err(error) if direct && refuses_direct(&error) => {
             let (in_flight, entry) = open(path, mode, false);
             Step::Next(in_flight, entry)
         }
         Err(error) => Step::Done(Err(error), Buffer::None),
     }
-}
-
-fn is_direct(mode: OpenMode) -> bool {
-    matches!(mode, OpenMode::Direct | OpenMode::DirectCreate)
 }

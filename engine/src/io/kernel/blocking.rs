@@ -1,15 +1,12 @@
-//! The calls that do not go through the ring: clocks, random bits, listening, and what the threads of a pool do.
+//! The calls that are not operations: clocks, random bits, listening, and queries of files and directories.
 
-use std::fs::File;
-use std::io::{self, IoSlice, IoSliceMut};
-use std::mem::ManuallyDrop;
+use std::io::{self, IoSliceMut};
 use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use bytes::Bytes;
 use nix::cmsg_space;
 use nix::errno::Errno;
 use nix::libc;
@@ -20,11 +17,11 @@ use nix::sys::socket::{
 use nix::sys::statvfs::statvfs;
 use nix::time::{ClockId, clock_gettime};
 
-use crate::bounds::{GATHERED_PARTS_MAX, TLS_RECORD_BYTES_MAX};
+use crate::bounds::TLS_RECORD_BYTES_MAX;
 use crate::io::{DirEntry, FileId, ListenOptions, ListenerId, Monotonic, RecordType, SocketId};
 
 /// CLOCK_MONOTONIC, the same on every thread.
-pub(super) fn monotonic() -> Monotonic {
+pub(in crate::io) fn monotonic() -> Monotonic {
     match clock_gettime(ClockId::CLOCK_MONOTONIC) {
         Ok(time) => Monotonic(time.tv_sec() as u64 * 1_000_000_000 + time.tv_nsec() as u64),
         Err(error) => panic!("CLOCK_MONOTONIC: {error}"),
@@ -88,9 +85,10 @@ pub(super) fn listen(address: SocketAddr, options: ListenOptions) -> io::Result<
 }
 
 /// A socket to connect to `address` with.
-pub(super) fn outgoing(address: SocketAddr) -> io::Result<OwnedFd> {
+pub(in crate::io) fn outgoing(address: SocketAddr, is_nonblocking: bool) -> io::Result<OwnedFd> {
     let family = if address.is_ipv6() { AddressFamily::Inet6 } else { AddressFamily::Inet };
-    let outgoing = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC, None)?;
+    let mode = if is_nonblocking { SockFlag::SOCK_NONBLOCK } else { SockFlag::empty() };
+    let outgoing = socket(family, SockType::Stream, SockFlag::SOCK_CLOEXEC | mode, None)?;
     setsockopt(&outgoing, sockopt::TcpNoDelay, &true)?;
     Ok(outgoing)
 }
@@ -143,23 +141,17 @@ pub(super) fn take_record(socket: SocketId) -> io::Result<(RecordType, Vec<u8>)>
 }
 
 /// Ends both directions of a socket or listener. One that is not connected any more needs no ending.
-pub(super) fn shut_down(socket: i32) {
+pub(in crate::io) fn shut_down(socket: i32) {
     let _ = shutdown(socket, nix::sys::socket::Shutdown::Both);
 }
 
-pub(super) fn close(descriptor: i32) {
+pub(in crate::io) fn close(descriptor: i32) {
     // SAFETY: the descriptor is owned by the driver's user, who has given it up.
     drop(unsafe { OwnedFd::from_raw_fd(descriptor) });
 }
 
-/// The open file of a FileId, borrowed.
-fn borrowed(file: FileId) -> ManuallyDrop<File> {
-    // SAFETY: a FileId is an open descriptor until it is given to CloseFile; it is not closed here.
-    ManuallyDrop::new(unsafe { File::from_raw_fd(file.0) })
-}
-
 /// Repeats a system call that a signal interrupted.
-fn uninterrupted(mut call: impl FnMut() -> isize) -> io::Result<usize> {
+pub(in crate::io) fn uninterrupted(mut call: impl FnMut() -> isize) -> io::Result<usize> {
     loop {
         match Errno::result(call()) {
             Err(Errno::EINTR) => (),
@@ -168,34 +160,8 @@ fn uninterrupted(mut call: impl FnMut() -> isize) -> io::Result<usize> {
     }
 }
 
-/// Writes a prefix of the concatenation of `parts`, and returns its length.
-pub(super) fn write(file: FileId, offset: u64, parts: &[Bytes], durable: bool) -> io::Result<usize> {
-    let parts: Vec<IoSlice<'_>> =
-        parts.iter().take(GATHERED_PARTS_MAX).map(|part| IoSlice::new(part)).collect();
-    let (first, count) = (parts.as_ptr().cast(), parts.len() as libc::c_int);
-    // SAFETY: an IoSlice is an iovec, and the bytes outlive the call.
-    let written = uninterrupted(|| unsafe { libc::pwritev(file.0, first, count, offset as libc::off_t) })?;
-    if durable {
-        borrowed(file).sync_data()?;
-    }
-    Ok(written)
-}
-
-pub(super) fn allocate(file: FileId, offset: u64, len: u64, extend: bool) -> io::Result<()> {
-    let mode = if extend { 0 } else { libc::FALLOC_FL_KEEP_SIZE };
-    // SAFETY: it takes numbers.
-    uninterrupted(
-        || unsafe { libc::fallocate(file.0, mode, offset as libc::off_t, len as libc::off_t) } as isize
-    )
-    .map(drop)
-}
-
-pub(super) fn truncate(file: FileId, len: u64) -> io::Result<()> {
-    borrowed(file).set_len(len)
-}
-
 pub(super) fn file_len(file: FileId) -> io::Result<u64> {
-    // SAFETY: as in `borrowed`.
+    // SAFETY: a FileId is an open descriptor until it is given to CloseFile.
     let file = unsafe { BorrowedFd::borrow_raw(file.0) };
     Ok(nix::sys::stat::fstat(file)?.st_size as u64)
 }

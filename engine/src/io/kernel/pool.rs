@@ -1,7 +1,10 @@
-//! Threads for system calls that block, one pool for each log directory of a shard.
+//! Threads for system calls that block.
 //!
 //! A thread starts when a job finds none idle, and ends after a while without work. The thread that was busy last gets the
 //! next job: its caches are warm, and the others can end.
+//!
+//! However many jobs are queued, one thread is woken at a time. A thread that takes a job and leaves others behind wakes the next
+//! first, since its own job may block. So short jobs share few threads, and the shard pays for one wake-up.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,7 +30,6 @@ pub(super) trait Job: Send + 'static {
 /// See the module.
 pub(super) struct Pool {
     shared: Arc<Mutex<State>>,
-    threads_max: usize,
 }
 
 #[derive(Default)]
@@ -35,6 +37,10 @@ struct State {
     jobs: VecDeque<Box<dyn Job>>,
     idle: Vec<Thread>,
     threads: usize,
+    threads_max: usize,
+    stack_bytes: usize,
+    /// A thread was woken or started, and has not looked at the jobs yet.
+    is_waking: bool,
     is_closed: bool,
 }
 
@@ -44,38 +50,18 @@ pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl Pool {
     pub fn new(threads_max: usize) -> Pool {
-        Pool { shared: Arc::default(), threads_max }
+        let state = State { threads_max, stack_bytes: POOL_STACK_BYTES, ..State::default() };
+        Pool { shared: Arc::new(Mutex::new(state)) }
     }
 
-    /// Has a thread run the job. If the process may have no further thread and the pool has none, the caller runs it.
-    pub fn run(&self, job: Box<dyn Job>) {
-        let mut state = lock(&self.shared);
-        state.jobs.push_back(job);
-        if let Some(thread) = state.idle.pop() {
-            drop(state);
-            return thread.unpark();
-        }
-        if state.threads >= self.threads_max {
-            return;
-        }
-        state.threads += 1;
-        drop(state);
-        let shared = Arc::clone(&self.shared);
-        let builder = thread::Builder::new().name("disk-io".into()).stack_size(POOL_STACK_BYTES);
-        if builder.spawn(move || work(&shared)).is_err() {
-            self.do_without_thread();
-        }
+    /// Queues a job. It runs after the next [`wake`](Self::wake) at the latest.
+    pub fn push(&self, job: Box<dyn Job>) {
+        lock(&self.shared).jobs.push_back(job);
     }
 
-    fn do_without_thread(&self) {
-        let mut state = lock(&self.shared);
-        state.threads -= 1;
-        let jobs = if state.threads == 0 { std::mem::take(&mut state.jobs) } else { VecDeque::new() };
-        drop(state);
-        for mut job in jobs {
-            job.run();
-            job.finish();
-        }
+    /// Has threads run the queued jobs. If the process may have no further thread and the pool has none, the caller runs them.
+    pub fn wake(&self) {
+        wake_one(&self.shared, lock(&self.shared));
     }
 
     /// Starts `call` at once; the future only waits.
@@ -84,7 +70,8 @@ impl Pool {
         call: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> Query<T> {
         let reply = Arc::new(Mutex::new(Reply { result: None, waker: None }));
-        self.run(Box::new(QueryJob { call: Some(call), result: None, reply: Arc::clone(&reply) }));
+        self.push(Box::new(QueryJob { call: Some(call), result: None, reply: Arc::clone(&reply) }));
+        self.wake();
         Box::pin(std::future::poll_fn(move |context| {
             let mut reply = lock(&reply);
             reply.waker = Some(context.waker().clone());
@@ -102,18 +89,54 @@ impl Drop for Pool {
     }
 }
 
-fn work(shared: &Mutex<State>) {
+/// Wakes or starts a thread if jobs are queued and none is on its way to them.
+fn wake_one(shared: &Arc<Mutex<State>>, mut state: MutexGuard<'_, State>) {
+    if state.jobs.is_empty() || state.is_waking {
+        return;
+    }
+    if let Some(thread) = state.idle.pop() {
+        state.is_waking = true;
+        drop(state);
+        return thread.unpark();
+    }
+    if state.threads >= state.threads_max {
+        return;
+    }
+    (state.is_waking, state.threads) = (true, state.threads + 1);
+    let builder = thread::Builder::new().name("disk-io".into()).stack_size(state.stack_bytes);
+    drop(state);
+    let own = Arc::clone(shared);
+    if builder.spawn(move || work(&own)).is_err() {
+        do_without_thread(shared);
+    }
+}
+
+fn do_without_thread(shared: &Arc<Mutex<State>>) {
+    let mut state = lock(shared);
+    (state.is_waking, state.threads) = (false, state.threads - 1);
+    if !state.idle.is_empty() {
+        return wake_one(shared, state);
+    }
+    let jobs = if state.threads == 0 { std::mem::take(&mut state.jobs) } else { VecDeque::new() };
+    drop(state);
+    for mut job in jobs {
+        job.run();
+        job.finish();
+    }
+}
+
+fn work(shared: &Arc<Mutex<State>>) {
     // A new thread is bound to its shard's CPU. If that cannot be undone, it works there.
     let _ = sched_getaffinity(getpid()).and_then(|cpus| sched_setaffinity(Pid::from_raw(0), &cpus));
     let me = thread::current();
     let mut done: Option<Box<dyn Job>> = None;
     loop {
-        let next = {
-            let mut state = lock(shared);
-            let next = state.jobs.pop_front();
-            state.idle.extend(next.is_none().then(|| me.clone()));
-            next
-        };
+        let mut state = lock(shared);
+        // Without a job behind it, this is the thread that was woken.
+        state.is_waking &= done.is_some();
+        let next = state.jobs.pop_front();
+        state.idle.extend(next.is_none().then(|| me.clone()));
+        wake_one(shared, state);
         done.take().into_iter().for_each(Job::finish);
         match next {
             Some(mut job) => {
@@ -126,7 +149,7 @@ fn work(shared: &Mutex<State>) {
     }
 }
 
-/// Waits until [`Pool::run`] takes this thread off the idle list. False: it is no longer needed, and no longer counted.
+/// Waits until [`wake_one`] takes this thread off the idle list. False: it is no longer needed, and no longer counted.
 fn wait_until_called(shared: &Mutex<State>, me: &Thread) -> bool {
     let deadline = Instant::now() + POOL_IDLE;
     loop {
@@ -170,15 +193,56 @@ impl<T: Send + 'static, F: FnOnce() -> io::Result<T> + Send + 'static> Job for Q
 
 #[cfg(test)]
 mod tests {
-    use std::rc::Rc;
-    use std::sync::mpsc;
+    use std::sync::{Barrier, mpsc};
 
     use super::*;
-    use crate::io::{Probe, UringDriver};
+    use crate::io::DriverChoice;
     use crate::reactor::Io;
 
     fn reactor() -> Io {
-        Io::new(Rc::new(UringDriver::new(&Probe::run(&[] as &[&str]).unwrap()).unwrap()))
+        Io::new(DriverChoice::Auto.open().unwrap())
+    }
+
+    /// Waits for all others of its kind, and then reports.
+    struct Meeting(Arc<Barrier>, mpsc::Sender<()>);
+
+    impl Job for Meeting {
+        fn run(&mut self) {
+            self.0.wait();
+        }
+
+        fn finish(self: Box<Self>) {
+            self.1.send(()).unwrap();
+        }
+    }
+
+    #[test]
+    fn one_wake_starts_every_queued_job_although_each_blocks() {
+        let (pool, barrier) = (Pool::new(8), Arc::new(Barrier::new(8)));
+        let (report, reports) = mpsc::channel();
+        for _round in 0..50 {
+            (0..8).for_each(|_| pool.push(Box::new(Meeting(Arc::clone(&barrier), report.clone()))));
+            pool.wake();
+            assert_eq!(reports.iter().take(8).count(), 8);
+        }
+        assert_eq!(lock(&pool.shared).threads, 8);
+    }
+
+    #[test]
+    fn no_call_is_lost_when_threads_cannot_be_started() {
+        let (io, pool) = (reactor(), Pool::new(4));
+        let set_stack_bytes = |bytes| lock(&pool.shared).stack_bytes = bytes;
+        set_stack_bytes(1 << 60);
+        let ran_on = io.block_on(pool.query(|| Ok(thread::current().id()))).unwrap().unwrap();
+        assert_eq!(ran_on, thread::current().id());
+
+        set_stack_bytes(POOL_STACK_BYTES);
+        let (release, released) = mpsc::channel();
+        let blocked = pool.query(move || released.recv().map_err(io::Error::other));
+        set_stack_bytes(1 << 60);
+        let behind = pool.query(|| Ok(2));
+        release.send(1).unwrap();
+        assert_eq!(io.block_on(async { (blocked.await.unwrap(), behind.await.unwrap()) }).unwrap(), (1, 2));
     }
 
     #[test]

@@ -1,7 +1,7 @@
-//! How long an idle ring looks for completions before its thread goes to sleep.
+//! How long an idle driver looks for completions before its thread goes to sleep.
 //!
 //! A thread that sleeps takes tens of microseconds to come back, most of all under a hypervisor, where an
-//! idle core is given up and has to be asked for again: as long as the write that it waits for. So a ring
+//! idle core is given up and has to be asked for again: as long as the write that it waits for. So a driver
 //! that is about to wait first looks for a while, but only as long as that has been worth it: the window
 //! grows when a sleep turns out to have been short, and shrinks when it was long, as the guest's own halt
 //! polling does (Linux, Documentation/virt/guest-halt-polling.rst). A shard with little to do sleeps.

@@ -1,6 +1,6 @@
-//! Keeps a frozen or hung file system from taking all of a ring's kernel workers.
+//! Keeps a frozen or hung file system from taking all of a driver's workers.
 //!
-//! Each log directory has a quota of operations in flight for each [`Class`], and the ring has a worker for all quotas together.
+//! Each log directory has a quota of operations in flight for each [`Class`], and a ring has a kernel worker for all quotas together.
 //! What exceeds a quota waits here, in order. So a directory that blocks holds up only its own operations of the same class:
 //! a frozen one is still read.
 //!
@@ -11,25 +11,22 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 
-use super::offload::Call;
-use super::pool::Pool;
-use crate::bounds::{DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, QUERY_THREADS_MAX, WORKERS_PER_DIRECTORY};
+use crate::bounds::{DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, WORKERS_PER_DIRECTORY};
 use crate::io::{Completion, FileId, Op, OpId, OpenMode, Outcome};
 
 /// What the driver was asked for.
-pub(super) enum Request {
-    Ring(Op),
-    /// A write of several parts, through the ring.
+pub enum Request {
+    Op(Op),
+    /// A write of several parts to a buffered file.
     Gathered {
         file: FileId,
         offset: u64,
         parts: Vec<Bytes>,
     },
-    Thread(Call),
 }
 
-#[derive(Clone, Copy)]
-enum Class {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Class {
     Read,
     /// Commits are among them, and do not queue behind the creation of thousands of partitions.
     Write,
@@ -47,21 +44,17 @@ struct Directory {
     path: PathBuf,
     /// By class.
     queues: [Queue; 4],
-    calls: Pool,
-    /// Of its own, so that free space and listings are known while all calls wait.
-    queries: Pool,
 }
 
 struct Queue {
     free: usize,
-    waiting: VecDeque<(OpId, Request)>,
+    waiting: VecDeque<Ready>,
 }
 
 impl Directory {
     fn new(path: PathBuf, quotas: [usize; 4]) -> Directory {
         let queues = quotas.map(|free| Queue { free, waiting: VecDeque::new() });
-        let calls = Pool::new(DIRECTORY_WRITES_MAX + WORKERS_PER_DIRECTORY);
-        Directory { path, queues, calls, queries: Pool::new(QUERY_THREADS_MAX) }
+        Directory { path, queues }
     }
 }
 
@@ -81,15 +74,20 @@ struct Ticket {
     directory: usize,
     class: Class,
     file: Option<FileId>,
-    /// Of an open: the file goes through the page cache.
+    /// The file goes through the page cache.
     is_buffered: bool,
 }
 
 /// An operation whose turn has come.
-pub(super) struct Ready {
+pub struct Ready {
     pub id: OpId,
     pub request: Request,
     pub directory: usize,
+    pub class: Class,
+    /// The file goes through the page cache, or is to be opened so.
+    pub is_buffered: bool,
+    /// It is in one of several log directories.
+    pub has_neighbours: bool,
 }
 
 /// See the module.
@@ -98,7 +96,6 @@ pub(super) struct Isolation {
     directories: Vec<Directory>,
     /// See [`Capabilities::buffered_dirs`](crate::io::Capabilities::buffered_dirs).
     buffered_dirs: Vec<PathBuf>,
-    ring_truncates: bool,
     /// By descriptor.
     files: Vec<OpenFile>,
     /// By the index of the operation's id.
@@ -116,38 +113,29 @@ fn at<T: Default>(all: &mut Vec<T>, index: usize) -> &mut T {
 }
 
 impl Isolation {
-    pub fn new(buffered_dirs: Vec<PathBuf>, ring_truncates: bool) -> Isolation {
+    pub fn new(buffered_dirs: Vec<PathBuf>) -> Isolation {
         Isolation {
             directories: vec![Directory::new(PathBuf::new(), [usize::MAX; 4])],
             buffered_dirs,
-            ring_truncates,
             files: Vec::new(),
             tickets: Vec::new(),
             ready: VecDeque::new(),
         }
     }
 
-    /// Gives a directory quotas and threads of its own. Returns how many kernel workers the ring needs from now on.
+    /// Gives a directory quotas of its own. Returns how many kernel workers a ring needs from now on.
     pub fn add(&mut self, path: &Path) -> usize {
         self.directories.push(Directory::new(path.to_path_buf(), QUOTAS));
         (self.directories.len() - 1) * QUOTAS.iter().sum::<usize>() + WORKERS_PER_DIRECTORY
     }
 
     /// Whether files there are opened with O_DIRECT where that is asked for.
-    pub fn is_direct(&self, path: &Path) -> bool {
+    fn is_direct(&self, path: &Path) -> bool {
         !self.buffered_dirs.iter().any(|dir| path.starts_with(dir))
     }
 
-    pub fn calls(&self, directory: usize) -> &Pool {
-        &self.directories[directory].calls
-    }
-
-    pub fn queries(&self, path: &Path) -> &Pool {
-        &self.directories[self.directory_of(path)].queries
-    }
-
     /// One log directory may be mounted below another.
-    fn directory_of(&self, path: &Path) -> usize {
+    pub fn directory_of(&self, path: &Path) -> usize {
         let holding = self.directories.iter().enumerate().filter(|(_, dir)| path.starts_with(&dir.path));
         holding.max_by_key(|(_, dir)| dir.path.as_os_str().len()).map_or(ELSEWHERE, |(index, _)| index)
     }
@@ -191,24 +179,14 @@ impl Isolation {
             | Op::RemoveDir { path }
             | Op::SyncDir { path } => self.on_path(path, Class::Change),
         };
-        let request = self.route(op, ticket);
-        self.enqueue(id, request, ticket);
+        self.enqueue(id, Request::Op(op), ticket);
         None
     }
 
     /// Takes a write of several parts to a buffered file.
     pub fn submit_gathered(&mut self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
         let ticket = self.on_file(file, Class::Write);
-        let request = match self.needs_threads(ticket) {
-            true => Request::Thread(Call::Write { file, offset, parts, durable: false }),
-            false => Request::Gathered { file, offset, parts },
-        };
-        self.enqueue(id, request, ticket);
-    }
-
-    /// A single log directory has no other to hold up, and the ring costs less: XFS takes buffered writes without any worker.
-    fn needs_threads(&self, ticket: Ticket) -> bool {
-        ticket.directory != ELSEWHERE && self.directories.len() > 2
+        self.enqueue(id, Request::Gathered { file, offset, parts }, ticket);
     }
 
     fn on_path(&self, path: &Path, class: Class) -> Ticket {
@@ -221,32 +199,17 @@ impl Isolation {
         Ticket { directory: open.directory, class, file: Some(file), is_buffered: open.is_buffered }
     }
 
-    /// Which operations must not go to kernel workers: see `offload`.
-    fn route(&self, op: Op, ticket: Ticket) -> Request {
-        let is_isolated = self.needs_threads(ticket);
-        Request::Thread(match op {
-            Op::Write { file, offset, data, durable } if is_isolated && ticket.is_buffered => {
-                Call::Write { file, offset, parts: vec![data], durable }
-            }
-            Op::WriteBoth { file, offset, data, durable } if is_isolated && ticket.is_buffered => {
-                Call::Write { file, offset, parts: data.into(), durable }
-            }
-            Op::Allocate { file, offset, len, extend } if is_isolated => {
-                Call::Allocate { file, offset, len, extend }
-            }
-            Op::Truncate { file, len } if is_isolated || !self.ring_truncates => Call::Truncate { file, len },
-            op => return Request::Ring(op),
-        })
-    }
-
     fn enqueue(&mut self, id: OpId, request: Request, ticket: Ticket) {
         *at(&mut self.tickets, id.index()) = Some(ticket);
-        let queue = &mut self.directories[ticket.directory].queues[ticket.class as usize];
+        let Ticket { directory, class, is_buffered, .. } = ticket;
+        let has_neighbours = directory != ELSEWHERE && self.directories.len() > 2;
+        let ready = Ready { id, request, directory, class, is_buffered, has_neighbours };
+        let queue = &mut self.directories[directory].queues[class as usize];
         if queue.free == 0 {
-            queue.waiting.push_back((id, request));
+            queue.waiting.push_back(ready);
         } else {
             queue.free -= 1;
-            self.ready.push_back(Ready { id, request, directory: ticket.directory });
+            self.ready.push_back(ready);
         }
     }
 
@@ -255,7 +218,7 @@ impl Isolation {
         let OpenFile { directory, users: 0, close: Some(id), .. } = *open else { return };
         *open = OpenFile::default();
         let ticket = Ticket { directory, class: Class::Close, file: None, is_buffered: false };
-        self.enqueue(id, Request::Ring(Op::CloseFile { file }), ticket);
+        self.enqueue(id, Request::Op(Op::CloseFile { file }), ticket);
     }
 
     /// An operation has ended: others may have their turn.
@@ -264,7 +227,7 @@ impl Isolation {
         let Ticket { directory, class, file, is_buffered } = ticket;
         let queue = &mut self.directories[directory].queues[class as usize];
         match queue.waiting.pop_front() {
-            Some((id, request)) => self.ready.push_back(Ready { id, request, directory }),
+            Some(next) => self.ready.push_back(next),
             None => queue.free += 1,
         }
         if let Ok(Outcome::File(opened)) = completion.result {
@@ -287,7 +250,7 @@ mod tests {
     use crate::io::Buffer;
 
     fn two_directories() -> Isolation {
-        let mut isolation = Isolation::new(Vec::new(), true);
+        let mut isolation = Isolation::new(Vec::new());
         isolation.add(Path::new("/data"));
         isolation.add(Path::new("/data/other"));
         isolation
@@ -320,12 +283,15 @@ mod tests {
     }
 
     #[test]
-    fn with_several_directories_buffered_writes_stay_away_from_kernel_workers() {
+    fn a_write_knows_that_its_file_is_buffered_and_in_one_of_several_directories() {
         let (mut isolation, file) = (two_directories(), FileId(7));
         assert!(starts(&mut isolation, 0, Op::Open { path: "/data/a".into(), mode: OpenMode::WriteBehind }));
         end(&mut isolation, 0, Outcome::File(file));
         isolation.submit_gathered(OpId(1), file, 0, vec![Bytes::from_static(b"commit")]);
-        assert!(matches!(isolation.next_ready(), Some(Ready { request: Request::Thread(_), .. })));
+        assert!(matches!(
+            isolation.next_ready(),
+            Some(Ready { is_buffered: true, has_neighbours: true, .. })
+        ));
     }
 
     #[test]

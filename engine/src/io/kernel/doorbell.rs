@@ -1,8 +1,8 @@
-//! The doorbell of a ring: an eventfd that the ring always reads, written only when the ring may be parked.
+//! The doorbell of a real driver: an eventfd that its backend always waits for, written only when the driver may be parked.
 //!
 //! The owner first says that it parks and then looks whether it was rung; a ringer first says that it
 //! rings and then looks whether the owner parks. One of the two sees the other, so no ring is lost and
-//! an awake ring costs no call.
+//! an awake driver costs no call.
 
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
@@ -13,21 +13,21 @@ use nix::sys::eventfd::{EfdFlags, EventFd};
 
 use crate::io::Doorbell;
 
-pub(super) struct RingDoorbell {
+pub struct EventDoorbell {
     rung: AtomicBool,
     parked: AtomicBool,
     event: EventFd,
 }
 
-impl RingDoorbell {
-    pub(super) fn new() -> io::Result<RingDoorbell> {
+impl EventDoorbell {
+    pub(super) fn new() -> io::Result<EventDoorbell> {
         // Not O_NONBLOCK: the ring would give up at once instead of waiting.
         let event = EventFd::from_flags(EfdFlags::EFD_CLOEXEC)?;
-        Ok(RingDoorbell { rung: AtomicBool::new(false), parked: AtomicBool::new(false), event })
+        Ok(EventDoorbell { rung: AtomicBool::new(false), parked: AtomicBool::new(false), event })
     }
 
-    /// What the ring reads (8 bytes).
-    pub(super) fn descriptor(&self) -> RawFd {
+    /// What the backend waits for.
+    pub(in crate::io) fn descriptor(&self) -> RawFd {
         self.event.as_raw_fd()
     }
 
@@ -53,7 +53,7 @@ impl RingDoorbell {
     }
 }
 
-impl Doorbell for RingDoorbell {
+impl Doorbell for EventDoorbell {
     fn ring(&self) {
         self.rung.store(true, Ordering::SeqCst);
         if !self.parked.swap(false, Ordering::SeqCst) {

@@ -1,0 +1,105 @@
+//! An epoll instance that also waits for the doorbell and for a deadline.
+//!
+//! The deadline is a timerfd: `epoll_wait` counts whole milliseconds, and `epoll_pwait2` needs Linux 5.11 and a recent seccomp profile.
+//! The timer is set again only for an earlier deadline or after it has fired, so most waits start no timer. Everything is
+//! edge-triggered, so neither the timer nor the doorbell is ever read.
+
+use std::io;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, RawFd};
+use std::time::Duration;
+
+use nix::errno::Errno;
+use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
+use nix::sys::timerfd::{ClockId, Expiration, TimerFd, TimerFlags, TimerSetTimeFlags};
+
+use crate::bounds::EPOLL_EVENTS_MAX;
+use crate::io::kernel::blocking::monotonic;
+use crate::io::{Monotonic, Park};
+
+const SOCKET_EVENTS: EpollFlags =
+    EpollFlags::EPOLLIN.union(EpollFlags::EPOLLOUT).union(EpollFlags::EPOLLRDHUP).union(EpollFlags::EPOLLPRI);
+
+pub(super) struct Poller {
+    epoll: Epoll,
+    timer: TimerFd,
+    /// When the timer fires, unless its event has been seen.
+    timer_deadline: Option<Monotonic>,
+    events: Vec<EpollEvent>,
+}
+
+impl Poller {
+    pub fn new(doorbell: RawFd) -> io::Result<Poller> {
+        let poller = Poller {
+            epoll: Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?,
+            timer: TimerFd::new(ClockId::CLOCK_MONOTONIC, TimerFlags::TFD_CLOEXEC)?,
+            timer_deadline: None,
+            events: vec![EpollEvent::empty(); EPOLL_EVENTS_MAX],
+        };
+        poller.watch(doorbell, EpollFlags::EPOLLIN)?;
+        poller.watch(poller.timer.as_fd().as_raw_fd(), EpollFlags::EPOLLIN)?;
+        Ok(poller)
+    }
+
+    /// Reports the socket from now on, starting with what it is ready for already.
+    pub fn add(&self, socket: RawFd) -> nix::Result<()> {
+        self.watch(socket, SOCKET_EVENTS)
+    }
+
+    fn watch(&self, descriptor: RawFd, events: EpollFlags) -> nix::Result<()> {
+        self.epoll.add(borrowed(descriptor), EpollEvent::new(events | EpollFlags::EPOLLET, descriptor as u64))
+    }
+
+    pub fn remove(&self, socket: RawFd) {
+        let removed = self.epoll.delete(borrowed(socket));
+        debug_assert_eq!(removed, Ok(()), "a registered socket was closed without its driver");
+    }
+
+    /// Waits as `park` allows. Returns the descriptors that have events, the doorbell and the timer included.
+    pub fn wait(&mut self, park: Park) -> io::Result<impl Iterator<Item = (RawFd, EpollFlags)>> {
+        let timer = self.timer.as_fd().as_raw_fd() as u64;
+        let count = loop {
+            let timeout = self.timeout_for(park)?;
+            let count = match self.epoll.wait(&mut self.events, timeout) {
+                Err(Errno::EINTR) => continue,
+                count => count?,
+            };
+            if !self.events[..count].iter().any(|event| event.data() == timer) {
+                break count;
+            }
+            self.timer_deadline = None;
+            // The timer alone may have been set for an earlier wait.
+            if count > 1 || timeout == EpollTimeout::ZERO || has_passed(park) {
+                break count;
+            }
+        };
+        Ok(self.events[..count].iter().map(|event| (event.data() as RawFd, event.events())))
+    }
+
+    /// Makes sure that the timer fires no later than the end of `park`.
+    fn timeout_for(&mut self, park: Park) -> io::Result<EpollTimeout> {
+        if has_passed(park) {
+            return Ok(EpollTimeout::ZERO);
+        }
+        if let Park::Until(deadline) = park
+            && self.timer_deadline.is_none_or(|set| deadline < set)
+        {
+            let expiration = Expiration::OneShot(Duration::from_nanos(deadline.0).into());
+            self.timer.set(expiration, TimerSetTimeFlags::TFD_TIMER_ABSTIME)?;
+            self.timer_deadline = Some(deadline);
+        }
+        Ok(EpollTimeout::NONE)
+    }
+}
+
+fn has_passed(park: Park) -> bool {
+    match park {
+        Park::Poll => true,
+        Park::Until(deadline) => deadline <= monotonic(),
+        Park::Forever => false,
+    }
+}
+
+fn borrowed(descriptor: RawFd) -> BorrowedFd<'static> {
+    // SAFETY: the driver closes a descriptor only after it has removed it here, and nobody keeps what this returns.
+    unsafe { BorrowedFd::borrow_raw(descriptor) }
+}

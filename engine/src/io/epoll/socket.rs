@@ -1,0 +1,197 @@
+//! One socket or listener under epoll: the operations that wait for it, and what it is known not to be ready for.
+//!
+//! Invariant: a direction counts as blocked only if the kernel is certain to send an event when that changes.
+
+use std::collections::VecDeque;
+use std::io;
+use std::net::SocketAddr;
+use std::os::fd::RawFd;
+
+use bytes::{Bytes, BytesMut};
+use nix::errno::Errno;
+use nix::libc;
+use nix::sys::epoll::EpollFlags;
+use nix::sys::socket::SockaddrStorage;
+
+use crate::bounds::TRANSFER_BYTES_MAX;
+use crate::io::kernel::blocking::uninterrupted;
+use crate::io::kernel::message::{Message, Peer, send_flags};
+use crate::io::{Buffer, Completion, Op, OpId, Outcome, RecordType, SocketId};
+
+const FAILED: EpollFlags = EpollFlags::EPOLLERR.union(EpollFlags::EPOLLHUP);
+
+/// After these a short read may have stopped before the end of the stream, an error or urgent data, and no further event comes.
+const EXCEPTIONAL: EpollFlags = FAILED.union(EpollFlags::EPOLLRDHUP).union(EpollFlags::EPOLLPRI);
+
+#[derive(Default)]
+pub(super) struct Socket {
+    pub is_registered: bool,
+    /// Receives and accepts.
+    incoming: Direction,
+    /// Sends and the connect.
+    outgoing: Direction,
+    /// Only EAGAIN shows that nothing is left to read. Otherwise a short read does, which saves a call per request.
+    reads_until_blocked: bool,
+    /// It was opened for a `Connect` that has not succeeded.
+    is_connecting: bool,
+}
+
+#[derive(Default)]
+struct Direction {
+    is_blocked: bool,
+    waiting: VecDeque<(OpId, Op)>,
+}
+
+impl Socket {
+    pub fn enqueue(&mut self, id: OpId, op: Op) {
+        self.is_connecting |= matches!(op, Op::Connect { .. });
+        let is_incoming = matches!(op, Op::Recv { .. } | Op::Accept { .. });
+        let direction = if is_incoming { &mut self.incoming } else { &mut self.outgoing };
+        direction.waiting.push_back((id, op));
+    }
+
+    pub fn has_operations(&self) -> bool {
+        !self.incoming.waiting.is_empty() || !self.outgoing.waiting.is_empty()
+    }
+
+    pub fn has_failed_to_connect(&self) -> bool {
+        self.is_connecting && self.outgoing.waiting.is_empty()
+    }
+
+    /// With kernel TLS, for example, a read stops before a record that is not application data.
+    pub fn distrust_short_reads(&mut self) {
+        (self.reads_until_blocked, self.incoming.is_blocked) = (true, false);
+    }
+
+    /// Takes an event of the kernel.
+    pub fn note(&mut self, events: EpollFlags) {
+        if events.intersects(EXCEPTIONAL) {
+            self.distrust_short_reads();
+        }
+        self.incoming.is_blocked &= !events.contains(EpollFlags::EPOLLIN);
+        self.outgoing.is_blocked &= !events.intersects(FAILED | EpollFlags::EPOLLOUT);
+    }
+
+    /// Performs operations in order until each direction is blocked or has none left.
+    pub fn advance(&mut self, descriptor: RawFd, message: &mut Message, ended: &mut Vec<Completion>) {
+        while let Some(completion) = self.outgoing.perform_next(descriptor, message) {
+            self.is_connecting &= completion.result.is_err();
+            ended.push(completion);
+        }
+        while let Some(room) = self.incoming.waiting.front().map(|(_, op)| room_of(op))
+            && let Some(completion) = self.incoming.perform_next(descriptor, message)
+        {
+            let is_short =
+                matches!(completion.result, Ok(Outcome::Count(count)) if 0 < count && count < room);
+            self.incoming.is_blocked = is_short && !self.reads_until_blocked;
+            ended.push(completion);
+        }
+    }
+
+    /// None if the operation has ended already.
+    pub fn cancel(&mut self, id: OpId) -> Option<Completion> {
+        [&mut self.incoming, &mut self.outgoing].into_iter().find_map(|direction| {
+            let place = direction.waiting.iter().position(|(waiting, _)| *waiting == id)?;
+            let (_, op) = direction.waiting.remove(place)?;
+            Some(complete(id, op, Err(Errno::ECANCELED.into())))
+        })
+    }
+
+    pub fn fail_all(&mut self, error: Errno, ended: &mut Vec<Completion>) {
+        let waiting = self.incoming.waiting.drain(..).chain(self.outgoing.waiting.drain(..));
+        ended.extend(waiting.map(|(id, op)| complete(id, op, Err(error.into()))));
+    }
+}
+
+impl Direction {
+    /// None if there is no operation, or the first has to wait.
+    fn perform_next(&mut self, descriptor: RawFd, message: &mut Message) -> Option<Completion> {
+        let (_, op) = self.waiting.front_mut().filter(|_| !self.is_blocked)?;
+        let result = attempt(descriptor, op, message);
+        if result.as_ref().is_err_and(|error| error.raw_os_error() == Some(libc::EAGAIN)) {
+            self.is_blocked = true;
+            return None;
+        }
+        let (id, op) = self.waiting.pop_front()?;
+        Some(complete(id, op, result))
+    }
+}
+
+fn complete(id: OpId, op: Op, result: io::Result<Outcome>) -> Completion {
+    let buffer = if let Op::Recv { buf, .. } = op { Buffer::Stream(buf) } else { Buffer::None };
+    Completion { id, result, buffer }
+}
+
+/// The bytes that a receive asks for.
+fn room_of(op: &Op) -> usize {
+    match op {
+        Op::Recv { buf, max, .. } => (buf.capacity() - buf.len()).min(*max).min(TRANSFER_BYTES_MAX),
+        _ => 0,
+    }
+}
+
+/// EAGAIN: the operation has to wait.
+fn attempt(descriptor: RawFd, op: &mut Op, message: &mut Message) -> io::Result<Outcome> {
+    let room = room_of(op);
+    match op {
+        Op::Recv { buf, .. } => receive(descriptor, buf, room).map(Outcome::Count),
+        Op::Send { data, more, record, .. } => {
+            send(descriptor, data, *more, *record, message).map(Outcome::Count)
+        }
+        Op::Accept { .. } => accept(descriptor),
+        Op::Connect { address } => connect(descriptor, *address),
+        other => unreachable!("{other:?} does not wait for a socket"),
+    }
+}
+
+fn receive(socket: RawFd, buf: &mut BytesMut, room: usize) -> io::Result<usize> {
+    let target = buf.spare_capacity_mut()[..room].as_mut_ptr().cast();
+    // SAFETY: the target has room for that many bytes.
+    let received = uninterrupted(|| unsafe { libc::recv(socket, target, room, libc::MSG_DONTWAIT) })?;
+    // SAFETY: the kernel wrote that many bytes into the spare capacity behind the length.
+    unsafe { buf.set_len(buf.len() + received) };
+    Ok(received)
+}
+
+fn send(
+    socket: RawFd,
+    data: &[Bytes],
+    more: bool,
+    record: Option<RecordType>,
+    message: &mut Message,
+) -> io::Result<usize> {
+    let flags = send_flags(data, more) | libc::MSG_DONTWAIT;
+    if let ([one], None) = (data, record) {
+        // SAFETY: the bytes outlive the call.
+        return uninterrupted(|| unsafe { libc::send(socket, one.as_ptr().cast(), one.len(), flags) });
+    }
+    let header = message.describe(data, record);
+    // SAFETY: the header points into the message and to the bytes, which outlive the call.
+    uninterrupted(|| unsafe { libc::sendmsg(socket, header, flags) })
+}
+
+fn accept(listener: RawFd) -> io::Result<Outcome> {
+    let mut peer = Peer::unknown();
+    let (address, len) = peer.as_target();
+    // SAFETY: both point into the peer, which outlives the call.
+    let socket =
+        uninterrupted(|| unsafe { libc::accept4(listener, address, len, libc::SOCK_CLOEXEC) } as isize)?;
+    Ok(Outcome::Accepted(SocketId(socket as RawFd), peer.address()))
+}
+
+/// The first call starts the handshake, and each later one reports how it stands.
+fn connect(socket: RawFd, address: SocketAddr) -> io::Result<Outcome> {
+    match nix::sys::socket::connect(socket, &SockaddrStorage::from(address)) {
+        Ok(()) | Err(Errno::EISCONN) => Ok(Outcome::Connected(SocketId(socket))),
+        Err(Errno::EINPROGRESS | Errno::EALREADY | Errno::EINTR) => Err(Errno::EAGAIN.into()),
+        // The kernel lacks a resource, and sends no event.
+        Err(Errno::EAGAIN) => Err(Errno::ENOBUFS.into()),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// accept(2) has no flag for a single call.
+pub(super) fn set_nonblocking(listener: RawFd) -> io::Result<()> {
+    // SAFETY: it takes numbers.
+    uninterrupted(|| unsafe { libc::fcntl(listener, libc::F_SETFL, libc::O_NONBLOCK) } as isize).map(drop)
+}

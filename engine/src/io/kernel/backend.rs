@@ -1,0 +1,59 @@
+//! What differs between the real drivers.
+
+use std::io;
+use std::sync::Arc;
+
+use super::doorbell::EventDoorbell;
+use super::isolation::Ready;
+use crate::io::{Capabilities, Completion, ListenerId, Op, OpId, Park, SocketId};
+
+/// A kernel interface that starts operations and waits for them. A turn is `prepare`, `enter` and `reap`.
+pub trait Backend: Sized + 'static {
+    /// Whether the shard may poll for work while threads perform its file operations.
+    const POLLS_BESIDE_THREADS: bool;
+
+    /// A write to the doorbell's descriptor has to end a wait.
+    fn new(capabilities: &Capabilities, doorbell: &Arc<EventDoorbell>) -> io::Result<Self>;
+
+    /// Takes an operation on a socket or listener.
+    fn submit(&mut self, id: OpId, op: Op);
+
+    /// Takes an operation on a file or path, or gives it back for a thread to perform.
+    fn offer(&mut self, ready: Ready) -> Option<Ready>;
+
+    /// See [`Driver::cancel`](crate::io::Driver::cancel).
+    fn cancel(&mut self, id: OpId);
+
+    /// Ends the operations on a listener that is about to be closed.
+    fn cancel_accepts(&mut self, listener: ListenerId);
+
+    /// See [`Driver::release_socket`](crate::io::Driver::release_socket).
+    fn release_socket(&mut self, _socket: SocketId) {}
+
+    /// The kernel encrypts and decrypts on this socket from now on.
+    fn note_encrypted(&mut self, _socket: SocketId) {}
+
+    /// See [`KernelDriver::allow_workers`](super::KernelDriver::allow_workers).
+    fn allow_workers(&self, _workers: u32) {}
+
+    /// Begins a turn. Returns whether an operation has ended already, so that the turn must not wait.
+    fn prepare(&mut self) -> bool;
+
+    /// Starts what is queued, and waits as `park` allows.
+    fn enter(&mut self, park: Park) -> io::Result<()>;
+
+    /// Whether there is something to reap after the next `enter`. Never waits.
+    fn has_work(&mut self) -> bool;
+
+    /// Appends the operations that have ended.
+    fn reap(&mut self, completions: &mut Vec<Completion>);
+
+    /// Asks for the end of everything in flight, because the driver is being dropped.
+    fn cancel_all(&mut self);
+
+    /// Whether anything is in flight or not reaped yet.
+    fn is_busy(&self) -> bool;
+
+    /// Gives up the memory that the kernel may still touch, without freeing it.
+    fn leak(&mut self) {}
+}

@@ -1,0 +1,165 @@
+//! A real driver's turn: start what was submitted, wait, and collect what has ended, from the backend and from threads.
+//!
+//! Dropping it cancels what is in flight and waits for it, so that the kernel never touches freed memory and no descriptor stays open.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+
+use super::backend::Backend;
+use super::blocking::{self, monotonic};
+use super::crowding::Manner;
+use super::doorbell::EventDoorbell;
+use super::isolation::Isolation;
+use super::linger::Linger;
+use super::offload::Offload;
+use super::scheduling::Scheduling;
+use crate::io::{Capabilities, Completion, FileId, Op, OpId, Outcome, Park, SocketId};
+
+/// How long dropping a driver waits for the kernel; what is still in flight then is leaked, not freed.
+const DROP_WAIT: Duration = Duration::from_secs(30);
+
+pub(super) struct EventLoop<B: Backend> {
+    pub backend: B,
+    pub doorbell: Arc<EventDoorbell>,
+    pub isolation: Isolation,
+    pub offload: Offload,
+    pub linger: Linger,
+    pub scheduling: Scheduling,
+}
+
+impl<B: Backend> EventLoop<B> {
+    pub fn new(capabilities: &Capabilities) -> io::Result<Self> {
+        let doorbell = Arc::new(EventDoorbell::new()?);
+        Ok(EventLoop {
+            backend: B::new(capabilities, &doorbell)?,
+            isolation: Isolation::new(capabilities.buffered_dirs.clone()),
+            offload: Offload::new(Arc::clone(&doorbell)),
+            doorbell,
+            linger: Linger::new(Duration::ZERO),
+            scheduling: Scheduling::new(),
+        })
+    }
+
+    pub fn submit(&mut self, id: OpId, op: Op) {
+        if matches!(op, Op::Read { .. }) {
+            self.linger.give_up(monotonic());
+        }
+        match self.isolation.submit(id, op) {
+            Some(on_socket) => self.backend.submit(id, on_socket),
+            None => self.start_ready(),
+        }
+    }
+
+    pub fn submit_gathered(&mut self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
+        self.isolation.submit_gathered(id, file, offset, parts);
+        self.start_ready();
+    }
+
+    fn start_ready(&mut self) {
+        while let Some(ready) = self.isolation.next_ready() {
+            if let Some(declined) = self.backend.offer(ready) {
+                self.offload.queue(declined);
+            }
+        }
+    }
+
+    pub fn turn(&mut self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()> {
+        self.scheduling.adapt(monotonic);
+        // Files first: the disk works while the sockets are served.
+        self.offload.wake_threads();
+        let park = if self.backend.prepare() { Park::Poll } else { park };
+        let entered = if park == Park::Poll { self.backend.enter(park) } else { self.wait(park) };
+        self.reap(completions);
+        entered
+    }
+
+    /// Takes what has ended, and starts what has waited for that.
+    fn reap(&mut self, completions: &mut Vec<Completion>) {
+        let before = completions.len();
+        self.backend.reap(completions);
+        self.offload.reap(completions);
+        completions[before..].iter().for_each(|completion| self.isolation.finish(completion));
+        self.start_ready();
+    }
+
+    /// A turn with nothing to do until there is a completion, the doorbell, or the end of `park`.
+    fn wait(&mut self, park: Park) -> io::Result<()> {
+        let begun = monotonic();
+        let found = self.scheduling.manner() == Manner::Bound
+            && (B::POLLS_BESIDE_THREADS || self.offload.in_flight() == 0)
+            && self.linger.is_worth_it(begun, || self.scheduling.times().waited)
+            && self.look(park)?;
+        let entered = if found { self.backend.enter(Park::Poll) } else { self.sleep(park) };
+        self.linger.waited(monotonic().since(begun));
+        entered
+    }
+
+    fn sleep(&mut self, park: Park) -> io::Result<()> {
+        if !self.doorbell.park() {
+            return self.backend.enter(Park::Poll);
+        }
+        let entered = self.backend.enter(park);
+        self.doorbell.unpark();
+        entered
+    }
+
+    /// Submits, and looks for work without sleeping.
+    fn look(&mut self, park: Park) -> io::Result<bool> {
+        self.backend.enter(Park::Poll)?;
+        let deadline = match park {
+            Park::Until(deadline) => Some(deadline),
+            Park::Poll | Park::Forever => None,
+        };
+        let (backend, doorbell) = (&mut self.backend, &self.doorbell);
+        Ok(self.linger.look(deadline, monotonic, || backend.has_work() || doorbell.take_rung()))
+    }
+
+    /// Asks the kernel to end everything, and waits until it has let go of all memory. Returns whether it did.
+    fn drain(&mut self) -> io::Result<bool> {
+        let deadline = Instant::now() + DROP_WAIT;
+        let mut completions = Vec::new();
+        self.backend.enter(Park::Poll)?;
+        self.backend.cancel_all();
+        while self.is_busy() && Instant::now() < deadline {
+            self.offload.wake_threads();
+            // A ring no longer reads the doorbell, so threads cannot end its wait.
+            self.sleep(Park::Until(monotonic().after(Duration::from_millis(1))))?;
+            self.reap(&mut completions);
+            completions.drain(..).for_each(close_opened);
+        }
+        self.backend.enter(Park::Poll)?;
+        Ok(!self.is_busy())
+    }
+
+    fn is_busy(&self) -> bool {
+        self.backend.is_busy() || self.offload.in_flight() > 0
+    }
+}
+
+/// Closes what an operation opened when nobody can take it any more.
+fn close_opened(completion: Completion) {
+    match completion.result {
+        Ok(
+            Outcome::File(FileId(descriptor))
+            | Outcome::Accepted(SocketId(descriptor), _)
+            | Outcome::Connected(SocketId(descriptor)),
+        ) => blocking::close(descriptor),
+        Ok(Outcome::Done | Outcome::Count(_)) | Err(_) => {}
+    }
+}
+
+impl<B: Backend> Drop for EventLoop<B> {
+    fn drop(&mut self) {
+        let drained = self.drain();
+        if !matches!(drained, Ok(true)) {
+            tracing::error!(
+                ?drained,
+                "I/O operations did not complete before the driver was closed. Leaking their buffers"
+            );
+            self.backend.leak();
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! What the two real drivers share: everything except the kernel interface that starts operations and waits for them, which is
+//! a [`Backend`].
+//!
+//! Blocking calls happen only where the seam says so. Operations on files take their turn by log directory (`isolation`), and those
+//! that the backend declines run on threads of that directory (`offload`).
+
+pub(super) mod backend;
+pub(super) mod blocking;
+mod crowding;
+pub(super) mod doorbell;
+mod event_loop;
+pub(super) mod file_call;
+pub(super) mod isolation;
+mod linger;
+mod mapped;
+pub(super) mod message;
+mod offload;
+mod pool;
+mod scheduling;
+
+use std::cell::RefCell;
+use std::io;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use self::backend::Backend;
+use self::crowding::Manner;
+use self::event_loop::EventLoop;
+use self::linger::Linger;
+use self::mapped::MappedFiles;
+use super::{
+    Capabilities, Completion, DirEntry, Doorbell, Driver, FileId, ListenOptions, ListenerId, Monotonic, Op,
+    OpId, Park, Query, RecordType, SocketId, TlsKey,
+};
+use super::{buf, tls};
+
+/// One thread's driver: [`UringDriver`](super::UringDriver) or [`EpollDriver`](super::EpollDriver).
+pub struct KernelDriver<B: Backend> {
+    event_loop: RefCell<EventLoop<B>>,
+    doorbell: Arc<dyn Doorbell>,
+    entropy: RefCell<blocking::Entropy>,
+    mapped: RefCell<MappedFiles>,
+    open_files_max: usize,
+}
+
+impl<B: Backend> KernelDriver<B> {
+    /// A driver for the calling thread, which alone may use it.
+    ///
+    /// # Errors
+    /// As eventfd(2), and io_uring_setup(2) or epoll_create1(2); the probe has reported the usual reasons before.
+    pub fn new(capabilities: &Capabilities) -> io::Result<Self> {
+        let event_loop = EventLoop::new(capabilities)?;
+        buf::keep_ahead();
+        Ok(KernelDriver {
+            doorbell: Arc::clone(&event_loop.doorbell) as Arc<dyn Doorbell>,
+            event_loop: RefCell::new(event_loop),
+            entropy: RefCell::new(blocking::Entropy::new()),
+            mapped: RefCell::default(),
+            open_files_max: usize::try_from(capabilities.open_files_max).unwrap_or(usize::MAX),
+        })
+    }
+
+    /// Looks for work for up to `window_max` before the thread sleeps, where that has shown to be worth it.
+    pub fn lingering(self, window_max: Duration) -> Self {
+        self.event_loop.borrow_mut().linger = Linger::new(window_max);
+        self
+    }
+
+    /// Lets the thread, which is bound to one of these CPUs, leave it while others want it too.
+    pub fn allow_cpus(&self, cpus: &[usize]) {
+        if let Err(error) = self.event_loop.borrow_mut().scheduling.allow(cpus) {
+            tracing::debug!("Failed to change the CPU affinity of the shard: {error}");
+        }
+    }
+
+    /// Lets the kernel run this many calls that block (creations, allocations, syncs) at a time, if it has workers for them.
+    pub fn allow_workers(&self, workers: u32) {
+        self.event_loop.borrow().backend.allow_workers(workers);
+    }
+
+    /// Gives each of these directories workers of its own: one whose file system is frozen or hangs holds up no other. Before any
+    /// file is opened.
+    pub fn isolate(&self, dirs: &[PathBuf]) {
+        for dir in dirs {
+            let workers = self.event_loop.borrow_mut().isolation.add(dir);
+            self.allow_workers(u32::try_from(workers).unwrap_or(u32::MAX));
+        }
+    }
+
+    fn query<T: Send + 'static>(&self, path: &Path, call: fn(&Path) -> io::Result<T>) -> Query<T> {
+        let (mut event_loop, owned) = (self.event_loop.borrow_mut(), path.to_path_buf());
+        let directory = event_loop.isolation.directory_of(path);
+        event_loop.offload.query(directory, move || call(&owned))
+    }
+}
+
+impl<B: Backend> Driver for KernelDriver<B> {
+    fn submit(&self, id: OpId, op: Op) {
+        if let Op::CloseFile { file } = &op {
+            self.mapped.borrow_mut().unmap(*file);
+        }
+        self.event_loop.borrow_mut().submit(id, op);
+    }
+
+    fn submit_gathered(&self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
+        self.event_loop.borrow_mut().submit_gathered(id, file, offset, parts);
+    }
+
+    fn cancel(&self, id: OpId) {
+        self.event_loop.borrow_mut().backend.cancel(id);
+    }
+
+    fn turn(&self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()> {
+        self.event_loop.borrow_mut().turn(park, completions)
+    }
+
+    fn now(&self) -> Monotonic {
+        blocking::monotonic()
+    }
+
+    fn cpu_wait(&self) -> Duration {
+        self.event_loop.borrow().scheduling.times().waited
+    }
+
+    fn cpu_wanted(&self) -> Duration {
+        let times = self.event_loop.borrow().scheduling.times();
+        times.ran + times.waited
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.event_loop.borrow().scheduling.manner() == Manner::Yielding
+    }
+
+    fn yield_cpu(&self) {
+        std::thread::yield_now();
+    }
+
+    fn wall_clock_ms(&self) -> i64 {
+        blocking::wall_clock_ms()
+    }
+
+    fn random(&self) -> u64 {
+        self.entropy.borrow_mut().next()
+    }
+
+    fn doorbell(&self) -> Arc<dyn Doorbell> {
+        Arc::clone(&self.doorbell)
+    }
+
+    fn listen(&self, address: SocketAddr, options: ListenOptions) -> io::Result<(ListenerId, SocketAddr)> {
+        blocking::listen(address, options)
+    }
+
+    fn close_listener(&self, listener: ListenerId) {
+        self.event_loop.borrow_mut().backend.cancel_accepts(listener);
+        blocking::shut_down(listener.0);
+        blocking::close(listener.0);
+    }
+
+    fn release_socket(&self, socket: SocketId) {
+        self.event_loop.borrow_mut().backend.release_socket(socket);
+    }
+
+    fn offer_tls(&self, socket: SocketId) -> io::Result<()> {
+        tls::offer(&blocking::connection(socket))
+    }
+
+    fn encrypt(&self, socket: SocketId, sends: &TlsKey, receives: &TlsKey) -> io::Result<()> {
+        self.event_loop.borrow_mut().backend.note_encrypted(socket);
+        tls::encrypt(&blocking::connection(socket), sends, receives)
+    }
+
+    fn take_record(&self, socket: SocketId) -> io::Result<(RecordType, Vec<u8>)> {
+        blocking::take_record(socket)
+    }
+
+    fn list_dir(&self, path: &Path) -> io::Result<Vec<DirEntry>> {
+        blocking::list_dir(path)
+    }
+
+    fn query_dir(&self, path: &Path) -> Query<Vec<DirEntry>> {
+        self.query(path, blocking::list_dir)
+    }
+
+    fn file_len(&self, file: FileId) -> io::Result<u64> {
+        blocking::file_len(file)
+    }
+
+    fn map(&self, file: FileId, len: u64) -> io::Result<()> {
+        self.mapped.borrow_mut().map(file, len)
+    }
+
+    fn store(&self, file: FileId, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.mapped.borrow_mut().store(file, offset, bytes);
+        Ok(())
+    }
+
+    fn disk_space(&self, path: &Path) -> io::Result<(u64, u64)> {
+        blocking::disk_space(path)
+    }
+
+    fn query_space(&self, path: &Path) -> Query<(u64, u64)> {
+        self.query(path, blocking::disk_space)
+    }
+
+    fn open_files_max(&self) -> usize {
+        self.open_files_max
+    }
+
+    fn memory_available(&self) -> u64 {
+        super::memory::available_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests;

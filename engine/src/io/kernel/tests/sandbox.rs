@@ -1,0 +1,81 @@
+//! Kernels and sandboxes that refuse system calls, imitated with seccomp.
+
+use std::io;
+use std::thread;
+
+use nix::libc::{self, c_long};
+
+use crate::io::{DriverChoice, OpenMode};
+use crate::reactor::Io;
+
+/// Runs `test` on a thread where each of these calls fails with its error number, as it does on the threads that it starts.
+fn refusing<T: Send>(calls: &[(c_long, i32)], test: impl FnOnce() -> T + Send) -> T {
+    let step = |code: u32, skip_unless, k| libc::sock_filter { code: code as u16, jt: 0, jf: skip_unless, k };
+    let mut steps = vec![step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, 0, 0)];
+    for (call, error) in calls {
+        steps.push(step(libc::BPF_JMP | libc::BPF_JEQ, 1, *call as u32));
+        steps.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_ERRNO | *error as u32));
+    }
+    steps.push(step(libc::BPF_RET, 0, libc::SECCOMP_RET_ALLOW));
+    let filtered = || {
+        let program = libc::sock_fprog { len: steps.len() as u16, filter: steps.as_mut_ptr() };
+        nix::sys::prctl::set_no_new_privs().unwrap();
+        let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
+        // SAFETY: the program and its steps outlive the call.
+        assert_eq!(unsafe { libc::prctl(libc::PR_SET_SECCOMP, mode, &raw const program) }, 0);
+        test()
+    };
+    thread::scope(|scope| scope.spawn(filtered).join().unwrap())
+}
+
+#[test]
+fn auto_falls_back_to_epoll_where_uring_fails_with_the_same_remedy() {
+    for refused in [
+        (libc::SYS_io_uring_setup, libc::EPERM),
+        (libc::SYS_io_uring_setup, libc::ENOSYS),
+        (libc::SYS_io_uring_setup, libc::EINVAL),
+        (libc::SYS_io_uring_enter, libc::EPERM),
+        (libc::SYS_io_uring_register, libc::EPERM),
+    ] {
+        refusing(&[refused], || {
+            let selected = DriverChoice::Auto.select().unwrap();
+            let error = DriverChoice::Uring.select().unwrap_err().to_string();
+            assert_eq!((selected.name(), selected.advice()), ("epoll", Some(&*error)));
+        });
+    }
+}
+
+#[test]
+fn auto_does_not_hide_a_locked_memory_limit() {
+    let error =
+        refusing(&[(libc::SYS_io_uring_setup, libc::ENOMEM)], || DriverChoice::Auto.select().unwrap_err());
+    let error = error.with_alternative();
+    assert!(error.contains("ulimit -l") && error.contains("io.driver=epoll"), "{error}");
+}
+
+/// Returns the file's content after one durable write on the epoll driver.
+fn write_durably() -> io::Result<Vec<u8>> {
+    let dir = tempfile::tempdir().unwrap();
+    let (io, path) = (Io::new(DriverChoice::Epoll.open().unwrap()), dir.path().join("a"));
+    io.block_on(async {
+        io.open(&path, OpenMode::BufferedCreate).await?.write_at("kept".into(), 0, true).await
+    })??;
+    std::fs::read(path)
+}
+
+#[test]
+fn a_durable_write_syncs_separately_where_pwritev2_or_its_flag_is_missing() {
+    for missing in [libc::ENOSYS, libc::EOPNOTSUPP] {
+        let missing = (libc::SYS_pwritev2, missing);
+        assert_eq!(refusing(&[missing], write_durably).unwrap(), b"kept");
+        let unsynced = refusing(&[missing, (libc::SYS_fdatasync, libc::EIO)], write_durably);
+        assert_eq!(unsynced.unwrap_err().raw_os_error(), Some(libc::EIO));
+    }
+}
+
+/// After a failed sync, a second one may succeed although the data is lost.
+#[test]
+fn a_durable_write_that_fails_is_not_repeated() {
+    let failed = refusing(&[(libc::SYS_pwritev2, libc::EIO)], write_durably);
+    assert_eq!(failed.unwrap_err().raw_os_error(), Some(libc::EIO));
+}
