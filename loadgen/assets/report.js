@@ -182,6 +182,7 @@ document.addEventListener("DOMContentLoaded", () => {
     const curve = (p, field, axisIndex, style, title) => ({ id: `${p.broker}/${p.name}/${field}`, name: curveName(p), type: "line", showSymbol: false, color: color(p), yAxisIndex: axisIndex, xAxisIndex: axisIndex,
       lineStyle: { width: 1.5, type: style }, tooltip: { valueFormatter: (v) => `${axisIndex ? time(v) : count(v)} (${title})` },
       data: p.over_time.at.map((t, i) => [+t.toFixed(3), axisIndex && p.over_time[field][i] <= 0 ? null : p.over_time[field][i]]),
+      markArea: field === "p99_us" || !axisIndex ? { silent: true, itemStyle: { color: color(p), opacity: 0.15 }, label: { show: !axisIndex, position: "insideTop", color: ink(), opacity: 1, fontSize: 10 }, data: p.over_time.pauses.map(([from, to]) => [{ name: "paused", xAxis: from }, { xAxis: to }]) } : undefined,
       markLine: field === "p99_us" || field === "records_per_second" ? { silent: true, symbol: "none", label: { show: false }, lineStyle: { color: dim(), type: "dotted" }, data: p.over_time.repeats_at.map((t) => ({ xAxis: t })) } : undefined });
     const rate = (p) => (p.metrics.records_per_second ? "records_per_second" : "consumed_per_second");
     // Both one below the other, whatever their labels and the legend take.

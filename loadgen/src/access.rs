@@ -16,7 +16,7 @@ use thalweg_security::{Protocol, placeholder};
 use crate::wire::encode::CLIENT_ID;
 
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
+pub const REPLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub struct Access {
@@ -62,6 +62,11 @@ impl Access {
         hosts.extend(found.iter().map(|address| (*address, host.to_owned())));
     }
 
+    /// Every broker address that this run has resolved, from `--bootstrap-server` or from metadata.
+    pub fn addresses(&self) -> Vec<SocketAddr> {
+        self.hosts.lock().unwrap_or_else(PoisonError::into_inner).keys().copied().collect()
+    }
+
     fn host(&self, address: SocketAddr) -> String {
         let hosts = self.hosts.lock().unwrap_or_else(PoisonError::into_inner);
         hosts.get(&address).cloned().unwrap_or_else(|| address.ip().to_string())
@@ -69,9 +74,14 @@ impl Access {
 
     /// A connection that is ready for requests. Blocks.
     pub fn connect(&self, address: SocketAddr) -> io::Result<Stream> {
-        let socket = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT)?;
+        self.connect_within(address, REPLY_TIMEOUT)
+    }
+
+    /// As [`Access::connect`], with `timeout` for each response.
+    pub fn connect_within(&self, address: SocketAddr, timeout: Duration) -> io::Result<Stream> {
+        let socket = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT.min(timeout))?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(REPLY_TIMEOUT))?;
+        socket.set_read_timeout(Some(timeout))?;
         let (stream, lifetime) = Stream::open(socket, &self.host(address), &self.security, CLIENT_ID)?;
         let millis = lifetime.map_or(0, |lifetime| lifetime.as_millis() as u64);
         self.lifetime_ms.store(millis, Ordering::Relaxed);

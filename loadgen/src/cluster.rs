@@ -1,5 +1,5 @@
-//! Blocking control connection: versions, metadata, topic creation, offsets. Used before, around and after a
-//! measurement, never inside its hot path.
+//! Blocking control connection: versions, metadata, topic creation, offsets. Never used on a
+//! worker's thread.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io::{self, Read, Write};
@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 
 use thalweg_security::client::Stream;
 
-use crate::access::Access;
+use crate::access::{Access, REPLY_TIMEOUT};
 use crate::observer::Interrupts;
 use crate::producer::Transactional;
 use crate::wire::request::{self, NewTopic, OffsetSpec};
-use crate::wire::response::{self, Metadata};
+use crate::wire::response::{self, Broker, Metadata};
 use crate::wire::{self, Api, WireError, error};
 
 /// The first transactional producer of a cluster has it make a topic of 50 partitions.
@@ -59,6 +59,16 @@ pub fn by_leader(placed: &[Placed]) -> BTreeMap<SocketAddr, Vec<u32>> {
     out
 }
 
+/// Takes over each leader that is known. True if any has changed.
+pub fn update_leaders(placed: &mut [Placed], leaders: &[Option<SocketAddr>]) -> bool {
+    let mut has_changed = false;
+    for (p, leader) in placed.iter_mut().zip(leaders) {
+        let leader = leader.unwrap_or(p.leader);
+        has_changed |= std::mem::replace(&mut p.leader, leader) != leader;
+    }
+    has_changed
+}
+
 /// Control connections to the brokers of one cluster.
 #[derive(Debug)]
 pub struct Cluster<'a> {
@@ -69,6 +79,14 @@ pub struct Cluster<'a> {
     correlation: i32,
     /// Whether a broker has answered anything but ApiVersions, which every listener answers.
     is_proven: bool,
+    timeout: Duration,
+    /// The live brokers of the latest metadata.
+    brokers: Vec<SocketAddr>,
+    /// Whether any metadata has listed more than one broker.
+    has_peers: bool,
+    /// Whether an unreachable leader is waited for. At the start of a run it is a mistake in the listeners instead.
+    expects_failover: bool,
+    rotation: usize,
 }
 
 fn resolve(address: &str) -> Result<Vec<SocketAddr>, ClusterError> {
@@ -77,7 +95,11 @@ fn resolve(address: &str) -> Result<Vec<SocketAddr>, ClusterError> {
     if found.is_empty() { Err(failed(io::ErrorKind::NotFound.into())) } else { Ok(found) }
 }
 
-fn exchange(stream: &mut Stream, request: &[u8]) -> io::Result<Vec<u8>> {
+fn exchange(stream: &mut Stream, request: &[u8], timeout: Duration) -> io::Result<Vec<u8>> {
+    match stream {
+        Stream::Plain(socket) => socket.set_read_timeout(Some(timeout))?,
+        Stream::Tls(tls) => tls.sock.set_read_timeout(Some(timeout))?,
+    }
     stream.write_all(request)?;
     stream.flush()?;
     let mut length = [0; 4];
@@ -102,7 +124,38 @@ impl<'a> Cluster<'a> {
             connections: HashMap::new(),
             correlation: 0,
             is_proven: false,
+            timeout: REPLY_TIMEOUT,
+            brokers: Vec::new(),
+            has_peers: false,
+            expects_failover: false,
+            rotation: 0,
         }
+    }
+
+    /// Gives up on a broker that does not respond within `timeout`.
+    pub fn with_timeout(self, timeout: Duration) -> Self {
+        Self { timeout, ..self }
+    }
+
+    /// Runs `ask` with another timeout for each response.
+    pub fn within<T>(&mut self, timeout: Duration, ask: impl FnOnce(&mut Self) -> T) -> T {
+        let usual = std::mem::replace(&mut self.timeout, timeout);
+        let outcome = ask(self);
+        self.timeout = usual;
+        outcome
+    }
+
+    /// From now on, an unreachable leader may be replaced by another broker, and is waited for.
+    pub fn expect_failover(&mut self) {
+        self.expects_failover = true;
+    }
+
+    pub fn has_peers(&self) -> bool {
+        self.has_peers
+    }
+
+    pub fn bootstrap(&self) -> &str {
+        &self.bootstrap
     }
 
     pub fn access(&self) -> &Arc<Access> {
@@ -118,7 +171,7 @@ impl<'a> Cluster<'a> {
     fn connect(&self, addresses: &[SocketAddr], name: &str) -> Result<(SocketAddr, Stream), ClusterError> {
         let mut last = io::Error::from(io::ErrorKind::NotFound);
         for address in addresses {
-            match self.access.connect(*address) {
+            match self.access.connect_within(*address, self.timeout) {
                 Ok(stream) => return Ok((*address, stream)),
                 Err(e) => last = e,
             }
@@ -171,6 +224,23 @@ impl<'a> Cluster<'a> {
         Err(last.unwrap_or_else(|| ClusterError::Topic("--bootstrap-server names no broker".into())))
     }
 
+    /// Makes a request that any broker can answer. If the first fails, tries every other one that the run has heard of.
+    fn ask_any<T>(
+        &mut self,
+        mut ask: impl FnMut(&mut Self, SocketAddr) -> Result<T, ClusterError>,
+    ) -> Result<T, ClusterError> {
+        let first = self.any_broker();
+        let tried = first.as_ref().ok().copied();
+        let failure = match first.and_then(|address| ask(self, address)) {
+            Err(e @ (ClusterError::Connect { .. } | ClusterError::Io { .. })) => e,
+            other => return other,
+        };
+        let mut others = self.access.addresses();
+        others.retain(|address| Some(*address) != tried);
+        others.sort_by_key(|address| !self.brokers.contains(address));
+        others.into_iter().find_map(|address| ask(self, address).ok()).ok_or(failure)
+    }
+
     /// Sends one request and decodes its answer. A connection that failed is forgotten,
     /// so the next call reconnects.
     fn call<T>(
@@ -183,19 +253,18 @@ impl<'a> Cluster<'a> {
         self.correlation += 1;
         let request = encode(self.correlation);
         let kept = self.connections.remove(&address);
-        let (stream, frame) = match kept.and_then(|mut s| exchange(&mut s, &request).ok().map(|f| (s, f))) {
-            Some(answered) => answered,
-            // None yet, or one that a restart of the broker ended: all requests of this client may go twice.
-            None => {
-                let mut stream = self.connect(&[address], &address.to_string())?.1;
-                let frame = exchange(&mut stream, &request).map_err(|source| ClusterError::Io {
-                    api: api.name,
-                    address,
-                    source: self.advised(source),
-                })?;
-                (stream, frame)
-            }
-        };
+        let (stream, frame) =
+            match kept.and_then(|mut s| exchange(&mut s, &request, self.timeout).ok().map(|f| (s, f))) {
+                Some(answered) => answered,
+                // None yet, or one that a restart of the broker ended: all requests of this client may go twice.
+                None => {
+                    let mut stream = self.connect(&[address], &address.to_string())?.1;
+                    let frame = exchange(&mut stream, &request, self.timeout).map_err(|source| {
+                        ClusterError::Io { api: api.name, address, source: self.advised(source) }
+                    })?;
+                    (stream, frame)
+                }
+            };
         let failed = |source| ClusterError::Wire { api: api.name, address, source };
         let (correlation, mut d) = response::correlation(&frame).map_err(failed)?;
         if correlation != self.correlation {
@@ -225,8 +294,46 @@ impl<'a> Cluster<'a> {
     }
 
     pub fn metadata(&mut self, topics: &[String]) -> Result<Metadata, ClusterError> {
-        let address = self.any_broker()?;
-        self.call(address, wire::METADATA, |c| request::metadata(c, topics), response::metadata)
+        self.ask_any(|cluster, address| cluster.metadata_from(address, topics))
+    }
+
+    fn metadata_from(&mut self, address: SocketAddr, topics: &[String]) -> Result<Metadata, ClusterError> {
+        let meta =
+            self.call(address, wire::METADATA, |c| request::metadata(c, topics), response::metadata)?;
+        self.has_peers |= meta.brokers.len() > 1;
+        Ok(meta)
+    }
+
+    /// The current leader of each of `placed`, if it has one. Each call asks another broker, so that one with stale
+    /// metadata delays a client only once.
+    pub fn leaders(
+        &mut self,
+        topics: &[String],
+        placed: &[Placed],
+    ) -> Result<Vec<Option<SocketAddr>>, ClusterError> {
+        self.rotation += 1;
+        let next = self.brokers.get(self.rotation % self.brokers.len().max(1)).copied();
+        let meta = match next.and_then(|address| self.metadata_from(address, topics).ok()) {
+            Some(meta) => meta,
+            None => self.metadata(topics)?,
+        };
+        // The name of a broker that has just gone may no longer resolve.
+        let resolved = |b: &Broker| Some((b.node, self.resolve(&format!("{}:{}", b.host, b.port)).ok()?[0]));
+        let addresses: BTreeMap<i32, SocketAddr> = meta.brokers.iter().filter_map(resolved).collect();
+        self.brokers = addresses.values().copied().collect();
+        let mut leaders = HashMap::new();
+        for topic in meta.topics.iter().filter(|topic| topic.error == error::NONE) {
+            for p in &topic.partitions {
+                leaders.insert((&topic.name, p.index), addresses.get(&p.leader).copied());
+            }
+        }
+        Ok(placed.iter().map(|p| leaders.get(&(&topics[p.topic], p.partition)).copied().flatten()).collect())
+    }
+
+    /// Updates the leaders in `placed`; a partition without one keeps its last. True if any has changed.
+    pub fn relocate(&mut self, topics: &[String], placed: &mut [Placed]) -> Result<bool, ClusterError> {
+        let leaders = self.leaders(topics, placed)?;
+        Ok(update_leaders(placed, &leaders))
     }
 
     /// Creates the topics. One that exists already is fine, and so is REQUEST_TIMED_OUT: a busy Kafka goes on
@@ -317,24 +424,27 @@ impl<'a> Cluster<'a> {
         &mut self,
         transactional: Option<&Transactional>,
     ) -> Result<(i64, i16), ClusterError> {
-        let address = match transactional {
-            Some(transactional) => transactional.coordinator,
-            None => self.any_broker()?,
-        };
         let id = transactional.map(|transactional| transactional.id.as_str());
         self.once_coordinated("InitProducerId", |cluster| {
             let encode = |correlation| request::init_producer_id(correlation, id);
-            let answer = cluster.call(address, wire::INIT_PRODUCER_ID, encode, response::init_producer_id)?;
+            let ask = |cluster: &mut Self, address| {
+                cluster.call(address, wire::INIT_PRODUCER_ID, encode, response::init_producer_id)
+            };
+            let answer = match transactional {
+                Some(transactional) => ask(cluster, transactional.coordinator)?,
+                None => cluster.ask_any(ask)?,
+            };
             Ok((answer.0, (answer.1, answer.2)))
         })
     }
 
     /// The broker that looks after the transactions of `id`.
     pub fn find_coordinator(&mut self, id: &str) -> Result<SocketAddr, ClusterError> {
-        let address = self.any_broker()?;
         let (host, port) = self.once_coordinated("FindCoordinator", |cluster| {
             let encode = |correlation| request::find_coordinator(correlation, id);
-            let answer = cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)?;
+            let answer = cluster.ask_any(|cluster, address| {
+                cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)
+            })?;
             Ok((answer.0, (answer.1, answer.2)))
         })?;
         Ok(self.resolve(&format!("{host}:{port}"))?[0])
@@ -364,23 +474,35 @@ impl<'a> Cluster<'a> {
         }
     }
 
-    /// As [`Cluster::offsets`], but waits up to `patience` for new or restarted
-    /// leaders that do not answer yet.
+    /// As [`Cluster::offsets`], but follows leaders that have moved, and waits up to `patience` for new or
+    /// restarted ones that do not answer yet.
     pub fn offsets_once_led(
         &mut self,
         topics: &[String],
-        placed: &[Placed],
+        placed: &mut [Placed],
         spec: OffsetSpec,
         patience: Duration,
     ) -> Result<Vec<i64>, ClusterError> {
         let deadline = Instant::now() + patience;
         loop {
-            match self.offsets(topics, placed, spec) {
-                Err(ClusterError::Refused { code, .. }) if is_unled(code) && Instant::now() < deadline => {
-                    self.pause(Duration::from_millis(50))?;
-                }
-                other => return other,
+            let failure = match self.offsets(topics, placed, spec) {
+                Ok(offsets) => return Ok(offsets),
+                Err(failure) => failure,
+            };
+            let Ok(has_moved) = self.relocate(topics, placed) else { return Err(failure) };
+            if Instant::now() >= deadline || !self.may_pass(&failure) {
+                return if has_moved { self.offsets(topics, placed, spec) } else { Err(failure) };
             }
+            self.pause(Duration::from_millis(50))?;
+        }
+    }
+
+    /// Whether an election or a leader's start can end this failure.
+    fn may_pass(&self, failure: &ClusterError) -> bool {
+        match failure {
+            ClusterError::Refused { code, .. } => error::is_leader_change(*code),
+            ClusterError::Connect { .. } | ClusterError::Io { .. } => self.expects_failover && self.has_peers,
+            _ => false,
         }
     }
 
@@ -420,20 +542,6 @@ impl<'a> Cluster<'a> {
             None => Ok(out),
         }
     }
-}
-
-/// What a new or restarted leader, or one that is not yet known to be it, answers to ListOffsets.
-fn is_unled(code: i16) -> bool {
-    matches!(
-        code,
-        error::UNKNOWN_TOPIC_OR_PARTITION
-            | error::LEADER_NOT_AVAILABLE
-            | error::NOT_LEADER_OR_FOLLOWER
-            | error::REPLICA_NOT_AVAILABLE
-            | error::FENCED_LEADER_EPOCH
-            | error::UNKNOWN_LEADER_EPOCH
-            | error::OFFSET_NOT_AVAILABLE
-    )
 }
 
 fn refused(what: String, code: i16, message: &str) -> ClusterError {

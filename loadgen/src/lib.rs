@@ -6,6 +6,7 @@
 //!
 //! Flow: [`cli`] -> [`run`] -> one [`worker`] per thread -> [`producer`] and [`consumer`] lanes over
 //! [`connection`]s -> [`stats`] -> [`measured`] -> [`report`].
+//! After a leader change, a lane takes a new [`route`] from [`leaders`] and records a [`pause`].
 //! The proof goes [`payload`] -> [`ledger`] -> [`audit`].
 
 /// Says something on standard error. A program whose words nobody can take, on a full disk for example, goes on with its work,
@@ -31,6 +32,7 @@ pub mod consumer;
 pub mod driver;
 pub mod fake_broker;
 pub mod host;
+pub mod leaders;
 pub mod ledger;
 pub mod log_reader;
 pub mod measured;
@@ -38,12 +40,14 @@ pub mod observer;
 pub mod over_time;
 pub mod pace;
 pub mod page;
+pub mod pause;
 pub mod payload;
 pub mod plan;
 pub mod producer;
 pub mod progress;
 pub mod prometheus;
 pub mod report;
+pub mod route;
 pub mod run;
 pub mod screen;
 pub mod stats;

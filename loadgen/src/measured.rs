@@ -6,6 +6,7 @@ use std::time::SystemTime;
 use crate::audit::Audit;
 use crate::driver::Driver;
 use crate::over_time::Interval;
+use crate::pause::Pauses;
 use crate::stats::{Latency, Stats};
 use crate::wire::error;
 
@@ -29,6 +30,7 @@ pub struct Measured {
     pub worker_starved: Vec<f64>,
     /// The load generator's own, not the broker's.
     pub driver: Driver,
+    pub pauses: Pauses,
     pub interrupted: bool,
     pub errors: Vec<String>,
     pub record_bytes: usize,
@@ -100,7 +102,8 @@ impl Measured {
         let is_unproved = self.audit.as_ref().is_some_and(|audit| !audit.is_clean());
         // With a rate this says that somebody cannot keep up with it, as records do that were due and never sent.
         let is_unread = s.unread_consumers > 0 && !self.is_open_loop;
-        is_unanswered || is_refused || is_unproved || is_unread || !self.errors.is_empty()
+        let is_stuck = self.pauses.unresolved().is_some();
+        is_unanswered || is_refused || is_unproved || is_unread || is_stuck || !self.errors.is_empty()
     }
 
     /// What a reader must know before believing the figures.
@@ -128,10 +131,7 @@ impl Measured {
                 late > SLIP_US_MAX,
                 format!("load generator saturated: 1 % of sends started {late} us or more late"),
             ),
-            (
-                s.unsent_records > 0,
-                format!("the rate was not reached: {} records were due and never sent", s.unsent_records),
-            ),
+            (s.unsent_records > 0, self.unsent()),
             (
                 s.unread_consumers > 0,
                 format!(
@@ -148,7 +148,10 @@ impl Measured {
             ),
             (
                 s.unknown_records > 0,
-                format!("{} records were in flight when a connection was lost", s.unknown_records),
+                format!(
+                    "{} records were in flight when a connection was lost or a leader changed, and may or may not be stored",
+                    s.unknown_records
+                ),
             ),
             (self.interrupted, "interrupted: the window is shorter than requested".to_string()),
             (
@@ -156,7 +159,8 @@ impl Measured {
                 "throughput from acknowledgements: the broker's end offsets could not be read".to_string(),
             ),
         ];
-        let mut out: Vec<String> = checks.into_iter().filter(|(is, _)| *is).map(|(_, text)| text).collect();
+        let mut out = self.pauses.warnings();
+        out.extend(checks.into_iter().filter(|(is, _)| *is).map(|(_, text)| text));
         for (api, errors) in [("Produce", &s.produce_errors), ("Fetch", &s.fetch_errors)] {
             out.extend(
                 errors
@@ -166,6 +170,14 @@ impl Measured {
         }
         out.extend(self.errors.iter().cloned());
         out
+    }
+
+    fn unsent(&self) -> String {
+        let unsent = format!("{} records were due and never sent", self.stats.unsent_records);
+        match self.pauses.0.is_empty() {
+            true => format!("the rate was not reached: {unsent}"),
+            false => format!("{unsent} in a run that was paused for {:.2} s", self.pauses.total_seconds()),
+        }
     }
 
     /// The sum of several measurements: histograms and counts added, CPU and time too.
@@ -180,6 +192,7 @@ impl Measured {
             out.server_resident_bytes = out.server_resident_bytes.max(m.server_resident_bytes);
             out.server_resident_bytes_peak = out.server_resident_bytes_peak.max(m.server_resident_bytes_peak);
             out.finished = m.finished;
+            out.pauses.0.extend_from_slice(&m.pauses.0);
             out.interrupted |= m.interrupted;
             out.errors.extend(m.errors.iter().cloned());
             for (a, b) in out.worker_busy.iter_mut().zip(&m.worker_busy) {

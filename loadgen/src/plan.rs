@@ -11,6 +11,7 @@ use crate::clock::Clock;
 use crate::cluster::Placed;
 use crate::compress::Codec;
 use crate::driver::Driver;
+use crate::leaders::Leaders;
 use crate::ledger::LedgerWriter;
 use crate::producer::Transactional;
 use crate::units::Rate;
@@ -59,7 +60,7 @@ pub struct Traffic {
 }
 
 impl Traffic {
-    /// Whether producers and consumers go on over a connection that broke.
+    /// Whether producers and consumers wait for a broker that no other can replace.
     pub fn may_reconnect(&self) -> bool {
         self.reconnect || self.idempotent
     }
@@ -131,7 +132,9 @@ pub struct Plan {
     pub run: u32,
     pub traffic: Traffic,
     pub topics: Vec<String>,
+    /// With the leaders at the start; `leaders` has the current ones.
     pub placed: Vec<Placed>,
+    pub leaders: Leaders,
     /// Offset each consumer begins at, by partition index.
     pub begin: Vec<i64>,
     pub producer_ids: Vec<ProducerId>,

@@ -19,6 +19,9 @@ use crate::stats::{Latency, median, range};
 pub const PERCENTILES: [(&str, f64); 6] =
     [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99_9", 99.9), ("p99_99", 99.99), ("max", 100.0)];
 
+/// The table lists the first pauses; its warning and the JSON count all.
+const PAUSES_SHOWN: usize = 10;
+
 /// Prints a text whose reader may have seen enough of it, as `head` has.
 pub fn print(text: &str) -> io::Result<()> {
     let mut out = io::stdout().lock();
@@ -82,6 +85,10 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
     let rates: Vec<f64> = repeats.iter().map(Measured::records_per_second).collect();
     if let (true, Some((low, high))) = (rates.len() > 1, range(&rates)) {
         row("repeats, records/s", format!("min {low:.0}  median {:.0}  max {high:.0}", median(&rates)));
+    }
+    m.pauses.0.iter().take(PAUSES_SHOWN).for_each(|pause| row("paused", pause.describe()));
+    if s.resent_batches > 0 {
+        row("resent", format!("{} batches, with their original sequence numbers", s.resent_batches));
     }
     if let Some(audit) = &m.audit {
         row("verified", verdict(audit));
@@ -160,6 +167,7 @@ pub fn measured_json(m: &Measured) -> Value {
         "unknown_records": s.unknown_records,
         "resent_batches": s.resent_batches,
         "reconnects": s.reconnects,
+        "pauses": m.pauses.json(),
         "produce_errors": s.produce_errors,
         "fetch_errors": s.fetch_errors,
         "own_cpu_us_per_record": m.us_per_record(m.own_cpu_ns),

@@ -8,15 +8,17 @@ use std::time::{Duration, Instant, SystemTime};
 
 use serde_json::json;
 
-use crate::access::Access;
+use crate::access::{Access, REPLY_TIMEOUT};
 use crate::audit::{Audit, Seen, audit};
 use crate::cli::RunOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed, by_leader};
 use crate::host::{self, Reading};
+use crate::leaders::Leaders;
 use crate::ledger::{Acked, LedgerError, LedgerWriter, RunEntry, Transacted};
 use crate::measured::Measured;
 use crate::observer::{Interrupts, Observer};
+use crate::pause::Pauses;
 use crate::payload::SplitMix;
 use crate::plan::{From, Plan, ProducerId, Progress, Traffic, Window};
 use crate::producer::Transactional;
@@ -30,6 +32,8 @@ use crate::{verify, wire};
 const LEADER_PATIENCE: Duration = Duration::from_secs(90);
 /// A member of a cluster that has just started is told only then which topics there are.
 const START_PATIENCE: Duration = Duration::from_secs(3);
+/// During a measurement, a leader that takes longer to report its offsets may have been replaced.
+const HUNG_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Between "all connected" and the first due record.
 const HEAD_START_NS: u64 = 20_000_000;
 
@@ -84,7 +88,7 @@ pub fn measure(
     // What a failed preparation has created must not burden the next measurement.
     let may_be_there = prepared.is_ok() || options.create_topics;
     let outcome =
-        prepared.and_then(|placed| repeat(options, &traffic, &topics, &placed, &mut cluster, interrupts));
+        prepared.and_then(|placed| repeat(options, &traffic, &topics, placed, &mut cluster, interrupts));
     let deleted = if options.delete_topics && may_be_there { cluster.delete_topics(&topics) } else { Ok(()) };
     let repeats = outcome?;
     deleted?;
@@ -95,15 +99,18 @@ fn repeat(
     options: &RunOptions,
     traffic: &Traffic,
     topics: &[String],
-    placed: &[Placed],
+    mut placed: Vec<Placed>,
     cluster: &mut Cluster<'_>,
     interrupts: Option<&Interrupts>,
 ) -> Result<Vec<Measured>, RunError> {
     let mut observer = Observer::new(options, interrupts)?;
     let mut repeats: Vec<Measured> = Vec::new();
     for _ in 0..options.repeats {
-        let one = Repeat { options, traffic, topics, placed };
-        match one.measure(cluster, &mut observer) {
+        let spec = if traffic.from == From::Earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest };
+        let begin = cluster.offsets_once_led(topics, &mut placed, spec, LEADER_PATIENCE);
+        cluster.expect_failover();
+        let one = Repeat { options, traffic, topics, placed: &placed };
+        match begin.map_err(RunError::from).and_then(|begin| one.measure(begin, cluster, &mut observer)) {
             // What was measured before counts.
             Err(RunError::Cluster(ClusterError::Interrupted)) if !repeats.is_empty() => break,
             measured => repeats.push(measured?),
@@ -201,10 +208,16 @@ struct Edge {
 }
 
 impl Repeat<'_> {
-    fn measure(&self, cluster: &mut Cluster<'_>, observer: &mut Observer<'_>) -> Result<Measured, RunError> {
+    /// `begin` holds the offset at which consumers start, for each partition.
+    fn measure(
+        &self,
+        begin: Vec<i64>,
+        cluster: &mut Cluster<'_>,
+        observer: &mut Observer<'_>,
+    ) -> Result<Measured, RunError> {
         let jobs = divide(self.traffic, self.placed, self.options.threads as usize, self.cpus());
         let lanes = jobs.iter().map(|j| j.producers.len()).sum();
-        let plan = Arc::new(self.plan(cluster, lanes, jobs.len())?);
+        let plan = Arc::new(self.plan(begin, cluster, lanes, jobs.len())?);
         let gates = Arc::new((Barrier::new(jobs.len() + 1), Barrier::new(jobs.len() + 1)));
         let mut workers = Vec::new();
         for (number, jobs) in jobs.into_iter().enumerate() {
@@ -224,6 +237,7 @@ impl Repeat<'_> {
         let outcomes = collect(workers)?;
         let mut measured = self.measured(&before, &after, window, outcomes.iter());
         (measured.interrupted, measured.started) = (interrupted, started);
+        measured.pauses = pauses(&plan, window, &measured.stats);
         measured.keep_over_time(over_time);
         if self.options.verify {
             measured.audit = Some(self.prove(&plan, outcomes)?);
@@ -235,12 +249,15 @@ impl Repeat<'_> {
         self.options.cpus.as_ref().map_or(&[], |c| c.0.as_slice())
     }
 
-    fn plan(&self, cluster: &mut Cluster<'_>, lanes: usize, workers: usize) -> Result<Plan, RunError> {
+    fn plan(
+        &self,
+        begin: Vec<i64>,
+        cluster: &mut Cluster<'_>,
+        lanes: usize,
+        workers: usize,
+    ) -> Result<Plan, RunError> {
         let clock = Clock::start();
         let run = SplitMix(clock.unix_us(0) as u64 ^ u64::from(std::process::id())).next_u64() as u32;
-        let spec =
-            if self.traffic.from == From::Earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest };
-        let begin = cluster.offsets_once_led(self.topics, self.placed, spec, LEADER_PATIENCE)?;
         let (mut producer_ids, mut transactional) = (Vec::new(), Vec::new());
         for lane in 0..if self.traffic.idempotent { lanes } else { 0 } {
             if self.traffic.transaction_records > 0 {
@@ -263,6 +280,7 @@ impl Repeat<'_> {
             traffic: self.traffic.clone(),
             topics: self.topics.to_vec(),
             placed: self.placed.to_vec(),
+            leaders: Leaders::start(cluster, self.topics, self.placed)?,
             begin,
             producer_ids,
             transactional,
@@ -282,7 +300,7 @@ impl Repeat<'_> {
             // The end of a transaction takes an offset, too.
             _ if self.traffic.transaction_records > 0 => None,
             // Throughput falls back to acknowledgements, and the report says so.
-            _ => cluster.offsets(&plan.topics, &plan.placed, OffsetSpec::Latest).ok(),
+            _ => end_offsets(cluster, plan).ok(),
         };
         // The broker answered somewhere between asking and now.
         Edge { offsets, at: before + before.elapsed() / 2, cpu: Reading::take(self.options.server_pid) }
@@ -302,7 +320,7 @@ impl Repeat<'_> {
             if done
                 && both
                 && plan.targets.get().is_none()
-                && let Ok(ends) = cluster.offsets(&plan.topics, &plan.placed, OffsetSpec::Latest)
+                && let Ok(ends) = end_offsets(cluster, plan)
             {
                 plan.targets.get_or_init(|| ends);
             }
@@ -352,6 +370,7 @@ impl Repeat<'_> {
             worker_busy,
             worker_starved,
             driver: self.traffic.driver,
+            pauses: Pauses::default(),
             interrupted: false,
             errors,
             record_bytes: self.traffic.record_bytes,
@@ -376,7 +395,7 @@ impl Repeat<'_> {
         if self.traffic.consumers == 0 {
             let log = verify::Written {
                 topics: &plan.topics,
-                placed: &plan.placed,
+                placed: plan.leaders.locate(&plan.placed),
                 begin: plan.begin.clone(),
                 run: plan.run,
                 committed: self.traffic.committed,
@@ -387,6 +406,22 @@ impl Repeat<'_> {
         }
         Ok(audit(&acked, &transacted, seen))
     }
+}
+
+/// From the current leaders, without waiting for an election.
+fn end_offsets(cluster: &mut Cluster<'_>, plan: &Plan) -> Result<Vec<i64>, ClusterError> {
+    let mut placed = plan.leaders.locate(&plan.placed);
+    let timeout = if plan.leaders.has_peers() { HUNG_LEADER_TIMEOUT } else { REPLY_TIMEOUT };
+    cluster.within(timeout, |cluster| {
+        cluster.offsets_once_led(&plan.topics, &mut placed, OffsetSpec::Latest, Duration::ZERO)
+    })
+}
+
+fn pauses(plan: &Plan, window: &Window, stats: &Stats) -> Pauses {
+    Pauses::of(&stats.stops, window.start_ns..plan.clock.now(), |index| {
+        let placed = &plan.placed[*index as usize];
+        format!("{}-{}", plan.topics[placed.topic], placed.partition)
+    })
 }
 
 /// Waits for every worker; the first failure is the run's.

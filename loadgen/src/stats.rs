@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
+use crate::pause::Stop;
+
 /// Longest latency told apart, one hour in microseconds; a longer one counts as this.
 const LATENCY_US_MAX: u64 = 3_600_000_000;
 const SIGNIFICANT_DIGITS: u8 = 3;
@@ -86,10 +88,11 @@ pub struct Stats {
     pub unsent_records: u64,
     /// Consumers that had not read what was produced when the drain ended.
     pub unread_consumers: u64,
-    /// Sent, connection lost, outcome unknown (without idempotence).
+    /// Sent, and then the connection was lost or the leader changed: outcome unknown (without idempotence).
     pub unknown_records: u64,
     pub resent_batches: u64,
     pub reconnects: u64,
+    pub stops: Vec<Stop>,
     pub consumed_records: u64,
     pub consumed_bytes: u64,
     pub window_consumed_records: u64,
@@ -118,6 +121,7 @@ impl Stats {
         self.unknown_records += o.unknown_records;
         self.resent_batches += o.resent_batches;
         self.reconnects += o.reconnects;
+        self.stops.extend_from_slice(&o.stops);
         self.consumed_records += o.consumed_records;
         self.consumed_bytes += o.consumed_bytes;
         self.window_consumed_records += o.window_consumed_records;

@@ -15,6 +15,7 @@ use crate::clock::Clock;
 use crate::cluster::{Cluster, Placed, by_leader};
 use crate::compress::Codec;
 use crate::driver::{Driver, DriverChoice};
+use crate::leaders::Leaders;
 use crate::ledger::{self, Ledger};
 use crate::plan::{From, Plan, Progress, Traffic, Window};
 use crate::report;
@@ -24,7 +25,8 @@ use crate::wire::request::OffsetSpec;
 use crate::worker::{self, Jobs};
 
 pub const READ_TIMEOUT: Duration = Duration::from_secs(600);
-const LEADER_PATIENCE: Duration = Duration::from_secs(20);
+/// Longer than a ZooKeeper session, after which a killed broker is replaced.
+const LEADER_PATIENCE: Duration = Duration::from_secs(30);
 
 fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
     Traffic {
@@ -58,7 +60,7 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
 /// What is to be read back.
 pub struct Written<'a> {
     pub topics: &'a [String],
-    pub placed: &'a [Placed],
+    pub placed: Vec<Placed>,
     /// Offset to begin at, of each of `placed`.
     pub begin: Vec<i64>,
     /// 0 where records of several runs are expected.
@@ -75,20 +77,19 @@ pub fn read_back(
     bootstrap: &str,
     access: &Arc<Access>,
 ) -> Result<Seen, RunError> {
-    let Written { topics, placed, begin, run, committed, driver } = written;
-    let ends = Cluster::new(bootstrap, None, access.clone()).offsets_once_led(
-        topics,
-        placed,
-        OffsetSpec::Latest,
-        LEADER_PATIENCE,
-    )?;
+    let Written { topics, mut placed, begin, run, committed, driver } = written;
+    let mut cluster = Cluster::new(bootstrap, None, access.clone());
+    cluster.expect_failover();
+    cluster.relocate(topics, &mut placed)?;
+    let ends = cluster.offsets_once_led(topics, &mut placed, OffsetSpec::Latest, LEADER_PATIENCE)?;
     let plan = Arc::new(Plan {
         access: access.clone(),
         clock: Clock::start(),
         run,
         traffic: reading(driver, timeout, committed),
         topics: topics.to_vec(),
-        placed: placed.to_vec(),
+        leaders: Leaders::start(&cluster, topics, &placed)?,
+        placed,
         begin,
         producer_ids: Vec::new(),
         transactional: Vec::new(),
@@ -101,7 +102,7 @@ pub fn read_back(
     });
     plan.targets.get_or_init(|| ends);
     let gates = Arc::new((Barrier::new(2), Barrier::new(2)));
-    let jobs = Jobs { consumers: by_leader(placed).into_values().collect(), ..Jobs::default() };
+    let jobs = Jobs { consumers: by_leader(&plan.placed).into_values().collect(), ..Jobs::default() };
     let worker = worker::spawn(plan.clone(), 0, jobs, gates.clone())?;
     gates.0.wait();
     plan.window.get_or_init(|| Window::new(plan.clock.now(), &plan.traffic));
@@ -167,11 +168,12 @@ pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let wanted = unify(&mut ledger)?;
     let access = Arc::new(Access::of(options.command_config.as_deref()).map_err(RunError::Options)?);
     let mut cluster = Cluster::new(&options.bootstrap_server, None, access.clone());
-    let (topics, placed) = place(&mut cluster, &wanted)?;
-    let begin = cluster.offsets_once_led(&topics, &placed, OffsetSpec::Earliest, LEADER_PATIENCE)?;
+    cluster.expect_failover();
+    let (topics, mut placed) = place(&mut cluster, &wanted)?;
+    let begin = cluster.offsets_once_led(&topics, &mut placed, OffsetSpec::Earliest, LEADER_PATIENCE)?;
     let committed = !ledger.transactions.is_empty();
     let driver = DriverChoice::Auto.resolve();
-    let written = Written { topics: &topics, placed: &placed, begin, run: 0, committed, driver };
+    let written = Written { topics: &topics, placed, begin, run: 0, committed, driver };
     let seen = read_back(written, options.timeout, &options.bootstrap_server, &access)?;
     let verdict = audit(&ledger.acked, &ledger.transactions, seen);
     if let Some(path) = &options.json {

@@ -12,11 +12,11 @@ use std::time::Duration;
 use nix::time::ClockId;
 
 use crate::audit::Seen;
-use crate::connection::Connection;
 use crate::consumer::{Consumer, Share};
 use crate::ledger::{Acked, Transacted};
 use crate::plan::{Plan, Window};
 use crate::producer::{Assignment, Producer};
+use crate::route::Route;
 use crate::stats::Stats;
 
 const TICK: Duration = Duration::from_millis(100);
@@ -93,8 +93,8 @@ struct Cells {
 }
 
 struct Lanes {
-    producers: Vec<(Producer, Connection)>,
-    consumers: Vec<(Consumer, Connection)>,
+    producers: Vec<(Producer, Route)>,
+    consumers: Vec<(Consumer, Route)>,
 }
 
 async fn work(plan: Arc<Plan>, number: usize, jobs: Jobs, gates: &(Barrier, Barrier)) -> io::Result<Outcome> {
@@ -146,8 +146,8 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
             transacted: cells.transacted.clone(),
             spun_ns: cells.spun_ns.clone(),
         })?;
-        let connection = Connection::open(plan.traffic.driver, producer.address(), &plan.access).await?;
-        lanes.producers.push((producer, connection));
+        let route = producer.connect().await?;
+        lanes.producers.push((producer, route));
     }
     for partitions in &jobs.consumers {
         let consumer = Consumer::new(Share {
@@ -157,8 +157,8 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
             stats: cells.stats.clone(),
             seen: cells.seen.clone(),
         });
-        let connection = Connection::open(plan.traffic.driver, consumer.address(), &plan.access).await?;
-        lanes.consumers.push((consumer, connection));
+        let route = consumer.connect().await?;
+        lanes.consumers.push((consumer, route));
     }
     Ok(lanes)
 }
@@ -173,22 +173,22 @@ async fn run_lanes(
     window: &Window,
 ) -> (f64, f64) {
     let mut tasks = Vec::new();
-    for (producer, connection) in lanes.producers {
+    for (producer, route) in lanes.producers {
         let (plan, errors) = (plan.clone(), cells.errors.clone());
         tasks.push(tokio::task::spawn_local(async move {
             if let Some(window) = plan.window.get() {
-                let result = producer.run(connection, window).await;
+                let result = producer.run(route, window).await;
                 finish(&plan, window, &errors, "producer", result);
             }
             plan.producers_left.fetch_sub(1, Ordering::AcqRel);
         }));
     }
     let reading = Rc::new(Cell::new(lanes.consumers.len()));
-    for (consumer, connection) in lanes.consumers {
+    for (consumer, route) in lanes.consumers {
         let (plan, errors, reading) = (plan.clone(), cells.errors.clone(), reading.clone());
         tasks.push(tokio::task::spawn_local(async move {
             if let Some(window) = plan.window.get() {
-                let result = consumer.run(connection, window).await;
+                let result = consumer.run(route, window).await;
                 finish(&plan, window, &errors, "consumer", result);
             }
             reading.set(reading.get() - 1);

@@ -75,14 +75,14 @@ impl Reply {
     }
 }
 
-pub fn produced(p: &Produce<'_>, base_offset: i64) -> Vec<u8> {
+pub fn produced(p: &Produce<'_>, outcome: Result<i64, i16>) -> Vec<u8> {
     let mut r = Reply::new(p.correlation);
     r.i32(1);
     r.string(p.topic);
     r.i32(1);
     r.i32(p.partition);
-    r.i16(0);
-    r.i64(base_offset);
+    r.i16(outcome.err().unwrap_or(error::NONE));
+    r.i64(outcome.unwrap_or(-1));
     r.i64(-1);
     r.i64(0);
     r.i32(0);
@@ -90,15 +90,15 @@ pub fn produced(p: &Produce<'_>, base_offset: i64) -> Vec<u8> {
 }
 
 /// Any request but Produce.
-pub fn answer(shared: &Shared, frame: &[u8]) -> Result<Vec<u8>, WireError> {
+pub fn answer(shared: &Shared, broker: usize, frame: &[u8]) -> Result<Vec<u8>, WireError> {
     let mut d = Decoder::new(frame);
     let key = d.i16("api key")?;
     d.i16("api version")?;
     let mut r = Reply::new(d.i32("correlation id")?);
     d.nullable_string("client id")?;
     match key {
-        1 => fetch(shared, &mut d, &mut r)?,
-        2 => list_offsets(shared, &mut d, &mut r)?,
+        1 => fetch(shared, broker, &mut d, &mut r)?,
+        2 => list_offsets(shared, broker, &mut d, &mut r)?,
         3 => metadata(shared, &mut d, &mut r)?,
         18 => api_versions(&mut r),
         19 => create_topics(shared, &mut d, &mut r)?,
@@ -135,14 +135,19 @@ fn api_versions(r: &mut Reply) {
 }
 
 fn metadata(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {
+    let mut topology = locked(&shared.topology);
+    let listed = topology.listed();
+    let node = |broker: Option<usize>| broker.map_or(-1, |broker| broker as i32 + 1);
     r.i32(0);
-    r.i32(1);
-    r.i32(1);
-    r.string(&shared.address.ip().to_string());
-    r.i32(shared.address.port().into());
+    r.i32(listed.len() as i32);
+    for (broker, address) in &listed {
+        r.i32(node(Some(*broker)));
+        r.string(&address.ip().to_string());
+        r.i32(address.port().into());
+        r.i16(-1);
+    }
     r.i16(-1);
-    r.i16(-1);
-    r.i32(1);
+    r.i32(node(listed.first().map(|(broker, _)| *broker)));
     let topics = d.count("topics")?;
     r.i32(topics as i32);
     let is_created = shared.created.get().is_none_or(|at| at.elapsed() >= shared.script.creation);
@@ -155,11 +160,12 @@ fn metadata(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), W
         for index in 0..shared.script.partitions as i32 {
             r.i16(0);
             r.i32(index);
-            r.i32(1);
+            r.i32(node(topology.leader(index)));
             r.i32(0);
             (0..3).for_each(|_| r.i32(0));
         }
     }
+    topology.advance_elections();
     Ok(())
 }
 
@@ -197,7 +203,7 @@ fn delete_topics(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<
     Ok(())
 }
 
-fn list_offsets(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {
+fn list_offsets(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {
     d.i32("replica")?;
     d.i8("isolation")?;
     r.i32(0);
@@ -214,7 +220,7 @@ fn list_offsets(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(
             let is_latest = d.i64("timestamp")? == -1;
             let end = locked(&shared.log(topic, index)).end;
             r.i32(index);
-            r.i16(0);
+            r.i16(locked(&shared.topology).read_error(broker, index));
             r.i64(-1);
             r.i64(if is_latest { end } else { 0 });
             r.i32(0);
@@ -224,7 +230,7 @@ fn list_offsets(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(
 }
 
 /// Grants no session. Waits for data in steps of a millisecond, as long as the request allows.
-fn fetch(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {
+fn fetch(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {
     d.i32("replica")?;
     let deadline = Instant::now() + Duration::from_millis(d.i32("max wait")?.max(0) as u64);
     d.take(4 + 4 + 1 + 4 + 4, "limits and session")?;
@@ -235,14 +241,14 @@ fn fetch(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), Wire
         r.i32(0);
         r.i16(0);
         r.i32(0);
-        if fetch_once(shared, &mut wanted.clone(), r)? || Instant::now() >= deadline {
+        if fetch_once(shared, broker, &mut wanted.clone(), r)? || Instant::now() >= deadline {
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-fn fetch_once(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<bool, WireError> {
+fn fetch_once(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Reply) -> Result<bool, WireError> {
     let mut found = false;
     let topics = d.count("topics")?;
     r.i32(topics as i32);
@@ -257,10 +263,11 @@ fn fetch_once(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<boo
             let offset = d.i64("offset")?;
             d.i64("log start")?;
             let max = d.i32("max bytes")?.max(0) as usize;
+            let code = locked(&shared.topology).read_error(broker, index);
             let log = shared.log(topic, index);
             let log = locked(&log);
             r.i32(index);
-            r.i16(0);
+            r.i16(code);
             r.i64(log.end);
             r.i64(log.end);
             r.i64(0);
@@ -268,12 +275,12 @@ fn fetch_once(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<boo
             r.i32(-1);
             let length_at = r.0.len();
             r.i32(0);
-            if offset < log.end {
+            if code == error::NONE && offset < log.end {
                 log.read(offset, max, &mut r.0);
             }
             let length = r.0.len() - length_at - 4;
             r.0[length_at..length_at + 4].copy_from_slice(&(length as u32).to_be_bytes());
-            found |= length > 0;
+            found |= length > 0 || code != error::NONE;
         }
     }
     Ok(found)

@@ -49,9 +49,16 @@ pub(super) struct Log {
     pub batches: Vec<(i64, Vec<u8>)>,
     /// (producer id, base sequence) -> base offset, for answering duplicates as Kafka does.
     sequences: HashMap<(i64, i32), i64>,
+    /// By producer id.
+    next_sequences: HashMap<i64, i32>,
 }
 
 impl Log {
+    /// Whether the batch would leave a gap in its producer's sequence numbers.
+    pub fn is_ahead(&self, p: &Produce<'_>) -> bool {
+        p.base_sequence > self.next_sequences.get(&p.producer_id).copied().unwrap_or(0)
+    }
+
     /// Returns the base offset to acknowledge.
     pub fn append(&mut self, p: &Produce<'_>, batch: &[u8], fault: Option<Fault>, number: u64) -> i64 {
         if p.producer_id >= 0
@@ -63,6 +70,7 @@ impl Log {
         self.end += i64::from(p.count);
         if p.producer_id >= 0 {
             self.sequences.insert((p.producer_id, p.base_sequence), base);
+            self.next_sequences.insert(p.producer_id, p.base_sequence.wrapping_add(p.count));
         }
         if batch.is_empty() {
             return base;

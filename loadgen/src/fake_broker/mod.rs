@@ -3,10 +3,11 @@
 //! It answers the requests of `run`, on a thread per connection, with the delays and faults that a [`Script`]
 //! asks for. As a sink it throws record bytes away inside the kernel (MSG_TRUNC), so that the load generator
 //! is what is measured. With `store` it keeps batches in memory, can be read back, and damages them on
-//! demand: the canaries of `--verify`. It checks nothing and persists nothing; it is no Kafka broker.
+//! demand: the canaries of `--verify`. It can pose as a cluster whose leaders change. It persists nothing; it is no Kafka broker.
 
 mod answer;
 mod log;
+mod topology;
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -20,8 +21,11 @@ use std::time::{Duration, Instant};
 
 use nix::sys::socket::{MsgFlags, recv};
 
+use crate::wire::error;
 use log::Log;
 pub use log::{Fault, FaultKind};
+pub use topology::Change;
+use topology::{State, Topology};
 
 /// Bytes of a request read before its kind is known; holds a Produce up to its batch for usual topic names.
 const HEAD_BYTES: usize = 192;
@@ -51,6 +55,10 @@ pub struct Script {
     pub creation: Duration,
     /// How long after its start Metadata knows no topics.
     pub start: Duration,
+    /// Brokers besides the first, on ports of their own.
+    pub peers: usize,
+    /// Each happens after the Produce request of its number is stored, and before that is answered.
+    pub changes: Vec<(u64, Change)>,
 }
 
 /// A running broker; dropping the handle stops it accepting.
@@ -65,7 +73,8 @@ type SharedLog = Arc<Mutex<Log>>;
 #[derive(Debug)]
 struct Shared {
     script: Script,
-    address: SocketAddr,
+    addresses: Vec<SocketAddr>,
+    topology: Mutex<Topology>,
     logs: Mutex<HashMap<(String, i32), SharedLog>>,
     started: Instant,
     first_produce: OnceLock<Instant>,
@@ -84,11 +93,15 @@ fn locked<T>(mutex: &Mutex<T>) -> std::sync::MutexGuard<'_, T> {
 
 impl FakeBroker {
     pub fn start(listen: SocketAddr, script: Script, cpu: Option<usize>) -> io::Result<Self> {
-        let listener = TcpListener::bind(listen)?;
-        let address = listener.local_addr()?;
+        let added = script.changes.iter().filter(|(_, change)| *change == Change::Add).count();
+        let others = std::iter::repeat_n(SocketAddr::new(listen.ip(), 0), script.peers + added);
+        let listeners =
+            [listen].into_iter().chain(others).map(TcpListener::bind).collect::<io::Result<Vec<_>>>()?;
+        let addresses = listeners.iter().map(TcpListener::local_addr).collect::<io::Result<Vec<_>>>()?;
         let shared = Arc::new(Shared {
+            topology: Mutex::new(Topology::new(&addresses, script.peers + 1, script.partitions as usize)),
             script,
-            address,
+            addresses,
             logs: Mutex::default(),
             started: Instant::now(),
             first_produce: OnceLock::new(),
@@ -99,9 +112,13 @@ impl FakeBroker {
             deleted: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
         });
-        let server = shared.clone();
-        thread::Builder::new().name("fake-broker".into()).spawn(move || accept(&listener, &server, cpu))?;
-        Ok(Self { address, shared })
+        for (broker, listener) in listeners.into_iter().enumerate() {
+            let server = shared.clone();
+            thread::Builder::new()
+                .name("fake-broker".into())
+                .spawn(move || accept(&listener, broker, &server, cpu))?;
+        }
+        Ok(Self { address: shared.addresses[0], shared })
     }
 
     /// Produce requests received so far.
@@ -123,12 +140,14 @@ impl FakeBroker {
 impl Drop for FakeBroker {
     fn drop(&mut self) {
         self.shared.stopped.store(true, Ordering::Release);
-        // Wakes the accept loop; if it cannot be reached it has ended already.
-        let _woken = TcpStream::connect(self.address);
+        for broker in (0..self.shared.addresses.len()).filter(|b| self.shared.state(*b) != State::Killed) {
+            // Wakes the accept loop; if it cannot be reached it has ended already.
+            let _woken = TcpStream::connect(self.shared.addresses[broker]);
+        }
     }
 }
 
-fn accept(listener: &TcpListener, shared: &Arc<Shared>, cpu: Option<usize>) {
+fn accept(listener: &TcpListener, broker: usize, shared: &Arc<Shared>, cpu: Option<usize>) {
     if let Some(cpu) = cpu {
         let mut set = nix::sched::CpuSet::new();
         let pinned =
@@ -138,20 +157,21 @@ fn accept(listener: &TcpListener, shared: &Arc<Shared>, cpu: Option<usize>) {
         }
     }
     for stream in listener.incoming() {
-        if shared.stopped.load(Ordering::Acquire) {
+        if shared.stopped.load(Ordering::Acquire) || shared.state(broker) == State::Killed {
             return;
         }
         let Ok(stream) = stream else { continue };
         let shared = shared.clone();
         thread::spawn(move || {
             // A client that goes away ends its thread, as it should.
-            let _gone = Session { stream, shared: &shared }.serve();
+            let _gone = Session { stream, broker, shared: &shared }.serve();
         });
     }
 }
 
 struct Session<'a> {
     stream: TcpStream,
+    broker: usize,
     shared: &'a Shared,
 }
 
@@ -168,6 +188,7 @@ impl Session<'_> {
             let mut frame = Vec::with_capacity(HEAD_BYTES);
             self.read_to(&mut frame, length.min(HEAD_BYTES))?;
             let received = Instant::now();
+            self.check_alive()?;
             let is_produce = frame.starts_with(&[0, 0]);
             if !is_produce || self.shared.script.store {
                 self.read_to(&mut frame, length)?;
@@ -175,12 +196,23 @@ impl Session<'_> {
             let reply = if is_produce {
                 self.produce(frame, length, received)?
             } else {
-                Some(answer::answer(self.shared, &frame).map_err(invalid)?)
+                Some(answer::answer(self.shared, self.broker, &frame).map_err(invalid)?)
             };
+            self.check_alive()?;
             if let Some(reply) = reply {
                 self.stream.write_all(&reply)?;
             }
         }
+    }
+
+    /// Ends the session of a broker that is gone: at once if it was killed, and when the client leaves if it is frozen.
+    fn check_alive(&mut self) -> io::Result<()> {
+        match self.shared.state(self.broker) {
+            State::Up => return Ok(()),
+            State::Frozen => drop(io::copy(&mut self.stream, &mut io::sink())?),
+            State::Absent | State::Killed => {}
+        }
+        Err(io::ErrorKind::ConnectionAborted.into())
     }
 
     /// Grows `frame` to `target` bytes, as they come.
@@ -206,7 +238,7 @@ impl Session<'_> {
         self.discard(length - frame.len())?;
         let number = self.shared.produced.fetch_add(1, Ordering::Relaxed);
         let batch = if self.shared.script.store { &frame[parsed.batch_at..] } else { &[] };
-        let base_offset = self.shared.append(&parsed, batch, number);
+        let outcome = self.shared.write(self.broker, &parsed, batch, number);
         let every = self.shared.script.drop_every;
         if every > 0 && number % every == every - 1 {
             return Err(io::ErrorKind::ConnectionAborted.into());
@@ -216,7 +248,7 @@ impl Session<'_> {
             let client = self.stream.peer_addr()?;
             locked(&self.shared.held).entry(client).or_default().push(received..Instant::now());
         }
-        Ok((parsed.acks != 0).then(|| answer::produced(&parsed, base_offset)))
+        Ok((parsed.acks != 0).then(|| answer::produced(&parsed, outcome)))
     }
 
     /// Drops bytes inside the kernel: TCP does not copy what MSG_TRUNC asks for (tcp(7)).
@@ -238,6 +270,31 @@ fn invalid(e: crate::wire::WireError) -> io::Error {
 }
 
 impl Shared {
+    fn state(&self, broker: usize) -> State {
+        if self.script.changes.is_empty() { State::Up } else { locked(&self.topology).state(broker) }
+    }
+
+    /// The base offset, or an error code. Leadership and sequence numbers are checked only in a script with changes.
+    fn write(&self, broker: usize, p: &answer::Produce<'_>, batch: &[u8], number: u64) -> Result<i64, i16> {
+        if self.script.changes.is_empty() {
+            return Ok(self.append(p, batch, number));
+        }
+        let mut topology = locked(&self.topology);
+        let outcome = match topology.write_error(broker, p.partition) {
+            error::NONE if locked(&self.log(p.topic, p.partition)).is_ahead(p) => {
+                Err(error::OUT_OF_ORDER_SEQUENCE_NUMBER)
+            }
+            error::NONE => Ok(self.append(p, batch, number)),
+            code => Err(code),
+        };
+        self.script
+            .changes
+            .iter()
+            .filter(|(at, _)| *at == number)
+            .for_each(|(_, change)| topology.apply(*change));
+        outcome
+    }
+
     fn log(&self, topic: &str, partition: i32) -> SharedLog {
         let mut logs = locked(&self.logs);
         if let Some(log) = logs.get(&(topic.to_string(), partition)) {

@@ -83,6 +83,8 @@ pub struct OverTime {
     pub max_us: Vec<f64>,
     /// Where another repeat begins.
     pub repeats_at: Vec<f64>,
+    /// Start and end of each time in which the load waited for a leader.
+    pub pauses: Vec<(f64, f64)>,
 }
 
 #[derive(Debug, Default, Serialize)]
@@ -203,7 +205,7 @@ impl PointData {
             is_open_loop: p.config["rate"].as_str().is_some_and(|r| r != "Max"),
             metrics: metrics.filter(|(_, v)| v.iter().any(|v| *v > 0.0)).collect(),
             latencies,
-            over_time: OverTime::of(&series),
+            over_time: OverTime { pauses: pauses(p, &series), ..OverTime::of(&series) },
             heat: Heat::of(&series),
             search: search::answer(&p.searches),
         })
@@ -237,6 +239,21 @@ fn series(p: &Point) -> (Vec<(f64, Interval)>, Vec<f64>) {
         base += length;
     }
     (out, begins)
+}
+
+/// On the axis of [`series`], without the parts that lie in a warm-up or a drain.
+fn pauses(p: &Point, (intervals, begins): &(Vec<(f64, Interval)>, Vec<f64>)) -> Vec<(f64, f64)> {
+    let ends = begins.iter().skip(1).copied().chain(intervals.last().map(|(at, i)| at + i.seconds));
+    let mut out = Vec::new();
+    for ((repeat, begin), end) in p.repeats.iter().zip(begins).zip(ends) {
+        for pause in repeat["pauses"]["list"].as_array().into_iter().flatten() {
+            let number = |field: &str| pause[field].as_f64().unwrap_or(0.0);
+            let from = begin + number("at_seconds");
+            out.push((from.max(*begin), (from + number("seconds")).min(end)));
+        }
+    }
+    out.retain(|(from, to)| from < to);
+    out
 }
 
 impl OverTime {

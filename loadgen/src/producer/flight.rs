@@ -3,11 +3,13 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::io;
 
 use tokio::sync::Notify;
 
 use crate::ledger::Acked;
 use crate::pace::Schedule;
+use crate::route::{Cause, Route};
 
 /// A batch as decided, so that it can be built again byte for byte.
 #[derive(Debug, Clone, Copy)]
@@ -25,31 +27,44 @@ pub struct Sent {
     pub batch: Decided,
     pub sent_ns: u64,
     pub correlation: i32,
+    /// Index into the route's links.
+    pub link: usize,
     pub bytes: usize,
 }
 
 #[derive(Default)]
 pub struct Flight {
-    /// In the order of their sending, which is that of their answers.
+    /// In the order of their sending, which on each link is that of their answers.
     pub queue: RefCell<VecDeque<Sent>>,
     /// Told whenever a slot became free or the connection broke.
     pub changed: Notify,
     /// When the newest slot became free, for telling our own slip from the broker's.
     pub freed_ns: Cell<u64>,
     pub sender_done: Cell<bool>,
-    pub broken: Cell<bool>,
     /// None in a closed loop.
     pub schedule: Cell<Option<Schedule>>,
     pub next_record: Cell<u64>,
-    /// Taken back from a broken connection, to go again first (idempotent only).
+    /// Taken back from a broken route, to go again first (idempotent only).
     pub resend: RefCell<VecDeque<Sent>>,
     /// Acknowledged in the transaction that is open.
     pub in_transaction: RefCell<Vec<Acked>>,
 }
 
 impl Flight {
-    /// Whether nothing more is sent on this connection, and everything is answered.
-    pub fn is_over(&self) -> bool {
-        self.sender_done.get() && self.queue.borrow().is_empty()
+    /// Whether nothing more is sent on this link, and everything is answered.
+    pub fn is_over(&self, link: usize) -> bool {
+        self.sender_done.get() && self.oldest(link).is_none()
+    }
+
+    /// The batch that the next response on `link` answers, and its position in the queue.
+    pub fn oldest(&self, link: usize) -> Option<(usize, Sent)> {
+        self.queue.borrow().iter().copied().enumerate().find(|(_, sent)| sent.link == link)
+    }
+
+    /// Ends the route because the connection of `link` failed at `now`.
+    pub fn disconnect(&self, route: &Route, link: usize, error: io::Error, now: u64) {
+        let since_ns = self.oldest(link).map_or(now, |(_, sent)| sent.sent_ns);
+        route.fail(Cause::Disconnected(error), &route.links[link].partitions, since_ns);
+        route.links[link].connection.close();
     }
 }

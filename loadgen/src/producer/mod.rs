@@ -1,12 +1,12 @@
-//! One producer: a connection to one leader, its batches in round robin over that leader's partitions.
+//! One producer: its batches in round robin over the partitions that one broker led at the start.
 //!
 //! Closed loop, a send starts as soon as an in-flight slot is free. Open loop, every record has a due time
 //! fixed beforehand; a batch goes when it is full or its oldest record has waited `linger`, and whatever
 //! holds it up (no slot, a stalled broker) counts into the latency of its records.
 //!
-//! Without idempotence nothing is ever sent twice: what was in flight when a connection broke is
-//! `unknown`. With it, the same batches go again in the same order, with the same sequence
-//! numbers, until each is acknowledged.
+//! Without idempotence nothing is ever sent twice: what was in flight when a connection broke or a
+//! leader changed is `unknown`. With it, the same batches go to the current leaders in the same order, with
+//! the same sequence numbers, until each is acknowledged.
 
 mod flight;
 mod latency;
@@ -16,17 +16,19 @@ mod transaction;
 
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+
+use futures_util::future::join_all;
 
 use crate::batch::{Builder, REQUEST_ROOM, Shape, Stamp};
-use crate::connection::Connection;
 use crate::ledger::{Acked, Transacted};
 use crate::pace::{Alarm, Schedule};
 use crate::payload::{Proved, Timed};
 use crate::plan::{Plan, ProducerId, Progress, Window};
+use crate::route::{Disruption, Route, Router};
 use crate::stats::Stats;
 use crate::wire::request::{self, ProduceHead};
 use flight::{Decided, Flight, Sent};
@@ -37,7 +39,6 @@ pub use transaction::Transactional;
 use transaction::Transactions;
 
 const REQUEST_TIMEOUT_MS: i32 = 30_000;
-const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 /// Smaller requests that are due together leave in one write, of at most [`GATHERED_BYTES_MAX`] and one more.
 const SMALL_REQUEST_BYTES: usize = 8 * 1024;
 const GATHERED_BYTES_MAX: usize = 64 * 1024;
@@ -49,7 +50,7 @@ pub struct Assignment {
     /// Number of this producer in the run, and how many there are.
     pub number: u32,
     pub of: u32,
-    /// Indices into [`Plan::placed`], all led by one broker.
+    /// Indices into [`Plan::placed`], all led by one broker at the start.
     pub partitions: Vec<u32>,
     pub worker: usize,
     pub stats: Rc<RefCell<Stats>>,
@@ -62,6 +63,10 @@ impl Assignment {
     fn progress(&self) -> &Progress {
         &self.plan.progress[self.worker]
     }
+
+    fn router(&self, partitions: &[u32]) -> Router {
+        Router::new(self.plan.clone(), self.stats.clone(), "producer", partitions)
+    }
 }
 
 /// The sending half, which also opens the connections.
@@ -72,6 +77,8 @@ pub struct Producer {
     buffer: Vec<u8>,
     /// Small requests that leave before the producer next waits for anything.
     gathered: Vec<u8>,
+    gathered_link: usize,
+    router: Rc<Router>,
     alarm: Alarm,
     cursor: usize,
     sequences: Vec<i32>,
@@ -108,6 +115,8 @@ impl Producer {
             id,
             buffer: builder.buffer(),
             gathered: Vec::new(),
+            gathered_link: 0,
+            router: Rc::new(assignment.router(&assignment.partitions)),
             builder,
             alarm,
             cursor: cursor % assignment.partitions.len(),
@@ -118,8 +127,8 @@ impl Producer {
         })
     }
 
-    pub fn address(&self) -> std::net::SocketAddr {
-        self.assignment.plan.placed[self.assignment.partitions[0] as usize].leader
+    pub async fn connect(&self) -> io::Result<Route> {
+        self.router.connect().await
     }
 
     /// A handle that outlives the producer's future, for settling what was still in flight when time ran out.
@@ -131,8 +140,8 @@ impl Producer {
         }
     }
 
-    /// Sends until the window ends and every answer is in. `first` is the connection opened before the start.
-    pub async fn run(mut self, first: Connection, window: &Window) -> io::Result<()> {
+    /// Sends until the window ends and every answer is in. `route` was opened before the start.
+    pub async fn run(mut self, mut route: Route, window: &Window) -> io::Result<()> {
         let traffic = &self.assignment.plan.traffic;
         let schedule = traffic.rate.records_per_second(traffic.record_bytes).map(|rate| {
             let (share, of) = (self.assignment.number as usize, self.assignment.of as usize);
@@ -140,66 +149,63 @@ impl Producer {
         });
         self.flight.schedule.set(schedule);
         self.alarm.until(window.traffic_start_ns).await?;
-        let mut connection = Some(first);
-        loop {
-            let session = match connection.take() {
-                Some(open) => self.session(open, window).await,
-                None => self.reopened(window).await,
-            };
-            match session {
-                Ok(()) => break,
-                Err(e) if e.kind() == io::ErrorKind::InvalidData => return Err(e),
-                Err(e) if !self.assignment.plan.traffic.may_reconnect() => return Err(e),
-                Err(_lost) => {}
-            }
-            let is_open = self.transactions.as_ref().is_some_and(Transactions::is_open);
-            if !is_open
-                && self.flight.resend.borrow().is_empty()
-                && self.assignment.plan.clock.now() >= window.end_ns()
-            {
-                break;
-            }
-            tokio::time::sleep(RECONNECT_PAUSE).await;
+        while let Some(disruption) = self.session(route, window).await? {
+            let Some(next) = self.router.reroute(disruption, || self.has_work(window)).await? else { break };
+            route = next;
+            // The pause is not this program's own slip.
+            self.flight.freed_ns.set(self.assignment.plan.clock.now());
         }
         Ok(())
     }
 
-    async fn reopened(&mut self, window: &Window) -> io::Result<()> {
-        let plan = &self.assignment.plan;
-        let connection = Connection::open(plan.traffic.driver, self.address(), &plan.access).await?;
-        self.assignment.stats.borrow_mut().reconnects += 1;
-        self.session(connection, window).await
+    fn has_work(&self, window: &Window) -> bool {
+        let next_ns = match self.flight.schedule.get() {
+            Some(schedule) => schedule.at(self.flight.next_record.get()),
+            None => self.assignment.plan.clock.now(),
+        };
+        next_ns < window.end_ns()
+            || !self.flight.resend.borrow().is_empty()
+            || self.transactions.as_ref().is_some_and(Transactions::is_open)
     }
 
-    /// Traffic over one connection; an error leaves the producer ready for the next.
-    async fn session(&mut self, connection: Connection, window: &Window) -> io::Result<()> {
-        let flight = self.flight.clone();
+    /// Traffic over one route, until the work is done or a disruption leaves the producer ready for the next route.
+    async fn session(&mut self, route: Route, window: &Window) -> io::Result<Option<Disruption>> {
+        let (assignment, flight, router) =
+            (self.assignment.clone(), self.flight.clone(), self.router.clone());
         flight.sender_done.set(false);
-        flight.broken.set(false);
-        let receiver = Receiver { assignment: self.assignment.clone(), flight: flight.clone() };
-        let receive = async {
-            let result = receiver.run(connection.frames()).await;
-            flight.broken.set(true);
-            flight.changed.notify_one();
-            connection.close();
-            result
+        let receiver = |link| Receiver {
+            assignment: &assignment,
+            flight: &flight,
+            router: &router,
+            route: &route,
+            link,
         };
+        let receive = join_all((0..route.links.len()).map(|link| receiver(link).run()));
         let send = async {
-            let result = self.send_all(&connection, window).await;
+            let result = self.send_all(&route, window).await;
+            self.flush(&route).await;
             flight.sender_done.set(true);
-            if result.is_err() || flight.queue.borrow().is_empty() {
-                connection.close();
-            }
+            let idle = (0..route.links.len()).filter(|link| result.is_err() || flight.is_over(*link));
+            idle.for_each(|link| route.links[link].connection.close());
             result
         };
-        let (received, sent) = tokio::join!(receive, send);
+        let (received, sent) = tokio::select! {
+            biased;
+            both = async { tokio::join!(receive, send) } => both,
+            never = router.watch(&route, || flight.queue.borrow().front().map(|s| s.sent_ns)) => match never {},
+        };
         let lost: Vec<Sent> = flight.queue.borrow_mut().drain(..).collect();
-        self.assignment.progress().settled_batches.fetch_add(lost.len() as u64, Ordering::Relaxed);
+        assignment.progress().settled_batches.fetch_add(lost.len() as u64, Ordering::Relaxed);
         self.take_back(lost);
-        received.and(sent)
+        received.into_iter().try_for_each(|result| result).and(sent)?;
+        if !route.is_broken() && assignment.plan.traffic.idempotent {
+            // Everything is acknowledged, even if this route had only a transaction left to end.
+            router.resume(assignment.plan.clock.now());
+        }
+        Ok(route.into_disruption())
     }
 
-    /// What was in flight on a connection that broke.
+    /// What was in flight on a route that broke.
     fn take_back(&mut self, lost: Vec<Sent>) {
         if self.assignment.plan.traffic.idempotent {
             for sent in lost.into_iter().rev() {
@@ -211,22 +217,27 @@ impl Producer {
         }
     }
 
-    async fn send_all(&mut self, connection: &Connection, window: &Window) -> io::Result<()> {
-        self.gathered.clear();
+    /// While it resends, one request is in flight. A new leader that rejected one batch and accepted the next would
+    /// otherwise store them out of order, if it knows no earlier sequence number of this producer.
+    fn in_flight_max(&self) -> usize {
+        let traffic = &self.assignment.plan.traffic;
+        if self.router.is_paused() { 1 } else { traffic.in_flight }
+    }
+
+    /// Sends until the work is done or the route is broken.
+    async fn send_all(&mut self, route: &Route, window: &Window) -> io::Result<()> {
         loop {
-            while self.flight.queue.borrow().len() >= self.assignment.plan.traffic.in_flight
-                && !self.flight.broken.get()
-            {
-                self.flush(connection).await?;
+            while self.flight.queue.borrow().len() >= self.in_flight_max() && !route.is_broken() {
+                self.flush(route).await;
                 self.flight.changed.notified().await;
             }
-            if self.flight.broken.get() {
-                return Err(io::ErrorKind::ConnectionReset.into());
+            if route.is_broken() {
+                return Ok(());
             }
             let again = self.flight.resend.borrow_mut().pop_front();
             if let Some(again) = again {
                 self.assignment.stats.borrow_mut().resent_batches += 1;
-                self.transmit(connection, again.batch, again.sent_ns).await?;
+                self.transmit(route, again.batch, again.sent_ns).await?;
                 continue;
             }
             if self
@@ -234,19 +245,20 @@ impl Producer {
                 .as_ref()
                 .is_some_and(|transactions| transactions.is_open() && transactions.is_full())
             {
-                self.end_transaction().await?;
+                self.end_transaction(route).await?;
+                continue;
             }
             let now = self.assignment.plan.clock.now();
             match self.decide(now, window.end_ns()) {
                 Next::Finished => {
-                    self.flush(connection).await?;
+                    self.flush(route).await;
                     if self.transactions.as_ref().is_some_and(Transactions::is_open) {
-                        self.end_transaction().await?;
+                        self.end_transaction(route).await?;
                     }
                     return Ok(());
                 }
                 Next::WaitUntil(due) => {
-                    self.flush(connection).await?;
+                    self.flush(route).await;
                     self.alarm.until(due).await?;
                 }
                 Next::Send(batch) => {
@@ -258,19 +270,19 @@ impl Producer {
                     self.flight.next_record.set(batch.first_record + u64::from(batch.count));
                     self.advance(&batch);
                     self.assignment.stats.borrow_mut().sent_records += u64::from(batch.count);
-                    self.transmit(connection, batch, now).await?;
+                    self.transmit(route, batch, now).await?;
                 }
             }
         }
     }
 
-    /// Once everything in it is acknowledged.
-    async fn end_transaction(&mut self) -> io::Result<()> {
-        while !self.flight.queue.borrow().is_empty() && !self.flight.broken.get() {
+    /// Once everything in it is acknowledged. On a broken route it stays open.
+    async fn end_transaction(&mut self, route: &Route) -> io::Result<()> {
+        while !self.flight.queue.borrow().is_empty() && !route.is_broken() {
             self.flight.changed.notified().await;
         }
-        if self.flight.broken.get() {
-            return Err(io::ErrorKind::ConnectionReset.into());
+        if route.is_broken() {
+            return Ok(());
         }
         match &mut self.transactions {
             Some(transactions) => transactions.end().await,
@@ -330,7 +342,7 @@ impl Producer {
         self.cursor = (self.cursor + 1) % self.assignment.partitions.len();
     }
 
-    async fn transmit(&mut self, connection: &Connection, batch: Decided, sent_ns: u64) -> io::Result<()> {
+    async fn transmit(&mut self, route: &Route, batch: Decided, sent_ns: u64) -> io::Result<()> {
         let plan = self.assignment.plan.clone();
         let bytes = self.builder.write(&self.stamp(&batch), &mut self.buffer)?;
         self.correlation = self.correlation.wrapping_add(1);
@@ -348,27 +360,31 @@ impl Producer {
         );
         let from = REQUEST_ROOM - head.len();
         self.buffer[from..REQUEST_ROOM].copy_from_slice(&head);
-        let sent = Sent { batch, sent_ns, correlation: self.correlation, bytes };
+        let link = route.link_of[batch.target];
+        let sent = Sent { batch, sent_ns, correlation: self.correlation, link, bytes };
         if plan.traffic.acks != 0 {
             self.flight.queue.borrow_mut().push_back(sent);
         }
         self.assignment.progress().sent_batches.fetch_add(1, Ordering::Relaxed);
         let request = from..REQUEST_ROOM + bytes;
-        if self.may_gather(request.len()) {
-            self.gathered.extend_from_slice(&self.buffer[request]);
-            return if self.gathered.len() < GATHERED_BYTES_MAX {
-                Ok(())
-            } else {
-                self.flush(connection).await
-            };
+        let may_gather = self.may_gather(request.len());
+        if !may_gather || link != self.gathered_link {
+            self.flush(route).await;
         }
-        self.flush(connection).await?;
-        let (result, buffer) = connection.send(std::mem::take(&mut self.buffer), request).await;
-        self.buffer = buffer;
-        result?;
-        if plan.traffic.acks == 0 {
+        if may_gather {
+            self.gathered_link = link;
+            self.gathered.extend_from_slice(&self.buffer[request]);
+            if self.gathered.len() >= GATHERED_BYTES_MAX {
+                self.flush(route).await;
+            }
+            return Ok(());
+        }
+        let buffer = std::mem::take(&mut self.buffer);
+        self.buffer = self.write(route, link, buffer, request).await;
+        if plan.traffic.acks == 0 && !route.is_broken() {
             let now = plan.clock.now();
             record_ack(&self.assignment, &sent, self.flight.schedule.get().as_ref(), now);
+            self.router.resume(now);
         }
         Ok(())
     }
@@ -383,15 +399,22 @@ impl Producer {
             && self.transactions.is_none()
     }
 
-    async fn flush(&mut self, connection: &Connection) -> io::Result<()> {
+    async fn flush(&mut self, route: &Route) {
         if self.gathered.is_empty() {
-            return Ok(());
+            return;
         }
-        let all = 0..self.gathered.len();
-        let (result, buffer) = connection.send(std::mem::take(&mut self.gathered), all).await;
-        self.gathered = buffer;
+        let (all, buffer) = (0..self.gathered.len(), std::mem::take(&mut self.gathered));
+        self.gathered = self.write(route, self.gathered_link, buffer, all).await;
         self.gathered.clear();
-        result
+    }
+
+    /// Returns the buffer. A failure breaks the route.
+    async fn write(&self, route: &Route, link: usize, buffer: Vec<u8>, range: Range<usize>) -> Vec<u8> {
+        let (result, buffer) = route.links[link].connection.send(buffer, range).await;
+        if let Err(error) = result {
+            self.flight.disconnect(route, link, error, self.assignment.plan.clock.now());
+        }
+        buffer
     }
 
     fn stamp(&self, batch: &Decided) -> Stamp {

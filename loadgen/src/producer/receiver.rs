@@ -1,14 +1,14 @@
 //! The receiving half: matches answers to what was sent, in order.
 
 use std::io;
-use std::rc::Rc;
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::Ordering;
 
 use super::Assignment;
 use super::flight::{Flight, Sent};
 use super::latency::record_ack;
-use crate::connection::Frames;
 use crate::ledger::Acked;
+use crate::route::{Cause, Route, Router};
 use crate::wire::response;
 use crate::wire::{WireError, error};
 
@@ -35,35 +35,56 @@ fn is_retriable(code: i16) -> bool {
 }
 
 /// Of one connection; the next one has a receiver of its own.
-pub struct Receiver {
-    pub assignment: Assignment,
-    pub flight: Rc<Flight>,
+pub struct Receiver<'a> {
+    pub assignment: &'a Assignment,
+    pub flight: &'a Flight,
+    pub router: &'a Router,
+    pub route: &'a Route,
+    pub link: usize,
 }
 
-impl Receiver {
-    /// Takes answers until the sender is done and has them all. After an [`io::ErrorKind::InvalidData`]
-    /// another connection would not help.
-    pub async fn run(&self, mut frames: Frames) -> io::Result<()> {
+impl Receiver<'_> {
+    /// Takes answers until the sender is done and has them all, or the link fails, which ends the route. After an
+    /// error another route would not help.
+    pub async fn run(self) -> io::Result<()> {
+        let result = self.receive().await;
+        if result.is_err() {
+            self.disconnect(io::ErrorKind::ConnectionAborted.into());
+        }
+        self.route.links[self.link].connection.close();
+        self.flight.changed.notify_one();
+        result
+    }
+
+    async fn receive(&self) -> io::Result<()> {
+        let mut frames = self.route.links[self.link].connection.frames();
         let mut fresh = Vec::new();
-        while !self.flight.is_over() {
-            let Some(frame) = frames.next().await? else {
+        while !self.flight.is_over(self.link) {
+            let frame = match frames.next().await {
+                Ok(Some(frame)) => frame,
                 // The sender closes the connection once it is done, and that may have been meanwhile.
-                return if self.flight.is_over() {
-                    Ok(())
-                } else {
-                    Err(io::ErrorKind::ConnectionReset.into())
-                };
+                Ok(None) if self.flight.is_over(self.link) => break,
+                ended => {
+                    self.disconnect(ended.err().unwrap_or_else(|| io::ErrorKind::ConnectionReset.into()));
+                    break;
+                }
             };
             let now = self.assignment.plan.clock.now();
             let outcome = self.answer(frame, now, &mut fresh);
-            if outcome.is_err() || !frames.has_buffered() {
+            if !matches!(outcome, Ok(Continue(()))) || !frames.has_buffered() {
                 self.keep(&mut fresh)?;
             }
-            outcome?;
+            if outcome?.is_break() {
+                break;
+            }
             self.flight.freed_ns.set(now);
             self.flight.changed.notify_one();
         }
-        Ok(())
+        self.keep(&mut fresh)
+    }
+
+    fn disconnect(&self, error: io::Error) {
+        self.flight.disconnect(self.route, self.link, error, self.assignment.plan.clock.now());
     }
 
     /// Hands acknowledgements to the ledger before any later one is waited for.
@@ -83,37 +104,54 @@ impl Receiver {
         Ok(())
     }
 
-    fn answer(&self, frame: &[u8], now: u64, fresh: &mut Vec<Acked>) -> io::Result<()> {
+    /// Breaks if this batch and all later ones of the link are to be sent again.
+    fn answer(&self, frame: &[u8], now: u64, fresh: &mut Vec<Acked>) -> io::Result<ControlFlow<()>> {
         let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
         let unreadable = |e: WireError| invalid(format!("Produce response: {e}"));
         let (correlation, mut d) = response::correlation(frame).map_err(unreadable)?;
         let ack = response::produce(&mut d).map_err(unreadable)?;
-        let front = self.flight.queue.borrow().front().copied();
-        let Some(sent) = front.filter(|s| s.correlation == correlation) else {
+        let oldest = self.flight.oldest(self.link);
+        let Some((position, sent)) = oldest.filter(|(_, s)| s.correlation == correlation) else {
             return Err(invalid(format!(
                 "unexpected correlation id {correlation}: the broker sent a response out of order or without a request"
             )));
         };
         let idempotent = self.assignment.plan.traffic.idempotent;
         if idempotent && is_retriable(ack.error) {
-            return Err(io::Error::other(format!("retriable error: {}", error::name(ack.error))));
+            self.end_route(&sent, ack.error);
+            return Ok(Break(()));
         }
-        self.flight.queue.borrow_mut().pop_front();
+        self.flight.queue.borrow_mut().remove(position);
         if ack.error == 0 || (idempotent && ack.error == error::DUPLICATE_SEQUENCE_NUMBER) {
             let offset = if ack.error == 0 { ack.base_offset } else { -1 };
             self.acknowledge(&sent, offset, now, fresh);
-            return Ok(());
+            return Ok(Continue(()));
+        }
+        if !idempotent && error::is_leader_change(ack.error) {
+            // The old leader may have appended the batch, and the new one may have replicated it.
+            self.assignment.stats.borrow_mut().unknown_records += u64::from(sent.batch.count);
+            self.assignment.progress().settled_batches.fetch_add(1, Ordering::Relaxed);
+            self.end_route(&sent, ack.error);
+            return Ok(Continue(()));
         }
         self.refuse(&sent, ack.error);
         if idempotent {
             let name = error::name(ack.error);
             return Err(invalid(format!("idempotent batch rejected: {name} ({})", ack.error)));
         }
-        Ok(())
+        Ok(Continue(()))
+    }
+
+    fn end_route(&self, sent: &Sent, code: i16) {
+        let partition = self.assignment.partitions[sent.batch.target];
+        self.route.fail(Cause::Refused(code), &[partition], sent.sent_ns);
     }
 
     fn acknowledge(&self, sent: &Sent, base_offset: i64, now: u64, fresh: &mut Vec<Acked>) {
-        record_ack(&self.assignment, sent, self.flight.schedule.get().as_ref(), now);
+        record_ack(self.assignment, sent, self.flight.schedule.get().as_ref(), now);
+        if self.router.is_paused() && self.flight.resend.borrow().is_empty() && !self.route.is_broken() {
+            self.router.resume(now);
+        }
         if self.assignment.plan.traffic.proved {
             fresh.push(Acked {
                 producer: self.assignment.number,
@@ -126,6 +164,7 @@ impl Receiver {
     }
 
     fn refuse(&self, sent: &Sent, code: i16) {
+        self.route.suspect();
         let count = u64::from(sent.batch.count);
         *self.assignment.stats.borrow_mut().produce_errors.entry(code).or_default() += count;
         let live = self.assignment.progress();

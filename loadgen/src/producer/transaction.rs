@@ -14,6 +14,7 @@ use super::flight::Flight;
 use crate::connection::{Connection, Frames};
 use crate::ledger::Transacted;
 use crate::plan::ProducerId;
+use crate::route::{Cause, Disruption, Router};
 use crate::wire::request::{self, Member};
 use crate::wire::{error, response};
 
@@ -32,6 +33,8 @@ pub struct Transactions {
     transactional: Transactional,
     producer: ProducerId,
     connection: Option<(Connection, Frames)>,
+    /// Records the pauses in which the coordinator moves.
+    router: Router,
     correlation: i32,
     /// Number of the present one.
     number: u64,
@@ -44,6 +47,7 @@ impl Transactions {
     pub fn new(assignment: Assignment, flight: Rc<Flight>, producer: ProducerId) -> Option<Transactions> {
         let transactional = assignment.plan.transactional.get(assignment.number as usize)?.clone();
         Some(Transactions {
+            router: assignment.router(&[]),
             assignment,
             flight,
             transactional,
@@ -142,6 +146,7 @@ impl Transactions {
         loop {
             self.correlation = self.correlation.wrapping_add(1);
             let bytes = request(self, self.correlation);
+            let since_ns = self.assignment.plan.clock.now();
             let code = match self.ask_once(bytes, adds_partitions).await {
                 Ok(code) => code,
                 Err(e) if e.kind() == io::ErrorKind::InvalidData => return Err(e),
@@ -151,18 +156,35 @@ impl Transactions {
                 }
             };
             match code {
-                error::NONE => return Ok(()),
+                error::NONE => {
+                    self.router.resume(self.assignment.plan.clock.now());
+                    return Ok(());
+                }
+                error::COORDINATOR_NOT_AVAILABLE | error::NOT_COORDINATOR | error::NETWORK_EXCEPTION => {
+                    self.router.pause(&Disruption {
+                        cause: Cause::Refused(code),
+                        partitions: Vec::new(),
+                        since_ns,
+                    });
+                    self.follow_coordinator().await;
+                }
                 error::COORDINATOR_LOAD_IN_PROGRESS
-                | error::COORDINATOR_NOT_AVAILABLE
-                | error::NOT_COORDINATOR
                 | error::CONCURRENT_TRANSACTIONS
-                | error::UNKNOWN_TOPIC_OR_PARTITION
-                | error::NETWORK_EXCEPTION => tokio::time::sleep(PAUSE).await,
+                | error::UNKNOWN_TOPIC_OR_PARTITION => tokio::time::sleep(PAUSE).await,
                 code => {
                     let text = format!("transaction request failed: {} ({code})", error::name(code));
                     return Err(io::Error::new(io::ErrorKind::InvalidData, text));
                 }
             }
+        }
+    }
+
+    async fn follow_coordinator(&mut self) {
+        tokio::time::sleep(PAUSE).await;
+        let found = self.assignment.plan.leaders.coordinator(&self.transactional.id).await;
+        if let Some(coordinator) = found.filter(|found| *found != self.transactional.coordinator) {
+            self.transactional.coordinator = coordinator;
+            self.connection = None;
         }
     }
 

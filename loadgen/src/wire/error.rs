@@ -14,6 +14,20 @@ macro_rules! codes {
     };
 }
 
+/// Whether the broker says that it does not lead the partition, so that fresh metadata may help.
+pub fn is_leader_change(code: i16) -> bool {
+    matches!(
+        code,
+        UNKNOWN_TOPIC_OR_PARTITION
+            | LEADER_NOT_AVAILABLE
+            | NOT_LEADER_OR_FOLLOWER
+            | REPLICA_NOT_AVAILABLE
+            | FENCED_LEADER_EPOCH
+            | UNKNOWN_LEADER_EPOCH
+            | OFFSET_NOT_AVAILABLE
+    )
+}
+
 codes! {
     -1 UNKNOWN_SERVER_ERROR
     0 NONE

@@ -4,6 +4,7 @@
 #![allow(clippy::unwrap_used)]
 
 mod driver;
+mod failover;
 mod output;
 mod pauses;
 mod preparation;

@@ -1,24 +1,21 @@
-//! One consumer: a connection to one leader that reads its share of the partitions
-//! there, each by one consumer only.
+//! Reads the partitions of one consumer that one broker leads, over one connection.
 //!
 //! Uses a fetch session (KIP-227), so that a request names only the partitions that moved; a broker
 //! that grants none gets full requests. Records are not unpacked, except packed ones for their
 //! time, and all of them in a proof.
 
-use std::cell::RefCell;
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
-use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use crate::audit::Seen;
+use super::Share;
 use crate::connection::{Connection, Frames};
 use crate::log_reader::{BatchError, BatchView, Checks, batches};
 use crate::payload::{self, ProofError};
-use crate::plan::{Plan, Progress, Window};
-use crate::stats::Stats;
+use crate::plan::Window;
+use crate::route::{Cause, Route, Router};
 use crate::wire::request::{self, FetchHead};
 use crate::wire::response::{self, Fetched};
 use crate::wire::{WireError, error};
@@ -26,22 +23,6 @@ use crate::wire::{WireError, error};
 /// How long a broker may hold a request that has nothing to return; also how fast a consumer notices the end.
 const MAX_WAIT_MS: i32 = 100;
 const PAUSE: Duration = Duration::from_millis(50);
-
-/// What the worker hands to each of its consumers.
-pub struct Share {
-    pub plan: Arc<Plan>,
-    /// Indices into [`Plan::placed`], all led by one broker.
-    pub partitions: Vec<u32>,
-    pub worker: usize,
-    pub stats: Rc<RefCell<Stats>>,
-    pub seen: Rc<RefCell<Seen>>,
-}
-
-impl Share {
-    fn progress(&self) -> &Progress {
-        &self.plan.progress[self.worker]
-    }
-}
 
 /// The aborted transactions of one response, which the reader has to leave out by itself.
 struct Aborted {
@@ -81,8 +62,11 @@ struct Position {
     is_stale: bool,
 }
 
-pub struct Consumer {
-    share: Share,
+pub struct Fetcher<'a> {
+    share: &'a Share,
+    route: &'a Route,
+    /// When the request that is in flight was sent.
+    requested_ns: &'a Cell<Option<u64>>,
     positions: Vec<Position>,
     /// (topic index, partition number) -> index into `positions`.
     by_partition: HashMap<(usize, i32), usize>,
@@ -92,13 +76,16 @@ pub struct Consumer {
     correlation: i32,
 }
 
-impl Consumer {
-    pub fn new(share: Share) -> Self {
-        let position = |&index: &u32| {
-            let offset = share.plan.begin[index as usize];
-            Position { index, offset, high_watermark: offset, is_stale: true }
-        };
-        let positions: Vec<Position> = share.partitions.iter().map(position).collect();
+impl<'a> Fetcher<'a> {
+    /// `offsets` holds the index into the run's partitions, and the offset to read next, of each partition.
+    pub fn new(
+        share: &'a Share,
+        route: &'a Route,
+        requested_ns: &'a Cell<Option<u64>>,
+        offsets: impl Iterator<Item = (u32, i64)>,
+    ) -> Self {
+        let position = |(index, offset)| Position { index, offset, high_watermark: offset, is_stale: true };
+        let positions: Vec<Position> = offsets.map(position).collect();
         let placed = |i: u32| &share.plan.placed[i as usize];
         let by_partition = positions
             .iter()
@@ -106,73 +93,59 @@ impl Consumer {
             .map(|(at, p)| ((placed(p.index).topic, placed(p.index).partition), at))
             .collect();
         let by_topic = share.plan.topics.iter().cloned().enumerate().map(|(i, name)| (name, i)).collect();
-        Self { positions, by_partition, by_topic, session_id: 0, session_epoch: 0, correlation: 0, share }
-    }
-
-    pub fn address(&self) -> std::net::SocketAddr {
-        self.share.plan.placed[self.share.partitions[0] as usize].leader
-    }
-
-    pub async fn run(mut self, first: Connection, window: &Window) -> io::Result<()> {
-        let mut connection = Some(first);
-        loop {
-            let session = match connection.take() {
-                Some(open) => self.session(open, window).await,
-                None => match Connection::open(
-                    self.share.plan.traffic.driver,
-                    self.address(),
-                    &self.share.plan.access,
-                )
-                .await
-                {
-                    Ok(open) => self.session(open, window).await,
-                    Err(e) => Err(e),
-                },
-            };
-            match session {
-                Ok(()) => return Ok(()),
-                Err(e) if e.kind() == io::ErrorKind::InvalidData => return Err(e),
-                Err(e) if !self.share.plan.traffic.may_reconnect() => {
-                    return Err(e);
-                }
-                Err(_lost) if self.is_finished(window) => return Ok(()),
-                Err(_lost) => self.share.stats.borrow_mut().reconnects += 1,
-            }
-            tokio::time::sleep(PAUSE).await;
+        Self {
+            positions,
+            by_partition,
+            by_topic,
+            session_id: 0,
+            session_epoch: 0,
+            correlation: 0,
+            share,
+            route,
+            requested_ns,
         }
     }
 
-    async fn session(&mut self, connection: Connection, window: &Window) -> io::Result<()> {
-        self.forget_session();
+    pub fn offsets(&self) -> impl Iterator<Item = (u32, i64)> {
+        self.positions.iter().map(|p| (p.index, p.offset))
+    }
+
+    /// Reads until it is finished or the route is broken.
+    pub async fn run(&mut self, connection: &Connection, router: &Router, window: &Window) {
         let mut frames = connection.frames();
-        while !self.is_finished(window) {
-            let request = self.request();
-            let length = request.len();
-            connection.send(request, 0..length).await.0?;
-            if self.receive(&mut frames, window).await? {
-                tokio::time::sleep(PAUSE).await;
+        while !self.route.is_broken() && !self.share.is_finished(window, self.offsets()) {
+            let since_ns = self.share.plan.clock.now();
+            self.requested_ns.set(Some(since_ns));
+            let outcome = self.fetch(connection, &mut frames, window).await;
+            self.requested_ns.set(None);
+            match outcome {
+                Err(error) => {
+                    let partitions: Vec<u32> = self.positions.iter().map(|p| p.index).collect();
+                    self.route.fail(Cause::Disconnected(error), &partitions, since_ns);
+                }
+                Ok(_) if self.route.is_broken() => {}
+                Ok(true) => tokio::time::sleep(PAUSE).await,
+                Ok(false) => router.resume(self.share.plan.clock.now()),
             }
         }
         connection.close();
-        Ok(())
+    }
+
+    async fn fetch(
+        &mut self,
+        connection: &Connection,
+        frames: &mut Frames,
+        window: &Window,
+    ) -> io::Result<bool> {
+        let request = self.request();
+        let length = request.len();
+        connection.send(request, 0..length).await.0?;
+        self.receive(frames, window).await
     }
 
     fn forget_session(&mut self) {
         (self.session_id, self.session_epoch) = (0, 0);
         self.positions.iter_mut().for_each(|p| p.is_stale = true);
-    }
-
-    /// With producers in the run: everything they had acknowledged has been read.
-    /// Without, or replaying: time is up.
-    fn is_finished(&self, window: &Window) -> bool {
-        let time_is_up = self.share.plan.clock.now() >= window.end_ns();
-        if self.share.plan.traffic.replay {
-            return time_is_up;
-        }
-        match self.share.plan.targets.get() {
-            Some(targets) => self.positions.iter().all(|p| p.offset >= targets[p.index as usize]),
-            None => self.share.plan.traffic.producers == 0 && time_is_up,
-        }
     }
 
     fn request(&mut self) -> Vec<u8> {
@@ -229,6 +202,7 @@ impl Consumer {
     }
 
     fn note_error(&self, code: i16) {
+        self.route.suspect();
         *self.share.stats.borrow_mut().fetch_errors.entry(code).or_default() += 1;
         self.share.progress().errors.fetch_add(1, Ordering::Relaxed);
     }
@@ -239,6 +213,11 @@ impl Consumer {
             self.note_error(error::UNKNOWN_TOPIC_OR_PARTITION);
             return true;
         };
+        if error::is_leader_change(f.error) {
+            let since_ns = self.requested_ns.get().unwrap_or(now);
+            self.route.fail(Cause::Refused(f.error), &[self.positions[at].index], since_ns);
+            return true;
+        }
         if f.error != 0 {
             self.note_error(f.error);
             self.positions[at].is_stale = true;

@@ -1,0 +1,100 @@
+//! One consumer: it reads its share of the partitions, each by one consumer only, with a [`fetcher`] for each broker
+//! that leads any of them. After a leader change it continues at the offsets that it had reached.
+
+mod fetcher;
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::io;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures_util::future::join_all;
+
+use crate::audit::Seen;
+use crate::plan::{Plan, Progress, Window};
+use crate::route::{Disruption, Route, Router};
+use crate::stats::Stats;
+use fetcher::Fetcher;
+
+/// What the worker hands to each of its consumers.
+pub struct Share {
+    pub plan: Arc<Plan>,
+    /// Indices into [`Plan::placed`], all led by one broker at the start.
+    pub partitions: Vec<u32>,
+    pub worker: usize,
+    pub stats: Rc<RefCell<Stats>>,
+    pub seen: Rc<RefCell<Seen>>,
+}
+
+impl Share {
+    fn progress(&self) -> &Progress {
+        &self.plan.progress[self.worker]
+    }
+
+    /// With producers in the run: everything they had acknowledged has been read.
+    /// Without, or replaying: time is up.
+    fn is_finished(&self, window: &Window, mut offsets: impl Iterator<Item = (u32, i64)>) -> bool {
+        let time_is_up = self.plan.clock.now() >= window.end_ns();
+        if self.plan.traffic.replay {
+            return time_is_up;
+        }
+        match self.plan.targets.get() {
+            Some(targets) => offsets.all(|(index, offset)| offset >= targets[index as usize]),
+            None => self.plan.traffic.producers == 0 && time_is_up,
+        }
+    }
+}
+
+pub struct Consumer {
+    share: Share,
+    router: Router,
+    /// The next offset to read, by index into [`Plan::placed`].
+    offsets: HashMap<u32, i64>,
+}
+
+impl Consumer {
+    pub fn new(share: Share) -> Self {
+        let router = Router::new(share.plan.clone(), share.stats.clone(), "consumer", &share.partitions);
+        let offsets =
+            share.partitions.iter().map(|&index| (index, share.plan.begin[index as usize])).collect();
+        Self { share, router, offsets }
+    }
+
+    pub async fn connect(&self) -> io::Result<Route> {
+        self.router.connect().await
+    }
+
+    /// `route` was opened before the start.
+    pub async fn run(mut self, mut route: Route, window: &Window) -> io::Result<()> {
+        while let Some(disruption) = self.session(route, window).await {
+            let has_work = || !self.share.is_finished(window, self.offsets.iter().map(|(i, o)| (*i, *o)));
+            let Some(next) = self.router.reroute(disruption, has_work).await? else { break };
+            route = next;
+        }
+        let plan = &self.share.plan;
+        if plan.targets.get().is_some() && !plan.traffic.replay {
+            // It has read everything, so it waits for no leader.
+            self.router.resume(plan.clock.now());
+        }
+        Ok(())
+    }
+
+    async fn session(&mut self, route: Route, window: &Window) -> Option<Disruption> {
+        let requests = vec![Cell::new(None); route.links.len()];
+        let mut fetchers = Vec::new();
+        for (link, requested_ns) in route.links.iter().zip(&requests) {
+            let offsets = link.partitions.iter().map(|index| (*index, self.offsets[index]));
+            fetchers.push(Fetcher::new(&self.share, &route, requested_ns, offsets));
+        }
+        let links = fetchers.iter_mut().zip(&route.links);
+        let read = join_all(links.map(|(fetcher, link)| fetcher.run(&link.connection, &self.router, window)));
+        tokio::select! {
+            biased;
+            _ = read => {}
+            never = self.router.watch(&route, || requests.iter().filter_map(Cell::get).min()) => match never {},
+        }
+        self.offsets.extend(fetchers.iter().flat_map(Fetcher::offsets));
+        route.into_disruption()
+    }
+}

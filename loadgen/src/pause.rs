@@ -1,0 +1,175 @@
+//! Times in which producers or consumers waited for a leader.
+//!
+//! Each lane records its own [`Stop`]s. One failover stops many lanes, so those that overlap are reported as one [`Pause`].
+
+use std::collections::BTreeSet;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// Stops that are closer than this are one pause.
+const GAP_NS: u64 = 100_000_000;
+/// Partitions that a line of text names.
+const NAMES_MAX: usize = 4;
+
+/// From a lane's first request that failed to the response after which it had nothing left to retry.
+#[derive(Debug, Clone, Default)]
+pub struct Stop {
+    pub start_ns: u64,
+    /// `None` if the run ended first.
+    pub end_ns: Option<u64>,
+    pub client: &'static str,
+    pub causes: BTreeSet<&'static str>,
+    /// Indices of the partitions that failed, and of those that got another leader.
+    pub partitions: BTreeSet<u32>,
+    pub moved: BTreeSet<u32>,
+    pub last_error: String,
+}
+
+impl Stop {
+    pub fn new(client: &'static str, start_ns: u64) -> Self {
+        Self { start_ns, client, ..Self::default() }
+    }
+}
+
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct Pause {
+    /// From the start of the measurement; negative in the warm-up.
+    pub at_seconds: f64,
+    pub seconds: f64,
+    pub clients: BTreeSet<&'static str>,
+    pub causes: BTreeSet<&'static str>,
+    pub partitions: BTreeSet<String>,
+    /// Those of `partitions` that got another leader.
+    pub moved_partitions: BTreeSet<String>,
+    /// The last error of a client that did not resume before the run ended.
+    pub unresolved: Option<String>,
+}
+
+impl Pause {
+    fn add(&mut self, stop: &Stop, name: impl Fn(&u32) -> String) {
+        self.clients.insert(stop.client);
+        self.causes.extend(&stop.causes);
+        self.partitions.extend(stop.partitions.union(&stop.moved).map(&name));
+        self.moved_partitions.extend(stop.moved.iter().map(&name));
+        if stop.end_ns.is_none() {
+            self.unresolved = Some(stop.last_error.clone());
+        }
+    }
+
+    /// One line for the table.
+    pub fn describe(&self) -> String {
+        let mut names: Vec<String> = self.partitions.iter().take(NAMES_MAX).cloned().collect();
+        if self.partitions.len() > NAMES_MAX {
+            names.push(format!("{} more", self.partitions.len() - NAMES_MAX));
+        }
+        let subject = if names.is_empty() { "transaction coordinator".to_string() } else { names.join(", ") };
+        let causes = Vec::from_iter(self.causes.iter().copied()).join(", ");
+        format!("{:.2} s from {:.2} s: {subject} ({causes})", self.seconds, self.at_seconds)
+    }
+}
+
+/// The pauses of a measurement, in order of time.
+#[derive(Debug, Clone, Default)]
+pub struct Pauses(pub Vec<Pause>);
+
+impl Pauses {
+    /// `run_ns` reaches from the start of the measurement to the end of the drain. `name` names a partition.
+    pub fn of(stops: &[Stop], run_ns: std::ops::Range<u64>, name: impl Fn(&u32) -> String) -> Self {
+        let mut stops: Vec<&Stop> = stops.iter().collect();
+        stops.sort_by_key(|stop| stop.start_ns);
+        let seconds = |ns: u64| (ns as f64 - run_ns.start as f64) / 1e9;
+        let (mut pauses, mut end_ns) = (Vec::<Pause>::new(), 0);
+        for stop in stops {
+            if pauses.is_empty() || stop.start_ns > end_ns + GAP_NS {
+                pauses.push(Pause { at_seconds: seconds(stop.start_ns), ..Pause::default() });
+            }
+            end_ns = end_ns.max(stop.end_ns.unwrap_or(run_ns.end));
+            if let Some(pause) = pauses.last_mut() {
+                pause.seconds = seconds(end_ns) - pause.at_seconds;
+                pause.add(stop, &name);
+            }
+        }
+        Self(pauses)
+    }
+
+    pub fn longest_seconds(&self) -> f64 {
+        self.0.iter().map(|pause| pause.seconds).fold(0.0, f64::max)
+    }
+
+    pub fn total_seconds(&self) -> f64 {
+        self.0.iter().fold(0.0, |sum, pause| sum + pause.seconds)
+    }
+
+    pub fn unresolved(&self) -> Option<&str> {
+        self.0.iter().find_map(|pause| pause.unresolved.as_deref())
+    }
+
+    fn distinct(&self, partitions: impl Fn(&Pause) -> &BTreeSet<String>) -> usize {
+        self.0.iter().flat_map(partitions).collect::<BTreeSet<_>>().len()
+    }
+
+    pub fn json(&self) -> Value {
+        json!({
+            "count": self.0.len(), "longest_seconds": self.longest_seconds(), "total_seconds": self.total_seconds(),
+            "partitions": self.distinct(|p| &p.partitions), "moved_partitions": self.distinct(|p| &p.moved_partitions),
+            "list": self.0,
+        })
+    }
+
+    pub fn warnings(&self) -> Vec<String> {
+        if self.0.is_empty() {
+            return Vec::new();
+        }
+        let reason = match self.distinct(|p| &p.moved_partitions) {
+            0 => "to retry, without a leader change".to_string(),
+            moved => format!("for a leader change of {}", counted(moved, "partition")),
+        };
+        let mut out = vec![format!(
+            "the load paused {} {reason}; the longest pause took {:.2} s, and rates and latencies include it",
+            counted(self.0.len(), "time"),
+            self.longest_seconds()
+        )];
+        out.extend(
+            self.unresolved().map(|error| format!("the load did not resume before the run ended: {error}")),
+        );
+        out
+    }
+}
+
+fn counted(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+
+    fn stop(client: &'static str, start: u64, end: Option<u64>, moved: u32) -> Stop {
+        let end_ns = end.map(|end| end * SECOND);
+        Stop {
+            end_ns,
+            moved: [moved].into(),
+            last_error: "no leader".into(),
+            ..Stop::new(client, start * SECOND)
+        }
+    }
+
+    #[test]
+    fn stops_that_overlap_are_one_pause_and_an_open_one_lasts_to_the_end() {
+        let stops =
+            [stop("consumer", 3, Some(6), 1), stop("producer", 9, None, 0), stop("producer", 1, Some(4), 0)];
+        let pauses = Pauses::of(&stops, 2 * SECOND..12 * SECOND, |index| format!("t-{index}"));
+        let found: Vec<_> = pauses.0.iter().map(|p| (p.at_seconds, p.seconds, p.clients.len())).collect();
+        assert_eq!(found, [(-1.0, 5.0, 2), (7.0, 3.0, 1)]);
+        let warnings = pauses.warnings();
+        assert!(
+            warnings[0]
+                .contains("2 times for a leader change of 2 partitions; the longest pause took 5.00 s")
+        );
+        assert!(warnings[1].ends_with("did not resume before the run ended: no leader"));
+        assert!(Pauses::default().warnings().is_empty());
+    }
+}

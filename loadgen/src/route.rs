@@ -1,0 +1,248 @@
+//! The connections of one producer or consumer to the leaders of its partitions, and their replacement after a failure.
+//!
+//! A lane starts with the partitions of one broker, and keeps them wherever they move. After a [`Disruption`] it
+//! stops as a whole, refreshes the metadata, and continues on a new [`Route`] once each partition has a leader.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::connection::Connection;
+use crate::pause::Stop;
+use crate::plan::Plan;
+use crate::stats::Stats;
+use crate::wire::error;
+
+const WATCH_INTERVAL: Duration = Duration::from_millis(250);
+/// A response that takes longer makes a lane check whether its broker still leads.
+const OVERDUE_NS: u64 = 1_000_000_000;
+
+/// Why a lane cannot continue on its route.
+#[derive(Debug)]
+pub enum Cause {
+    /// A retriable Kafka error code.
+    Refused(i16),
+    Disconnected(io::Error),
+    Leaderless,
+    /// The broker keeps the connection open but does not serve it, and another one leads now.
+    Replaced,
+}
+
+impl Cause {
+    fn name(&self) -> &'static str {
+        match self {
+            Self::Refused(code) => error::name(*code),
+            Self::Disconnected(_) => "connection lost",
+            Self::Leaderless => "no leader",
+            Self::Replaced => "leader unresponsive",
+        }
+    }
+}
+
+#[derive(Debug)]
+pub struct Disruption {
+    pub cause: Cause,
+    /// Indices into [`Plan::placed`].
+    pub partitions: Vec<u32>,
+    /// When the oldest request that it affects was sent.
+    pub since_ns: u64,
+}
+
+/// The connection to one leader.
+pub struct Link {
+    pub connection: Connection,
+    /// Indices into [`Plan::placed`].
+    pub partitions: Vec<u32>,
+}
+
+/// One link for each broker that leads any of a lane's partitions.
+pub struct Route {
+    pub links: Vec<Link>,
+    /// Index into `links` for each of the lane's partitions.
+    pub link_of: Vec<usize>,
+    disruption: RefCell<Option<Disruption>>,
+    has_errors: Cell<bool>,
+}
+
+impl Route {
+    /// Ends the route. The first disruption counts, because later ones follow from it.
+    pub fn fail(&self, cause: Cause, partitions: &[u32], since_ns: u64) {
+        let disruption = || Disruption { cause, partitions: partitions.to_vec(), since_ns };
+        self.disruption.borrow_mut().get_or_insert_with(disruption);
+    }
+
+    /// Notes an error that does not end the route, but may come from a broker that is about to lose its partitions.
+    pub fn suspect(&self) {
+        self.has_errors.set(true);
+    }
+
+    pub fn is_broken(&self) -> bool {
+        self.disruption.borrow().is_some()
+    }
+
+    pub fn close(&self) {
+        self.links.iter().for_each(|link| link.connection.close());
+    }
+
+    pub fn into_disruption(self) -> Option<Disruption> {
+        self.disruption.into_inner()
+    }
+}
+
+/// Finds the routes of one lane, and records when it had none.
+pub struct Router {
+    plan: Arc<Plan>,
+    stats: Rc<RefCell<Stats>>,
+    /// `producer` or `consumer`.
+    client: &'static str,
+    partitions: Vec<u32>,
+    /// Of each of `partitions`, on the latest route.
+    leaders: RefCell<Vec<SocketAddr>>,
+    /// Index into [`Stats::stops`] while the lane is paused.
+    stop: Cell<Option<usize>>,
+}
+
+impl Router {
+    pub fn new(plan: Arc<Plan>, stats: Rc<RefCell<Stats>>, client: &'static str, partitions: &[u32]) -> Self {
+        let leaders = RefCell::new(partitions.iter().map(|i| plan.placed[*i as usize].leader).collect());
+        Self { plan, stats, client, partitions: partitions.to_vec(), leaders, stop: Cell::new(None) }
+    }
+
+    /// The first route, to the leaders that the run starts with.
+    pub async fn connect(&self) -> io::Result<Route> {
+        let leaders = self.leaders.borrow().clone();
+        self.open(&leaders).await.map_err(|(_, error)| error)
+    }
+
+    async fn open(&self, leaders: &[SocketAddr]) -> Result<Route, (Vec<u32>, io::Error)> {
+        let mut slots: BTreeMap<SocketAddr, Vec<usize>> = BTreeMap::new();
+        leaders.iter().enumerate().for_each(|(slot, leader)| slots.entry(*leader).or_default().push(slot));
+        let (mut links, mut link_of) = (Vec::new(), vec![0; leaders.len()]);
+        for (leader, slots) in slots {
+            slots.iter().for_each(|slot| link_of[*slot] = links.len());
+            let partitions = slots.iter().map(|slot| self.partitions[*slot]).collect();
+            match Connection::open(self.plan.traffic.driver, leader, &self.plan.access).await {
+                Ok(connection) => links.push(Link { connection, partitions }),
+                Err(error) => return Err((partitions, error)),
+            }
+        }
+        Ok(Route { links, link_of, disruption: RefCell::new(None), has_errors: Cell::new(false) })
+    }
+
+    /// Waits for a new route as long as the lane `has_work`; `None` once it has none.
+    ///
+    /// # Errors
+    /// If a connection is lost, no other broker can take over, and the run does not wait for restarts.
+    pub async fn reroute(
+        &self,
+        mut disruption: Disruption,
+        has_work: impl Fn() -> bool,
+    ) -> io::Result<Option<Route>> {
+        let leaders = &self.plan.leaders;
+        loop {
+            disruption = self.unless_fatal(disruption, leaders.has_peers())?;
+            if !has_work() {
+                return Ok(None);
+            }
+            self.pause(&disruption);
+            leaders.refresh().await;
+            self.unless_fatal(disruption, leaders.is_reachable())?;
+            match self.follow().await {
+                Ok(route) => return Ok(Some(route)),
+                Err(next) => disruption = next,
+            }
+        }
+    }
+
+    fn unless_fatal(&self, disruption: Disruption, can_fail_over: bool) -> io::Result<Disruption> {
+        let may_continue = can_fail_over || self.plan.traffic.may_reconnect();
+        match disruption.cause {
+            Cause::Disconnected(e) if !may_continue || e.kind() == io::ErrorKind::InvalidData => Err(e),
+            Cause::Leaderless if !may_continue => Err(io::Error::other("no broker is reachable")),
+            _ => Ok(disruption),
+        }
+    }
+
+    /// Connects to the latest known leaders.
+    async fn follow(&self) -> Result<Route, Disruption> {
+        let since_ns = self.plan.clock.now();
+        let found = self.plan.leaders.of(&self.partitions);
+        let Some(leaders) = found.iter().copied().collect::<Option<Vec<_>>>() else {
+            let leaderless = self.partitions.iter().zip(found).filter(|(_, leader)| leader.is_none());
+            let partitions = leaderless.map(|(index, _)| *index).collect();
+            return Err(Disruption { cause: Cause::Leaderless, partitions, since_ns });
+        };
+        let route = self.open(&leaders).await.map_err(|(partitions, error)| Disruption {
+            cause: Cause::Disconnected(error),
+            partitions,
+            since_ns,
+        })?;
+        let mut stats = self.stats.borrow_mut();
+        stats.reconnects += 1;
+        if let Some(stop) = self.stop.get() {
+            stats.stops[stop].moved.extend(self.moved(&found));
+        }
+        self.leaders.replace(leaders);
+        Ok(route)
+    }
+
+    /// The partitions whose leader in `found` is not that of the latest route.
+    fn moved(&self, found: &[Option<SocketAddr>]) -> Vec<u32> {
+        let leaders = self.leaders.borrow();
+        let has_moved = |slot: &usize| found[*slot].is_some_and(|leader| leader != leaders[*slot]);
+        (0..found.len()).filter(has_moved).map(|slot| self.partitions[slot]).collect()
+    }
+
+    /// Ends `route` if a broker that hangs or returns errors is no longer the leader. A broker that has lost its power
+    /// or its network closes no connection. `oldest_request` says when the oldest unanswered request was sent.
+    pub async fn watch(&self, route: &Route, oldest_request: impl Fn() -> Option<u64>) -> Infallible {
+        while self.plan.leaders.has_peers() {
+            tokio::time::sleep(WATCH_INTERVAL).await;
+            let now = self.plan.clock.now();
+            let since_ns = oldest_request().unwrap_or(now);
+            if !route.has_errors.take() && now.saturating_sub(since_ns) < OVERDUE_NS {
+                continue;
+            }
+            self.plan.leaders.refresh().await;
+            let moved = self.moved(&self.plan.leaders.of(&self.partitions));
+            if !moved.is_empty() {
+                route.fail(Cause::Replaced, &moved, since_ns);
+                route.close();
+            }
+        }
+        std::future::pending().await
+    }
+
+    /// Begins a pause, or extends the one that is under way.
+    pub fn pause(&self, disruption: &Disruption) {
+        let stops = &mut self.stats.borrow_mut().stops;
+        let index = self.stop.get().unwrap_or_else(|| {
+            stops.push(Stop::new(self.client, disruption.since_ns));
+            stops.len() - 1
+        });
+        self.stop.set(Some(index));
+        let stop = &mut stops[index];
+        stop.causes.insert(disruption.cause.name());
+        stop.partitions.extend(&disruption.partitions);
+        stop.last_error = match &disruption.cause {
+            Cause::Disconnected(error) => error.to_string(),
+            cause => cause.name().to_string(),
+        };
+    }
+
+    pub fn is_paused(&self) -> bool {
+        self.stop.get().is_some()
+    }
+
+    /// Ends the pause, if there is one.
+    pub fn resume(&self, now_ns: u64) {
+        if let Some(stop) = self.stop.take() {
+            self.stats.borrow_mut().stops[stop].end_ns = Some(now_ns);
+        }
+    }
+}
