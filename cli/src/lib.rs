@@ -44,6 +44,7 @@ pub mod producer_perf;
 #[cfg(feature = "librdkafka")]
 pub mod record_client;
 pub mod session;
+pub mod storage;
 pub mod text_file;
 pub mod tool;
 pub mod topics;

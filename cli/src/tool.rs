@@ -9,8 +9,8 @@ use crate::options::argparse::{Outcome, Program};
 use crate::options::commands::Commands;
 use crate::options::{Parsed, Spec, usage};
 use crate::{
-    acls, api_versions, configs, delete_records, doctor, dump_log, get_offsets, groups, log_dirs, topics,
-    transactions,
+    acls, api_versions, configs, delete_records, doctor, dump_log, get_offsets, groups, log_dirs, storage,
+    topics, transactions,
 };
 #[cfg(feature = "librdkafka")]
 use crate::{
@@ -42,6 +42,7 @@ pub const TOOLS: &[Tool] = &[
     transactions::TOOL,
     api_versions::TOOL,
     dump_log::TOOL,
+    storage::TOOL,
     doctor::TOOL,
     #[cfg(feature = "librdkafka")]
     console_consumer::TOOL,
@@ -68,7 +69,8 @@ const ARGPARSE: &[(&str, &Program)] = &[
 ];
 
 /// The same for the tools with commands.
-const WITH_COMMANDS: &[(&str, &Commands)] = &[(transactions::TOOL.name, &transactions::COMMANDS)];
+const WITH_COMMANDS: &[(&str, &Commands)] =
+    &[(storage::TOOL.name, &storage::COMMANDS), (transactions::TOOL.name, &transactions::COMMANDS)];
 
 /// The names of a tool's commands, of which most tools have none.
 pub fn commands(tool: &Tool) -> impl Iterator<Item = &'static str> {
@@ -121,6 +123,9 @@ fn run_tool(tool: &Tool, arguments: &[String]) -> ExitCode {
 pub fn start(tool: &Tool, arguments: &[String], out: &mut dyn Write) -> Result<(), Failure> {
     if let Some((_, program)) = ARGPARSE.iter().find(|(name, _)| *name == tool.name) {
         return follow(tool, program.parse(tool.spec, tool.summary, arguments)?, out);
+    }
+    if tool.name == storage::TOOL.name {
+        return follow(tool, storage::parse(arguments)?, out);
     }
     if let Some((_, commands)) = WITH_COMMANDS.iter().find(|(name, _)| *name == tool.name) {
         return follow(tool, commands.parse(tool.spec, tool.summary, arguments)?, out);

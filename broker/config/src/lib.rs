@@ -24,6 +24,7 @@ mod environment;
 mod error;
 mod follower;
 mod group;
+pub mod initial_users;
 mod keys;
 mod listener;
 mod metrics;

@@ -19,6 +19,7 @@ mod clients;
 mod controller;
 mod election;
 mod factory;
+mod initial_users;
 mod logs;
 mod plane;
 mod preflight;

@@ -19,6 +19,7 @@ use uuid::Uuid;
 use crate::adoption::{DirectoryState, FoundLog, reconcile, withheld_names};
 use crate::controller::{Controller, Shards, Source};
 use crate::election::{self, elect, elect_all};
+use crate::initial_users::{self, InitialUsersError};
 use crate::logs::{LogService, MeshShards};
 use crate::source::{EmbeddedLog, SourceError};
 
@@ -41,6 +42,8 @@ pub enum MetadataStartError {
          mount it. If the directory is new or its data is lost, copy meta.properties into it from another log directory", dir.display()
     )]
     Unidentified { dir: PathBuf, missing: String },
+    #[error(transparent)]
+    Users(#[from] InitialUsersError),
     #[error("shard {} stopped while the broker was starting", .0.0)]
     Shard(ShardId),
 }
@@ -122,6 +125,7 @@ pub(crate) async fn start(
         |id: &Uuid| directories.is_complete && !left.contains(id) || !remains.has(*id, foreign_start_ms);
     let settled = remains.ids().filter(is_settled).map(pending_deletion::gone).collect();
     append(shard, &source, &mut builder, settled).await?;
+    create_initial_users(shard, &source, &mut builder).await?;
     let topics: Vec<Arc<Topic>> = builder.image().topics().cloned().collect();
     apply_options(shard, &topics).await?;
     let withheld = withheld_names(&findings.withheld);
@@ -170,6 +174,22 @@ async fn append(
     // Before the append: an inconsistent log could not be replayed.
     builder.apply_all(&records).map_err(|error| failed(&error))?;
     source.append(records).await.map_err(|error| failed(&error))
+}
+
+/// Moves the users that `kafka-storage.sh` has left in the first log directory into the metadata log.
+async fn create_initial_users(
+    shard: &LogService,
+    source: &EmbeddedLog,
+    builder: &mut ImageBuilder,
+) -> Result<(), MetadataStartError> {
+    let volumes = shard.storage.volumes();
+    let Some(first) = volumes.first().filter(|volume| volume.failure().is_none()) else { return Ok(()) };
+    let Some(records) = initial_users::read(&shard.io, first.dir()).await? else { return Ok(()) };
+    let credentials = records.len();
+    append(shard, source, builder, records).await?;
+    initial_users::remove(&shard.io, first.dir()).await?;
+    tracing::info!(credentials, "Created the SCRAM users of kafka-storage.sh format --add-scram");
+    Ok(())
 }
 
 /// Refuses the start if something is missing that may be on a disk that is not mounted.

@@ -3,7 +3,7 @@
 //! clear which is meant.
 
 use super::argparse::{Given, Outcome, Program, complaint, is_help, nothing_left};
-use super::{Parsed, Spec};
+use super::{Argument, Opt, Parsed, Spec};
 use crate::failure::Failure;
 
 /// Kafka's tool ends so when it was asked for help.
@@ -76,6 +76,24 @@ impl Commands {
         Ok(Outcome::Parsed(parsed))
     }
 
+    /// As [`parse`](Self::parse), for a tool whose options have short names too and whose help exits with 0.
+    ///
+    /// # Errors
+    /// As [`parse`](Self::parse).
+    pub fn parse_with_short_names(
+        &'static self,
+        all: &'static Spec,
+        summary: &str,
+        short_names: &[(&str, Opt)],
+        words: &[String],
+    ) -> Result<Outcome, Failure> {
+        let words: Vec<String> = words.iter().map(|word| spelled_out(word, short_names)).collect();
+        Ok(match self.parse(all, summary, &words)? {
+            Outcome::Help(help, _) => Outcome::Help(help, 0),
+            other => other,
+        })
+    }
+
     /// A command by its name, or by a beginning that only it has.
     fn find(&'static self, name: &str) -> Result<&'static Command, String> {
         if let Some(command) = self.commands.iter().find(|command| command.name == name) {
@@ -119,6 +137,16 @@ impl Command {
     fn help(&self) -> String {
         format!("{}\n\n{}", self.usage(), self.program.explained(&self.spec, self.summary))
     }
+}
+
+/// `-c`, `-cVALUE` or `-c=VALUE` with the option's long name.
+fn spelled_out(word: &str, short_names: &[(&str, Opt)]) -> String {
+    let long = short_names.iter().find_map(|(short, option)| match word.strip_prefix(short)? {
+        "" => Some(format!("--{}", option.name)),
+        _ if option.argument == Argument::None => None,
+        value => Some(format!("--{}={}", option.name, value.strip_prefix('=').unwrap_or(value))),
+    });
+    long.unwrap_or_else(|| word.to_owned())
 }
 
 #[cfg(test)]

@@ -1,0 +1,56 @@
+//! The files that the tool reads and writes in a log directory.
+
+use std::fs::{self, File};
+use std::io::{self, ErrorKind, Write};
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::Path;
+
+use thalweg_engine::format::meta_properties::{self, FILE_NAME, MetaProperties};
+
+/// The directory's `meta.properties`; None if it has none.
+///
+/// # Errors
+/// A sentence, if the file cannot be read or is malformed.
+pub(super) fn read(dir: &Path) -> Result<Option<MetaProperties>, String> {
+    let path = dir.join(FILE_NAME);
+    let decoded = match fs::read(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+        Err(error) => Err(error.to_string()),
+        Ok(bytes) => meta_properties::decode(&bytes).map_err(|error| error.to_string()),
+    };
+    decoded.map(Some).map_err(|why| format!("Error loading {}: {why}", path.display()))
+}
+
+/// Creates the directory and its parents, durably.
+pub(super) fn create(dir: &Path) -> io::Result<()> {
+    if dir.is_dir() {
+        return Ok(());
+    }
+    let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
+    if !parent.exists() {
+        create(parent)?;
+    }
+    fs::create_dir(dir)?;
+    File::open(parent)?.sync_all()
+}
+
+/// Creates a file with the permissions `mode`, durably. After a crash it is complete or missing.
+///
+/// # Errors
+/// Also if there is such a file.
+pub(super) fn write_new(dir: &Path, name: &str, content: &[u8], mode: u32) -> io::Result<()> {
+    let (path, beside) = (dir.join(name), dir.join(format!("{name}.{}.tmp", uuid::Uuid::new_v4().simple())));
+    let mut file = File::options().write(true).create_new(true).mode(mode).open(&beside)?;
+    let placed = file.write_all(content).and_then(|()| file.sync_all()).and_then(|()| place(&beside, &path));
+    // It is gone if it was renamed, and harmless if it stays.
+    let _removed = fs::remove_file(&beside);
+    placed.and_then(|()| File::open(dir)?.sync_all())
+}
+
+/// A link, unlike a rename, never replaces a file. Some file systems have no links.
+fn place(from: &Path, to: &Path) -> io::Result<()> {
+    match fs::hard_link(from, to) {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists && !to.exists() => fs::rename(from, to),
+        linked => linked,
+    }
+}

@@ -1,0 +1,63 @@
+//! `kafka-storage.sh`, as in Kafka 4.4.0: generates a cluster id, and formats and describes log directories.
+//!
+//! A broker formats empty directories itself, so this tool is for scripts, for choosing the cluster id, and for a first SCRAM user.
+//! It never replaces or deletes a broker's files. Deliberately omitted: `version-mapping` and `feature-dependencies`, since there are
+//! no metadata versions.
+
+mod directory;
+mod format;
+mod info;
+mod options;
+mod scram;
+#[cfg(test)]
+mod tests;
+mod version;
+
+use std::io::Write;
+use std::path::Path;
+
+use thalweg_config::{BrokerConfig, Properties, resolve_file};
+use thalweg_engine::format::topic_id;
+use uuid::Uuid;
+
+use crate::failure::Failure;
+use crate::options::Parsed;
+use crate::tool::Tool;
+
+pub use options::{COMMANDS, parse};
+
+pub const TOOL: Tool = Tool {
+    name: "storage",
+    summary: "This tool generates a cluster id, and formats and describes log directories.",
+    on_nothing: None,
+    spec: &options::SPEC,
+    run,
+};
+
+fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
+    match options.rest.first().map(String::as_str) {
+        Some("random-uuid") => Ok(writeln!(out, "{}", topic_id::format(random_id()))?),
+        Some("format") => format::run(options, &config(options)?, out),
+        Some("info") => info::run(&config(options)?, out),
+        other => panic!("the command line was read, and {other:?} is no command"),
+    }
+}
+
+/// Its text never begins with a dash, which a command line would take for an option.
+fn random_id() -> Uuid {
+    loop {
+        if let Some(id) = topic_id::from_random(Uuid::new_v4().into_bytes()) {
+            return id;
+        }
+    }
+}
+
+/// The configuration of `--config`, validated as the broker does.
+fn config(options: &Parsed) -> Result<BrokerConfig, Failure> {
+    let file = options.value("config")?.unwrap_or_default();
+    let properties =
+        Properties::load(Path::new(file)).map_err(|error| Failure::message(error.to_string()))?;
+    let resolved =
+        resolve_file(properties, 1).map_err(|error| Failure::message(format!("{file}: {error}")))?;
+    Ok(resolved.0)
+}

@@ -1,0 +1,173 @@
+//! The expected output is that of Kafka 4.4.0, without its line `Bootstrap metadata: ...`.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+
+use proptest::prelude::*;
+use thalweg_config::initial_users;
+
+use super::*;
+
+const ID: &str = "4L6g3nShT-eMCtK--X86sw";
+const DIRECTORY_ID: &str = "JEXY6aqzQY-32P5TStzaFg";
+const KRAFT: &str = "process.roles=broker,controller\nnode.id=1\n";
+const STATIC: &str =
+    "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@localhost:9093\n";
+
+struct Node(tempfile::TempDir);
+
+impl Node {
+    fn new() -> Node {
+        Node(tempfile::tempdir().unwrap())
+    }
+
+    fn path(&self, name: &str) -> PathBuf {
+        self.0.path().join(name)
+    }
+
+    /// The output, followed by the error if there is one. `~` stands for the directory that holds `dirs`.
+    fn run(&self, settings: &str, dirs: &str, line: &str) -> String {
+        let root = self.0.path().display().to_string();
+        fs::write(self.path("config"), format!("{settings}log.dirs={}\n", dirs.replace('~', &root))).unwrap();
+        let words: Vec<String> = format!("{line} -c {root}/config").split(' ').map(str::to_owned).collect();
+        let mut out = Vec::new();
+        let failure =
+            crate::tool::start(&TOOL, &words, &mut out).err().map(|failure| format!("! {}", failure.text()));
+        (String::from_utf8(out).unwrap() + &failure.unwrap_or_default()).replace(&root, "~")
+    }
+}
+
+#[test]
+fn a_random_uuid_is_22_characters_and_no_option() {
+    let mut out = Vec::new();
+    (0..500).for_each(|_| crate::tool::start(&TOOL, &["random-uuid".to_owned()], &mut out).unwrap());
+    let ids: std::collections::BTreeSet<&str> = str::from_utf8(&out).unwrap().lines().collect();
+    assert_eq!(ids.len(), 500);
+    assert!(ids.iter().all(|id| topic_id::parse(id).is_ok() && !id.starts_with('-')));
+}
+
+#[test]
+fn format_and_info_have_kafkas_output() {
+    let (node, all) = (Node::new(), "~/z,~/a,~/new/y");
+    let format = format!("format -t {ID} -I 1@localhost:9093:{DIRECTORY_ID}");
+    assert_eq!(node.run(KRAFT, "~/a", "info"), "Found problem:\n  ~/a does not exist\n\n! exit code 1");
+    assert_eq!(
+        node.run(KRAFT, "~/a", &format),
+        "Formatting dynamic metadata voter directory ~/a with metadata.version 4.4-IV2.\n"
+    );
+    let metadata =
+        format!("Found metadata: {{cluster.id={ID}, directory.id={DIRECTORY_ID}, node.id=1, version=1}}\n\n");
+    assert_eq!(node.run(KRAFT, "~/a", "info"), format!("Found log directory:\n  ~/a\n\n{metadata}"));
+    assert_eq!(
+        node.run(KRAFT, all, &format),
+        "! Log directory ~/a is already formatted. Use --ignore-formatted to ignore this directory and format the others."
+    );
+    assert_eq!(
+        node.run(STATIC, all, &format!("format --cluster-id={ID} -g -r 3.7")),
+        "Formatting data directory ~/new/y with metadata.version 3.7-IV4.\nFormatting metadata directory ~/z with metadata.version 3.7-IV4.\n"
+    );
+    assert_eq!(
+        node.run(KRAFT, all, "info"),
+        format!("Found log directories:\n  ~/a\n  ~/new/y\n  ~/z\n\n{metadata}")
+    );
+    assert_eq!(
+        node.run(KRAFT, all, &format!("{format} -g")),
+        "All of the log directories are already formatted.\n"
+    );
+}
+
+#[test]
+fn a_file_without_roles_gets_what_the_broker_would_write() {
+    let node = Node::new();
+    node.run("broker.id=0\n", "~/a", "format --standalone -t mine");
+    assert!(node.run("broker.id=0\n", "~/a", "info").contains("{broker.id=0, cluster.id=mine, version=0}"));
+}
+
+#[test]
+fn another_brokers_or_a_damaged_directory_is_left_untouched() {
+    for (stored, refusal) in [
+        (
+            "version=1\nnode.id=1\ncluster.id=other\n",
+            "! Invalid cluster.id in: ~/b/meta.properties. Expected mine, but read other",
+        ),
+        (
+            "version=1\nnode.id=2\ncluster.id=mine\n",
+            "! Stored node id 2 doesn't match previous node id 1 in ~/b/meta.properties.",
+        ),
+        ("version=9\n", "! Error loading ~/b/meta.properties: "),
+    ] {
+        let node = Node::new();
+        fs::create_dir(node.path("b")).unwrap();
+        fs::write(node.path("b/meta.properties"), stored).unwrap();
+        let said = node.run(KRAFT, "~/a,~/b", "format -s -g -t mine");
+        assert!(said.starts_with(refusal), "{said}");
+        assert!(directory::write_new(&node.path("b"), "meta.properties", b"new", 0o666).is_err());
+        assert_eq!(fs::read_to_string(node.path("b/meta.properties")).unwrap(), stored);
+        assert!(!node.path("a").exists() && fs::read_dir(node.path("b")).unwrap().count() == 1);
+    }
+}
+
+#[test]
+fn info_names_every_problem() {
+    let node = Node::new();
+    node.run(KRAFT, "~/a", "format -s -t one");
+    node.run(KRAFT, "~/b", "format -s -t other");
+    fs::create_dir(node.path("c")).unwrap();
+    let said = node.run(KRAFT, "~/a,~/b,~/c,~/config", "info");
+    let problems = "Found problems:\n  Mismatched cluster IDs between storage directories.\n  ~/c is not formatted.\n  ~/config is not a directory";
+    assert!(said.ends_with(&format!("{problems}\n\n! exit code 1")), "{said}");
+}
+
+#[test]
+fn what_cannot_be_obeyed_is_refused_before_anything_is_written() {
+    let two = format!("-I 1@a:1:{DIRECTORY_ID},2@b:1:{DIRECTORY_ID}");
+    for (settings, options, refusal) in [
+        (KRAFT, "-g", "you must specify one of the following: --standalone"),
+        (STATIC, "-s", "You cannot specify controller.quorum.voters"),
+        (KRAFT, "-s -N", "not allowed with argument --standalone"),
+        (KRAFT, &two, "must name only this node"),
+        (KRAFT, "-s -r 3.2", "Unknown metadata.version '3.2'"),
+        (KRAFT, "-s -f kraft.version=1", "--feature is not supported"),
+        (KRAFT, "-s --cluster-id=", "A cluster id is one line"),
+        ("process.roles=broker\nnode.id=1\n", "-N", "KRaft clusters are not supported"),
+        ("broker.id=1\nzookeeper.connect=zoo:2181\n", "-g", "from ZooKeeper"),
+        ("", "-s", "must set node.id"),
+        (KRAFT, "-s -S PLAIN=[name=a,password=hunter2]", "mechanism must be"),
+        (KRAFT, "-s -S SCRAM-SHA-256=[password=hunter2]", "You must supply 'name'"),
+        (KRAFT, "-s -S SCRAM-SHA-256=[name=a,password=a,hunter2=b]", "cannot contain a comma"),
+        (KRAFT, "-s -S SCRAM-SHA-256=[name=a,saltedpassword=YCE=]", "You must supply 'salt'"),
+        (KRAFT, "-s -S SCRAM-SHA-256=[name=a,password=hunter2,iterations=1]", "from 4096 to 16384"),
+    ] {
+        let node = Node::new();
+        let said = node.run(settings, "~/a", &format!("format -t {ID} {options}"));
+        assert!(
+            said.contains(refusal) && !said.contains("hunter2") && !node.path("a").exists(),
+            "{options}: {said}"
+        );
+    }
+}
+
+#[test]
+fn every_scram_user_is_stored_privately_and_without_its_password() {
+    let node = Node::new();
+    let users = r#"-S SCRAM-SHA-256=[name=a,password=hunter2] --add-scram=SCRAM-SHA-512=[name=b,iterations=8192,salt="N3E=",saltedpassword="YCE="]"#;
+    node.run(KRAFT, "~/a", &format!("format -s -t {ID} {users}"));
+    let path = node.path("a").join(initial_users::FILE_NAME);
+    let file = fs::read_to_string(&path).unwrap();
+    assert!(!file.contains("hunter2") && path.metadata().unwrap().permissions().mode() & 0o077 == 0);
+    let stored = initial_users::decode(file.as_bytes()).unwrap();
+    let stored: Vec<_> = stored.iter().map(|user| (user.name.as_str(), user.credential.iterations)).collect();
+    assert_eq!(stored, [("a", 4096), ("b", 8192)]);
+    assert!(
+        node.run(KRAFT, "~/a,~/b", &format!("format -s -g -t {ID} {users}"))
+            .starts_with("! --add-scram needs")
+    );
+}
+
+proptest! {
+    #[test]
+    fn any_scram_argument_is_survived(list in r#"\[?((name|salt|saltedpassword|iterations|é)=?["=Aé0-9]{0,5},?){0,4}\]?"#) {
+        let _either = scram::parse(&format!("SCRAM-SHA-256={list}"));
+    }
+}
