@@ -58,7 +58,8 @@ pub fn check(options: &Parsed) -> Result<(), Failure> {
     if ["authorizer", "authorizer-properties", "zk-tls-config-file"].into_iter().any(|name| options.has(name))
     {
         return Err(Failure::usage(
-            "There is no authorizer to load here: use --bootstrap-server, which changes ACLs in ZooKeeper, too.",
+            "--authorizer, --authorizer-properties and --zk-tls-config-file are not supported. Use --bootstrap-server HOST:PORT to \
+             manage ACLs through a broker.",
         ));
     }
     options.require(&["bootstrap-server"])?;
