@@ -5,6 +5,7 @@
 
 use std::cell::OnceCell;
 use std::collections::HashMap;
+use std::fmt;
 use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
@@ -17,6 +18,29 @@ use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::format::time_index::TimestampOffset;
 use crate::reactor::Io;
 use crate::volume::discard_file;
+
+/// Why a segment is deleted, in Kafka's words.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum DeletionReason {
+    RetentionTime { ms: i64 },
+    RetentionSize { bytes: u64 },
+    LogStart { offset: i64 },
+    Empty,
+}
+
+impl fmt::Display for DeletionReason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RetentionTime { ms } => write!(f, "log retention time {ms}ms breach"),
+            Self::RetentionSize { bytes } => write!(f, "log retention size {bytes} breach"),
+            Self::LogStart { offset } => write!(f, "log start offset {offset} breach"),
+            Self::Empty => f.write_str("having no records"),
+        }
+    }
+}
+
+/// The base offset of a segment to delete, and why.
+type Deletion = (i64, DeletionReason);
 
 impl Log {
     /// Applies `retention.ms` and `retention.bytes`, and forgets producers that were not heard of for
@@ -129,11 +153,11 @@ impl Log {
 
     /// Removes segments from the front of the log and their files behind it. Not while compacted ones are put
     /// in place: the next check does it then.
-    fn drop_segments(self: &Rc<Self>, gone: Vec<i64>) -> usize {
+    fn drop_segments(self: &Rc<Self>, gone: Vec<Deletion>) -> usize {
         if self.replacing.get() {
             return 0;
         }
-        let Some(last) = gone.last().copied() else { return 0 };
+        let Some((last, _)) = gone.last().copied() else { return 0 };
         let next = {
             let mut state = self.state.borrow_mut();
             state.segments.retain(|segment| segment.base_offset > last);
@@ -153,17 +177,28 @@ impl Log {
             next
         };
         self.cold.forget(self.content.get(), Some(next));
-        tracing::info!(
-            event = "segments_deleted",
-            "Deleting segments of {}: {} segments below offset {next}",
-            self.name,
-            gone.len()
-        );
+        self.report_deletions(&gone, next);
+        let gone: Vec<i64> = gone.into_iter().map(|(base, _)| base).collect();
         let log = Rc::clone(self);
         let delay = Duration::from_millis(self.options().file_delete_delay_ms);
         let count = gone.len();
         self.io.spawn("segment deletion", async move { log.delete_files(gone, delay).await }).detach();
         count
+    }
+
+    /// One line for each run of segments with the same reason. `next` is the base offset after the last of them.
+    fn report_deletions(&self, gone: &[Deletion], next: i64) {
+        let mut runs = gone.chunk_by(|one, other| one.1 == other.1).peekable();
+        while let Some(run) = runs.next() {
+            let end = runs.peek().map_or(next, |following| following[0].0);
+            tracing::info!(
+                event = "segments_deleted",
+                "Deleting segments of {}: {} segments below offset {end}, due to {}",
+                self.name,
+                run.len(),
+                run[0].1
+            );
+        }
     }
 
     async fn delete_files(&self, gone: Vec<i64>, delay: Duration) {
@@ -259,7 +294,7 @@ impl LogState {
 
     /// The closed segments from the front on that retention lets go. `candidates`:
     /// base offset and age, in order.
-    fn expired(&self, candidates: &[(i64, Option<i64>)]) -> Vec<i64> {
+    fn expired(&self, candidates: &[(i64, Option<i64>)]) -> Vec<Deletion> {
         let mut excess = self.options.retention_bytes.map_or(0, |most| {
             self.segments.iter().map(|segment| segment.bytes).sum::<u64>().saturating_sub(most)
         });
@@ -269,26 +304,29 @@ impl LogState {
             if segment.base_offset != *base {
                 break;
             }
-            let aged = matches!((age_ms, retention_ms), (Some(age), Some(most)) if *age > most);
-            let oversize = excess > 0 && excess >= segment.bytes;
+            let aged = retention_ms.filter(|most| age_ms.is_some_and(|age| age > *most));
+            let oversize = self.options.retention_bytes.filter(|_| excess > 0 && excess >= segment.bytes);
             // Compaction left nothing of it.
             let empty = segment.bytes == 0
                 && (self.options.retention_ms, self.options.retention_bytes) != (None, None);
-            if !(aged || oversize || empty) {
-                break;
-            }
+            let reason = match (aged, oversize) {
+                (Some(ms), _) => DeletionReason::RetentionTime { ms },
+                (_, Some(bytes)) => DeletionReason::RetentionSize { bytes },
+                _ if empty => DeletionReason::Empty,
+                _ => break,
+            };
             excess = excess.saturating_sub(segment.bytes);
-            gone.push(*base);
+            gone.push((*base, reason));
         }
         gone
     }
 
     /// The closed segments that lie wholly below `offset`.
-    fn below(&self, offset: i64) -> Vec<i64> {
+    fn below(&self, offset: i64) -> Vec<Deletion> {
         let pairs = self.segments.iter().zip(self.segments.iter().skip(1));
         pairs
             .take_while(|(segment, next)| segment.phase == Phase::Closed && next.base_offset <= offset)
-            .map(|(segment, _)| segment.base_offset)
+            .map(|(segment, _)| (segment.base_offset, DeletionReason::LogStart { offset }))
             .collect()
     }
 }
