@@ -71,10 +71,10 @@ pub struct Corruption {
 pub enum Rejection {
     #[error("the batch of {bytes} bytes is larger than max.message.bytes ({max})")]
     TooLarge { bytes: usize, max: usize },
-    /// Records by their place in the batch (the first so many of them).
+    /// Records by their place in the batch (the first so many of them), and the limit that the first of them exceeds.
     #[error(
         "The record timestamp differs from the broker's time ({now_ms}) by more than \
-         message.timestamp.difference.max.ms={difference_max_ms}."
+         the topic's limit of {difference_max_ms} ms."
     )]
     Untimely { now_ms: i64, difference_max_ms: i64, records: Vec<i32> },
     #[error("Out of order sequence number for producer {producer_id}: got {got}, expected {expected}")]
@@ -119,6 +119,29 @@ pub enum AppendError {
     Following,
     #[error("the broker is shutting down")]
     Closing,
+}
+
+/// An [`AppendError`] with the records that have caused it, as a producer is told (KIP-467).
+#[derive(Debug, Clone, Error)]
+#[error("{error}")]
+pub struct ProduceError {
+    pub error: AppendError,
+    /// In batch order, at most `REFUSED_RECORDS_MAX`. Empty if the error concerns the whole batch.
+    pub records: Vec<RecordError>,
+}
+
+impl<E: Into<AppendError>> From<E> for ProduceError {
+    fn from(error: E) -> ProduceError {
+        ProduceError { error: error.into(), records: Vec::new() }
+    }
+}
+
+/// Why one record of a batch is invalid.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RecordError {
+    /// Its position in the batch.
+    pub index: i32,
+    pub message: String,
 }
 
 /// Why a read returned nothing.

@@ -81,13 +81,23 @@ impl Described {
 
 /// Every broker key, and the unknown keys that were set. `broker_id` is the id in use.
 pub fn describe_broker(config: &BrokerConfig, broker_id: i32) -> Vec<Described> {
+    describe_broker_with(config, broker_id, |_| false)
+}
+
+/// As [`describe_broker`], and with the defaults of later topic keys that a request names, even if they are not set.
+pub fn describe_broker_with(
+    config: &BrokerConfig,
+    broker_id: i32,
+    is_named: impl Fn(&str) -> bool,
+) -> Vec<Described> {
+    let is_requested = |name| topic_keys::is_later(name) && is_named(name);
     let is_stranger = |name: &str| find_key(name).is_none();
     let strangers: BTreeSet<&str> = (config.properties.iter().map(|(name, _)| name))
         .chain(config.dynamic.broker.keys().chain(config.dynamic.cluster.keys()).map(String::as_str))
         .filter(|name| is_stranger(name))
         .collect();
     let known = all_keys()
-        .filter(|key| !is_hidden(key) || set_value(config, key.name).is_some())
+        .filter(|key| !is_hidden(key) || set_value(config, key.name).is_some() || is_requested(key.name))
         .map(|key| concealed(describe_broker_key(config, key, broker_id)));
     known.chain(strangers.into_iter().map(|name| unknown_key(config, name))).collect()
 }
@@ -152,6 +162,7 @@ fn is_hidden(key: &Key) -> bool {
         || key.name.ends_with(".throttled.rate")
         || names.contains(&key.name)
         || crate::keys::security_keys::is_later(key.name)
+        || topic_keys::is_later(key.name)
 }
 
 fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Described {
@@ -240,10 +251,24 @@ fn hidden(name: &str, sources: impl IntoIterator<Item = ConfigSource>) -> Descri
 
 /// Every topic key, and the unknown keys that were set.
 pub fn describe_topic(broker: &BrokerConfig, topic: &TopicConfig) -> Vec<Described> {
+    describe_topic_with(broker, topic, |_| false)
+}
+
+/// As [`describe_topic`]. A key that Kafka 3.2.0 lacks is described if it is set for the topic or the broker, or if a request names
+/// it. So a tool that copies all settings of a topic to a Kafka 3.2.0 broker does not send it keys that it would refuse.
+pub fn describe_topic_with(
+    broker: &BrokerConfig,
+    topic: &TopicConfig,
+    is_named: impl Fn(&str) -> bool,
+) -> Vec<Described> {
     let strangers = topic.unusable.keys().filter(|name| topic_keys::find(name).is_none());
     let strangers = strangers.map(|name| hidden(name, [ConfigSource::Topic]));
     let is_set = |key: &&Key| topic.stored().any(|(name, _)| name == key.name);
-    let keys = TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS.iter().filter(is_set));
+    let is_inherited = |key: &Key| key.synonym.is_some_and(|name| set_value(broker, name).is_some());
+    let is_shown = |key: &&Key| {
+        !topic_keys::is_later(key.name) || is_set(key) || is_inherited(key) || is_named(key.name)
+    };
+    let keys = TOPIC_KEYS.iter().filter(is_shown).chain(HIDDEN_TOPIC_KEYS.iter().filter(is_set));
     keys.map(|key| describe_topic_key(broker, topic, key)).chain(strangers).collect()
 }
 
@@ -393,6 +418,28 @@ mod tests {
         assert_eq!(
             shown(&node),
             [("node.id", "3", ConfigSource::StaticBroker), ("node.id", "-1", ConfigSource::Default)]
+        );
+    }
+
+    #[test]
+    fn later_topic_keys_are_shown_where_they_are_set_inherited_or_named() {
+        let later = |described: Vec<Described>| {
+            let later = described.into_iter().filter(|key| topic_keys::is_later(&key.name));
+            later
+                .map(|key| format!("{}={} {:?}", key.name, key.value.unwrap(), key.source))
+                .collect::<Vec<_>>()
+        };
+        let broker = config(&[("log.message.timestamp.after.max.ms", "5")]);
+        let topic = broker.topic_defaults.with_overrides([("compression.zstd.level", "7")]).unwrap();
+        let is_named = |name: &str| name == "compression.gzip.level";
+        let gzip = "compression.gzip.level=-1 Default";
+        assert_eq!(
+            later(describe_topic_with(&broker, &topic, is_named)),
+            [gzip, "compression.zstd.level=7 Topic", "message.timestamp.after.max.ms=5 StaticBroker"]
+        );
+        assert_eq!(
+            later(describe_broker_with(&broker, 1, is_named)),
+            [gzip, "log.message.timestamp.after.max.ms=5 StaticBroker"]
         );
     }
 

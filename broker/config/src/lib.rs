@@ -51,7 +51,8 @@ pub use cluster::{ClusterConfig, ClusterMode, ControllerConfig};
 pub use connect_string::{ConnectString, InvalidConnectString};
 pub use delegation::DelegationConfig;
 pub use describe::{
-    ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,
+    ConfigSource, Described, Synonym, describe_broker, describe_broker_with, describe_cluster_default,
+    describe_topic, describe_topic_with,
 };
 pub use environment::{ClusterIdVariable, Environment, Origins, VariableError};
 pub use error::ConfigError;

@@ -177,6 +177,7 @@ fn type_of(key: &Key) -> String {
         Check::Min(min) => format!("{kind}, at least {min}"),
         Check::Range(min, max) => format!("{kind}, {min} to {max}"),
         Check::MinusOneOrMin(min) => format!("{kind}, -1 or at least {min}"),
+        Check::RangeOrMinusOne(min, max) => format!("{kind}, -1 or {min} to {max}"),
         Check::Fraction(min, max) => format!("{kind}, {min} to {max}"),
         Check::OneOf(words) => format!("one of `{}`", words.join("`, `")),
         Check::EachOneOf(words) => format!("list of `{}`", words.join("`, `")),

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use thalweg_engine::log::{Durability, LogOptions, TimestampType};
+use thalweg_engine::log::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
 use thalweg_protocol::batch::Codec;
 
 use crate::keys::key::Key;
@@ -32,6 +32,8 @@ pub struct TopicConfig {
     pub unusable: BTreeMap<String, String>,
     /// For the engine.
     pub log: Arc<LogOptions>,
+    /// For the engine, with each of a producer's batches.
+    pub append: AppendOptions,
     /// `min.insync.replicas`.
     pub min_insync_replicas: i32,
     /// `unclean.leader.election.enable`: whether an out-of-sync replica may become leader.
@@ -150,6 +152,7 @@ impl TopicConfig {
             overrides,
             unusable: BTreeMap::new(),
             log: Arc::default(),
+            append: AppendOptions::DEFAULT,
             min_insync_replicas: 1,
             may_lose: is_true(&values, "unclean.leader.election.enable"),
             throttled_leaders: ThrottledReplicas::of(values.get("leader.replication.throttled.replicas")),
@@ -159,6 +162,7 @@ impl TopicConfig {
             producer_id_expiration_ms,
         };
         config.log = Arc::new(config.log_options());
+        config.append = config.append_options();
         config.min_insync_replicas = i32::try_from(config.number("min.insync.replicas")).unwrap_or(i32::MAX);
         config
     }
@@ -207,6 +211,19 @@ impl TopicConfig {
             },
             uses_reserve: false,
         }
+    }
+
+    fn append_options(&self) -> AppendOptions {
+        let level = |name| i32::try_from(self.number(name)).unwrap_or(0);
+        let mut options = AppendOptions::DEFAULT;
+        options.timestamp_before_max_ms = self.number("message.timestamp.before.max.ms");
+        options.timestamp_after_max_ms = self.number("message.timestamp.after.max.ms");
+        options.levels = CompressionLevels {
+            gzip: level("compression.gzip.level"),
+            lz4: level("compression.lz4.level"),
+            zstd: level("compression.zstd.level"),
+        };
+        options
     }
 
     fn has_policy(&self, policy: &str) -> bool {
@@ -261,6 +278,67 @@ mod tests {
     #[test]
     fn the_tables_defaults_are_the_engines() {
         assert_eq!(*defaults().log, LogOptions::default());
+        assert_eq!(defaults().append, AppendOptions::DEFAULT);
+    }
+
+    #[test]
+    fn timestamp_limits_and_levels_come_from_the_topic_the_dynamic_default_or_the_file() {
+        let file = [
+            ("log.message.timestamp.before.max.ms", "1"),
+            ("compression.gzip.level", "2"),
+            ("compression.lz4.level", "3"),
+        ];
+        let broker = crate::resolve(file.into_iter().collect(), 1).unwrap().0;
+        let cluster = [
+            ("log.message.timestamp.after.max.ms", "4"),
+            ("compression.lz4.level", "5"),
+            ("compression.zstd.level", "6"),
+        ];
+        let cluster = cluster.map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+        let broker = broker.with_dynamic(crate::DynamicConfig { cluster, ..Default::default() }).unwrap();
+        let options =
+            broker.topic_defaults.with_overrides([("compression.zstd.level", "-7")]).unwrap().append;
+        assert_eq!((options.timestamp_before_max_ms, options.timestamp_after_max_ms), (1, 4));
+        assert_eq!(options.levels, CompressionLevels { gzip: 2, lz4: 5, zstd: -7 });
+    }
+
+    /// Kafka 3.6 to 3.9 copy the broker's difference into the topic's two limits, where it overrides the topic's own difference.
+    #[test]
+    fn a_topics_timestamp_difference_still_overrides_the_brokers() {
+        let file = [("log.message.timestamp.difference.max.ms", "5")];
+        let broker = crate::resolve(file.into_iter().collect(), 1).unwrap().0;
+        let topic =
+            broker.topic_defaults.with_overrides([("message.timestamp.difference.max.ms", "9")]).unwrap();
+        assert_eq!((topic.log.timestamp_difference_max_ms, topic.append), (9, AppendOptions::DEFAULT));
+    }
+
+    #[test]
+    fn timestamp_limits_and_levels_have_kafkas_ranges_for_topics_and_brokers() {
+        let gzip = Some("between 1 and 9 or equal to -1");
+        for (name, text, refusal) in [
+            ("compression.gzip.level", "-2", gzip),
+            ("compression.gzip.level", "-1", None),
+            ("compression.gzip.level", "0", gzip),
+            ("compression.gzip.level", "9", None),
+            ("compression.gzip.level", "10", gzip),
+            ("compression.lz4.level", "0", Some("at least 1")),
+            ("compression.lz4.level", "17", None),
+            ("compression.lz4.level", "18", Some("no more than 17")),
+            ("compression.zstd.level", "-131073", Some("at least -131072")),
+            ("compression.zstd.level", "0", None),
+            ("compression.zstd.level", "23", Some("no more than 22")),
+            ("message.timestamp.after.max.ms", "-1", Some("at least 0")),
+            ("message.timestamp.before.max.ms", "-1", Some("at least 0")),
+            ("message.timestamp.before.max.ms", "0", None),
+        ] {
+            let key = topic_keys::find(name).unwrap();
+            for key in [key, crate::broker_key(key.synonym.unwrap()).unwrap()] {
+                let message = |rule| {
+                    format!("Invalid value {text} for configuration {}: Value must be {rule}", key.name)
+                };
+                assert_eq!(key.parse(text).err().map(|error| error.to_string()), refusal.map(message));
+            }
+        }
     }
 
     #[test]

@@ -12,11 +12,11 @@ use super::lane::effective;
 use super::produced::{Place, Produced, TransactionMarker};
 use super::producer::{ProducedBatch, Verdict};
 use super::tail::{Chunk, Mark, Wanted};
-use super::{Durability, FileKind, Log, LogState, TimestampType, gap_between};
+use super::{AppendOptions, Durability, FileKind, Log, LogState, TimestampType, gap_between};
 use crate::batch::BatchHeader;
 use crate::bounds::{BATCH_BYTES_MAX, MEMORY_EVERY_MS, UNCOMMITTED_BYTES_MAX};
 use crate::disk::Claim;
-use crate::error::{AppendError, Rejection};
+use crate::error::{AppendError, ProduceError, Rejection};
 use crate::id::METADATA_TOPIC_ID;
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::journal::commit::Entry;
@@ -110,15 +110,24 @@ impl Log {
 
     /// As [`append`](Self::append), in somebody's name.
     ///
+    /// # Errors
+    /// As `append`.
+    pub async fn append_for(self: &Rc<Self>, origin: Origin, batch: Bytes) -> Result<Appended, AppendError> {
+        self.append_with(origin, batch, &AppendOptions::DEFAULT).await.map_err(|failure| failure.error)
+    }
+
+    /// As [`append_for`](Self::append_for), with the topic's settings for producers.
+    ///
     /// Each append that waits for the disk is one such future in memory, so what is rare is kept out of it, in a box.
     ///
     /// # Errors
-    /// As `append`.
-    pub async fn append_for(
+    /// As `append`, with the records at fault.
+    pub async fn append_with(
         self: &Rc<Self>,
         origin: Origin,
         mut batch: Bytes,
-    ) -> Result<Appended, AppendError> {
+        append_options: &AppendOptions,
+    ) -> Result<Appended, ProduceError> {
         self.check_appendable()?;
         self.check_size(&batch)?;
         let is_marker = matches!(origin, Origin::Transaction);
@@ -131,8 +140,8 @@ impl Log {
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
         }
-        if !is_marker && intake::is_needed(&self.options(), &batch) {
-            batch = Box::pin(self.taken_in(batch)).await?;
+        if !is_marker && intake::is_needed(&self.options(), append_options, &batch) {
+            batch = Box::pin(self.taken_in(batch, append_options)).await?;
         }
         if self.should_leave_journal() {
             Box::pin(self.leave_journal()).await;

@@ -1,23 +1,25 @@
 //! What a topic's configuration asks of a batch before it is placed: a key in every record (`cleanup.policy`
-//! with `compact`), a timestamp near the broker's (`message.timestamp.difference.max.ms`), another codec
+//! with `compact`), a timestamp near the broker's (`message.timestamp.*.max.ms`), another codec
 //! (`compression.type`). Only for such topics are records looked at, and where the producer did not say the greatest
-//! timestamp (Sarama before 1.45.1), which retention and lookups by time need. Other batches pass as they are.
+//! timestamp (Sarama before 1.45.1), which retention and lookups by time need. Other batches pass as they are, and so
+//! does everything that a follower copies.
 
 use bytes::Bytes;
 use thalweg_protocol::batch::{BatchView, Codec, NO_TIMESTAMP, Records};
 
-use super::pack::pack;
+use super::pack::pack_at;
+use super::record_check::{RecordCheck, TimestampLimits};
 use super::reseal::repacked;
 use super::unpack::unpack;
-use super::{Log, LogOptions, TimestampType};
-use crate::bounds::{LOOKUP_RECORDS_PER_TURN, REFUSED_RECORDS_MAX, UNPACK_SLICE_BYTES};
-use crate::error::{AppendError, Rejection};
+use super::{AppendOptions, Log, LogOptions, TimestampType};
+use crate::bounds::{LOOKUP_RECORDS_PER_TURN, UNPACK_SLICE_BYTES};
+use crate::error::{ProduceError, Rejection};
 
 /// Whether the batch has to be looked into.
-pub(super) fn is_needed(options: &LogOptions, batch: &Bytes) -> bool {
+pub(super) fn is_needed(options: &LogOptions, append_options: &AppendOptions, batch: &Bytes) -> bool {
     options.compact
         || options.compression.is_some()
-        || bounds_timestamps(options)
+        || TimestampLimits::of(options, append_options).is_some()
         || BatchView::parse(batch).is_ok_and(|view| lacks_max_timestamp(options, &view))
 }
 
@@ -25,8 +27,14 @@ fn lacks_max_timestamp(options: &LogOptions, view: &BatchView<'_>) -> bool {
     options.timestamp_type == TimestampType::CreateTime && view.max_timestamp() < view.base_timestamp()
 }
 
-fn bounds_timestamps(options: &LogOptions) -> bool {
-    options.timestamp_type == TimestampType::CreateTime && options.timestamp_difference_max_ms != i64::MAX
+/// The codec to compress a batch with. None keeps the batch's own compression, whatever its level, as Kafka does.
+fn recompression(options: &LogOptions, append_options: &AppendOptions, codec: Codec) -> Option<Codec> {
+    let lacks_level = append_options.is_converted && !append_options.levels.is_default_for(codec);
+    options.compression.filter(|target| *target != codec || lacks_level)
+}
+
+fn unreadable(what: String) -> Rejection {
+    Rejection::Unreadable { what }
 }
 
 impl Log {
@@ -35,67 +43,59 @@ impl Log {
     ///
     /// # Errors
     /// Records that the topic does not take, or that cannot be read.
-    pub(super) async fn taken_in(&self, batch: Bytes) -> Result<Bytes, AppendError> {
+    pub(super) async fn taken_in(
+        &self,
+        batch: Bytes,
+        append_options: &AppendOptions,
+    ) -> Result<Bytes, ProduceError> {
         let options = self.options();
         let Ok(view) = BatchView::parse(&batch) else { panic!("append of bytes that were not validated") };
         let codec = view.codec().unwrap_or(Codec::None);
-        let target = options.compression.unwrap_or(codec);
-        let lacks_max = lacks_max_timestamp(&options, &view);
-        if target == codec && !options.compact && !bounds_timestamps(&options) && !lacks_max {
+        let target = recompression(&options, append_options, codec);
+        let limits = TimestampLimits::of(&options, append_options);
+        // Retention goes by the header's maximum, so the header must not carry a timestamp past the limits either.
+        let corrects_max = limits.is_some() || lacks_max_timestamp(&options, &view);
+        if target.is_none() && !options.compact && !corrects_max {
             return Ok(batch);
         }
         let _slot = self.volume().unpacking.acquire(1).await;
         let io = &self.io;
-        let unreadable = |what| AppendError::from(Rejection::Unreadable { what });
         let unpacked = match codec {
             Codec::None => None,
             codec => Some(unpack(io, codec, view.body()).await.map_err(unreadable)?),
         };
         let body = unpacked.as_deref().unwrap_or(view.body());
-        let bounds = TimestampBounds {
-            base_ms: view.base_timestamp(),
-            now_ms: io.wall_clock_ms(),
-            difference_max_ms: options.timestamp_difference_max_ms,
+        let check = RecordCheck::new(&self.name, options.compact, limits, io.wall_clock_ms());
+        let latest = self.check_records(&view, body, check).await?;
+        let max_timestamp = if corrects_max { latest } else { view.max_timestamp() };
+        let Some(target) = target else {
+            let corrected = || Bytes::from(repacked(&view, codec, max_timestamp, view.body()));
+            return Ok(if max_timestamp == view.max_timestamp() { batch } else { corrected() });
         };
-        let bounds = bounds_timestamps(&options).then_some(bounds);
-        let latest = self.check_records(body, view.count(), options.compact, bounds).await?;
-        let max_timestamp =
-            if lacks_max { view.base_timestamp().saturating_add(latest) } else { view.max_timestamp() };
-        if target == codec {
-            let batch_of = || Bytes::from(repacked(&view, codec, max_timestamp, view.body()));
-            return Ok(if lacks_max { batch_of() } else { batch });
-        }
-        let packed = pack(io, target, body).await.map_err(unreadable)?;
+        let packed = pack_at(io, target, append_options.levels, body).await.map_err(unreadable)?;
         let stored = Bytes::from(repacked(&view, target, max_timestamp, &packed));
         self.check_size(&stored)?;
         Ok(stored)
     }
 
-    /// That they are whole, have keys where that is asked for, and lie within the bounds.
-    /// Returns the greatest timestamp, counted from the batch's base.
+    /// That the records in `body` are whole and pass `check`. Returns their greatest timestamp.
     async fn check_records(
         &self,
+        view: &BatchView<'_>,
         body: &[u8],
-        count: i32,
-        keys: bool,
-        bounds: Option<TimestampBounds>,
-    ) -> Result<i64, AppendError> {
-        let mut latest = 0;
-        let (mut keyless, mut untimely) = (Vec::new(), Vec::new());
-        let mut records = Records::new(body, count);
+        mut check: RecordCheck<'_>,
+    ) -> Result<i64, ProduceError> {
+        let mut latest = NO_TIMESTAMP;
+        let mut records = Records::new(body, view.count());
         let mut turned = 0;
         for index in 0.. {
             let Some(record) = records.next() else { break };
-            let record = record.map_err(|error| Rejection::Unreadable { what: error.to_string() })?;
-            latest = latest.max(record.timestamp_delta);
-            if keys && record.key.is_none() && keyless.len() < REFUSED_RECORDS_MAX {
-                keyless.push(index);
-            }
-            if bounds.is_some_and(|bounds| !bounds.hold(record.timestamp_delta))
-                && untimely.len() < REFUSED_RECORDS_MAX
-            {
-                untimely.push(index);
-            }
+            let record = record.map_err(|error| unreadable(error.to_string()))?;
+            // The sums wrap, as they do in a consumer.
+            let timestamp_ms = view.base_timestamp().wrapping_add(record.timestamp_delta);
+            let offset = view.base_offset().wrapping_add(record.offset_delta.into());
+            latest = latest.max(timestamp_ms);
+            check.record(index, offset, timestamp_ms, record.key.is_some());
             let slice = usize::try_from(UNPACK_SLICE_BYTES).unwrap_or(usize::MAX);
             let is_long = records.position() - turned > slice;
             if is_long || index as usize % LOOKUP_RECORDS_PER_TURN == LOOKUP_RECORDS_PER_TURN - 1 {
@@ -103,32 +103,6 @@ impl Log {
                 self.io.yield_now().await;
             }
         }
-        if !keyless.is_empty() {
-            return Err(Rejection::WithoutKey { partition: self.name.clone(), records: keyless }.into());
-        }
-        match bounds {
-            Some(TimestampBounds { now_ms, difference_max_ms, .. }) if !untimely.is_empty() => {
-                Err(Rejection::Untimely { now_ms, difference_max_ms, records: untimely }.into())
-            }
-            _ => Ok(latest),
-        }
-    }
-}
-
-/// Which timestamps a topic takes.
-#[derive(Clone, Copy)]
-struct TimestampBounds {
-    /// Of the batch: its records' timestamps count from here.
-    base_ms: i64,
-    now_ms: i64,
-    difference_max_ms: i64,
-}
-
-impl TimestampBounds {
-    /// Of a record; one without a timestamp passes.
-    fn hold(self, timestamp_delta: i64) -> bool {
-        let timestamp_ms = self.base_ms.saturating_add(timestamp_delta);
-        timestamp_ms == NO_TIMESTAMP
-            || timestamp_ms.saturating_sub(self.now_ms).saturating_abs() <= self.difference_max_ms
+        check.finish().map(|()| latest)
     }
 }

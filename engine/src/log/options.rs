@@ -118,3 +118,55 @@ impl Default for LogOptions {
         }
     }
 }
+
+/// The topic settings that concern only a producer's batch, and are passed with it to
+/// [`Log::append_with`](super::Log::append_with). Start from [`AppendOptions::DEFAULT`].
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[non_exhaustive]
+pub struct AppendOptions {
+    /// How far a CreateTime may lie before the broker's clock (`message.timestamp.before.max.ms`). With `i64::MAX`,
+    /// [`LogOptions::timestamp_difference_max_ms`] applies, as in Kafka 3.6 to 3.9.
+    pub timestamp_before_max_ms: i64,
+    /// The same for a CreateTime after the broker's clock (`message.timestamp.after.max.ms`).
+    pub timestamp_after_max_ms: i64,
+    /// For recompression to [`LogOptions::compression`].
+    pub levels: CompressionLevels,
+    /// The batch was converted from message format 0 or 1. Then the broker has compressed it, so the level applies even if the
+    /// batch has the topic's codec.
+    pub is_converted: bool,
+}
+
+impl AppendOptions {
+    /// Adds nothing to [`LogOptions`].
+    pub const DEFAULT: AppendOptions = AppendOptions {
+        timestamp_before_max_ms: i64::MAX,
+        timestamp_after_max_ms: i64::MAX,
+        levels: CompressionLevels::DEFAULT,
+        is_converted: false,
+    };
+}
+
+/// `compression.gzip.level`, `compression.lz4.level` and `compression.zstd.level` (KIP-390).
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CompressionLevels {
+    /// 1 to 9, or -1 for the codec's default, which is 6.
+    pub gzip: i32,
+    /// 1 to 17. As in Kafka, 9 selects the fast compressor, and every other level high compression.
+    pub lz4: i32,
+    /// -131072 to 22.
+    pub zstd: i32,
+}
+
+impl CompressionLevels {
+    /// Kafka's defaults.
+    pub const DEFAULT: CompressionLevels = CompressionLevels { gzip: -1, lz4: 9, zstd: 3 };
+
+    pub(super) fn is_default_for(self, codec: Codec) -> bool {
+        match codec {
+            Codec::Gzip => self.gzip == Self::DEFAULT.gzip,
+            Codec::Lz4 => self.lz4 == Self::DEFAULT.lz4,
+            Codec::Zstd => self.zstd == Self::DEFAULT.zstd,
+            Codec::None | Codec::Snappy => true,
+        }
+    }
+}

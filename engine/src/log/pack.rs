@@ -7,26 +7,43 @@ use thalweg_protocol::batch::{BatchView, Codec};
 
 use super::reseal::repacked;
 use super::unpack::XERIAL_MAGIC;
+use super::{CompressionLevels, lz4_high};
 use crate::bounds::UNPACK_SLICE_BYTES;
 use crate::reactor::Io;
 
 /// Bytes of one block of xerial snappy, as the Java client makes them.
 const SNAPPY_BLOCK_BYTES: usize = 32 << 10;
 
+/// Levels above this one would use a zstd window of up to 128 MiB, and tables of five times that size. They keep its 8 MiB.
+const ZSTD_FULL_WINDOW_LEVEL_MAX: i32 = 19;
+const ZSTD_WINDOW_LOG_MAX: u32 = 23;
+
+/// [`pack_at`] the default levels, which Kafka's log cleaner also uses whatever the topic's are.
+pub(crate) async fn pack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
+    pack_at(io, codec, CompressionLevels::DEFAULT, body).await
+}
+
 /// # Errors
 /// What the codec says of it, in words.
 ///
 /// Works in slices and lets the shard's other tasks run in between.
-pub(crate) async fn pack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, String> {
+pub(super) async fn pack_at(
+    io: &Io,
+    codec: Codec,
+    levels: CompressionLevels,
+    body: &[u8],
+) -> Result<Vec<u8>, String> {
     let failed = |error: std::io::Error| format!("failed to compress the records with {codec:?}: {error}");
     match codec {
         Codec::None => Ok(body.to_vec()),
         Codec::Gzip => {
-            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::default());
+            let level = u32::try_from(levels.gzip).map(flate2::Compression::new).unwrap_or_default();
+            let mut encoder = flate2::write::GzEncoder::new(Vec::new(), level);
             write_slices(io, &mut encoder, body).await.map_err(failed)?;
             encoder.finish().map_err(failed)
         }
         Codec::Snappy => pack_snappy(io, body).await,
+        Codec::Lz4 if !levels.is_default_for(codec) => Ok(pack_lz4_high(io, levels.lz4, body).await),
         Codec::Lz4 => {
             let frame = lz4_flex::frame::FrameInfo::new()
                 .block_size(lz4_flex::frame::BlockSize::Max64KB)
@@ -38,8 +55,7 @@ pub(crate) async fn pack(io: &Io, codec: Codec, body: &[u8]) -> Result<Vec<u8>, 
                 .map_err(|error| format!("failed to compress the records with {codec:?}: {error}"))
         }
         Codec::Zstd => {
-            let level = zstd::DEFAULT_COMPRESSION_LEVEL;
-            let mut encoder = zstd::stream::write::Encoder::new(Vec::new(), level).map_err(failed)?;
+            let mut encoder = zstd_encoder(levels.zstd, body.len()).map_err(failed)?;
             write_slices(io, &mut encoder, body).await.map_err(failed)?;
             encoder.finish().map_err(failed)
         }
@@ -62,6 +78,28 @@ async fn write_slices(io: &Io, encoder: &mut impl Write, body: &[u8]) -> std::io
         io.yield_now().await;
     }
     Ok(())
+}
+
+fn zstd_encoder(level: i32, body_bytes: usize) -> std::io::Result<zstd::Encoder<'static, Vec<u8>>> {
+    let mut encoder = zstd::Encoder::new(Vec::new(), level)?;
+    if level > CompressionLevels::DEFAULT.zstd {
+        // Otherwise zstd sizes and clears its tables for an endless stream: tens of megabytes for each small batch.
+        encoder.set_pledged_src_size(Some(body_bytes as u64))?;
+    }
+    if level > ZSTD_FULL_WINDOW_LEVEL_MAX {
+        encoder.window_log(ZSTD_WINDOW_LOG_MAX)?;
+    }
+    Ok(encoder)
+}
+
+async fn pack_lz4_high(io: &Io, level: i32, body: &[u8]) -> Vec<u8> {
+    let mut frame = lz4_high::FRAME_HEADER.to_vec();
+    for block in body.chunks(lz4_high::BLOCK_BYTES) {
+        lz4_high::push_block(&mut frame, block, level);
+        io.yield_now().await;
+    }
+    frame.extend_from_slice(&lz4_high::FRAME_END);
+    frame
 }
 
 async fn pack_snappy(io: &Io, body: &[u8]) -> Result<Vec<u8>, String> {

@@ -16,9 +16,9 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::transaction::{self, Producer};
-use thalweg_engine::error::{AppendError, Rejection};
+use thalweg_engine::error::{AppendError, ProduceError, RecordError, Rejection};
 use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{Appended, LogOptions, Origin, TransactionPass};
+use thalweg_engine::log::{AppendOptions, Appended, LogOptions, Origin, TransactionPass, is_old};
 use thalweg_metadata::{MetadataImage, Topic};
 use thalweg_protocol::TopicRef;
 use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
@@ -51,8 +51,8 @@ const ADMIN_CLIENT_ID: &[u8] = b"__admin_client";
 struct Refusal {
     code: ResponseError,
     message: Option<String>,
-    /// The indexes of the invalid records in the batch, and the error message for each.
-    records: Option<(Vec<i32>, String)>,
+    /// The invalid records of the batch.
+    records: Option<Vec<RecordError>>,
     /// The log start offset, if the log rejected the batch. A producer uses it to distinguish lost records from deleted
     /// ones.
     log_start: Option<i64>,
@@ -72,6 +72,7 @@ const TIMESTAMPS_REJECTED: &str = "One or more records have been rejected due to
 struct Append {
     partition: PartitionId,
     batch: Bytes,
+    options: AppendOptions,
     pass: Option<TransactionPass>,
     /// How many replicas have to be in sync, where all of them are waited for.
     in_sync_min: Option<usize>,
@@ -86,7 +87,7 @@ enum AppendFailure {
         in_sync: usize,
     },
     /// With the log start offset.
-    Engine(AppendError, i64),
+    Engine(ProduceError, i64),
 }
 
 /// Every pending request keeps one of these futures in memory, so the rare paths are boxed to keep it small.
@@ -234,13 +235,15 @@ fn plan(
         let known = find_topic(&image, access, topic.topic);
         for partition in topic.partitions() {
             let records = partition.records.unwrap_or_default();
+            let is_converted = request.version < FORMAT_2_FROM && is_old(&records);
             let records = converted.next().unwrap_or(Ok(records));
             let checked = match known {
                 Ok(known) => check(request, produce, known, partition.index, records, isr_size_max),
                 Err(unknown) => Err(unknown.into()),
             };
             results.push(match checked {
-                Ok(append) => {
+                Ok(mut append) => {
+                    append.options.is_converted = is_converted;
                     appends.push((services.owning_shard(append.partition), append));
                     PartitionResult::Waiting
                 }
@@ -304,7 +307,7 @@ fn check(
     if view.is_transactional() && produce.transactional_id().is_none() {
         return Err(ResponseError::TransactionalIdAuthorizationFailed.into());
     }
-    Ok(Append { partition: id, batch, pass: None, in_sync_min })
+    Ok(Append { partition: id, batch, options: topic.config.append, pass: None, in_sync_min })
 }
 
 fn limits(options: &LogOptions, version: i16) -> ProduceLimits {
@@ -377,7 +380,7 @@ async fn append_one(services: Rc<DataServices>, append: Append) -> Result<(Appen
         }
     }
     let leader_epoch = log.leader_epoch();
-    let appended = log.append_for(Origin::Producer(append.pass), append.batch).await;
+    let appended = log.append_with(Origin::Producer(append.pass), append.batch, &append.options).await;
     appended
         .map(|appended| (appended, leader_epoch))
         .map_err(|error| AppendFailure::Engine(error, log.log_start()))
@@ -393,18 +396,14 @@ impl From<AppendFailure> for Refusal {
                 records: None,
                 log_start: None,
             },
-            AppendFailure::Engine(error, log_start) => {
+            AppendFailure::Engine(ProduceError { error, records }, log_start) => {
                 let is_rejected = matches!(&error, AppendError::Rejected(why) if !matches!(why, Rejection::TooLarge { .. }));
-                let (code, what) = (errors::of_append(&error), error.to_string());
-                let (message, records) = match error {
-                    AppendError::Rejected(Rejection::WithoutKey { records, .. }) => {
-                        (RECORDS_REJECTED.to_owned(), Some((records, what)))
-                    }
-                    AppendError::Rejected(Rejection::Untimely { records, .. }) => {
-                        (TIMESTAMPS_REJECTED.to_owned(), Some((records, what)))
-                    }
-                    _ => (what, None),
+                let message = match error {
+                    AppendError::Rejected(Rejection::WithoutKey { .. }) => RECORDS_REJECTED.to_owned(),
+                    AppendError::Rejected(Rejection::Untimely { .. }) => TIMESTAMPS_REJECTED.to_owned(),
+                    _ => error.to_string(),
                 };
+                let (code, records) = (errors::of_append(&error), (!records.is_empty()).then_some(records));
                 Refusal { code, message: Some(message), records, log_start: is_rejected.then_some(log_start) }
             }
         }
@@ -475,9 +474,10 @@ fn encode_partition(index: i32, result: &PartitionResult) -> PartitionProduceRes
             ..PartitionProduceResponse::appended(index, appended.base_offset, appended.log_start)
         },
         PartitionResult::Refused(Refusal { code, message, records, log_start }) => {
-            let refusals = records.iter().flat_map(|(records, what)| {
-                records.iter().map(|at| RecordRefusal { batch_index: *at, message: Some(what) })
-            });
+            let refusals = records
+                .iter()
+                .flatten()
+                .map(|record| RecordRefusal { batch_index: record.index, message: Some(&record.message) });
             PartitionProduceResponse {
                 record_errors: refusals.collect(),
                 log_start_offset: log_start.unwrap_or(-1),

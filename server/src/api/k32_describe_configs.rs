@@ -14,7 +14,7 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{
-    ConfigSource, Described, Synonym, describe_broker, describe_cluster_default, describe_topic,
+    ConfigSource, Described, Synonym, describe_broker_with, describe_cluster_default, describe_topic_with,
 };
 use thalweg_metadata::check_topic_name;
 
@@ -131,11 +131,15 @@ struct Shown {
 
 fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Result<Vec<Described>, Refusal> {
     let name = resource.resource_name.as_str();
+    let is_named =
+        |key: &str| resource.configuration_keys.iter().flatten().any(|named| named.as_str() == key);
     match resource.resource_type {
         TOPIC => {
             check_topic_name(name).map_err(|message| (ResponseError::InvalidTopicException, message))?;
             match services.metadata.image().topic(name) {
-                Some(topic) => Ok(describe_topic(&services.metadata.image().config, &topic.config)),
+                Some(topic) => {
+                    Ok(describe_topic_with(&services.metadata.image().config, &topic.config, is_named))
+                }
                 None => Err((ResponseError::UnknownTopicOrPartition, String::new())),
             }
         }
@@ -144,7 +148,7 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
             let id = services.metadata.image().broker.id;
             match name.parse() {
                 Ok(requested) if id == requested => {
-                    Ok(describe_broker(&services.metadata.image().config, id))
+                    Ok(describe_broker_with(&services.metadata.image().config, id, is_named))
                 }
                 Ok(requested) => {
                     let requested: i32 = requested;

@@ -14,3 +14,4 @@ mod offline;
 mod produce;
 mod stop_replica;
 mod throttle;
+mod topic_settings;

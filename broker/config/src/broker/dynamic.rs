@@ -1,8 +1,8 @@
 //! Dynamic broker configuration (KIP-226): which keys can change at runtime, and how a change is validated.
 //!
 //! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
-//! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus this
-//! server's own defaults of topic keys. Of listeners' settings only names and types are checked here, and nothing is read from
+//! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus the
+//! defaults of the topic keys that it lacks. Of listeners' settings only names and types are checked here, and nothing is read from
 //! them: [`crate::StoredListeners`] resolves them.
 
 use std::collections::BTreeMap;
@@ -19,7 +19,10 @@ use crate::{BrokerConfig, Properties};
 /// By name.
 const DYNAMIC_KEYS: &[&str] = &[
     "background.threads",
+    "compression.gzip.level",
+    "compression.lz4.level",
     "compression.type",
+    "compression.zstd.level",
     "durability",
     "follower.replication.throttled.rate",
     "leader.replication.throttled.rate",
@@ -39,6 +42,8 @@ const DYNAMIC_KEYS: &[&str] = &[
     "log.index.interval.bytes",
     "log.index.size.max.bytes",
     "log.message.downconversion.enable",
+    "log.message.timestamp.after.max.ms",
+    "log.message.timestamp.before.max.ms",
     "log.message.timestamp.difference.max.ms",
     "log.message.timestamp.type",
     "log.preallocate",

@@ -59,6 +59,8 @@ pub enum Check {
     Range(i64, i64),
     /// -1, or at least this.
     MinusOneOrMin(i64),
+    /// A number between the two, both allowed, or -1.
+    RangeOrMinusOne(i64, i64),
     /// A fraction between the two, both allowed.
     Fraction(f64, f64),
     /// One of these words.

@@ -1,7 +1,7 @@
 //! The configuration of a topic, by key.
 //!
 //! Names, types, defaults, bounds and synonyms are those of Apache Kafka 3.2.0's `LogConfig`, plus
-//! `durability`. Keys without an effect here say so; they are checked and kept all the same, so that
+//! `durability` and the [`LATER_KEYS`]. Keys without an effect here say so; they are checked and kept all the same, so that
 //! tools which set them work.
 
 use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind};
@@ -9,7 +9,10 @@ use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind};
 /// By name.
 pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("cleanup.policy", Kind::List, Some("delete"), "How old records are removed: delete removes segments according to retention, compact keeps the latest record of each key.").check(Check::EachOneOf(&["compact", "delete"])).synonym("log.cleanup.policy"),
+    Key::new("compression.gzip.level", Kind::Int, Some("-1"), "The level at which the broker recompresses batches for compression.type=gzip. -1 stands for 6.").check(Check::RangeOrMinusOne(1, 9)).synonym("compression.gzip.level"),
+    Key::new("compression.lz4.level", Kind::Int, Some("9"), "The level at which the broker recompresses batches for compression.type=lz4. As in Kafka, 9 selects the fast compressor, and any other level the slower high-compression one. Levels above 12 act like 12.").check(Check::Range(1, 17)).synonym("compression.lz4.level"),
     Key::new("compression.type", Kind::String, Some("producer"), "The codec in which batches are stored. producer keeps them as they arrive; any other value recompresses batches that arrive in a different codec.").check(Check::OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"])).synonym("compression.type"),
+    Key::new("compression.zstd.level", Kind::Int, Some("3"), "The level at which the broker recompresses batches for compression.type=zstd. 0 stands for 3, and negative levels are faster.").check(Check::Range(-131_072, 22)).synonym("compression.zstd.level"),
     Key::new("delete.retention.ms", Kind::Long, Some("86400000"), "How long a tombstone is kept after compaction first sees it.").check(Check::Min(0)).synonym("log.cleaner.delete.retention.ms"),
     Key::new("durability", Kind::String, Some("disk"), "What an acknowledgement guarantees. disk: the records are on stable storage and survive a power loss. os: they are in the page cache and survive a crash of the process. memory: they can be lost until they are flushed, which happens within a bounded time.").check(Check::OneOf(&["disk", "os", "memory"])).synonym("durability"),
     Key::new("file.delete.delay.ms", Kind::Long, Some("60000"), "How long the files of a deleted segment stay on disk.").check(Check::Min(0)).synonym("log.segment.delete.delay.ms"),
@@ -22,7 +25,9 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("max.message.bytes", Kind::Int, Some("1048588"), "The maximum size of a record batch, after compression.").check(Check::Range(0, BATCH_BYTES_MAX)).synonym("message.max.bytes"),
     Key::new("message.downconversion.enable", Kind::Boolean, Some("true"), "Whether records are down-converted for clients older than Kafka 0.11. If false, such clients get UNSUPPORTED_VERSION.").synonym("log.message.downconversion.enable"),
     Key::new("message.format.version", Kind::String, Some("3.0-IV1"), "No effect: records are stored in format 2.").check(Check::KafkaVersion).synonym("log.message.format.version"),
-    Key::new("message.timestamp.difference.max.ms", Kind::Long, Some("9223372036854775807"), "The maximum difference between a record's timestamp and the broker's clock. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.difference.max.ms"),
+    Key::new("message.timestamp.after.max.ms", Kind::Long, Some("9223372036854775807"), "How far a record's timestamp may be ahead of the broker's clock. With the default, message.timestamp.difference.max.ms applies. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.after.max.ms"),
+    Key::new("message.timestamp.before.max.ms", Kind::Long, Some("9223372036854775807"), "How far a record's timestamp may be behind the broker's clock. With the default, message.timestamp.difference.max.ms applies. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.before.max.ms"),
+    Key::new("message.timestamp.difference.max.ms", Kind::Long, Some("9223372036854775807"), "The maximum difference between a record's timestamp and the broker's clock, in each direction that has no limit of its own. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.difference.max.ms"),
     Key::new("message.timestamp.type", Kind::String, Some("CreateTime"), "The source of a record's timestamp: the producer (CreateTime) or the broker (LogAppendTime).").check(Check::OneOf(&["CreateTime", "LogAppendTime"])).synonym("log.message.timestamp.type"),
     Key::new("min.cleanable.dirty.ratio", Kind::Double, Some("0.5"), "A log is compacted when more than this fraction of its bytes has been written since the last compaction.").check(Check::Fraction(0.0, 1.0)).synonym("log.cleaner.min.cleanable.ratio"),
     Key::new("min.compaction.lag.ms", Kind::Long, Some("0"), "The minimum age of a record before it can be compacted.").check(Check::Min(0)).synonym("log.cleaner.min.compaction.lag.ms"),
@@ -45,6 +50,20 @@ pub(crate) static HIDDEN_TOPIC_KEYS: &[Key] = &[
         .check(Check::Min(-2)),
     Key::new("remote.storage.enable", Kind::Boolean, Some("false"), "No effect: there is no tiered storage."),
 ];
+
+/// The rows of [`TOPIC_KEYS`] that Kafka added in 3.6 and 3.8, with the defaults of Kafka 3.9.
+const LATER_KEYS: &[&str] = &[
+    "compression.gzip.level",
+    "compression.lz4.level",
+    "compression.zstd.level",
+    "message.timestamp.after.max.ms",
+    "message.timestamp.before.max.ms",
+];
+
+/// Whether Kafka 3.2.0 lacks this topic key, or this broker key that holds the default of one.
+pub(crate) fn is_later(name: &str) -> bool {
+    LATER_KEYS.contains(&name.strip_prefix("log.").unwrap_or(name))
+}
 
 /// The row of `name`.
 pub(crate) fn find(name: &str) -> Option<&'static Key> {
@@ -94,6 +113,7 @@ mod tests {
         known.sort_unstable();
         let mut expected = KAFKA_TOPIC_KEYS.to_vec();
         expected.push("durability");
+        expected.extend(LATER_KEYS);
         expected.sort_unstable();
         assert_eq!(known, expected);
     }

@@ -96,6 +96,11 @@ impl Key {
             (Check::MinusOneOrMin(min), Value::Number(number)) if *number != -1 && *number < min => {
                 refuse(format!("Value must be -1, or at least {min}"))
             }
+            (Check::RangeOrMinusOne(min, max), Value::Number(number))
+                if *number != -1 && !(min..=max).contains(number) =>
+            {
+                refuse(format!("Value must be between {min} and {max} or equal to -1"))
+            }
             (Check::Fraction(..), Value::Double(number)) if number.is_nan() => {
                 refuse("Value must be a number".into())
             }
