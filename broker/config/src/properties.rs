@@ -9,7 +9,7 @@ use thalweg_security::placeholder::{PlaceholderError, Providers, Resolved};
 use crate::keys::key::{Check, Kind};
 
 /// Pairs of keys that set the same thing.
-const SYNONYMS: [[&str; 2]; 3] = [
+pub(crate) const SYNONYMS: [[&str; 2]; 3] = [
     ["broker.id", "node.id"],
     ["log.dirs", "log.dir"],
     ["inter.broker.listener.name", "security.inter.broker.protocol"],

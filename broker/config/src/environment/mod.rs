@@ -15,6 +15,7 @@ use std::path::PathBuf;
 
 use crate::bounds::CLUSTER_ID_BYTES_MAX;
 use crate::keys::value::{items, trim};
+use crate::properties::SYNONYMS;
 use crate::{Properties, broker_key};
 
 /// The first of these that is set has the cluster id.
@@ -181,11 +182,17 @@ fn derive_listeners(settings: &mut Settings) {
 }
 
 impl Origins {
+    /// The variable that has set `key`, or else its synonym.
+    fn variable(&self, key: &str) -> Option<&String> {
+        let mut synonyms = SYNONYMS.iter().filter(|pair| pair.contains(&key)).flatten();
+        self.0.get(key).or_else(|| synonyms.find_map(|synonym| self.0.get(*synonym)))
+    }
+
     /// The variables behind the keys that `message` mentions, as a list for that message. None if there are none.
     pub fn mentioned_in(&self, message: &str) -> Option<String> {
         let words = message.split(|letter: char| !letter.is_alphanumeric() && !"._-".contains(letter));
         let mut variables: Vec<&str> = Vec::new();
-        for variable in words.filter_map(|word| self.0.get(word.trim_end_matches('.'))) {
+        for variable in words.filter_map(|word| self.variable(word.trim_end_matches('.'))) {
             if !variables.contains(&variable.as_str()) {
                 variables.push(variable);
             }

@@ -89,6 +89,25 @@ fn the_first_broker_names_the_cluster_and_ids_are_given_out() {
     });
 }
 
+/// Otherwise the first start would store ZooKeeper's id, and the second would be refused for it.
+#[test]
+fn a_new_member_does_not_join_another_cluster_than_its_variable_names() {
+    let rig = Rig::new(1);
+    let io = rig.runner.io(0).clone();
+    rig.run(async move {
+        let wanting = |broker_id, id: &str| JoinOptions {
+            proposed_cluster_id: id.to_owned(),
+            cluster_id_variable: Some("CLUSTER_ID"),
+            ..member(Some(broker_id), None, None)
+        };
+        let first = Cluster::join(&io, &config(), wanting(1, "mine")).await.unwrap();
+        assert_eq!(first.cluster_id(), "mine");
+        assert!(Cluster::join(&io, &config(), wanting(2, "mine")).await.is_ok());
+        let other = Cluster::join(&io, &config(), wanting(3, "other")).await;
+        assert!(matches!(other, Err(ClusterError::UnwantedCluster { .. })));
+    });
+}
+
 #[test]
 fn a_member_writes_nothing_to_a_zookeeper_without_its_cluster() {
     let rig = Rig::new(1);
