@@ -90,3 +90,11 @@ groups:
         labels: {severity: ticket}
         annotations:
           summary: "Consumer group {{ $labels.group }} has a growing lag of {{ $value }} records on {{ $labels.topic }}"
+
+      - alert: ThalwegGroupLagUnknown
+        expr: thalweg_group_offsets_without_lag > 0
+        for: 15m
+        labels: {severity: ticket}
+        annotations:
+          summary: "{{ $labels.instance }} does not know the lag of {{ $value }} committed offsets"
+          description: "ThalwegGroupFallsBehind cannot fire for the groups in thalweg_group_lag_unknown_partitions. Check that the partitions' leaders are reachable, and that brokers may describe the topics."

@@ -176,6 +176,27 @@ pub(crate) const SAMPLE_FRESH: Duration = Duration::from_secs(1);
 /// How long a shard may take to deliver a sample.
 pub(crate) const SAMPLE_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// How often a shard asks other brokers for end offsets and reassignments while somebody reads them.
+pub(crate) const SURVEY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long another broker may take to respond to such a request.
+pub(crate) const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a response is used if no newer one comes. That bridges a leader change.
+pub(crate) const SURVEY_AGE_MAX: Duration = Duration::from_secs(20);
+
+// One broker that does not respond must not outdate the responses of the others.
+const _: () = assert!(SURVEY_INTERVAL.as_secs() + 2 * SURVEY_TIMEOUT.as_secs() < SURVEY_AGE_MAX.as_secs());
+
+/// The requests stop this long after the last scrape. Prometheus needs a scrape at least every five minutes.
+pub(crate) const SURVEY_IDLE_AFTER: Duration = Duration::from_secs(6 * 60);
+
+/// Partitions in one such request, and committed offsets that a shard processes before it yields.
+pub(crate) const SURVEY_PARTITIONS_PER_TURN: usize = 2000;
+
+/// Partitions that each list of the status page names.
+pub(crate) const STATUS_PARTITIONS_MAX: usize = 100;
+
 /// Connections to `metrics.listener`; one more ends the oldest.
 pub(crate) const HTTP_CONNECTIONS_MAX: usize = 8;
 

@@ -10,6 +10,7 @@ mod leader_and_isr;
 mod leader_epoch;
 mod list_offsets;
 mod mock;
+mod monitoring;
 mod offline;
 mod produce;
 mod stop_replica;

@@ -31,7 +31,7 @@ use crate::connection::{self, Connections};
 use crate::conversion::Conversions;
 use crate::dispatch::{Dispatcher, Handlers};
 use crate::listener::{self, Listeners};
-use crate::metrics::{Sampler, ShardMetrics};
+use crate::metrics::{Sampler, ShardMetrics, Surveyor};
 use crate::quota::{Meters, QuotaManager};
 use crate::security::LoginPace;
 
@@ -102,6 +102,17 @@ impl ShardServices {
             metrics: Arc::clone(&metrics),
             connections: Rc::clone(&connections),
             groups: Rc::clone(&groups),
+            replicas: Rc::clone(&replicas),
+            surveyor: Surveyor {
+                io: shard.io.clone(),
+                config: Arc::clone(&config),
+                metadata: Arc::clone(&metadata),
+                metrics: Arc::clone(&metrics),
+                connector: Arc::clone(&connector),
+                control_plane: Rc::clone(&control_plane),
+                groups: Rc::clone(&groups),
+                latest: Default::default(),
+            },
         });
         shard.register(ShardServices {
             shard: Rc::clone(shard),

@@ -23,6 +23,7 @@ pub(super) fn write(view: &View<'_>) -> String {
     logs(&mut out, view);
     topics_by_name(&mut out, view);
     groups(&mut out, view);
+    group_lag(&mut out, view);
     directories(&mut out, view);
     shards(&mut out, view);
     replicas(&mut out, view);
@@ -97,7 +98,7 @@ fn refusals(out: &mut Exposition, view: &View<'_>) {
 }
 
 /// `NOT_LEADER_OR_FOLLOWER`, as Kafka's documentation and clients have it.
-fn kafka_name(error: ResponseError) -> String {
+pub(super) fn kafka_name(error: ResponseError) -> String {
     let mut name = String::new();
     for letter in format!("{error:?}").chars() {
         if letter.is_uppercase() && !name.is_empty() {
@@ -192,23 +193,36 @@ fn topics_by_name(out: &mut Exposition, view: &View<'_>) {
 
 fn groups(out: &mut Exposition, view: &View<'_>) {
     let mut states = BTreeMap::new();
-    for (state, count) in view.samples().flat_map(|sample| &sample.groups.states) {
+    let samples = view.current_samples().filter(|_| view.has_current_roles());
+    for (state, count) in samples.flat_map(|sample| &sample.groups.states) {
         *states.entry(*state).or_default() += count;
     }
     let mut family = out.family(Kind::Gauge, "thalweg_groups", "Groups that this broker coordinates.");
     states.iter().for_each(|(state, count): (&&str, &usize)| family.sample(&[("state", state)], count));
+}
+
+fn group_lag(out: &mut Exposition, view: &View<'_>) {
     let lags = lag::of_groups(view, view.image.config.metrics.topics_max);
     let mut family = out.family(
         Kind::Gauge,
         "thalweg_group_lag_records",
         "Consumer lag: records between a group's committed offsets and the end of a topic.",
     );
-    for lag in &lags.lags {
+    // A partial sum would look like a group that catches up.
+    for lag in lags.lags.iter().filter(|lag| lag.unknown == 0) {
         family.sample(&[("group", lag.group), ("topic", lag.topic)], lag.records);
+    }
+    let mut family = out.family(
+        Kind::Gauge,
+        "thalweg_group_lag_unknown_partitions",
+        "Partitions on which a group's lag is unknown. Reported in place of the lag of that group and topic.",
+    );
+    for lag in lags.lags.iter().filter(|lag| lag.unknown > 0) {
+        family.sample(&[("group", lag.group), ("topic", lag.topic)], lag.unknown);
     }
     out.gauge(
         "thalweg_group_offsets_without_lag",
-        "Committed offsets left out of the lag because their partition has no replica on this broker.",
+        "Committed offsets whose lag is unknown, for example because their partition's leader does not respond.",
         lags.unknown,
     );
     let left_out = view.sum(|sample| sample.groups.left_out as u64);

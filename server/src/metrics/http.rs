@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use super::exposition::CONTENT_TYPE;
 use super::host::Hosts;
-use super::view::Source;
+use super::view::{Source, View};
 use super::{families, health, status};
 use crate::bounds::{HTTP_HEAD_BYTES_MAX, HTTP_TIME_MAX};
 
@@ -58,16 +58,24 @@ pub(super) fn serve(mut stream: &TcpStream, source: &Source, hosts: &Hosts) -> i
 
 /// The response to a GET.
 pub(super) fn respond(source: &Source, path: &str) -> Response {
+    respond_with(source, || source.view(), path)
+}
+
+/// The same, with `view` called only for the paths that need the shards.
+pub(super) fn respond_with<'a>(source: &Source, view: impl FnOnce() -> View<'a>, path: &str) -> Response {
     match path {
         "/" => Response { status: "200 OK", content_type: "text/html; charset=utf-8", body: PAGE.to_owned() },
         "/status.json" => {
-            let body = status::write(&source.view());
+            source.demand_lag();
+            source.demand_reassignments();
+            let body = status::write(&view());
             Response { status: "200 OK", content_type: "application/json", body }
         }
         "/metrics" => {
-            Response { status: "200 OK", content_type: CONTENT_TYPE, body: families::write(&source.view()) }
+            source.demand_lag();
+            Response { status: "200 OK", content_type: CONTENT_TYPE, body: families::write(&view()) }
         }
-        "/healthz" => match health::problems(&source.view()) {
+        "/healthz" => match health::problems(&view()) {
             problems if problems.is_empty() => Response::text("200 OK", "ok\n"),
             problems => Response::text("503 Service Unavailable", problems.join("\n") + "\n"),
         },

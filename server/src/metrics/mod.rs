@@ -3,13 +3,15 @@
 //! ```text
 //! shard: counters, incremented per request --------------+
 //!        sample of sizes, groups and disks, on request --+-> view (HTTP thread) -> families -> text
-//!                                                                               -> status -> JSON for the page
+//!          ^ survey of other brokers, in the background                         -> status -> JSON for the page
 //!                                                                               -> health
 //! ```
 //! Invariants: a shard never waits for a scraper and formats nothing. The HTTP thread reads the counters, and requests
 //! a sample from a shard at most every [`SAMPLE_FRESH`](crate::bounds::SAMPLE_FRESH). User-supplied names are escaped.
 //! The number of series is bounded regardless of the number of topics.
 
+mod cluster;
+mod demand;
 mod exposition;
 mod families;
 mod health;
@@ -22,6 +24,9 @@ mod replicas;
 mod sample;
 mod sample_request;
 mod status;
+mod survey;
+#[cfg(test)]
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod topics;
@@ -32,8 +37,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 pub(crate) use listener::listen;
 pub(crate) use sample::{Sampler, serve_samples};
+pub(crate) use survey::Surveyor;
 pub(crate) use view::Source;
 
+use demand::Demand;
 use sample_request::SampleRequest;
 
 use crate::counters::Counters;
@@ -44,6 +51,9 @@ use thalweg_lifecycle::NotReady;
 pub(crate) struct ShardMetrics {
     pub counters: Arc<Counters>,
     sample_request: SampleRequest,
+    lag_demand: Demand,
+    /// Signalled on shard 0 only.
+    reassignment_demand: Demand,
     is_serving: AtomicBool,
     not_ready: Mutex<Option<NotReady>>,
 }

@@ -15,10 +15,12 @@ use thalweg_engine::meter::Durations;
 use thalweg_engine::reactor::Stalls;
 use thalweg_engine::volume::Volume;
 use thalweg_metadata::Metadata;
-use thalweg_runtime::Shard;
+use thalweg_replication::ReplicaManager;
+use thalweg_runtime::{Shard, first_of};
 use uuid::Uuid;
 
 use super::ShardMetrics;
+use super::survey::{Findings, Surveyor};
 use crate::bounds::TOPICS_PER_TURN;
 use crate::connection::Connections;
 use crate::security::Encryption;
@@ -38,6 +40,7 @@ pub(super) struct Sample {
     pub partitions: Vec<Partition>,
     pub traffic: TrafficSums,
     pub groups: Positions,
+    pub survey: Findings,
 }
 
 /// What producers and consumers did since the start.
@@ -64,6 +67,8 @@ pub(super) struct Partition {
     pub id: PartitionId,
     pub size_bytes: u64,
     pub high_watermark: i64,
+    /// This broker leads it, and its high watermark has reached that of the previous leader.
+    pub is_settled_leader: bool,
 }
 
 /// The parts of a shard that are sampled.
@@ -73,26 +78,34 @@ pub(crate) struct Sampler {
     pub metrics: Arc<ShardMetrics>,
     pub connections: Rc<Connections>,
     pub groups: Rc<GroupCoordinator>,
+    pub replicas: Rc<ReplicaManager>,
+    pub surveyor: Surveyor,
 }
 
-/// Serves sample requests until the shard stops.
+/// Serves sample requests and runs the survey until the shard stops.
 pub(crate) async fn serve_samples(sampler: Rc<Sampler>) {
+    first_of(respond_to_requests(&sampler), sampler.surveyor.run()).await;
+}
+
+async fn respond_to_requests(sampler: &Sampler) {
     let mut traffic = TrafficSums::default();
     loop {
         sampler.metrics.sample_request.requested().await;
-        let sample = take_sample(&sampler, &mut traffic).await;
+        let sample = take_sample(sampler, &mut traffic).await;
         sampler.metrics.sample_request.respond(sample);
     }
 }
 
 /// `traffic` is what there was before, and takes up what came since.
 pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) -> Sample {
+    // Before the high watermarks: a commit that is newer than they are would hide lag.
+    let groups = group::positions(&sampler.groups).await;
     let mut partitions = Vec::new();
     for some in sampler.shard.storage.logs().chunks(TOPICS_PER_TURN) {
         let users = some.iter().filter(|log| log.id().topic != METADATA_TOPIC_ID);
         partitions.extend(users.map(|log| {
             traffic.add(log);
-            partition(log)
+            partition(log, &sampler.replicas)
         }));
         sampler.shard.io.yield_now().await;
     }
@@ -110,12 +123,15 @@ pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
         directories: directories(sampler),
         partitions,
         traffic: traffic.clone(),
-        groups: group::positions(&sampler.groups).await,
+        groups,
+        survey: sampler.surveyor.findings(),
     }
 }
 
-fn partition(log: &Rc<Log>) -> Partition {
-    Partition { id: log.id(), size_bytes: log.size_bytes(), high_watermark: log.high_watermark() }
+fn partition(log: &Log, replicas: &ReplicaManager) -> Partition {
+    let id = log.id();
+    let is_settled_leader = replicas.is_leader(id) && !replicas.is_catching_up(id);
+    Partition { id, size_bytes: log.size_bytes(), high_watermark: log.high_watermark(), is_settled_leader }
 }
 
 impl TrafficSums {

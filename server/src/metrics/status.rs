@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use thalweg_config::{ConfigSource, Synonym, describe_broker};
 use thalweg_engine::meter::BUCKET_BOUNDS;
 
-use super::replicas::Replicas;
+use super::cluster::Cluster;
+use super::survey::Reassignments;
 use super::view::View;
 use super::{health, lag, process, topics};
 
@@ -15,10 +16,21 @@ use super::{health, lag, process, topics};
 pub(super) fn write(view: &View<'_>) -> String {
     let traffic = view.all_traffic();
     let lags = lag::of_groups(view, view.image.config.metrics.topics_max);
+    let first_shard = view.responses.first().filter(|answer| !answer.is_overdue);
+    let first_shard = first_shard.and_then(|answer| answer.sample.as_deref());
+    let reassignments =
+        first_shard.map_or(Reassignments::Pending, |sample| sample.survey.reassignments.clone());
+    // A starting broker's image says nothing about the cluster yet.
+    let cluster = view.is_serving.then(|| Cluster::of(&view.image, &reassignments));
+    let own_problems = problems(view);
+    let cluster_problems = cluster.as_ref().map(Cluster::problems).unwrap_or_default();
     let status = json!({
         "now": seconds(SystemTime::now()),
         "broker": broker(view),
-        "complaints": problems(view),
+        "healthy": own_problems.is_empty(),
+        "ready": view.is_serving && view.source.not_ready().is_none(),
+        "complaints": ([own_problems, cluster_problems].concat()),
+        "cluster": cluster.as_ref().map(Cluster::json),
         "traffic": {
             "records": traffic.appended_records,
             "appended": traffic.appended_bytes,
@@ -36,6 +48,8 @@ pub(super) fn write(view: &View<'_>) -> String {
         "topics": topics(view),
         "groups": groups(view, &lags.lags),
         "unknown": lags.unknown,
+        "group_topics": lags.pairs,
+        "groups_left_out": view.sum(|sample| sample.groups.left_out as u64),
         "settings": settings(view),
     });
     status.to_string()
@@ -57,20 +71,9 @@ fn broker(view: &View<'_>) -> Value {
     })
 }
 
-/// What `/readyz` and `/healthz` say, and what is wrong with replicas, which no restart fixes.
+/// What `/readyz` and `/healthz` say.
 fn problems(view: &View<'_>) -> Vec<String> {
-    let Replicas { under_replicated, under_minimum, offline, .. } = Replicas::of(&view.image);
-    let partitions = [
-        (offline, "Offline partitions in the cluster (no leader, so no reads or writes)"),
-        (
-            under_minimum,
-            "Partitions led by this broker that are below min.insync.replicas and reject acks=all",
-        ),
-        (under_replicated, "Under-replicated partitions led by this broker"),
-    ];
-    let partitions = partitions.into_iter().filter(|(count, _)| *count > 0);
-    let partitions = partitions.map(|(count, what)| format!("{what}: {count}"));
-    view.source.not_ready().into_iter().chain(health::problems(view)).chain(partitions).collect()
+    view.source.not_ready().into_iter().chain(health::problems(view)).collect()
 }
 
 fn requests(view: &View<'_>) -> Vec<Value> {
@@ -117,8 +120,14 @@ fn groups(view: &View<'_>, lags: &[lag::Lag<'_>]) -> Vec<Value> {
     let known: HashMap<&str, _> = known.map(|group| (&*group.group, group)).collect();
     let groups = lags.iter().filter_map(|lag| {
         let group = known.get(lag.group)?;
-        let (state, members) = (group.state, group.members);
-        Some(json!({ "group": lag.group, "topic": lag.topic, "state": state, "members": members, "lag": lag.records }))
+        Some(json!({
+            "group": lag.group,
+            "topic": lag.topic,
+            "state": group.state,
+            "members": group.members,
+            "lag": lag.records,
+            "unknown": lag.unknown,
+        }))
     });
     groups.collect()
 }

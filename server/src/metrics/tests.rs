@@ -5,10 +5,11 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::Protocol;
 use thalweg_coordinator::group::{CommittedOffset, Identity, commit};
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::meter::Durations;
-use thalweg_metadata::{Metadata, MetadataImage, TopicSpec};
+use thalweg_metadata::{AdvertisedListener, Metadata, MetadataImage, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
 use thalweg_zookeeper::testing::readiness;
 
@@ -111,6 +112,13 @@ fn source() -> (Rig, Source) {
         commit(&shard.groups, text(GROUP), nobody, vec![(text("busy"), 0, offset)]).await.unwrap();
         let produce = shard.metrics.counters.requests(k00_produce::API.key).unwrap();
         produce.answered.observe(Duration::from_millis(3));
+        let at = AdvertisedListener {
+            listener: "A".into(),
+            protocol: Protocol::Plaintext,
+            host: "::1".into(),
+            port: 9092,
+        };
+        shard.metadata.advertise(&[at]);
         let mut sample = take_sample(&shard.sampler, &mut TrafficSums::default()).await;
         // The simulated disk has another one.
         sample.directories[0].path.clone_from(&shard.config.log_dirs[0]);
@@ -286,6 +294,42 @@ fn the_page_is_told_of_groups_topics_and_what_was_set() {
     assert!(names("settings").contains(&"offsets.topic.num.partitions".to_owned()));
     assert!(!names("settings").contains(&"num.partitions".to_owned()));
     assert_eq!(status["complaints"].as_array().unwrap().len(), 0);
+}
+
+#[test]
+fn a_standalone_broker_is_a_cluster_of_one_while_it_serves() {
+    let (_rig, source) = source();
+    let status =
+        || serde_json::from_str::<serde_json::Value>(&respond(&source, "/status.json").body).unwrap();
+    let cluster = status()["cluster"].take();
+    let [broker] = cluster["brokers"].as_array().unwrap().as_slice() else { panic!("{cluster}") };
+    assert_eq!((&broker["id"], &broker["leaders"]), (&cluster["controller"], &cluster["partitions"]));
+    assert_eq!(broker["addresses"][0], "A://[::1]:9092");
+    source.shards[0].set_serving(false);
+    assert!(status()["cluster"].is_null());
+}
+
+/// Its last sample still has the groups, which other brokers are taking over.
+#[test]
+fn a_broker_that_shuts_down_reports_no_groups() {
+    let (_rig, source) = source();
+    source.shards[0].set_serving(false);
+    let families = parse(&respond(&source, "/metrics").body);
+    assert!(
+        families["thalweg_group_lag_records"].samples.is_empty()
+            && families["thalweg_groups"].samples.is_empty()
+    );
+}
+
+#[test]
+fn the_lag_from_a_shard_that_does_not_respond_is_unknown() {
+    let (_rig, source) = source();
+    let mut view = source.view();
+    view.responses[0].is_overdue = true;
+    assert_eq!(
+        lag::of_groups(&view, 1).lags,
+        [lag::Lag { group: GROUP, topic: "busy", records: 0, unknown: 1 }]
+    );
 }
 
 #[test]

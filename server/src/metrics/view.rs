@@ -7,7 +7,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime};
 
-use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::SelectedDriver;
 use thalweg_engine::log::Traffic;
 use thalweg_engine::meter::Durations;
@@ -68,6 +67,18 @@ impl Source {
         Some(format!("this broker is not ready: {why}"))
     }
 
+    /// Keeps the shards measuring the lag on partitions that other brokers lead. It does not wait.
+    pub(super) fn demand_lag(&self) {
+        self.shards.iter().filter(|_| self.is_serving()).for_each(|shard| shard.lag_demand.signal());
+    }
+
+    /// The same for the controller's list of reassignments.
+    pub(super) fn demand_reassignments(&self) {
+        if let Some(shard) = self.shards.first().filter(|_| self.is_serving()) {
+            shard.reassignment_demand.signal();
+        }
+    }
+
     /// Asks every shard, and waits for a bounded time.
     pub(super) fn view(&self) -> View<'_> {
         let is_serving = self.is_serving();
@@ -83,6 +94,14 @@ impl Source {
 impl View<'_> {
     pub(super) fn samples(&self) -> impl Iterator<Item = &Sample> {
         self.responses.iter().filter_map(|answer| answer.sample.as_deref())
+    }
+
+    /// Without the last samples of shards that do not respond.
+    pub(super) fn current_samples(&self) -> impl Iterator<Item = &Sample> {
+        self.responses
+            .iter()
+            .filter(|answer| !answer.is_overdue)
+            .filter_map(|answer| answer.sample.as_deref())
     }
 
     /// A number of all shards together.
@@ -140,10 +159,10 @@ impl View<'_> {
         traffic
     }
 
-    /// The offset after the last that consumers may see, of every partition with a replica here.
-    pub(super) fn ends(&self) -> HashMap<PartitionId, i64> {
-        let partitions = self.samples().flat_map(|sample| &sample.partitions);
-        partitions.map(|partition| (partition.id, partition.high_watermark)).collect()
+    /// False if other brokers may have taken over this broker's partitions and groups without its knowledge.
+    pub(super) fn has_current_roles(&self) -> bool {
+        let is_confirmed = || self.current_samples().any(|sample| sample.survey.is_confirmed_alive);
+        self.is_serving && (self.source.not_ready().is_none() || is_confirmed())
     }
 
     /// Whether this broker decides on the metadata.

@@ -13,8 +13,10 @@ use kafka_protocol::messages::fetch_response::{EpochEndOffset, FetchableTopicRes
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
+use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use kafka_protocol::messages::{
-    ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse, RequestHeader,
+    ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
+    ListPartitionReassignmentsResponse, MetadataResponse, RequestHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine::io::ListenOptions;
@@ -158,6 +160,9 @@ pub(super) struct MockLeader {
     /// Each partition gets another record with each fetch.
     pub is_under_load: Cell<bool>,
     pub last_fetch: RefCell<Option<(i16, FetchRequest)>>,
+    pub offset_requests: RefCell<Vec<ListOffsetsRequest>>,
+    /// The brokers in its Metadata responses.
+    pub live_brokers: RefCell<Vec<i32>>,
 }
 
 impl MockLeader {
@@ -173,9 +178,14 @@ impl MockLeader {
                 response.encode(&mut body, version).unwrap();
                 mock.last_fetch.replace(Some((version, request)));
                 delay = if is_empty { Duration::from_millis(100) } else { delay };
+            } else if header.request_api_key == ApiKey::Metadata as i16 {
+                let broker = |id: &i32| MetadataResponseBroker::default().with_node_id((*id).into());
+                let brokers = mock.live_brokers.borrow().iter().map(broker).collect();
+                MetadataResponse::default().with_brokers(brokers).encode(&mut body, version).unwrap();
             } else {
                 let request = ListOffsetsRequest::decode(&mut request, version).unwrap();
                 mock.list_offsets(&request).encode(&mut body, version).unwrap();
+                mock.offset_requests.borrow_mut().push(request);
             }
             timer.sleep(delay).await;
             (!mock.disconnects.get() && !mock.disconnects_once.take()).then_some(body)
@@ -229,6 +239,7 @@ impl MockLeader {
 pub(super) struct MockController {
     io: Io,
     received: RefCell<VecDeque<Proposal>>,
+    pub reassignments: RefCell<ListPartitionReassignmentsResponse>,
 }
 
 /// An AlterPartition request. Dropping it closes its connection.
@@ -239,13 +250,21 @@ pub(super) struct Proposal {
 
 impl MockController {
     pub(super) fn start(io: &Io) -> Rc<MockController> {
-        let controller = Rc::new(MockController { io: io.clone(), received: RefCell::default() });
+        let (received, reassignments) = Default::default();
+        let controller = Rc::new(MockController { io: io.clone(), received, reassignments });
         let mock = Rc::clone(&controller);
-        listen(io, 7, async move |_, request| {
+        listen(io, 7, async move |header, request| {
+            let mut body = BytesMut::new();
+            if header.request_api_key == ApiKey::Metadata as i16 {
+                return None;
+            }
+            if header.request_api_key == ApiKey::ListPartitionReassignments as i16 {
+                mock.reassignments.borrow().encode(&mut body, 0).unwrap();
+                return Some(body);
+            }
             let (response, responded) = oneshot();
             let request = AlterPartitionRequest::decode(&request).unwrap();
             mock.received.borrow_mut().push_back(Proposal { request, response });
-            let mut body = BytesMut::new();
             responded.await.ok()?.encode(&mut body).unwrap();
             Some(body)
         });
