@@ -8,7 +8,7 @@ from collections.abc import Callable, Sequence
 from functools import cache
 from pathlib import Path
 
-from broker import ROOT, HarnessError, last_line, program, spawn
+from broker import ROOT, HarnessError, free_port, last_line, program, spawn
 from network import LOOPBACK, Place
 
 START_DEADLINE_S = 180
@@ -172,9 +172,10 @@ class Broker(Node):
                  older_server: str | None = None) -> None:
         self.id, self.kind = number, kind
         self.disks = [home / f"data-{number}-{disk}" for disk in range(disks)]
+        self.metrics_address = str(settings.get("metrics.listener", f"{place.host}:{free_port()}"))
         # Each in a rack of its own: consumers that name one read from the replica there.
         own = {"broker.id": number, "listeners": f"PLAINTEXT://{place.host}:{port}", "log.dirs": ",".join(map(str, self.disks)),
-               "broker.rack": f"rack-{number}", "metrics.listener": "",
+               "broker.rack": f"rack-{number}", "metrics.listener": self.metrics_address,
                "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
         config = str(write_properties(home / f"broker-{number}.properties", {**own, **settings}))
         # Both take them from KAFKA_OPTS, Kafka by its start script.
