@@ -307,6 +307,7 @@ fn a_standalone_broker_is_a_cluster_of_one_while_it_serves() {
     assert_eq!(broker["addresses"][0], "A://[::1]:9092");
     source.shards[0].set_serving(false);
     assert!(status()["cluster"].is_null());
+    assert_eq!(status()["broker"]["controller"], false);
 }
 
 /// Its last sample still has the groups, which other brokers are taking over.

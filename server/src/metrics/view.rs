@@ -165,8 +165,8 @@ impl View<'_> {
         self.is_serving && (self.source.not_ready().is_none() || is_confirmed())
     }
 
-    /// Whether this broker decides on the metadata.
+    /// Whether this broker decides on the metadata. Until it has joined its cluster, its image names it as the controller.
     pub(super) fn is_controller(&self) -> bool {
-        self.image.controller() == Some(self.image.broker.id)
+        self.is_serving && self.image.controller() == Some(self.image.broker.id)
     }
 }
