@@ -82,7 +82,8 @@ fn file_system(dir: &Path, kind: FsType) -> Finding {
 }
 
 fn room(dir: &Path, place: &Path) -> Option<Finding> {
-    let found = statvfs(place).ok()?;
+    // Some file systems, such as ramfs, report no size.
+    let found = statvfs(place).ok().filter(|found| found.blocks() > 0)?;
     let free = found.blocks_available() as u64 * found.fragment_size() as u64;
     let (shown, text) = (dir.display(), size(free));
     Some(match free {

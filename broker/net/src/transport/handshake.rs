@@ -142,7 +142,6 @@ mod tests {
     /// Whoever encrypts from then on, the kernel or this process.
     #[test]
     fn what_comes_right_behind_a_handshake_is_not_lost() {
-        let dir = tempfile::tempdir().unwrap();
         let io = Io::new(DriverChoice::Auto.open().unwrap());
         let options = ListenOptions { backlog: 8, ..ListenOptions::default() };
         let (listener, address) = io.driver().listen("127.0.0.1:0".parse().unwrap(), options).unwrap();
