@@ -290,6 +290,13 @@ def check(guest: Guest) -> None:
         guest.is_carried(what, 2, partial(guest.round_trip, listener), exactly=False)
 
 
+def check_on_epoll(guest: Guest) -> None:
+    """Reads and writes that stop early, which an edge-triggered driver must not mistake for an empty or full socket."""
+    guest.is_carried("a client that sends close_notify", 1, partial(farewell, guest, ssl.TLSVersion.TLSv1_3))
+    guest.is_carried("clients that disconnect or send garbage", 2, partial(vanished, guest))
+    guest.is_carried("records of up to 3 MiB, byte by byte", 2, partial(guest.round_trip, "SSL"), exactly=False)
+
+
 def unload() -> None:
     """The kernel loses its TLS, and cannot load it again."""
     Path("/proc/sys/kernel/modprobe").write_text("/nowhere", encoding="ascii")
@@ -297,9 +304,10 @@ def unload() -> None:
 
 
 def main(home: str) -> None:
-    for what in ("ktls enabled", "ktls disabled", "ktls unavailable"):
+    for what in ("ktls enabled", "ktls enabled on epoll", "ktls disabled", "ktls unavailable"):
         print(f"{what}:", flush=True)
-        guest = Guest(Path(home), what.replace(" ", "-"), has_tls=what == "ktls enabled")
+        guest = Guest(Path(home), what.replace(" ", "-"), has_tls=what.startswith("ktls enabled"))
+        guest.server.settings["io.driver"] = "epoll" if what.endswith("epoll") else "uring"
         if what != "ktls disabled":
             guest.server.settings["tls.kernel.enable"] = "true"
         if what == "ktls unavailable":
@@ -308,6 +316,8 @@ def main(home: str) -> None:
             guest.server.start()
             if what == "ktls disabled":
                 guest.is_carried("a request immediately after the handshake", 0, partial(behind_the_handshake, guest))
+            elif what.endswith("epoll"):
+                check_on_epoll(guest)
             else:
                 check(guest)
             guest.server.stop()
