@@ -4,6 +4,9 @@
 //! segments under a durable checkpoint (`release`). Files are pre-written with zeros before their first use,
 //! so that a durable write never has to journal file-system metadata.
 //!
+//! A new durable journal has only a small starter file, so that a start writes few zeros. Its first regular file is created when
+//! half of that is in use, and the starter file is deleted once it is released.
+//!
 //! The cached lane's files are only allocated: its commits go to the page cache, and are no longer needed
 //! once the kernel has their batches as part of a segment.
 
@@ -21,8 +24,8 @@ use super::file::{self, FIRST_COMMIT, JournalFileId, Lane};
 use super::gathering::Gathering;
 use crate::bounds::{
     CACHED_JOURNAL_FILES, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES, JOURNAL_PRESSED_PERCENT,
-    JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT, PREWRITE_AHEAD_BYTES,
-    PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
+    JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT, JOURNAL_STARTER_FILE_BYTES,
+    PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
 };
 use crate::disk::DiskRoom;
 use crate::error::IoFailure;
@@ -122,7 +125,14 @@ impl Space {
         if !self.files.borrow().is_empty() {
             return Ok(());
         }
-        self.grow(self.next_file_bytes()).await
+        match self.lane {
+            Lane::Durable => self.grow(JOURNAL_STARTER_FILE_BYTES).await,
+            Lane::Cached => self.grow(self.next_file_bytes()).await,
+        }
+    }
+
+    fn is_starter(&self, file: &JournalFile) -> bool {
+        self.lane == Lane::Durable && file.bytes == JOURNAL_STARTER_FILE_BYTES
     }
 
     /// Waits for a place of `bytes` for the commit with this sequence.
@@ -150,7 +160,8 @@ impl Space {
                     grown => grown?,
                 }
             } else {
-                if self.lane == Lane::Cached {
+                // A starter file that cannot be outgrown fills up long before the next periodic checkpoint.
+                if self.lane == Lane::Cached || !may_grow && self.total_bytes() == 0 {
                     self.checkpoint_wanted.notify_one();
                 }
                 changed.await;
@@ -237,16 +248,34 @@ impl Space {
 
     /// Forgets the largest file that nothing is in. One of the size that the largest commit may need stays.
     fn drop_idle(&self) -> Option<JournalFile> {
-        let mut files = self.files.borrow_mut();
+        let files = self.files.borrow();
         let most = files.iter().map(|file| file.bytes).max().unwrap_or(0);
         let is_only = files.iter().filter(|file| file.bytes == most).count() == 1;
         let is_spare = |file: &JournalFile| file.last_sequence == 0 && !(is_only && file.bytes == most);
         let idle = files.iter().enumerate().filter(|(_, file)| is_spare(file));
         let (index, _) = idle.max_by_key(|(_, file)| file.bytes)?;
+        drop(files);
+        Some(self.forget(index))
+    }
+
+    /// Takes a file that nothing is in off the list.
+    fn forget(&self, index: usize) -> JournalFile {
         if let Some((active, position)) = self.active.get().filter(|(active, _)| *active > index) {
             self.active.set(Some((active - 1, position)));
         }
-        Some(files.remove(index))
+        self.files.borrow_mut().remove(index)
+    }
+
+    /// Deletes an unused starter file beside a regular one. As the only free file, it would keep the journal from growing in time.
+    fn retire_starter(&self) {
+        let files = self.files.borrow();
+        let has_regular = files.iter().any(|file| file.bytes >= JOURNAL_FIRST_FILE_BYTES);
+        let unused = files.iter().position(|file| self.is_starter(file) && file.last_sequence == 0);
+        drop(files);
+        let Some(index) = unused.filter(|_| has_regular) else { return };
+        let (io, path) = (self.io.clone(), self.forget(index).path);
+        // If it stays, the next start adopts it and deletes it again.
+        self.io.spawn("journal shrink", async move { drop(io.unlink(&*path).await) }).detach();
     }
 
     /// As much as there is already, so that a young journal is not busy with files that it will need much
@@ -329,7 +358,8 @@ impl Space {
         }
         let file = self.io.open(&*path, OpenMode::DirectCreate).await.map_err(|e| failed("create", e))?;
         file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
-        let zeros: Bytes = AlignedBuf::zeroed(JOURNAL_PREWRITE_BYTES).freeze();
+        let zero_bytes = JOURNAL_PREWRITE_BYTES.min(usize::try_from(bytes).unwrap_or(usize::MAX));
+        let zeros: Bytes = AlignedBuf::zeroed(zero_bytes).freeze();
         let mut position = 0;
         while position < bytes {
             let is_ahead = self.is_ahead(position as f64 / bytes as f64);
@@ -369,11 +399,13 @@ impl Space {
                 }
             }
         }
+        self.retire_starter();
         self.changed.notify_all();
     }
 
+    /// Without the starter file.
     fn total_bytes(&self) -> u64 {
-        self.files.borrow().iter().map(|file| file.bytes).sum()
+        self.files.borrow().iter().filter(|file| !self.is_starter(file)).map(|file| file.bytes).sum()
     }
 
     /// Bytes in files that hold needed commits, the active one up to where it is written.

@@ -3,6 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
+use thalweg_engine::bounds::{CHECKPOINT_EVERY_MS, JOURNAL_FIRST_FILE_BYTES, JOURNAL_STARTER_FILE_BYTES};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::log::LogOptions;
@@ -12,15 +13,34 @@ use thalweg_protocol::batch::BatchBuilder;
 use crate::faults::{append, create, numbered};
 use crate::harness::{Server, engine_options, small_options};
 
-/// Sizes of the journal's files, MiB, in the order in which they were made.
-fn journal_mib(server: &Server) -> Vec<u64> {
+/// Sizes of the journal's files, bytes, in the order in which they were made.
+fn journal_bytes(server: &Server) -> Vec<u64> {
     let entries = server.runner.io(0).driver().list_dir(Path::new("/data")).unwrap();
     let number =
         |name: &str| name.strip_prefix("thalweg-journal.0.d.").and_then(|number| number.parse().ok());
     let mut files: Vec<(u32, u64)> =
-        entries.iter().filter_map(|entry| Some((number(&entry.name)?, entry.len >> 20))).collect();
+        entries.iter().filter_map(|entry| Some((number(&entry.name)?, entry.len))).collect();
     files.sort_unstable();
-    files.into_iter().map(|(_, mib)| mib).collect()
+    files.into_iter().map(|(_, bytes)| bytes).collect()
+}
+
+/// The same in MiB, without the starter file.
+fn journal_mib(server: &Server) -> Vec<u64> {
+    journal_bytes(server).into_iter().map(|bytes| bytes >> 20).filter(|mib| *mib > 0).collect()
+}
+
+/// Every shard wrote 8 MiB of zeros before a listener opened: 512 MiB on a machine with 64 cores.
+#[test]
+fn a_journal_keeps_its_starter_file_until_it_has_outgrown_it() {
+    let server = Server::start(&SimWorld::new(SimOptions::new(2)), &engine_options(1));
+    let id = create(&server, 1);
+    let await_checkpoint = || server.runner.run_for(Duration::from_millis(2 * CHECKPOINT_EVERY_MS)).unwrap();
+    append(&server, id, numbered(1, 50_000)).unwrap();
+    await_checkpoint();
+    assert_eq!(journal_bytes(&server), [JOURNAL_STARTER_FILE_BYTES]);
+    fill(&server, id, 1);
+    await_checkpoint();
+    assert_eq!(journal_bytes(&server), [JOURNAL_FIRST_FILE_BYTES]);
 }
 
 /// The second file had 64 MiB of zeros to write while the first one, of 8, was in use: all
@@ -30,7 +50,6 @@ fn a_journal_grows_by_as_much_as_it_has() {
     let options = EngineOptions { journal_bytes_max: 256 << 20, ..engine_options(1) };
     let server = Server::start(&SimWorld::new(SimOptions::new(3)), &options);
     let id = create(&server, 1);
-    assert_eq!(journal_mib(&server), [8]);
     for (used_mib, expected) in [(3, &[8][..]), (5, &[8, 8]), (13, &[8, 8, 16]), (25, &[8, 8, 16, 32])] {
         fill(&server, id, used_mib);
         assert_eq!(journal_mib(&server), expected, "after {used_mib} MiB");
