@@ -21,8 +21,16 @@ mod error;
 mod factory;
 mod node;
 mod plane;
+mod sanitizer;
 mod selection;
 mod stale;
 pub mod testing;
 
 pub use selection::select;
+
+/// What the command-line tools share with the control plane.
+pub mod tools {
+    pub use crate::cluster::{ConfigSession, ConfigSessionError, Settings};
+    pub use crate::controller::placement::{Origin, Place, place};
+    pub use crate::sanitizer::{plain, sanitized};
+}

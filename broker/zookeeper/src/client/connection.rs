@@ -79,6 +79,7 @@ pub(super) async fn run(shared: Rc<Shared>) {
             }
             End::Broken(error) => {
                 shared.fail(ZkError::ConnectionLoss, false);
+                shared.last_failure.replace(Some(format!("{address}: {error}")));
                 if connected.get() {
                     tracing::warn!(
                         "Lost the connection to ZooKeeper server {address}: {error}. Reconnecting with the same session."
@@ -137,9 +138,12 @@ async fn all_addresses(shared: &Shared) -> Vec<(SocketAddr, String)> {
     for (host, port) in &shared.options.servers.servers {
         match look_up(host, *port).await {
             Ok(found) => addresses.extend(found.into_iter().map(|address| (address, host.clone()))),
-            Err(error) => tracing::warn!(
-                "Unable to resolve the ZooKeeper host {host}: {error}. Check zookeeper.connect and DNS."
-            ),
+            Err(error) => {
+                shared.last_failure.replace(Some(format!("{host}: {error}")));
+                tracing::warn!(
+                    "Unable to resolve the ZooKeeper host {host}: {error}. Check zookeeper.connect and DNS."
+                );
+            }
         }
     }
     if addresses.is_empty() {

@@ -109,6 +109,8 @@ pub(super) struct Shared {
     pub(super) negotiated_timeout: Cell<Duration>,
     pub(super) requirement: RefCell<Option<Rc<Requirement>>>,
     pub(super) closed: Cell<bool>,
+    /// Why the last connection broke or could not be established.
+    pub(super) last_failure: RefCell<Option<String>>,
     events: RefCell<VecDeque<Event>>,
     event_added: Notify,
 }
@@ -151,6 +153,7 @@ impl ZooKeeper {
             last_zxid: Cell::new(0),
             requirement: RefCell::default(),
             closed: Cell::new(false),
+            last_failure: RefCell::default(),
             events: RefCell::default(),
             event_added: Notify::new(),
         });
@@ -363,6 +366,11 @@ impl ZooKeeper {
             }
         }
         Ok(())
+    }
+
+    /// Why the last connection failed, for a caller without a log.
+    pub(crate) fn last_failure(&self) -> Option<String> {
+        self.shared.last_failure.borrow().clone()
     }
 
     /// The negotiated session timeout.

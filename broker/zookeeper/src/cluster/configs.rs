@@ -108,9 +108,7 @@ impl Cluster {
     /// # Errors
     /// [`ClusterError`]; a connection loss is retried.
     pub async fn settings(&self, entity: &str) -> Result<Settings, ClusterError> {
-        let path = path::config(entity);
-        let found = self.zk.with_retries(|zk| zk.get(&path, false)).await?;
-        parse(&path, &found.unwrap_or_default().0)
+        read(&self.zk, entity).await
     }
 
     /// Names of all entities of a kind, or of a user's clients, for which something is set.
@@ -130,37 +128,9 @@ impl Cluster {
     pub async fn alter_settings<E>(
         &self,
         entity: &str,
-        mut edit: impl FnMut(Result<Settings, ClusterError>) -> Result<Option<Settings>, E>,
+        edit: impl FnMut(Result<Settings, ClusterError>) -> Result<Option<Settings>, E>,
     ) -> Result<(), SettingsError<E>> {
-        let (zk, path) = (&self.zk, path::config(entity));
-        let topic = entity.strip_prefix("topics/").map(path::topic);
-        let notification = NOTIFICATIONS
-            .notification(node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() }));
-        loop {
-            zk.with_retries(|zk| zk.sync()).await?;
-            let found = zk.with_retries(|zk| zk.get(&path, false)).await?;
-            let stored = parse(&path, found.as_ref().map_or(&[], |(data, _)| data));
-            let Some(config) = edit(stored).map_err(SettingsError::Refused)? else { return Ok(()) };
-            let data = node::write(&ConfigNode { version: 1, config });
-            let write = match &found {
-                Some((_, stat)) => Op::set(&path, data, stat.version),
-                None => Op::create(&path, data),
-            };
-            let mut ops = vec![write, notification.clone()];
-            ops.extend(topic.iter().map(|topic| Op::check(topic, -1)));
-            let Err(failure) = zk.multi(&ops).await else { return Ok(()) };
-            match (failure.at, failure.error) {
-                (Some(2), ZkError::NoNode) => return Err(SettingsError::NoTopic),
-                // A client id of a user who has no node yet.
-                (Some(0), ZkError::NoNode) => {
-                    zk.ensure(&[path.rsplit_once('/').map_or("", |(parent, _)| parent)]).await?;
-                }
-                (Some(0), ZkError::BadVersion | ZkError::NodeExists) => {}
-                // It may have been written. An edit that is applied twice gives the same settings.
-                (_, ZkError::ConnectionLoss | ZkError::SessionExpired) => {}
-                (_, error) => return Err(error.into()),
-            }
-        }
+        alter(&self.zk, entity, edit).await
     }
 
     /// Sets and removes single keys of an entity, as [`alter_settings`](Self::alter_settings) does.
@@ -172,21 +142,71 @@ impl Cluster {
         entity: &str,
         edits: &[(String, Option<String>)],
     ) -> Result<(), ClusterError> {
-        let altered = self.alter_settings(entity, |stored| {
-            let mut settings = stored?;
-            for (key, value) in edits {
-                match value {
-                    Some(value) => drop(settings.insert(key.clone(), value.clone())),
-                    None => drop(settings.remove(key)),
-                }
-            }
-            Ok(Some(settings))
-        });
-        altered.await.map_err(|error| match error {
-            SettingsError::Refused(error) | SettingsError::Cluster(error) => error,
-            SettingsError::NoTopic => ZkError::NoNode.into(),
-        })
+        edit(&self.zk, entity, edits).await
     }
+}
+
+pub(super) async fn read(zk: &ZooKeeper, entity: &str) -> Result<Settings, ClusterError> {
+    let path = path::config(entity);
+    let found = zk.with_retries(|zk| zk.get(&path, false)).await?;
+    parse(&path, &found.unwrap_or_default().0)
+}
+
+async fn alter<E>(
+    zk: &ZooKeeper,
+    entity: &str,
+    mut edit: impl FnMut(Result<Settings, ClusterError>) -> Result<Option<Settings>, E>,
+) -> Result<(), SettingsError<E>> {
+    let path = path::config(entity);
+    let topic = entity.strip_prefix("topics/").map(path::topic);
+    let notification = NOTIFICATIONS
+        .notification(node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() }));
+    loop {
+        zk.with_retries(|zk| zk.sync()).await?;
+        let found = zk.with_retries(|zk| zk.get(&path, false)).await?;
+        let stored = parse(&path, found.as_ref().map_or(&[], |(data, _)| data));
+        let Some(config) = edit(stored).map_err(SettingsError::Refused)? else { return Ok(()) };
+        let data = node::write(&ConfigNode { version: 1, config });
+        let write = match &found {
+            Some((_, stat)) => Op::set(&path, data, stat.version),
+            None => Op::create(&path, data),
+        };
+        let mut ops = vec![write, notification.clone()];
+        ops.extend(topic.iter().map(|topic| Op::check(topic, -1)));
+        let Err(failure) = zk.multi(&ops).await else { return Ok(()) };
+        match (failure.at, failure.error) {
+            (Some(2), ZkError::NoNode) => return Err(SettingsError::NoTopic),
+            // A client id of a user who has no node yet, or no broker has ever run.
+            (Some(0), ZkError::NoNode) => {
+                zk.ensure(&[path.rsplit_once('/').map_or("", |(parent, _)| parent)]).await?;
+            }
+            (Some(0), ZkError::BadVersion | ZkError::NodeExists) => {}
+            // It may have been written. An edit that is applied twice gives the same settings.
+            (_, ZkError::ConnectionLoss | ZkError::SessionExpired) => {}
+            (_, error) => return Err(error.into()),
+        }
+    }
+}
+
+pub(super) async fn edit(
+    zk: &ZooKeeper,
+    entity: &str,
+    edits: &[(String, Option<String>)],
+) -> Result<(), ClusterError> {
+    let altered = alter(zk, entity, |stored| {
+        let mut settings = stored?;
+        for (key, value) in edits {
+            match value {
+                Some(value) => drop(settings.insert(key.clone(), value.clone())),
+                None => drop(settings.remove(key)),
+            }
+        }
+        Ok(Some(settings))
+    });
+    altered.await.map_err(|error| match error {
+        SettingsError::Refused(error) | SettingsError::Cluster(error) => error,
+        SettingsError::NoTopic => ZkError::NoNode.into(),
+    })
 }
 
 /// The settings in a node; none in an empty one.
@@ -194,7 +214,7 @@ pub(super) fn parse(path: &str, data: &[u8]) -> Result<Settings, ClusterError> {
     if data.is_empty() { Ok(Settings::new()) } else { Ok(node::read::<ConfigNode>(path, data)?.config) }
 }
 
-async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, ZkError> {
+pub(super) async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, ZkError> {
     let path = path::config(kind);
     match zk.with_retries(|zk| zk.children(&path, false)).await {
         Err(ZkError::NoNode) => Ok(Vec::new()),

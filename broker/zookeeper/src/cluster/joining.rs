@@ -78,19 +78,11 @@ impl JoinOptions {
         config: &ClusterConfig,
         left_behind: Option<Credentials>,
     ) -> Result<(ZooKeeper, Credentials), ClusterError> {
-        let has_certificate = config.zookeeper_tls.as_ref().is_some_and(|tls| tls.keystore.is_some());
-        if config.protects_nodes && self.login.is_none() && !has_certificate {
+        if config.protects_nodes && !has_identity(config, self.login.as_ref()) {
             return Err(ClusterError::Unknown);
         }
-        let options = Options {
-            servers: self.zookeeper.clone(),
-            session_timeout: config.session_timeout,
-            tls: config.zookeeper_tls.as_ref().map(TlsOptions::config).transpose()?.map(Arc::new),
-            login: self.login.clone(),
-            access: if config.protects_nodes { access::protected } else { access::open },
-            in_flight_max: config.in_flight_max,
-            resume: left_behind,
-        };
+        let options =
+            Options { resume: left_behind, ..session_options(&self.zookeeper, config, self.login.clone())? };
         let connected = new_session(io, &options);
         let (zk, credentials) = match config.connection_timeout {
             None => connected.await?,
@@ -132,8 +124,30 @@ impl JoinOptions {
     }
 }
 
+/// Whether ZooKeeper can authenticate this client, by SASL or by certificate.
+pub(super) fn has_identity(config: &ClusterConfig, login: Option<&Login>) -> bool {
+    login.is_some() || config.zookeeper_tls.as_ref().is_some_and(|tls| tls.keystore.is_some())
+}
+
+/// The options of a new session.
+pub(super) fn session_options(
+    servers: &ConnectString,
+    config: &ClusterConfig,
+    login: Option<Login>,
+) -> Result<Options, ClusterError> {
+    Ok(Options {
+        servers: servers.clone(),
+        session_timeout: config.session_timeout,
+        tls: config.zookeeper_tls.as_ref().map(TlsOptions::config).transpose()?.map(Arc::new),
+        login,
+        access: if config.protects_nodes { access::protected } else { access::open },
+        in_flight_max: config.in_flight_max,
+        resume: None,
+    })
+}
+
 /// A session without nodes that cannot be closed just expires.
-async fn close(io: &Io, zk: &ZooKeeper) {
+pub(super) async fn close(io: &Io, zk: &ZooKeeper) {
     let _closed = io.timeout(ZOOKEEPER_CLOSE_MAX, zk.close()).await;
 }
 

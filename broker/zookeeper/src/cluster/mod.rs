@@ -13,6 +13,7 @@
 mod access;
 mod acls;
 mod catalog;
+mod config_session;
 mod configs;
 mod contact;
 mod joining;
@@ -24,6 +25,7 @@ mod tests;
 mod tokens;
 
 pub(crate) use acls::ChangedAcls;
+pub use config_session::{ConfigSession, ConfigSessionError};
 pub use configs::Settings;
 pub(crate) use configs::SettingsError;
 pub(crate) use contact::{Contact, Epochs};

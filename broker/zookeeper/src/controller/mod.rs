@@ -23,7 +23,7 @@ mod catalog;
 mod fence;
 mod outbox;
 mod partition;
-mod placement;
+pub(crate) mod placement;
 mod producer_ids;
 #[cfg(test)]
 mod simulation;

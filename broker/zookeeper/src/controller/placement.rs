@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A live broker and its rack.
-pub(super) type Place<'a> = (i32, Option<&'a str>);
+pub type Place<'a> = (i32, Option<&'a str>);
 
 /// Where the round-robin begins. It is random for a new topic.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Origin {
+pub struct Origin {
     pub broker: usize,
     pub shift: usize,
     /// The first new partition's index.
@@ -16,7 +16,7 @@ pub(super) struct Origin {
 }
 
 /// Replicas of `partitions` new partitions; None if there are fewer brokers than `replicas`, or none are wanted.
-pub(super) fn place(
+pub fn place(
     brokers: &[Place<'_>],
     partitions: usize,
     replicas: usize,

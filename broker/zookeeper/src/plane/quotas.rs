@@ -9,9 +9,10 @@ use thalweg_metadata::quota::{Entity, Name, is_quota, text_of};
 use thalweg_metadata::{ChangeError, MetadataImage, QuotaChange, quota_record};
 
 use super::member::ClusterMember;
-use super::settings::{plain, reload, sanitized};
+use super::settings::reload;
 use crate::cluster::{Cluster, Settings};
 use crate::error::ClusterError;
+use crate::sanitizer::{plain, sanitized};
 
 const DEFAULT: &str = "<default>";
 

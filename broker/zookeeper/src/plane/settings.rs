@@ -25,6 +25,7 @@ use crate::bounds::REFRESH_MAX;
 use crate::client::ZkError;
 use crate::cluster::{Cluster, Settings, SettingsError};
 use crate::error::ClusterError;
+use crate::sanitizer::{plain, sanitized};
 
 /// Topics whose settings are asked for at the same time.
 const READ_AT_ONCE: usize = 100;
@@ -39,38 +40,6 @@ enum Entity<'a> {
     /// By id; empty for all of them.
     Broker(&'a str),
     User(Cow<'a, str>),
-}
-
-/// A user's name in a path, as Kafka's `Sanitizer` writes it.
-pub(super) fn sanitized(user: &str) -> String {
-    let mut path = String::new();
-    for byte in user.bytes() {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_' | b'.' => path.push(char::from(byte)),
-            byte => path.push_str(&format!("%{byte:02X}")),
-        }
-    }
-    path
-}
-
-/// The name that `sanitized` made a path of; None if it cannot be one.
-pub(super) fn plain(path: &str) -> Option<Cow<'_, str>> {
-    if !path.contains('%') {
-        return Some(path.into());
-    }
-    let (mut bytes, mut rest) = (Vec::new(), path.as_bytes());
-    while let Some((&byte, after)) = rest.split_first() {
-        rest = after;
-        bytes.push(match byte {
-            b'%' => {
-                let (digits, after) = rest.split_at_checked(2)?;
-                rest = after;
-                u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?
-            }
-            byte => byte,
-        });
-    }
-    String::from_utf8(bytes).ok().map(Cow::from)
 }
 
 impl Entity<'_> {

@@ -11,11 +11,11 @@ use thalweg_metadata::delegation::TokenError;
 use thalweg_metadata::{ChangeError, TokenUpdate};
 
 use super::member::ClusterMember;
-use super::settings::{plain, sanitized};
 use crate::bounds::ZOOKEEPER_LOG_REPEAT_INTERVAL;
 use crate::client::ZkError;
 use crate::cluster::{Cluster, TokenNode};
 use crate::error::ClusterError;
+use crate::sanitizer::{plain, sanitized};
 
 fn node(record: &DelegationTokenRecord) -> TokenNode {
     TokenNode {

@@ -1,0 +1,149 @@
+//! A session of its own for `kafka-configs.sh --zookeeper`, which reads and alters settings while no broker can.
+//!
+//! Invariant: reading creates no node. Writing creates only what a broker would create, with the same ACLs.
+
+use thalweg_config::ClusterConfig;
+use thalweg_engine::reactor::Io;
+use thalweg_security::client::zookeeper_login;
+
+use super::configs::{self, Settings};
+use super::joining::{close, has_identity, session_options};
+use crate::client::{ConnectString, Event, ZkError, ZooKeeper};
+use crate::error::ClusterError;
+use crate::node::path;
+
+/// Why a [`ConfigSession`] failed, in words for the user of a tool.
+#[derive(Debug, thiserror::Error)]
+pub enum ConfigSessionError {
+    #[error("ZooKeeper refuses the login of {0}")]
+    Refused(String),
+    #[error(
+        "ZooKeeper denied access (NoAuth). Authenticate with the brokers' identity: set \
+         KAFKA_OPTS=-Djava.security.auth.login.config=FILE with their Client section, or name their certificate in \
+         --zk-tls-config-file"
+    )]
+    Denied,
+    #[error(
+        "ZooKeeper has not authenticated this client, so new nodes cannot be protected (InvalidACL). ZooKeeper's \
+         configuration needs an authProvider for SASL or X.509"
+    )]
+    Unauthenticated,
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<ClusterError> for ConfigSessionError {
+    fn from(error: ClusterError) -> Self {
+        match error {
+            ClusterError::ZooKeeper(ZkError::NoAuth) => Self::Denied,
+            ClusterError::ZooKeeper(ZkError::InvalidAcl) => Self::Unauthenticated,
+            other => Self::Other(other.to_string()),
+        }
+    }
+}
+
+impl From<ZkError> for ConfigSessionError {
+    fn from(error: ZkError) -> Self {
+        ClusterError::from(error).into()
+    }
+}
+
+/// See the module. Calls wait for as long as ZooKeeper is unreachable, so the caller sets a timeout.
+pub struct ConfigSession {
+    io: Io,
+    zk: ZooKeeper,
+}
+
+impl ConfigSession {
+    /// Begins to connect, with the TLS settings of `config` and the login in `KAFKA_OPTS`. As with Kafka's tool, new nodes get
+    /// the ACLs of `zookeeper.set.acl=true` if there is a login or a client certificate.
+    ///
+    /// # Errors
+    /// If the JAAS file or a key store cannot be read.
+    pub fn start(
+        io: &Io,
+        servers: &ConnectString,
+        config: &ClusterConfig,
+    ) -> Result<Self, ConfigSessionError> {
+        let login = zookeeper_login().map_err(ClusterError::Login)?;
+        let config = ClusterConfig { protects_nodes: has_identity(config, login.as_ref()), ..config.clone() };
+        let zk = ZooKeeper::start(io, session_options(servers, &config, login)?);
+        Ok(ConfigSession { io: io.clone(), zk })
+    }
+
+    /// Waits for the session, and for its server to catch up with the others.
+    ///
+    /// # Errors
+    /// If the login is rejected.
+    pub async fn connected(&self) -> Result<(), ConfigSessionError> {
+        loop {
+            match self.zk.next_event().await {
+                Event::Connected { .. } => return Ok(self.zk.with_retries(|zk| zk.sync()).await?),
+                Event::Refused(why) => return Err(ConfigSessionError::Refused(why)),
+                _ => {}
+            }
+        }
+    }
+
+    /// Why the last connection failed, if one has.
+    pub fn last_failure(&self) -> Option<String> {
+        self.zk.last_failure()
+    }
+
+    /// Whether the chroot exists. Without a chroot it does.
+    ///
+    /// # Errors
+    /// If ZooKeeper refuses the request.
+    pub async fn has_root(&self) -> Result<bool, ConfigSessionError> {
+        Ok(self.zk.with_retries(|zk| zk.exists("/", false)).await?.is_some())
+    }
+
+    /// The ids of the registered brokers.
+    ///
+    /// # Errors
+    /// If ZooKeeper refuses the request.
+    pub async fn running_brokers(&self) -> Result<Vec<i32>, ConfigSessionError> {
+        let names = match self.zk.with_retries(|zk| zk.children(path::BROKERS, false)).await {
+            Err(ZkError::NoNode) => Vec::new(),
+            names => names?,
+        };
+        Ok(names.iter().filter_map(|name| name.parse().ok()).collect())
+    }
+
+    /// The node names of all entities of a kind, such as `users`.
+    ///
+    /// # Errors
+    /// If ZooKeeper refuses the request.
+    pub async fn entities(&self, kind: &str) -> Result<Vec<String>, ConfigSessionError> {
+        Ok(configs::entities(&self.zk, kind).await?)
+    }
+
+    /// The settings of an entity, such as `users/NAME`.
+    ///
+    /// # Errors
+    /// If ZooKeeper refuses the request, or the node is not in Kafka's format.
+    pub async fn settings(&self, entity: &str) -> Result<Settings, ConfigSessionError> {
+        Ok(configs::read(&self.zk, entity).await?)
+    }
+
+    /// Sets and removes single keys of an entity, and notifies the brokers in the same transaction.
+    ///
+    /// # Errors
+    /// As [`settings`](Self::settings). A node that cannot be parsed is left as it is.
+    pub async fn edit(
+        &self,
+        entity: &str,
+        edits: &[(String, Option<String>)],
+    ) -> Result<(), ConfigSessionError> {
+        self.zk.ensure_chroot().await?;
+        if self.zk.with_retries(|zk| zk.exists(path::CONFIG_CHANGES, false)).await?.is_none() {
+            self.zk.ensure(&[path::CONFIG_CHANGES]).await?;
+        }
+        Ok(configs::edit(&self.zk, entity, edits).await?)
+    }
+
+    /// Ends the session.
+    pub async fn close(&self) {
+        close(&self.io, &self.zk).await;
+    }
+}
