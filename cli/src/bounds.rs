@@ -7,6 +7,9 @@ pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long one attempt to connect to one address may take, whatever the request timeout is.
 pub const CONNECT_MS_MAX: u64 = 10_000;
 
+/// How long `kafka-configs.sh --zookeeper` may take, as long as Kafka's tool waits for a connection.
+pub const ZOOKEEPER_MS_MAX: u64 = 30_000;
+
 /// Bytes of one line of the console producer's input: no record may be larger.
 pub const LINE_BYTES_MAX: usize = 1_000_000_000;
 

@@ -7,9 +7,9 @@ use serde::Deserialize;
 
 use crate::admin::{Place, records};
 use crate::failure::Failure;
+use crate::json_file;
 use crate::options::{HELP, Parsed, Spec, VERSION, text};
 use crate::session;
-use crate::text_file;
 use crate::tool::Tool;
 
 pub const TOOL: Tool = Tool {
@@ -72,17 +72,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
 }
 
 fn read(path: &str) -> Result<BTreeMap<Place, i64>, Failure> {
-    let text = text_file::read(path).map_err(|error| Failure::message(format!("{path}: {error}")))?;
-    let asked: Asked = serde_json::from_str(&text).map_err(|error| {
-        Failure::message(match error.is_data() {
-            true => format!("{path} is not a valid list of partitions and offsets: {error}"),
-            false => format!("The input string is not a valid JSON: {path}: {error}"),
-        })
-    })?;
-    match asked.version {
-        None | Some(1) => {}
-        Some(other) => return Err(Failure::message(format!("Not supported version field value {other}"))),
-    }
+    let asked: Asked = json_file::read(path, "list of partitions and offsets")?;
+    json_file::check_version(asked.version)?;
     let Some(partitions) = asked.partitions else {
         return Err(Failure::message("Missing partitions field"));
     };

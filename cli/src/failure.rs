@@ -37,6 +37,14 @@ impl Failure {
         }
     }
 
+    /// Prints the failure behind `prefix`, for Kafka's tools that report errors on stdout. What remains is exit code 1.
+    pub fn printed(self, prefix: &str, out: &mut dyn io::Write) -> Failure {
+        if matches!(self, Failure::Said(_) | Failure::Output(_)) {
+            return self;
+        }
+        writeln!(out, "{prefix}{}", self.described()).map_or_else(Failure::Output, |()| Failure::Said(1))
+    }
+
     /// The message alone.
     pub fn text(&self) -> String {
         match self {

@@ -2,6 +2,7 @@
 //! and lists that may end with commas.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::io;
 use std::path::Path;
 
@@ -22,6 +23,11 @@ pub fn split(list: &str, separator: char) -> impl Iterator<Item = &str> {
     let kept = list.trim_end_matches(separator);
     let count = if kept.is_empty() && !list.is_empty() { 0 } else { usize::MAX };
     kept.split(separator).take(count)
+}
+
+/// The items with a separator between them, as Scala's `mkString` writes them.
+pub fn join<T: Display>(items: impl IntoIterator<Item = T>, separator: &str) -> String {
+    items.into_iter().map(|item| item.to_string()).collect::<Vec<_>>().join(separator)
 }
 
 /// Sorts as a `java.util.HashMap` with these keys, put in this order, is iterated: by bucket, then by age.

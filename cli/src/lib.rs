@@ -21,6 +21,7 @@ pub mod base64_id;
 pub mod bounds;
 pub mod calendar;
 pub mod client;
+pub mod cluster;
 pub mod completion;
 pub mod configs;
 #[cfg(feature = "librdkafka")]
@@ -30,6 +31,7 @@ pub mod console_producer;
 #[cfg(feature = "librdkafka")]
 pub mod consumer_perf;
 pub mod coordinator_record;
+pub mod delegation_tokens;
 pub mod delete_records;
 pub mod doctor;
 pub mod dump_log;
@@ -37,10 +39,13 @@ pub mod failure;
 pub mod get_offsets;
 pub mod groups;
 pub mod java;
+pub mod json_file;
+pub mod leader_election;
 pub mod log_dirs;
 pub mod options;
 #[cfg(feature = "librdkafka")]
 pub mod producer_perf;
+pub mod reassign_partitions;
 #[cfg(feature = "librdkafka")]
 pub mod record_client;
 pub mod session;

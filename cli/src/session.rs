@@ -20,7 +20,24 @@ pub fn connect(options: &Parsed) -> Result<Client, Failure> {
 /// # Errors
 /// When a property is none, or the file cannot be read.
 pub fn settings(options: &Parsed) -> Result<Settings, Failure> {
-    match options.value("command-config")? {
+    settings_in(options.value("command-config")?)
+}
+
+/// The same for a tool in which Kafka 4 has renamed the option `older` to `--command-config`.
+///
+/// # Errors
+/// As [`settings`], and when both are given.
+pub fn settings_or(options: &Parsed, older: &'static str) -> Result<Settings, Failure> {
+    if options.has(older) && options.has("command-config") {
+        return Err(Failure::message(format!(
+            "--{older} and --command-config cannot be specified together."
+        )));
+    }
+    settings_in(options.value(older)?.or(options.value("command-config")?))
+}
+
+fn settings_in(path: Option<&str>) -> Result<Settings, Failure> {
+    match path {
         Some(path) => Settings::load(Path::new(path)).map_err(|error| Failure::message(error.to_string())),
         None => Ok(Settings::default()),
     }

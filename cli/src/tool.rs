@@ -9,8 +9,8 @@ use crate::options::argparse::{Outcome, Program};
 use crate::options::commands::Commands;
 use crate::options::{Parsed, Spec, usage};
 use crate::{
-    acls, api_versions, configs, delete_records, doctor, dump_log, get_offsets, groups, log_dirs, storage,
-    topics, transactions,
+    acls, api_versions, cluster, configs, delegation_tokens, delete_records, doctor, dump_log, get_offsets,
+    groups, leader_election, log_dirs, reassign_partitions, storage, topics, transactions,
 };
 #[cfg(feature = "librdkafka")]
 use crate::{
@@ -39,6 +39,10 @@ pub const TOOLS: &[Tool] = &[
     delete_records::TOOL,
     get_offsets::TOOL,
     log_dirs::TOOL,
+    reassign_partitions::TOOL,
+    leader_election::TOOL,
+    delegation_tokens::TOOL,
+    cluster::TOOL,
     transactions::TOOL,
     api_versions::TOOL,
     dump_log::TOOL,
@@ -69,8 +73,11 @@ const ARGPARSE: &[(&str, &Program)] = &[
 ];
 
 /// The same for the tools with commands.
-const WITH_COMMANDS: &[(&str, &Commands)] =
-    &[(storage::TOOL.name, &storage::COMMANDS), (transactions::TOOL.name, &transactions::COMMANDS)];
+const WITH_COMMANDS: &[(&str, &Commands)] = &[
+    (cluster::TOOL.name, &cluster::COMMANDS),
+    (storage::TOOL.name, &storage::COMMANDS),
+    (transactions::TOOL.name, &transactions::COMMANDS),
+];
 
 /// The names of a tool's commands, of which most tools have none.
 pub fn commands(tool: &Tool) -> impl Iterator<Item = &'static str> {
@@ -126,6 +133,9 @@ pub fn start(tool: &Tool, arguments: &[String], out: &mut dyn Write) -> Result<(
     }
     if tool.name == storage::TOOL.name {
         return follow(tool, storage::parse(arguments)?, out);
+    }
+    if tool.name == cluster::TOOL.name {
+        return follow(tool, cluster::parse(arguments)?, out);
     }
     if let Some((_, commands)) = WITH_COMMANDS.iter().find(|(name, _)| *name == tool.name) {
         return follow(tool, commands.parse(tool.spec, tool.summary, arguments)?, out);

@@ -2,15 +2,18 @@
 //! each, sent to whoever must answer it, tried again where Kafka's client would, its answer in plain types.
 
 pub mod acls;
+pub mod cluster;
 pub mod configs;
 pub mod elections;
 pub mod groups;
 mod leader;
+pub mod log_dir_moves;
 pub mod offsets;
 pub mod quotas;
 pub mod reassignments;
 pub mod records;
 pub mod throttles;
+pub mod tokens;
 pub mod topics;
 pub mod transactions;
 

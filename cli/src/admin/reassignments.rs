@@ -93,7 +93,26 @@ fn list_topics(
 /// # Errors
 /// The controller's refusal of the whole request.
 pub fn alter(client: &mut Client, targets: &Assignment) -> Result<Rejections, ClientError> {
-    send(client, targets.iter().map(|(place, replicas)| (place, Some(replicas.as_slice()))))
+    send(client, targets.iter().map(|(place, replicas)| (place, Some(replicas.as_slice()))), true)
+}
+
+/// Whether the controller supports [`alter_keeping_replication_factor`], as Kafka does from 4.1 on.
+///
+/// # Errors
+/// If the controller is unreachable.
+pub fn can_keep_replication_factor(client: &mut Client) -> Result<bool, ClientError> {
+    Ok(client.version_of::<AlterPartitionReassignmentsRequest>(&Target::Controller)? >= 1)
+}
+
+/// As [`alter`], but the controller rejects a target with another number of replicas.
+///
+/// # Errors
+/// The controller's refusal of the whole request.
+pub fn alter_keeping_replication_factor(
+    client: &mut Client,
+    targets: &Assignment,
+) -> Result<Rejections, ClientError> {
+    send(client, targets.iter().map(|(place, replicas)| (place, Some(replicas.as_slice()))), false)
 }
 
 /// Cancels reassignments. A partition without one is rejected with NO_REASSIGNMENT_IN_PROGRESS.
@@ -101,15 +120,17 @@ pub fn alter(client: &mut Client, targets: &Assignment) -> Result<Rejections, Cl
 /// # Errors
 /// The controller's refusal of the whole request.
 pub fn cancel(client: &mut Client, places: &[Place]) -> Result<Rejections, ClientError> {
-    send(client, places.iter().map(|place| (place, None)))
+    send(client, places.iter().map(|place| (place, None)), true)
 }
 
 fn send<'a>(
     client: &mut Client,
     targets: impl Iterator<Item = (&'a Place, Option<&'a [i32]>)>,
+    allow_replication_factor_change: bool,
 ) -> Result<Rejections, ClientError> {
     let request = AlterPartitionReassignmentsRequest::default()
         .with_timeout_ms(client.settings().request_timeout_ms())
+        .with_allow_replication_factor_change(allow_replication_factor_change)
         .with_topics(reassignable(targets));
     let response = client.call_checked(
         &Target::Controller,

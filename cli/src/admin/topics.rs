@@ -9,9 +9,8 @@ use kafka_protocol::messages::create_topics_request::{
 };
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{
-    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
-    ListPartitionReassignmentsRequest, MetadataRequest, delete_topics_request::DeleteTopicState,
-    metadata_request::MetadataRequestTopic,
+    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
+    delete_topics_request::DeleteTopicState, metadata_request::MetadataRequestTopic,
 };
 use uuid::Uuid;
 
@@ -48,15 +47,6 @@ pub struct Topic {
     pub internal: bool,
     /// By index.
     pub partitions: Vec<Partition>,
-}
-
-/// A partition whose replicas are being changed.
-#[derive(Debug, Clone)]
-pub struct Reassignment {
-    pub topic: String,
-    pub partition: i32,
-    pub adding: Vec<i32>,
-    pub removing: Vec<i32>,
 }
 
 /// # Errors
@@ -199,35 +189,6 @@ fn described(topic: &MetadataResponseTopic) -> Result<Topic, ClientError> {
     partitions.sort_by_key(|partition| partition.index);
     let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
     Ok(Topic { name, id: topic.topic_id, internal: topic.is_internal, partitions })
-}
-
-/// What is being reassigned; nothing at a broker that does not know the question.
-///
-/// # Errors
-/// The broker's refusal.
-pub fn reassignments(client: &mut Client) -> Result<Vec<Reassignment>, ClientError> {
-    let timeout = client.settings().request_timeout_ms();
-    let request = |_| ListPartitionReassignmentsRequest::default().with_timeout_ms(timeout).with_topics(None);
-    let answer = client.call_checked(&Target::Controller, request, |answer| {
-        settled(KafkaError::of(answer.error_code, answer.error_message.as_deref()))
-    });
-    let answer = match answer {
-        Err(ClientError::Unsupported { .. }) => return Ok(Vec::new()),
-        other => other?,
-    };
-    let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.0).collect();
-    let mut found = Vec::new();
-    for topic in &answer.topics {
-        for partition in &topic.partitions {
-            found.push(Reassignment {
-                topic: topic.name.to_string(),
-                partition: partition.partition_index,
-                adding: ids(&partition.adding_replicas),
-                removing: ids(&partition.removing_replicas),
-            });
-        }
-    }
-    Ok(found)
 }
 
 fn settled(error: Option<KafkaError>) -> Result<(), ClientError> {

@@ -6,10 +6,17 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{FindCoordinatorRequest, MetadataRequest, MetadataResponse, TopicName};
+use kafka_protocol::messages::{
+    DescribeClusterRequest, DescribeClusterResponse, FindCoordinatorRequest, MetadataRequest,
+    MetadataResponse, TopicName,
+};
 use kafka_protocol::protocol::{Request, StrBytes};
 
 use super::{Address, ClientError, Connection, Settings, UNRESOLVABLE, parse_bootstrap};
+
+/// The endpoint types of DescribeCluster.
+const BROKER_ENDPOINT: i8 = 1;
+const CONTROLLER_ENDPOINT: i8 = 2;
 
 /// A broker as the cluster names it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,6 +51,8 @@ enum Coordinated {
 pub struct Client {
     bootstrap: Vec<Address>,
     settings: Settings,
+    /// The nodes are KRaft controllers, not brokers.
+    is_for_controllers: bool,
     nodes: Vec<Node>,
     controller: Option<i32>,
     coordinators: HashMap<(Coordinated, String), i32>,
@@ -64,12 +73,55 @@ impl Client {
         Ok(Client {
             bootstrap,
             settings,
+            is_for_controllers: false,
             nodes: Vec::new(),
             controller: None,
             coordinators: HashMap::new(),
             connections: HashMap::new(),
             warned: Vec::new(),
         })
+    }
+
+    /// A client of the controllers of a KRaft cluster (KIP-919), which serve only a few admin requests.
+    ///
+    /// # Errors
+    /// As [`Client::new`].
+    pub fn for_controllers(bootstrap: &str, settings: Settings) -> Result<Client, ClientError> {
+        Ok(Client { is_for_controllers: true, ..Client::new(bootstrap, settings)? })
+    }
+
+    /// The version in which a request would be sent to `target`.
+    ///
+    /// # Errors
+    /// As [`Client::call`].
+    pub fn version_of<R: Request>(&mut self, target: &Target) -> Result<i16, ClientError> {
+        self.retry(|client| client.connection(target)?.version_of::<R>())
+    }
+
+    /// The cluster's id, and its brokers or controllers: those that this client is for.
+    ///
+    /// # Errors
+    /// When nobody answers in time, or the address is that of the other kind of node.
+    pub fn describe_cluster(&mut self, include_fenced: bool) -> Result<DescribeClusterResponse, ClientError> {
+        self.retry(|client| client.describe_cluster_once(include_fenced))
+    }
+
+    fn describe_cluster_once(
+        &mut self,
+        include_fenced: bool,
+    ) -> Result<DescribeClusterResponse, ClientError> {
+        if self.is_for_controllers && self.any()?.version_of::<DescribeClusterRequest>()? < 1 {
+            let why = "--bootstrap-controller needs a KRaft controller of Kafka 3.7 or newer: use --bootstrap-server";
+            return Err(ClientError::Unusable(why.to_owned()));
+        }
+        let request = DescribeClusterRequest::default()
+            .with_endpoint_type(if self.is_for_controllers { CONTROLLER_ENDPOINT } else { BROKER_ENDPOINT })
+            .with_include_fenced_brokers(include_fenced);
+        let response = self.call_once(&Target::Any, &|_| request.clone())?;
+        match response.error_code {
+            0 => Ok(response),
+            code => Err(ClientError::refused(code, response.error_message.as_deref())),
+        }
     }
 
     pub fn settings(&self) -> &Settings {
@@ -243,9 +295,23 @@ impl Client {
     }
 
     fn learn_cluster(&mut self) -> Result<(), ClientError> {
-        if self.nodes.is_empty() {
-            self.describe_topics_once(Some(&[]))?;
+        match (self.nodes.is_empty(), self.is_for_controllers) {
+            (false, _) => Ok(()),
+            (true, false) => self.describe_topics_once(Some(&[])).map(drop),
+            (true, true) => self.learn_controllers(),
         }
+    }
+
+    fn learn_controllers(&mut self) -> Result<(), ClientError> {
+        let described = self.describe_cluster_once(false)?;
+        for node in &described.brokers {
+            self.nodes.push(Node {
+                id: node.broker_id.0,
+                address: address(&node.host, node.port)?,
+                rack: None,
+            });
+        }
+        self.controller = Some(described.controller_id.0).filter(|id| *id >= 0);
         Ok(())
     }
 

@@ -133,6 +133,12 @@ pub fn exception(code: ResponseError) -> String {
         ResponseError::RequestTimedOut => "Timeout",
         ResponseError::UnknownServerError | ResponseError::Unknown(_) => "UnknownServer",
         ResponseError::NonEmptyGroup => "GroupNotEmpty",
+        ResponseError::ClusterAuthorizationFailed => "ClusterAuthorization",
+        ResponseError::TopicAuthorizationFailed => "TopicAuthorization",
+        ResponseError::DelegationTokenAuthorizationFailed => "DelegationTokenAuthorization",
+        ResponseError::DelegationTokenAuthDisabled => "DelegationTokenDisabled",
+        ResponseError::DelegationTokenRequestNotAllowed => "UnsupportedByAuthentication",
+        ResponseError::KafkaStorageError => "KafkaStorage",
         _ => name.as_str(),
     };
     let name = name.strip_suffix("Exception").unwrap_or(name);
@@ -183,6 +189,21 @@ fn default_message(code: ResponseError) -> String {
         E::KafkaStorageError => "Disk error when trying to access log file on the disk.",
         E::LogDirNotFound => "The user-specified log directory is not found in the broker config.",
         E::TopicDeletionDisabled => "Topic deletion is disabled.",
+        E::ClusterAuthorizationFailed => "Cluster authorization failed.",
+        E::TopicAuthorizationFailed => "Topic authorization failed.",
+        E::PreferredLeaderNotAvailable => "The preferred leader was not available.",
+        E::EligibleLeadersNotAvailable => "Eligible topic partition leaders are not available.",
+        E::NoReassignmentInProgress => "No partition reassignment is in progress.",
+        E::DelegationTokenAuthDisabled => "Delegation Token feature is not enabled.",
+        E::DelegationTokenNotFound => "Delegation Token is not found on server.",
+        E::DelegationTokenOwnerMismatch => "Specified Principal is not valid Owner/Renewer.",
+        E::DelegationTokenRequestNotAllowed => {
+            "Delegation Token requests are not allowed on PLAINTEXT/1-way SSL channels and on delegation token \
+             authenticated channels."
+        }
+        E::DelegationTokenAuthorizationFailed => "Delegation Token authorization failed.",
+        E::DelegationTokenExpired => "Delegation Token is expired.",
+        E::InvalidPrincipalType => "Supplied principalType is not supported.",
         other => return format!("Error {} ({other}).", other.code()),
     };
     text.to_owned()

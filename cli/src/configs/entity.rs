@@ -3,6 +3,7 @@
 
 use super::options;
 use crate::failure::Failure;
+use crate::java;
 use crate::options::Parsed;
 
 /// What can be configured.
@@ -78,15 +79,7 @@ impl Entities {
             let twice = twice.1.plural();
             return Err(Failure::message(format!("Duplicate entity type(s) specified: {twice}")));
         }
-        if let Some(unknown) = unknown {
-            let known: Vec<&str> = KINDS.iter().map(|kind| kind.plural()).collect();
-            let connection =
-                if options.has("bootstrap-server") { "--bootstrap-server" } else { "--zookeeper" };
-            return Err(Failure::message(format!(
-                "Invalid entity type {unknown}, the entity type must be one of {} with the {connection} argument",
-                known.join(", ")
-            )));
-        }
+        check_supported(options, &kinds, unknown)?;
         check_kinds(&kinds)?;
         check_styles(options)?;
         Ok(Entities { names: names(options)?, kinds })
@@ -103,6 +96,19 @@ impl Entities {
     pub fn kinds_text(&self) -> String {
         self.kinds.iter().map(|kind| kind.plural()).collect::<Vec<_>>().join(",")
     }
+}
+
+fn check_supported(options: &Parsed, kinds: &[Kind], unknown: Option<&String>) -> Result<(), Failure> {
+    let (supported, connection): (&[Kind], _) = match options.has("bootstrap-server") {
+        true => (&KINDS, "--bootstrap-server"),
+        false => (&[Kind::User, Kind::Broker], "--zookeeper"),
+    };
+    let unsupported = kinds.iter().find(|kind| !supported.contains(kind)).map(|kind| kind.plural());
+    let Some(invalid) = unknown.map(String::as_str).or(unsupported) else { return Ok(()) };
+    Err(Failure::message(format!(
+        "Invalid entity type {invalid}, the entity type must be one of {} with the {connection} argument",
+        java::join(supported.iter().map(|kind| kind.plural()), ", ")
+    )))
 }
 
 fn check_kinds(kinds: &[Kind]) -> Result<(), Failure> {

@@ -2,7 +2,7 @@
 //! quotas of users, clients and addresses.
 //!
 //! [`options`] is the command line, [`entity`] whom it is about, [`changes`] what is to be changed;
-//! [`resource`] acts on what has a configuration, [`quota`] and [`scram`] on the rest.
+//! [`resource`] acts on what has a configuration, [`quota`] and [`scram`] on the rest. [`zookeeper`] works without a broker.
 
 mod changes;
 mod entity;
@@ -10,6 +10,8 @@ mod options;
 mod quota;
 mod resource;
 mod scram;
+mod stored;
+mod zookeeper;
 
 use std::io::Write;
 
@@ -31,6 +33,9 @@ pub const TOOL: Tool = Tool {
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let entities = Entities::of(options)?;
     options::check(options, &entities)?;
+    if options.has("zookeeper") {
+        return zookeeper::run(options, &entities, out);
+    }
     // What a broker refuses is told with the command line, as Kafka's tool does.
     perform(options, &entities, out).map_err(|failure| match failure {
         Failure::Client(error) => {

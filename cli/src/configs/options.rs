@@ -8,12 +8,20 @@ use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
 
 pub const SPEC: Spec = Spec {
     options: &[
-        text("zookeeper", "urls", "Not supported: use --bootstrap-server."),
-        text("zk-tls-config-file", "ZooKeeper TLS configuration", "Not supported: use --bootstrap-server."),
+        text(
+            "zookeeper",
+            "urls",
+            "HOST:PORT,...[/CHROOT] of ZooKeeper, instead of --bootstrap-server. Only for SCRAM credentials, and for the settings of brokers that are not running.",
+        ),
+        text(
+            "zk-tls-config-file",
+            "ZooKeeper TLS configuration",
+            "A properties file with the zookeeper.ssl.* settings for --zookeeper. Other keys are ignored.",
+        ),
         text(
             "bootstrap-server",
             "server to connect to",
-            "REQUIRED: the brokers to connect to, as a comma-separated list of HOST:PORT.",
+            "The brokers to connect to, as a comma-separated list of HOST:PORT.",
         ),
         text("command-config", "command config property file", "A client properties file."),
         flag("alter", "Change the configuration."),
@@ -62,16 +70,7 @@ pub const SPEC: Spec = Spec {
 /// # Errors
 /// The message of Kafka's tool.
 pub fn check(options: &Parsed, entities: &Entities) -> Result<(), Failure> {
-    if options.has("zookeeper") || options.has("zk-tls-config-file") {
-        return Err(Failure::message(
-            "ZooKeeper access is not supported: use --bootstrap-server instead of --zookeeper.",
-        ));
-    }
-    if !options.has("bootstrap-server") {
-        return Err(Failure::message(
-            "One of the required --bootstrap-server or --zookeeper arguments must be specified",
-        ));
-    }
+    check_connection(options)?;
     let (named, defaulted) =
         (entities.names.iter().any(|name| !name.is_empty()), entities.names.iter().any(String::is_empty));
     if named {
@@ -98,6 +97,21 @@ pub fn check_action(options: &Parsed) -> Result<(), Failure> {
         return Err(Failure::usage("Command must include exactly one action: --describe, --alter"));
     }
     Ok(options.exclude("describe", &["alter", "add-config", "delete-config"])?)
+}
+
+fn check_connection(options: &Parsed) -> Result<(), Failure> {
+    let refusal = match (options.has("bootstrap-server"), options.has("zookeeper")) {
+        (false, false) => "One of the required --bootstrap-server or --zookeeper arguments must be specified",
+        (true, true) => "Only one of --bootstrap-server or --zookeeper must be specified",
+        (false, true) if options.has("all") => "--bootstrap-server must be specified for --all",
+        (true, false) if options.has("zk-tls-config-file") => {
+            "--bootstrap-server doesn't support --zk-tls-config-file option. If you intend the command to communicate \
+             directly with ZooKeeper, please use the option --zookeeper instead of --bootstrap-server. Otherwise, remove \
+             the --zk-tls-config-file option."
+        }
+        _ => return Ok(()),
+    };
+    Err(Failure::message(refusal))
 }
 
 fn check_names(entities: &Entities) -> Result<(), Failure> {

@@ -6,7 +6,7 @@ use std::num::NonZeroU32;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_security::Mechanism;
-use thalweg_security::scram::salted_password;
+use thalweg_security::scram::{Credential, salted_password};
 use uuid::Uuid;
 
 use super::changes::Changes;
@@ -71,6 +71,16 @@ pub fn alter(client: &mut Client, user: &str, changes: &Changes) -> Result<(), F
     Ok(quotas::alter_scram(client, user, &set, &deleted)?)
 }
 
+/// A credential as ZooKeeper stores it, for the mechanism with this name and number.
+pub fn stored(name: &str, number: i8, text: &str) -> Result<String, Failure> {
+    let Salted { iterations, salt, password, .. } = salted(name, number, text)?;
+    Ok(Credential::new(of_number(number), salt, &password, iterations.unsigned_abs()).write())
+}
+
+fn of_number(number: i8) -> Mechanism {
+    if number == SHA_256 { Mechanism::ScramSha256 } else { Mechanism::ScramSha512 }
+}
+
 /// `[iterations=8192,]password=secret`
 fn salted(name: &str, mechanism: i8, text: &str) -> Result<Salted, Failure> {
     // Without what was given: most of it is the password.
@@ -100,8 +110,7 @@ fn salted(name: &str, mechanism: i8, text: &str) -> Result<Salted, Failure> {
 }
 
 fn hashed(mechanism: i8, password: &[u8], salt: &[u8], iterations: u32) -> Option<Vec<u8>> {
-    let mechanism = if mechanism == SHA_256 { Mechanism::ScramSha256 } else { Mechanism::ScramSha512 };
-    Some(salted_password(mechanism, password, salt, NonZeroU32::new(iterations)?))
+    Some(salted_password(of_number(mechanism), password, salt, NonZeroU32::new(iterations)?))
 }
 
 #[cfg(test)]

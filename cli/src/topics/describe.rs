@@ -1,13 +1,16 @@
 //! `--describe`: a line per topic and a line per partition, or only those that a report asks for.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 
 use uuid::Uuid;
 
 use super::action::{ensure_exists, selected};
 use super::assignment::comma_separated;
+use crate::admin::Place;
 use crate::admin::configs::{self, Entry, Resource, Source};
-use crate::admin::topics::{self, Partition, Reassignment, Topic};
+use crate::admin::reassignments::{self, Reassignment};
+use crate::admin::topics::{self, Partition, Topic};
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
 use crate::options::Parsed;
@@ -18,7 +21,7 @@ struct Shown<'a> {
     options: &'a Parsed,
     /// The brokers that live.
     live: Vec<i32>,
-    reassignments: Vec<Reassignment>,
+    reassignments: BTreeMap<Place, Reassignment>,
 }
 
 /// # Errors
@@ -68,10 +71,12 @@ fn by_id(client: &mut Client, options: &Parsed, id: Uuid) -> Result<Vec<Topic>, 
 }
 
 /// A broker that cannot tell still has topics to describe.
-fn reassignments(client: &mut Client) -> Vec<Reassignment> {
-    topics::reassignments(client).unwrap_or_else(|error| {
-        tell!("Couldn't query reassignments through the AdminClient API: {error}");
-        Vec::new()
+fn reassignments(client: &mut Client) -> BTreeMap<Place, Reassignment> {
+    reassignments::list(client).unwrap_or_else(|error| {
+        if !matches!(error, ClientError::Unsupported { .. }) {
+            tell!("Couldn't query reassignments through the AdminClient API: {error}");
+        }
+        BTreeMap::new()
     })
 }
 
@@ -133,8 +138,7 @@ impl Shown<'_> {
     }
 
     fn reassignment(&self, topic: &Topic, partition: &Partition) -> Option<&Reassignment> {
-        let mut all = self.reassignments.iter();
-        all.find(|change| change.topic == topic.name && change.partition == partition.index)
+        self.reassignments.get(&Place::new(&topic.name, partition.index))
     }
 
     /// Replicas that are only being added do not count yet.

@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
-NOISE = re.compile(r"^(\[<time>\] |\[?\d[\d:, -]+\]? |\tat |Caused by: |WARN |ERROR |SLF4J|$|\t?\.\.\. \d+ more|(?:javax?|org|joptsimple|kafka)\.[\w.$]+(?:Exception|Error)\b)")
+NOISE = re.compile(r"^(\[<time>\] |\[?\d[\d:, -]+\]? |\tat |Caused by: |WARN |ERROR |SLF4J|EndOfStreamException: |$|\t?\.\.\. \d+ more|(?:javax?|org|joptsimple|kafka)\.[\w.$]+(?:Exception|Error)\b)")
 # Columns of kafka-transactions.sh with numbers that no two runs share.
 OWN_COLUMNS = {"ProducerId", "TransactionDurationMs", "Duration(min)"}
 # One tool prints an exception for users and then once more, with all that Java knows of it.
@@ -39,6 +39,9 @@ def normalised(text, places):
     text = re.sub(r"(TopicId: |[Tt]opic id |topicId )[\w-]{22}\b", r"\1<topic-id>", text)
     text = re.sub(r"\b1[6-9]\d{11}\b", "<ms>", text)
     text = re.sub(r"\b20\d\d-\d\d-\d\d[ T]\d\d:\d\d:\d\d([.,:]\d{3})?", "<time>", text)
+    text = re.sub(r"\b20\d\d-\d\d-\d\dT\d\d:\d\d\b", "<minute>", text)
+    text = re.sub(r"(Cluster ID: )[\w-]{22}$", r"\1<cluster-id>", text, flags=re.MULTILINE)
+    text = re.sub(r"\b(salt|stored_key|server_key)=[\w+/]+=*", r"\1=<base64>", text)
     return text
 
 

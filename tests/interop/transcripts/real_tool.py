@@ -8,7 +8,7 @@ from urllib.parse import quote
 HERE = Path(__file__).resolve().parent
 INTEROP = HERE.parent
 # These end their JVM by themselves, and say the last when it ends.
-ENDING = {"verifiable-producer", "verifiable-consumer"}
+ENDING = {"verifiable-producer", "verifiable-consumer", "cluster"}
 
 
 class RealTools:

@@ -7,6 +7,8 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.structs import OffsetAndMetadata
 
 import transacting
+from broker import free_port
+from node import ZooKeeper
 
 DEADLINE_S = 60
 
@@ -16,7 +18,7 @@ class Steps:
 
     def __init__(self, bootstrap, directory):
         self.bootstrap, self.directory = bootstrap, directory
-        self.members = {}
+        self.members, self.names, self.ensemble = {}, {}, None
 
     def run(self, verb, arguments):
         getattr(self, verb.replace("-", "_"))(*arguments)
@@ -83,10 +85,19 @@ class Steps:
         """A transaction that no coordinator will end, where the broker lets that happen."""
         transacting.hang(self.bootstrap, name, places)
 
+    def zookeeper(self):
+        """An empty ZooKeeper at {zookeeper}, which the broker does not use."""
+        self.ensemble = ZooKeeper(self.directory, free_port())
+        self.ensemble.start()
+        self.ensemble.await_start(self.ensemble.serves)
+        self.names["{zookeeper}"] = self.ensemble.address
+
     def sleep(self, seconds):
         """For what a broker does in its own time and no request tells: use it with a reason in the table."""
         time.sleep(float(seconds))
 
     def close(self):
+        if self.ensemble:
+            self.ensemble.discard()
         for client in list(self.members):
             self.leave(client)

@@ -9,7 +9,8 @@
     %% differs thalweg: REASON   the same about all command lines up to the next %%, which may stand alone
     % live                       also run with the real tool in the default check, against Thalweg
     topics @ --list              a command line; @ is --bootstrap-server of the broker, {dir} a directory, {broker} HOST:PORT,
-                                 {log} its log directory, {wrote} files that Kafka wrote
+                                 {log} its log directory, {wrote} files that Kafka wrote, {sasl} its SASL listener,
+                                 {hmac} the delegation token that was last printed
 """
 
 import shlex

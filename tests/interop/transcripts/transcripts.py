@@ -14,6 +14,7 @@ empty broker of its own per combination. $TRANSCRIPTS_PORT and the port after it
 import argparse
 import dataclasses
 import os
+import re
 import shlex
 import subprocess
 import sys
@@ -23,11 +24,11 @@ from pathlib import Path
 
 HERE = Path(__file__).resolve().parent
 INTEROP = HERE.parent
-sys.path[:0] = [str(INTEROP.parent), str(HERE)]
+sys.path[:0] = [str(INTEROP.parent), str(HERE), str(INTEROP.parent / "cluster.d")]
 
 import outcome  # noqa: E402
 import table  # noqa: E402
-from broker import HarnessError, Server, program  # noqa: E402
+from broker import HarnessError, Server, free_port, program  # noqa: E402
 from real_tool import RealTools  # noqa: E402
 from steps import Steps  # noqa: E402
 
@@ -38,19 +39,32 @@ PORT = int(os.environ.get("TRANSCRIPTS_PORT", "29392"))
 TOOL_DEADLINE_S = 60
 # A command line that takes longer is named: a table is to be replayed in seconds.
 SLOW_S = 5
+# A row of kafka-delegation-tokens.sh: the id and the HMAC.
+TOKEN = re.compile(r"^([\w-]{22}) ([\w+/]{86}==) ", re.MULTILINE)
 REAL = RealTools(KAFKA, TOOL_DEADLINE_S)
 # What both brokers are told, so that their answers can be compared.
 SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "4", "auto.create.topics.enable": "false"}
 
 
+def settings(bootstrap, sasl):
+    """With the address `sasl`, the broker also has delegation tokens, and a listener for the users alice and bob."""
+    if not sasl:
+        return SETTINGS
+    users = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="a" user_bob="b";'
+    return SETTINGS | {"listeners": f"PLAINTEXT://{bootstrap},SASL_PLAINTEXT://{sasl}", "sasl.enabled.mechanisms": "PLAIN",
+                       "listener.name.sasl_plaintext.plain.sasl.jaas.config": users, "delegation.token.secret.key": "key"}
+
+
 class RealKafka:
     """One real broker at a time, on a port of ours, empty at every start."""
 
+    def __init__(self, sasl):
+        self.bootstrap, self.sasl = f"127.0.0.1:{PORT}", sasl
+
     def __enter__(self):
-        config = "\n".join(f"{key}={value}" for key, value in SETTINGS.items())
+        config = "\n".join(f"{key}={value}" for key, value in settings(self.bootstrap, self.sasl).items())
         self.control("wipe")
         self.control("start", KAFKA_CONFIG=config, KAFKA_HEAP="512m")
-        self.bootstrap = f"127.0.0.1:{PORT}"
         self.log_dir = subprocess.run([INTEROP / "kafka", "data", KAFKA, str(PORT)], check=True, capture_output=True,
                                       text=True).stdout.strip()
         return self
@@ -66,10 +80,14 @@ class RealKafka:
 class Thalweg:
     """One server of ours, empty at every start."""
 
+    def __init__(self, sasl):
+        self.sasl = sasl
+
     def __enter__(self):
         self.home = tempfile.TemporaryDirectory(prefix="transcripts.")
         self.log_dir = str(Path(self.home.name) / "data")
-        self.server = Server(self.log_dir, Path(self.home.name) / "log", SETTINGS)
+        self.server = Server(self.log_dir, Path(self.home.name) / "log")
+        self.server.settings = settings(self.server.bootstrap, self.sasl)
         self.server.start()
         self.bootstrap = self.server.bootstrap
         return self
@@ -92,17 +110,22 @@ def say(tool, words, stdin):
     return done.returncode, done.stdout, done.stderr
 
 
-def execute(case, tool, broker, directory):
-    """Runs one command line and returns its outcome."""
+def execute(case, tool, broker, directory, names):
+    """Runs one command line and returns its outcome. `names` has the table's own placeholders, and gains the last token's."""
     line = case.line
+    for name, what in names.items():
+        line = line.replace(name, what)
     for name, what in (("{dir}", str(directory)), ("{broker}", broker.bootstrap), ("{log}", broker.log_dir), ("{wrote}", str(WROTE))):
         line = line.replace(name, what)
     words = []
     for word in shlex.split(line):
         words += ["--bootstrap-server", broker.bootstrap] if word == "@" else [word]
     code, out, err = say(tool, words, case.stdin)
+    if token := TOKEN.search(out):
+        names |= {"{token-id}": token[1], "{hmac}": token[2]}
     host, _, port = broker.bootstrap.partition(":")
-    places = [(str(directory), "{dir}"), (str(WROTE), "{wrote}"), (broker.log_dir, "{log}"), (broker.bootstrap, "{broker}"),
+    places = [*((what, name) for name, what in names.items()),
+              (str(directory), "{dir}"), (str(WROTE), "{wrote}"), (broker.log_dir, "{log}"), (broker.bootstrap, "{broker}"),
               (f"localhost:{port}", "{broker}"), (f"/{host}", "/HOST"), (host, "HOST")]
     return outcome.outcome(code, out, err, places, in_order=not case.sorted, figures=case.figures)
 
@@ -110,8 +133,12 @@ def execute(case, tool, broker, directory):
 def transcript(lines, tool, broker_name, wanted=lambda case: True):
     """The outcomes of a whole table for one combination: (case, occurrence, Outcome) in order."""
     results, seen = [], {}
-    with BROKERS[broker_name]() as broker, tempfile.TemporaryDirectory(prefix="transcript.") as directory:
+    has_sasl = any(isinstance(line, table.Case) and "{sasl}" in line.line for line in lines)
+    sasl = f"127.0.0.1:{free_port()}" if has_sasl else None
+    with BROKERS[broker_name](sasl) as broker, tempfile.TemporaryDirectory(prefix="transcript.") as directory:
         steps = Steps(broker.bootstrap, Path(directory))
+        if sasl:
+            steps.names["{sasl}"] = sasl
         try:
             for line in lines:
                 if isinstance(line, table.Step):
@@ -121,7 +148,7 @@ def transcript(lines, tool, broker_name, wanted=lambda case: True):
                 seen[line.line] = count + 1
                 chosen = tool if wanted(line) else "ours"
                 begun = time.monotonic()
-                results.append((line, count, chosen, execute(line, chosen, broker, directory)))
+                results.append((line, count, chosen, execute(line, chosen, broker, directory, steps.names)))
                 if (took := time.monotonic() - begun) > SLOW_S:
                     print(f"  {took:.1f} s with {chosen} tool on {broker_name}: {line.line}", flush=True)
         finally:

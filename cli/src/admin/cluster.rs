@@ -1,0 +1,18 @@
+//! The registration of brokers in a KRaft cluster.
+
+use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
+
+use super::settled;
+use crate::client::{Client, ClientError, Target};
+
+/// Removes a broker's registration.
+///
+/// # Errors
+/// [`ClientError::Unsupported`] from a cluster without KRaft, or the controller's refusal.
+pub fn unregister(client: &mut Client, broker: i32) -> Result<(), ClientError> {
+    let request = |_| UnregisterBrokerRequest::default().with_broker_id(BrokerId(broker));
+    client.call_checked(&Target::Controller, request, |response| {
+        settled(response.error_code, response.error_message.as_deref())
+    })?;
+    Ok(())
+}

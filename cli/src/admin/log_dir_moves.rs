@@ -1,0 +1,95 @@
+//! Moves of replicas between the log directories of a broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use kafka_protocol::messages::AlterReplicaLogDirsRequest;
+use kafka_protocol::messages::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
+
+use super::{Place, by_topic, records, str_bytes, topic_name};
+use crate::client::{Client, ClientError, KafkaError, Target};
+
+/// A partition's replica on a broker. Shown as Kafka shows it, `topic-partition-broker`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ReplicaId {
+    pub broker: i32,
+    pub place: Place,
+}
+
+impl fmt::Display for ReplicaId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.place, self.broker)
+    }
+}
+
+/// The log directory that each replica should be in.
+pub type Targets = BTreeMap<ReplicaId, String>;
+
+/// The online log directories that have a replica.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Location {
+    pub current: Option<String>,
+    /// The destination of a move in progress.
+    pub future: Option<String>,
+}
+
+/// The brokers of these replicas.
+pub fn brokers(targets: &Targets) -> BTreeSet<i32> {
+    targets.keys().map(|replica| replica.broker).collect()
+}
+
+/// Where these replicas are.
+///
+/// # Errors
+/// If one of their brokers is down or refuses.
+pub fn locate(client: &mut Client, targets: &Targets) -> Result<BTreeMap<ReplicaId, Location>, ClientError> {
+    let mut found: BTreeMap<_, _> =
+        targets.keys().map(|replica| (replica.clone(), Location::default())).collect();
+    for broker in brokers(targets) {
+        for dir in records::log_dirs(client, broker)? {
+            for replica in dir.replicas {
+                let Some(location) = found.get_mut(&ReplicaId { broker, place: replica.place }) else {
+                    continue;
+                };
+                let field = if replica.future { &mut location.future } else { &mut location.current };
+                *field = Some(dir.path.clone());
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// Starts the moves, and returns each replica's error, if any. A move to the current directory cancels one in progress.
+///
+/// # Errors
+/// If one of the brokers is down.
+pub fn start(
+    client: &mut Client,
+    targets: &Targets,
+) -> Result<BTreeMap<ReplicaId, Option<KafkaError>>, ClientError> {
+    let mut results = BTreeMap::new();
+    for broker in brokers(targets) {
+        let request = request(broker, targets);
+        for topic in client.call(&Target::Broker(broker), |_| request.clone())?.results {
+            for partition in &topic.partitions {
+                let place = Place::new(&topic.topic_name, partition.partition_index);
+                results.insert(ReplicaId { broker, place }, KafkaError::of(partition.error_code, None));
+            }
+        }
+    }
+    Ok(results)
+}
+
+fn request(broker: i32, targets: &Targets) -> AlterReplicaLogDirsRequest {
+    let mut dirs: BTreeMap<&str, Vec<Place>> = BTreeMap::new();
+    for (replica, dir) in targets.iter().filter(|(replica, _)| replica.broker == broker) {
+        dirs.entry(dir).or_default().push(replica.place.clone());
+    }
+    let dirs = dirs.iter().map(|(path, places)| {
+        let topics = by_topic(places).into_iter().map(|(name, partitions)| {
+            AlterReplicaLogDirTopic::default().with_name(topic_name(name)).with_partitions(partitions)
+        });
+        AlterReplicaLogDir::default().with_path(str_bytes(path)).with_topics(topics.collect())
+    });
+    AlterReplicaLogDirsRequest::default().with_dirs(dirs.collect())
+}

@@ -1,0 +1,234 @@
+//! `--zookeeper`: SCRAM credentials, and the settings of brokers that are not running, directly in ZooKeeper.
+//!
+//! It runs the broker's ZooKeeper client on a reactor of its own, so nodes, notifications and ACLs are the broker's.
+
+use std::fmt;
+use std::io::Write;
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_config::{ClusterConfig, ConnectString};
+use thalweg_engine::io::{Probe, UringDriver};
+use thalweg_engine::reactor::Io;
+use thalweg_zookeeper::tools::{ConfigSession, ConfigSessionError, plain, sanitized};
+
+use super::changes::Changes;
+use super::entity::{Entities, Kind};
+use super::stored::{self, Edits};
+use crate::bounds::ZOOKEEPER_MS_MAX;
+use crate::failure::Failure;
+use crate::java;
+use crate::options::Parsed;
+
+const DEFAULT: &str = "<default>";
+
+/// A user or broker, by the name of its node.
+struct Entity {
+    kind: Kind,
+    node: String,
+}
+
+enum Request {
+    Alter(Entity, Edits),
+    Describe(Entity),
+    DescribeAll(Kind),
+}
+
+/// # Errors
+/// As the tool.
+pub fn run(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result<(), Failure> {
+    writeln!(out, "Warning: --zookeeper is deprecated and will be removed in a future version of Kafka.")?;
+    writeln!(out, "Use --bootstrap-server instead to specify a broker to connect to.")?;
+    let request = request(options, entities, out)?;
+    let address = options.value("zookeeper")?.unwrap_or_default();
+    let servers = ConnectString::parse(address).map_err(failure)?;
+    let config = tls_settings(options)?;
+    out.flush()?;
+    let io = reactor()?;
+    let outcome = io.block_on(async {
+        let session = ConfigSession::start(&io, &servers, &config)?;
+        let work = perform(&session, &servers, &request, out);
+        let Ok(outcome) = io.timeout(Duration::from_millis(ZOOKEEPER_MS_MAX), work).await else {
+            let reason = session.last_failure().unwrap_or_else(|| "no response".to_owned());
+            return Err(failure(format!("Timed out waiting for ZooKeeper at {address}: {reason}")));
+        };
+        session.close().await;
+        outcome
+    });
+    io.shutdown();
+    outcome.map_err(failure)?
+}
+
+fn request(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result<Request, Failure> {
+    let kind = entities.first();
+    let entity = match &entities.names[..] {
+        [] => return Ok(Request::DescribeAll(kind)),
+        [name] => Entity::new(kind, name),
+        _ => return Err(failure("Exactly one entity name must be specified for every entity type")),
+    };
+    if options.has("describe") {
+        return Ok(Request::Describe(entity));
+    }
+    let changes = Changes::of(options, out)?;
+    let edits = match (kind, entity.node == DEFAULT) {
+        (Kind::User, true) if !changes.set.is_empty() => {
+            return Err(failure(
+                "The default user has no SCRAM credentials, and its quotas need --bootstrap-server.",
+            ));
+        }
+        (Kind::User, _) => stored::of_user(&changes)?,
+        (_, is_default) => stored::of_broker(&changes, is_default)?,
+    };
+    Ok(Request::Alter(entity, edits))
+}
+
+/// As in Kafka, the file may be a broker's `server.properties`, of which only the TLS settings count.
+fn tls_settings(options: &Parsed) -> Result<ClusterConfig, Failure> {
+    let read = |path: &str| java::properties(path).map_err(|error| failure(format!("{path}: {error}")));
+    let file = options.value("zk-tls-config-file")?.map(read).transpose()?.unwrap_or_default();
+    let counts = |key: &str| {
+        key.starts_with("zookeeper.ssl.")
+            || key == "zookeeper.clientCnxnSocket"
+            || key.starts_with("config.providers")
+    };
+    let settings = file.iter().map(|(key, value)| (key.as_str(), value.as_str()));
+    Ok(stored::broker_config(settings.filter(|(key, _)| counts(key)))?.cluster)
+}
+
+fn reactor() -> Result<Io, Failure> {
+    let no_dirs: [&str; 0] = [];
+    let capabilities = Probe::run(&no_dirs).map_err(failure)?;
+    Ok(Io::new(Rc::new(UringDriver::new(&capabilities).map_err(failure)?)))
+}
+
+async fn perform(
+    session: &ConfigSession,
+    servers: &ConnectString,
+    request: &Request,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    session.connected().await?;
+    let has_root = session.has_root().await?;
+    match request {
+        Request::Alter(entity, edits) => {
+            alter(session, entity, edits).await?;
+            if !has_root {
+                tell!(
+                    "WARN Created the chroot {}. The brokers' zookeeper.connect must end in that path.",
+                    servers.chroot
+                );
+            }
+            Ok(writeln!(out, "Completed updating config for entity: {entity}.")?)
+        }
+        _ if !has_root => Err(failure(format!("The chroot {} does not exist in ZooKeeper.", servers.chroot))),
+        Request::Describe(entity) => {
+            check_stopped(session, entity, "describe").await?;
+            describe(session, entity, true, out).await
+        }
+        Request::DescribeAll(kind) => {
+            check_stopped(session, &Entity::new(*kind, ""), "describe").await?;
+            let mut nodes = session.entities(kind.plural()).await?;
+            nodes.sort();
+            for node in nodes {
+                describe(session, &Entity { kind: *kind, node }, *kind == Kind::Broker, out).await?;
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn alter(session: &ConfigSession, entity: &Entity, edits: &Edits) -> Result<(), Failure> {
+    check_stopped(session, entity, "update").await?;
+    let stored = session.settings(&entity.path()).await?;
+    let absent = edits.iter().filter(|(key, value)| value.is_none() && !stored.contains_key(key));
+    let absent: Vec<&str> = absent.map(|(key, _)| key.as_str()).collect();
+    if !absent.is_empty() {
+        return Err(failure(format!("Invalid config(s): {}", absent.join(","))));
+    }
+    Ok(session.edit(&entity.path(), edits).await?)
+}
+
+async fn describe(
+    session: &ConfigSession,
+    entity: &Entity,
+    if_empty: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let mut settings = Vec::from_iter(session.settings(&entity.path()).await?);
+    java::hash_map_order(&mut settings, |(key, _)| key);
+    if if_empty || !settings.is_empty() {
+        let settings = java::join(settings.iter().map(|(key, value)| format!("{key}={value}")), ",");
+        writeln!(out, "Configs for {entity} are {settings}")?;
+    }
+    Ok(())
+}
+
+/// A running broker has to validate changes to its settings itself.
+async fn check_stopped(session: &ConfigSession, entity: &Entity, action: &str) -> Result<(), Failure> {
+    if entity.kind != Kind::Broker {
+        return Ok(());
+    }
+    let running = session.running_brokers().await?;
+    let state = match entity.node.parse::<i32>() {
+        Ok(id) if running.contains(&id) => format!("broker {id} is running"),
+        Err(_) if !running.is_empty() => format!("{} brokers are running", running.len()),
+        _ => return Ok(()),
+    };
+    Err(failure(format!(
+        "--bootstrap-server option must be specified to {action} brokers - {state}. Broker configuration operations using \
+         ZooKeeper are only supported if the affected broker(s) are not running."
+    )))
+}
+
+impl Entity {
+    /// An empty name is the default.
+    fn new(kind: Kind, name: &str) -> Entity {
+        let node = match (kind, name.parse::<i32>()) {
+            _ if name.is_empty() => DEFAULT.to_owned(),
+            // A broker reads `1`, not `01`.
+            (Kind::Broker, Ok(id)) => id.to_string(),
+            _ => sanitized(name),
+        };
+        Entity { kind, node }
+    }
+
+    fn path(&self) -> String {
+        format!("{}/{}", self.kind.plural(), self.node)
+    }
+}
+
+impl fmt::Display for Entity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.kind == Kind::User { "user-principal" } else { self.kind.plural() };
+        match self.node.as_str() {
+            DEFAULT => write!(f, "default {kind}"),
+            node => write!(f, "{kind} '{}'", plain(node).unwrap_or(node.into())),
+        }
+    }
+}
+
+fn failure(error: impl fmt::Display) -> Failure {
+    Failure::message(error.to_string())
+}
+
+impl From<ConfigSessionError> for Failure {
+    fn from(error: ConfigSessionError) -> Failure {
+        failure(error)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_cannot_leave_its_node() {
+        let user = Entity::new(Kind::User, "CN=a/clients/b");
+        assert_eq!(
+            (user.path(), user.to_string()),
+            ("users/CN%3Da%2Fclients%2Fb".into(), "user-principal 'CN=a/clients/b'".into())
+        );
+        assert_eq!(Entity::new(Kind::User, DEFAULT).path(), "users/%3Cdefault%3E");
+        assert_eq!(Entity::new(Kind::Broker, "+01").path(), "brokers/1");
+    }
+}
