@@ -1,9 +1,9 @@
 //! AlterPartitionReassignments (key 45), versions 0 and 1: the controller starts or cancels partition reassignments.
 //!
 //! The response is sent once they have started. A standalone broker accepts only the current assignment, and rejects
-//! everything else with Kafka's messages.
+//! everything else with Kafka's messages. From version 1 on, a request can forbid changes of the replication factor (KIP-860).
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
@@ -15,7 +15,7 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_metadata::{MetadataImage, ReassignmentError, ReassignmentTarget};
+use thalweg_metadata::{MetadataImage, Reassignment, ReassignmentError, ReassignmentTarget};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
@@ -83,7 +83,11 @@ async fn validate(
         let name = (topic.name.to_string(), partition.partition_index);
         checked(partition).map(|target| (name, target))
     });
-    let wanted: Vec<Result<ReassignmentTarget, Refusal>> = wanted.collect();
+    let mut wanted: Vec<Result<ReassignmentTarget, Refusal>> = wanted.collect();
+    if !requested.allow_replication_factor_change {
+        let running = services.control_plane.reassignments(None).await.transpose().ok()?;
+        keep_replication_factors(&mut wanted, &services.metadata.image(), &running.unwrap_or_default());
+    }
     let valid: Vec<ReassignmentTarget> = wanted.iter().flatten().cloned().collect();
     let moved = match services.control_plane.reassign(valid.clone()).await {
         Some(moved) => moved.ok()?,
@@ -118,6 +122,32 @@ fn checked(requested: &ReassignablePartition) -> Result<Option<Vec<i32>>, Refusa
         return invalid(format!("Invalid broker id in replica list: {}", shown(&replicas)));
     }
     Ok(Some(replicas))
+}
+
+/// Refuses each target with another number of replicas than its partition has, or will have after its running reassignment.
+fn keep_replication_factors(
+    wanted: &mut [Result<ReassignmentTarget, Refusal>],
+    image: &MetadataImage,
+    running: &[Reassignment],
+) {
+    let running: HashMap<_, _> =
+        running.iter().map(|one| (&one.partition, one.replicas.len() - one.removing.len())).collect();
+    for entry in wanted {
+        let Ok((partition @ (topic, index), Some(target))) = &*entry else { continue };
+        let assigned = image
+            .topic(topic)
+            .and_then(|topic| topic.state(*index))
+            .map(|state| state.placement.replicas.len());
+        let refusal = match running.get(partition).copied().or(assigned) {
+            Some(factor) if factor == target.len() => continue,
+            Some(factor) => (
+                ResponseError::InvalidReplicationFactor,
+                format!("The replication factor is changed from {factor} to {}", target.len()),
+            ),
+            None => reported(ReassignmentError::Unknown, &(partition.clone(), None)),
+        };
+        *entry = Err(refusal);
+    }
 }
 
 /// On a standalone broker a partition can only keep its assignment.
