@@ -4,11 +4,10 @@
 
 use std::fmt;
 use std::io::Write;
-use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_config::{ClusterConfig, ConnectString};
-use thalweg_engine::io::{Probe, UringDriver};
+use thalweg_engine::io::DriverChoice;
 use thalweg_engine::reactor::Io;
 use thalweg_zookeeper::tools::{ConfigSession, ConfigSessionError, plain, sanitized};
 
@@ -44,7 +43,8 @@ pub fn run(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result
     let servers = ConnectString::parse(address).map_err(failure)?;
     let config = tls_settings(options)?;
     out.flush()?;
-    let io = reactor()?;
+    // A few small requests gain nothing from io_uring, which containers often forbid.
+    let io = Io::new(DriverChoice::Epoll.open().map_err(failure)?);
     let outcome = io.block_on(async {
         let session = ConfigSession::start(&io, &servers, &config)?;
         let work = perform(&session, &servers, &request, out);
@@ -93,12 +93,6 @@ fn tls_settings(options: &Parsed) -> Result<ClusterConfig, Failure> {
     };
     let settings = file.iter().map(|(key, value)| (key.as_str(), value.as_str()));
     Ok(stored::broker_config(settings.filter(|(key, _)| counts(key)))?.cluster)
-}
-
-fn reactor() -> Result<Io, Failure> {
-    let no_dirs: [&str; 0] = [];
-    let capabilities = Probe::run(&no_dirs).map_err(failure)?;
-    Ok(Io::new(Rc::new(UringDriver::new(&capabilities).map_err(failure)?)))
 }
 
 async fn perform(
