@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 
 use regex_lite::Regex;
 
-const CONTROL_PLANES: [&str; 2] = ["thalweg_standalone", "thalweg_zookeeper"];
-
 /// A source file of a library, without comments, string literals and test code.
 struct Source {
     /// Empty for the crate's root.
@@ -28,6 +26,16 @@ fn crates() -> Vec<PathBuf> {
     let server = Path::new(env!("CARGO_MANIFEST_DIR"));
     let broker = fs::read_dir(server.join("../broker")).unwrap().map(|entry| entry.unwrap().path());
     broker.filter(|dir| dir.join("Cargo.toml").exists()).chain([server.to_owned()]).collect()
+}
+
+/// The names of the crates that implement `ControlPlaneFactory`.
+fn control_planes() -> Vec<String> {
+    let is_factory = |source: &Source| source.code.contains("ControlPlaneFactory for ");
+    let name = |package: PathBuf| {
+        let manifest = fs::read_to_string(package.join("Cargo.toml")).unwrap();
+        regex(r#"(?m)^name = "(.+)""#).captures(&manifest).unwrap()[1].replace('-', "_")
+    };
+    crates().into_iter().filter(|package| sources(package).iter().any(is_factory)).map(name).collect()
 }
 
 /// Follows the `mod` declarations from `lib.rs`, which leaves out `main.rs` and modules that only tests have.
@@ -171,9 +179,12 @@ fn no_crate_has_a_cycle_among_its_top_level_modules() {
 
 #[test]
 fn only_main_names_a_control_plane() {
+    let (planes, main) = (control_planes(), without_text(include_str!("main.rs")));
+    assert!(!planes.is_empty(), "no control plane was found");
+    assert_eq!(planes.iter().find(|plane| !main.contains(*plane)), None, "main does not list it");
     for package in crates() {
         for Source { module, code } in sources(&package) {
-            let named = CONTROL_PLANES.iter().find(|plane| code.contains(*plane));
+            let named = planes.iter().find(|plane| code.contains(*plane));
             assert_eq!(named, None, "{}, module {}", package.display(), module.join("::"));
         }
     }

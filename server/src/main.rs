@@ -11,7 +11,7 @@ use thalweg_lifecycle::Selector;
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// The control planes, in the order in which they are offered a broker.
-const CONTROL_PLANES: &[Selector] = &[thalweg_zookeeper::select, thalweg_standalone::select];
+const CONTROL_PLANES: &[Selector] = &[thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
 
 fn main() -> ExitCode {
     thalweg_server::broker::main(std::env::args().skip(1), CONTROL_PLANES)

@@ -1,30 +1,20 @@
-//! Cluster settings: the mode, the connection to ZooKeeper and the controller.
+//! Cluster settings: the mode, the connection to ZooKeeper and the controller. The control planes decide what they mean together.
 
 use std::time::Duration;
 
 use thalweg_security::client::TlsOptions;
 use thalweg_security::java_options::JavaOptions;
 
-use crate::connect_string::ConnectString;
 use crate::error::ConfigError;
 use crate::reader::Reader;
-
-/// `cluster.mode`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ClusterMode {
-    /// Decided by the contents of `log.dirs` and by `zookeeper.connect`.
-    Auto,
-    /// Also spelled `alone`.
-    Standalone,
-    ZooKeeper,
-}
 
 /// See the module.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ClusterConfig {
-    pub mode: ClusterMode,
-    /// `zookeeper.connect`.
-    pub zookeeper: Option<ConnectString>,
+    /// `cluster.mode`: `auto`, or the name of a control plane.
+    pub mode: String,
+    /// `zookeeper.connect`, which is not parsed unless it is used.
+    pub zookeeper_connect: Option<String>,
     /// `zookeeper.session.timeout.ms`.
     pub session_timeout: Duration,
     /// `zookeeper.connection.timeout.ms`; None waits indefinitely.
@@ -52,26 +42,12 @@ pub struct ControllerConfig {
 }
 
 pub(crate) fn resolve(reader: &Reader<'_>) -> Result<ClusterConfig, ConfigError> {
-    let mode = match reader.text("cluster.mode")?.as_deref() {
-        Some("standalone" | "alone") => ClusterMode::Standalone,
-        Some("zookeeper") => ClusterMode::ZooKeeper,
-        _ => ClusterMode::Auto,
-    };
-    let zookeeper = match (mode, reader.text("zookeeper.connect")?) {
-        (ClusterMode::ZooKeeper, None) => {
-            let what = "cluster.mode=zookeeper needs zookeeper.connect=HOST:PORT of the cluster's ZooKeeper";
-            return Err(ConfigError::Conflict(what.to_owned()));
-        }
-        // An unused value is not validated.
-        (ClusterMode::Standalone, _) | (_, None) => None,
-        (_, Some(text)) => {
-            Some(ConnectString::parse(&text).map_err(|wrong| ConfigError::Conflict(wrong.to_string()))?)
-        }
-    };
+    let mode = reader.text("cluster.mode")?.unwrap_or_default();
     let connection_timeout = reader.optional_number("zookeeper.connection.timeout.ms")?;
     Ok(ClusterConfig {
-        mode,
-        zookeeper,
+        // The older spelling.
+        mode: if mode == "alone" { "standalone".to_owned() } else { mode },
+        zookeeper_connect: reader.text("zookeeper.connect")?,
         session_timeout: Duration::from_millis(reader.unsigned("zookeeper.session.timeout.ms")?),
         connection_timeout: connection_timeout
             .and_then(|ms| u64::try_from(ms).ok())

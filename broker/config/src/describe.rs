@@ -7,11 +7,9 @@ use std::collections::BTreeSet;
 
 use crate::broker::dynamic::is_dynamic;
 use crate::keys::all_keys;
-use crate::keys::broker_keys;
 use crate::keys::key::{Key, Kind};
 use crate::keys::listener_keys::base_key;
 use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
-use crate::keys::unsupported_keys;
 use crate::{BrokerConfig, TopicConfig};
 
 /// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
@@ -91,13 +89,15 @@ pub fn describe_broker_with(
     is_named: impl Fn(&str) -> bool,
 ) -> Vec<Described> {
     let is_requested = |name| topic_keys::is_later(name) && is_named(name);
-    let is_stranger = |name: &str| find_key(name).is_none();
+    let is_stranger = |name: &str| config.key(name).is_none();
     let strangers: BTreeSet<&str> = (config.properties.iter().map(|(name, _)| name))
         .chain(config.dynamic.broker.keys().chain(config.dynamic.cluster.keys()).map(String::as_str))
         .filter(|name| is_stranger(name))
         .collect();
     let known = all_keys()
+        .filter(|key| config.control_plane_key(key.name).is_none())
         .filter(|key| !is_hidden(key) || set_value(config, key.name).is_some() || is_requested(key.name))
+        .chain(config.control_plane_keys.iter().copied())
         .map(|key| concealed(describe_broker_key(config, key, broker_id)));
     known.chain(strangers.into_iter().map(|name| unknown_key(config, name))).collect()
 }
@@ -105,7 +105,7 @@ pub fn describe_broker_with(
 /// Only the cluster-wide dynamic defaults.
 pub fn describe_cluster_default(config: &BrokerConfig) -> Vec<Described> {
     let describe = |(name, value): (&String, &String)| {
-        let key = find_key(name).or_else(|| base_key(name));
+        let key = config.key(name).or_else(|| base_key(name));
         let sensitive = key.is_none_or(Key::is_sensitive);
         let value = key.map_or_else(String::new, |key| canonical(key, value));
         let value = (!sensitive).then_some(value);
@@ -143,10 +143,6 @@ fn has_credentials(value: &str) -> bool {
     let Some((_, rest)) = value.split_once("://") else { return false };
     let query = rest.split_once('?').map(|(_, query)| query.to_ascii_lowercase()).unwrap_or_default();
     rest.contains('@') || ["password", "secret", "token", "key"].iter().any(|word| query.contains(word))
-}
-
-fn find_key(name: &str) -> Option<&'static Key> {
-    broker_keys::find(name).or_else(|| unsupported_keys::find(name))
 }
 
 /// Keys that Kafka 3.2.0 shows only where they are set: of unfinished tiered storage, for its own tests, bounds
@@ -305,7 +301,8 @@ const COARSER: &[(&str, &[&str])] = &[
 /// What is set for `name` or a coarser key of the same meaning, then the defaults; from `name` itself on.
 fn broker_synonyms(config: &BrokerConfig, name: &str) -> Vec<Synonym> {
     let coarser = COARSER.iter().find(|(finest, _)| *finest == name).map_or(&[][..], |(_, names)| names);
-    let keys: Vec<&Key> = std::iter::once(name).chain(coarser.iter().copied()).filter_map(find_key).collect();
+    let keys: Vec<&Key> =
+        std::iter::once(name).chain(coarser.iter().copied()).filter_map(|name| config.key(name)).collect();
     let set = (0..settings(config, name).len()).flat_map(|place| {
         keys.iter().filter_map(move |key| {
             let (source, value) = settings(config, key.name)[place];

@@ -9,6 +9,7 @@
 //! Invariants: every key that is known is in exactly one row of a table (`keys/broker_keys.rs`,
 //! `keys/security_keys.rs`, `keys/unsupported_keys.rs`, `keys/topic_keys.rs`), which parsing, warnings and DescribeConfigs all read; a
 //! [`BrokerConfig`] exists only if every value was valid. A configuration never changes: a dynamic change creates a new one.
+//! This crate decides nothing by the control plane. A control plane may add rows of its own ([`BrokerConfig::with_keys`]).
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
@@ -47,7 +48,7 @@ pub use broker::dynamic::{DynamicConfig, InvalidDynamicConfig, is_dynamic};
 pub use broker::listener_limits::ListenerLimits;
 pub use broker::resolve::{resolve, resolve_file};
 pub use broker::stored_listeners::{StoredListeners, StoredListenersError};
-pub use cluster::{ClusterConfig, ClusterMode, ControllerConfig};
+pub use cluster::{ClusterConfig, ControllerConfig};
 pub use connect_string::{ConnectString, InvalidConnectString};
 pub use delegation::DelegationConfig;
 pub use describe::{
@@ -60,8 +61,10 @@ pub use follower::FollowerConfig;
 pub use group::GroupConfig;
 pub use keys::key::{Check, Key, Kind};
 pub use keys::listener_keys::{is_listener_setting, is_password, is_store_key, split_prefix};
+pub use keys::value::{InvalidValue, Value};
 pub use keys::{broker_key, topic_key};
 pub use listener::bearer::{KeySource, SignedRules, TokenRules, UnsecuredRules};
+pub use listener::own_address::is_own_address;
 pub use listener::principal::PrincipalMapping;
 pub use listener::security::{ClientCertificate, SaslSettings, TlsSettings};
 pub use listener::token_renewal::TokenRenewal;

@@ -121,6 +121,11 @@ impl Properties {
         self.values.get(key).map(String::as_str)
     }
 
+    /// The items of a comma-separated list, without empty ones.
+    pub fn list(&self, key: &str) -> Vec<String> {
+        crate::keys::value::items(self.get(key).unwrap_or_default())
+    }
+
     /// All of them, by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))

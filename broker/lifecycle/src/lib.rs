@@ -20,14 +20,14 @@ mod host;
 pub mod identity;
 mod log_config;
 mod preflight;
+mod selection;
 mod stop;
 
 pub use error::FatalError;
-pub use factory::{
-    BrokerContext, ControlPlaneFactory, Lifecycle, Selection, SelectionInput, Selector, select,
-};
+pub use factory::{BrokerContext, ControlPlaneFactory, Lifecycle};
 pub use host::{Host, NotReady};
 pub use identity::Identity;
 pub use log_config::reconfigure_logs;
 pub use preflight::with_reactor;
+pub use selection::{AUTO_MODE, Selection, SelectionInput, Selector, configure, select};
 pub use stop::StopRequest;

@@ -4,9 +4,10 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use thalweg_config::{BrokerConfig, ConfigError};
 use thalweg_engine::recovery::preview;
 use thalweg_lifecycle::{
-    BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Selection, SelectionInput,
+    BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Selection, SelectionInput, Selector,
     with_reactor,
 };
 use thalweg_metadata::METADATA_LOG;
@@ -15,13 +16,21 @@ use thalweg_runtime::budget::MemoryBudget;
 
 use crate::plane::StandalonePlane;
 use crate::preflight::{self, LogDirs};
+use crate::quorum;
 use crate::start::MetadataStartError;
 
+/// The value of `cluster.mode` for this control plane.
+const MODE: &str = "standalone";
+
 /// Never declines, so it comes last among the selectors.
-///
-/// # Errors
-/// None.
-pub fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
+pub const SELECTOR: Selector = Selector { modes: &[MODE, "alone"], keys: &[], claims: None, check, select };
+
+/// Refuses one node of a KRaft cluster, unless it is told to be standalone.
+fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
+    if config.cluster.mode == MODE { Ok(()) } else { quorum::check(config) }
+}
+
+fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     Ok(Selection::Selected(Box::new(StandaloneFactory { reason: input.declined.to_owned() })))
 }
 

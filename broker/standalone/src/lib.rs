@@ -24,8 +24,9 @@ mod logs;
 mod plane;
 mod preflight;
 mod producer_id;
+mod quorum;
 mod source;
 mod start;
 pub mod testing;
 
-pub use factory::{StandaloneFactory, select};
+pub use factory::{SELECTOR, StandaloneFactory};

@@ -16,6 +16,7 @@
 mod bounds;
 mod client;
 mod cluster;
+mod config_check;
 mod controller;
 mod error;
 mod factory;
@@ -26,7 +27,7 @@ mod selection;
 mod stale;
 pub mod testing;
 
-pub use selection::select;
+pub use selection::SELECTOR;
 
 /// What the command-line tools share with the control plane.
 pub mod tools {

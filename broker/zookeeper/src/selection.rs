@@ -8,14 +8,15 @@ use std::net::{SocketAddr, TcpStream, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-use thalweg_config::{BrokerConfig, ClusterMode};
-use thalweg_lifecycle::{FatalError, Selection, SelectionInput};
+use thalweg_config::{BrokerConfig, ConfigError};
+use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
 use thalweg_metadata::METADATA_LOG;
 use thalweg_security::client::zookeeper_login;
 
 use crate::bounds::{LOCAL_ZOOKEEPER_WAIT, ZOOKEEPER_REPEAT_PAUSE};
 use crate::client::ConnectString;
 use crate::cluster::{SESSION_FILE, SessionStore};
+use crate::config_check::{self, MODE};
 use crate::error::ClusterError;
 use crate::factory::ZooKeeperFactory;
 
@@ -24,11 +25,15 @@ const QUORUM_STATE: &str = "quorum-state";
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The ZooKeeper control plane, for the server's list.
+pub const SELECTOR: Selector =
+    Selector { modes: &[MODE], keys: &[], claims: None, check: config_check::check, select };
+
 /// Selects this control plane if the broker is to be a member of a ZooKeeper cluster.
 ///
 /// # Errors
 /// If the settings contradict the log directories, or the ZooKeeper login cannot be read.
-pub fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
+fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     let dirs = &input.identity.dirs;
     let mode = Mode::find(input.config, dirs, || input.stop.is_requested());
     match mode.map_err(|error| FatalError::new(&error).with_event(error.event()))? {
@@ -52,6 +57,8 @@ enum Mode {
 /// The settings contradict the log directories.
 #[derive(Debug, thiserror::Error)]
 enum ModeError {
+    #[error(transparent)]
+    Config(#[from] ConfigError),
     #[error(
         "cluster.mode=zookeeper is set, but {} holds the metadata of a standalone broker. A new cluster member needs empty \
          log.dirs. To keep serving this data, set cluster.mode=standalone", _0.display()
@@ -113,12 +120,12 @@ impl Mode {
         if let Some(log) = logs.find(|log| log.join(QUORUM_STATE).exists()) {
             return Err(ModeError::KRaft(log));
         }
-        if config.cluster.mode == ClusterMode::Standalone {
-            return standalone("cluster.mode=standalone");
+        if config_check::is_ruled_out(config) {
+            return standalone(&format!("cluster.mode={}", config.cluster.mode));
         }
         let embedded = dirs.iter().find(|dir| dir.join(METADATA_LOG).is_dir());
         let of_member = dirs.iter().find(|dir| dir.join(SESSION_FILE).is_file());
-        let Some(zookeeper) = &config.cluster.zookeeper else {
+        let Some(zookeeper) = &config_check::servers(config)? else {
             return match (embedded, of_member) {
                 (None, Some(dir)) => Err(ModeError::Member(dir.clone())),
                 _ => standalone("zookeeper.connect is not set"),
@@ -126,9 +133,9 @@ impl Mode {
         };
         let member = |why: &str| Ok(Mode::Member(zookeeper.clone(), why.to_owned()));
         let limit = config.cluster.connection_timeout.unwrap_or(LOCAL_ZOOKEEPER_WAIT);
-        match (config.cluster.mode, embedded) {
-            (ClusterMode::ZooKeeper, Some(dir)) => Err(ModeError::Embedded(dir.clone())),
-            (ClusterMode::ZooKeeper, None) => member("cluster.mode=zookeeper"),
+        match (config.cluster.mode.as_str(), embedded) {
+            (MODE, Some(dir)) => Err(ModeError::Embedded(dir.clone())),
+            (MODE, None) => member("cluster.mode=zookeeper"),
             (_, Some(_)) => standalone(
                 "log.dirs hold the metadata of a standalone broker, so zookeeper.connect has no effect",
             ),

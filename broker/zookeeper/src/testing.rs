@@ -23,9 +23,11 @@ pub mod node {
 /// The control plane of a cluster member, whatever its log directories hold.
 ///
 /// # Panics
-/// If `zookeeper.connect` is not set.
+/// If `zookeeper.connect` is not set or malformed.
 pub fn factory(config: &BrokerConfig, store: SessionStore) -> Box<dyn ControlPlaneFactory> {
-    let Some(servers) = config.cluster.zookeeper.clone() else { panic!("zookeeper.connect is not set") };
+    let Ok(Some(servers)) = crate::config_check::servers(config) else {
+        panic!("zookeeper.connect is not set or malformed")
+    };
     Box::new(ZooKeeperFactory::new(servers, store, "cluster.mode=zookeeper".to_owned()))
 }
 

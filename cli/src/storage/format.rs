@@ -93,7 +93,8 @@ fn is_kraft(config: &BrokerConfig) -> bool {
 
 /// Without `process.roles`, it is what the broker would write itself, which Kafka with ZooKeeper can read too.
 fn identity(cluster_id: &str, config: &BrokerConfig) -> Result<MetaProperties, Failure> {
-    if config.cluster.zookeeper.is_some() && !is_kraft(config) {
+    if config.cluster.zookeeper_connect.is_some() && config.cluster.mode != "standalone" && !is_kraft(config)
+    {
         return Err(Failure::message(
             "The configuration has zookeeper.connect, and such a broker gets its cluster id from ZooKeeper. Start it without formatting.",
         ));

@@ -16,8 +16,9 @@ mod version;
 use std::io::Write;
 use std::path::Path;
 
-use thalweg_config::{BrokerConfig, Properties, resolve_file};
+use thalweg_config::{BrokerConfig, Properties};
 use thalweg_engine::format::topic_id;
+use thalweg_lifecycle::{Selector, configure};
 use uuid::Uuid;
 
 use crate::failure::Failure;
@@ -33,6 +34,9 @@ pub const TOOL: Tool = Tool {
     spec: &options::SPEC,
     run,
 };
+
+/// The control planes whose log directories this tool knows. It refuses a configuration that they refuse.
+const CONTROL_PLANES: &[Selector] = &[thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     match options.rest.first().map(String::as_str) {
@@ -57,7 +61,7 @@ fn config(options: &Parsed) -> Result<BrokerConfig, Failure> {
     let file = options.value("config")?.unwrap_or_default();
     let properties =
         Properties::load(Path::new(file)).map_err(|error| Failure::message(error.to_string()))?;
-    let resolved =
-        resolve_file(properties, 1).map_err(|error| Failure::message(format!("{file}: {error}")))?;
+    let resolved = configure(CONTROL_PLANES, properties, 1)
+        .map_err(|error| Failure::message(format!("{file}: {error}")))?;
     Ok(resolved.0)
 }

@@ -1,6 +1,7 @@
 //! Loads the configuration: the file, then the environment variables with `--from-env`, then each `--override`.
 
-use thalweg_config::{BrokerConfig, ClusterIdVariable, Environment, Origins, Properties, resolve_file};
+use thalweg_config::{BrokerConfig, ClusterIdVariable, Environment, Origins, Properties};
+use thalweg_lifecycle::{Selector, configure};
 
 use super::BrokerError;
 use super::arguments::Sources;
@@ -13,7 +14,7 @@ pub(super) struct Configuration {
 }
 
 /// Loads it, and logs its warnings. A message names the variables that it is about, or else the file.
-pub(super) fn load(sources: &Sources) -> Result<Configuration, BrokerError> {
+pub(super) fn load(sources: &Sources, control_planes: &[Selector]) -> Result<Configuration, BrokerError> {
     let environment = Environment::new(std::env::vars_os());
     let (properties, origins) = properties(sources, &environment)?;
     let cluster_id = if sources.from_env { environment.cluster_id()? } else { None };
@@ -22,7 +23,7 @@ pub(super) fn load(sources: &Sources) -> Result<Configuration, BrokerError> {
     // The CPUs in the affinity mask, or the cgroup CPU quota rounded down. With more threads than that, all of them
     // stall whenever the quota is exhausted.
     let cores = std::thread::available_parallelism().map_err(BrokerError::Cores)?;
-    let (config, warnings) = resolve_file(properties, cores.get())
+    let (config, warnings) = configure(control_planes, properties, cores.get())
         .map_err(|source| BrokerError::Config { place: place(&source.to_string()), source })?;
     for warning in warnings {
         tracing::warn!(event = "config_warning", "{}: {warning}", place(&warning));

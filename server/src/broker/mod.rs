@@ -23,6 +23,8 @@ mod permissions;
 mod replication_tests;
 #[cfg(test)]
 pub(crate) mod rig;
+#[cfg(test)]
+mod selection_tests;
 mod serve;
 mod services;
 mod signal;
@@ -116,7 +118,7 @@ impl BrokerError {
 
 fn run(sources: &Sources, control_planes: &[Selector]) -> Result<(), BrokerError> {
     let stop = signal::listen().map_err(BrokerError::Signals)?;
-    let Configuration { config, cluster_id, origins } = configuration::load(sources)?;
+    let Configuration { config, cluster_id, origins } = configuration::load(sources, control_planes)?;
     let serve = || -> Result<(), BrokerError> {
         // The locks are held until exit: the engine must close every file before another broker may start.
         let (dirs, mut locks) = log_dirs::take_dirs(&config.log_dirs)?;

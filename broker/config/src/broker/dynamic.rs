@@ -132,7 +132,7 @@ impl BrokerConfig {
     /// # Errors
     /// [`InvalidDynamicConfig`], for any of the keys in it.
     pub fn with_dynamic(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
-        check_names(&dynamic)?;
+        check_names(self, &dynamic)?;
         check_listener_types(&dynamic)?;
         let (before, after) = (merge(&self.properties, &self.dynamic), merge(&self.properties, &dynamic));
         check_positive(&before, &after)?;
@@ -167,7 +167,7 @@ impl BrokerConfig {
         let mut all = config.dynamic.clone();
         all.broker.extend(config.unusable.broker.clone());
         all.cluster.extend(config.unusable.cluster.clone());
-        if let Ok(whole) = check_names(&all).and_then(|()| config.resolved(all)) {
+        if let Ok(whole) = check_names(&config, &all).and_then(|()| config.resolved(all)) {
             return (BrokerConfig { unusable: DynamicConfig::default(), ..whole }, Vec::new());
         }
         loop {
@@ -177,7 +177,7 @@ impl BrokerConfig {
             for (is_cluster, name, value) in tried.into_settings() {
                 let mut more = config.dynamic.clone();
                 more.scope(is_cluster).insert(name.clone(), value.clone());
-                match check_names(&more).and_then(|()| config.resolved(more)) {
+                match check_names(&config, &more).and_then(|()| config.resolved(more)) {
                     Ok(next) => config = next,
                     Err(error) => {
                         config.unusable.scope(is_cluster).insert(name.clone(), value);
@@ -223,14 +223,18 @@ impl DynamicConfig {
     }
 }
 
-fn check_names(dynamic: &DynamicConfig) -> Result<(), InvalidDynamicConfig> {
-    check_names_of(&dynamic.broker, false)?;
-    check_names_of(&dynamic.cluster, true)
+fn check_names(config: &BrokerConfig, dynamic: &DynamicConfig) -> Result<(), InvalidDynamicConfig> {
+    check_names_of(config, &dynamic.broker, false)?;
+    check_names_of(config, &dynamic.cluster, true)
 }
 
 /// Unknown keys are kept, as Kafka keeps them for its plug-ins.
-fn check_names_of(settings: &BTreeMap<String, String>, is_cluster: bool) -> Result<(), InvalidDynamicConfig> {
-    let is_known = |name: &str| broker_keys::find(name).is_some() || unsupported_keys::find(name).is_some();
+fn check_names_of(
+    config: &BrokerConfig,
+    settings: &BTreeMap<String, String>,
+    is_cluster: bool,
+) -> Result<(), InvalidDynamicConfig> {
+    let is_known = |name: &str| config.key(name).is_some();
     let named = |is_wrong: &dyn Fn(&str) -> bool| {
         let names: Vec<&str> = settings.keys().map(String::as_str).filter(|name| is_wrong(name)).collect();
         (!names.is_empty()).then(|| names.join(", "))

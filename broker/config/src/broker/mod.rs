@@ -1,10 +1,10 @@
 //! [`BrokerConfig`]: how it is resolved from properties, validated as a whole, and changed by dynamic settings.
 
+mod control_plane_keys;
 pub(crate) mod credentials;
 pub(crate) mod dynamic;
 pub(crate) mod listener_limits;
 pub(crate) mod provided;
-pub(crate) mod quorum;
 pub(crate) mod resolve;
 pub(crate) mod security_check;
 pub(crate) mod stored_listeners;
@@ -22,8 +22,8 @@ use self::dynamic::DynamicConfig;
 use self::listener_limits::ListenerLimits;
 use crate::{
     AuthorizerConfig, ClusterConfig, ConfigError, DelegationConfig, FollowerConfig, GroupConfig,
-    InvalidTopicConfig, Listener, MetricsConfig, PasswordEncoder, Properties, QuotaConfig, ReplicationRates,
-    TopicConfig, TransactionConfig,
+    InvalidTopicConfig, Key, Listener, MetricsConfig, PasswordEncoder, Properties, QuotaConfig,
+    ReplicationRates, TopicConfig, TransactionConfig,
 };
 
 /// The broker's configuration, resolved and valid.
@@ -50,6 +50,8 @@ pub struct BrokerConfig {
     pub applies_stored_listeners: bool,
     pub password_encoder: PasswordEncoder,
     pub cluster: ClusterConfig,
+    /// The keys that control planes have added with [`with_keys`](Self::with_keys).
+    pub control_plane_keys: Vec<&'static Key>,
     /// None: every request is allowed.
     pub authorizer: Option<Arc<AuthorizerConfig>>,
     /// None: there are no delegation tokens.

@@ -12,7 +12,6 @@ use thalweg_engine::io::DriverChoice;
 use thalweg_security::placeholder;
 
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
-use crate::broker::quorum;
 use crate::broker::security_check;
 use crate::error::ConfigError;
 use crate::keys::broker_keys;
@@ -45,8 +44,7 @@ pub fn resolve(properties: Properties, cores: usize) -> Result<(BrokerConfig, Ve
     let properties = properties.resolve_placeholders()?;
     let config =
         broker_config(properties.clone(), cores, None).map_err(|error| error.redacted(&properties))?;
-    let warnings = warnings(&properties).into_iter().chain(security_check::warnings(&config));
-    let warnings = warnings.map(|line| properties.redact(&line)).collect();
+    let warnings = config.warnings();
     Ok((config, warnings))
 }
 
@@ -66,7 +64,17 @@ pub fn resolve_file(
     let properties = properties.resolve_placeholders()?;
     let config =
         broker_config(properties.clone(), cores, Some(error)).map_err(|error| error.redacted(&properties))?;
-    Ok((config, warnings(&properties).iter().map(|line| properties.redact(line)).collect()))
+    let warnings = config.warnings();
+    Ok((config, warnings))
+}
+
+impl BrokerConfig {
+    /// The lines to warn the operator with.
+    pub fn warnings(&self) -> Vec<String> {
+        let of_security =
+            if self.listener_error.is_none() { security_check::warnings(self) } else { Vec::new() };
+        warnings(self).iter().chain(&of_security).map(|line| self.properties.redact(line)).collect()
+    }
 }
 
 /// With a `listener_error`, listeners get no TLS and SASL settings.
@@ -106,6 +114,7 @@ fn broker_config(
         applies_stored_listeners: reader.flag("dynamic.listener.config.enable")?,
         password_encoder: crate::password_encoder::resolve(&reader)?,
         cluster: cluster::resolve(&reader)?,
+        control_plane_keys: Vec::new(),
         authorizer: authorizer::resolve(&reader)?,
         delegation: delegation::resolve(&reader)?.map(Arc::new),
         log_dirs: log_dirs(&reader)?,
@@ -156,10 +165,7 @@ fn broker_config(
         dynamic: DynamicConfig::default(),
         unusable: DynamicConfig::default(),
     };
-    let config = BrokerConfig { properties, ..config };
-    quorum::check(&config)?;
-    security_check::check_control_plane(&config)?;
-    Ok(config)
+    Ok(BrokerConfig { properties, ..config })
 }
 
 /// `config` with the values that `properties` have for the keys that can change while the server runs.
@@ -418,10 +424,13 @@ fn retention_ms(reader: &Reader<'_>) -> Result<Option<Value>, ConfigError> {
 }
 
 /// One line per reason, naming the keys that were set but have no effect.
-fn warnings(properties: &Properties) -> Vec<String> {
+fn warnings(config: &BrokerConfig) -> Vec<String> {
+    let properties = &config.properties;
+    let is_read_elsewhere =
+        |name: &str| placeholder::is_key(name) || config.control_plane_key(name).is_some();
     let mut lines = Vec::new();
     let mut unsupported: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (name, _) in properties.iter().filter(|(name, _)| !placeholder::is_key(name)) {
+    for (name, _) in properties.iter().filter(|(name, _)| !is_read_elsewhere(name)) {
         let key = listener::key_of_all(name).unwrap_or(name);
         match (broker_keys::find(key), unsupported_keys::find(key)) {
             (Some(_), _) => {}

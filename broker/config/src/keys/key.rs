@@ -88,7 +88,7 @@ pub struct Key {
 }
 
 impl Key {
-    pub(crate) const fn new(
+    pub const fn new(
         name: &'static str,
         kind: Kind,
         default: Option<&'static str>,
@@ -97,7 +97,7 @@ impl Key {
         Key { name, kind, default, check: Check::Any, doc, synonym: None }
     }
 
-    pub(crate) const fn check(self, check: Check) -> Key {
+    pub const fn check(self, check: Check) -> Key {
         Key { check, ..self }
     }
 

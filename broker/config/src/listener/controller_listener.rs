@@ -5,7 +5,7 @@ use crate::Properties;
 use crate::error::ConfigError;
 use crate::keys::value::items;
 
-const KEY: &str = "controller.listener.names";
+pub(crate) const KEY: &str = "controller.listener.names";
 
 fn is_controllers(properties: &Properties, address: &str) -> bool {
     let name = address.split_once("://").map_or(address, |(name, _)| name);

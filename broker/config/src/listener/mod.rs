@@ -6,6 +6,7 @@
 pub(crate) mod bearer;
 pub(crate) mod controller_listener;
 pub(crate) mod login_module;
+pub(crate) mod own_address;
 pub(crate) mod principal;
 pub(crate) mod security;
 pub(crate) mod token_renewal;

@@ -8,6 +8,7 @@ use thalweg_security::{Mechanism, Protocol, builtin};
 
 use crate::error::ConfigError;
 use crate::keys::value::{InvalidValue, items, trim};
+use crate::listener::controller_listener;
 use crate::listener::security::{OfListener, conflict};
 use crate::reader::Reader;
 use crate::{BrokerConfig, Key, Listener, Properties, broker_key};
@@ -105,28 +106,6 @@ pub(crate) fn check_listener(properties: &Properties, listener: &str) -> Result<
     Ok(())
 }
 
-/// The controller's requests go to the inter-broker listener, which must not protect them less than they are meant to be.
-pub(crate) fn check_control_plane(config: &BrokerConfig) -> Result<(), ConfigError> {
-    const KEY: &str = "control.plane.listener.name";
-    let name = config.properties.get(KEY).map_or("", trim);
-    let Some(meant) = config.listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(name))
-    else {
-        return Ok(());
-    };
-    let used = &config.listeners[config.inter_broker_listener];
-    let lacks = |has: fn(Protocol) -> bool| has(meant.protocol) && !has(used.protocol);
-    if config.cluster.zookeeper.is_some() && (lacks(Protocol::has_tls) || lacks(Protocol::has_sasl)) {
-        return Err(conflict(format!(
-            "{KEY}={name} uses {}, but the controller uses the inter-broker listener {}, with {}. Secure that listener as well, or \
-             remove {KEY}",
-            meant.protocol.name(),
-            used.name,
-            used.protocol.name()
-        )));
-    }
-    Ok(())
-}
-
 /// A line for each security setting that is valid and does less than it appears to.
 pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let properties = &config.properties;
@@ -143,11 +122,10 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let policy = (has_tls && JavaOptions::of_process().property("java.security.properties").is_some()).then(|| {
         "-Djava.security.properties in KAFKA_OPTS: no effect. Restrict TLS with ssl.enabled.protocols and ssl.cipher.suites".to_owned()
     });
-    orphans
-        .chain(policy)
-        .chain(of_listeners)
-        .chain(crate::listener::controller_listener::warning(properties))
-        .collect()
+    // A control plane that reads the key takes care of those listeners.
+    let closed = controller_listener::warning(properties)
+        .filter(|_| config.control_plane_key(controller_listener::KEY).is_none());
+    orphans.chain(policy).chain(of_listeners).chain(closed).collect()
 }
 
 fn listener_warnings(properties: &Properties, listener: &Listener) -> Vec<String> {

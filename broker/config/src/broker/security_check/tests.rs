@@ -261,14 +261,6 @@ fn a_handler_is_accepted_only_for_its_own_mechanism() {
 }
 
 #[test]
-fn a_control_plane_that_is_better_secured_than_the_inter_broker_listener_is_refused() {
-    let key = "control.plane.listener.name";
-    assert!(resolved(&[(key, "B")]).is_ok());
-    let error = resolved(&[(key, "A"), ("inter.broker.listener.name", "B")]).unwrap_err();
-    assert!(error.to_string().starts_with(key), "{error}");
-}
-
-#[test]
 fn a_setting_that_does_less_than_it_appears_to_is_reported() {
     assert_eq!(resolved(&[]).unwrap().1, [""; 0]);
     for (key, value, named) in [

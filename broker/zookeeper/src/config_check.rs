@@ -1,0 +1,58 @@
+//! What a configuration must fulfil if it may make this broker a member of a ZooKeeper cluster.
+
+use thalweg_config::{BrokerConfig, ConfigError, Protocol};
+use thalweg_lifecycle::AUTO_MODE;
+
+use crate::client::ConnectString;
+
+/// The value of `cluster.mode` for this control plane.
+pub(crate) const MODE: &str = "zookeeper";
+
+/// # Errors
+/// If `zookeeper.connect` is missing or malformed, or the controller's requests would be less protected than they are meant to be.
+pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
+    servers(config)?.map_or(Ok(()), |_| check_controller_listener(config))
+}
+
+/// Whether `cluster.mode` names another control plane.
+pub(crate) fn is_ruled_out(config: &BrokerConfig) -> bool {
+    ![AUTO_MODE, MODE].contains(&config.cluster.mode.as_str())
+}
+
+/// `zookeeper.connect`. None if it is not set or not used; an unused value is not validated.
+///
+/// # Errors
+/// If it is malformed, or `cluster.mode` needs it.
+pub(crate) fn servers(config: &BrokerConfig) -> Result<Option<ConnectString>, ConfigError> {
+    match &config.cluster.zookeeper_connect {
+        None if config.cluster.mode == MODE => Err(ConfigError::Conflict(
+            "cluster.mode=zookeeper needs zookeeper.connect=HOST:PORT of the cluster's ZooKeeper".to_owned(),
+        )),
+        Some(text) if !is_ruled_out(config) => {
+            ConnectString::parse(text).map(Some).map_err(|wrong| ConfigError::Conflict(wrong.to_string()))
+        }
+        _ => Ok(None),
+    }
+}
+
+/// The controller's requests go to the inter-broker listener, which must not protect them less than they are meant to be.
+fn check_controller_listener(config: &BrokerConfig) -> Result<(), ConfigError> {
+    const KEY: &str = "control.plane.listener.name";
+    let name = config.properties.get(KEY).map_or("", str::trim);
+    let Some(meant) = config.listeners.iter().find(|listener| listener.name.eq_ignore_ascii_case(name))
+    else {
+        return Ok(());
+    };
+    let used = &config.listeners[config.inter_broker_listener];
+    let lacks = |has: fn(Protocol) -> bool| has(meant.protocol) && !has(used.protocol);
+    if lacks(Protocol::has_tls) || lacks(Protocol::has_sasl) {
+        return Err(ConfigError::Conflict(format!(
+            "{KEY}={name} uses {}, but the controller uses the inter-broker listener {}, with {}. Secure that listener as well, or \
+             remove {KEY}",
+            meant.protocol.name(),
+            used.name,
+            used.protocol.name()
+        )));
+    }
+    Ok(())
+}

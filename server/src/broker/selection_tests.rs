@@ -1,0 +1,208 @@
+//! Which configurations the control planes refuse, and that a further one needs only its entry in the list of selectors.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_config::{BrokerConfig, Check, ConfigError, DynamicConfig, Key, Kind, Value, describe_broker};
+use thalweg_lifecycle::{
+    BrokerContext, ControlPlaneFactory, FatalError, Lifecycle, Selection, Selector, StopRequest, configure,
+    identity, select,
+};
+use thalweg_runtime::Shard;
+use thalweg_runtime::budget::MemoryBudget;
+
+/// As in `main`.
+const BUILT_IN: [Selector; 2] = [thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
+
+const ROLES: &str = "process.roles";
+const VOTERS: &str = "controller.quorum.voters";
+const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers";
+
+/// From the `server.properties` of Kafka 4.
+const SINGLE_NODE: [(&str, &str); 7] = [
+    (ROLES, "broker,controller"),
+    ("node.id", "1"),
+    (BOOTSTRAP, "localhost:9093"),
+    ("listeners", "PLAINTEXT://:9092,CONTROLLER://:9093"),
+    ("advertised.listeners", "PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093"),
+    ("controller.listener.names", "CONTROLLER"),
+    ("listener.security.protocol.map", "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT"),
+];
+
+const BROKER_ONLY: [(&str, &str); 3] = [(ROLES, "broker"), (BOOTSTRAP, ""), (VOTERS, "2@b:9093,3@c:9093")];
+
+/// [`SINGLE_NODE`] with `changes`, and the warnings about it.
+fn configured(
+    selectors: &[Selector],
+    changes: &[(&str, &str)],
+) -> Result<(BrokerConfig, Vec<String>), ConfigError> {
+    configure(selectors, SINGLE_NODE.iter().chain(changes).copied().collect(), 1)
+}
+
+fn refusal(changes: &[(&str, &str)]) -> Option<String> {
+    configured(&BUILT_IN, changes).err().map(|error| error.to_string())
+}
+
+/// With empty log directories.
+fn selected(selectors: &[Selector], config: &BrokerConfig) -> Box<dyn ControlPlaneFactory> {
+    let dir = tempfile::tempdir().unwrap();
+    let identity = identity::read(config, &[dir.path().to_owned()]).unwrap();
+    select(selectors, config, &identity, &StopRequest::default()).unwrap()
+}
+
+#[test]
+fn a_single_combined_node_is_accepted() {
+    assert_eq!(refusal(&[]), None);
+    assert_eq!(refusal(&[(BOOTSTRAP, "127.0.0.1:9093")]), None);
+    assert_eq!(refusal(&[(BOOTSTRAP, ""), (VOTERS, "1@kafka:9093")]), None);
+}
+
+#[test]
+fn a_node_among_others_is_refused_by_the_key_that_says_so() {
+    for (key, value) in [
+        (ROLES, "broker"),
+        (ROLES, "controller"),
+        (VOTERS, "1@a:9093,2@b:9093,3@c:9093"),
+        (VOTERS, "2@localhost:9093"),
+        (BOOTSTRAP, "localhost:9093,localhost:9094"),
+        (BOOTSTRAP, "192.0.2.1:9093"),
+    ] {
+        assert!(refusal(&[(key, value)]).unwrap().starts_with(&format!("{key}={value} ")));
+    }
+}
+
+#[test]
+fn a_quorum_does_not_count_for_a_zookeeper_broker_or_one_that_is_told_to_be_standalone() {
+    let voters = (VOTERS, "2@b:9093,3@c:9093");
+    assert_eq!(refusal(&[voters, (ROLES, ""), ("zookeeper.connect", "zoo1")]), None);
+    assert_eq!(refusal(&[voters, ("cluster.mode", "alone")]), None);
+}
+
+#[test]
+fn a_kraft_broker_is_refused_although_it_names_a_zookeeper() {
+    for mode in ["auto", "zookeeper"] {
+        let refused = refusal(&[(ROLES, "broker"), ("zookeeper.connect", "zoo1"), ("cluster.mode", mode)]);
+        assert!(refused.unwrap().contains("KRaft clusters are not supported"), "{mode}");
+    }
+}
+
+#[test]
+fn an_unknown_mode_is_refused_with_the_known_ones() {
+    for mode in ["kraft", "Standalone", ""] {
+        let expected = format!(
+            "Invalid value {mode} for configuration cluster.mode: String must be one of: auto, standalone, alone, zookeeper"
+        );
+        assert_eq!(refusal(&[("cluster.mode", mode)]), Some(expected));
+    }
+}
+
+#[test]
+fn zookeeper_connect_is_checked_only_where_it_is_used() {
+    assert!(
+        refusal(&[("cluster.mode", "zookeeper")])
+            .unwrap()
+            .starts_with("cluster.mode=zookeeper needs zookeeper.connect")
+    );
+    let malformed = ("zookeeper.connect", "zoo1:port");
+    assert!(refusal(&[malformed]).unwrap().starts_with("zookeeper.connect=zoo1:port: "));
+    assert_eq!(refusal(&[malformed, ("cluster.mode", "standalone")]), None);
+}
+
+#[test]
+fn a_members_control_plane_listener_is_not_better_secured_than_its_inter_broker_listener() {
+    let key = "control.plane.listener.name";
+    let refusal_with = |inter_broker, mode| {
+        refusal(&[
+            ("listeners", "PLAINTEXT://:9092,SSL://:9094,CONTROLLER://:9093"),
+            ("advertised.listeners", "PLAINTEXT://localhost:9092,SSL://localhost:9094"),
+            ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,SSL:SSL"),
+            ("ssl.keystore.location", "/key"),
+            ("zookeeper.connect", "zoo1"),
+            (key, "SSL"),
+            ("inter.broker.listener.name", inter_broker),
+            ("cluster.mode", mode),
+        ])
+    };
+    assert_eq!(refusal_with("SSL", "auto"), None);
+    assert_eq!(refusal_with("PLAINTEXT", "standalone"), None);
+    assert!(refusal_with("PLAINTEXT", "auto").unwrap().starts_with(&format!("{key}=SSL uses SSL, ")));
+}
+
+/// A control plane for KRaft brokers, with a mode and a key that no other crate knows.
+struct Dummy {
+    replicas: Option<Value>,
+}
+
+const REPLICAS: Key =
+    Key::new("dummy.replicas", Kind::Int, Some("1"), "A key of the dummy's own.").check(Check::Min(1));
+
+const DUMMY: Selector = Selector {
+    modes: &["dummy"],
+    keys: &[
+        REPLICAS,
+        Key::new(ROLES, Kind::List, None, "Roles."),
+        Key::new(VOTERS, Kind::List, None, "Voters."),
+    ],
+    claims: Some(|config| config.properties.list(ROLES) == ["broker"]),
+    check: |_| Ok(()),
+    select: |input| {
+        let replicas = input.config.value(&REPLICAS).map_err(FatalError::new)?;
+        Ok(Selection::Selected(Box::new(Dummy { replicas })))
+    },
+};
+
+const WITH_DUMMY: [Selector; 3] = [DUMMY, BUILT_IN[0], BUILT_IN[1]];
+
+impl ControlPlaneFactory for Dummy {
+    fn replicates(&self) -> bool {
+        self.replicas != Some(Value::Number(1))
+    }
+
+    fn may_have_listener_settings(&self, _: &BrokerContext) -> Result<bool, FatalError> {
+        Ok(false)
+    }
+
+    fn preflight(&self, _: &BrokerContext) -> Result<(), FatalError> {
+        Ok(())
+    }
+
+    fn build(&self, _: &Rc<Shard>, _: &Arc<BrokerContext>, _: &Arc<MemoryBudget>) -> Rc<dyn Lifecycle> {
+        unreachable!("these tests start no shard")
+    }
+}
+
+#[test]
+fn one_more_selector_gets_a_configuration_that_the_others_refuse() {
+    for mode in ["auto", "dummy"] {
+        let settings = [&BROKER_ONLY[..], &[(REPLICAS.name, "3"), ("cluster.mode", mode)]].concat();
+        assert!(refusal(&settings).is_some());
+        let (config, _) = configured(&WITH_DUMMY, &settings).unwrap();
+        // Without zookeeper.connect, only the dummy replicates, and only if it has read its key.
+        assert!(selected(&WITH_DUMMY, &config).replicates());
+    }
+}
+
+#[test]
+fn a_control_planes_keys_are_validated_described_and_read_only() {
+    let with = |replicas| configured(&WITH_DUMMY, &[&BROKER_ONLY[..], &[(REPLICAS.name, replicas)]].concat());
+    let refused = with("0").unwrap_err().to_string();
+    assert_eq!(refused, "Invalid value 0 for configuration dummy.replicas: Value must be at least 1");
+    let (config, warnings) = with("3").unwrap();
+    for key in DUMMY.keys {
+        assert!(warnings.iter().all(|line| !line.contains(key.name)), "{warnings:?}");
+        let described = describe_broker(&config, 1).into_iter().filter(|one| one.name == key.name);
+        let described: Vec<_> = described.map(|one| (one.value, one.documentation, one.read_only)).collect();
+        assert_eq!(described, [(config.properties.get(key.name).map(str::to_owned), Some(key.doc), true)]);
+    }
+    let broker = [(REPLICAS.name.to_owned(), "2".to_owned())].into();
+    assert!(config.with_dynamic(DynamicConfig { broker, ..DynamicConfig::default() }).is_err());
+}
+
+#[test]
+fn one_more_selector_changes_nothing_for_a_configuration_that_it_does_not_claim() {
+    let settings = [(REPLICAS.name, "3")];
+    let (config, warnings) = configured(&WITH_DUMMY, &settings).unwrap();
+    assert_eq!(warnings, configured(&BUILT_IN, &settings).unwrap().1);
+    assert!(!selected(&WITH_DUMMY, &config).replicates());
+    assert!(configured(&WITH_DUMMY, &[(ROLES, "controller")]).is_err());
+}
