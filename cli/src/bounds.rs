@@ -10,6 +10,18 @@ pub const CONNECT_MS_MAX: u64 = 10_000;
 /// How long `kafka-configs.sh --zookeeper` may take, as long as Kafka's tool waits for a connection.
 pub const ZOOKEEPER_MS_MAX: u64 = 30_000;
 
+/// Brokers whose bytes differ by less than this are balanced, whatever `--tolerance` says.
+pub const BALANCE_TOLERANCE_BYTES_MIN: u64 = 64 << 20;
+
+/// The lowest `--throttle` of a rebalance, in bytes per second. Anything below is a number that lacks its unit.
+pub const BALANCE_THROTTLE_MIN: u64 = 1 << 10;
+
+/// Partitions that a rebalance copies at once, and that it reorders at once. The throttle lists of so many fit in a topic setting.
+pub const BALANCE_MOVES_MAX: usize = 500;
+
+/// How often a rebalance plans again because topics change under it.
+pub const BALANCE_ROUNDS_MAX: usize = 10;
+
 /// Bytes of one line of the console producer's input: no record may be larger.
 pub const LINE_BYTES_MAX: usize = 1_000_000_000;
 

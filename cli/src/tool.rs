@@ -9,8 +9,8 @@ use crate::options::argparse::{Outcome, Program};
 use crate::options::commands::Commands;
 use crate::options::{Parsed, Spec, usage};
 use crate::{
-    acls, api_versions, cluster, configs, delegation_tokens, delete_records, doctor, dump_log, get_offsets,
-    groups, leader_election, log_dirs, reassign_partitions, storage, topics, transactions,
+    acls, api_versions, balance, cluster, configs, delegation_tokens, delete_records, doctor, dump_log,
+    get_offsets, groups, leader_election, log_dirs, reassign_partitions, storage, topics, transactions,
 };
 #[cfg(feature = "librdkafka")]
 use crate::{
@@ -48,6 +48,8 @@ pub const TOOLS: &[Tool] = &[
     dump_log::TOOL,
     storage::TOOL,
     doctor::TOOL,
+    balance::REBALANCE,
+    balance::DECOMMISSION,
     #[cfg(feature = "librdkafka")]
     console_consumer::TOOL,
     #[cfg(feature = "librdkafka")]

@@ -174,7 +174,7 @@ pub fn describe_by_id(client: &mut Client, id: Uuid) -> Result<Topic, ClientErro
     }
 }
 
-fn described(topic: &MetadataResponseTopic) -> Result<Topic, ClientError> {
+pub(crate) fn described(topic: &MetadataResponseTopic) -> Result<Topic, ClientError> {
     settled(KafkaError::of(topic.error_code, None))?;
     let mut partitions: Vec<Partition> = topic
         .partitions

@@ -110,7 +110,7 @@ impl Config {
 }
 
 /// Bytes as people write them.
-fn size(bytes: u64) -> String {
+pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 4] = ["KiB", "MiB", "GiB", "TiB"];
     let step = (1..4).rev().find(|step| bytes >> (10 * (step + 1)) > 0).unwrap_or(0);
     format!("{:.1} {}", bytes as f64 / (1_u64 << (10 * (step + 1))) as f64, UNITS[step])

@@ -1,0 +1,83 @@
+//! Preferred leader elections at the end of a run: a reassignment moves leadership only if it removes the leader.
+
+use std::collections::BTreeSet;
+use std::io::Write;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use super::report::{count, list};
+use super::view::{self, POLL_INTERVAL, View};
+use crate::admin::Place;
+use crate::admin::elections::{self, Election, Outcome};
+use crate::bounds::BALANCE_MOVES_MAX;
+use crate::client::{Client, ClientError};
+use crate::failure::Failure;
+
+/// How long elections are repeated while none succeeds.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Covers all partitions, because a resumed run does not know which of them earlier runs have moved.
+pub fn elect_preferred(client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
+    let (mut elected, mut deadline) = (BTreeSet::new(), Instant::now() + TIMEOUT);
+    loop {
+        // The pause also lets the metadata catch up with the last move.
+        sleep(POLL_INTERVAL);
+        let pending = electable(&view::retry(client, |client| View::fetch(client, None))?);
+        if pending.is_empty() {
+            break;
+        }
+        if Instant::now() > deadline {
+            let places = list(&pending);
+            return Err(Failure::message(format!(
+                "The preferred leaders of {places} were not elected. Run the command again."
+            )));
+        }
+        let before = elected.len();
+        for batch in pending.chunks(BALANCE_MOVES_MAX) {
+            elected.extend(view::retry(client, |client| elect(client, batch))?);
+        }
+        if elected.len() > before {
+            deadline = Instant::now() + TIMEOUT;
+        }
+    }
+    if !elected.is_empty() {
+        writeln!(out, "Elected the preferred leader of {}.", count(elected.len(), "partition"))?;
+    }
+    Ok(())
+}
+
+/// The partitions whose first replica is in sync but does not lead, except those that are being reassigned.
+fn electable(view: &View) -> Vec<Place> {
+    let electable = view.partitions.iter().filter(|(place, partition)| {
+        let is_ready = |first: &i32| view.is_live(*first) && partition.isr.contains(first);
+        let preferred = partition.replicas.first().copied().filter(is_ready);
+        preferred.is_some() && preferred != partition.leader && !view.reassignments.contains_key(place)
+    });
+    electable.map(|(place, _)| place.clone()).collect()
+}
+
+/// Returns the partitions that have a new leader.
+fn elect(client: &mut Client, places: &[Place]) -> Result<Vec<Place>, ClientError> {
+    let mut elected = Vec::new();
+    for (place, outcome) in elections::elect(client, Election::Preferred, Some(places))? {
+        match outcome {
+            Outcome::Elected => elected.push(place),
+            Outcome::Failed(error) if !error.code.is_retriable() => return Err(ClientError::Refused(error)),
+            Outcome::Failed(_) | Outcome::NotNeeded => {}
+        }
+    }
+    Ok(elected)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::view::tests::{moving, view};
+    use super::*;
+
+    #[test]
+    fn only_a_preferred_replica_in_sync_is_elected_and_not_during_a_reassignment() {
+        let mut view = moving(view(&[1, 2], &[&[1, 2], &[1, 2], &[2, 1], &[3, 2]]), 2, 1);
+        view.partitions.values_mut().for_each(|partition| partition.leader = Some(2));
+        assert_eq!(electable(&view), [Place::new("t", 1)]);
+    }
+}

@@ -1,0 +1,196 @@
+//! The command line that `rebalance` and `decommission` share.
+
+use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
+
+use crate::bounds::{BALANCE_MOVES_MAX, BALANCE_THROTTLE_MIN};
+use crate::failure::Failure;
+use crate::options::{HELP, Parsed, Spec, VERSION, flag, integer, text};
+
+pub const SPEC: Spec = Spec {
+    options: &[
+        text("bootstrap-server", "host:port,...", "REQUIRED: The brokers to connect to."),
+        text("command-config", "file", "A properties file with the client's TLS and SASL settings."),
+        flag(
+            "execute",
+            "Carry out the plan, or resume an interrupted run. Without it, the plan is only shown.",
+        ),
+        flag("cancel", "End an interrupted run: cancel its moves in progress and remove its throttle."),
+        text(
+            "throttle",
+            "rate",
+            "The most that each broker sends, and receives, for the moves, such as 200MB/s.",
+        )
+        .or("50MiB/s"),
+        integer("max-concurrent-moves", "partitions", "How many partitions are copied at a time.").or("10"),
+        integer("tolerance", "percent", "By how much of the mean two brokers' bytes may differ.").or("10"),
+        flag("disable-rack-aware", "Ignore broker.rack."),
+        flag("verbose", "List every move, however many there are."),
+        HELP,
+        VERSION,
+    ],
+    abbreviations: false,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Action {
+    Show,
+    Execute,
+    Cancel,
+}
+
+#[derive(Debug)]
+pub struct Options {
+    pub action: Action,
+    /// The brokers to decommission; none for a rebalance.
+    pub leaving: BTreeSet<i32>,
+    /// Bytes per second.
+    pub throttle: u64,
+    pub concurrent_moves: usize,
+    pub tolerance_percent: u32,
+    pub rack_aware: bool,
+    pub verbose: bool,
+}
+
+impl Options {
+    pub fn of_rebalance(parsed: &Parsed) -> Result<Options, Failure> {
+        match parsed.rest.first() {
+            Some(word) => {
+                Err(Failure::usage(format!("Unexpected argument '{word}': rebalance takes only options.")))
+            }
+            None => Options::of(parsed, BTreeSet::new()),
+        }
+    }
+
+    pub fn of_decommission(parsed: &Parsed) -> Result<Options, Failure> {
+        let id = |word: &str| {
+            let id = word.parse::<i32>().ok().filter(|id| *id >= 0);
+            id.ok_or_else(|| {
+                Failure::usage(format!("'{word}' is not a broker id. Specify the broker's broker.id."))
+            })
+        };
+        let words = parsed.rest.iter().flat_map(|word| word.split(',')).filter(|word| !word.is_empty());
+        let leaving = words.map(id).collect::<Result<BTreeSet<i32>, Failure>>()?;
+        if leaving.is_empty() {
+            return Err(Failure::usage(
+                "Specify the broker: thalweg decommission BROKER_ID --bootstrap-server HOST:PORT",
+            ));
+        }
+        Options::of(parsed, leaving)
+    }
+
+    fn of(parsed: &Parsed, leaving: BTreeSet<i32>) -> Result<Options, Failure> {
+        parsed.require(&["bootstrap-server"])?;
+        parsed.exclude("cancel", &["execute"])?;
+        let action = match (parsed.has("execute"), parsed.has("cancel")) {
+            (true, _) => Action::Execute,
+            (_, true) => Action::Cancel,
+            _ => Action::Show,
+        };
+        Ok(Options {
+            action,
+            leaving,
+            throttle: rate(parsed.value("throttle")?.unwrap_or_default())?,
+            concurrent_moves: within(parsed, "max-concurrent-moves", 1..=BALANCE_MOVES_MAX as u32)? as usize,
+            tolerance_percent: within(parsed, "tolerance", 0..=1000)?,
+            rack_aware: !parsed.has("disable-rack-aware"),
+            verbose: parsed.has("verbose"),
+        })
+    }
+}
+
+fn within(parsed: &Parsed, name: &'static str, range: RangeInclusive<u32>) -> Result<u32, Failure> {
+    let number = parsed.number::<u32>(name)?.filter(|number| range.contains(number));
+    number
+        .ok_or_else(|| Failure::usage(format!("--{name} must be from {} to {}.", range.start(), range.end())))
+}
+
+fn rate(text: &str) -> Result<u64, Failure> {
+    match bytes_per_second(text) {
+        Some(rate) if rate >= BALANCE_THROTTLE_MIN => Ok(rate),
+        Some(_) => {
+            Err(Failure::usage(format!("--throttle {text} is below 1KiB/s. Add a unit, such as 50MB/s.")))
+        }
+        None => Err(Failure::usage(format!(
+            "--throttle {text} is not a rate. Specify bytes per second, such as 50MB/s, 1.5GiB/s or 50000000."
+        ))),
+    }
+}
+
+fn bytes_per_second(text: &str) -> Option<u64> {
+    let text = text.trim();
+    let text = text.strip_suffix("/s").unwrap_or(text);
+    let (number, unit) =
+        text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(text.len()));
+    let factor: u64 = match unit.trim_start() {
+        // These mean bits.
+        "Kb" | "Mb" | "Gb" => return None,
+        unit => match unit.to_ascii_lowercase().as_str() {
+            "" | "b" => 1,
+            "k" | "kb" => 1_000,
+            "m" | "mb" => 1_000_000,
+            "g" | "gb" => 1_000_000_000,
+            "kib" => 1 << 10,
+            "mib" => 1 << 20,
+            "gib" => 1 << 30,
+            _ => return None,
+        },
+    };
+    let rate = number.parse::<f64>().ok()? * factor as f64;
+    (rate < i64::MAX as f64).then_some(rate.round() as u64)
+}
+
+#[cfg(test)]
+pub mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn parsed(line: &str) -> Parsed {
+        let line = format!("--bootstrap-server localhost:9092 {line}");
+        Parsed::parse(&SPEC, &line.split_whitespace().map(str::to_owned).collect::<Vec<_>>()).unwrap()
+    }
+
+    /// The options of a decommission if the line starts with a broker id, and otherwise of a rebalance.
+    pub fn options(line: &str) -> Options {
+        let read =
+            if line.starts_with(char::is_numeric) { Options::of_decommission } else { Options::of_rebalance };
+        read(&parsed(line)).unwrap()
+    }
+
+    #[test]
+    fn a_throttle_takes_decimal_and_binary_units_but_not_bits() {
+        let rates =
+            ["50000000", "50MB/s", "50 mb", "50M", "1.5GiB/s", "1KiB"].map(|text| rate(text).unwrap());
+        assert_eq!(rates, [50_000_000, 50_000_000, 50_000_000, 50_000_000, 3 << 29, 1024]);
+        for text in ["", "fast", "-5MB", "50Mb/s", "50Mbit/s", "1,5GB", "1e9", "1.2.3MB", "99999999999GB"] {
+            assert!(rate(text).unwrap_err().text().contains("is not a rate"), "{text}");
+        }
+        assert!(rate("50").unwrap_err().text().contains("Add a unit"));
+    }
+
+    #[test]
+    fn mistaken_command_lines_name_the_fix() {
+        for (line, expected) in [
+            ("", "Specify the broker"),
+            ("kafka-3", "'kafka-3' is not a broker id"),
+            ("3 --execute --cancel", "can't be used with"),
+            ("3 --max-concurrent-moves 0", "from 1 to 500"),
+            ("3 --throttle 50 MB/s", "'MB/s' is not a broker id"),
+        ] {
+            let text = Options::of_decommission(&parsed(line)).unwrap_err().text();
+            assert!(text.contains(expected), "{line}: {text}");
+        }
+        assert!(Options::of_rebalance(&parsed("4")).unwrap_err().text().contains("Unexpected argument '4'"));
+        assert_eq!(options("3,4 7").leaving, BTreeSet::from([3, 4, 7]));
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_is_refused_or_is_a_rate_that_a_broker_accepts(text in "[0-9.]{0,22}\\PC{0,2}(MB|GiB)?(/s)?") {
+            if let Ok(rate) = rate(&text) {
+                prop_assert!((BALANCE_THROTTLE_MIN..=i64::MAX as u64).contains(&rate));
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! The planner: which replicas move where. It is pure and deterministic.
+//!
+//! Its goals, in this order:
+//! 1. A partition keeps its replication factor, and spans no fewer racks than before if that many racks remain.
+//! 2. Replica counts are as even as the racks allow, with the fewest copies ([`counts`], [`cycles`]).
+//! 3. Bytes are within a tolerance, which may take further copies ([`bytes`]).
+//! 4. Preferred leaders are as even as reordering the replicas can make them.
+//!
+//! Among equally good moves it takes those that spread each topic. It does not know disk capacities or traffic.
+
+mod bytes;
+mod counts;
+mod cycles;
+mod placement;
+#[cfg(test)]
+mod tests;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::admin::Place;
+use crate::bounds::BALANCE_TOLERANCE_BYTES_MIN;
+use placement::{Item, Placement, Rule};
+
+#[derive(Debug, Clone)]
+pub struct Broker {
+    pub id: i32,
+    /// A broker without a rack counts as a rack of its own.
+    pub rack: Option<String>,
+    /// It is being decommissioned.
+    pub leaving: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct Partition {
+    pub place: Place,
+    /// The preferred leader comes first.
+    pub replicas: Vec<i32>,
+    /// The size of one replica.
+    pub bytes: u64,
+    /// It counts towards its brokers' load, but cannot be moved.
+    pub pinned: bool,
+}
+
+/// `brokers` includes every broker that has a replica, and at least as many of them stay as any partition has replicas.
+#[derive(Debug, Clone, Default)]
+pub struct Cluster {
+    pub brokers: Vec<Broker>,
+    pub partitions: Vec<Partition>,
+}
+
+/// A new replica list for a partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Move {
+    pub place: Place,
+    pub from: Vec<i32>,
+    pub to: Vec<i32>,
+    /// The size of one replica.
+    pub bytes: u64,
+}
+
+impl Move {
+    /// The brokers that copy the partition; none if only the order changes.
+    pub fn added(&self) -> impl Iterator<Item = i32> {
+        self.to.iter().copied().filter(|broker| !self.from.contains(broker))
+    }
+
+    pub fn copies(&self) -> usize {
+        self.added().count()
+    }
+
+    pub fn bytes_to_copy(&self) -> u64 {
+        self.bytes * self.copies() as u64
+    }
+}
+
+/// Plans the moves. If a broker is leaving, only its replicas move; otherwise any replica may.
+///
+/// Two brokers' bytes may differ by `tolerance_percent` of the mean.
+pub fn plan(cluster: &Cluster, tolerance_percent: u32) -> Vec<Move> {
+    let model = Model::of(cluster, tolerance_percent);
+    let mut replicas = model.place_replicas(&model.replicas);
+    // A partition that now spans more racks has other candidates. Repeating makes the plan for the result empty.
+    let mut previous = model.replicas.clone();
+    while !model.is_draining && replicas != previous {
+        previous = replicas;
+        replicas = model.place_replicas(&previous);
+    }
+    model.choose_leaders(&mut replicas);
+    let moves = cluster.partitions.iter().zip(replicas).map(|(partition, replicas)| Move {
+        place: partition.place.clone(),
+        from: partition.replicas.clone(),
+        to: replicas.iter().map(|broker| cluster.brokers[*broker].id).collect(),
+        bytes: partition.bytes,
+    });
+    moves.filter(|planned| planned.from != planned.to).collect()
+}
+
+/// The cluster with brokers, racks and topics as indexes.
+struct Model {
+    /// By broker.
+    racks: Vec<usize>,
+    /// The brokers that stay.
+    members: Vec<usize>,
+    is_draining: bool,
+    items: Vec<Item>,
+    /// By partition.
+    replicas: Vec<Vec<usize>>,
+    tolerance_bytes: u64,
+}
+
+impl Model {
+    fn of(cluster: &Cluster, tolerance_percent: u32) -> Model {
+        let Cluster { brokers, partitions } = cluster;
+        let indexes: BTreeMap<i32, usize> = brokers.iter().map(|broker| broker.id).zip(0..).collect();
+        let rack = |(index, broker): (usize, &Broker)| {
+            brokers
+                .iter()
+                .position(|other| other.rack.is_some() && other.rack == broker.rack)
+                .unwrap_or(index)
+        };
+        let members: Vec<usize> = (0..brokers.len()).filter(|index| !brokers[*index].leaving).collect();
+        let total: u64 = partitions.iter().map(|one| one.bytes * one.replicas.len() as u64).sum();
+        let tolerance = total / members.len().max(1) as u64 / 100 * u64::from(tolerance_percent);
+        let replicas = |one: &Partition| one.replicas.iter().map(|id| indexes[id]).collect();
+        Model {
+            racks: brokers.iter().enumerate().map(rack).collect(),
+            is_draining: members.len() < brokers.len(),
+            members,
+            items: items(partitions),
+            replicas: partitions.iter().map(replicas).collect(),
+            tolerance_bytes: tolerance.max(BALANCE_TOLERANCE_BYTES_MIN),
+        }
+    }
+
+    /// The number of racks of `brokers`, with `from` replaced by `to`.
+    fn spread_after(&self, brokers: &[usize], from: usize, to: usize) -> usize {
+        let rack = |broker: usize| self.racks[if broker == from { to } else { broker }];
+        let is_first =
+            |index: &usize| brokers[..*index].iter().all(|one| rack(*one) != rack(brokers[*index]));
+        (0..brokers.len()).filter(is_first).count()
+    }
+
+    fn spread(&self, brokers: &[usize]) -> usize {
+        self.spread_after(brokers, 0, 0)
+    }
+
+    fn place_replicas(&self, original: &[Vec<usize>]) -> Vec<Vec<usize>> {
+        let mut placement = Placement::new(&self.items, self.racks.len(), &self.members, original, original);
+        self.drain(&mut placement);
+        let spreads = original.iter().zip(&placement.holders);
+        let required: Vec<usize> = spreads.map(|(old, new)| self.spread(old).min(self.spread(new))).collect();
+        let rule: Rule = &|item, holders, from, to| {
+            !(self.is_draining && original[item].contains(&from))
+                && self.spread_after(holders, from, to) >= required[item]
+        };
+        counts::even(&mut placement, rule, self.tolerance_bytes);
+        cycles::optimize(&mut placement, rule);
+        bytes::even(&mut placement, rule, self.tolerance_bytes);
+        original.iter().zip(&placement.holders).map(|(old, new)| in_original_order(old, new)).collect()
+    }
+
+    /// Moves every replica off the leaving brokers, the largest first, and to an unused rack if there is one.
+    fn drain(&self, placement: &mut Placement) {
+        let leaving = (0..self.racks.len()).filter(|broker| !self.members.contains(broker));
+        let mut replicas: Vec<(usize, usize)> =
+            leaving.flat_map(|from| placement.items_of(from).map(move |item| (item, from))).collect();
+        replicas.sort_by_key(|(item, _)| Reverse(self.items[*item].bytes));
+        for (item, from) in replicas {
+            let holders = &placement.holders[item];
+            let staying = holders.iter().filter(|broker| self.members.contains(broker));
+            let used: BTreeSet<usize> = staying.map(|broker| self.racks[*broker]).collect();
+            let best = self.members.iter().copied().filter(|to| !holders.contains(to)).min_by_key(|to| {
+                let load = (placement.counts[*to], placement.bytes[*to] / self.tolerance_bytes);
+                (used.contains(&self.racks[*to]), load, placement.siblings(item, *to), placement.bytes[*to])
+            });
+            if let Some(to) = best {
+                placement.shift(item, from, to);
+            }
+        }
+    }
+
+    /// Puts each partition's preferred leader first. That is a placement too: of one item on one of the replicas.
+    fn choose_leaders(&self, replicas: &mut [Vec<usize>]) {
+        let items: Vec<Item> = self.items.iter().map(|item| Item { bytes: 0, ..*item }).collect();
+        let leaders: Vec<Vec<usize>> =
+            replicas.iter().map(|all| all.iter().copied().take(1).collect()).collect();
+        // A partition that is reassigned anyway changes its leader at no cost.
+        let kept = |(item, leader): (usize, &Vec<usize>)| {
+            if replicas[item] == self.replicas[item] { leader.clone() } else { Vec::new() }
+        };
+        let original: Vec<Vec<usize>> = leaders.iter().enumerate().map(kept).collect();
+        let mut placement = Placement::new(&items, self.racks.len(), &self.members, &original, &leaders);
+        let rule: Rule = &|item, _, _, to| {
+            replicas[item].contains(&to) && (!self.is_draining || original[item].is_empty())
+        };
+        counts::even(&mut placement, rule, self.tolerance_bytes);
+        cycles::optimize(&mut placement, rule);
+        for (replicas, leader) in replicas.iter_mut().zip(&placement.holders) {
+            replicas.sort_by_key(|broker| !leader.contains(broker));
+        }
+    }
+}
+
+fn items(partitions: &[Partition]) -> Vec<Item> {
+    let mut topics: BTreeMap<&str, usize> = BTreeMap::new();
+    let mut items = Vec::with_capacity(partitions.len());
+    for partition in partitions {
+        let next = topics.len();
+        let topic = *topics.entry(&partition.place.topic).or_insert(next);
+        items.push(Item { topic, bytes: partition.bytes, pinned: partition.pinned });
+    }
+    items
+}
+
+/// `new`, with each broker that `old` has too at its old position.
+fn in_original_order(old: &[usize], new: &[usize]) -> Vec<usize> {
+    let mut added = new.iter().filter(|broker| !old.contains(broker));
+    old.iter()
+        .filter_map(|broker| if new.contains(broker) { Some(broker) } else { added.next() })
+        .copied()
+        .collect()
+}

@@ -1,0 +1,129 @@
+//! Items on brokers, with each broker's load kept up to date. An item is a partition's replicas, or its leadership.
+
+use std::collections::{BTreeSet, HashMap};
+
+#[derive(Debug, Clone, Copy)]
+pub struct Item {
+    pub topic: usize,
+    pub bytes: u64,
+    pub pinned: bool,
+}
+
+/// Whether an item with these holders may go from the first broker to the second.
+pub type Rule<'a> = &'a dyn Fn(usize, &[usize], usize, usize) -> bool;
+
+/// Orders a broker's items by size. Items of one size are shuffled, so that neighbours belong to different topics.
+type Key = (u64, u64, usize);
+
+pub struct Placement<'a> {
+    pub items: &'a [Item],
+    /// The brokers that may receive items.
+    pub members: &'a [usize],
+    /// By item: the brokers that can hold it at no cost.
+    pub original: &'a [Vec<usize>],
+    /// By item: the brokers that hold it now.
+    pub holders: Vec<Vec<usize>>,
+    /// By broker.
+    pub counts: Vec<usize>,
+    /// By broker.
+    pub bytes: Vec<u64>,
+    /// By broker, without the pinned items.
+    movable: Vec<BTreeSet<Key>>,
+    /// By topic and broker.
+    topic_counts: HashMap<(usize, usize), i64>,
+}
+
+impl<'a> Placement<'a> {
+    pub fn new(
+        items: &'a [Item],
+        brokers: usize,
+        members: &'a [usize],
+        original: &'a [Vec<usize>],
+        holders: &[Vec<usize>],
+    ) -> Placement<'a> {
+        let mut placement = Placement {
+            items,
+            members,
+            original,
+            holders: holders.to_vec(),
+            counts: vec![0; brokers],
+            bytes: vec![0; brokers],
+            movable: vec![BTreeSet::new(); brokers],
+            topic_counts: HashMap::new(),
+        };
+        for (item, holders) in holders.iter().enumerate() {
+            holders.iter().for_each(|broker| placement.add(item, *broker));
+        }
+        placement
+    }
+
+    pub fn shift(&mut self, item: usize, from: usize, to: usize) {
+        let key = self.key(item);
+        assert!(self.movable[from].remove(&key), "item {item} is not movable from broker {from}");
+        self.counts[from] -= 1;
+        self.bytes[from] -= self.items[item].bytes;
+        *self.topic_counts.entry((self.items[item].topic, from)).or_default() -= 1;
+        self.holders[item].iter_mut().filter(|holder| **holder == from).for_each(|holder| *holder = to);
+        self.add(item, to);
+    }
+
+    fn add(&mut self, item: usize, broker: usize) {
+        self.counts[broker] += 1;
+        self.bytes[broker] += self.items[item].bytes;
+        *self.topic_counts.entry((self.items[item].topic, broker)).or_default() += 1;
+        if !self.items[item].pinned {
+            let key = self.key(item);
+            self.movable[broker].insert(key);
+        }
+    }
+
+    fn key(&self, item: usize) -> Key {
+        (self.items[item].bytes, shuffled(item), item)
+    }
+
+    /// The movable items of a broker, the smallest first.
+    pub fn items_of(&self, broker: usize) -> impl Iterator<Item = usize> {
+        self.movable[broker].iter().map(|key| key.2)
+    }
+
+    pub fn allows(&self, rule: Rule, item: usize, from: usize, to: usize) -> bool {
+        let holders = &self.holders[item];
+        rule(item, holders, from, to) && !holders.contains(&to) && holders.contains(&from)
+    }
+
+    /// How a shift changes the number of copies: -1, 0 or 1.
+    pub fn cost(&self, item: usize, from: usize, to: usize) -> i64 {
+        i64::from(self.original[item].contains(&from)) - i64::from(self.original[item].contains(&to))
+    }
+
+    /// How many items of this item's topic a broker holds.
+    pub fn siblings(&self, item: usize, broker: usize) -> i64 {
+        self.topic_counts.get(&(self.items[item].topic, broker)).copied().unwrap_or(0)
+    }
+
+    /// The lower it is, the better a shift spreads the item's topic.
+    pub fn crowding(&self, item: usize, from: usize, to: usize) -> i64 {
+        self.siblings(item, to) - self.siblings(item, from)
+    }
+
+    /// Items that may shift and are closest to `bytes` in size: up to `count` below it, and as many from it upwards.
+    pub fn nearest(&self, rule: Rule, from: usize, to: usize, bytes: u64, count: usize) -> Vec<usize> {
+        // Among items of one size the sample starts elsewhere after each shift, or rejected items would fill it.
+        let pivot = (bytes, shuffled(self.counts[from] + self.counts[to] * self.items.len()), 0);
+        let allowed = |key: &Key| self.allows(rule, key.2, from, to).then_some(key.2);
+        let below = self.movable[from].range(..pivot).rev().filter_map(allowed).take(count);
+        below.chain(self.movable[from].range(pivot..).filter_map(allowed).take(count)).collect()
+    }
+
+    /// The members, in ascending order of `load`.
+    pub fn ranked<K: Ord>(&self, load: impl Fn(usize) -> K) -> Vec<usize> {
+        let mut brokers = self.members.to_vec();
+        brokers.sort_by_key(|broker| load(*broker));
+        brokers
+    }
+}
+
+/// Fibonacci hashing.
+fn shuffled(number: usize) -> u64 {
+    (number as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
+}

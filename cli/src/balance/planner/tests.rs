@@ -1,0 +1,275 @@
+use std::ops::Range;
+
+use super::*;
+
+const GIB: u64 = 1 << 30;
+const TOLERANCE: u32 = 10;
+
+/// SplitMix64.
+struct Random(u64);
+
+impl Random {
+    fn within(&mut self, range: Range<usize>) -> usize {
+        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xBF58_476D_1CE4_E5B9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94D0_49BB_1331_11EB);
+        range.start + (mixed ^ (mixed >> 31)) as usize % range.len()
+    }
+}
+
+/// Brokers from id 0, with one letter for each one's rack, or `-` for none.
+fn brokers(racks: &str) -> Vec<Broker> {
+    let broker =
+        |(id, rack): (i32, char)| Broker { id, rack: (rack != '-').then(|| rack.into()), leaving: false };
+    (0..).zip(racks.chars()).map(broker).collect()
+}
+
+fn partition(topic: usize, index: usize, replicas: Vec<i32>, bytes: u64) -> Partition {
+    Partition { place: Place::new(&format!("t{topic}"), index as i32), replicas, bytes, pinned: false }
+}
+
+/// Equal topics, assigned round-robin to the first `used` brokers.
+fn round_robin(racks: &str, used: usize, topics: usize, partitions: usize, factor: usize) -> Cluster {
+    let one = |index: usize| {
+        let replicas = (0..factor).map(|replica| ((index + replica) % used) as i32).collect();
+        partition(index / partitions, index % partitions, replicas, 0)
+    };
+    Cluster { brokers: brokers(racks), partitions: (0..topics * partitions).map(one).collect() }
+}
+
+/// Unequal racks or none, mixed replication factors, and more replicas on the brokers with low ids.
+fn random_cluster(random: &mut Random, brokers_max: usize, partitions_max: usize, sized: bool) -> Cluster {
+    let (count, racks) = (random.within(2..brokers_max + 1), random.within(0..4));
+    let rack = |_| if racks == 0 { '-' } else { char::from(b'a' + random.within(0..racks + 1) as u8) };
+    let brokers = brokers(&(0..count).map(rack).collect::<String>());
+    let one = |index| {
+        let mut free: Vec<i32> = (0..count as i32).collect();
+        let replicas = (0..random.within(1..count.min(4))).map(|_| {
+            let among = random.within(1..free.len() + 1);
+            free.remove(random.within(0..among))
+        });
+        let replicas = replicas.collect();
+        let bytes = if sized { (random.within(0..10) as u64).pow(3) * GIB / 100 } else { 0 };
+        Partition { pinned: random.within(0..12) == 0, ..partition(index % 3, index, replicas, bytes) }
+    };
+    Cluster { brokers, partitions: (0..partitions_max).map(one).collect() }
+}
+
+fn executed(cluster: &Cluster, moves: &[Move]) -> Cluster {
+    let targets: BTreeMap<&Place, &Vec<i32>> = moves.iter().map(|one| (&one.place, &one.to)).collect();
+    let mut after = cluster.clone();
+    for partition in &mut after.partitions {
+        if let Some(target) = targets.get(&partition.place) {
+            partition.replicas.clone_from(target);
+        }
+    }
+    after
+}
+
+fn copies(moves: &[Move]) -> usize {
+    moves.iter().map(Move::copies).sum()
+}
+
+/// By broker, the sum of `weight` over its replicas. `weight` also gets the replica's position.
+fn load(cluster: &Cluster, weight: impl Fn(&Partition, usize) -> u64) -> Vec<u64> {
+    let mut loads = vec![0; cluster.brokers.len()];
+    for partition in &cluster.partitions {
+        for (position, broker) in partition.replicas.iter().enumerate() {
+            loads[*broker as usize] += weight(partition, position);
+        }
+    }
+    loads
+}
+
+fn replica_counts(cluster: &Cluster) -> Vec<u64> {
+    load(cluster, |_, _| 1)
+}
+
+fn leader_counts(cluster: &Cluster) -> Vec<u64> {
+    load(cluster, |_, position| u64::from(position == 0))
+}
+
+fn gap(loads: &[u64]) -> u64 {
+    loads.iter().max().unwrap() - loads.iter().min().unwrap()
+}
+
+fn squares(loads: &[u64]) -> u64 {
+    loads.iter().map(|load| load * load).sum()
+}
+
+fn racks(cluster: &Cluster, brokers: &[i32]) -> usize {
+    let rack = |id: &i32| cluster.brokers[*id as usize].rack.clone().unwrap_or(id.to_string());
+    brokers.iter().map(rack).collect::<BTreeSet<_>>().len()
+}
+
+fn staying(cluster: &Cluster) -> Vec<i32> {
+    cluster.brokers.iter().filter(|broker| !broker.leaving).map(|broker| broker.id).collect()
+}
+
+/// The least (sum of squared counts, cost) over every way to take one of each partition's choices.
+fn exhaustive(brokers: usize, choices: impl Iterator<Item = Vec<(Vec<i32>, usize)>>) -> (u64, usize) {
+    let mut cheapest = BTreeMap::from([(vec![0; brokers], 0)]);
+    for choices in choices {
+        let mut next = BTreeMap::new();
+        for ((counts, spent), (chosen, cost)) in
+            cheapest.iter().flat_map(|one| choices.iter().map(move |c| (one, c)))
+        {
+            let mut counts: Vec<u64> = counts.clone();
+            chosen.iter().for_each(|broker| counts[*broker as usize] += 1);
+            let known = next.entry(counts).or_insert(usize::MAX);
+            *known = (spent + cost).min(*known);
+        }
+        cheapest = next;
+    }
+    cheapest.iter().map(|(counts, cost)| (squares(counts), *cost)).min().unwrap()
+}
+
+/// Every replica set that a partition may have, with the copies that it takes.
+fn replica_sets(cluster: &Cluster, partition: &Partition) -> Vec<(Vec<i32>, usize)> {
+    let (old, staying) = (&partition.replicas, staying(cluster));
+    if partition.pinned {
+        return vec![(old.clone(), 0)];
+    }
+    let required = racks(cluster, old).min(racks(cluster, &staying));
+    let keeps = |new: &Vec<i32>| old.iter().all(|id| new.contains(id) || !staying.contains(id));
+    let subset = |mask: u32| staying.iter().copied().filter(|id| mask >> id & 1 == 1).collect::<Vec<_>>();
+    let sets = (0..1 << cluster.brokers.len()).map(subset).filter(|new| new.len() == old.len());
+    let sets = sets.filter(|new| racks(cluster, new) >= required);
+    let sets = sets.filter(|new| staying.len() == cluster.brokers.len() || keeps(new));
+    sets.map(|new| (new.clone(), new.iter().filter(|id| !old.contains(id)).count())).collect()
+}
+
+#[test]
+fn every_plan_is_safe_deterministic_and_final() {
+    for seed in 0..300 {
+        let mut random = Random(seed);
+        let mut cluster = random_cluster(&mut random, 9, 40, true);
+        cluster.brokers[0].leaving = seed % 3 == 0;
+        let moves = plan(&cluster, TOLERANCE);
+        assert_eq!(moves, plan(&cluster, TOLERANCE), "seed {seed}");
+        let (after, available) = (executed(&cluster, &moves), racks(&cluster, &staying(&cluster)));
+        for (old, new) in cluster.partitions.iter().zip(&after.partitions) {
+            assert_eq!(new.replicas.iter().collect::<BTreeSet<_>>().len(), old.replicas.len(), "seed {seed}");
+            assert!(
+                racks(&cluster, &new.replicas) >= racks(&cluster, &old.replicas).min(available),
+                "seed {seed}"
+            );
+            assert!(!old.pinned || old.replicas == new.replicas, "seed {seed}");
+            assert!(old.pinned || !cluster.brokers[0].leaving || !new.replicas.contains(&0), "seed {seed}");
+        }
+        assert_eq!(plan(&after, TOLERANCE), [], "seed {seed}");
+    }
+}
+
+#[test]
+fn replica_counts_and_copies_match_an_exhaustive_search() {
+    for seed in 0..400 {
+        let mut cluster = random_cluster(&mut Random(seed), 5, 5, false);
+        cluster.brokers[0].leaving = seed % 3 == 0;
+        let moves = plan(&cluster, TOLERANCE);
+        let choices = cluster.partitions.iter().map(|partition| replica_sets(&cluster, partition));
+        let planned = (squares(&replica_counts(&executed(&cluster, &moves))), copies(&moves));
+        assert_eq!(planned, exhaustive(cluster.brokers.len(), choices), "seed {seed}: {cluster:?}");
+    }
+}
+
+#[test]
+fn leaders_are_as_even_as_any_order_of_the_replicas_makes_them() {
+    for seed in 0..200 {
+        let cluster = random_cluster(&mut Random(seed), 5, 9, false);
+        let after = executed(&cluster, &plan(&cluster, TOLERANCE));
+        let choices = after.partitions.iter().map(|partition| {
+            let eligible = if partition.pinned { 1 } else { usize::MAX };
+            partition.replicas.iter().take(eligible).map(|id| (vec![*id], 0)).collect()
+        });
+        assert_eq!(
+            squares(&leader_counts(&after)),
+            exhaustive(after.brokers.len(), choices).0,
+            "seed {seed}"
+        );
+    }
+}
+
+#[test]
+fn a_balanced_or_empty_cluster_gets_an_empty_plan() {
+    assert_eq!(plan(&round_robin("abcabc", 6, 5, 7, 3), TOLERANCE), []);
+    assert_eq!(plan(&round_robin("---", 3, 0, 0, 3), TOLERANCE), []);
+    assert_eq!(plan(&round_robin("-", 1, 2, 2, 1), TOLERANCE), []);
+}
+
+#[test]
+fn leaders_are_evened_out_without_copying() {
+    let partitions = (0..9).map(|index| partition(0, index, vec![0, 1, 2], GIB)).collect();
+    let cluster = Cluster { brokers: brokers("---"), partitions };
+    let moves = plan(&cluster, TOLERANCE);
+    assert_eq!((moves.len(), copies(&moves)), (6, 0));
+    assert_eq!(leader_counts(&executed(&cluster, &moves)), [3, 3, 3]);
+}
+
+#[test]
+fn a_new_broker_gets_its_share_of_every_topic_and_nothing_else_moves() {
+    let cluster = round_robin("----", 3, 10, 12, 3);
+    let moves = plan(&cluster, TOLERANCE);
+    let after = executed(&cluster, &moves);
+    assert_eq!(
+        (copies(&moves), replica_counts(&after), leader_counts(&after)),
+        (90, vec![90; 4], vec![30; 4])
+    );
+    for topic in 0..10 {
+        let counts = load(&after, |partition, _| u64::from(partition.place.topic == format!("t{topic}")));
+        assert!(gap(&counts) <= 2, "t{topic}: {counts:?}");
+    }
+}
+
+#[test]
+fn the_only_broker_of_a_rack_keeps_a_replica_of_every_partition() {
+    let cluster = round_robin("abcaab", 3, 1, 12, 3);
+    assert_eq!(replica_counts(&executed(&cluster, &plan(&cluster, TOLERANCE))), [4, 6, 12, 4, 4, 6]);
+}
+
+#[test]
+fn large_replicas_are_swapped_for_small_ones_only_beyond_the_tolerance() {
+    let one =
+        |index: usize| partition(0, index, vec![index as i32 / 4], if index < 4 { 10 * GIB } else { GIB });
+    let cluster = Cluster { brokers: brokers("--"), partitions: (0..8).map(one).collect() };
+    let moves = plan(&cluster, TOLERANCE);
+    assert_eq!(copies(&moves), 4);
+    assert_eq!(load(&executed(&cluster, &moves), |partition, _| partition.bytes), [22 * GIB; 2]);
+    assert_eq!(plan(&cluster, 200), []);
+}
+
+#[test]
+fn a_new_broker_gets_its_share_of_the_bytes_with_few_extra_copies() {
+    for seed in 0..20 {
+        let (mut cluster, mut random) = (round_robin("------", 5, 20, 10, 3), Random(seed));
+        cluster.partitions.iter_mut().for_each(|one| one.bytes = (random.within(0..10) as u64).pow(3) * GIB);
+        let moves = plan(&cluster, TOLERANCE);
+        let bytes = load(&executed(&cluster, &moves), |partition, _| partition.bytes);
+        assert!(gap(&bytes) <= bytes.iter().sum::<u64>() / 6 / 10, "seed {seed}: {bytes:?}");
+        assert!(copies(&moves) <= 105, "seed {seed}: {} copies, and the counts need 100", copies(&moves));
+    }
+}
+
+#[test]
+fn the_replicas_of_a_dead_broker_go_to_the_rack_that_their_partitions_lack() {
+    let mut cluster = round_robin("ab-abc", 3, 1, 6, 3);
+    cluster.brokers[2].leaving = true;
+    assert_eq!(replica_counts(&executed(&cluster, &plan(&cluster, TOLERANCE))), [6, 6, 0, 0, 0, 6]);
+}
+
+#[test]
+fn two_brokers_leave_at_once() {
+    let mut cluster = round_robin("abcabc", 6, 2, 6, 3);
+    cluster.brokers[..2].iter_mut().for_each(|broker| broker.leaving = true);
+    let moves = plan(&cluster, TOLERANCE);
+    assert_eq!((copies(&moves), replica_counts(&executed(&cluster, &moves))), (12, vec![0, 0, 6, 12, 12, 6]));
+}
+
+#[test]
+fn a_hundred_thousand_partitions_get_the_fewest_copies() {
+    let (mut cluster, mut random) = (round_robin(&"abc".repeat(10), 27, 1000, 100, 3), Random(1));
+    cluster.partitions.iter_mut().for_each(|one| one.bytes = random.within(0..1 << 30) as u64);
+    let moves = plan(&cluster, TOLERANCE);
+    let after = executed(&cluster, &moves);
+    assert_eq!((copies(&moves), gap(&replica_counts(&after)), gap(&leader_counts(&after))), (30_000, 0, 1));
+}

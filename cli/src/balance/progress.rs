@@ -1,0 +1,166 @@
+//! The progress of an execution: a bar on a terminal, occasional lines elsewhere, and a warning when nothing advances.
+
+use std::io::{self, IsTerminal, Write};
+use std::time::{Duration, Instant};
+
+use super::planner::Move;
+use super::report::duration;
+use crate::doctor::size;
+
+const BAR_WIDTH: u64 = 20;
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
+const OUTPACED: &str = "The new replicas are not catching up. The throttle must exceed the rate at which producers write to the \
+                        moving partitions: interrupt this command, and run it again with a higher --throttle.";
+
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Status {
+    moves: u64,
+    finished_moves: u64,
+    bytes: u64,
+    copied_bytes: u64,
+}
+
+impl Status {
+    pub fn add(&mut self, planned: &Move, copied_bytes: u64, is_finished: bool) {
+        self.moves += 1;
+        self.finished_moves += u64::from(is_finished);
+        self.bytes += planned.bytes_to_copy();
+        self.copied_bytes += copied_bytes;
+    }
+
+    fn remaining_bytes(&self) -> u64 {
+        self.bytes.saturating_sub(self.copied_bytes)
+    }
+
+    fn is_complete(&self) -> bool {
+        self.finished_moves == self.moves
+    }
+
+    /// Each move counts as a mebibyte, so that empty partitions advance it too and it is 100 only at the end.
+    fn percent(&self) -> u64 {
+        let work = |bytes: u64, moves: u64| u128::from(bytes) + (u128::from(moves) << 20);
+        (work(self.copied_bytes, self.finished_moves) * 100 / work(self.bytes, self.moves).max(1)).min(100)
+            as u64
+    }
+}
+
+pub struct Progress {
+    is_terminal: bool,
+    /// The cursor is at the end of the bar.
+    is_line_open: bool,
+    printed_at: Option<Instant>,
+    first: Option<(Instant, Status)>,
+    /// The furthest status, and when it was reached or last warned about.
+    furthest: Option<(Instant, Status)>,
+}
+
+impl Progress {
+    pub fn on_stdout() -> Progress {
+        Progress::new(
+            io::stdout().is_terminal() && std::env::var_os("TERM").is_none_or(|term| term != "dumb"),
+        )
+    }
+
+    fn new(is_terminal: bool) -> Progress {
+        Progress { is_terminal, is_line_open: false, printed_at: None, first: None, furthest: None }
+    }
+
+    /// `obstacle` is the likely cause of a stall, if one is known.
+    pub fn update(
+        &mut self,
+        out: &mut dyn Write,
+        status: Status,
+        obstacle: Option<&str>,
+        now: Instant,
+    ) -> io::Result<()> {
+        if self.is_stalled(status, now) {
+            let cause = obstacle.unwrap_or(OUTPACED);
+            self.notify(out, &format!("No progress for {} s. {cause}", STALL_TIMEOUT.as_secs()))?;
+        }
+        let line = self.line(status, now);
+        if self.is_terminal {
+            let filled = (status.percent() * BAR_WIDTH / 100) as usize;
+            // Line wrapping is off meanwhile, so that a narrow terminal does not scroll.
+            write!(out, "\r\x1b[?7l[{:-<1$}] {line}\x1b[K\x1b[?7h", "#".repeat(filled), BAR_WIDTH as usize)?;
+            self.is_line_open = true;
+        } else if status.is_complete() || self.printed_at.is_none_or(|then| now - then >= LINE_INTERVAL) {
+            writeln!(out, "{line}")?;
+            self.printed_at = Some(now);
+        }
+        out.flush()
+    }
+
+    pub fn notify(&mut self, out: &mut dyn Write, notice: &str) -> io::Result<()> {
+        self.end_line(out)?;
+        writeln!(out, "{notice}")
+    }
+
+    pub fn end_line(&mut self, out: &mut dyn Write) -> io::Result<()> {
+        if std::mem::take(&mut self.is_line_open) { writeln!(out) } else { Ok(()) }
+    }
+
+    /// Copied bytes alone are no progress, since producers may add more than the throttle lets through.
+    fn is_stalled(&mut self, status: Status, now: Instant) -> bool {
+        let (since, furthest) = *self.furthest.get_or_insert((now, status));
+        let has_advanced = status.finished_moves > furthest.finished_moves
+            || status.remaining_bytes() < furthest.remaining_bytes();
+        let is_stalled = !has_advanced && now - since >= STALL_TIMEOUT;
+        if has_advanced || is_stalled {
+            self.furthest = Some((now, status));
+        }
+        is_stalled
+    }
+
+    fn line(&mut self, status: Status, now: Instant) -> String {
+        let (began, first) = *self.first.get_or_insert((now, status));
+        let Status { moves, finished_moves, bytes, copied_bytes } = status;
+        let (percent, copied, total) = (status.percent(), size(copied_bytes), size(bytes));
+        let mut line = format!("{percent:3}%  {finished_moves}/{moves} moves  {copied} of {total}");
+        let (seconds, gained) =
+            ((now - began).as_secs_f64(), first.remaining_bytes().saturating_sub(status.remaining_bytes()));
+        if seconds >= 2.0 && gained > 0 && !status.is_complete() {
+            let left = status.remaining_bytes() as f64 * seconds / gained as f64;
+            line += &format!("  {} left", duration(left.ceil() as u64));
+        }
+        line
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The output for one move, given its size and the copied bytes in MiB every ten seconds.
+    fn shown(is_terminal: bool, sizes: &[(u64, u64)], obstacle: Option<&str>) -> String {
+        let (mut progress, mut out, began) = (Progress::new(is_terminal), Vec::new(), Instant::now());
+        for (step, (bytes, copied)) in (0..).zip(sizes) {
+            let status =
+                Status { moves: 1, finished_moves: 0, bytes: bytes << 20, copied_bytes: copied << 20 };
+            progress.update(&mut out, status, obstacle, began + Duration::from_secs(10 * step)).unwrap();
+        }
+        progress.end_line(&mut out).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn a_terminal_gets_one_bar_and_a_file_plain_lines() {
+        let sizes = [(99, 0), (99, 50)];
+        let expected =
+            "  0%  0/1 moves  0.0 KiB of 99.0 MiB\n 50%  0/1 moves  50.0 MiB of 99.0 MiB  10 s left\n";
+        assert_eq!(shown(false, &sizes, None), expected);
+        let bar = shown(true, &sizes, None);
+        assert!(bar.contains("[##########----------]  50%") && bar.lines().count() == 1, "{bar:?}");
+    }
+
+    #[test]
+    fn a_throttle_below_the_produce_rate_is_reported_although_bytes_are_copied() {
+        let outpaced = [(100, 0), (120, 10), (140, 20), (160, 30)];
+        assert!(shown(false, &outpaced, None).contains("higher --throttle"));
+        assert!(
+            shown(false, &outpaced, Some("Broker 3 is down."))
+                .contains("No progress for 30 s. Broker 3 is down.\n")
+        );
+        assert!(!shown(false, &[(100, 0), (105, 10), (110, 20), (115, 30)], None).contains("No progress"));
+    }
+}

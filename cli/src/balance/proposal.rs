@@ -1,0 +1,293 @@
+//! From a snapshot to the work to do, or to a refusal that names the fix. Pure.
+
+use std::collections::BTreeSet;
+
+use super::options::Options;
+use super::planner::{self, Broker, Cluster, Move, Partition};
+use super::report::list;
+use super::snapshot::Snapshot;
+use super::view::View;
+use crate::admin::Place;
+use crate::failure::Failure;
+
+#[derive(Debug)]
+pub struct Proposal {
+    /// The cluster once the reassignments in progress have completed.
+    pub cluster: Cluster,
+    pub moves: Vec<Move>,
+    /// The moves that an interrupted run has left in progress.
+    pub resumed: Vec<Move>,
+    /// Someone else's reassignments that take replicas off a leaving broker.
+    pub awaited: Vec<Move>,
+    /// How many reassignments are someone else's.
+    pub foreign: usize,
+}
+
+impl Proposal {
+    /// `own` are the reassignments in progress that an earlier run has started.
+    pub fn new(snapshot: &Snapshot, options: &Options, own: &[Place]) -> Result<Proposal, Failure> {
+        let (view, leaving) = (&snapshot.view, &options.leaving);
+        let cluster =
+            Cluster { brokers: brokers(view, options), partitions: partitions(snapshot, leaving, own) };
+        check_healthy(snapshot, &cluster, leaving)?;
+        check_replication_factors(&cluster)?;
+        if options.rack_aware {
+            check_racks(&cluster)?;
+        }
+        let moves = planner::plan(&cluster, options.tolerance_percent);
+        let (mut resumed, mut awaited): (Vec<_>, Vec<_>) =
+            in_progress(snapshot).partition(|one| own.contains(&one.place));
+        check_not_arriving(&awaited, leaving)?;
+        let foreign = awaited.len();
+        resumed.retain(|one| moves.iter().all(|planned| planned.place != one.place));
+        awaited.retain(|one| includes(&one.from, leaving));
+        Ok(Proposal { cluster, moves, resumed, awaited, foreign })
+    }
+
+    pub fn has_work(&self) -> bool {
+        !(self.moves.is_empty() && self.resumed.is_empty() && self.awaited.is_empty())
+    }
+}
+
+fn includes(replicas: &[i32], brokers: &BTreeSet<i32>) -> bool {
+    replicas.iter().any(|id| brokers.contains(id))
+}
+
+fn brokers(view: &View, options: &Options) -> Vec<Broker> {
+    let ids: BTreeSet<i32> = view.brokers.keys().chain(&options.leaving).copied().collect();
+    let rack = |id| view.brokers.get(&id).cloned().flatten().filter(|_| options.rack_aware);
+    ids.into_iter().map(|id| Broker { id, rack: rack(id), leaving: options.leaving.contains(&id) }).collect()
+}
+
+/// A partition stays as it is if it has no leader to copy from, or is being reassigned. Only a move of our own to a broker
+/// that is now leaving gets a new target.
+fn partitions(snapshot: &Snapshot, leaving: &BTreeSet<i32>, own: &[Place]) -> Vec<Partition> {
+    let view = &snapshot.view;
+    let partitions = view.partitions.iter().map(|(place, partition)| {
+        let replicas = view.target(place).unwrap_or_default();
+        let is_redirected = own.contains(place) && includes(&replicas, leaving);
+        let pinned = partition.leader.is_none() || (view.reassignments.contains_key(place) && !is_redirected);
+        Partition {
+            place: place.clone(),
+            replicas,
+            bytes: snapshot.sizes.get(place).copied().unwrap_or(0),
+            pinned,
+        }
+    });
+    partitions.collect()
+}
+
+/// Without those of offline partitions, which cannot complete.
+fn in_progress(snapshot: &Snapshot) -> impl Iterator<Item = Move> {
+    let has_leader =
+        |place: &Place| snapshot.view.partitions.get(place).is_some_and(|one| one.leader.is_some());
+    snapshot.view.reassignments.iter().filter(move |(place, _)| has_leader(place)).map(|(place, running)| {
+        Move {
+            place: place.clone(),
+            from: running.original(),
+            to: running.target(),
+            bytes: snapshot.sizes.get(place).copied().unwrap_or(0),
+        }
+    })
+}
+
+/// A broker that is neither running nor assigned anything is most likely a typing error.
+pub fn check_known(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
+    let view = &snapshot.view;
+    let is_assigned = |id: &i32| view.partitions.values().any(|partition| partition.replicas.contains(id));
+    match leaving.iter().find(|id| !view.is_live(**id) && !is_assigned(id)) {
+        Some(id) => Err(Failure::message(format!(
+            "Broker {id} is not running and holds no replicas, so there is nothing to decommission. \
+             Check the id: the running brokers are {}.",
+            list(view.brokers.keys())
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Fails unless no partition has, or is about to get, a replica on a leaving broker.
+pub fn check_empty(snapshot: &Snapshot, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
+    let view = &snapshot.view;
+    let is_arriving =
+        |place| view.reassignments.get(place).is_some_and(|one| includes(&one.replicas, leaving));
+    let held =
+        view.partitions.iter().filter(|(place, one)| includes(&one.replicas, leaving) || is_arriving(*place));
+    let (offline, online): (Vec<_>, Vec<_>) = held.partition(|(_, partition)| partition.leader.is_none());
+    let (places, advice) = match (offline.is_empty(), online.is_empty()) {
+        (true, true) => return Ok(()),
+        (true, false) => (online, "These partitions are new or have been reassigned. Run the command again"),
+        (false, _) => (
+            offline,
+            "These partitions are offline, so there is no leader to copy from. Start a broker that has their data, run an \
+             unclean leader election or delete their topics, and then run the command again",
+        ),
+    };
+    let (brokers, places) = (list(leaving), list(places.iter().map(|(place, _)| place)));
+    Err(Failure::message(format!(
+        "The decommission of broker {brokers} is not complete: it still holds {places}. {advice}."
+    )))
+}
+
+/// A reassignment completes only when all its replicas are in sync, and a plan without a broker's load would be wrong.
+fn check_healthy(snapshot: &Snapshot, cluster: &Cluster, leaving: &BTreeSet<i32>) -> Result<(), Failure> {
+    let assigned = cluster.partitions.iter().flat_map(|partition| &partition.replicas);
+    if let Some(id) = assigned.into_iter().find(|id| !snapshot.view.is_live(**id) && !leaving.contains(id)) {
+        let all: Vec<String> = leaving.iter().chain([id]).map(i32::to_string).collect();
+        return Err(Failure::message(format!(
+            "Broker {id} holds replicas but is not running. Start it, or move its replicas with: thalweg decommission {}",
+            all.join(" ")
+        )));
+    }
+    if let Some((id, path)) = snapshot.offline_dirs.iter().find(|(id, _)| !leaving.contains(id)) {
+        return Err(Failure::message(format!(
+            "Log directory {path} of broker {id} is offline. Replace the disk or decommission that broker first."
+        )));
+    }
+    let mut offline = snapshot.view.partitions.iter().filter(|(_, one)| one.leader.is_none()).peekable();
+    if leaving.is_empty() && offline.peek().is_some() {
+        let places = list(offline.map(|(place, _)| place));
+        return Err(Failure::message(format!(
+            "These partitions are offline: {places}. Rebalance once they have leaders."
+        )));
+    }
+    Ok(())
+}
+
+fn check_replication_factors(cluster: &Cluster) -> Result<(), Failure> {
+    let remaining = cluster.brokers.iter().filter(|broker| !broker.leaving).count();
+    let too_wide = cluster.partitions.iter().filter(|partition| partition.replicas.len() > remaining);
+    let topics: BTreeSet<&str> = too_wide.map(|partition| partition.place.topic.as_str()).collect();
+    if remaining == 0 {
+        return Err(Failure::message("No broker would remain. Add a broker first."));
+    }
+    if topics.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::message(format!(
+        "These topics have more replicas than the brokers that would remain ({remaining}): {}. Add a broker first, or lower their \
+         replication factor with kafka-reassign-partitions.sh, but not below their min.insync.replicas.",
+        list(topics)
+    )))
+}
+
+/// A broker without a rack may be in any of them.
+fn check_racks(cluster: &Cluster) -> Result<(), Failure> {
+    let staying = cluster.brokers.iter().filter(|broker| !broker.leaving);
+    let (with, without): (Vec<&Broker>, Vec<&Broker>) = staying.partition(|broker| broker.rack.is_some());
+    if with.is_empty() || without.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::message(format!(
+        "Not all brokers have rack information. Set broker.rack on broker {}, or add --disable-rack-aware.",
+        list(without.iter().map(|broker| broker.id))
+    )))
+}
+
+fn check_not_arriving(foreign: &[Move], leaving: &BTreeSet<i32>) -> Result<(), Failure> {
+    match foreign.iter().find(|one| includes(&one.to, leaving)) {
+        Some(Move { place, to, .. }) => Err(Failure::message(format!(
+            "Another tool is reassigning {place} to brokers {}. Wait for that, or cancel it with kafka-reassign-partitions.sh.",
+            list(to)
+        ))),
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::options::tests::options;
+    use super::super::view::tests::{moving, view};
+    use super::*;
+
+    fn snapshot(view: View) -> Snapshot {
+        Snapshot { view, ..Snapshot::default() }
+    }
+
+    fn refusal(snapshot: &Snapshot, line: &str) -> String {
+        Proposal::new(snapshot, &options(line), &[]).unwrap_err().text()
+    }
+
+    #[test]
+    fn a_dead_broker_stops_a_rebalance_but_can_be_decommissioned() {
+        let snapshot = snapshot(view(&[1, 2, 4], &[&[3, 1, 2]]));
+        assert!(refusal(&snapshot, "").ends_with("thalweg decommission 3"));
+        assert!(refusal(&snapshot, "4").ends_with("thalweg decommission 4 3"));
+        assert_eq!(
+            Proposal::new(&snapshot, &options("3"), &[]).unwrap().moves[0].added().collect::<Vec<_>>(),
+            [4]
+        );
+    }
+
+    #[test]
+    fn a_mistyped_broker_id_is_refused_with_the_running_ones() {
+        let snapshot = snapshot(view(&[1, 2], &[&[3, 1]]));
+        assert!(check_known(&snapshot, &[2, 3].into()).is_ok());
+        assert!(check_known(&snapshot, &[33].into()).unwrap_err().text().ends_with("brokers are 1, 2."));
+    }
+
+    #[test]
+    fn the_replication_factor_must_fit_the_remaining_brokers() {
+        let snapshot = snapshot(view(&[1, 2, 3, 4], &[&[1, 2, 3]]));
+        assert!(Proposal::new(&snapshot, &options("3"), &[]).is_ok());
+        assert!(refusal(&snapshot, "3 4").contains("remain (2): t. Add a broker first"));
+        assert!(refusal(&snapshot, "1 2 3 4").starts_with("No broker would remain"));
+    }
+
+    #[test]
+    fn a_broker_without_a_rack_among_others_is_refused_unless_racks_are_ignored_or_it_leaves() {
+        let mut snapshot = snapshot(view(&[1, 2], &[&[1]]));
+        snapshot.view.brokers.insert(1, Some("a".to_owned()));
+        assert!(refusal(&snapshot, "").contains("Set broker.rack on broker 2"));
+        assert!(Proposal::new(&snapshot, &options("--disable-rack-aware"), &[]).is_ok());
+        assert!(Proposal::new(&snapshot, &options("2"), &[]).is_ok());
+    }
+
+    #[test]
+    fn an_offline_partition_stays_and_the_decommission_is_not_complete() {
+        let snapshot = snapshot(view(&[1, 2], &[&[3], &[3, 1]]));
+        let moves = Proposal::new(&snapshot, &options("3"), &[]).unwrap().moves;
+        assert_eq!(moves.iter().map(|one| one.place.partition).collect::<Vec<_>>(), [1]);
+        assert!(
+            check_empty(&snapshot, &[3].into())
+                .unwrap_err()
+                .text()
+                .contains("holds t-0. These partitions are offline")
+        );
+    }
+
+    #[test]
+    fn an_offline_partition_or_directory_stops_a_rebalance() {
+        let mut snapshot = snapshot(view(&[1, 2], &[&[1]]));
+        snapshot.view.partitions.values_mut().for_each(|partition| partition.leader = None);
+        assert!(refusal(&snapshot, "").contains("offline: t-0"));
+        snapshot.offline_dirs.push((1, "/data".to_owned()));
+        assert!(refusal(&snapshot, "").starts_with("Log directory /data of broker 1 is offline"));
+    }
+
+    #[test]
+    fn a_broker_that_still_sends_its_replica_is_not_empty() {
+        let snapshot = snapshot(moving(view(&[1, 2, 3, 4], &[&[1, 3, 2]]), 2, 3));
+        assert!(check_empty(&snapshot, &[2].into()).is_err());
+        assert!(check_empty(&snapshot, &[4].into()).is_ok());
+    }
+
+    #[test]
+    fn someone_elses_reassignment_is_never_changed() {
+        let snapshot = snapshot(moving(view(&[1, 2, 3, 4], &[&[1, 3, 2]]), 2, 3));
+        assert!(!Proposal::new(&snapshot, &options(""), &[]).unwrap().has_work());
+        let proposal = Proposal::new(&snapshot, &options("2"), &[]).unwrap();
+        assert_eq!((proposal.moves.len(), proposal.awaited.len()), (0, 1));
+        assert!(refusal(&snapshot, "3").starts_with("Another tool is reassigning t-0"));
+    }
+
+    #[test]
+    fn an_own_move_is_resumed_or_redirected_if_its_destination_has_died() {
+        let own = [Place::new("t", 0)];
+        let running = snapshot(moving(view(&[1, 2, 3], &[&[1, 3, 2]]), 2, 3));
+        let proposal = Proposal::new(&running, &options(""), &own).unwrap();
+        assert_eq!((proposal.moves.len(), &proposal.resumed[0].to), (0, &vec![1, 3]));
+        let died = snapshot(moving(view(&[1, 2], &[&[1, 3, 2]]), 2, 3));
+        let proposal = Proposal::new(&died, &options("3"), &own).unwrap();
+        assert_eq!((&proposal.moves[0].to, proposal.resumed.len()), (&vec![1, 2], 0));
+    }
+}

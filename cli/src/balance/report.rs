@@ -1,0 +1,189 @@
+//! The plan as text: each broker before and after, the moves, and what they copy.
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::io::{self, Write};
+
+use super::options::Options;
+use super::planner::{Broker, Move};
+use super::proposal::Proposal;
+use crate::doctor::size;
+
+/// Moves that are listed without `--verbose`.
+const MOVES_SHOWN: usize = 30;
+
+/// Names that one message lists.
+const NAMES_SHOWN: usize = 10;
+
+pub fn plan(out: &mut dyn Write, proposal: &Proposal, options: &Options) -> io::Result<()> {
+    let moves: Vec<&Move> = proposal.resumed.iter().chain(&proposal.moves).collect();
+    brokers(out, proposal)?;
+    if !moves.is_empty() {
+        list_moves(out, &moves, if options.verbose { moves.len() } else { MOVES_SHOWN })?;
+    }
+    summary(out, &moves, options.throttle)?;
+    if !proposal.resumed.is_empty() {
+        writeln!(out, "An earlier run has started {} of these moves.", proposal.resumed.len())?;
+    }
+    if proposal.foreign > 0 {
+        writeln!(
+            out,
+            "The plan assumes that {} by other tools will complete.",
+            count(proposal.foreign, "reassignment")
+        )?;
+    }
+    out.flush()
+}
+
+#[derive(Default, Clone, Copy)]
+struct Load {
+    replicas: usize,
+    leaders: usize,
+    bytes: u64,
+}
+
+/// The load of each broker, with `replicas` of these moves in place of their partitions' own.
+fn loads(proposal: &Proposal, moves: &[Move], replicas: fn(&Move) -> &Vec<i32>) -> BTreeMap<i32, Load> {
+    let replaced: BTreeMap<_, _> = moves.iter().map(|one| (&one.place, replicas(one))).collect();
+    let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
+    for partition in &proposal.cluster.partitions {
+        let replicas = replaced.get(&partition.place).copied().unwrap_or(&partition.replicas);
+        for (position, broker) in replicas.iter().enumerate() {
+            let load = loads.entry(*broker).or_default();
+            load.replicas += 1;
+            load.leaders += usize::from(position == 0);
+            load.bytes += partition.bytes;
+        }
+    }
+    loads
+}
+
+fn brokers(out: &mut dyn Write, proposal: &Proposal) -> io::Result<()> {
+    let before = loads(proposal, &proposal.resumed, |one| &one.from);
+    let after = loads(proposal, &proposal.moves, |one| &one.to);
+    let row = |broker: &Broker| {
+        let [old, new] = [&before, &after].map(|loads| loads.get(&broker.id).copied().unwrap_or_default());
+        [
+            broker.id.to_string(),
+            broker.rack.as_deref().unwrap_or("-").escape_debug().to_string(),
+            change(old.replicas, new.replicas),
+            change(old.leaders, new.leaders),
+            change(size(old.bytes), size(new.bytes)),
+        ]
+    };
+    table(out, ["BROKER", "RACK", "REPLICAS", "LEADERS", "SIZE"], proposal.cluster.brokers.iter().map(row))?;
+    writeln!(out)
+}
+
+fn list_moves(out: &mut dyn Write, moves: &[&Move], shown: usize) -> io::Result<()> {
+    let ids = |ids: &[i32]| ids.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
+    let row = |one: &&Move| {
+        let copied = if one.copies() == 0 { "-".to_owned() } else { size(one.bytes_to_copy()) };
+        [one.place.to_string(), change(ids(&one.from), ids(&one.to)), copied]
+    };
+    table(out, ["PARTITION", "REPLICAS", "COPY"], moves.iter().take(shown).map(row))?;
+    if moves.len() > shown {
+        writeln!(out, "... and {} more; --verbose lists all.", moves.len() - shown)?;
+    }
+    writeln!(out)
+}
+
+fn summary(out: &mut dyn Write, moves: &[&Move], throttle: u64) -> io::Result<()> {
+    if moves.is_empty() {
+        return writeln!(out, "No moves are needed.");
+    }
+    let copies = count(moves.iter().map(|one| one.copies()).sum(), "replica");
+    let bytes = size(moves.iter().map(|one| one.bytes_to_copy()).sum());
+    let reordered = count(moves.iter().filter(|one| one.copies() == 0).count(), "partition");
+    writeln!(
+        out,
+        "The plan copies {copies} ({bytes}), and changes only the preferred leader of {reordered}."
+    )?;
+    let mut received: BTreeMap<i32, u64> = BTreeMap::new();
+    for one in moves {
+        one.added().for_each(|broker| *received.entry(broker).or_default() += one.bytes);
+    }
+    let seconds = received.into_values().max().unwrap_or(0) / throttle;
+    if seconds > 0 {
+        writeln!(out, "At {}/s per broker, that takes at least {}.", size(throttle), duration(seconds))?;
+    }
+    Ok(())
+}
+
+fn change<T: Display + PartialEq>(old: T, new: T) -> String {
+    if old == new { old.to_string() } else { format!("{old} -> {new}") }
+}
+
+fn table<const N: usize>(
+    out: &mut dyn Write,
+    header: [&str; N],
+    rows: impl Iterator<Item = [String; N]>,
+) -> io::Result<()> {
+    let rows: Vec<[String; N]> = std::iter::once(header.map(str::to_owned)).chain(rows).collect();
+    let width = |column: usize| rows.iter().map(|row| row[column].chars().count()).max().unwrap_or(0);
+    let widths: [usize; N] = std::array::from_fn(width);
+    for row in &rows {
+        let cells: Vec<String> =
+            row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}")).collect();
+        writeln!(out, "{}", cells.join("   ").trim_end())?;
+    }
+    Ok(())
+}
+
+/// `1 move`, `2 moves`.
+pub fn count(number: usize, noun: &str) -> String {
+    format!("{number} {noun}{}", if number == 1 { "" } else { "s" })
+}
+
+/// The first names, and how many more there are.
+pub fn list(names: impl IntoIterator<Item = impl Display>) -> String {
+    let mut names = names.into_iter();
+    let shown = names.by_ref().take(NAMES_SHOWN).map(|name| name.to_string()).collect::<Vec<_>>().join(", ");
+    match names.count() {
+        0 => shown,
+        more => format!("{shown} and {more} more"),
+    }
+}
+
+pub fn duration(seconds: u64) -> String {
+    match seconds {
+        0..120 => format!("{seconds} s"),
+        120..7200 => format!("{} min", seconds / 60),
+        _ => format!("{} h {} min", seconds / 3600, seconds / 60 % 60),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::options::tests::options;
+    use super::super::snapshot::Snapshot;
+    use super::super::view::tests::view;
+    use super::*;
+
+    #[test]
+    fn the_plan_shows_brokers_before_and_after_the_moves_and_the_bytes_to_copy() {
+        let view = view(&[1, 2, 3], &[&[1, 3], &[2, 1]]);
+        let sizes = view.partitions.keys().map(|place| (place.clone(), 10 << 30)).collect();
+        let (snapshot, options) = (Snapshot { view, sizes, offline_dirs: Vec::new() }, options("3"));
+        let mut out = Vec::new();
+        plan(&mut out, &Proposal::new(&snapshot, &options, &[]).unwrap(), &options).unwrap();
+        let expected = "\
+BROKER   RACK   REPLICAS   LEADERS   SIZE
+1        -      2          1         20.0 GiB
+2        -      1 -> 2     1         10.0 GiB -> 20.0 GiB
+3        -      1 -> 0     0         10.0 GiB -> 0.0 KiB
+
+PARTITION   REPLICAS     COPY
+t-0         1,3 -> 1,2   10.0 GiB
+
+The plan copies 1 replica (10.0 GiB), and changes only the preferred leader of 0 partitions.
+At 50.0 MiB/s per broker, that takes at least 3 min.
+";
+        assert_eq!(String::from_utf8(out).unwrap(), expected);
+    }
+
+    #[test]
+    fn a_long_list_is_cut_off() {
+        assert_eq!(list(1..=12), "1, 2, 3, 4, 5, 6, 7, 8, 9, 10 and 2 more");
+    }
+}

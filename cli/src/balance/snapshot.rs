@@ -1,0 +1,137 @@
+//! The whole cluster, complete enough to plan on: every running broker has confirmed the assignments and reported its logs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::MetadataRequest;
+
+use super::view::{self, View};
+use crate::admin::Place;
+use crate::admin::records::{self, LogDir};
+use crate::client::{Client, ClientError, Target};
+
+#[derive(Debug, Default)]
+pub struct Snapshot {
+    pub view: View,
+    /// The size of each partition's largest replica.
+    pub sizes: BTreeMap<Place, u64>,
+    /// Broker and path.
+    pub offline_dirs: Vec<(i32, String)>,
+}
+
+impl Snapshot {
+    pub fn take(client: &mut Client) -> Result<Snapshot, ClientError> {
+        view::retry(client, |client| {
+            let mut snapshot = Snapshot { view: confirmed_view(client)?, ..Snapshot::default() };
+            for broker in snapshot.view.brokers.keys().copied().collect::<Vec<_>>() {
+                snapshot.add_logs(broker, &records::log_dirs(client, broker)?)?;
+            }
+            snapshot.check_visible(client)?;
+            Ok(snapshot)
+        })
+    }
+
+    fn add_logs(&mut self, broker: i32, dirs: &[LogDir]) -> Result<(), ClientError> {
+        // That is how DescribeLogDirs reports missing authorization before version 3.
+        if dirs.is_empty() {
+            return Err(ClientError::Unusable(format!(
+                "Broker {broker} reports no log directories. This command needs the Describe permission on the cluster."
+            )));
+        }
+        let offline = dirs.iter().filter(|dir| dir.error.is_some());
+        self.offline_dirs.extend(offline.map(|dir| (broker, dir.path.clone())));
+        for (place, bytes) in log_sizes(dirs) {
+            // A broker that was down when its replica was removed still has the log.
+            let is_stray = self.view.partitions.get(place).is_some_and(|one| !one.replicas.contains(&broker));
+            if !is_stray {
+                let size = self.sizes.entry(place.clone()).or_default();
+                *size = bytes.max(*size);
+            }
+        }
+        Ok(())
+    }
+
+    /// Metadata silently omits the topics that the user may not describe, but the log directories show them.
+    fn check_visible(&self, client: &mut Client) -> Result<(), ClientError> {
+        let unlisted = self.sizes.keys().filter(|place| !self.view.partitions.contains_key(place));
+        let names = Vec::from_iter(unlisted.map(|place| place.topic.clone()).collect::<BTreeSet<_>>());
+        let metadata = client.describe_topics(Some(&names))?;
+        let denied = ResponseError::TopicAuthorizationFailed.code();
+        match metadata
+            .topics
+            .iter()
+            .find(|topic| topic.error_code == denied)
+            .and_then(|topic| topic.name.as_ref())
+        {
+            Some(name) => Err(ClientError::Unusable(format!(
+                "Not authorized to describe topic {}. This command needs the Describe permission on all topics.",
+                name.0
+            ))),
+            None => Ok(()),
+        }
+    }
+}
+
+/// The size of each log, except the copies that are on their way to another directory.
+pub fn log_sizes(dirs: &[LogDir]) -> impl Iterator<Item = (&Place, u64)> {
+    let logs = dirs.iter().flat_map(|dir| &dir.replicas).filter(|log| !log.future);
+    logs.map(|log| (&log.place, log.size.try_into().unwrap_or(0)))
+}
+
+/// During a reassignment, metadata lists the old and the new replicas. A plan that took those for the assignment would raise
+/// the replication factor. So reassignments are listed before and after, and all brokers must agree on the other partitions.
+fn confirmed_view(client: &mut Client) -> Result<View, ClientError> {
+    let mut view = View::fetch(client, None)?;
+    let mut disputed = BTreeSet::new();
+    for broker in view.brokers.keys().copied().collect::<Vec<_>>() {
+        let all = |_| MetadataRequest::default().with_topics(None).with_allow_auto_topic_creation(false);
+        disputed.extend(merge(&mut view, View::of(&client.call(&Target::Broker(broker), all)?)?));
+    }
+    view.reassignments.extend(view::list_reassignments(client)?);
+    match disputed.iter().find(|place| !view.reassignments.contains_key(place)) {
+        Some(place) => Err(view::unsettled(&format!("the brokers disagree on the replicas of {place}"))),
+        None => Ok(view),
+    }
+}
+
+/// Adds the partitions that only `other` knows, and returns those to which it assigns other replicas.
+fn merge(view: &mut View, other: View) -> Vec<Place> {
+    let mut disputed = Vec::new();
+    for (place, partition) in other.partitions {
+        match view.partitions.get(&place) {
+            Some(known) if known.replicas == partition.replicas => {}
+            Some(_) => disputed.push(place),
+            None => {
+                view.partitions.insert(place, partition);
+            }
+        }
+    }
+    disputed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::view::tests::view;
+    use super::*;
+
+    #[test]
+    fn a_partition_that_any_broker_knows_counts_and_a_stale_assignment_is_disputed() {
+        let mut merged = view(&[1, 2], &[&[1], &[1, 2]]);
+        assert_eq!(merge(&mut merged, view(&[1, 2], &[&[1], &[2], &[1]])), [Place::new("t", 1)]);
+        assert_eq!(merged.partitions.len(), 3);
+    }
+
+    #[test]
+    fn a_stray_log_does_not_count_and_a_broker_without_directories_is_refused() {
+        let dirs = |size| {
+            let log = records::Replica { place: Place::new("t", 0), size, lag: 0, future: false };
+            [LogDir { path: "/data".to_owned(), error: None, replicas: vec![log] }]
+        };
+        let mut snapshot = Snapshot { view: view(&[1, 2, 3], &[&[1, 2]]), ..Snapshot::default() };
+        for (broker, size) in [(1, 70), (2, 50), (3, 900)] {
+            snapshot.add_logs(broker, &dirs(size)).unwrap();
+        }
+        assert_eq!(snapshot.sizes[&Place::new("t", 0)], 70);
+        assert!(snapshot.add_logs(1, &[]).unwrap_err().to_string().contains("Describe permission"));
+    }
+}

@@ -1,0 +1,162 @@
+//! One active move, and what a view of the cluster means for it. Pure.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use super::planner::Move;
+use super::view::View;
+
+/// How long a broker's metadata may lag behind the controller.
+const METADATA_LAG_MAX: Duration = Duration::from_secs(15);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Origin {
+    Planned,
+    /// An earlier run has started it.
+    Resumed,
+    /// Another tool has started it, so it is only waited for.
+    Foreign,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// It cannot start yet.
+    Waiting,
+    Ready,
+    Running,
+    /// Since then the controller has not listed it, although the metadata does not show its result.
+    Unlisted(Instant),
+    Done,
+    /// Its partition was deleted, or was reassigned before the move started.
+    Dropped,
+    /// Someone has cancelled it or given it another target.
+    Superseded,
+}
+
+#[derive(Debug)]
+pub struct Task {
+    pub planned: Move,
+    pub origin: Origin,
+    pub state: State,
+    pub copied_bytes: u64,
+    /// The replicas that the plan assumed.
+    assumed: Vec<i32>,
+}
+
+impl Task {
+    pub fn new(planned: Move, origin: Origin) -> Task {
+        let state = if origin == Origin::Planned { State::Waiting } else { State::Running };
+        Task { assumed: planned.from.clone(), planned, origin, state, copied_bytes: 0 }
+    }
+
+    pub fn is_throttled(&self) -> bool {
+        self.origin != Origin::Foreign && self.planned.copies() > 0
+    }
+
+    pub fn observe(&mut self, view: &View, now: Instant) {
+        let running = view.reassignments.get(&self.planned.place);
+        self.state = match (view.target(&self.planned.place), self.state) {
+            (None, _) => State::Dropped,
+            (Some(target), _) if target == self.planned.to => running.map_or(State::Done, |_| State::Running),
+            (Some(target), State::Waiting | State::Ready) if target != self.assumed => State::Dropped,
+            (_, State::Waiting | State::Ready) if !self.can_start(view) => State::Waiting,
+            (_, State::Waiting | State::Ready) => State::Ready,
+            (_, State::Unlisted(since)) if now - since > METADATA_LAG_MAX => State::Superseded,
+            (_, State::Unlisted(since)) => State::Unlisted(since),
+            _ => State::Unlisted(now),
+        };
+        // A move that replaces one in progress copies from that one's sources.
+        if let (State::Ready, Some(running)) = (self.state, running) {
+            self.planned.from = running.original();
+        }
+    }
+
+    fn can_start(&self, view: &View) -> bool {
+        self.leader(view).is_some() && self.planned.to.iter().all(|broker| view.is_live(*broker))
+    }
+
+    fn leader(&self, view: &View) -> Option<i32> {
+        view.partitions.get(&self.planned.place)?.leader
+    }
+
+    /// What keeps the move from completing, other than the copying.
+    pub fn obstacle(&self, view: &View) -> Option<String> {
+        let Move { place, from, to, .. } = &self.planned;
+        let partition = view.partitions.get(place)?;
+        if let Some(broker) = to.iter().find(|broker| !view.is_live(**broker)) {
+            return Some(format!(
+                "The move of {place} needs broker {broker}, which is not running. Start or decommission it."
+            ));
+        }
+        if partition.leader.is_none() {
+            return Some(format!("Partition {place} is offline, so there is no leader to copy from."));
+        }
+        let lagging = to.iter().find(|broker| from.contains(broker) && !partition.isr.contains(broker))?;
+        Some(format!("The move of {place} waits for its replica on broker {lagging} to rejoin the ISR."))
+    }
+
+    /// The running brokers whose logs show how far the copy is.
+    pub fn measured_brokers(&self, view: &View) -> Vec<i32> {
+        let leader = self.leader(view).filter(|_| self.planned.copies() > 0);
+        self.planned.added().chain(leader).filter(|broker| view.is_live(*broker)).collect()
+    }
+
+    /// `sizes` has the partition's logs by broker.
+    pub fn record_sizes(&mut self, view: &View, sizes: &BTreeMap<i32, u64>) {
+        if let Some(bytes) = self.leader(view).and_then(|leader| sizes.get(&leader)) {
+            self.planned.bytes = *bytes;
+        }
+        let copies = self.planned.added().filter_map(|broker| sizes.get(&broker));
+        self.copied_bytes = copies.map(|bytes| self.planned.bytes.min(*bytes)).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::view::tests::{moving, view};
+    use super::*;
+    use crate::admin::Place;
+
+    const ALL: &[i32] = &[1, 2, 3];
+
+    /// The states of a move from 1,2 to 1,3, with ten seconds between the views.
+    fn states<const N: usize>(origin: Origin, views: [View; N]) -> [State; N] {
+        let planned = Move { place: Place::new("t", 0), from: vec![1, 2], to: vec![1, 3], bytes: 0 };
+        let (mut task, mut now) = (Task::new(planned, origin), Instant::now());
+        views.map(|view| {
+            now += Duration::from_secs(10);
+            task.observe(&view, now);
+            task.state
+        })
+    }
+
+    #[test]
+    fn a_move_waits_for_its_brokers_and_is_done_when_the_metadata_shows_it() {
+        let running = moving(view(ALL, &[&[1, 3, 2]]), 2, 3);
+        let views = [
+            view(&[1, 2], &[&[1, 2]]),
+            view(ALL, &[&[1, 2]]),
+            running,
+            view(ALL, &[&[1, 3, 2]]),
+            view(ALL, &[&[1, 3]]),
+        ];
+        let states = states(Origin::Planned, views);
+        assert!(
+            matches!(states, [State::Waiting, State::Ready, State::Running, State::Unlisted(_), State::Done]),
+            "{states:?}"
+        );
+    }
+
+    #[test]
+    fn a_move_never_starts_on_a_partition_that_has_changed_since_the_plan() {
+        for changed in [view(ALL, &[]), view(ALL, &[&[1, 2, 3]]), moving(view(ALL, &[&[3, 2, 1]]), 1, 3)] {
+            assert_eq!(states(Origin::Planned, [changed]), [State::Dropped]);
+        }
+    }
+
+    #[test]
+    fn a_cancelled_move_is_not_started_again() {
+        let states = states(Origin::Resumed, [(); 3].map(|()| view(ALL, &[&[1, 2]])));
+        assert!(matches!(states, [State::Unlisted(_), State::Unlisted(_), State::Superseded]), "{states:?}");
+    }
+}

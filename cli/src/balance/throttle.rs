@@ -1,0 +1,320 @@
+//! The replication throttle of a run, marked so that any later run can tell it from an operator's and remove only ours.
+//!
+//! - In a topic's lists of throttled replicas, our entries have a leading zero: `07:3` is partition 7 on broker 3.
+//! - Each rate that we set on a broker comes with a marker key, in the same request. The rate's value cannot be the marker,
+//!   nor can an operator's rate be saved and restored, because Kafka 3.2 hides it. So an operator's rate stays in effect.
+//!
+//! [`crate::admin::throttles`] replaces and clears these settings whoever owns them, as Kafka's tool does.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::Write;
+
+use super::planner::Move;
+use super::report::list;
+use super::snapshot::Snapshot;
+use super::view::{self, View};
+use crate::admin::Place;
+use crate::admin::configs::{self, Change, Entry, Resource, Source};
+use crate::admin::throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS};
+use crate::client::{Client, ClientError};
+use crate::failure::Failure;
+
+/// Each rate's key, and its marker.
+const RATES: [(&str, &str); 2] =
+    [(LEADER_RATE, "thalweg.rebalance.leader.rate"), (FOLLOWER_RATE, "thalweg.rebalance.follower.rate")];
+
+const TOPICS_PER_REQUEST: usize = 200;
+
+pub struct Throttle {
+    /// Bytes per second.
+    rate: u64,
+    /// The topics whose lists may have our entries.
+    topics: BTreeSet<String>,
+    /// The brokers that may have our rates.
+    brokers: BTreeSet<i32>,
+    /// The brokers whose rates this run has set.
+    updated: BTreeSet<i32>,
+    inherited_moves: Vec<Place>,
+}
+
+impl Throttle {
+    /// Finds what earlier runs have left.
+    pub fn find(client: &mut Client, snapshot: &Snapshot, rate: u64) -> Result<Throttle, ClientError> {
+        let view = &snapshot.view;
+        let mut brokers = BTreeSet::new();
+        for broker in view.brokers.keys() {
+            let settings = view::retry(client, |client| broker_settings(client, *broker))?;
+            brokers.extend(RATES.iter().any(|(_, marker)| settings.contains(*marker)).then_some(broker));
+        }
+        let lists = read_lists(client, view.partitions.keys())?;
+        let topics =
+            lists.iter().filter(|(_, lists)| lists.has_own()).map(|(topic, _)| topic.clone()).collect();
+        let is_own =
+            |place: &&Place| lists.get(&place.topic).is_some_and(|one| one.owns(place, !brokers.is_empty()));
+        let inherited_moves = view.reassignments.keys().filter(is_own).cloned().collect();
+        Ok(Throttle { rate, topics, brokers, updated: BTreeSet::new(), inherited_moves })
+    }
+
+    pub fn is_set(&self) -> bool {
+        !self.topics.is_empty() || !self.brokers.is_empty()
+    }
+
+    /// The reassignments of earlier runs that were in progress when this one started.
+    pub fn inherited_moves(&self) -> &[Place] {
+        &self.inherited_moves
+    }
+
+    /// Sets the rates of the running brokers that lack them. Returns those that keep an operator's rate.
+    pub fn set_rates(&mut self, client: &mut Client, view: &View) -> Result<Vec<i32>, ClientError> {
+        let mut kept = Vec::new();
+        for broker in view.brokers.keys().copied() {
+            if self.updated.contains(&broker) {
+                continue;
+            }
+            let changes = setting_rates(&broker_settings(client, broker)?, self.rate);
+            self.brokers.insert(broker);
+            alter(client, &Resource::Broker(Some(broker)), &changes)?;
+            self.updated.insert(broker);
+            kept.extend((changes.len() < 2 * RATES.len()).then_some(broker));
+        }
+        Ok(kept)
+    }
+
+    /// Makes `moves` the only ones of ours that a topic throttles. A finished move must go at once, because brokers count
+    /// the traffic of listed replicas against the rate even while they are in sync.
+    pub fn set_moves(
+        &mut self,
+        client: &mut Client,
+        topic: &str,
+        moves: &[&Move],
+    ) -> Result<(), ClientError> {
+        let resource = Resource::Topic(topic.to_owned());
+        let Some(entries) = view::existing(configs::describe(client, &resource, false))? else {
+            return Ok(());
+        };
+        self.topics.insert(topic.to_owned());
+        view::existing(alter(client, &resource, &Lists::of(&entries).throttling(moves)))?;
+        if moves.is_empty() {
+            self.topics.remove(topic);
+        }
+        Ok(())
+    }
+
+    /// Removes our throttle, unless moves still need it.
+    pub fn release(&mut self, client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
+        if !self.is_set() {
+            return Ok(());
+        }
+        let failed =
+            |error| Failure::message(format!("The throttle is still set. {error} Run the command again."));
+        let borrowers = view::retry(client, |client| self.remove(client)).map_err(failed)?;
+        writeln!(out, "The throttle is removed.")?;
+        if !borrowers.is_empty() {
+            let brokers = list(&borrowers);
+            writeln!(
+                out,
+                "Broker {brokers}: the rate stays for another tool's reassignment, whose --verify removes it."
+            )?;
+        }
+        if !self.brokers.is_empty() {
+            let brokers = list(&self.brokers);
+            writeln!(
+                out,
+                "Broker {brokers}: not running, so the rate stays, unused. Once it runs, rebalance --cancel removes it."
+            )?;
+        }
+        Ok(())
+    }
+
+    /// Returns the brokers whose rate is left to another tool's throttled reassignment.
+    fn remove(&mut self, client: &mut Client) -> Result<BTreeSet<i32>, ClientError> {
+        let view = View::fetch(client, Some(BTreeSet::new()))?;
+        let borrowers = borrowers(&view, &read_lists(client, view.reassignments.keys())?)?;
+        for topic in self.topics.clone() {
+            self.set_moves(client, &topic, &[])?;
+        }
+        for broker in view.brokers.keys() {
+            let changes = removing_rates(&broker_settings(client, *broker)?, borrowers.contains(broker));
+            alter(client, &Resource::Broker(Some(*broker)), &changes)?;
+            self.brokers.remove(broker);
+        }
+        Ok(borrowers)
+    }
+}
+
+/// The brokers of the throttled reassignments in progress. Fails if one of those is ours.
+fn borrowers(view: &View, lists: &BTreeMap<String, Lists>) -> Result<BTreeSet<i32>, ClientError> {
+    let mut brokers = BTreeSet::new();
+    for (place, reassignment) in &view.reassignments {
+        let Some(lists) = lists.get(&place.topic) else { continue };
+        if lists.owns(place, false) {
+            return Err(ClientError::Unusable(format!("The move of {place} is still in progress.")));
+        }
+        if lists.entries().any(|entry| entry == "*" || entry.starts_with(&format!("{}:", place.partition))) {
+            brokers.extend(&reassignment.replicas);
+        }
+    }
+    Ok(brokers)
+}
+
+fn alter(client: &mut Client, resource: &Resource, changes: &[Change]) -> Result<(), ClientError> {
+    if changes.is_empty() { Ok(()) } else { configs::alter(client, resource, changes) }
+}
+
+/// The keys that are set dynamically for this very broker.
+fn broker_settings(client: &mut Client, broker: i32) -> Result<BTreeSet<String>, ClientError> {
+    let entries = configs::describe(client, &Resource::Broker(Some(broker)), false)?.into_iter();
+    Ok(entries.filter(|entry| entry.source == Source::DYNAMIC_BROKER).map(|entry| entry.name).collect())
+}
+
+fn setting_rates(settings: &BTreeSet<String>, rate: u64) -> Vec<Change> {
+    let own =
+        RATES.into_iter().filter(|(key, marker)| settings.contains(*marker) || !settings.contains(*key));
+    own.flat_map(<[&str; 2]>::from).map(|key| Change::Set(key.to_owned(), rate.to_string())).collect()
+}
+
+fn removing_rates(settings: &BTreeSet<String>, markers_only: bool) -> Vec<Change> {
+    let own = RATES.into_iter().filter(|(_, marker)| settings.contains(*marker));
+    let keys = own.flat_map(|(key, marker)| (!markers_only).then_some(key).into_iter().chain([marker]));
+    keys.map(|key| Change::Delete(key.to_owned())).collect()
+}
+
+/// The lists of the topics of these partitions, except for deleted topics.
+fn read_lists<'a>(
+    client: &mut Client,
+    places: impl Iterator<Item = &'a Place>,
+) -> Result<BTreeMap<String, Lists>, ClientError> {
+    let topics = Vec::from_iter(places.map(|place| place.topic.as_str()).collect::<BTreeSet<_>>());
+    let mut lists = BTreeMap::new();
+    let mut batches: Vec<&[&str]> = topics.chunks(TOPICS_PER_REQUEST).collect();
+    while let Some(batch) = batches.pop() {
+        let resources: Vec<Resource> =
+            batch.iter().map(|topic| Resource::Topic((*topic).to_owned())).collect();
+        match view::existing(configs::describe_all(client, &resources, false))? {
+            Some(all) => {
+                lists.extend(batch.iter().zip(all).map(|(topic, one)| ((*topic).to_owned(), Lists::of(&one))))
+            }
+            None if batch.len() > 1 => batches.extend(batch.chunks(batch.len() / 2)),
+            None => {}
+        }
+    }
+    Ok(lists)
+}
+
+/// A topic's throttled replicas: each list is `*`, or `PARTITION:BROKER` entries.
+struct Lists {
+    leaders: Vec<String>,
+    followers: Vec<String>,
+}
+
+impl Lists {
+    fn of(entries: &[Entry]) -> Lists {
+        let value =
+            |key| entries.iter().find(|entry| entry.name == key).and_then(|entry| entry.value.as_deref());
+        Lists::parse(value(LEADER_REPLICAS).unwrap_or_default(), value(FOLLOWER_REPLICAS).unwrap_or_default())
+    }
+
+    fn parse(leaders: &str, followers: &str) -> Lists {
+        let split = |list: &str| {
+            list.split(',').map(str::trim).filter(|one| !one.is_empty()).map(str::to_owned).collect()
+        };
+        Lists { leaders: split(leaders), followers: split(followers) }
+    }
+
+    fn entries(&self) -> impl Iterator<Item = &String> {
+        self.leaders.iter().chain(&self.followers)
+    }
+
+    fn has_own(&self) -> bool {
+        self.entries().any(|entry| is_own(entry))
+    }
+
+    /// Whether a partition's reassignment is ours. Two wildcards leave no room for a mark: then `presumed` decides.
+    fn owns(&self, place: &Place, presumed: bool) -> bool {
+        let prefix = format!("0{}:", place.partition);
+        self.entries().any(|entry| entry.starts_with(&prefix))
+            || (presumed && self.leaders == ["*"] && self.followers == ["*"])
+    }
+
+    /// The changes that replace our entries with those of `moves`. Any old replica can become the leader.
+    fn throttling(&self, moves: &[&Move]) -> Vec<Change> {
+        let entry = |one: &Move, broker: i32| format!("0{}:{broker}", one.place.partition);
+        let leaders = moves.iter().flat_map(|one| one.from.iter().map(|broker| entry(one, *broker)));
+        let followers = moves.iter().flat_map(|one| one.added().map(|broker| entry(one, broker)));
+        let changes = [
+            replacing(LEADER_REPLICAS, &self.leaders, leaders),
+            replacing(FOLLOWER_REPLICAS, &self.followers, followers),
+        ];
+        changes.into_iter().flatten().collect()
+    }
+}
+
+fn is_own(entry: &str) -> bool {
+    entry.starts_with('0') && !entry.starts_with("0:")
+}
+
+/// It writes even if nothing seems to change, since the list may have been read from a broker that lags.
+fn replacing(key: &str, list: &[String], own: impl Iterator<Item = String>) -> Option<Change> {
+    if list == ["*"] {
+        return None;
+    }
+    let entries: Vec<String> = list.iter().filter(|entry| !is_own(entry)).cloned().chain(own).collect();
+    Some(if entries.is_empty() {
+        Change::Delete(key.to_owned())
+    } else {
+        Change::Set(key.to_owned(), entries.join(","))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::view::tests::{moving, view};
+    use super::*;
+
+    fn set(key: &str, value: &str) -> Change {
+        Change::Set(key.to_owned(), value.to_owned())
+    }
+
+    fn delete(key: &str) -> Change {
+        Change::Delete(key.to_owned())
+    }
+
+    #[test]
+    fn an_operators_entries_survive_ours() {
+        let planned = Move { place: Place::new("t", 0), from: vec![1, 2], to: vec![3, 2], bytes: 0 };
+        let changes = Lists::parse("0:1, 10:2,07:1", "").throttling(&[&planned]);
+        assert_eq!(changes, [set(LEADER_REPLICAS, "0:1,10:2,00:1,00:2"), set(FOLLOWER_REPLICAS, "00:3")]);
+        let changes = Lists::parse("0:1,10:2,00:1,00:2", "00:3").throttling(&[]);
+        assert_eq!(changes, [set(LEADER_REPLICAS, "0:1,10:2"), delete(FOLLOWER_REPLICAS)]);
+        assert_eq!(Lists::parse("*", "").throttling(&[&planned]), [set(FOLLOWER_REPLICAS, "00:3")]);
+    }
+
+    #[test]
+    fn only_a_marked_reassignment_is_ours() {
+        let owns = |leaders, followers, presumed| {
+            Lists::parse(leaders, followers).owns(&Place::new("t", 1), presumed)
+        };
+        assert!(owns("*", "01:3", false) && owns("*", "*", true));
+        assert!(!owns("1:2", "1:3,011:3", true) && !owns("*", "*", false) && !owns("", "", true));
+    }
+
+    #[test]
+    fn an_operators_rate_is_neither_overwritten_nor_removed() {
+        let (_, marker) = RATES[1];
+        let mut settings = BTreeSet::from([LEADER_RATE.to_owned()]);
+        assert_eq!(setting_rates(&settings, 5), [set(FOLLOWER_RATE, "5"), set(marker, "5")]);
+        settings.extend([FOLLOWER_RATE.to_owned(), marker.to_owned()]);
+        assert_eq!(setting_rates(&settings, 9), [set(FOLLOWER_RATE, "9"), set(marker, "9")]);
+        assert_eq!(removing_rates(&settings, false), [delete(FOLLOWER_RATE), delete(marker)]);
+        assert_eq!(removing_rates(&settings, true), [delete(marker)]);
+    }
+
+    #[test]
+    fn rates_stay_for_a_throttled_reassignment_in_progress() {
+        let view = moving(view(&[1, 2, 3], &[&[2, 1]]), 1, 2);
+        let needing = |followers| borrowers(&view, &[("t".to_owned(), Lists::parse("", followers))].into());
+        assert_eq!(needing("0:2").unwrap(), BTreeSet::from([1, 2]));
+        assert_eq!(needing("5:2").unwrap(), BTreeSet::new());
+        assert!(needing("00:2").is_err());
+    }
+}

@@ -1,0 +1,137 @@
+//! The brokers, assignments and reassignments at one moment, and how to get them from a cluster that is changing.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::MetadataResponse;
+
+use crate::admin::Place;
+use crate::admin::reassignments::{self, Reassignment};
+use crate::admin::topics::{self, Partition};
+use crate::client::{Client, ClientError};
+
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Default)]
+pub struct View {
+    /// The running brokers, with their racks.
+    pub brokers: BTreeMap<i32, Option<String>>,
+    pub partitions: BTreeMap<Place, Partition>,
+    pub reassignments: BTreeMap<Place, Reassignment>,
+}
+
+impl View {
+    /// The view of these topics, or of all, from any broker. Its metadata may lag behind the controller's reassignments.
+    pub fn fetch(client: &mut Client, topics: Option<BTreeSet<&str>>) -> Result<View, ClientError> {
+        let reassignments = list_reassignments(client)?;
+        let names = topics.map(|topics| topics.into_iter().map(str::to_owned).collect::<Vec<_>>());
+        Ok(View { reassignments, ..View::of(&client.describe_topics(names.as_deref())?)? })
+    }
+
+    /// Without reassignments, and without the topics that do not exist.
+    pub fn of(metadata: &MetadataResponse) -> Result<View, ClientError> {
+        if metadata.brokers.is_empty() {
+            return Err(unsettled("a broker has not received the cluster's metadata yet"));
+        }
+        let mut view = View::default();
+        for broker in &metadata.brokers {
+            let rack = broker.rack.as_deref().filter(|rack| !rack.is_empty());
+            view.brokers.insert(broker.node_id.0, rack.map(str::to_owned));
+        }
+        for topic in metadata.topics.iter().filter_map(|topic| existing(topics::described(topic)).transpose())
+        {
+            let topic = topic?;
+            let partitions = topic.partitions.into_iter();
+            view.partitions.extend(partitions.map(|one| (Place::new(&topic.name, one.index), one)));
+        }
+        Ok(view)
+    }
+
+    pub fn is_live(&self, broker: i32) -> bool {
+        self.brokers.contains_key(&broker)
+    }
+
+    /// The replicas that a partition has, or will have after its reassignment.
+    pub fn target(&self, place: &Place) -> Option<Vec<i32>> {
+        let current = &self.partitions.get(place)?.replicas;
+        Some(self.reassignments.get(place).map_or_else(|| current.clone(), Reassignment::target))
+    }
+}
+
+/// A standalone broker has none, and does not know the request.
+pub fn list_reassignments(client: &mut Client) -> Result<BTreeMap<Place, Reassignment>, ClientError> {
+    match reassignments::list(client) {
+        Err(ClientError::Unsupported { .. }) => Ok(BTreeMap::new()),
+        listed => listed,
+    }
+}
+
+/// `None` if the topic has been deleted.
+pub fn existing<T>(outcome: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    match outcome {
+        Err(ClientError::Refused(error)) if error.is_topic_unknown() => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
+/// A transient error: the cluster is in the middle of a change.
+pub fn unsettled(what: &str) -> ClientError {
+    ClientError::TimedOut(format!("The cluster is not ready: {what}."))
+}
+
+/// Whether a broker restart or a controller failover explains the error. The client itself retries only some of those.
+pub fn is_transient(error: &ClientError) -> bool {
+    match error {
+        ClientError::TimedOut(_) => true,
+        ClientError::Refused(error) if error.code == ResponseError::RequestTimedOut => true,
+        error => error.is_retriable(),
+    }
+}
+
+/// Repeats an attempt after transient errors, for `default.api.timeout.ms`.
+pub fn retry<T>(
+    client: &mut Client,
+    mut attempt: impl FnMut(&mut Client) -> Result<T, ClientError>,
+) -> Result<T, ClientError> {
+    let deadline = Instant::now() + client.settings().api_timeout;
+    loop {
+        match attempt(client) {
+            Err(error) if is_transient(&error) && Instant::now() < deadline => sleep(POLL_INTERVAL),
+            outcome => return outcome,
+        }
+    }
+}
+
+#[cfg(test)]
+pub mod tests {
+    use super::*;
+
+    /// Brokers without racks, and the partitions of topic `t`, all in sync and led by their first live replica.
+    pub fn view(live: &[i32], assignment: &[&[i32]]) -> View {
+        let partition = |(index, replicas): (i32, &&[i32])| {
+            let isr: Vec<i32> = replicas.iter().copied().filter(|id| live.contains(id)).collect();
+            let leader = isr.first().copied();
+            (Place::new("t", index), Partition { index, leader, replicas: replicas.to_vec(), isr })
+        };
+        View {
+            brokers: live.iter().map(|id| (*id, None)).collect(),
+            partitions: (0..).zip(assignment).map(partition).collect(),
+            reassignments: BTreeMap::new(),
+        }
+    }
+
+    /// Marks partition 0, whose replicas include both brokers, as moving from one to the other.
+    pub fn moving(mut view: View, from: i32, to: i32) -> View {
+        let place = Place::new("t", 0);
+        let replicas = view.partitions[&place].replicas.clone();
+        view.reassignments.insert(place, Reassignment { replicas, adding: vec![to], removing: vec![from] });
+        view
+    }
+
+    #[test]
+    fn the_empty_metadata_of_a_starting_broker_is_not_an_empty_cluster() {
+        assert!(is_transient(&View::of(&MetadataResponse::default()).unwrap_err()));
+    }
+}
