@@ -213,7 +213,7 @@ pub fn version() -> String {
 
 fn overview() -> String {
     let mut text =
-        "USAGE: thalweg TOOL [OPTION...]\n\nTools (each is also available as scripts/kafka-TOOL.sh):\n"
+        "USAGE: thalweg TOOL [OPTION...]\n\nTools (Kafka's are also available as scripts/kafka-TOOL.sh):\n"
             .to_owned();
     for tool in TOOLS {
         text.push_str(&format!("  {:<22} {}\n", tool.name, tool.summary));
