@@ -84,8 +84,8 @@ document.addEventListener("DOMContentLoaded", () => {
   const size = (v) => {
     const m = /^([\d.]+)\s*([a-zA-Z]*)(\/s)?$/.exec(v);
     if (!m) return NaN;
-    const unit = { "": 1, b: 1, k: 1e3, kb: 1e3, m: 1e6, mb: 1e6, g: 1e9, gb: 1e9, kib: 1024, mib: 1048576, gib: 1073741824, ms: 1e-3, s: 1, us: 1e-6 };
-    return m[1] * (unit[m[2].toLowerCase()] ?? NaN);
+    const unit = { "": 1, b: 1, k: 1e3, kb: 1e3, m: 1e6, mb: 1e6, g: 1e9, gb: 1e9, kib: 1024, mib: 1048576, gib: 1073741824, t: 1e12, tb: 1e12, tib: 2 ** 40, ms: 1e-3, s: 1, us: 1e-6, min: 60, h: 3600, d: 86400 };
+    return m[1] * (unit[m[2] === "m" ? "min" : m[2].toLowerCase()] ?? NaN);
   };
   // What has no size stays in the scenario's order.
   const ordered = (values) => [...new Set(values)].sort((a, b) => size(a) - size(b) || 0);

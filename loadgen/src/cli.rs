@@ -72,7 +72,7 @@ pub struct RunOptions {
     /// Delete the topics afterwards
     #[arg(long)]
     pub delete_topics: bool,
-    /// Topic configuration for --create-topics; may be repeated
+    /// Topic configuration for --create-topics; sizes and times take units; may be repeated
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub topic_config: Vec<(String, String)>,
     /// Replication factor of created topics; 0 is the broker's default
@@ -236,8 +236,8 @@ fn cpu_list(text: &str) -> Result<CpuList, String> {
 }
 
 fn key_value(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, for example segment.bytes=1048576")?;
-    Ok((key.to_string(), value.to_string()))
+    let (key, value) = text.split_once('=').ok_or("expected KEY=VALUE, for example segment.bytes=1MiB")?;
+    Ok((key.to_string(), units::setting(key, value)?))
 }
 
 impl RunOptions {

@@ -12,8 +12,8 @@ use thalweg_security::client::Stream;
 use crate::access::{Access, REPLY_TIMEOUT};
 use crate::observer::Interrupts;
 use crate::producer::Transactional;
-use crate::wire::request::{self, NewTopic, OffsetSpec};
-use crate::wire::response::{self, Broker, Metadata};
+use crate::wire::request::{self, NewTopic, OffsetSpec, Resource};
+use crate::wire::response::{self, Broker, Described, Metadata};
 use crate::wire::{self, Api, WireError, error};
 
 /// The first transactional producer of a cluster has it make a topic of 50 partitions.
@@ -370,6 +370,20 @@ impl<'a> Cluster<'a> {
             }
         }
         Ok(())
+    }
+
+    /// The settings of a topic, or of the broker with this id, which must be the bootstrap broker.
+    pub fn describe_configs(
+        &mut self,
+        resource: Resource,
+        name: &str,
+    ) -> Result<Vec<Described>, ClusterError> {
+        let address = self.any_broker()?;
+        let encode = |correlation| request::describe_configs(correlation, resource, name);
+        match self.call(address, wire::DESCRIBE_CONFIGS, encode, response::describe_configs)? {
+            (error::NONE, settings) => Ok(settings),
+            (code, _) => Err(refused(format!("DescribeConfigs of {name}"), code, "")),
+        }
     }
 
     fn controller(&mut self) -> Result<SocketAddr, ClusterError> {

@@ -34,6 +34,8 @@ pub struct Point {
     pub command: Vec<String>,
     /// What a sweep says of the broker it started.
     pub server: Value,
+    /// Settings of its sweep that the broker does not know or ignores.
+    pub setting_warnings: Vec<String>,
     /// What the searches for the highest rate found, one for each repeat.
     pub searches: Vec<Value>,
     /// Its number in the sweep that it is from.
@@ -71,7 +73,9 @@ impl Point {
 
     /// What its measurements warn of, one after the other.
     pub fn warnings(&self) -> impl Iterator<Item = &str> {
-        self.repeats.iter().filter_map(|r| r["warnings"].as_array()).flatten().filter_map(Value::as_str)
+        let measured =
+            self.repeats.iter().filter_map(|r| r["warnings"].as_array()).flatten().filter_map(Value::as_str);
+        self.setting_warnings.iter().map(String::as_str).chain(measured)
     }
 
     /// The histograms of all repeats added up; `None` if there are none.
@@ -244,6 +248,7 @@ fn read(file: &Path) -> Result<Point, String> {
         commit: text(&document["commit"]),
         command: document["command"].as_array().into_iter().flatten().map(text).collect(),
         server: document["sweep"]["server"].clone(),
+        setting_warnings: document["sweep"]["warnings"].as_array().into_iter().flatten().map(text).collect(),
         searches: document["search"].is_object().then(|| document["search"].clone()).into_iter().collect(),
         sweep_point,
         repeats: document["repeats"].as_array().cloned().unwrap_or_default(),

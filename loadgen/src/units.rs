@@ -24,7 +24,9 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "KiB" | "Ki" => 1024.0,
         "MiB" | "Mi" => 1048576.0,
         "GiB" | "Gi" => 1073741824.0,
-        _ => return Err(format!("unknown size unit `{unit}`; use B, KB, MB, GB, KiB, MiB or GiB")),
+        "T" | "TB" => 1e12,
+        "TiB" | "Ti" => 1099511627776.0,
+        _ => return Err(format!("unknown size unit `{unit}`; use B, KB, MB, GB, TB, KiB, MiB, GiB or TiB")),
     };
     Ok((value * factor).round() as u64)
 }
@@ -39,11 +41,44 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         "s" => 1.0,
         "m" | "min" => 60.0,
         "h" => 3600.0,
+        "d" => 86400.0,
         "" if value == 0.0 => 0.0,
         "" => return Err(format!("`{text}` has no unit; write a duration such as 30s or 5ms")),
-        _ => return Err(format!("unknown time unit `{unit}`; use us, ms, s, m or h, as in 30s")),
+        _ => return Err(format!("unknown time unit `{unit}`; use us, ms, s, m, h or d, as in 30s")),
     };
     Duration::try_from_secs_f64(value * seconds).map_err(|e| format!("`{text}`: {e}"))
+}
+
+/// The value of a broker or topic setting as the plain number that brokers take, if the setting's name says that it
+/// is a size or a time and the value has a unit. Any other value is returned unchanged, for the broker to validate.
+pub fn setting(key: &str, value: &str) -> Result<String, String> {
+    let has_unit = value.starts_with(|c: char| c.is_ascii_digit()) && value.ends_with(char::is_alphabetic);
+    let is_size = key.split('.').any(|word| word == "bytes")
+        || [".buffer.size", ".receive.size", ".throttled.rate"].iter().any(|end| key.ends_with(end));
+    let number = match (has_unit, time_unit(key)) {
+        (true, Some(unit)) => duration(value).and_then(|time| whole(time, unit)),
+        (true, None) if is_size => bytes(value.strip_suffix("/s").filter(|_| is_rate(key)).unwrap_or(value)),
+        _ => return Ok(value.to_string()),
+    };
+    number.map(|number| number.to_string()).map_err(|e| format!("{key}={value}: {e}"))
+}
+
+fn is_rate(key: &str) -> bool {
+    key.ends_with(".per.second") || key.ends_with(".rate")
+}
+
+/// The name and the microseconds of the unit that a setting's name ends in.
+fn time_unit(key: &str) -> Option<(&'static str, u128)> {
+    let units =
+        [("us", 1), ("ms", 1000), ("seconds", 1_000_000), ("minutes", 60_000_000), ("hours", 3_600_000_000)];
+    let (_, last) = key.rsplit_once('.')?;
+    units.into_iter().find(|(name, _)| *name == last)
+}
+
+fn whole(time: Duration, (name, unit_us): (&str, u128)) -> Result<u64, String> {
+    let us = (time.as_nanos() + 500) / 1000;
+    let count = u64::try_from(us / unit_us).ok().filter(|_| us.is_multiple_of(unit_us));
+    count.ok_or_else(|| format!("this setting takes a whole number of {name}"))
 }
 
 /// How fast producers send, over all of them together.
@@ -125,6 +160,51 @@ mod tests {
         assert_eq!(rate("100_000/s"), Ok(Rate::Records(1e5)));
         assert_eq!(rate("2k/s"), Ok(Rate::Records(2e3)));
         assert_eq!(cpus("0,2-3"), Ok(vec![0, 2, 3]));
+    }
+
+    #[test]
+    fn settings_of_sizes_and_times_take_units() {
+        for (key, value, plain) in [
+            ("segment.bytes", "1MiB", "1048576"),
+            ("retention.bytes", "2TB", "2000000000000"),
+            ("log.cleaner.dedupe.buffer.size", "64KB", "64000"),
+            ("cold.read.bytes.per.second", "10MB/s", "10000000"),
+            ("retention.ms", "7d", "604800000"),
+            ("flush.ms", "1.1s", "1100"),
+            ("segment.ms", "5m", "300000"),
+            ("idle.poll.us", "1ms", "1000"),
+            ("log.retention.hours", "2d", "48"),
+        ] {
+            assert_eq!(setting(key, value).as_deref(), Ok(plain), "{key}");
+        }
+    }
+
+    #[test]
+    fn other_values_of_settings_stay_as_they_are() {
+        for (key, value) in [
+            ("retention.bytes", "-1"),
+            ("flush.ms", "9223372036854775807"),
+            ("segment.ms", "1000"),
+            ("cache.bytes", "auto"),
+            ("broker.rack", "1k"),
+            ("group.max.size", "1k"),
+            ("message.format.version", "3.0-IV1"),
+            ("segment.bytes", ""),
+        ] {
+            assert_eq!(setting(key, value).as_deref(), Ok(value), "{key}");
+        }
+    }
+
+    #[test]
+    fn a_setting_with_the_wrong_unit_is_refused() {
+        for (key, value, fix) in [
+            ("segment.bytes", "5s", "MiB"),
+            ("segment.bytes", "1MB/s", "MiB"),
+            ("retention.ms", "1MiB", "30s"),
+            ("flush.ms", "500us", "whole number of ms"),
+        ] {
+            assert!(setting(key, value).is_err_and(|e| e.contains(key) && e.contains(fix)), "{key}={value}");
+        }
     }
 
     #[test]

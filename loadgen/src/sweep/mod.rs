@@ -1,13 +1,15 @@
 //! `sweep`: a matrix of measurements, each a `run` of its own, repeated and interleaved.
 //!
 //! [`scenario`] says which points there are, [`order`] when each is measured, [`server`] starts the
-//! broker that they need, [`measure`] makes one measurement, [`search`] looks for the highest rate,
+//! broker that they need, `preflight` checks their settings, [`measure`] makes one measurement, [`search`] looks for the highest rate,
 //! [`store`] keeps the results.
 
 mod bar;
 pub mod measure;
 pub mod options;
 pub mod order;
+mod preflight;
+mod review;
 pub mod scenario;
 pub mod search;
 pub mod server;
@@ -26,9 +28,10 @@ use crate::run::RunError;
 use bar::{Bar, minutes};
 use measure::{Measurement, Outcome};
 use options::SweepOptions;
+use preflight::Reviewed;
 use scenario::{Point, SHIPPED, Scenario};
 use search::Search;
-use server::{Launch, Server};
+use server::{Launch, RESERVED_SETTINGS, Server};
 use store::Store;
 
 /// Beyond warm-up and window: connecting, topics, draining.
@@ -70,6 +73,18 @@ type Due = (u32, usize);
 /// The broker at work: started here, or given.
 struct Broker {
     own: Option<(BTreeMap<String, String>, Server)>,
+}
+
+fn check_server_settings(point: &Point) -> Result<(), String> {
+    for (key, value) in point.server_settings() {
+        if RESERVED_SETTINGS.contains(&key.as_str()) {
+            return Err(format!(
+                "server.{key} has no effect, because a sweep sets it at each start: remove it (--data sets the directory)"
+            ));
+        }
+        crate::units::setting(&key, &value)?;
+    }
+    Ok(())
 }
 
 impl<'a> Sweep<'a> {
@@ -117,6 +132,7 @@ impl<'a> Sweep<'a> {
         use clap::Parser;
         for point in &self.points {
             self.check_topic_config(point)?;
+            check_server_settings(point)?;
             let mut line =
                 vec!["thalweg-loadgen".to_string(), "run".into(), "--bootstrap-server".into(), "x:1".into()];
             line.extend(self.run_options(point));
@@ -220,14 +236,22 @@ impl<'a> Sweep<'a> {
             .map_err(RunError::Options)?;
         let due: Vec<Due> = all.iter().copied().filter(|d| !store.has(&self.points[d.1], d.0)).collect();
         report::print(&self.plan(&all, &due))?;
-        let mut bar = Bar::new(self.seconds_of(&due), due.len());
         let (mut failures, mut broker) = (Vec::new(), Broker { own: None });
+        let reviewed = match self.review_settings(&mut broker, &due) {
+            Ok(reviewed) => reviewed,
+            Err(refusal) => {
+                store.discard_if_empty();
+                return Err(RunError::Options(refusal));
+            }
+        };
+        reviewed.warnings().iter().for_each(|warning| tell!("warning: {warning}"));
+        let mut bar = Bar::new(self.seconds_of(&due), due.len());
         let mut interrupted = false;
         for (done, one) in due.iter().enumerate() {
             let point = &self.points[one.1];
             let left = [self.seconds_of(&due[done..]), self.seconds_of(&due[done + 1..])];
             bar.begin(done, left, &format!("{} (repeat {})", point.name(), one.0));
-            match self.one(&store, &mut broker, *one, interrupts, &bar)? {
+            match self.one(&store, &reviewed, &mut broker, *one, interrupts, &bar)? {
                 None => {}
                 Some(Outcome::Failed(why)) => {
                     bar.say(&format!("{}, repeat {}: {why}", point.name(), one.0));
@@ -280,6 +304,7 @@ impl<'a> Sweep<'a> {
     fn one(
         &self,
         store: &Store,
+        reviewed: &Reviewed,
         broker: &mut Broker,
         (repeat, index): Due,
         interrupts: &Interrupts,
@@ -298,6 +323,7 @@ impl<'a> Sweep<'a> {
         };
         let Outcome::Measured(mut document) = outcome else { return Ok(Some(outcome)) };
         document["sweep"] = self.about(point, repeat, broker);
+        document["sweep"]["warnings"] = json!(self.warnings_of(point, reviewed));
         store.put(point, repeat, &document).map_err(RunError::Options)?;
         Ok(None)
     }
@@ -337,10 +363,8 @@ impl<'a> Sweep<'a> {
         interrupts: &Interrupts,
         bar: &Bar,
     ) -> Result<Outcome, RunError> {
-        let (bootstrap, pid) = match &broker.own {
-            Some((_, server)) => (server.bootstrap.clone(), Some(server.pid())),
-            None => (self.options.bootstrap_server.clone().unwrap_or_default(), self.options.server_pid),
-        };
+        let bootstrap = self.bootstrap(broker);
+        let pid = broker.own.as_ref().map(|(_, server)| server.pid()).or(self.options.server_pid);
         // A topic that an interrupted run may have left is not met again.
         let topic = format!("sweep-{}-{repeat}-{:x}", point.id, crate::clock::Clock::start().unix_us(0));
         let mut options = vec!["--bootstrap-server".to_string(), bootstrap, "--topic".into(), topic];
@@ -353,6 +377,11 @@ impl<'a> Sweep<'a> {
         let log = self.out.join("sweep.log");
         let one = Measurement { options, json: self.out.join("running.json"), log: &log };
         Ok(one.run(interrupts, || bar.tick())?)
+    }
+
+    fn bootstrap(&self, broker: &Broker) -> String {
+        let own = broker.own.as_ref().map(|(_, server)| server.bootstrap.clone());
+        own.or_else(|| self.options.bootstrap_server.clone()).unwrap_or_default()
     }
 
     fn prepare_broker(&self, broker: &mut Broker, point: &Point) -> Result<(), String> {

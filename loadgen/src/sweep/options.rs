@@ -80,9 +80,12 @@ pub struct SweepOptions {
     pub in_flight: Option<String>,
     #[arg(long, value_name = "LIST")]
     pub rate: Option<String>,
-    /// Any other option of run, topic.KEY or server.KEY, with its values; may be repeated
+    /// Any other option of run, topic.KEY or server.KEY, with its values; sizes and times take units; may be repeated
     #[arg(long, value_name = "NAME=LIST")]
     pub set: Vec<String>,
+    /// Only warn if the broker does not know a server.KEY, such as the setting of a plug-in
+    #[arg(long, requires = "server_bin")]
+    pub allow_unknown_settings: bool,
     /// Parameters to remove from the scenario, for a broker that does not support them: durability,shards
     #[arg(long, value_name = "NAME,NAME", value_delimiter = ',')]
     pub without: Vec<String>,
@@ -135,6 +138,11 @@ fn pair(text: &str) -> Result<(&str, &str), String> {
     text.split_once('=').ok_or_else(|| format!("`{text}`: expected NAME=VALUE"))
 }
 
+fn plain_settings(pairs: &[String]) -> Result<BTreeMap<String, String>, String> {
+    let plain = |(key, value): (&str, &str)| Ok((key.to_string(), units::setting(key, value)?));
+    pairs.iter().map(|text| pair(text).and_then(plain)).collect()
+}
+
 impl SweepOptions {
     pub fn out(&self) -> &Path {
         self.out.as_deref().unwrap_or(Path::new("."))
@@ -151,6 +159,7 @@ impl SweepOptions {
         {
             return Err(format!("--server-bin {}: no such file", program.display()));
         }
+        self.fixed_settings()?;
         self.server_cpus().map(drop)
     }
 
@@ -160,7 +169,12 @@ impl SweepOptions {
 
     /// The same for every start of the broker.
     pub fn fixed_settings(&self) -> Result<BTreeMap<String, String>, String> {
-        self.server_set.iter().map(|s| pair(s).map(|(k, v)| (k.to_string(), v.to_string()))).collect()
+        plain_settings(&self.server_set)
+    }
+
+    /// The same for every topic.
+    pub fn fixed_topic_settings(&self) -> Result<BTreeMap<String, String>, String> {
+        plain_settings(&self.topic_config)
     }
 
     /// Values given on the command line, by name.

@@ -9,7 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::text_file;
+use crate::{text_file, units};
 
 /// Options that a point can set, by the name that `run` gives them.
 const RUN_OPTIONS: [&str; 20] = [
@@ -114,7 +114,7 @@ impl Point {
     pub fn server_settings(&self) -> BTreeMap<String, String> {
         let own = |(key, value): (&String, &String)| match key.as_str() {
             "shards" => Some(("num.shards".to_string(), value.clone())),
-            key => key.strip_prefix("server.").map(|k| (k.to_string(), value.clone())),
+            key => key.strip_prefix("server.").map(|k| plain(k, value)),
         };
         self.settings.iter().filter_map(own).collect()
     }
@@ -122,13 +122,9 @@ impl Point {
     /// Settings of the topic, by the broker's names for them.
     pub fn topic_settings(&self) -> BTreeMap<String, String> {
         let own = |(key, value): (&String, &String)| match key.as_str() {
-            // Topic settings take plain numbers, as Kafka's.
-            "segment-bytes" => {
-                let plain = crate::units::bytes(value).map_or_else(|_| value.clone(), |n| n.to_string());
-                Some(("segment.bytes".to_string(), plain))
-            }
+            "segment-bytes" => Some(plain("segment.bytes", value)),
             "durability" => Some((key.clone(), value.clone())),
-            key => key.strip_prefix("topic.").map(|k| (k.to_string(), value.clone())),
+            key => key.strip_prefix("topic.").map(|k| plain(k, value)),
         };
         self.settings.iter().filter_map(own).collect()
     }
@@ -147,6 +143,11 @@ impl Point {
         }
         out
     }
+}
+
+/// Brokers take plain numbers. An invalid unit is left in place, and refused before the sweep starts.
+fn plain(key: &str, value: &str) -> (String, String) {
+    (key.to_string(), units::setting(key, value).unwrap_or_else(|_invalid| value.to_string()))
 }
 
 fn check_name(name: &str) -> Result<(), String> {

@@ -20,6 +20,8 @@ use nix::unistd::Pid;
 use crate::cluster::Cluster;
 use crate::wire;
 
+/// The settings that each start chooses by itself.
+pub const RESERVED_SETTINGS: [&str; 2] = ["listeners", "log.dirs"];
 const START_DEADLINE: Duration = Duration::from_secs(90);
 const STOP_DEADLINE: Duration = Duration::from_secs(60);
 
@@ -71,6 +73,17 @@ impl Server {
 
     pub fn pid(&self) -> i32 {
         self.child.id() as i32
+    }
+
+    /// What it has logged about its configuration since its start, without the file's name and the logger's.
+    /// Only Thalweg's lines carry this code.
+    pub fn config_warnings(&self) -> Vec<String> {
+        let written = fs::read(&self.launch.log).unwrap_or_default();
+        let log = String::from_utf8_lossy(written.get(self.log_before..).unwrap_or_default());
+        let file = format!("{}: ", self.launch.config.display());
+        let lines = log.lines().filter_map(|line| line.strip_suffix(" event=config_warning"));
+        let lines = lines.map(|line| line.rsplit_once(" (").map_or(line, |(message, _logger)| message));
+        lines.map(|line| line.split_once(&file).map_or(line, |(_, warning)| warning).to_string()).collect()
     }
 
     fn await_answer(&mut self) -> Result<(), String> {

@@ -51,6 +51,14 @@ impl Store {
         Ok(Self { directory: directory.to_path_buf() })
     }
 
+    /// Frees the directory for a corrected command, unless it holds a result.
+    pub fn discard_if_empty(self) {
+        if fs::remove_dir(self.directory.join("results")).is_ok() {
+            // If it stays, the next sweep asks for --fresh.
+            let _kept = fs::remove_file(self.directory.join(PLAN_FILE));
+        }
+    }
+
     fn path(&self, point: &Point, repeat: u32) -> PathBuf {
         self.directory.join("results").join(format!("{}-{repeat}.json", point.id))
     }

@@ -36,6 +36,7 @@ pub const METADATA: Api = Api { name: "Metadata", key: 3, version: 7 };
 pub const API_VERSIONS: Api = Api { name: "ApiVersions", key: 18, version: 0 };
 pub const CREATE_TOPICS: Api = Api { name: "CreateTopics", key: 19, version: 4 };
 pub const DELETE_TOPICS: Api = Api { name: "DeleteTopics", key: 20, version: 3 };
+pub const DESCRIBE_CONFIGS: Api = Api { name: "DescribeConfigs", key: 32, version: 3 };
 pub const FIND_COORDINATOR: Api = Api { name: "FindCoordinator", key: 10, version: 2 };
 pub const ADD_PARTITIONS_TO_TXN: Api = Api { name: "AddPartitionsToTxn", key: 24, version: 0 };
 pub const END_TXN: Api = Api { name: "EndTxn", key: 26, version: 1 };

@@ -2,8 +2,8 @@
 
 use super::encode::Encoder;
 use super::{
-    ADD_PARTITIONS_TO_TXN, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS, END_TXN, FETCH, FIND_COORDINATOR,
-    INIT_PRODUCER_ID, LIST_OFFSETS, METADATA, PRODUCE,
+    ADD_PARTITIONS_TO_TXN, API_VERSIONS, CREATE_TOPICS, DELETE_TOPICS, DESCRIBE_CONFIGS, END_TXN, FETCH,
+    FIND_COORDINATOR, INIT_PRODUCER_ID, LIST_OFFSETS, METADATA, PRODUCE,
 };
 
 pub fn api_versions(correlation: i32) -> Vec<u8> {
@@ -52,6 +52,25 @@ pub fn delete_topics(correlation: i32, topics: &[String], timeout_ms: i32) -> Ve
     e.count(topics.len());
     topics.iter().for_each(|t| e.string(t));
     e.i32(timeout_ms);
+    e.finish()
+}
+
+/// The resource types of DescribeConfigs.
+#[derive(Debug, Clone, Copy)]
+pub enum Resource {
+    Topic = 2,
+    Broker = 4,
+}
+
+/// All settings of one resource, with their documentation and without synonyms.
+pub fn describe_configs(correlation: i32, resource: Resource, name: &str) -> Vec<u8> {
+    let mut e = Encoder::request(DESCRIBE_CONFIGS, correlation);
+    e.count(1);
+    e.i8(resource as i8);
+    e.string(name);
+    e.i32(-1);
+    e.i8(0);
+    e.i8(1);
     e.finish()
 }
 

@@ -105,6 +105,50 @@ pub fn delete_topics(d: &mut Decoder<'_>) -> Result<Vec<(String, i16)>, WireErro
     Ok(out)
 }
 
+/// What a broker says about a setting, without its value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Described {
+    pub name: String,
+    /// False for the type UNKNOWN (KIP-569), which a broker reports for a key that it does not define.
+    pub has_type: bool,
+    pub documentation: String,
+}
+
+/// The error code and the settings of the one resource that was asked for.
+pub fn describe_configs(d: &mut Decoder<'_>) -> Result<(i16, Vec<Described>), WireError> {
+    d.i32("throttle")?;
+    let results = d.count("results")?;
+    if results != 1 {
+        return Err(WireError::Invalid { field: "results", value: results as i64 });
+    }
+    let error = d.i16("error")?;
+    d.nullable_string("error message")?;
+    d.i8("resource type")?;
+    d.string("resource name")?;
+    let mut out = Vec::new();
+    for _ in 0..d.count("configs")? {
+        out.push(described(d)?);
+    }
+    Ok((error, out))
+}
+
+fn described(d: &mut Decoder<'_>) -> Result<Described, WireError> {
+    let name = d.string("config name")?.to_string();
+    d.nullable_string("config value")?;
+    d.take(3, "read only, source and sensitive")?;
+    for _ in 0..d.count("synonyms")? {
+        d.string("synonym name")?;
+        d.nullable_string("synonym value")?;
+        d.i8("synonym source")?;
+    }
+    let has_type = d.i8("config type")? != 0;
+    Ok(Described {
+        name,
+        has_type,
+        documentation: d.nullable_string("documentation")?.unwrap_or("").to_string(),
+    })
+}
+
 /// `(error, producer id, epoch)`.
 pub fn init_producer_id(d: &mut Decoder<'_>) -> Result<(i16, i64, i16), WireError> {
     d.i32("throttle")?;
@@ -214,4 +258,26 @@ pub fn fetch<'a>(
         }
     }
     Ok((error, session))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::payload::SplitMix;
+
+    #[test]
+    fn described_settings_are_read_and_damaged_ones_never_panic() {
+        let head: &[u8] = b"\0\0\0\0\0\0\0\x01\0\0\xff\xff\x04\0\x011\0\0\0\x01";
+        let whole = [head, b"\0\x01k\xff\xff\0\x04\0\0\0\0\x01\0\x01s\0\x01v\x04\x03\0\x03doc"].concat();
+        let expected = Described { name: "k".into(), has_type: true, documentation: "doc".into() };
+        assert_eq!(describe_configs(&mut Decoder::new(&whole)), Ok((0, vec![expected])));
+        assert!((0..whole.len()).all(|end| describe_configs(&mut Decoder::new(&whole[..end])).is_err()));
+        let mut random = SplitMix(7);
+        for _ in 0..2000 {
+            let mut damaged = whole.clone();
+            damaged[random.below(whole.len() as u64) as usize] = random.next_u64() as u8;
+            let settings = describe_configs(&mut Decoder::new(&damaged)).map_or(0, |(_, all)| all.len());
+            assert!(settings <= 1);
+        }
+    }
 }

@@ -88,6 +88,24 @@ fn a_topic_setting_that_the_points_have_too_is_refused() {
 }
 
 #[test]
+fn a_setting_with_an_invalid_unit_or_that_the_sweep_overrides_is_refused_at_once() {
+    let program = env!("CARGO_BIN_EXE_thalweg-loadgen");
+    for (option, reason) in [
+        ("--set=topic.segment.bytes=1MiB,2MiBs", "unknown size unit `MiBs`"),
+        ("--set=server.log.roll.ms=1s,1MB", "unknown time unit `MB`"),
+        ("--server-set=cache.bytes=1h", "unknown size unit `h`"),
+        ("--set=server.log.dirs=a,b", "server.log.dirs has no effect"),
+    ] {
+        let done = Command::new(program)
+            .args(["sweep", "--plan-only", "--server-bin", program, option])
+            .output()
+            .unwrap();
+        let said = String::from_utf8_lossy(&done.stderr);
+        assert!(done.status.code() == Some(2) && said.contains(reason), "{said}");
+    }
+}
+
+#[test]
 fn the_highest_sustained_rate_of_a_broker_is_found() {
     apart_from_pauses(|| {
         // One answer takes 20 ms, one request is in flight, and a request carries one
