@@ -2,7 +2,8 @@
 //!
 //! The response means that the move has started; DescribeLogDirs shows its progress. Naming a partition's current
 //! directory cancels a move. A path outside `log.dirs` returns LOG_DIR_NOT_FOUND, and an offline directory
-//! KAFKA_STORAGE_ERROR. Versions 0 and 1 have the same encoding.
+//! KAFKA_STORAGE_ERROR. A partition without a replica here returns REPLICA_NOT_AVAILABLE, which the reassignment tool
+//! retries until the new replica exists. Versions 0 and 1 have the same encoding.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -89,6 +90,10 @@ fn checked(
 async fn run_queries(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Option<ResponseError>> {
     let mut outcomes = Vec::with_capacity(queries.len());
     for (id, dir) in queries {
+        if services.storage.log(id).is_none() {
+            outcomes.push(Some(ResponseError::ReplicaNotAvailable));
+            continue;
+        }
         let begun = services.storage.relocate(id, &dir).await;
         outcomes.push(begun.err().map(|error| {
             tracing::warn!(partition = %id, %error, "Failed to move the partition to log directory {}", dir.display());
