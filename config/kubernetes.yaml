@@ -1,0 +1,141 @@
+# Three Thalweg brokers on Kubernetes 1.28 or newer. Set `image` and KAFKA_ZOOKEEPER_CONNECT, then:
+#
+#   kubectl apply -f kubernetes.yaml
+#
+# Clients in the same namespace connect to thalweg:9092. There is no authentication: see docs/security.md.
+apiVersion: v1
+kind: Service
+metadata:
+  name: thalweg
+spec:
+  clusterIP: None
+  # A broker becomes ready only after the controller has connected to it by name. During a ZooKeeper outage no broker is
+  # ready, although all of them serve clients.
+  publishNotReadyAddresses: true
+  selector:
+    app.kubernetes.io/name: thalweg
+  ports:
+    - {name: kafka, port: 9092}
+    - {name: metrics, port: 9405}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: thalweg
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: thalweg
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: thalweg
+spec:
+  serviceName: thalweg
+  replicas: 3
+  # After an outage no broker waits for another to start. Updates still replace one pod at a time.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: 10
+  selector:
+    matchLabels:
+      app.kubernetes.io/name: thalweg
+  template:
+    metadata:
+      labels:
+        app.kubernetes.io/name: thalweg
+    spec:
+      # A service named kafka would add variables such as KAFKA_PORT.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # Covers the preStop hook and the controlled shutdown.
+      terminationGracePeriodSeconds: 300
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 1000
+        runAsGroup: 1000
+        fsGroup: 1000
+        fsGroupChangePolicy: OnRootMismatch
+        # The broker then uses epoll. For io_uring, see docs/install.md.
+        seccompProfile:
+          type: RuntimeDefault
+      affinity:
+        podAntiAffinity:
+          preferredDuringSchedulingIgnoredDuringExecution:
+            - weight: 100
+              podAffinityTerm:
+                topologyKey: kubernetes.io/hostname
+                labelSelector:
+                  matchLabels:
+                    app.kubernetes.io/name: thalweg
+      containers:
+        - name: broker
+          image: thalweg:0.1.0
+          ports:
+            - {name: kafka, containerPort: 9092}
+            - {name: metrics, containerPort: 9405}
+          env:
+            - name: POD_NAME
+              valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            - name: POD_NAMESPACE
+              valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
+            - name: KAFKA_BROKER_ID
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['apps.kubernetes.io/pod-index']"}}
+            - {name: KAFKA_CLUSTER_MODE, value: zookeeper}
+            - {name: KAFKA_ZOOKEEPER_CONNECT, value: "zookeeper:2181"}
+            - {name: KAFKA_LISTENERS, value: "PLAINTEXT://:9092"}
+            - {name: KAFKA_ADVERTISED_LISTENERS, value: "PLAINTEXT://$(POD_NAME).thalweg.$(POD_NAMESPACE).svc:9092"}
+            - {name: KAFKA_DEFAULT_REPLICATION_FACTOR, value: "3"}
+            - {name: KAFKA_MIN_INSYNC_REPLICAS, value: "2"}
+            - {name: KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR, value: "3"}
+            - {name: KAFKA_TRANSACTION_STATE_LOG_REPLICATION_FACTOR, value: "3"}
+          # The CPU limit sets the number of shards.
+          resources:
+            requests: {cpu: "2", memory: 2Gi}
+            limits: {cpu: "2", memory: 2Gi}
+          # Allows 30 minutes for recovery and for joining the cluster.
+          startupProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 2
+            failureThreshold: 900
+          # Fails for a failed disk or a shard that does not respond within 3 s, but not for a ZooKeeper outage.
+          livenessProbe:
+            httpGet: {path: /healthz, port: metrics}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # Tolerates a controller failover.
+          readinessProbe:
+            httpGet: {path: /readyz, port: metrics}
+            periodSeconds: 5
+            timeoutSeconds: 5
+            failureThreshold: 4
+          lifecycle:
+            # A ready broker may still be catching up. This waits up to 3 minutes for all replicas to be in sync, so that a
+            # rolling restart does not take a partition below min.insync.replicas.
+            preStop:
+              exec:
+                command:
+                  - bash
+                  - -c
+                  - |
+                    while [ $SECONDS -lt 180 ] && timeout 20 kafka-topics.sh --bootstrap-server localhost:9092 \
+                      --describe --under-replicated-partitions | grep -q Partition; do sleep 2; done
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities:
+              drop: [ALL]
+          volumeMounts:
+            - {name: data, mountPath: /var/lib/thalweg}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests:
+            storage: 100Gi
