@@ -22,11 +22,16 @@ NAME = "thalweg"
 DATA = "/var/lib/thalweg"
 # Docker gives a new volume the owner that its folder has in the image. A number, so that Kubernetes can tell it is not root.
 USER = 1000
+# Directories that are mounted as volumes, or that start scripts write to.
+WRITABLE = (
+    DATA, "/var/lib/kafka", "/bitnami", "/tmp/kafka-logs", "/tmp/kraft-combined-logs", "/mnt/shared/config",
+    "/etc/kafka", "/etc/confluent", "/opt/kafka/config", "/opt/kafka/logs",
+)
 OCI = "application/vnd.oci.image"
 
 
 def plain(entry: tarfile.TarInfo) -> tarfile.TarInfo:
-    owner = USER if f"/{entry.name}".startswith(DATA) else 0
+    owner = USER if any(Path("/", entry.name).is_relative_to(path) for path in WRITABLE) else 0
     entry.uid = entry.gid = owner
     entry.uname = entry.gname = ""
     entry.mtime = EPOCH
@@ -70,9 +75,8 @@ def settings() -> dict[str, Any]:
     return {
         "User": f"{USER}:{USER}",
         "ExposedPorts": {"9092/tcp": {}, "9405/tcp": {}},
-        "Env": ["PATH=/usr/bin"],
-        # What follows the image's name on the command line comes after it: --override KEY=VALUE.
-        "Entrypoint": ["/usr/bin/thalweg-server", "/etc/thalweg/server.properties"],
+        "Env": ["PATH=/usr/local/bin:/usr/sbin:/usr/bin:/opt/kafka/bin"],
+        "Entrypoint": ["/usr/bin/thalweg-entrypoint"],
         "Volumes": {DATA: {}},
         "WorkingDir": DATA,
         "Labels": {"org.opencontainers.image.title": "Thalweg", "org.opencontainers.image.licenses": "Apache-2.0"},

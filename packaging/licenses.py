@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Prints the licences of the packaged programs' dependencies: each text once, below the names of the packages that use it.
 
-    licenses.py TARGET      TARGET: the Rust target triple of the build
+    licenses.py TARGET MUSL      TARGET: the Rust target triple of the build; MUSL: the C library's copyright file
 """
 
 import json
@@ -17,8 +17,6 @@ PROGRAMS = ("thalweg-server", "thalweg-cli", "thalweg-loadgen")
 # Also those of the C sources that some crates bring along.
 LICENSE = re.compile(r"(LICEN[SC]E|COPYING|COPYRIGHT|NOTICE|UNLICENSE)S?([-._][\w.-]+)?", re.IGNORECASE)
 SOURCE = re.compile(r"\.(rs|c|h|py|sh|toml|json)$")
-# The C library that the programs are linked with, as Debian describes it.
-MUSL = Path("/usr/share/doc/musl-dev/copyright")
 
 
 def linked(target: str) -> list[dict[str, Any]]:
@@ -41,7 +39,7 @@ def linked(target: str) -> list[dict[str, Any]]:
 
 
 def main() -> int:
-    if len(sys.argv) != 2:
+    if len(sys.argv) != 3:
         print((__doc__ or "").strip(), file=sys.stderr)
         return 2
     texts: dict[str, str] = {}
@@ -63,7 +61,7 @@ def main() -> int:
             if LICENSE.fullmatch(path.name) and path.is_file() and not SOURCE.search(path.name):
                 note(name, path)
     print("  musl: MIT")
-    note("musl", MUSL)
+    note("musl", Path(sys.argv[2]))
     for key, text in texts.items():
         print(f"\n{'=' * 100}\n{', '.join(users[key])}\n{'=' * 100}\n\n{text}")
     return 0
