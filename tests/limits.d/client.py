@@ -49,7 +49,9 @@ class Broker:
         }
 
     def start(self) -> None:
-        self.server.start(through=("prlimit", f"--data={MEMORY_BYTES_MAX}", f"--cpu={CPU_SECONDS_MAX}", "--core=0"))
+        limits = ("prlimit", f"--data={MEMORY_BYTES_MAX}", f"--cpu={CPU_SECONDS_MAX}", "--core=0")
+        # The limit counts writable pages, used or not. By default the allocator maps 32 MiB at once for some threads.
+        self.server.start(through=("env", "MIMALLOC_EAGER_COMMIT=0", *limits))
 
     def connect(self) -> wire.Connection:
         return wire.Connection(self.server.bootstrap, timeout_s=TIMEOUT_S)
