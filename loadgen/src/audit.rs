@@ -146,6 +146,7 @@ struct Claims {
     marks: Vec<bool>,
     extras: HashSet<u64>,
     last: Option<u64>,
+    allows_late_extras: bool,
 }
 
 /// Records of transactions that were not known to be committed.
@@ -192,8 +193,14 @@ impl<'a> Doubtful<'a> {
     }
 }
 
-/// `acked` and `transactions` come with their runs, `seen` may be in any order between partitions.
-pub fn audit(acked: &[(u32, Acked)], transactions: &[(u32, Transacted)], mut seen: Seen) -> Audit {
+/// `acked` and `transactions` come with their runs, `seen` may be in any order between partitions. In the
+/// `abandoning` runs, a record without an acknowledgement may follow newer ones: it came over a closed connection.
+pub fn audit(
+    acked: &[(u32, Acked)],
+    transactions: &[(u32, Transacted)],
+    abandoning: &[u32],
+    mut seen: Seen,
+) -> Audit {
     let mut out = Audit {
         corrupt: seen.corrupt,
         misplaced: seen.misplaced,
@@ -209,6 +216,7 @@ pub fn audit(acked: &[(u32, Acked)], transactions: &[(u32, Transacted)], mut see
     seen.ranges.sort_unstable_by_key(|r| (r.partition, r.offset));
     for range in &seen.ranges {
         let claim = claims.entry((range.run, range.producer, range.partition)).or_default();
+        claim.allows_late_extras = abandoning.contains(&range.run);
         for i in 0..u64::from(range.count) {
             doubtful.note((range.run, range.producer, range.partition), range.first_sequence + i);
             check(claim, range, range.first_sequence + i, range.offset + i as i64, &mut out);
@@ -267,10 +275,11 @@ fn check(claim: &mut Claims, range: &SeenRange, sequence: u64, offset: i64, out:
             !claim.extras.insert(sequence)
         }
     };
+    let may_be_late = claimed.is_none() && claim.allows_late_extras;
     if again {
         out.duplicated += 1;
         out.example(|| format!("{} is duplicated", place()));
-    } else if claim.last.is_some_and(|last| sequence < last) {
+    } else if !may_be_late && claim.last.is_some_and(|last| sequence < last) {
         out.reordered += 1;
         out.example(|| format!("{} after {}", place(), claim.last.unwrap_or_default()));
     }
@@ -306,7 +315,7 @@ mod tests {
     }
 
     fn verdict(acks: &[(u32, Acked)], ranges: &[SeenRange]) -> Audit {
-        audit(acks, &[], Seen { ranges: ranges.to_vec(), ..Seen::default() })
+        audit(acks, &[], &[], Seen { ranges: ranges.to_vec(), ..Seen::default() })
     }
 
     #[test]
@@ -322,6 +331,23 @@ mod tests {
         let twice = verdict(&acks, &[range(0, 5, 0), range(5, 5, 5), range(10, 1, 10), range(10, 1, 11)]);
         assert_eq!(twice.duplicated, 1);
     }
+
+    #[test]
+    fn only_an_abandoned_batch_may_be_late() {
+        let acks = [acked(0, 5, -1), acked(10, 5, -1)];
+        let faults = |abandoning: &[u32], firsts: &[u64]| {
+            let ranges = firsts.iter().zip(0..).map(|(first, at)| range(*first, 5, at * 5)).collect();
+            let found = audit(&acks, &[], abandoning, Seen { ranges, ..Seen::default() });
+            (found.reordered, found.duplicated, found.lost)
+        };
+        assert_eq!(faults(&[1], &[0, 10, 5]), (0, 0, 0));
+        assert_eq!(faults(&[2], &[0, 10, 5]), (5, 0, 0));
+        assert_eq!(faults(&[1], &[10, 0]), (5, 0, 0));
+        assert_eq!(faults(&[1], &[5, 0, 10]), (5, 0, 0));
+        assert_eq!(faults(&[1], &[0, 5, 10, 5]), (0, 5, 0));
+        assert_eq!(faults(&[1], &[10, 5]), (0, 0, 5));
+    }
+
     #[test]
     fn a_transaction_is_there_whole_or_not_at_all() {
         let transaction = |committed| {
@@ -329,7 +355,7 @@ mod tests {
             [(1, Transacted { producer: 0, number: 1, committed, batches })]
         };
         let verdict = |committed, ranges: &[SeenRange]| {
-            audit(&[], &transaction(committed), Seen { ranges: ranges.to_vec(), ..Seen::default() })
+            audit(&[], &transaction(committed), &[], Seen { ranges: ranges.to_vec(), ..Seen::default() })
         };
         let (whole, half) = ([range(0, 5, 0), range(5, 5, 5)], [range(0, 5, 0)]);
         assert!(verdict(Some(true), &whole).is_clean());

@@ -59,6 +59,9 @@ pub struct RunEntry {
     pub record_bytes: usize,
     /// Topic and partition number of each partition index.
     pub partitions: Vec<(String, i32)>,
+    /// See [`Traffic::may_abandon_batches`](crate::plan::Traffic::may_abandon_batches).
+    #[serde(default)]
+    pub may_abandon_batches: bool,
 }
 
 /// A ledger that cannot be believed.
@@ -242,7 +245,12 @@ mod tests {
     fn a_torn_tail_is_told_apart_from_damage() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ledger");
-        let run = RunEntry { run: 7, record_bytes: 100, partitions: vec![("t".into(), 0)] };
+        let run = RunEntry {
+            run: 7,
+            record_bytes: 100,
+            partitions: vec![("t".into(), 0)],
+            may_abandon_batches: false,
+        };
         let one = Acked { producer: 1, partition: 0, first_sequence: 5, count: 3, base_offset: 9 };
         LedgerWriter::open(&path, &run).unwrap().append(&[one, one]).unwrap();
         let whole = std::fs::read(&path).unwrap();
@@ -261,7 +269,12 @@ mod tests {
     fn a_transaction_has_an_outcome_once_it_is_known() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("ledger");
-        let run = RunEntry { run: 7, record_bytes: 100, partitions: vec![("t".into(), 0)] };
+        let run = RunEntry {
+            run: 7,
+            record_bytes: 100,
+            partitions: vec![("t".into(), 0)],
+            may_abandon_batches: false,
+        };
         let batch = Acked { producer: 1, partition: 0, first_sequence: 5, count: 3, base_offset: 9 };
         let transaction =
             |number, committed| Transacted { producer: 1, number, committed, batches: vec![batch; 2] };

@@ -64,6 +64,12 @@ impl Traffic {
     pub fn may_reconnect(&self) -> bool {
         self.reconnect || self.idempotent
     }
+
+    /// Whether a producer may give up on a batch and continue on another connection. The broker may then append
+    /// that batch after newer ones.
+    pub fn may_abandon_batches(&self, has_peers: bool) -> bool {
+        !self.idempotent && (self.reconnect || has_peers)
+    }
 }
 
 /// Bounds of a run in nanoseconds of its clock.
@@ -147,4 +153,12 @@ pub struct Plan {
     pub targets: OnceLock<Vec<i64>>,
     pub ledger: Option<LedgerWriter>,
     pub failed: AtomicBool,
+}
+
+impl Plan {
+    /// Whether a broker's claim that it does not lead a partition starts a pause. Otherwise it is an error, because
+    /// a single broker that does not restart leads everything.
+    pub fn may_reroute(&self) -> bool {
+        self.leaders.has_peers() || self.traffic.may_reconnect()
+    }
 }

@@ -271,6 +271,7 @@ impl Repeat<'_> {
             run,
             record_bytes: self.traffic.record_bytes,
             partitions: self.placed.iter().map(|p| (self.topics[p.topic].clone(), p.partition)).collect(),
+            may_abandon_batches: self.traffic.may_abandon_batches(cluster.has_peers()),
         };
         let ledger = self.options.ledger.as_deref().map(|p| LedgerWriter::open(p, &entry)).transpose()?;
         Ok(Plan {
@@ -404,7 +405,8 @@ impl Repeat<'_> {
             seen =
                 verify::read_back(log, verify::READ_TIMEOUT, &self.options.bootstrap_server, &plan.access)?;
         }
-        Ok(audit(&acked, &transacted, seen))
+        let abandoning = self.traffic.may_abandon_batches(plan.leaders.has_peers()).then_some(plan.run);
+        Ok(audit(&acked, &transacted, abandoning.as_slice(), seen))
     }
 }
 

@@ -175,7 +175,8 @@ pub fn verify(options: &VerifyOptions) -> Result<bool, RunError> {
     let driver = DriverChoice::Auto.resolve();
     let written = Written { topics: &topics, placed, begin, run: 0, committed, driver };
     let seen = read_back(written, options.timeout, &options.bootstrap_server, &access)?;
-    let verdict = audit(&ledger.acked, &ledger.transactions, seen);
+    let abandoning: Vec<u32> = ledger.runs.iter().filter(|r| r.may_abandon_batches).map(|r| r.run).collect();
+    let verdict = audit(&ledger.acked, &ledger.transactions, &abandoning, seen);
     if let Some(path) = &options.json {
         std::fs::write(path, format!("{:#}\n", json!({ "audit": verdict, "clean": verdict.is_clean() })))?;
     }

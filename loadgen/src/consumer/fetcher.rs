@@ -113,7 +113,7 @@ impl<'a> Fetcher<'a> {
     /// Reads until it is finished or the route is broken.
     pub async fn run(&mut self, connection: &Connection, router: &Router, window: &Window) {
         let mut frames = connection.frames();
-        while !self.route.is_broken() && !self.share.is_finished(window, self.offsets()) {
+        while !self.route.is_broken() && !self.share.is_finished(window, router, self.offsets()) {
             let since_ns = self.share.plan.clock.now();
             self.requested_ns.set(Some(since_ns));
             let outcome = self.fetch(connection, &mut frames, window).await;
@@ -213,7 +213,7 @@ impl<'a> Fetcher<'a> {
             self.note_error(error::UNKNOWN_TOPIC_OR_PARTITION);
             return true;
         };
-        if error::is_leader_change(f.error) {
+        if error::is_leader_change(f.error) && self.share.plan.may_reroute() {
             let since_ns = self.requested_ns.get().unwrap_or(now);
             self.route.fail(Cause::Refused(f.error), &[self.positions[at].index], since_ns);
             return true;

@@ -33,9 +33,14 @@ impl Share {
     }
 
     /// With producers in the run: everything they had acknowledged has been read.
-    /// Without, or replaying: time is up.
-    fn is_finished(&self, window: &Window, mut offsets: impl Iterator<Item = (u32, i64)>) -> bool {
-        let time_is_up = self.plan.clock.now() >= window.end_ns();
+    /// Without, or replaying: time is up, and a pause that outlasted the window has ended.
+    fn is_finished(
+        &self,
+        window: &Window,
+        router: &Router,
+        mut offsets: impl Iterator<Item = (u32, i64)>,
+    ) -> bool {
+        let time_is_up = self.plan.clock.now() >= window.end_ns() && !router.is_paused();
         if self.plan.traffic.replay {
             return time_is_up;
         }
@@ -68,7 +73,8 @@ impl Consumer {
     /// `route` was opened before the start.
     pub async fn run(mut self, mut route: Route, window: &Window) -> io::Result<()> {
         while let Some(disruption) = self.session(route, window).await {
-            let has_work = || !self.share.is_finished(window, self.offsets.iter().map(|(i, o)| (*i, *o)));
+            let has_work =
+                || !self.share.is_finished(window, &self.router, self.offsets.iter().map(|(i, o)| (*i, *o)));
             let Some(next) = self.router.reroute(disruption, has_work).await? else { break };
             route = next;
         }

@@ -100,6 +100,7 @@ pub fn answer(shared: &Shared, broker: usize, frame: &[u8]) -> Result<Vec<u8>, W
         1 => fetch(shared, broker, &mut d, &mut r)?,
         2 => list_offsets(shared, broker, &mut d, &mut r)?,
         3 => metadata(shared, &mut d, &mut r)?,
+        10 => find_coordinator(shared, &mut r),
         18 => api_versions(&mut r),
         19 => create_topics(shared, &mut d, &mut r)?,
         20 => delete_topics(shared, &mut d, &mut r)?,
@@ -108,6 +109,15 @@ pub fn answer(shared: &Shared, broker: usize, frame: &[u8]) -> Result<Vec<u8>, W
             r.i16(0);
             r.i64(shared.producer_ids.fetch_add(1, std::sync::atomic::Ordering::Relaxed));
             r.i16(0);
+        }
+        // Transactions are accepted and not tracked: no partition has an error, and no marker is written.
+        24 => {
+            r.i32(0);
+            r.i32(0);
+        }
+        26 => {
+            r.i32(0);
+            r.i16(error::NONE);
         }
         _ => return Err(WireError::Invalid { field: "api key", value: key.into() }),
     }
@@ -124,6 +134,9 @@ fn api_versions(r: &mut Reply) {
         wire::CREATE_TOPICS,
         wire::DELETE_TOPICS,
         wire::INIT_PRODUCER_ID,
+        wire::FIND_COORDINATOR,
+        wire::ADD_PARTITIONS_TO_TXN,
+        wire::END_TXN,
     ];
     r.i16(0);
     r.i32(apis.len() as i32);
@@ -167,6 +180,17 @@ fn metadata(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), W
     }
     topology.advance_elections();
     Ok(())
+}
+
+/// The last broker that is up coordinates everything.
+fn find_coordinator(shared: &Shared, r: &mut Reply) {
+    let (broker, address) = locked(&shared.topology).listed().pop().unwrap_or((0, shared.addresses[0]));
+    r.i32(0);
+    r.i16(error::NONE);
+    r.i16(-1);
+    r.i32(broker as i32 + 1);
+    r.string(&address.ip().to_string());
+    r.i32(address.port().into());
 }
 
 fn create_topics(shared: &Shared, d: &mut Decoder<'_>, r: &mut Reply) -> Result<(), WireError> {
@@ -236,19 +260,27 @@ fn fetch(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Reply) -> 
     d.take(4 + 4 + 1 + 4 + 4, "limits and session")?;
     let start = r.0.len();
     let wanted = d.clone();
+    let (code, count) = shared.script.fetch_refusals;
+    let refusal = (shared.fetched.fetch_add(1, std::sync::atomic::Ordering::Relaxed) < count).then_some(code);
     loop {
         r.0.truncate(start);
         r.i32(0);
         r.i16(0);
         r.i32(0);
-        if fetch_once(shared, broker, &mut wanted.clone(), r)? || Instant::now() >= deadline {
+        if fetch_once(shared, broker, refusal, &mut wanted.clone(), r)? || Instant::now() >= deadline {
             return Ok(());
         }
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-fn fetch_once(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Reply) -> Result<bool, WireError> {
+fn fetch_once(
+    shared: &Shared,
+    broker: usize,
+    refusal: Option<i16>,
+    d: &mut Decoder<'_>,
+    r: &mut Reply,
+) -> Result<bool, WireError> {
     let mut found = false;
     let topics = d.count("topics")?;
     r.i32(topics as i32);
@@ -263,7 +295,7 @@ fn fetch_once(shared: &Shared, broker: usize, d: &mut Decoder<'_>, r: &mut Reply
             let offset = d.i64("offset")?;
             d.i64("log start")?;
             let max = d.i32("max bytes")?.max(0) as usize;
-            let code = locked(&shared.topology).read_error(broker, index);
+            let code = refusal.unwrap_or_else(|| locked(&shared.topology).read_error(broker, index));
             let log = shared.log(topic, index);
             let log = locked(&log);
             r.i32(index);

@@ -59,6 +59,10 @@ pub struct Script {
     pub peers: usize,
     /// Each happens after the Produce request of its number is stored, and before that is answered.
     pub changes: Vec<(u64, Change)>,
+    /// The Produce request of this number loses its connection, and is stored after the next one. Needs `store`.
+    pub late: Option<u64>,
+    /// An error code, and how many Fetch requests get it at first.
+    pub fetch_refusals: (i16, u64),
 }
 
 /// A running broker; dropping the handle stops it accepting.
@@ -79,6 +83,9 @@ struct Shared {
     started: Instant,
     first_produce: OnceLock<Instant>,
     produced: AtomicU64,
+    fetched: AtomicU64,
+    /// The request that [`Script::late`] holds back.
+    late: Mutex<Option<Vec<u8>>>,
     /// By client.
     held: Mutex<HashMap<SocketAddr, Vec<Range<Instant>>>>,
     producer_ids: AtomicI64,
@@ -106,6 +113,8 @@ impl FakeBroker {
             started: Instant::now(),
             first_produce: OnceLock::new(),
             produced: AtomicU64::new(0),
+            fetched: AtomicU64::new(0),
+            late: Mutex::default(),
             held: Mutex::default(),
             producer_ids: AtomicI64::new(1),
             created: OnceLock::new(),
@@ -237,8 +246,13 @@ impl Session<'_> {
         };
         self.discard(length - frame.len())?;
         let number = self.shared.produced.fetch_add(1, Ordering::Relaxed);
+        if self.shared.script.late == Some(number) {
+            *locked(&self.shared.late) = Some(frame);
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
         let batch = if self.shared.script.store { &frame[parsed.batch_at..] } else { &[] };
         let outcome = self.shared.write(self.broker, &parsed, batch, number);
+        self.shared.append_late()?;
         let every = self.shared.script.drop_every;
         if every > 0 && number % every == every - 1 {
             return Err(io::ErrorKind::ConnectionAborted.into());
@@ -311,6 +325,14 @@ impl Shared {
         };
         let log = self.log(p.topic, partition);
         locked(&log).append(p, batch, fault, number)
+    }
+
+    fn append_late(&self) -> io::Result<()> {
+        let Some(number) = self.script.late else { return Ok(()) };
+        let Some(frame) = locked(&self.late).take() else { return Ok(()) };
+        let parsed = answer::produce(&frame).map_err(invalid)?;
+        self.append(&parsed, &frame[parsed.batch_at..], number);
+        Ok(())
     }
 
     /// Holds the answer back as the script says.

@@ -158,12 +158,14 @@ impl Producer {
         Ok(())
     }
 
+    /// A pause that outlasts the window has the drain to end in.
     fn has_work(&self, window: &Window) -> bool {
         let next_ns = match self.flight.schedule.get() {
             Some(schedule) => schedule.at(self.flight.next_record.get()),
             None => self.assignment.plan.clock.now(),
         };
         next_ns < window.end_ns()
+            || self.router.is_paused()
             || !self.flight.resend.borrow().is_empty()
             || self.transactions.as_ref().is_some_and(Transactions::is_open)
     }
@@ -198,8 +200,8 @@ impl Producer {
         assignment.progress().settled_batches.fetch_add(lost.len() as u64, Ordering::Relaxed);
         self.take_back(lost);
         received.into_iter().try_for_each(|result| result).and(sent)?;
-        if !route.is_broken() && assignment.plan.traffic.idempotent {
-            // Everything is acknowledged, even if this route had only a transaction left to end.
+        if !route.is_broken() {
+            // Nothing is left to retry, even if this route had nothing left to send.
             router.resume(assignment.plan.clock.now());
         }
         Ok(route.into_disruption())

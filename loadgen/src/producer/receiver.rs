@@ -127,7 +127,7 @@ impl Receiver<'_> {
             self.acknowledge(&sent, offset, now, fresh);
             return Ok(Continue(()));
         }
-        if !idempotent && error::is_leader_change(ack.error) {
+        if !idempotent && error::is_leader_change(ack.error) && self.assignment.plan.may_reroute() {
             // The old leader may have appended the batch, and the new one may have replicated it.
             self.assignment.stats.borrow_mut().unknown_records += u64::from(sent.batch.count);
             self.assignment.progress().settled_batches.fetch_add(1, Ordering::Relaxed);

@@ -19,6 +19,8 @@ use crate::wire::request::{self, Member};
 use crate::wire::{error, response};
 
 const PAUSE: Duration = Duration::from_millis(20);
+/// A coordinator that has lost its power or its network closes no connection.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Identity and coordinator of a transactional producer.
 #[derive(Debug, Clone)]
@@ -147,11 +149,15 @@ impl Transactions {
             self.correlation = self.correlation.wrapping_add(1);
             let bytes = request(self, self.correlation);
             let since_ns = self.assignment.plan.clock.now();
-            let code = match self.ask_once(bytes, adds_partitions).await {
+            let response =
+                tokio::time::timeout(RESPONSE_TIMEOUT, self.ask_once(bytes, adds_partitions)).await;
+            let code = match response.unwrap_or_else(|_elapsed| Err(io::ErrorKind::TimedOut.into())) {
                 Ok(code) => code,
                 Err(e) if e.kind() == io::ErrorKind::InvalidData => return Err(e),
                 Err(_lost) => {
-                    self.connection = None;
+                    if let Some((connection, _)) = self.connection.take() {
+                        connection.close();
+                    }
                     error::NETWORK_EXCEPTION
                 }
             };

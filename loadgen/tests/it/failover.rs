@@ -1,11 +1,13 @@
 //! Producers, consumers and the verification follow leaders, and the result names the pause.
 
+use clap::Parser;
+use thalweg_loadgen::cli::{Cli, Command};
 use thalweg_loadgen::fake_broker::Change::{self, Add, Elect, Freeze, Kill, Refuse};
 use thalweg_loadgen::fake_broker::Script;
 use thalweg_loadgen::measured::Measured;
 use thalweg_loadgen::page::data::Page;
 use thalweg_loadgen::wire::error;
-use thalweg_loadgen::{report, stored};
+use thalweg_loadgen::{report, stored, verify};
 
 use super::{broker, measure};
 
@@ -133,6 +135,69 @@ fn a_run_that_does_not_reconnect_ends_when_no_broker_is_left() {
         let m = measure(&cluster, &LOAD.replace("200ms", "100s"));
         assert!(m.has_failed() && !m.errors.is_empty() && m.window_seconds < 100.0, "{:?}", m.warnings());
     }
+}
+
+#[test]
+fn a_producer_whose_last_requests_are_refused_resumes_in_the_drain() {
+    let changes = vec![(197, Refuse { code: error::NOT_LEADER_OR_FOLLOWER, count: 2 })];
+    let cluster = broker(Script { partitions: 1, peers: 1, changes, ..Script::default() });
+    let m = measure(&cluster, &format!("{LOAD} --in-flight 1 --drain 60s"));
+    assert_eq!((m.stats.acked_records, m.stats.unknown_records, m.pauses.0.len()), (198, 2, 1));
+    assert!(!m.has_failed(), "{:?}", m.warnings());
+}
+
+#[test]
+fn a_pause_of_consumers_alone_fails_the_run_only_if_it_outlasts_the_drain() {
+    // With a backoff of 50 ms, 25 refusals outlast the window on any machine.
+    for (refusals, drain, fails) in [(25, "60s", false), (u64::MAX, "100ms", true)] {
+        let fetch_refusals = (error::NOT_LEADER_OR_FOLLOWER, refusals);
+        let cluster = broker(Script { partitions: 1, peers: 1, fetch_refusals, ..Script::default() });
+        let load = "--topic t --producers 0 --consumers 1 --warmup 0s --duration 1s";
+        let m = measure(&cluster, &format!("{load} --drain {drain}"));
+        // A consumer that got no CPU during the whole window has sent no request.
+        assert_eq!(m.has_failed(), fails && !m.pauses.0.is_empty(), "{:?}", m.warnings());
+        assert!(fails || m.pauses.0.is_empty() || m.stats.reconnects == refusals, "{:?}", m.pauses);
+    }
+}
+
+#[test]
+fn a_batch_from_a_closed_connection_may_be_stored_after_a_newer_one() {
+    let cluster =
+        broker(Script { partitions: 1, peers: 1, store: true, late: Some(20), ..Script::default() });
+    let directory = tempfile::tempdir().unwrap();
+    let ledger = format!("--ledger {}", directory.path().join("ledger").display());
+    let m = measure(&cluster, &format!("{LOAD} --in-flight 1 --verify --drain 60s {ledger}"));
+    let audit = m.audit.as_ref().unwrap();
+    assert!(!m.has_failed() && (audit.found, audit.unacknowledged_present) == (199, 1), "{audit:?}");
+    let line = format!("thalweg-loadgen verify --bootstrap-server {} {ledger}", cluster.address);
+    let Command::Verify(options) = Cli::parse_from(line.split_whitespace()).command else { panic!("{line}") };
+    assert!(verify::verify(&options).unwrap());
+}
+
+#[test]
+fn a_single_broker_that_denies_its_leadership_fails_a_run_that_does_not_reconnect() {
+    for code in [error::UNKNOWN_TOPIC_OR_PARTITION, error::NOT_LEADER_OR_FOLLOWER] {
+        let run = |options: &str| {
+            let (changes, fetch_refusals) = (vec![(20, Refuse { code, count: 1 })], (code, 1));
+            let script = Script { partitions: 1, store: true, changes, fetch_refusals, ..Script::default() };
+            measure(&broker(script), &format!("{LOAD} --consumers 1 --drain 60s {options}"))
+        };
+        let m = run("");
+        assert_eq!((m.stats.produce_errors[&code], m.stats.fetch_errors[&code]), (1, 1));
+        assert!(m.has_failed() && m.pauses.0.is_empty(), "{:?}", m.warnings());
+        let m = run("--reconnect");
+        assert!(!m.has_failed() && !m.pauses.0.is_empty(), "{:?}", m.warnings());
+    }
+}
+
+#[test]
+fn a_coordinator_that_hangs_is_left_and_the_pause_is_reported() {
+    let script =
+        Script { partitions: 1, peers: 1, store: true, changes: vec![(20, Freeze(1))], ..Script::default() };
+    let m = measure(&broker(script), &format!("{LOAD} {EXACT} --transaction 10"));
+    assert_exactly_once(&m);
+    let pause = m.pauses.0[0].describe();
+    assert!(pause.ends_with("transaction coordinator (NETWORK_EXCEPTION)"), "{pause}");
 }
 
 #[test]
