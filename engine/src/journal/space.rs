@@ -5,7 +5,8 @@
 //! so that a durable write never has to journal file-system metadata.
 //!
 //! A new durable journal has only a small starter file, so that a start writes few zeros. Its first regular file is created when
-//! half of that is in use, and the starter file is deleted once it is released.
+//! half of that is in use, and the starter file is deleted once it is released. While the disk has no room for a regular file
+//! beside its reserve, checkpoints recycle the starter file, and a commit that is too large for it gets a larger one.
 //!
 //! The cached lane's files are only allocated: its commits go to the page cache, and are no longer needed
 //! once the kernel has their batches as part of a segment.
@@ -132,7 +133,7 @@ impl Space {
     }
 
     fn is_starter(&self, file: &JournalFile) -> bool {
-        self.lane == Lane::Durable && file.bytes == JOURNAL_STARTER_FILE_BYTES
+        self.lane == Lane::Durable && file.bytes < JOURNAL_FIRST_FILE_BYTES
     }
 
     /// Waits for a place of `bytes` for the commit with this sequence.
@@ -154,18 +155,29 @@ impl Space {
                 match self.grow_for(bytes).await {
                     // A checkpoint will free a file that is there already; nothing that
                     // is acknowledged needs more.
-                    Err(_) if self.could_fit(bytes) => self.pause().await,
+                    Err(_) if self.could_fit(bytes) => {
+                        self.recycle_starters();
+                        self.pause().await;
+                    }
                     // Who waits is told so after a while; the others' commits must not end with it.
                     Err(failure) if failure.is_shortage() => self.pause().await,
                     grown => grown?,
                 }
             } else {
-                // A starter file that cannot be outgrown fills up long before the next periodic checkpoint.
-                if self.lane == Lane::Cached || !may_grow && self.total_bytes() == 0 {
+                if self.lane == Lane::Cached {
                     self.checkpoint_wanted.notify_one();
+                } else if !may_grow {
+                    self.recycle_starters();
                 }
                 changed.await;
             }
+        }
+    }
+
+    /// Asks for a checkpoint if there are only starter files: they fill up long before the next periodic one.
+    fn recycle_starters(&self) {
+        if self.total_bytes() == 0 {
+            self.checkpoint_wanted.notify_one();
         }
     }
 
@@ -266,16 +278,21 @@ impl Space {
         self.files.borrow_mut().remove(index)
     }
 
-    /// Deletes an unused starter file beside a regular one. As the only free file, it would keep the journal from growing in time.
-    fn retire_starter(&self) {
+    /// Deletes the starter files that are replaced. As the only free file, one would keep the journal from growing in time.
+    fn retire_starters(&self) {
+        while let Some(index) = self.replaced_starter() {
+            let (io, path) = (self.io.clone(), self.forget(index).path);
+            // If it stays, the next start adopts it and deletes it again.
+            self.io.spawn("journal shrink", async move { drop(io.unlink(&*path).await) }).detach();
+        }
+    }
+
+    /// An unused starter file beside a regular file, or beside a larger starter file that is unused too.
+    fn replaced_starter(&self) -> Option<usize> {
         let files = self.files.borrow();
-        let has_regular = files.iter().any(|file| file.bytes >= JOURNAL_FIRST_FILE_BYTES);
-        let unused = files.iter().position(|file| self.is_starter(file) && file.last_sequence == 0);
-        drop(files);
-        let Some(index) = unused.filter(|_| has_regular) else { return };
-        let (io, path) = (self.io.clone(), self.forget(index).path);
-        // If it stays, the next start adopts it and deletes it again.
-        self.io.spawn("journal shrink", async move { drop(io.unlink(&*path).await) }).detach();
+        let successors = files.iter().filter(|file| !self.is_starter(file) || file.last_sequence == 0);
+        let most = successors.map(|file| file.bytes).max()?;
+        files.iter().position(|file| self.is_starter(file) && file.last_sequence == 0 && file.bytes < most)
     }
 
     /// As much as there is already, so that a young journal is not busy with files that it will need much
@@ -315,11 +332,12 @@ impl Space {
         position as f64 / self.files.borrow()[index].bytes as f64
     }
 
-    /// Makes a file of the usual size, or where the disk has no room for that and no file is
+    /// Makes a file of the usual size, or where the disk has no room for that beside its reserve and no file is
     /// large enough, one for this commit alone.
     async fn grow_for(&self, bytes: u64) -> Result<(), IoFailure> {
         let least = (FIRST_COMMIT + bytes).next_multiple_of(PAGE_BYTES as u64);
-        let wanted = self.next_file_bytes().max(least);
+        let usual = self.next_file_bytes().max(least);
+        let wanted = if self.room.has_beside_reserve(usual) { usual } else { least };
         let grown = self.grow(wanted).await;
         let is_short = grown.as_ref().is_err_and(IoFailure::is_no_space);
         if is_short && least < wanted && !self.could_fit(bytes) { self.grow(least).await } else { grown }
@@ -399,11 +417,11 @@ impl Space {
                 }
             }
         }
-        self.retire_starter();
+        self.retire_starters();
         self.changed.notify_all();
     }
 
-    /// Without the starter file.
+    /// Without starter files.
     fn total_bytes(&self) -> u64 {
         self.files.borrow().iter().filter(|file| !self.is_starter(file)).map(|file| file.bytes).sum()
     }
