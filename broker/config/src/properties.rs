@@ -8,12 +8,9 @@ use thalweg_security::placeholder::{PlaceholderError, Providers, Resolved};
 
 use crate::keys::key::{Check, Kind};
 
-/// Pairs of keys that set the same thing.
-pub(crate) const SYNONYMS: [[&str; 2]; 3] = [
-    ["broker.id", "node.id"],
-    ["log.dirs", "log.dir"],
-    ["inter.broker.listener.name", "security.inter.broker.protocol"],
-];
+/// Pairs of keys that set the same thing. `log.dir` is no synonym of `log.dirs`, which always wins.
+pub(crate) const SYNONYMS: [[&str; 2]; 2] =
+    [["broker.id", "node.id"], ["inter.broker.listener.name", "security.inter.broker.protocol"]];
 
 /// Keys and values as they were written. Sorted, so that every message about them is stable.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -76,6 +73,13 @@ impl Properties {
             self.values.remove(*key);
         }
         upper.iter().for_each(|(key, value)| self.set(key.to_owned(), value.to_owned()));
+    }
+
+    /// Whether `log.dir` names a directory that is not used, because `log.dirs` is set.
+    pub(crate) fn overrules_log_dir(&self) -> bool {
+        let dirs = self.list("log.dirs");
+        let is_used = |dir: &String| dirs.iter().any(|used| Path::new(used) == Path::new(dir));
+        !dirs.is_empty() && !self.list("log.dir").iter().all(is_used)
     }
 
     /// Replaces the placeholders of config providers (KIP-421) in the values that were set since the last call. It blocks while it

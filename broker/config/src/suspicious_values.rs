@@ -18,7 +18,11 @@ pub(crate) fn warnings(properties: &Properties) -> impl Iterator<Item = String> 
         !name.ends_with("ssl.principal.mapping.rules")
             && properties.written(name).is_some_and(has_shell_variable)
     });
-    warnings.chain(templated.map(|(name, _)| {
+    let overruled = properties.overrules_log_dir().then(|| {
+        "log.dir: it has no effect, since log.dirs is set and wins, as in Kafka. Remove one of the two"
+            .to_owned()
+    });
+    warnings.chain(overruled).chain(templated.map(|(name, _)| {
         format!(
             "{}: ${{NAME}} is used as literal text, as in Kafka. For an environment variable, write ${{env:NAME}} and declare \
              the provider in config.providers",

@@ -11,7 +11,9 @@ mod text;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
+
+use thalweg_engine::format::meta_properties;
 
 use crate::bounds::CLUSTER_ID_BYTES_MAX;
 use crate::keys::value::{items, trim};
@@ -24,6 +26,7 @@ const CLUSTER_ID_VARIABLES: [&str; 3] = ["CLUSTER_ID", "KAFKA_KRAFT_CLUSTER_ID",
 /// Where the `apache/kafka` image looks for stores and their passwords.
 const SECRETS_DIR: &str = "/etc/kafka/secrets";
 
+const LOG_DIRS: &str = "log.dirs";
 const LISTENERS: &str = "listeners";
 const ADVERTISED_VARIABLE: &str = "KAFKA_ADVERTISED_LISTENERS";
 
@@ -96,6 +99,9 @@ impl Environment {
         file.overlay(overrides);
         security::check_client_auth(&settings, &file)?;
         settings.retain(|key, _| overrides.get(key).is_none());
+        if !settings.contains_key(LOG_DIRS) && overrides.get(LOG_DIRS).is_none() {
+            check_log_dir(&settings, &file)?;
+        }
         Ok((file, Origins(settings.into_iter().map(|(key, one)| (key, one.variable)).collect())))
     }
 
@@ -165,6 +171,20 @@ fn by_key(found: impl IntoIterator<Item = (String, Setting)>) -> Result<Settings
         settings.insert(key, setting);
     }
     Ok(settings)
+}
+
+/// The file's `log.dirs` wins over a variable's `log.dir`, as in Kafka. But the file may be an image's default, and a new broker would
+/// then start empty, outside the volume that the variable names.
+fn check_log_dir(settings: &Settings, all: &Properties) -> Result<(), VariableError> {
+    let is_formatted = |dir: &String| Path::new(dir).join(meta_properties::FILE_NAME).exists();
+    match settings.get("log.dir") {
+        Some(one) if all.overrules_log_dir() && !all.list(LOG_DIRS).iter().any(is_formatted) => refuse(
+            &one.variable,
+            "the configuration file's log.dirs wins over log.dir and holds no data, so the broker would start empty there. Set \
+             KAFKA_LOG_DIRS instead, or remove this variable",
+        ),
+        _ => Ok(()),
+    }
 }
 
 /// As in the `apache/kafka` image, a broker that is told only what to advertise listens at those ports on all interfaces.

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use thalweg_security::java_options;
 
-use super::name::BITNAMI_PREFIX;
-use super::{Environment, Setting, Settings, VariableError, is_known, refuse, text};
+use super::name::{BITNAMI_PREFIX, listener_names};
+use super::{Environment, LISTENERS, Setting, Settings, VariableError, is_known, refuse, text};
 use crate::Properties;
 use crate::bounds::CREDENTIALS_BYTES_MAX;
 
@@ -91,13 +91,35 @@ pub(super) fn check_client_auth(settings: &Settings, all: &Properties) -> Result
     let store =
         settings.iter().find(|(key, one)| is_of_listeners(key) && one.variable.starts_with(BITNAMI_PREFIX));
     match store {
-        Some((_, one)) if !all.iter().any(|(key, _)| key.ends_with("ssl.client.auth")) => refuse(
+        Some((_, one)) if !states_client_auth(all) => refuse(
             &one.variable,
             "Bitnami's image requires client certificates by default, and Kafka does not. Set KAFKA_CFG_SSL_CLIENT_AUTH to required \
-             or none",
+             or none, or KAFKA_CFG_LISTENER_NAME_<LISTENER>_SSL_CLIENT_AUTH for every TLS listener",
         ),
         _ => Ok(()),
     }
+}
+
+/// Whether `ssl.client.auth` is set for all listeners, or for each one that may use TLS.
+fn states_client_auth(all: &Properties) -> bool {
+    let is_set = |key: &str| all.get(key).is_some_and(|value| !value.trim().is_empty());
+    let mut names = listener_names(all.get(LISTENERS).unwrap_or_default());
+    // A placeholder may stand for any listener.
+    let are_known = names.len() == all.list(LISTENERS).len();
+    names.retain(|name| may_use_tls(name, all));
+    let has_own = |name: &String| is_set(&format!("listener.name.{name}.ssl.client.auth"));
+    is_set("ssl.client.auth") || are_known && !names.is_empty() && names.iter().all(has_own)
+}
+
+/// False for a plaintext listener and for the controller's, which is not opened. `listener` is in lower case.
+fn may_use_tls(listener: &str, all: &Properties) -> bool {
+    let lowered = |key: &str| all.list(key).into_iter().map(|item| item.to_lowercase());
+    let prefix = format!("{listener}:");
+    let mapped = lowered("listener.security.protocol.map")
+        .rev()
+        .find_map(|item| item.strip_prefix(&prefix).map(str::to_owned));
+    !["plaintext", "sasl_plaintext"].contains(&mapped.as_deref().unwrap_or(listener))
+        && !lowered("controller.listener.names").any(|name| name == listener)
 }
 
 /// The key that is set by `key`, if that names a file in the secrets directory.

@@ -49,11 +49,32 @@ fn variables_override_the_file_and_overrides_override_both() {
 
 #[test]
 fn a_key_overrides_its_synonym_in_the_file() {
-    let file = [("broker.id", "0"), ("log.dirs", "/a")];
-    let variables = [("KAFKA_NODE_ID", "1"), ("KAFKA_LOG_DIR", "/b")];
-    assert_eq!(layered(&file, &variables, &[]), ["log.dir=/b", "node.id=1"]);
-    assert_eq!(layered(&[], &variables[..1], &[("broker.id", "2")]), ["broker.id=2"]);
+    let file = [("broker.id", "0")];
+    let variables = [("KAFKA_NODE_ID", "1")];
+    assert_eq!(layered(&file, &variables, &[]), ["node.id=1"]);
+    assert_eq!(layered(&[], &variables, &[("broker.id", "2")]), ["broker.id=2"]);
     assert_eq!(applied(&[("KAFKA_NODE_ID", "1"), ("KAFKA_BROKER_ID", "2")]), ["broker.id=2", "node.id=1"]);
+}
+
+#[test]
+fn log_dir_neither_replaces_the_files_log_dirs_nor_starts_an_empty_broker() {
+    let data = tempfile::tempdir().unwrap();
+    let file = [("log.dirs", data.path().to_str().unwrap())];
+    let apply = |variables: Pairs<'_>| {
+        environment(variables).apply(file.into_iter().collect(), &Properties::default())
+    };
+    let other = ("KAFKA_LOG_DIR", "/other");
+    let message = apply(&[other]).unwrap_err().to_string();
+    assert!(message.starts_with("KAFKA_LOG_DIR: ") && message.contains("KAFKA_LOG_DIRS"), "{message}");
+    assert!(
+        apply(&[("KAFKA_LOG_DIR", file[0].1)]).is_ok() && apply(&[other, ("KAFKA_LOG_DIRS", "/b")]).is_ok()
+    );
+    std::fs::write(data.path().join("meta.properties"), "").unwrap();
+    let (properties, origins) = apply(&[other]).unwrap();
+    let (config, warnings) = resolve(properties, 1).unwrap();
+    assert_eq!(config.log_dirs, [data.path()]);
+    let warning = warnings.iter().find(|warning| warning.starts_with("log.dir: ")).unwrap();
+    assert_eq!(origins.mentioned_in(warning).unwrap(), "KAFKA_LOG_DIR");
 }
 
 #[test]
@@ -220,6 +241,23 @@ fn bitnamis_default_of_client_certificates_is_not_lost_silently() {
     let store = ("KAFKA_CFG_SSL_KEYSTORE_LOCATION", "/a.jks");
     assert!(refusal(&[store]).contains("KAFKA_CFG_SSL_CLIENT_AUTH"));
     assert_eq!(applied(&[store, ("KAFKA_CFG_SSL_CLIENT_AUTH", "none")]).len(), 2);
+}
+
+#[test]
+fn client_auth_of_one_listener_does_not_answer_for_another() {
+    let common = [
+        ("KAFKA_CFG_SSL_KEYSTORE_LOCATION", "/a.jks"),
+        ("KAFKA_CFG_LISTENERS", "A://:1,B://:2,C://:3,CONTROLLER://:4"),
+        ("KAFKA_CFG_LISTENER_SECURITY_PROTOCOL_MAP", "A:SSL,B:SASL_SSL,C:PLAINTEXT,CONTROLLER:SSL"),
+        ("KAFKA_CFG_CONTROLLER_LISTENER_NAMES", "CONTROLLER"),
+        ("KAFKA_CFG_LISTENER_NAME_A_SSL_CLIENT_AUTH", "none"),
+    ];
+    let with = |variable, value| [&common[..], &[(variable, value)]].concat();
+    assert!(
+        refusal(&with("KAFKA_CFG_LISTENER_NAME_C_SSL_CLIENT_AUTH", "none")).contains("every TLS listener")
+    );
+    assert!(refusal(&with("KAFKA_CFG_SSL_CLIENT_AUTH", "")).contains("every TLS listener"));
+    assert_eq!(applied(&with("KAFKA_CFG_LISTENER_NAME_B_SSL_CLIENT_AUTH", "required")).len(), 6);
 }
 
 #[test]
