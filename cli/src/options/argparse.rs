@@ -75,7 +75,7 @@ impl Program {
     ) -> Result<(), String> {
         while let Some(word) = words.next_if(|word| !is_argument(word)) {
             let Some((option, attached)) = recognize(spec, word)? else {
-                return Err(format!("unrecognized arguments: '{word}'"));
+                return Err(format!("unrecognized arguments: '{}'", redacted(word)));
             };
             let mut arguments: Vec<String> = attached.into_iter().map(str::to_owned).collect();
             if option.argument != Argument::None && arguments.is_empty() {
@@ -104,7 +104,9 @@ impl Program {
             return Err(format!("argument --{}: not allowed with argument --{other}", option.name));
         }
         for argument in arguments {
-            if let Some((kind, why)) = misfit(option.kind, argument) {
+            // No number or choice has a `=`.
+            let argument = redacted(argument);
+            if let Some((kind, why)) = misfit(option.kind, &argument) {
                 return Err(format!(
                     "argument --{}: could not convert '{argument}' to {kind} ({why})",
                     option.name
@@ -202,7 +204,12 @@ fn misfit(kind: Kind, argument: &str) -> Option<(&'static str, String)> {
 /// When words are left that no option takes.
 pub(super) fn nothing_left<'a>(words: impl Iterator<Item = &'a str>) -> Result<(), String> {
     let left = words.collect::<Vec<_>>().join(" ");
-    if left.is_empty() { Ok(()) } else { Err(format!("unrecognized arguments: '{left}'")) }
+    if left.is_empty() { Ok(()) } else { Err(format!("unrecognized arguments: '{}'", redacted(&left))) }
+}
+
+/// Misplaced words up to the first `=`: what follows may be a password.
+pub(super) fn redacted(words: &str) -> String {
+    words.split_once('=').map_or_else(|| words.to_owned(), |(name, _)| format!("{name}=..."))
 }
 
 /// An option by its name or by a beginning that only it has, with the argument
@@ -285,6 +292,14 @@ mod tests {
         assert_eq!(parsed.values("producer-props"), ["a=b", "c=d"]);
         assert_eq!(parsed.value("record-size"), Ok(Some("7")));
         assert!(parsed.has("print-metrics"));
+    }
+
+    #[test]
+    fn a_misplaced_word_is_shown_without_its_value() {
+        for line in ["--no-such=hunter2", "one password=a hunter2", "--throughput password=hunter2"] {
+            let complaint = parse(line).unwrap_err();
+            assert!(complaint.contains("=...'") && !complaint.contains("hunter2"), "{complaint}");
+        }
     }
 
     #[test]

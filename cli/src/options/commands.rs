@@ -106,7 +106,11 @@ impl Commands {
             [] => {
                 let names: Vec<String> =
                     self.commands.iter().map(|command| format!("'{}'", command.name)).collect();
-                Err(format!("invalid choice: '{name}' (choose from {})", names.join(", ")))
+                Err(format!(
+                    "invalid choice: '{}' (choose from {})",
+                    super::argparse::redacted(name),
+                    names.join(", ")
+                ))
             }
             several => {
                 let names: Vec<&str> = several.iter().map(|command| command.name).collect();

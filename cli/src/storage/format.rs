@@ -27,18 +27,22 @@ struct Plan {
 
 pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) -> Result<(), Failure> {
     let release = options.value("release-version")?;
-    let (version, plan) = (version::find(release)?, Plan::of(options, config)?);
+    let (version, mut plan) = (version::find(release)?, Plan::of(options, config)?);
     let empty = unformatted(config, &plan.identity, options.has("ignore-formatted"))?;
+    empty.iter().try_for_each(|dir| check_no_users(dir))?;
+    // A broker that has run may have revoked these users since.
+    if !plan.users.is_empty() && empty.len() < config.log_dirs.len() {
+        plan.users.clear();
+        writeln!(
+            out,
+            "Skipping --add-scram, since a log directory is already formatted. Add users with kafka-configs.sh."
+        )?;
+    }
     if empty.is_empty() {
         return Ok(writeln!(out, "All of the log directories are already formatted.")?);
     }
     // The metadata log is created in the first directory.
     let is_first = |dir: &PathBuf| config.log_dirs.first() == Some(dir);
-    if !plan.users.is_empty() && !empty.iter().any(is_first) {
-        return Err(Failure::message(
-            "--add-scram needs a first log directory that is not formatted. Add users to this broker with kafka-configs.sh.",
-        ));
-    }
     if release.is_some() {
         tell!("--release-version has no effect: Thalweg has no metadata versions.");
     }
@@ -61,6 +65,12 @@ impl Plan {
         if options.has("feature") {
             return Err(Failure::message(
                 "--feature is not supported: Thalweg has no feature levels. Remove it.",
+            ));
+        }
+        if !options::scram_arguments(options).is_empty() && uses_zookeeper(config) {
+            return Err(Failure::message(
+                "--add-scram is only for a standalone broker, and this one keeps its users in ZooKeeper. Add them with kafka-configs.sh \
+                 --zookeeper.",
             ));
         }
         let identity = identity(options.value("cluster-id")?.unwrap_or_default(), config)?;
@@ -91,10 +101,25 @@ fn is_kraft(config: &BrokerConfig) -> bool {
     is_set(config, "process.roles")
 }
 
+fn uses_zookeeper(config: &BrokerConfig) -> bool {
+    config.cluster.zookeeper_connect.is_some() && config.cluster.mode != "standalone"
+}
+
+/// An interrupted run may have left its users in a directory that is not formatted. They need not be the ones that are wanted now.
+fn check_no_users(dir: &Path) -> Result<(), Failure> {
+    let path = dir.join(initial_users::FILE_NAME);
+    if path.symlink_metadata().is_ok() {
+        return Err(Failure::message(format!(
+            "{} holds the users of a format that was interrupted. Remove that file, and format again.",
+            path.display()
+        )));
+    }
+    Ok(())
+}
+
 /// Without `process.roles`, it is what the broker would write itself, which Kafka with ZooKeeper can read too.
 fn identity(cluster_id: &str, config: &BrokerConfig) -> Result<MetaProperties, Failure> {
-    if config.cluster.zookeeper_connect.is_some() && config.cluster.mode != "standalone" && !is_kraft(config)
-    {
+    if uses_zookeeper(config) && !is_kraft(config) {
         return Err(Failure::message(
             "The configuration has zookeeper.connect, and such a broker gets its cluster id from ZooKeeper. Start it without formatting.",
         ));

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use thalweg_config::initial_users::InitialUser;
+use thalweg_security::Mechanism;
 use thalweg_security::scram::{self, Credential};
 use uuid::Uuid;
 
@@ -32,7 +33,7 @@ pub(super) fn parse(argument: &str) -> Result<InitialUser, Failure> {
         .unwrap_or_else(|| [Uuid::new_v4().into_bytes(), Uuid::new_v4().into_bytes()].concat());
     let salted = match (parts.get("password"), decoded(&parts, "saltedpassword")?) {
         (Some(password), _) => scram::salted_password(mechanism, password.as_bytes(), &salt, iterations),
-        (None, Some(salted)) if given_salt.is_some() => salted,
+        (None, Some(salted)) if given_salt.is_some() => with_digest_length(salted, mechanism)?,
         (None, Some(_)) => {
             return Err(Failure::message("You must supply 'salt' with 'saltedpassword' to add-scram"));
         }
@@ -44,6 +45,16 @@ pub(super) fn parse(argument: &str) -> Result<InitialUser, Failure> {
     };
     let credential = Credential::new(mechanism, salt, &salted, iterations.get());
     Ok(InitialUser { name: (*name).to_owned(), mechanism, credential })
+}
+
+/// No password matches a salted one of another length.
+fn with_digest_length(salted: Vec<u8>, mechanism: Mechanism) -> Result<Vec<u8>, Failure> {
+    let bytes = if mechanism == Mechanism::ScramSha512 { 64 } else { 32 };
+    (salted.len() == bytes).then_some(salted).ok_or_else(|| {
+        Failure::message(format!(
+            "The 'saltedpassword' of add-scram must have {bytes} bytes for this mechanism, in base64"
+        ))
+    })
 }
 
 fn parts(list: &str) -> Result<Parts<'_>, Failure> {

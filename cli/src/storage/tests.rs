@@ -151,7 +151,10 @@ fn what_cannot_be_obeyed_is_refused_before_anything_is_written() {
 #[test]
 fn every_scram_user_is_stored_privately_and_without_its_password() {
     let node = Node::new();
-    let users = r#"-S SCRAM-SHA-256=[name=a,password=hunter2] --add-scram=SCRAM-SHA-512=[name=b,iterations=8192,salt="N3E=",saltedpassword="YCE="]"#;
+    let salted = "A".repeat(86);
+    let users = format!(
+        r#"-S SCRAM-SHA-256=[name=a,password=hunter2] --add-scram=SCRAM-SHA-512=[name=b,iterations=8192,salt="N3E=",saltedpassword="{salted}=="]"#
+    );
     node.run(KRAFT, "~/a", &format!("format -s -t {ID} {users}"));
     let path = node.path("a").join(initial_users::FILE_NAME);
     let file = fs::read_to_string(&path).unwrap();
@@ -159,10 +162,51 @@ fn every_scram_user_is_stored_privately_and_without_its_password() {
     let stored = initial_users::decode(file.as_bytes()).unwrap();
     let stored: Vec<_> = stored.iter().map(|user| (user.name.as_str(), user.credential.iterations)).collect();
     assert_eq!(stored, [("a", 4096), ("b", 8192)]);
-    assert!(
-        node.run(KRAFT, "~/a,~/b", &format!("format -s -g -t {ID} {users}"))
-            .starts_with("! --add-scram needs")
-    );
+}
+
+const ADD_USER: &str = "-S SCRAM-SHA-256=[name=a,password=hunter2]";
+
+#[test]
+fn a_new_directory_beside_a_formatted_one_gets_no_users() {
+    for dirs in ["~/new,~/a", "~/a,~/new"] {
+        let node = Node::new();
+        node.run(KRAFT, "~/a", "format -s -t mine");
+        let said = node.run(KRAFT, dirs, &format!("format -s -g -t mine {ADD_USER}"));
+        assert!(
+            said.starts_with("Skipping --add-scram") && node.path("new/meta.properties").exists(),
+            "{said}"
+        );
+        assert!(["a", "new"].iter().all(|dir| !node.path(dir).join(initial_users::FILE_NAME).exists()));
+    }
+}
+
+#[test]
+fn the_users_of_an_interrupted_format_are_neither_kept_nor_replaced() {
+    let node = Node::new();
+    node.run(KRAFT, "~/b", &format!("format -s -t mine {ADD_USER}"));
+    fs::remove_file(node.path("b/meta.properties")).unwrap();
+    for options in [ADD_USER, "-g"] {
+        let said = node.run(KRAFT, "~/b,~/a", &format!("format -s -t mine {options}"));
+        assert!(said.starts_with("! ~/b/thalweg.users holds") && !node.path("a").exists(), "{said}");
+    }
+}
+
+#[test]
+fn users_are_refused_for_a_broker_with_zookeeper() {
+    let (node, settings) =
+        (Node::new(), format!("{KRAFT}cluster.mode=zookeeper\nzookeeper.connect=localhost:2181\n"));
+    let said = node.run(&settings, "~/a", &format!("format -s -t mine {ADD_USER}"));
+    assert!(said.contains("kafka-configs.sh --zookeeper") && !node.path("a").exists(), "{said}");
+}
+
+#[test]
+fn a_salted_password_has_the_length_of_its_mechanisms_digest() {
+    for (bits, letters, is_valid) in
+        [(256, 43, true), (256, 86, false), (512, 86, true), (512, 43, false), (256, 0, false)]
+    {
+        let argument = format!("SCRAM-SHA-{bits}=[name=a,salt=N3E=,saltedpassword={}]", "A".repeat(letters));
+        assert_eq!(scram::parse(&argument).is_ok(), is_valid, "{argument}");
+    }
 }
 
 proptest! {
