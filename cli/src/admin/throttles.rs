@@ -2,6 +2,8 @@
 //!
 //! A throttle has two parts: each topic lists its throttled replicas, and each broker has a rate. Setting a topic's
 //! lists replaces them, so [`Moves`] always includes the reassignments that are already in progress.
+//!
+//! `thalweg rebalance` marks its entries and rates. Its entries stay marked here, and a rate that is set here loses its marker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,6 +18,15 @@ pub const LOG_DIR_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
 pub const LEADER_REPLICAS: &str = "leader.replication.throttled.replicas";
 pub const FOLLOWER_REPLICAS: &str = "follower.replication.throttled.replicas";
 
+/// Each rate's key, and the key that marks the rate as that of `thalweg rebalance`.
+pub const RATES: [(&str, &str); 2] =
+    [(LEADER_RATE, "thalweg.rebalance.leader.rate"), (FOLLOWER_RATE, "thalweg.rebalance.follower.rate")];
+
+/// Whether an entry of a list has the leading zero of `thalweg rebalance`, as `07:3` has.
+pub fn is_marked(entry: &str) -> bool {
+    entry.starts_with('0') && !entry.starts_with("0:")
+}
+
 /// The brokers that each partition is copied from and to.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Moves(BTreeMap<Place, Move>);
@@ -25,6 +36,8 @@ struct Move {
     /// All original replicas, since any of them can become the leader.
     sources: Vec<i32>,
     destinations: Vec<i32>,
+    /// A proposed move replaces any in progress, whoever has started that.
+    is_proposed: bool,
 }
 
 impl Moves {
@@ -37,15 +50,18 @@ impl Moves {
     ) -> Moves {
         let mut moves = BTreeMap::new();
         for (place, reassignment) in in_progress {
-            let running =
-                Move { sources: reassignment.original(), destinations: reassignment.adding.clone() };
+            let running = Move {
+                sources: reassignment.original(),
+                destinations: reassignment.adding.clone(),
+                is_proposed: false,
+            };
             moves.insert(place.clone(), running);
         }
         for (place, replicas) in proposed {
             let original = in_progress.get(place).map(Reassignment::original);
             let Some(sources) = original.or_else(|| current.get(place).cloned()) else { continue };
             let destinations = replicas.iter().copied().filter(|id| !sources.contains(id)).collect();
-            moves.insert(place.clone(), Move { sources, destinations });
+            moves.insert(place.clone(), Move { sources, destinations, is_proposed: true });
         }
         Moves(moves)
     }
@@ -55,18 +71,31 @@ impl Moves {
         self.0.values().flat_map(|one| one.sources.iter().chain(&one.destinations)).copied().collect()
     }
 
-    /// The leader and the follower list of each topic. Entries are `partition:broker`, sorted as text.
-    fn throttled_replicas(&self) -> BTreeMap<&str, [String; 2]> {
-        let mut topics: BTreeMap<&str, [BTreeSet<String>; 2]> = BTreeMap::new();
-        for (place, one) in &self.0 {
-            let entry = |broker: &i32| format!("{}:{broker}", place.partition);
-            let [leaders, followers] = topics.entry(&place.topic).or_default();
+    /// The leader and the follower list that replace a topic's `current` ones. Entries are `partition:broker`, sorted as text.
+    fn throttled_replicas(&self, topic: &str, current: [&str; 2]) -> [String; 2] {
+        let [mut leaders, mut followers] = current.map(|list| self.marked_entries(topic, list));
+        let marked: BTreeSet<i32> =
+            leaders.iter().chain(&followers).filter_map(|entry| partition_of(entry)).collect();
+        for (place, one) in self.0.iter().filter(|(place, _)| place.topic == topic) {
+            let mark = if marked.contains(&place.partition) { "0" } else { "" };
+            let entry = |broker: &i32| format!("{mark}{}:{broker}", place.partition);
             leaders.extend(one.sources.iter().map(entry));
             followers.extend(one.destinations.iter().map(entry));
         }
-        let joined = |entries: BTreeSet<String>| Vec::from_iter(entries).join(",");
-        topics.into_iter().map(|(topic, lists)| (topic, lists.map(joined))).collect()
+        [leaders, followers].map(|entries| Vec::from_iter(entries).join(","))
     }
+
+    /// Without those of the proposed partitions.
+    fn marked_entries(&self, topic: &str, list: &str) -> BTreeSet<String> {
+        let is_proposed =
+            |partition| self.0.get(&Place::new(topic, partition)).is_some_and(|one| one.is_proposed);
+        let marked = list.split(',').map(str::trim).filter(|entry| is_marked(entry));
+        marked.filter(|entry| !partition_of(entry).is_some_and(is_proposed)).map(str::to_owned).collect()
+    }
+}
+
+fn partition_of(entry: &str) -> Option<i32> {
+    entry.split_once(':')?.0.parse().ok()
 }
 
 /// Lists the moving replicas as throttled in their topics. That has no effect without [`set_rates`].
@@ -74,12 +103,22 @@ impl Moves {
 /// # Errors
 /// The first refusal.
 pub fn set_replicas(client: &mut Client, moves: &Moves) -> Result<(), ClientError> {
-    for (topic, [leaders, followers]) in moves.throttled_replicas() {
+    for topic in moves.0.keys().map(|place| place.topic.as_str()).collect::<BTreeSet<_>>() {
+        let resource = Resource::Topic(topic.to_owned());
+        let entries = configs::describe(client, &resource, false)?;
+        let current = [LEADER_REPLICAS, FOLLOWER_REPLICAS].map(|key| {
+            entries
+                .iter()
+                .find(|entry| entry.name == key)
+                .and_then(|entry| entry.value.as_deref())
+                .unwrap_or_default()
+        });
+        let [leaders, followers] = moves.throttled_replicas(topic, current);
         let changes = [
             Change::Set(LEADER_REPLICAS.to_owned(), leaders),
             Change::Set(FOLLOWER_REPLICAS.to_owned(), followers),
         ];
-        configs::alter(client, &Resource::Topic(topic.to_owned()), &changes)?;
+        configs::alter(client, &resource, &changes)?;
     }
     Ok(())
 }
@@ -93,9 +132,13 @@ pub fn set_rates(
     brokers: &BTreeSet<i32>,
     bytes_per_second: i64,
 ) -> Result<(), ClientError> {
-    let changes =
-        [LEADER_RATE, FOLLOWER_RATE].map(|key| Change::Set(key.to_owned(), bytes_per_second.to_string()));
+    let changes = unmarking(RATES.map(|(key, _)| Change::Set(key.to_owned(), bytes_per_second.to_string())));
     alter_each(client, broker_resources(brokers), &changes)
+}
+
+/// A marker that outlived its rate would let `thalweg rebalance` overwrite and remove the next one.
+fn unmarking(changes: impl IntoIterator<Item = Change>) -> Vec<Change> {
+    changes.into_iter().chain(RATES.map(|(_, marker)| Change::Delete(marker.to_owned()))).collect()
 }
 
 /// Sets the rate of moves between the log directories of each broker.
@@ -117,7 +160,7 @@ pub fn set_log_dir_rate(
 /// The first refusal.
 pub fn clear_rates(client: &mut Client, brokers: &BTreeSet<i32>) -> Result<(), ClientError> {
     let changes = [LEADER_RATE, FOLLOWER_RATE, LOG_DIR_RATE].map(|key| Change::Delete(key.to_owned()));
-    alter_each(client, broker_resources(brokers), &changes)
+    alter_each(client, broker_resources(brokers), &unmarking(changes))
 }
 
 /// Removes both lists of throttled replicas from topics.
@@ -151,7 +194,7 @@ mod tests {
     }
 
     fn lists(moves: &Moves, topic: &str) -> [String; 2] {
-        moves.throttled_replicas().remove(topic).unwrap()
+        moves.throttled_replicas(topic, ["", ""])
     }
 
     fn moving_from_1_to_3() -> BTreeMap<Place, Reassignment> {
@@ -181,5 +224,13 @@ mod tests {
         let (current, proposed) = (assignment(&[("t", 0, &[2, 3, 1])]), assignment(&[("t", 0, &[3, 4])]));
         let moves = Moves::new(&moving_from_1_to_3(), &proposed, &current);
         assert_eq!(lists(&moves, "t"), ["0:1,0:2", "0:3,0:4"]);
+    }
+
+    #[test]
+    fn the_entries_of_a_rebalance_stay_marked_unless_the_plan_takes_over_their_partition() {
+        let (current, proposed) = (assignment(&[("t", 1, &[4])]), assignment(&[("t", 1, &[5])]));
+        let moves = Moves::new(&moving_from_1_to_3(), &proposed, &current);
+        let replaced = moves.throttled_replicas("t", ["*", "00:3, 01:6,07:3,9:9"]);
+        assert_eq!(replaced, ["00:1,00:2,1:4", "00:3,07:3,1:5"]);
     }
 }

@@ -164,6 +164,8 @@ pub fn describe(client: &mut Client, names: &[String]) -> Result<Vec<Topic>, Cli
 /// # Errors
 /// UNKNOWN_TOPIC_ID, if there is none.
 pub fn describe_by_id(client: &mut Client, id: Uuid) -> Result<Topic, ClientError> {
+    // Waits for a broker that has just started, which knows no topic yet.
+    client.nodes()?;
     let asked = vec![MetadataRequestTopic::default().with_name(None).with_topic_id(id)];
     let request =
         |_| MetadataRequest::default().with_topics(Some(asked.clone())).with_allow_auto_topic_creation(false);

@@ -128,7 +128,9 @@ impl Execution {
         self.advance(&view)?;
         self.obstacle = self.active.iter().find_map(|task| task.obstacle(&view));
         if self.active.iter().any(Task::is_throttled) {
-            let kept = throttle.set_rates(client, &view)?;
+            let starts_batch =
+                self.active.iter().any(|task| task.is_throttled() && task.state == State::Ready);
+            let kept = throttle.set_rates(client, &view, starts_batch)?;
             if !kept.is_empty() {
                 let notice = format!(
                     "Broker {}: the throttle rate that is already set applies instead of --throttle.",

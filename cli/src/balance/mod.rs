@@ -5,6 +5,7 @@
 //! A run keeps no state of its own and handles no signal. The controller has the moves in progress, and the [`throttle`] settings
 //! say which of them are ours, so the same command resumes after any interruption, on any machine.
 
+mod cancellation;
 mod election;
 mod execution;
 mod options;
@@ -19,20 +20,19 @@ mod view;
 
 use std::io::Write;
 
-use kafka_protocol::error::ResponseError;
-
-use crate::admin::{Place, reassignments};
 use crate::bounds::BALANCE_ROUNDS_MAX;
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::session;
 use crate::tool::Tool;
+use cancellation::Cancellation;
 use execution::Execution;
 use options::{Action, Options};
 use proposal::Proposal;
 use snapshot::Snapshot;
 use throttle::Throttle;
+use view::View;
 
 pub const REBALANCE: Tool = Tool {
     name: "rebalance",
@@ -58,7 +58,7 @@ fn run(parsed: &Parsed, options: &Options, out: &mut dyn Write) -> Result<(), Fa
     match options.action {
         Action::Show => run.show(&snapshot),
         Action::Execute => run.execute(snapshot),
-        Action::Cancel => run.cancel(),
+        Action::Cancel => run.cancel(&snapshot.view),
     }
 }
 
@@ -70,15 +70,14 @@ struct Run<'a> {
 }
 
 impl Run<'_> {
-    /// The first proposal of a run. A broker that an interrupted run has emptied may be gone without a trace.
+    /// The first proposal of a run.
     fn propose(&self, snapshot: &Snapshot) -> Result<Proposal, Failure> {
-        if !self.throttle.is_set() {
-            proposal::check_known(snapshot, &self.options.leaving)?;
-        }
-        Proposal::new(snapshot, self.options, self.throttle.inherited_moves())
+        let proposal = Proposal::new(snapshot, self.options, self.throttle.inherited_moves())?;
+        Ok(proposal.resuming(snapshot, self.throttle.presumed_moves()))
     }
 
     fn show(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
+        proposal::check_known(snapshot, &self.options.leaving)?;
         let proposal = self.propose(snapshot)?;
         report::plan(self.out, &proposal, self.options)?;
         if self.throttle.is_set() {
@@ -95,17 +94,26 @@ impl Run<'_> {
     }
 
     fn execute(&mut self, snapshot: Snapshot) -> Result<(), Failure> {
+        // A broker that an interrupted run has emptied may be gone, which looks like a mistyped id.
+        if let Err(unknown) = proposal::check_known(&snapshot, &self.options.leaving) {
+            return self.release_after(Err(unknown));
+        }
         let proposal = self.propose(&snapshot)?;
         report::plan(self.out, &proposal, self.options)?;
         let moved = self.move_replicas(proposal);
-        let released = self.throttle.release(&mut self.client, self.out);
-        if let (Err(_), Err(failure)) = (&moved, &released) {
-            tell!("{}", failure.text());
-        }
-        moved.and(released)?;
+        self.release_after(moved)?;
         election::elect_preferred(&mut self.client, self.out)?;
         let snapshot = Snapshot::take(&mut self.client)?;
         self.conclude(&snapshot)
+    }
+
+    /// Removes the throttle whatever the outcome, whose failure comes first.
+    fn release_after(&mut self, outcome: Result<(), Failure>) -> Result<(), Failure> {
+        let released = self.throttle.release(&mut self.client, self.out);
+        if let (Err(_), Err(failure)) = (&outcome, &released) {
+            tell!("{}", failure.text());
+        }
+        outcome.and(released)
     }
 
     /// Plans again if topics have changed meanwhile. A leaving broker may also have received new ones.
@@ -137,7 +145,7 @@ impl Run<'_> {
     /// The last line. Only a snapshot in which no broker's metadata names a leaving broker makes it safe to stop.
     fn conclude(&mut self, snapshot: &Snapshot) -> Result<(), Failure> {
         if self.options.leaving.is_empty() {
-            writeln!(self.out, "The rebalance is complete.")?;
+            writeln!(self.out, "{}", rebalance_conclusion(&snapshot.view))?;
         }
         proposal::check_empty(snapshot, &self.options.leaving)?;
         for id in &self.options.leaving {
@@ -153,24 +161,33 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn cancel(&mut self) -> Result<(), Failure> {
-        let places: Vec<Place> = self.throttle.inherited_moves().to_vec();
-        if !places.is_empty() {
-            let mut rejections = reassignments::cancel(&mut self.client, &places)?.into_iter();
-            if let Some((place, error)) =
-                rejections.find(|(_, one)| one.code != ResponseError::NoReassignmentInProgress)
-            {
-                return Err(Failure::message(format!(
-                    "Failed to cancel the move of {place}: {}",
-                    error.message
-                )));
-            }
-        }
-        writeln!(
-            self.out,
-            "Cancelled {}. Completed moves stay in effect.",
-            report::count(places.len(), "move")
-        )?;
+    fn cancel(&mut self, view: &View) -> Result<(), Failure> {
+        let cancellation =
+            Cancellation::new(view, self.throttle.inherited_moves(), self.throttle.presumed_moves());
+        cancellation.run(&mut self.client, self.out)?;
         self.throttle.release(&mut self.client, self.out)
+    }
+}
+
+fn rebalance_conclusion(view: &View) -> String {
+    if view.reassignments.is_empty() {
+        return "The rebalance is complete.".to_owned();
+    }
+    format!(
+        "Reassignments are still in progress: {}. Run the command again once they have ended.",
+        report::list(view.reassignments.keys())
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::view::tests::{moving, view};
+    use super::*;
+
+    #[test]
+    fn a_rebalance_is_not_complete_while_any_reassignment_is_in_progress() {
+        assert_eq!(rebalance_conclusion(&view(&[1, 2], &[&[1]])), "The rebalance is complete.");
+        let conclusion = rebalance_conclusion(&moving(view(&[1, 2], &[&[2, 1]]), 1, 2));
+        assert!(conclusion.starts_with("Reassignments are still in progress: t-0."), "{conclusion}");
     }
 }

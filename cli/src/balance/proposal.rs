@@ -35,6 +35,7 @@ impl Proposal {
             check_racks(&cluster)?;
         }
         let moves = planner::plan(&cluster, options.tolerance_percent);
+        check_redirections(view, &moves)?;
         let (mut resumed, mut awaited): (Vec<_>, Vec<_>) =
             in_progress(snapshot).partition(|one| own.contains(&one.place));
         check_not_arriving(&awaited, leaving)?;
@@ -42,6 +43,16 @@ impl Proposal {
         resumed.retain(|one| moves.iter().all(|planned| planned.place != one.place));
         awaited.retain(|one| includes(&one.from, leaving));
         Ok(Proposal { cluster, moves, resumed, awaited, foreign })
+    }
+
+    /// Also follows the reassignments that may be an earlier run's. They are never redirected, since they may be another tool's.
+    pub fn resuming(mut self, snapshot: &Snapshot, presumed: &[Place]) -> Proposal {
+        for one in in_progress(snapshot).filter(|one| presumed.contains(&one.place)) {
+            self.awaited.retain(|awaited| awaited.place != one.place);
+            self.foreign -= 1;
+            self.resumed.push(one);
+        }
+        self
     }
 
     pub fn has_work(&self) -> bool {
@@ -183,6 +194,16 @@ fn check_racks(cluster: &Cluster) -> Result<(), Failure> {
     )))
 }
 
+fn check_redirections(view: &View, moves: &[Move]) -> Result<(), Failure> {
+    match moves.iter().find_map(|one| Some((&one.place, view.endangered_replica(&one.place, &one.to)?))) {
+        Some((place, id)) => Err(Failure::message(format!(
+            "A new target for {place} would delete its in-sync replica on broker {id} while other replicas are out of sync. \
+             Let its move complete first: start the brokers that are down, or decommission them without broker {id}."
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn check_not_arriving(foreign: &[Move], leaving: &BTreeSet<i32>) -> Result<(), Failure> {
     match foreign.iter().find(|one| includes(&one.to, leaving)) {
         Some(Move { place, to, .. }) => Err(Failure::message(format!(
@@ -289,5 +310,22 @@ mod tests {
         let died = snapshot(moving(view(&[1, 2], &[&[1, 3, 2]]), 2, 3));
         let proposal = Proposal::new(&died, &options("3"), &own).unwrap();
         assert_eq!((&proposal.moves[0].to, proposal.resumed.len()), (&vec![1, 2], 0));
+    }
+
+    #[test]
+    fn a_move_is_not_redirected_away_from_an_in_sync_replica_that_is_needed() {
+        let own = [Place::new("t", 0)];
+        let snapshot = snapshot(moving(view(&[3, 4, 5, 6], &[&[4, 2, 3, 1]]), 1, 4));
+        let refusal = Proposal::new(&snapshot, &options("1 2 4"), &own).unwrap_err().text();
+        assert!(refusal.contains("in-sync replica on broker 4"), "{refusal}");
+        assert!(Proposal::new(&snapshot, &options("1 2"), &own).unwrap().moves[0].to.contains(&4));
+    }
+
+    #[test]
+    fn a_presumed_move_is_followed_once() {
+        let snapshot = snapshot(moving(view(&[1, 2, 3], &[&[1, 3, 2]]), 2, 3));
+        let proposal =
+            Proposal::new(&snapshot, &options("2"), &[]).unwrap().resuming(&snapshot, &[Place::new("t", 0)]);
+        assert_eq!((proposal.resumed.len(), proposal.awaited.len(), proposal.foreign), (1, 0, 0));
     }
 }

@@ -72,7 +72,9 @@ impl Task {
     }
 
     fn can_start(&self, view: &View) -> bool {
-        self.leader(view).is_some() && self.planned.to.iter().all(|broker| view.is_live(*broker))
+        self.leader(view).is_some()
+            && self.planned.to.iter().all(|broker| view.is_live(*broker))
+            && view.endangered_replica(&self.planned.place, &self.planned.to).is_none()
     }
 
     fn leader(&self, view: &View) -> Option<i32> {
@@ -90,6 +92,11 @@ impl Task {
         }
         if partition.leader.is_none() {
             return Some(format!("Partition {place} is offline, so there is no leader to copy from."));
+        }
+        if let Some(broker) = view.endangered_replica(place, to) {
+            return Some(format!(
+                "The move of {place} would delete the in-sync replica on broker {broker}, so it waits for the others to rejoin the ISR."
+            ));
         }
         let lagging = to.iter().find(|broker| from.contains(broker) && !partition.isr.contains(broker))?;
         Some(format!("The move of {place} waits for its replica on broker {lagging} to rejoin the ISR."))
@@ -158,5 +165,17 @@ mod tests {
     fn a_cancelled_move_is_not_started_again() {
         let states = states(Origin::Resumed, [(); 3].map(|()| view(ALL, &[&[1, 2]])));
         assert!(matches!(states, [State::Unlisted(_), State::Unlisted(_), State::Superseded]), "{states:?}");
+    }
+
+    #[test]
+    fn a_redirected_move_waits_if_the_replica_that_it_drops_has_become_needed() {
+        let planned = Move { place: Place::new("t", 0), from: vec![4, 2], to: vec![3, 2], bytes: 0 };
+        let mut task = Task::new(planned, Origin::Planned);
+        let degraded = moving(view(&[2, 3, 4], &[&[4, 2, 1]]), 1, 4);
+        task.observe(&degraded, Instant::now());
+        assert_eq!(task.state, State::Waiting);
+        assert!(task.obstacle(&degraded).unwrap().contains("in-sync replica on broker 4"));
+        task.observe(&view(&[2, 3, 4], &[&[4, 2]]), Instant::now());
+        assert_eq!(task.state, State::Ready);
     }
 }

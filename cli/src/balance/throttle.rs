@@ -4,7 +4,8 @@
 //! - Each rate that we set on a broker comes with a marker key, in the same request. The rate's value cannot be the marker,
 //!   nor can an operator's rate be saved and restored, because Kafka 3.2 hides it. So an operator's rate stays in effect.
 //!
-//! [`crate::admin::throttles`] replaces and clears these settings whoever owns them, as Kafka's tool does.
+//! [`crate::admin::throttles`] keeps our entries when it adds its own, and takes over a rate by removing its marker.
+//! It clears these settings whoever owns them, as Kafka's tool does.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -15,13 +16,9 @@ use super::snapshot::Snapshot;
 use super::view::{self, View};
 use crate::admin::Place;
 use crate::admin::configs::{self, Change, Entry, Resource, Source};
-use crate::admin::throttles::{FOLLOWER_RATE, FOLLOWER_REPLICAS, LEADER_RATE, LEADER_REPLICAS};
+use crate::admin::throttles::{FOLLOWER_REPLICAS, LEADER_REPLICAS, RATES, is_marked};
 use crate::client::{Client, ClientError};
 use crate::failure::Failure;
-
-/// Each rate's key, and its marker.
-const RATES: [(&str, &str); 2] =
-    [(LEADER_RATE, "thalweg.rebalance.leader.rate"), (FOLLOWER_RATE, "thalweg.rebalance.follower.rate")];
 
 const TOPICS_PER_REQUEST: usize = 200;
 
@@ -35,6 +32,7 @@ pub struct Throttle {
     /// The brokers whose rates this run has set.
     updated: BTreeSet<i32>,
     inherited_moves: Vec<Place>,
+    presumed_moves: Vec<Place>,
 }
 
 impl Throttle {
@@ -49,10 +47,16 @@ impl Throttle {
         let lists = read_lists(client, view.partitions.keys())?;
         let topics =
             lists.iter().filter(|(_, lists)| lists.has_own()).map(|(topic, _)| topic.clone()).collect();
-        let is_own =
-            |place: &&Place| lists.get(&place.topic).is_some_and(|one| one.owns(place, !brokers.is_empty()));
-        let inherited_moves = view.reassignments.keys().filter(is_own).cloned().collect();
-        Ok(Throttle { rate, topics, brokers, updated: BTreeSet::new(), inherited_moves })
+        let running = |test: &dyn Fn(&Lists, &Place) -> bool| -> Vec<Place> {
+            let places = view.reassignments.keys();
+            places
+                .filter(|place| lists.get(&place.topic).is_some_and(|one| test(one, place)))
+                .cloned()
+                .collect()
+        };
+        let inherited_moves = running(&Lists::owns);
+        let presumed_moves = running(&|lists, _| lists.is_unmarkable() && !brokers.is_empty());
+        Ok(Throttle { rate, topics, brokers, updated: BTreeSet::new(), inherited_moves, presumed_moves })
     }
 
     pub fn is_set(&self) -> bool {
@@ -64,11 +68,26 @@ impl Throttle {
         &self.inherited_moves
     }
 
-    /// Sets the rates of the running brokers that lack them. Returns those that keep an operator's rate.
-    pub fn set_rates(&mut self, client: &mut Client, view: &View) -> Result<Vec<i32>, ClientError> {
+    /// The reassignments in progress that cannot have a mark, if an earlier run has left its rates. They may be another tool's.
+    pub fn presumed_moves(&self) -> &[Place] {
+        &self.presumed_moves
+    }
+
+    /// Sets the rates of each running broker once, and returns those that keep an operator's rate. Before each batch it also
+    /// restores missing rates: `kafka-reassign-partitions.sh --verify` removes them whenever no move is in progress.
+    pub fn set_rates(
+        &mut self,
+        client: &mut Client,
+        view: &View,
+        starts_batch: bool,
+    ) -> Result<Vec<i32>, ClientError> {
         let mut kept = Vec::new();
         for broker in view.brokers.keys().copied() {
             if self.updated.contains(&broker) {
+                if starts_batch {
+                    let changes = restoring_rates(&broker_settings(client, broker)?, self.rate);
+                    alter(client, &Resource::Broker(Some(broker)), &changes)?;
+                }
                 continue;
             }
             let changes = setting_rates(&broker_settings(client, broker)?, self.rate);
@@ -147,7 +166,7 @@ fn borrowers(view: &View, lists: &BTreeMap<String, Lists>) -> Result<BTreeSet<i3
     let mut brokers = BTreeSet::new();
     for (place, reassignment) in &view.reassignments {
         let Some(lists) = lists.get(&place.topic) else { continue };
-        if lists.owns(place, false) {
+        if lists.owns(place) {
             return Err(ClientError::Unusable(format!("The move of {place} is still in progress.")));
         }
         if lists.entries().any(|entry| entry == "*" || entry.starts_with(&format!("{}:", place.partition))) {
@@ -171,6 +190,12 @@ fn setting_rates(settings: &BTreeSet<String>, rate: u64) -> Vec<Change> {
     let own =
         RATES.into_iter().filter(|(key, marker)| settings.contains(*marker) || !settings.contains(*key));
     own.flat_map(<[&str; 2]>::from).map(|key| Change::Set(key.to_owned(), rate.to_string())).collect()
+}
+
+/// A rate that an operator has changed during the run stays.
+fn restoring_rates(settings: &BTreeSet<String>, rate: u64) -> Vec<Change> {
+    let missing = RATES.into_iter().filter(|(key, _)| !settings.contains(*key));
+    missing.flat_map(<[&str; 2]>::from).map(|key| Change::Set(key.to_owned(), rate.to_string())).collect()
 }
 
 fn removing_rates(settings: &BTreeSet<String>, markers_only: bool) -> Vec<Change> {
@@ -226,14 +251,18 @@ impl Lists {
     }
 
     fn has_own(&self) -> bool {
-        self.entries().any(|entry| is_own(entry))
+        self.entries().any(|entry| is_marked(entry))
     }
 
-    /// Whether a partition's reassignment is ours. Two wildcards leave no room for a mark: then `presumed` decides.
-    fn owns(&self, place: &Place, presumed: bool) -> bool {
+    /// Whether a partition's reassignment is marked as ours.
+    fn owns(&self, place: &Place) -> bool {
         let prefix = format!("0{}:", place.partition);
         self.entries().any(|entry| entry.starts_with(&prefix))
-            || (presumed && self.leaders == ["*"] && self.followers == ["*"])
+    }
+
+    /// Two wildcards leave no room for a mark.
+    fn is_unmarkable(&self) -> bool {
+        self.leaders == ["*"] && self.followers == ["*"]
     }
 
     /// The changes that replace our entries with those of `moves`. Any old replica can become the leader.
@@ -249,16 +278,12 @@ impl Lists {
     }
 }
 
-fn is_own(entry: &str) -> bool {
-    entry.starts_with('0') && !entry.starts_with("0:")
-}
-
 /// It writes even if nothing seems to change, since the list may have been read from a broker that lags.
 fn replacing(key: &str, list: &[String], own: impl Iterator<Item = String>) -> Option<Change> {
     if list == ["*"] {
         return None;
     }
-    let entries: Vec<String> = list.iter().filter(|entry| !is_own(entry)).cloned().chain(own).collect();
+    let entries: Vec<String> = list.iter().filter(|entry| !is_marked(entry)).cloned().chain(own).collect();
     Some(if entries.is_empty() {
         Change::Delete(key.to_owned())
     } else {
@@ -270,6 +295,7 @@ fn replacing(key: &str, list: &[String], own: impl Iterator<Item = String>) -> O
 mod tests {
     use super::super::view::tests::{moving, view};
     use super::*;
+    use crate::admin::throttles::{FOLLOWER_RATE, LEADER_RATE};
 
     fn set(key: &str, value: &str) -> Change {
         Change::Set(key.to_owned(), value.to_owned())
@@ -291,11 +317,10 @@ mod tests {
 
     #[test]
     fn only_a_marked_reassignment_is_ours() {
-        let owns = |leaders, followers, presumed| {
-            Lists::parse(leaders, followers).owns(&Place::new("t", 1), presumed)
-        };
-        assert!(owns("*", "01:3", false) && owns("*", "*", true));
-        assert!(!owns("1:2", "1:3,011:3", true) && !owns("*", "*", false) && !owns("", "", true));
+        let owns = |leaders, followers| Lists::parse(leaders, followers).owns(&Place::new("t", 1));
+        assert!(owns("*", "01:3"));
+        assert!(!owns("1:2", "1:3,011:3") && !owns("*", "*") && !owns("", ""));
+        assert!(Lists::parse("*", "*").is_unmarkable() && !Lists::parse("*", "").is_unmarkable());
     }
 
     #[test]
@@ -316,5 +341,12 @@ mod tests {
         assert_eq!(needing("0:2").unwrap(), BTreeSet::from([1, 2]));
         assert_eq!(needing("5:2").unwrap(), BTreeSet::new());
         assert!(needing("00:2").is_err());
+    }
+
+    #[test]
+    fn a_batch_restores_a_removed_rate_and_keeps_a_changed_one() {
+        let [(_, leader_marker), (_, marker)] = RATES;
+        let settings = BTreeSet::from([LEADER_RATE, leader_marker, marker].map(str::to_owned));
+        assert_eq!(restoring_rates(&settings, 5), [set(FOLLOWER_RATE, "5"), set(marker, "5")]);
     }
 }

@@ -58,6 +58,15 @@ impl View {
         let current = &self.partitions.get(place)?.replicas;
         Some(self.reassignments.get(place).map_or_else(|| current.clone(), Reassignment::target))
     }
+
+    /// The new replica whose records would be at risk if a reassignment in progress were replaced by one to `kept`, or cancelled
+    /// if that is empty. The controller deletes the other new replicas at once, even from the ISR. That is safe only while
+    /// all original replicas are in sync.
+    pub fn endangered_replica(&self, place: &Place, kept: &[i32]) -> Option<i32> {
+        let (running, isr) = (self.reassignments.get(place)?, &self.partitions.get(place)?.isr);
+        let is_degraded = running.original().iter().any(|id| !isr.contains(id));
+        running.adding.iter().copied().find(|id| is_degraded && isr.contains(id) && !kept.contains(id))
+    }
 }
 
 /// A standalone broker has none, and does not know the request.
@@ -133,5 +142,17 @@ pub mod tests {
     #[test]
     fn the_empty_metadata_of_a_starting_broker_is_not_an_empty_cluster() {
         assert!(is_transient(&View::of(&MetadataResponse::default()).unwrap_err()));
+    }
+
+    #[test]
+    fn a_new_replica_in_the_isr_is_endangered_unless_all_original_ones_are_in_sync() {
+        let endangered = |live: &[i32], kept: &[i32]| {
+            moving(view(live, &[&[4, 2, 3, 1]]), 1, 4).endangered_replica(&Place::new("t", 0), kept)
+        };
+        assert_eq!(endangered(&[3, 4], &[]), Some(4));
+        assert_eq!(endangered(&[4], &[5, 6, 3]), Some(4));
+        assert_eq!(endangered(&[3, 4], &[4, 5, 3]), None);
+        assert_eq!(endangered(&[2, 3], &[]), None);
+        assert_eq!(endangered(&[1, 2, 3, 4], &[]), None);
     }
 }

@@ -395,6 +395,11 @@ impl Client {
         let request =
             |_| MetadataRequest::default().with_topics(topics.clone()).with_allow_auto_topic_creation(false);
         let answer = self.call_once(&Target::Any, &request)?;
+        // A Kafka broker that has just started reports no brokers and no topics, without an error.
+        if answer.brokers.is_empty() {
+            let why = "The broker has not received the cluster's metadata yet.";
+            return Err(ClientError::refused(ResponseError::LeaderNotAvailable.code(), Some(why)));
+        }
         self.remember(&answer)?;
         Ok(answer)
     }

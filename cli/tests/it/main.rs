@@ -56,6 +56,19 @@ fn a_controller_that_moved_is_looked_up_again() {
 }
 
 #[test]
+fn the_empty_metadata_of_a_starting_broker_is_not_a_cluster_without_topics() {
+    let broker = FakeBroker::start(|port, _, count| {
+        let topic =
+            MetadataResponseTopic::default().with_name(Some(TopicName(StrBytes::from_static_str("t"))));
+        let response =
+            if count < 2 { MetadataResponse::default() } else { metadata(port).with_topics(vec![topic]) };
+        fake_broker::encoded(&response, 12)
+    });
+    let mut client = Client::new(&broker.address(), settings()).unwrap();
+    assert_eq!(topics::names(&mut client).unwrap(), [("t".to_owned(), false)]);
+}
+
+#[test]
 fn what_is_refused_for_good_is_not_tried_again() {
     let broker = FakeBroker::start(|port, api, _| match api {
         ApiKey::Metadata => fake_broker::encoded(&metadata(port), 12),

@@ -1,0 +1,97 @@
+//! `--cancel`: ends the moves that are certainly ours, unless that would put records at risk.
+
+use std::io::Write;
+
+use kafka_protocol::error::ResponseError;
+
+use super::report::{count, list};
+use super::view::View;
+use crate::admin::{Place, reassignments};
+use crate::client::Client;
+use crate::failure::Failure;
+
+pub struct Cancellation {
+    cancelled: Vec<Place>,
+    /// Why the other moves continue, and what to do about them.
+    refusals: Vec<String>,
+    /// How many reassignments have no sign of being ours.
+    foreign: usize,
+}
+
+impl Cancellation {
+    pub fn new(view: &View, own: &[Place], presumed: &[Place]) -> Cancellation {
+        let (needed, cancelled): (Vec<Place>, Vec<Place>) =
+            own.iter().cloned().partition(|place| view.endangered_replica(place, &[]).is_some());
+        let mut refusals = Vec::new();
+        if !needed.is_empty() {
+            refusals.push(format!(
+                "Not cancelled, because that would delete an in-sync replica while others are out of sync: {}. Start the \
+                 brokers that are down and run the command again, or decommission them.",
+                list(&needed)
+            ));
+        }
+        if !presumed.is_empty() {
+            refusals.push(format!(
+                "Not cancelled, because their topics throttle all replicas (*), so they may be another tool's: {}. Wait for \
+                 them or cancel them with kafka-reassign-partitions.sh, and run the command again.",
+                list(presumed)
+            ));
+        }
+        Cancellation { cancelled, refusals, foreign: view.reassignments.len() - own.len() - presumed.len() }
+    }
+
+    /// Fails if moves continue that may need the throttle.
+    pub fn run(&self, client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
+        if !self.cancelled.is_empty() {
+            let mut rejections = reassignments::cancel(client, &self.cancelled)?.into_iter();
+            if let Some((place, error)) =
+                rejections.find(|(_, one)| one.code != ResponseError::NoReassignmentInProgress)
+            {
+                return Err(Failure::message(format!(
+                    "Failed to cancel the move of {place}: {}",
+                    error.message
+                )));
+            }
+        }
+        writeln!(out, "Cancelled {}. Completed moves stay in effect.", count(self.cancelled.len(), "move"))?;
+        if self.foreign > 0 {
+            writeln!(
+                out,
+                "Still in progress: {} without this tool's mark.",
+                count(self.foreign, "reassignment")
+            )?;
+        }
+        if self.refusals.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::message(format!("{} The throttle is still set.", self.refusals.join(" "))))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::view::tests::{moving, view};
+    use super::*;
+
+    fn moving_from_1_to_4(live: &[i32]) -> (View, [Place; 1]) {
+        (moving(view(live, &[&[4, 2, 3, 1]]), 1, 4), [Place::new("t", 0)])
+    }
+
+    #[test]
+    fn a_move_whose_new_replica_is_needed_in_the_isr_is_not_cancelled() {
+        let (degraded, own) = moving_from_1_to_4(&[3, 4]);
+        let cancellation = Cancellation::new(&degraded, &own, &[]);
+        assert!(cancellation.cancelled.is_empty() && cancellation.refusals[0].contains("out of sync: t-0"));
+        let cancellation = Cancellation::new(&moving_from_1_to_4(&[2, 3]).0, &own, &[]);
+        assert!(cancellation.cancelled == own && cancellation.refusals.is_empty());
+    }
+
+    #[test]
+    fn a_presumed_move_is_not_cancelled() {
+        let (view, presumed) = moving_from_1_to_4(&[1, 2, 3]);
+        let cancellation = Cancellation::new(&view, &[], &presumed);
+        assert!(
+            cancellation.cancelled.is_empty() && cancellation.refusals[0].contains("another tool's: t-0")
+        );
+    }
+}
