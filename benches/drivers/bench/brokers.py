@@ -26,11 +26,12 @@ class Column:
     version: str = ""
     topic: dict = field(default_factory=dict)
     sustained: bool = False
+    driver: str = ""
 
     @property
     def server(self):
         """Names the process: columns of one version of Kafka share it."""
-        return f"{self.broker} {self.version}".strip()
+        return f"{self.broker} {self.version or self.driver}".strip()
 
 
 COLUMNS = [
@@ -39,6 +40,8 @@ COLUMNS = [
     Column("kafka flush=1", "kafka", topic={"flush.messages": "1"}),
     Column("thalweg disk", "thalweg", topic={"durability": "disk"}),
     Column("thalweg os", "thalweg", topic={"durability": "os"}),
+    Column("thalweg epoll disk", "thalweg", topic={"durability": "disk"}, driver="epoll"),
+    Column("thalweg epoll os", "thalweg", topic={"durability": "os"}, driver="epoll"),
 ]
 
 
@@ -53,11 +56,17 @@ def columns(names, kafka_versions):
     return out
 
 
+def settings(driver: str) -> dict[str, str]:
+    """Thalweg's settings for an I/O driver; without one, the server chooses."""
+    return {**SETTINGS, "io.driver": driver} if driver else SETTINGS
+
+
 class Thalweg:
     """As shipped: a shard for each core that it has."""
 
-    def __init__(self, work, cpus):
-        self.server = Server(work / "thalweg", work / "thalweg.log", SETTINGS, cpus)
+    def __init__(self, work, cpus, driver=""):
+        name = f"thalweg-{driver}" if driver else "thalweg"
+        self.server = Server(work / name, work / f"{name}.log", settings(driver), cpus)
         self.bootstrap, self.log = self.server.bootstrap, self.server.log
 
     def start(self):

@@ -35,7 +35,7 @@ def _broker(bench, column):
     if column.broker == "kafka":
         made = bench.brokers[column.server]
         return ["--bootstrap-server", made.bootstrap, "--server-pid", made.pid, "--without", ",".join(OURS)]
-    settings = [part for pair in brokers.SETTINGS.items() for part in ("--server-set", "=".join(pair))]
+    settings = [part for pair in brokers.settings(column.driver).items() for part in ("--server-set", "=".join(pair))]
     return ["--server-bin", program("thalweg-server"), "--server-config", ROOT / "config/server.properties",
             "--server-cpus", bench.options.server_cpus, "--data", bench.work / "swept", *settings]
 
@@ -53,7 +53,9 @@ def _columns(bench, scenario, out):
     ours = brokers.Column("thalweg", "thalweg")
     if all(c.broker == "kafka" for c in columns) or "durability=" not in _loadgen(*_sweep(bench, scenario, ours, out, "--plan-only"), quiet=True):
         return columns
-    return [c for c in columns if c.broker == "kafka"] + [ours]
+    return [c for c in columns if c.broker == "kafka"] + [
+        brokers.Column(f"thalweg {driver}".strip(), "thalweg", driver=driver)
+        for driver in dict.fromkeys(c.driver for c in columns if c.broker != "kafka")]
 
 
 def measure(bench, target):
