@@ -62,7 +62,7 @@ impl Encoded {
             Encoded::Copied(bytes) if journal.lane() == Lane::Durable => {
                 journal.settings.room.awaited(file.write_at(bytes.clone(), *position, true)).await
             }
-            Encoded::Copied(bytes) => file.write_at(bytes.clone(), *position, false).await,
+            Encoded::Copied(bytes) => file.write_gathered(std::slice::from_ref(bytes), *position).await,
             Encoded::Gathered(parts) => file.write_gathered(parts, *position).await,
         }
     }

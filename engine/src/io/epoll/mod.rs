@@ -174,8 +174,12 @@ impl Backend for Epoll {
     }
 
     fn has_work(&mut self) -> bool {
-        // The next `enter` reports the error.
-        self.enter(Park::Poll).is_err() || !self.ended.is_empty()
+        // `collect` reports the error.
+        !self.ended.is_empty() || self.enter(Park::Poll).is_err() || !self.ended.is_empty()
+    }
+
+    fn collect(&mut self) -> io::Result<()> {
+        if self.ended.is_empty() { self.enter(Park::Poll) } else { Ok(()) }
     }
 
     fn reap(&mut self, completions: &mut Vec<Completion>) {

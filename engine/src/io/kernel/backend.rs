@@ -42,8 +42,13 @@ pub trait Backend: Sized + 'static {
     /// Starts what is queued, and waits as `park` allows.
     fn enter(&mut self, park: Park) -> io::Result<()>;
 
-    /// Whether there is something to reap after the next `enter`. Never waits.
+    /// Whether there is something to reap after `collect`. Never waits.
     fn has_work(&mut self) -> bool;
+
+    /// Makes what `has_work` has found ready for `reap`.
+    fn collect(&mut self) -> io::Result<()> {
+        self.enter(Park::Poll)
+    }
 
     /// Appends the operations that have ended.
     fn reap(&mut self, completions: &mut Vec<Completion>);

@@ -92,7 +92,7 @@ impl<B: Backend> EventLoop<B> {
             && (B::POLLS_BESIDE_THREADS || self.offload.in_flight() == 0)
             && self.linger.is_worth_it(begun, || self.scheduling.times().waited)
             && self.look(park)?;
-        let entered = if found { self.backend.enter(Park::Poll) } else { self.sleep(park) };
+        let entered = if found { self.backend.collect() } else { self.sleep(park) };
         self.linger.waited(monotonic().since(begun));
         entered
     }

@@ -15,12 +15,14 @@ use crate::bounds::{
 };
 use crate::io::{Buffer, Completion, Doorbell, Op, Outcome, Query};
 
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
     Read,
     DurableWrite,
     DirectWrite,
     BufferedWrite,
+    /// A commit to the page cache: the journal's are the only gathered writes.
+    CachedCommit,
     Change,
     Close,
     /// Listings and free space.
@@ -28,10 +30,11 @@ enum Work {
 }
 
 /// By kind of work.
-const THREADS_MAX: [usize; 7] = [
+const THREADS_MAX: [usize; 8] = [
     DEVICE_THREADS_MAX,
     DEVICE_THREADS_MAX,
     DEVICE_THREADS_MAX,
+    BUFFERED_WRITE_THREADS_MAX,
     BUFFERED_WRITE_THREADS_MAX,
     CHANGE_THREADS_MAX,
     CLOSE_THREADS_MAX,
@@ -47,6 +50,7 @@ impl Work {
             (_, Request::Op(Op::Write { durable: true, .. } | Op::WriteBoth { durable: true, .. })) => {
                 Work::DurableWrite
             }
+            (_, Request::Gathered { .. }) => Work::CachedCommit,
             (Class::Write, _) if ready.is_buffered => Work::BufferedWrite,
             (Class::Write, _) => Work::DirectWrite,
         }
@@ -56,7 +60,7 @@ impl Work {
 /// One driver's calls on other threads.
 pub(super) struct Offload {
     /// By directory, then by kind of work.
-    pools: Vec<[Pool; 7]>,
+    pools: Vec<[Pool; THREADS_MAX.len()]>,
     /// The pools that have got calls since threads were last woken.
     queued: Vec<(usize, Work)>,
     inbox: Arc<Inbox>,
@@ -141,5 +145,26 @@ impl Offload {
             };
             completions.push(Completion { id: ready.id, result, buffer });
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::io::{FileId, OpId};
+
+    /// Flushes to a slow disk block in the kernel and take all threads of their pool.
+    #[test]
+    fn a_commit_to_the_page_cache_does_not_share_threads_with_segment_flushes() {
+        let work = |request| {
+            let (id, class) = (OpId(0), Class::Write);
+            Work::of(&Ready { id, request, directory: 1, class, is_buffered: true, has_neighbours: false })
+        };
+        let (file, data) = (FileId(7), Bytes::from_static(b"batch"));
+        let commit = work(Request::Gathered { file, offset: 0, parts: vec![data.clone()] });
+        let flush = work(Request::Op(Op::Write { file, offset: 0, data, durable: false }));
+        assert_ne!(commit, flush);
     }
 }

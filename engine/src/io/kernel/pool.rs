@@ -13,9 +13,7 @@ use std::task::{Poll, Waker};
 use std::thread::{self, Thread};
 use std::time::Instant;
 
-use nix::sched::{sched_getaffinity, sched_setaffinity};
-use nix::unistd::{Pid, getpid};
-
+use super::scheduling;
 use crate::bounds::{POOL_IDLE, POOL_STACK_BYTES};
 use crate::io::Query;
 
@@ -126,8 +124,7 @@ fn do_without_thread(shared: &Arc<Mutex<State>>) {
 }
 
 fn work(shared: &Arc<Mutex<State>>) {
-    // A new thread is bound to its shard's CPU. If that cannot be undone, it works there.
-    let _ = sched_getaffinity(getpid()).and_then(|cpus| sched_setaffinity(Pid::from_raw(0), &cpus));
+    scheduling::leave_shard();
     let me = thread::current();
     let mut done: Option<Box<dyn Job>> = None;
     loop {

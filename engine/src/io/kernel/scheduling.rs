@@ -11,7 +11,7 @@ use std::time::Duration;
 use nix::errno::Errno;
 use nix::libc;
 use nix::sched::{CpuSet, sched_getaffinity, sched_setaffinity};
-use nix::unistd::Pid;
+use nix::unistd::{Pid, getpid};
 
 use super::crowding::{CpuTimes, Crowding, Manner};
 use crate::io::Monotonic;
@@ -107,10 +107,24 @@ fn policy_of(manner: Manner) -> libc::c_long {
     if manner == Manner::Yielding { libc::SCHED_BATCH } else { libc::SCHED_OTHER }.into()
 }
 
-/// The kernel is called directly, since musl's functions for this and the next always refuse.
+/// Gives a thread that a shard has started the CPUs and the policy of the process, instead of those that the shard had at that moment.
+/// Where the kernel refuses, the thread works as it is.
+pub(super) fn leave_shard() {
+    let _ = sched_getaffinity(getpid()).and_then(|cpus| sched_setaffinity(THIS_THREAD, &cpus));
+    let usual = policy_of(Manner::Bound);
+    if policy() == policy_of(Manner::Yielding) && policy_of_thread(getpid()) == usual {
+        let _ = set_policy(usual);
+    }
+}
+
 fn policy() -> libc::c_long {
+    policy_of_thread(THIS_THREAD)
+}
+
+/// The kernel is called directly, since musl's functions for this and the next always refuse.
+fn policy_of_thread(thread: Pid) -> libc::c_long {
     // SAFETY: it takes a number; 0 is the calling thread.
-    unsafe { libc::syscall(libc::SYS_sched_getscheduler, 0) }
+    unsafe { libc::syscall(libc::SYS_sched_getscheduler, thread.as_raw()) }
 }
 
 fn set_policy(policy: libc::c_long) -> nix::Result<()> {
@@ -123,6 +137,19 @@ fn set_policy(policy: libc::c_long) -> nix::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_thread_that_a_yielding_shard_starts_gets_the_policy_of_the_process() {
+        let started = || {
+            leave_shard();
+            policy()
+        };
+        let shard = move || {
+            set_policy(policy_of(Manner::Yielding)).unwrap();
+            std::thread::spawn(started).join().unwrap()
+        };
+        assert_eq!(std::thread::spawn(shard).join().unwrap(), policy_of_thread(getpid()));
+    }
     use crate::reactor::{allowed_cpus, spawn_shard};
 
     /// On a thread that is bound to the first of the CPUs.
