@@ -1,5 +1,5 @@
-//! Checks the layering of the broker against its sources: the top-level modules of a crate form no cycle, and only `main` names a
-//! control plane. Cargo already rules out cycles between crates. Test code is exempt.
+//! Checks the layering of the broker against its sources: the top-level modules of a crate form no cycle, and only the list in
+//! `broker/control-planes` names a control plane. Cargo already rules out cycles between crates. Test code is exempt.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -178,11 +178,13 @@ fn no_crate_has_a_cycle_among_its_top_level_modules() {
 }
 
 #[test]
-fn only_main_names_a_control_plane() {
+fn only_the_list_names_a_control_plane() {
     let (planes, main) = (control_planes(), without_text(include_str!("main.rs")));
+    let list = without_text(include_str!("../../broker/control-planes/src/lib.rs"));
     assert!(!planes.is_empty(), "no control plane was found");
-    assert_eq!(planes.iter().find(|plane| !main.contains(*plane)), None, "main does not list it");
-    for package in crates() {
+    assert_eq!(planes.iter().find(|plane| !list.contains(*plane)), None, "the list lacks it");
+    assert_eq!(planes.iter().find(|plane| main.contains(*plane)), None, "main names it");
+    for package in crates().into_iter().filter(|package| !package.ends_with("control-planes")) {
         for Source { module, code } in sources(&package) {
             let named = planes.iter().find(|plane| code.contains(*plane));
             assert_eq!(named, None, "{}, module {}", package.display(), module.join("::"));

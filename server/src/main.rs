@@ -2,16 +2,13 @@
 
 use std::process::ExitCode;
 
-use thalweg_lifecycle::Selector;
+use thalweg_control_planes::CONTROL_PLANES;
 
 /// The system's allocator gives large buffers back after every request, and each then costs a page fault
 /// every 4 KiB. Without huge pages (`no_thp`): the first touch of one clears 2 MiB while the shard waits, 20
 /// ms where a hypervisor has to find them.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
-/// The control planes, in the order in which they are offered a broker.
-const CONTROL_PLANES: &[Selector] = &[thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
 
 fn main() -> ExitCode {
     thalweg_server::broker::main(std::env::args().skip(1), CONTROL_PLANES)

@@ -5,7 +5,7 @@
 //!                                                                       Host (the server)      <- services, listeners, readiness
 //! ```
 //!
-//! To add a control plane, write a crate with a [`Selector`] and list that in the server's `main`.
+//! To add a control plane, write a crate with a [`Selector`] and list that in `thalweg-control-planes`.
 //!
 //! Invariants: this crate names no control plane. Selection and preflight checks write nothing. The server owns its control
 //! plane, so the control plane holds the server and the replica manager weakly.
@@ -29,5 +29,7 @@ pub use host::{Host, NotReady};
 pub use identity::Identity;
 pub use log_config::reconfigure_logs;
 pub use preflight::with_reactor;
-pub use selection::{AUTO_MODE, Selection, SelectionInput, Selector, configure, select};
+pub use selection::{
+    AUTO_MODE, FormatItem, Selection, SelectionInput, Selector, check_format, configure, select,
+};
 pub use stop::StopRequest;

@@ -1,4 +1,4 @@
-//! Chooses the control plane among the [`Selector`]s that the server's `main` lists. Nothing is written.
+//! Chooses the control plane among the [`Selector`]s that `thalweg-control-planes` lists. Nothing is written.
 //!
 //! [`configure`] lets the candidates check the configuration, before a log directory is created. [`select`] then lets them decide
 //! with the log directories.
@@ -27,6 +27,17 @@ pub struct Selector {
     pub check: fn(&BrokerConfig) -> Result<(), ConfigError>,
     /// Decides whether this control plane is the one for the configuration and the log directories. It may block.
     pub select: fn(SelectionInput<'_>) -> Result<Selection, FatalError>,
+    /// Refuses, with a message for its user, what `kafka-storage.sh format` would write. Every candidate is asked.
+    pub check_format: fn(&BrokerConfig, FormatItem) -> Result<(), &'static str>,
+}
+
+/// What `kafka-storage.sh format` writes into a log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FormatItem {
+    /// The cluster id in `meta.properties`.
+    ClusterId,
+    /// The users of `--add-scram`.
+    InitialUsers,
 }
 
 /// What a [`Selector`] decides by.
@@ -90,6 +101,19 @@ fn check_mode(candidates: &[&Selector], mode: &str) -> Result<(), InvalidValue> 
     Err(InvalidValue { key: "cluster.mode".to_owned(), value: mode.to_owned(), allowed })
 }
 
+/// Asks the candidates whether `item` may be written for `config`, which comes from [`configure`]. Unlike [`select`], it needs no
+/// log directory and never blocks.
+///
+/// # Errors
+/// The first candidate's refusal.
+pub fn check_format(
+    selectors: &[Selector],
+    config: &BrokerConfig,
+    item: FormatItem,
+) -> Result<(), &'static str> {
+    candidates(selectors, config).iter().try_for_each(|selector| (selector.check_format)(config, item))
+}
+
 /// Returns the control plane of the first candidate that does not decline. `config` comes from [`configure`].
 ///
 /// # Errors
@@ -116,7 +140,14 @@ mod tests {
     use crate::identity::read_with;
 
     fn selector(select: fn(SelectionInput<'_>) -> Result<Selection, FatalError>) -> Selector {
-        Selector { modes: &[], keys: &[], claims: None, check: |_| Ok(()), select }
+        Selector {
+            modes: &[],
+            keys: &[],
+            claims: None,
+            check: |_| Ok(()),
+            select,
+            check_format: |_, _| Ok(()),
+        }
     }
 
     fn outcome(selectors: &[Selector]) -> String {

@@ -23,7 +23,8 @@ use crate::start::MetadataStartError;
 const MODE: &str = "standalone";
 
 /// Never declines, so it comes last among the selectors.
-pub const SELECTOR: Selector = Selector { modes: &[MODE, "alone"], keys: &[], claims: None, check, select };
+pub const SELECTOR: Selector =
+    Selector { modes: &[MODE, "alone"], keys: &[], claims: None, check, select, check_format: |_, _| Ok(()) };
 
 /// Refuses one node of a KRaft cluster, unless it is told to be standalone.
 fn check(config: &BrokerConfig) -> Result<(), ConfigError> {

@@ -1,7 +1,7 @@
 //! What a configuration must fulfil if it may make this broker a member of a ZooKeeper cluster.
 
 use thalweg_config::{BrokerConfig, ConfigError, Protocol};
-use thalweg_lifecycle::AUTO_MODE;
+use thalweg_lifecycle::{AUTO_MODE, FormatItem};
 
 use crate::client::ConnectString;
 
@@ -12,6 +12,26 @@ pub(crate) const MODE: &str = "zookeeper";
 /// If `zookeeper.connect` is missing or malformed, or the controller's requests would be less protected than they are meant to be.
 pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
     servers(config)?.map_or(Ok(()), |_| check_controller_listener(config))
+}
+
+/// # Errors
+/// If ZooKeeper holds `item` for this broker.
+pub(crate) fn check_format(config: &BrokerConfig, item: FormatItem) -> Result<(), &'static str> {
+    if config.cluster.zookeeper_connect.is_none() || is_ruled_out(config) {
+        return Ok(());
+    }
+    let has_roles = config.properties.get("process.roles").is_some_and(|roles| !roles.trim().is_empty());
+    match item {
+        // Kafka requires a node with roles to be formatted, so its scripts do that.
+        FormatItem::ClusterId if has_roles => Ok(()),
+        FormatItem::ClusterId => Err(
+            "The configuration has zookeeper.connect, and such a broker gets its cluster id from ZooKeeper. Start it without formatting.",
+        ),
+        FormatItem::InitialUsers => Err(
+            "--add-scram is only for a standalone broker, and this one keeps its users in ZooKeeper. Add them with kafka-configs.sh \
+             --zookeeper.",
+        ),
+    }
 }
 
 /// Whether `cluster.mode` names another control plane.

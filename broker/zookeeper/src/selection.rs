@@ -25,9 +25,15 @@ const QUORUM_STATE: &str = "quorum-state";
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The ZooKeeper control plane, for the server's list.
-pub const SELECTOR: Selector =
-    Selector { modes: &[MODE], keys: &[], claims: None, check: config_check::check, select };
+/// The ZooKeeper control plane, for the list of control planes.
+pub const SELECTOR: Selector = Selector {
+    modes: &[MODE],
+    keys: &[],
+    claims: None,
+    check: config_check::check,
+    select,
+    check_format: config_check::check_format,
+};
 
 /// Selects this control plane if the broker is to be a member of a ZooKeeper cluster.
 ///

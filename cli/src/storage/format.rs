@@ -5,8 +5,10 @@ use std::path::{Path, PathBuf};
 
 use thalweg_config::bounds::CLUSTER_ID_BYTES_MAX;
 use thalweg_config::{BrokerConfig, initial_users};
+use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine::format::meta_properties::{self, FILE_NAME, MetaProperties, MetaVersion};
 use thalweg_engine::format::topic_id;
+use thalweg_lifecycle::{FormatItem, check_format};
 use uuid::Uuid;
 
 use super::{directory, options, random_id, scram, version};
@@ -67,11 +69,8 @@ impl Plan {
                 "--feature is not supported: Thalweg has no feature levels. Remove it.",
             ));
         }
-        if !options::scram_arguments(options).is_empty() && uses_zookeeper(config) {
-            return Err(Failure::message(
-                "--add-scram is only for a standalone broker, and this one keeps its users in ZooKeeper. Add them with kafka-configs.sh \
-                 --zookeeper.",
-            ));
+        if !options::scram_arguments(options).is_empty() {
+            check_format(CONTROL_PLANES, config, FormatItem::InitialUsers).map_err(Failure::message)?;
         }
         let identity = identity(options.value("cluster-id")?.unwrap_or_default(), config)?;
         let users = options::scram_arguments(options).into_iter().map(scram::parse);
@@ -101,10 +100,6 @@ fn is_kraft(config: &BrokerConfig) -> bool {
     is_set(config, "process.roles")
 }
 
-fn uses_zookeeper(config: &BrokerConfig) -> bool {
-    config.cluster.zookeeper_connect.is_some() && config.cluster.mode != "standalone"
-}
-
 /// An interrupted run may have left its users in a directory that is not formatted. They need not be the ones that are wanted now.
 fn check_no_users(dir: &Path) -> Result<(), Failure> {
     let path = dir.join(initial_users::FILE_NAME);
@@ -119,11 +114,7 @@ fn check_no_users(dir: &Path) -> Result<(), Failure> {
 
 /// Without `process.roles`, it is what the broker would write itself, which Kafka with ZooKeeper can read too.
 fn identity(cluster_id: &str, config: &BrokerConfig) -> Result<MetaProperties, Failure> {
-    if uses_zookeeper(config) && !is_kraft(config) {
-        return Err(Failure::message(
-            "The configuration has zookeeper.connect, and such a broker gets its cluster id from ZooKeeper. Start it without formatting.",
-        ));
-    }
+    check_format(CONTROL_PLANES, config, FormatItem::ClusterId).map_err(Failure::message)?;
     let id = cluster_id.trim();
     if id.is_empty() || id.len() > CLUSTER_ID_BYTES_MAX || id.contains(char::is_control) {
         return Err(Failure::message(format!(

@@ -17,8 +17,9 @@ use std::io::Write;
 use std::path::Path;
 
 use thalweg_config::{BrokerConfig, Properties};
+use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine::format::topic_id;
-use thalweg_lifecycle::{Selector, configure};
+use thalweg_lifecycle::configure;
 use uuid::Uuid;
 
 use crate::failure::Failure;
@@ -34,9 +35,6 @@ pub const TOOL: Tool = Tool {
     spec: &options::SPEC,
     run,
 };
-
-/// The control planes whose log directories this tool knows. It refuses a configuration that they refuse.
-const CONTROL_PLANES: &[Selector] = &[thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     match options.rest.first().map(String::as_str) {

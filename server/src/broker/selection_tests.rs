@@ -11,7 +11,7 @@ use thalweg_lifecycle::{
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 
-/// As in `main`.
+/// The two control planes whose decisions are tested here.
 const BUILT_IN: [Selector; 2] = [thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
 
 const ROLES: &str = "process.roles";
@@ -145,6 +145,7 @@ const DUMMY: Selector = Selector {
     ],
     claims: Some(|config| config.properties.list(ROLES) == ["broker"]),
     check: |_| Ok(()),
+    check_format: |_, _| Ok(()),
     select: |input| {
         let replicas = input.config.value(&REPLICAS).map_err(FatalError::new)?;
         Ok(Selection::Selected(Box::new(Dummy { replicas })))

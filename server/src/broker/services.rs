@@ -48,6 +48,8 @@ pub(crate) struct Shared {
 }
 
 /// Owns the services of one shard, and lets the startup code start and stop them.
+///
+/// It is public only because the cluster simulation (`tests/simulation`) starts a broker's shards itself and holds them.
 pub struct ShardServices {
     shard: Rc<Shard>,
     pub(crate) config: Arc<BrokerConfig>,

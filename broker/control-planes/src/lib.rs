@@ -1,0 +1,8 @@
+//! The list of control planes. It is a crate so that the server and `kafka-storage.sh` share it without depending on each other.
+
+#![forbid(unsafe_code)]
+
+use thalweg_lifecycle::Selector;
+
+/// The control planes, in the order in which they are offered a broker.
+pub const CONTROL_PLANES: &[Selector] = &[thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
