@@ -19,7 +19,7 @@ const LAST: &[u8] = b"snapshot.last";
 /// Why a batch with a valid checksum cannot be replayed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum BatchFault {
-    #[error("the batch is compressed, and metadata batches never are")]
+    #[error("compressed metadata batches are not supported")]
     Compressed,
     #[error("a record has no value")]
     NoValue,

@@ -13,7 +13,7 @@ use thalweg_metadata::user_record;
 /// Why the users of the file cannot be created.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot create the SCRAM users of {}: {why}. Correct that, or remove the file to start without them", dir.join(FILE_NAME).display()
+    "Failed to create SCRAM users from {}: {why}. Fix the file, or remove it to start without them", dir.join(FILE_NAME).display()
 )]
 pub struct InitialUsersError {
     dir: PathBuf,

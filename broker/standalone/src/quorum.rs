@@ -31,8 +31,8 @@ pub(crate) fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
         return Ok(());
     };
     Err(ConfigError::Conflict(format!(
-        "{key}={} {what}. KRaft clusters are not supported, and each node would serve as a cluster of its own. For a cluster, \
-         replace {ROLES} and controller.quorum.* by zookeeper.connect; for one standalone broker, remove them",
+        "{key}={} {what}. KRaft clusters are not supported: each node would run as a separate cluster. Replace {ROLES} and \
+         controller.quorum.* with zookeeper.connect, or remove them to run standalone",
         list(key).join(",")
     )))
 }

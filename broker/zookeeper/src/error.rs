@@ -24,10 +24,10 @@ pub enum ClusterError {
     )]
     NoCluster { stored: String },
     #[error(
-        "the ZooKeeper of zookeeper.connect holds cluster {found}, and {variable} names another. Check zookeeper.connect and its \
-         chroot path, or remove {variable}"
+        "Cluster ID mismatch: {variable} is {configured}, but the ZooKeeper of zookeeper.connect holds cluster {found}. Check \
+         zookeeper.connect and its chroot path. To join that cluster, set {variable}={found} or remove {variable}"
     )]
-    UnwantedCluster { variable: &'static str, found: String },
+    UnwantedCluster { variable: &'static str, configured: String, found: String },
     #[error(
         "broker.id={id} is already registered by a running broker at {at}. Stop that broker, or give this one another broker.id \
          and empty log.dirs. To inspect a copy of a broker's directory, start it with cluster.mode=standalone"

@@ -15,7 +15,9 @@ use crate::node::path;
 /// Why a [`ConfigSession`] failed, in words for the user of a tool.
 #[derive(Debug, thiserror::Error)]
 pub enum ConfigSessionError {
-    #[error("ZooKeeper refuses the login of {0}")]
+    #[error(
+        "SASL authentication with ZooKeeper failed for {0}. Check the Client section of the JAAS file in KAFKA_OPTS"
+    )]
     Refused(String),
     #[error(
         "ZooKeeper denied access (NoAuth). Authenticate with the brokers' identity: set \

@@ -114,7 +114,8 @@ impl JoinOptions {
             }
         };
         if let Some(variable) = self.cluster_id_variable.filter(|_| id != self.proposed_cluster_id) {
-            return Err(ClusterError::UnwantedCluster { variable, found: id });
+            let configured = self.proposed_cluster_id.clone();
+            return Err(ClusterError::UnwantedCluster { variable, configured, found: id });
         }
         let expected = id.clone();
         zk.require(path::CLUSTER_ID, move |found| {

@@ -98,7 +98,7 @@ pub(crate) fn check_listener(properties: &Properties, listener: &str) -> Result<
         let effective = read.iter().find_map(|name| properties.get(name)).or(key.default);
         if effective.map_or("", trim) != trim(value) {
             return Err(conflict(format!(
-                "{name} is not read under that name, in Kafka either. Write {}, or remove it",
+                "{name} is not a valid setting name, and Kafka ignores it. Rename it to {}, or remove it",
                 read[0]
             )));
         }
