@@ -216,7 +216,7 @@ pub const LARGE_BATCH_PATIENCE: Duration = Duration::from_secs(20);
 /// Of the memory that is available, this share is left to others when a large batch is read.
 pub const LARGE_BATCH_SPARES_SHARE: u64 = 4;
 
-/// Largest commit of batches that were set aside, bytes: one large batch, or many
+/// Largest commit of batches in a spill file, bytes: one large batch, or many
 /// small ones with their table.
 pub const REST_COMMIT_BYTES_MAX: u64 = (BATCH_BYTES_MAX + 2 * COMMIT_BYTES_MAX) as u64;
 

@@ -10,8 +10,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::append::Addition;
-use super::cut::append_error;
 use super::produced::{Place, Produced};
+use super::truncation::append_error;
 use super::{EpochEnd, Isolation, Log, LogState, ReadRequest};
 use crate::batch::{BatchHeader, StoredBatch};
 use crate::bounds::UNCOMMITTED_BYTES_MAX;

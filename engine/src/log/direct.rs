@@ -15,9 +15,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use super::flush::Goal;
 use super::gathering::{Ended, Gathering};
 use super::load::Load;
-use super::materialise::Goal;
 use super::{Log, LogState, gap_between};
 use crate::batch::{BatchHeader, StoredBatch};
 use crate::id::METADATA_TOPIC_ID;

@@ -1,6 +1,6 @@
 //! One partition's log.
 //!
-//! Owned by one shard. Its state is in memory: `append` adds a batch at the end, `materialise` flushes it to
+//! Owned by one shard. Its state is in memory: `append` adds a batch at the end, `flush` writes it to
 //! segments, `read` serves it, `roll` closes a segment, and `retention` deletes the oldest. Offsets below
 //! `committed` are as durable as the topic requires, and are all that a consumer ever sees.
 //!
@@ -12,20 +12,19 @@ mod cold;
 mod cold_pace;
 mod cold_size;
 mod compact;
-mod companions;
 mod copy;
-mod cut;
 mod direct;
 pub mod epoch;
+mod flush;
 mod gathering;
 mod index;
+mod index_files;
 mod intake;
 mod lane;
 mod large;
 mod load;
 mod lookup;
 mod lz4_high;
-mod materialise;
 mod old_format;
 pub mod options;
 mod pack;
@@ -43,13 +42,14 @@ mod reseal;
 mod retention;
 mod scan;
 mod segment;
-mod set_aside;
+mod spill;
 mod stretch;
 mod sync;
 mod tail;
 mod tail_cache;
 mod traffic;
 mod transactions;
+mod truncation;
 mod unpack;
 mod unsynced;
 mod wide_gap;
@@ -66,9 +66,9 @@ pub use cold::ColdCache;
 pub(crate) use compact::SegmentInfo;
 pub use copy::LogRole;
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
+pub(crate) use flush::{Goal, Written};
 pub(crate) use large::check_memory;
 pub use lookup::TimestampedOffset;
-pub(crate) use materialise::{Goal, Written};
 pub use old_format::{first_batch, is_old, unpack_set};
 pub use options::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
 pub(crate) use pack::pack;
@@ -85,7 +85,7 @@ pub(crate) use replay::Replayed;
 pub(crate) use reseal::BatchHeaderBytes;
 pub(crate) use scan::SegmentScan;
 pub use segment::{FileKind, Index, Phase, Segment};
-pub use set_aside::LeftOut;
+pub use spill::LeftOut;
 pub(crate) use sync::Checkpointed;
 pub use tail_cache::{TailCache, TailShare};
 pub use traffic::Traffic;
@@ -105,7 +105,7 @@ use crate::relocation::Relocation;
 use crate::volume::Volume;
 use direct::Direct;
 use reach::Reach;
-use set_aside::Aside;
+use spill::Spill;
 use tail::Tail;
 use unsynced::Unsynced;
 
@@ -206,7 +206,7 @@ pub(crate) struct LogState {
     /// How often it was moved to another log directory.
     moves: u32,
     /// Its segments cannot be written, and the journal does not keep what they lack.
-    aside: Option<Aside>,
+    spill: Option<Spill>,
     /// By lane: what commits below these sequences have of the log was cut off.
     cut_below: [u64; 2],
     /// No durable checkpoint says so yet, or its segments still have some of it.
@@ -236,8 +236,8 @@ pub struct Log {
     state: RefCell<LogState>,
     /// Something was committed, or the status changed.
     progress: Notify,
-    /// One at a time: materialisation, and whatever else moves `written`.
-    materialising: Semaphore,
+    /// One at a time: a flush, and whatever else moves `written`.
+    flushing: Semaphore,
     /// Whether the log waits in its volume's backlog.
     queued: Cell<bool>,
     /// The last write to its segments failed.
@@ -319,7 +319,7 @@ impl Log {
             direct: Direct::default(),
             cleaned: seed.cleaned,
             moves: seed.moves,
-            aside: seed.left_out.map(Aside::from),
+            spill: seed.left_out.map(Spill::from),
             cut_below: [0, 0],
             is_being_cut: false,
         };
@@ -334,7 +334,7 @@ impl Log {
             is_leading: Cell::new(seed.told.is_none()),
             state: RefCell::new(state),
             progress: Notify::new(),
-            materialising: Semaphore::new(1),
+            flushing: Semaphore::new(1),
             queued: Cell::new(false),
             failing: Cell::new(false),
             placing: Semaphore::new(1),
@@ -491,7 +491,7 @@ impl Log {
     fn check_appendable(&self) -> Result<(), AppendError> {
         let state = self.state.borrow();
         match &state.status {
-            Status::Open => state.aside.as_ref().map_or(Ok(()), |aside| Err(aside.cause.clone().into())),
+            Status::Open => state.spill.as_ref().map_or(Ok(()), |spill| Err(spill.cause.clone().into())),
             Status::Closing => Err(AppendError::Closing),
             Status::Removed => Err(AppendError::Removed),
             Status::Corrupt(corruption) => Err(corruption.clone().into()),

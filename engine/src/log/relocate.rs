@@ -80,7 +80,7 @@ impl Log {
                 active.base_offset
             );
         }
-        self.materialise(Goal::Committed).await.map(drop)
+        self.flush(Goal::Committed).await.map(drop)
     }
 
     /// Puts the copy in the log's place. Durable when it returns; false if the log did not come to rest in
@@ -106,7 +106,7 @@ impl Log {
             Ok(Err(_)) | Err(_) => return Ok(false),
         }
         self.settle_files().await?;
-        let _files = self.materialising.acquire(1).await;
+        let _files = self.flushing.acquire(1).await;
         let _indexes = self.indexing.acquire(1).await;
         if !self.is_at_rest() {
             return Ok(false);

@@ -19,7 +19,7 @@ impl Log {
     pub(crate) async fn remove(self: &Rc<Self>) -> Result<(), IoFailure> {
         self.state.borrow_mut().status = Status::Removed;
         self.progress.notify_all();
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         let _index = self.indexing.acquire(1).await;
         let unwritten = {
             let mut state = self.state.borrow_mut();
@@ -47,7 +47,7 @@ impl Log {
         let parent = volume.dir();
         io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))?;
         let background = io.clone();
-        let rests = self.forget_aside();
+        let rests = self.take_spill_files();
         let removal = async move {
             unlink_all(&background, rests).await;
             purge_slowly(&background, &away).await;

@@ -52,7 +52,7 @@ impl Log {
     /// When it cannot be created.
     pub(crate) async fn create_cleaned(&self, base_offset: i64) -> Result<Option<File>, IoFailure> {
         // Against a removal: a directory of the same name may be another partition's afterwards.
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         if self.is_removed() {
             return Ok(None);
         }
@@ -63,7 +63,7 @@ impl Log {
 
     /// Removes what is left of a compaction that was given up.
     pub(crate) async fn discard_cleaned(&self, base_offset: i64) {
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         if self.is_removed() {
             return;
         }
@@ -92,7 +92,7 @@ impl Log {
         group: &[i64],
         cleaned: CleanedSegment,
     ) -> Result<Replacement, IoFailure> {
-        let one = self.materialising.acquire(1).await;
+        let one = self.flushing.acquire(1).await;
         let _index = self.indexing.acquire(1).await;
         // Before anything is written by path: another partition may have the directory's name by now.
         if !self.holds_group(group) {

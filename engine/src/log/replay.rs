@@ -60,7 +60,7 @@ impl Log {
     /// # Errors
     /// The first failed step.
     pub(crate) async fn write_full_chunks(self: &Rc<Self>) -> Result<(), IoFailure> {
-        while self.materialise(Goal::Sealed).await? == Written::GaveWay {}
+        while self.flush(Goal::Sealed).await? == Written::GaveWay {}
         while self.drop_oldest_chunk() {}
         Ok(())
     }
@@ -70,7 +70,7 @@ impl Log {
     /// # Errors
     /// The first failed step.
     pub(crate) async fn write_tail(self: &Rc<Self>) -> Result<(), IoFailure> {
-        let _ = self.materialise(Goal::Committed).await?;
+        let _ = self.flush(Goal::Committed).await?;
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         if state.reach.written().offset < state.reach.end() {

@@ -210,7 +210,7 @@ impl Log {
                 return;
             }
         }
-        let one = self.materialising.acquire(1).await;
+        let one = self.flushing.acquire(1).await;
         if self.is_removed() {
             return;
         }

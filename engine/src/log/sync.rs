@@ -4,7 +4,7 @@ use std::io::ErrorKind;
 use std::path::Path;
 use std::rc::Rc;
 
-use super::materialise::Goal;
+use super::flush::Goal;
 use super::segment::FileKind;
 use super::unsynced::Mark;
 use super::{Log, LogPosition, LogState};
@@ -28,7 +28,7 @@ impl Log {
     /// The first failed step. Nothing is synced of a log that could not be written: a closed segment may not
     /// have its true size yet, and recovery takes that from the file.
     pub(crate) async fn settle(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
-        let _ = self.materialise(Goal::Committed).await?;
+        let _ = self.flush(Goal::Committed).await?;
         self.sync().await
     }
 
@@ -37,7 +37,7 @@ impl Log {
     /// # Errors
     /// After a failed sync the volume is fenced: what it covered may be lost.
     pub(crate) async fn sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         // Another one may have been rolled and written by now.
         self.cut_to_size().await?;
         self.close_segments().await?;
@@ -69,7 +69,7 @@ impl Log {
 
     async fn sync_written(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
         let (end, segments) = {
-            let _one = self.materialising.acquire(1).await;
+            let _one = self.flushing.acquire(1).await;
             let state = self.state.borrow();
             (state.closed_end(), state.unsynced.marks())
         };

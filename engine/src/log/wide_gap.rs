@@ -36,7 +36,7 @@ impl Log {
 
     /// All of the log is in synced segments.
     async fn roll_to(&self, base_offset: i64) -> Result<(), AppendError> {
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         self.check_appendable()?;
         // An empty segment gets a file too: it may be the one that holds the log start offset.
         if let Some(empty) =

@@ -8,13 +8,13 @@ use crate::io::DirEntry;
 use crate::journal::JournalFileId;
 use crate::log::purge;
 use crate::reactor::Io;
-use crate::volume::is_ballast;
+use crate::volume::is_reserve_file;
 
-/// Gives up the ballast. What a stop left of removed partitions goes once the server runs, little by little; where the
+/// Deletes the reserve files. What a stop left of removed partitions goes once the server runs, little by little; where the
 /// disk is too full for this start it goes now, and leaves `entries`.
 pub(super) async fn make_room(io: &Io, dir: &Path, entries: &mut Vec<DirEntry>) {
-    for ballast in entries.iter().filter(|entry| is_ballast(&entry.name)) {
-        let _ = io.unlink(dir.join(&ballast.name)).await;
+    for reserve_file in entries.iter().filter(|entry| is_reserve_file(&entry.name)) {
+        let _ = io.unlink(dir.join(&reserve_file.name)).await;
     }
     let journals = entries.iter().filter(|entry| JournalFileId::parse(&entry.name).is_some());
     let needed = journals.map(|entry| entry.len).sum::<u64>() + DISK_RESERVE_BYTES;

@@ -246,7 +246,7 @@ impl Storage {
         // Until the end of a stop: it may have to wait for journal space, too.
         while !volume.closed.get() {
             if !self.closing.get() {
-                volume.take_on_ballast().await;
+                volume.allocate_reserve_file().await;
             }
             let wanted = volume.checkpoint_wanted.notified();
             let every = Duration::from_millis(CHECKPOINT_EVERY_MS);
@@ -354,7 +354,7 @@ impl Storage {
             return;
         }
         for (log, failure) in failed.iter().filter(|(_, failure)| !failure.is_no_space()) {
-            log.set_aside(failure).await;
+            log.spill(failure).await;
         }
     }
 
@@ -508,7 +508,7 @@ impl Storage {
     }
 
     async fn close(&self, volume: &Rc<Volume>) -> Result<(), IoFailure> {
-        volume.drop_ballast().await;
+        volume.release_reserve_file().await;
         for journal in volume.journals() {
             journal.close().await;
         }

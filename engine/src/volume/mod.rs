@@ -4,11 +4,11 @@
 //! A failed sync fences the volume: nothing on it is acknowledged any more, reads go on. Other volumes of
 //! the shard are not touched.
 
-mod ballast;
 mod behind;
 mod core_use;
 mod discard;
 mod files;
+mod reserve_file;
 mod shared_sync;
 mod sharing;
 
@@ -21,15 +21,15 @@ use std::time::Duration;
 
 use uuid::Uuid;
 
-use ballast::Ballast;
 use behind::WriteBehind;
 use core_use::CoreUse;
+use reserve_file::ReserveFile;
 use shared_sync::SharedSync;
 use sharing::Sharing;
 
-pub(crate) use ballast::is_ballast;
 pub(crate) use discard::{discard_file, shorten, shorten_file};
 pub use files::SegmentFiles;
+pub(crate) use reserve_file::is_reserve_file;
 pub use sharing::SharedSyncs;
 
 use crate::bounds::{
@@ -114,7 +114,7 @@ pub struct Volume {
     pub(crate) sharing: Sharing,
     pub(crate) shared_sync: SharedSync,
     pub room: Rc<DiskRoom>,
-    ballast: Ballast,
+    reserve_file: ReserveFile,
     failure: RefCell<Option<IoFailure>>,
     /// New partitions that were placed here and have no directory yet.
     pub(crate) reserved_logs: Cell<usize>,
@@ -200,7 +200,7 @@ impl Volume {
             sharing: Sharing::new(limits.shared_syncs),
             shared_sync: SharedSync::default(),
             room: Rc::new(DiskRoom::new(io, &seed.dir)),
-            ballast: Ballast::new(io, &seed.dir, shard),
+            reserve_file: ReserveFile::new(io, &seed.dir, shard),
             failure: RefCell::new(None),
             reserved_logs: Cell::new(0),
             backlog: RefCell::new(VecDeque::new()),
@@ -355,7 +355,7 @@ impl Volume {
     /// Makes room for a checkpoint of so many bytes on a full disk. Returns whether
     /// there was something to give.
     pub(crate) async fn make_room(&self, bytes: usize) -> bool {
-        if self.ballast.give_up(bytes as u64).await {
+        if self.reserve_file.give_up(bytes as u64).await {
             return true;
         }
         for journal in self.journals() {
@@ -367,13 +367,13 @@ impl Volume {
     }
 
     /// What follows is the last that is written here.
-    pub(crate) async fn drop_ballast(&self) {
-        self.ballast.give_up(u64::MAX / 2).await;
+    pub(crate) async fn release_reserve_file(&self) {
+        self.reserve_file.give_up(u64::MAX / 2).await;
     }
 
     /// Keeps some room for that, while there is some.
-    pub(crate) async fn take_on_ballast(&self) {
-        self.ballast.take_on(&self.room).await;
+    pub(crate) async fn allocate_reserve_file(&self) {
+        self.reserve_file.take_on(&self.room).await;
     }
 
     /// Whether the directory itself was removed: what is written goes to files that nobody will find.

@@ -2,20 +2,20 @@
 //!
 //! Fresh memory is the largest cost on the request path: the kernel zeroes it page by page, and under a
 //! hypervisor the first touch of a page may wait for the host. So slabs are reused for any region size, and a
-//! busy shard's next slabs are mapped and touched in advance by the prefault thread (`keeper`), which runs
+//! busy shard's next slabs are mapped and touched in advance by the prefault thread (`prefault`), which runs
 //! only when its core is idle. Slabs that stay unused for a while are returned to the kernel, a few at a
 //! time.
 //!
 //! Regions return to the pool they came from, from whichever thread drops them last.
 
 mod arena;
-mod keeper;
+mod prefault;
 
 use std::ptr::NonNull;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use arena::Mapping;
-use keeper::Keeper;
+use prefault::PrefaultThread;
 
 use super::PAGE_BYTES;
 use crate::bounds::{SLABS_AHEAD, SLABS_KEPT, SLABS_LOOKS, SLABS_RELEASED_AT_ONCE};
@@ -32,7 +32,7 @@ pub(super) struct Pool {
     state: Mutex<State>,
     /// Brings slabs ahead of need. Without it they come as they are needed: in simulations, where nothing may
     /// depend on another thread, and if the thread cannot be started.
-    keeper: OnceLock<Option<Keeper>>,
+    prefault_thread: OnceLock<Option<PrefaultThread>>,
 }
 
 #[derive(Default)]
@@ -96,16 +96,16 @@ pub(super) struct Home {
 
 impl Pool {
     pub(super) fn new() -> Arc<Pool> {
-        Arc::new(Pool { state: Mutex::default(), keeper: OnceLock::new() })
+        Arc::new(Pool { state: Mutex::default(), prefault_thread: OnceLock::new() })
     }
 
     /// From now on slabs are brought ahead of need, by a thread that runs where this one may.
     pub(super) fn keep_ahead(&self) {
-        self.keeper.get_or_init(Keeper::start);
+        self.prefault_thread.get_or_init(PrefaultThread::start);
     }
 
-    fn keeper(&self) -> Option<&Keeper> {
-        self.keeper.get()?.as_ref()
+    fn prefault_thread(&self) -> Option<&PrefaultThread> {
+        self.prefault_thread.get()?.as_ref()
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -121,13 +121,14 @@ impl Pool {
         let slab = match state.partial[class].last() {
             Some(slab) => *slab,
             None => {
-                let memory = state.take_idle().or_else(|| self.keeper()?.take()).or_else(Mapping::new)?;
+                let memory =
+                    state.take_idle().or_else(|| self.prefault_thread()?.take()).or_else(Mapping::new)?;
                 state.open(class, memory)
             }
         };
         let (start, index) = state.cut(slab);
-        if let Some(keeper) = self.keeper() {
-            keeper.ask(SLABS_AHEAD.saturating_sub(state.idle.len()));
+        if let Some(prefault_thread) = self.prefault_thread() {
+            prefault_thread.ask(SLABS_AHEAD.saturating_sub(state.idle.len()));
         }
         Some((start, Home { pool: Arc::clone(self), slab, index }))
     }
@@ -144,7 +145,7 @@ impl Pool {
         // Emptied without holding up others.
         drop(given_back);
         if rests {
-            drop(self.keeper().map(Keeper::withdraw));
+            drop(self.prefault_thread().map(PrefaultThread::withdraw));
         }
     }
 
@@ -308,13 +309,13 @@ mod tests {
     }
 
     #[test]
-    fn slabs_come_from_the_keeper_once_there_is_one() {
+    fn slabs_come_from_the_prefault_thread_once_there_is_one() {
         let pool = Pool::new();
         pool.keep_ahead();
         let first = pool.take(REGION_BYTES_MAX).unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
         let brought = loop {
-            if let Some(mapping) = pool.keeper().unwrap().take() {
+            if let Some(mapping) = pool.prefault_thread().unwrap().take() {
                 break mapping;
             }
             assert!(Instant::now() < deadline, "no slab within 30 s");

@@ -1,4 +1,4 @@
-//! Flushes tail chunks to segment files ("materialise").
+//! Flushes tail chunks to segment files.
 //!
 //! One flush per log runs at a time, and chunks are written in order. Therefore at most one write in flight
 //! covers a page, and `written` is always a prefix of the log. Nothing is written before it is committed to
@@ -33,7 +33,7 @@ pub(crate) enum Goal {
     Appended,
 }
 
-/// How far a materialisation came.
+/// How far a flush came.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[must_use]
 pub(crate) enum Written {
@@ -67,7 +67,7 @@ impl Log {
     /// # Errors
     /// The first failed step. A full disk is also noted on the volume; the data stays in
     /// memory and in the journal.
-    pub(crate) async fn materialise(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
+    pub(crate) async fn flush(self: &Rc<Self>, goal: Goal) -> Result<Written, IoFailure> {
         let written = self.write_chunks(goal).await?;
         self.close_segments().await?;
         Ok(written)
@@ -104,7 +104,7 @@ impl Log {
     /// Full chunks alone give way to whoever else wants the log's files: paced, they may never come to an end, and a checkpoint
     /// must.
     async fn write_chunks(&self, goal: Goal) -> Result<Written, IoFailure> {
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         if goal == Goal::Sealed {
             self.queued.set(false);
         }
@@ -126,7 +126,7 @@ impl Log {
             outcome?;
             self.note_written(&write);
             self.cut_to_size().await.inspect_err(|_| self.failing.set(true))?;
-            if goal == Goal::Sealed && self.materialising.is_awaited() {
+            if goal == Goal::Sealed && self.flushing.is_awaited() {
                 return Ok(Written::GaveWay);
             }
         }
@@ -137,7 +137,7 @@ impl Log {
     /// # Errors
     /// The first failed step.
     pub(super) async fn write_durably(self: &Rc<Self>, end: i64) -> Result<(), IoFailure> {
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         let volume = self.volume();
         let mut company = if volume.sharing.is_on() { Some(volume.shared_sync.join().await) } else { None };
         while !self.is_removed()
@@ -334,7 +334,7 @@ impl Log {
     pub(crate) async fn finish(self: &Rc<Self>) -> Result<(), IoFailure> {
         self.left_out().map_or(Ok(()), Err)?;
         self.wait_direct().await;
-        let _ = self.materialise(Goal::Committed).await?;
+        let _ = self.flush(Goal::Committed).await?;
         let (segment, bytes, created, end, epochs) = {
             let state = self.state.borrow();
             let active = state.active();
@@ -374,7 +374,7 @@ impl Log {
 
     /// Reads the bytes of the last page before the end, for the next chunk to carry.
     pub(super) async fn load_carry(self: &Rc<Self>) -> Result<(), AppendError> {
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         self.check_appendable()?;
         let (at, segment) = {
             let state = self.state.borrow();

@@ -1,5 +1,5 @@
-//! Log truncation ("cut"): back to the offset where the log diverges from the leader's, or fully, to restart
-//! at a later offset.
+//! Log truncation: back to the offset where the log diverges from the leader's, or fully, to restart at a
+//! later offset.
 //!
 //! Truncated records must not reappear, although journals still have their batches and segments their bytes.
 //! So before any file is shortened, a durable checkpoint records where the log ends and which commits no
@@ -150,7 +150,7 @@ impl Log {
         // A checkpoint under way would say of the log what was true before.
         let volume = self.volume();
         let _departure = volume.checkpointing.acquire(1).await;
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         // Nor is a segment closed that goes on from here.
         let _index = self.indexing.acquire(1).await;
         self.check_appendable()?;
@@ -184,7 +184,7 @@ impl Log {
             );
             self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         self.check_appendable()?;
         while let Err(failure) = self.shorten_files(at, &gone).await {
             if failure.is_shortage() && self.check_appendable().is_ok() {

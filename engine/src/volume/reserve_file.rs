@@ -1,4 +1,4 @@
-//! The reserve file ("ballast"): space that is released when a full disk has none left for a checkpoint.
+//! The reserve file: space that is released when a full disk has none left for a checkpoint.
 //! Without a checkpoint, not even a deletion can complete.
 //!
 //! Each shard has one per log directory; it is allocated and holds no data. Recovery deletes it before
@@ -16,7 +16,7 @@ use crate::reactor::{File, Io};
 const NAME: &str = "thalweg-ballast.";
 
 /// See the module.
-pub(super) struct Ballast {
+pub(super) struct ReserveFile {
     io: Io,
     path: PathBuf,
     file: RefCell<Option<File>>,
@@ -25,14 +25,14 @@ pub(super) struct Ballast {
 }
 
 /// Whether a file of a log directory is one.
-pub(crate) fn is_ballast(name: &str) -> bool {
+pub(crate) fn is_reserve_file(name: &str) -> bool {
     name.starts_with(NAME)
 }
 
-impl Ballast {
-    pub fn new(io: &Io, dir: &Path, shard: ShardId) -> Ballast {
+impl ReserveFile {
+    pub fn new(io: &Io, dir: &Path, shard: ShardId) -> ReserveFile {
         let path = dir.join(format!("{NAME}{}", shard.0));
-        Ballast { io: io.clone(), path, file: RefCell::default(), bytes: Cell::new(0) }
+        ReserveFile { io: io.clone(), path, file: RefCell::default(), bytes: Cell::new(0) }
     }
 
     /// Makes it where the disk has room beside its reserve. What was given up of it comes back as soon as it

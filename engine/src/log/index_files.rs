@@ -1,4 +1,4 @@
-//! A segment's index files ("companions") in Kafka's formats: its indexes and aborted transactions, and the
+//! A segment's index files in Kafka's formats: its indexes and aborted transactions, and the
 //! producer snapshot and leader epochs at its end.
 
 use std::collections::HashMap;

@@ -15,7 +15,7 @@ use crate::bounds::SLABS_AHEAD;
 
 /// Of a place that holds an address: the shard asks for this one to be touched.
 const ASKED: usize = 1;
-/// The keeper is at it: nobody else may have it.
+/// The prefault thread is at it: nobody else may have it.
 const TOUCHED_NOW: usize = 2;
 
 const _: () = assert!(SLAB_BYTES > ASKED | TOUCHED_NOW);
@@ -28,15 +28,15 @@ pub(super) struct Ahead {
     closed: AtomicBool,
 }
 
-/// A shard's hold on its keeper; the thread ends when this is dropped.
-pub(super) struct Keeper {
+/// A shard's hold on its prefault thread; the thread ends when this is dropped.
+pub(super) struct PrefaultThread {
     ahead: Arc<Ahead>,
     thread: Thread,
 }
 
-impl Keeper {
+impl PrefaultThread {
     /// Starts the thread. None if there can be no more threads.
-    pub(super) fn start() -> Option<Keeper> {
+    pub(super) fn start() -> Option<PrefaultThread> {
         let ahead = Arc::<Ahead>::default();
         let theirs = Arc::clone(&ahead);
         let builder = std::thread::Builder::new().name("memory".into());
@@ -47,7 +47,7 @@ impl Keeper {
                 park();
             }
         });
-        Some(Keeper { ahead, thread: handle.ok()?.thread().clone() })
+        Some(PrefaultThread { ahead, thread: handle.ok()?.thread().clone() })
     }
 
     /// Asks for slabs until as many as `wanted` are ready or about to be.
@@ -68,7 +68,7 @@ impl Keeper {
     }
 }
 
-impl Drop for Keeper {
+impl Drop for PrefaultThread {
     fn drop(&mut self) {
         self.ahead.closed.store(true, Ordering::Release);
         self.thread.unpark();
@@ -103,7 +103,7 @@ impl Ahead {
         })
     }
 
-    /// The keeper's work.
+    /// The prefault thread's work.
     fn touch_all(&self) {
         for place in &self.places {
             let held = place.load(Ordering::Relaxed);
@@ -127,7 +127,7 @@ impl Ahead {
 
 impl Drop for Ahead {
     fn drop(&mut self) {
-        // Neither the shard nor the keeper is there any more.
+        // Neither the shard nor the prefault thread is there any more.
         for mark in [0, ASKED] {
             while let Some(mapping) = self.take(mark) {
                 drop(mapping);
@@ -175,14 +175,14 @@ mod tests {
 
     #[test]
     fn the_thread_does_what_it_is_asked() {
-        let keeper = Keeper::start().unwrap();
-        keeper.ask(1);
+        let prefault_thread = PrefaultThread::start().unwrap();
+        prefault_thread.ask(1);
         let deadline = Instant::now() + Duration::from_secs(30);
-        while keeper.take().is_none() {
+        while prefault_thread.take().is_none() {
             assert!(Instant::now() < deadline, "no slab within 30 s");
             std::thread::sleep(Duration::from_millis(1));
         }
-        keeper.ask(SLABS_AHEAD);
-        drop(keeper.withdraw());
+        prefault_thread.ask(SLABS_AHEAD);
+        drop(prefault_thread.withdraw());
     }
 }

@@ -1,4 +1,4 @@
-//! Spilling ("set aside"): frees the journal space of a log whose segments cannot be written.
+//! Spilling: frees the journal space of a log whose segments cannot be written.
 //!
 //! The batches that are in no synced segment are written to a spill file in the log directory
 //! (`journal/rest.rs`), and the log rejects appends. So the file stays complete, and no other log has to wait
@@ -32,8 +32,8 @@ pub struct LeftOut {
     pub file: PathBuf,
 }
 
-/// What a log that was set aside knows of it.
-pub(super) struct Aside {
+/// The state of a log that has spilled.
+pub(super) struct Spill {
     /// Why it takes no appends.
     pub cause: IoFailure,
     /// It takes them again once a durable checkpoint has everything below.
@@ -46,18 +46,18 @@ pub(super) struct Aside {
 /// No checkpoint of this run reaches it.
 const NEVER: i64 = i64::MAX;
 
-impl From<LeftOut> for Aside {
-    fn from(LeftOut { cause, file }: LeftOut) -> Aside {
-        Aside { cause, until: NEVER, kept: NEVER, files: vec![file] }
+impl From<LeftOut> for Spill {
+    fn from(LeftOut { cause, file }: LeftOut) -> Spill {
+        Spill { cause, until: NEVER, kept: NEVER, files: vec![file] }
     }
 }
 
 impl Log {
     /// Refuses appends because of `cause`, and keeps what is committed in a file of its own instead of the
     /// journal. If that fails, the journal keeps it as before.
-    pub(crate) async fn set_aside(self: &Rc<Self>, cause: &IoFailure) {
+    pub(crate) async fn spill(self: &Rc<Self>, cause: &IoFailure) {
         // Nothing is written to segments meanwhile, and the log is not removed.
-        let _one = self.materialising.acquire(1).await;
+        let _one = self.flushing.acquire(1).await;
         let Some(missing) = self.refuse_appends(cause) else { return };
         let generation = self.volume().generation();
         if let Err(error) = self.keep(missing, generation).await {
@@ -75,19 +75,19 @@ impl Log {
             return None;
         }
         let missing = state.kept()..state.reach.committed();
-        if state.aside.is_none() {
+        if state.spill.is_none() {
             tracing::error!(
                 "Failed to flush {} to its segments: {cause}. Appends to it are rejected until a flush succeeds",
                 self.name
             );
         }
-        let aside = state.aside.get_or_insert_with(|| Aside {
+        let spill = state.spill.get_or_insert_with(|| Spill {
             cause: cause.clone(),
             until: missing.end,
             kept: missing.start,
             files: Vec::new(),
         });
-        aside.until = missing.end;
+        spill.until = missing.end;
         drop(state);
         self.progress.notify_all();
         (!missing.is_empty()).then_some(missing)
@@ -111,7 +111,7 @@ impl Log {
     /// Why this run does not serve it, if a start could not write it.
     pub(crate) fn left_out(&self) -> Option<IoFailure> {
         let state = self.state.borrow();
-        state.aside.as_ref().filter(|aside| aside.until == NEVER).map(|aside| aside.cause.clone())
+        state.spill.as_ref().filter(|spill| spill.until == NEVER).map(|spill| spill.cause.clone())
     }
 
     async fn keep(self: &Rc<Self>, missing: Range<i64>, generation: u64) -> Result<PathBuf, ReadError> {
@@ -130,15 +130,15 @@ impl Log {
             unlink_all(&self.io, vec![beside]).await;
             return Err(error);
         }
-        if let Some(aside) = &mut self.state.borrow_mut().aside {
-            aside.files.push(path.clone());
+        if let Some(spill) = &mut self.state.borrow_mut().spill {
+            spill.files.push(path.clone());
         }
         let renamed = self.io.rename(&beside, &path).await;
         renamed.map_err(|error| IoFailure::new("rename", beside, error))?;
         let synced = self.io.sync_dir(volume.dir()).await;
         synced.map_err(|error| IoFailure::new("sync", volume.dir(), error))?;
-        if let Some(aside) = &mut self.state.borrow_mut().aside {
-            aside.kept = missing.end;
+        if let Some(spill) = &mut self.state.borrow_mut().spill {
+            spill.kept = missing.end;
         }
         Ok(path)
     }
@@ -185,26 +185,26 @@ impl Log {
 
     /// A durable checkpoint has everything below `offset`: if that is all, the log takes appends again.
     pub(crate) async fn take_up_again(&self, offset: i64) {
-        let is_whole = |aside: &mut Aside| aside.until <= offset;
-        let aside = self.state.borrow_mut().aside.take_if(is_whole);
-        if let Some(aside) = aside {
+        let is_whole = |spill: &mut Spill| spill.until <= offset;
+        let spill = self.state.borrow_mut().spill.take_if(is_whole);
+        if let Some(spill) = spill {
             tracing::info!("Flushed {} to its segments. Accepting appends again", self.name);
-            unlink_all(&self.io, aside.files).await;
+            unlink_all(&self.io, spill.files).await;
         }
     }
 
-    /// The files that were set aside; the log is gone.
-    pub(super) fn forget_aside(&self) -> Vec<PathBuf> {
-        self.state.borrow_mut().aside.take().map_or(Vec::new(), |aside| aside.files)
+    /// The spill files; the log is gone.
+    pub(super) fn take_spill_files(&self) -> Vec<PathBuf> {
+        self.state.borrow_mut().spill.take().map_or(Vec::new(), |spill| spill.files)
     }
 }
 
 impl LogState {
     /// Everything below this offset survives without the journal.
     pub(super) fn kept(&self) -> i64 {
-        self.aside
+        self.spill
             .as_ref()
-            .map_or(self.reach.synced().offset, |aside| aside.kept.max(self.reach.synced().offset))
+            .map_or(self.reach.synced().offset, |spill| spill.kept.max(self.reach.synced().offset))
     }
 
     /// Bytes behind what is synced, in whole pages.
