@@ -5,7 +5,7 @@
 //! api -> authorizer, quota, security, conversion, errors, counters, response_memory -> the crates under broker/
 //! ```
 //!
-//! Invariants: a module uses only modules to its right, and only `main` names a control plane (`layering.rs` tests both); a handler
+//! Invariants: a module uses only modules to its right, and none names a control plane (`layering.rs` tests both); a handler
 //! receives only the services of its family; the engine never chooses one of Kafka's error codes; shards share only what is in an
 //! `Arc`, such as the configuration and the metadata image.
 
