@@ -91,6 +91,7 @@ class Container:
 
     def mount_volume(self, source: Path, target: Path) -> None:
         if not target.exists():
+            target.parent.mkdir(parents=True, exist_ok=True)
             target.touch() if source.is_file() else target.mkdir(parents=True)
         if source.is_dir() and not any(source.iterdir()):
             subprocess.run(["cp", "-a", f"{target}/.", source], check=True)

@@ -2,7 +2,7 @@
 
 import certificate
 from case import ImageCase, answers, kcat
-from container import Options, new_directory
+from container import Options, mount, new_directory
 
 PORTS = {9092: 9092}
 
@@ -51,7 +51,8 @@ class Run(ImageCase):
         self.assert_round_trip(9099)
 
     def test_records_go_to_a_volume_at_the_path_of_another_image(self):
-        for path, data in (("/var/lib/kafka/data", "."), ("/bitnami/kafka", "data")):
+        paths = {"/var/lib/kafka/data": ".", "/bitnami/kafka": "data", "/tmp/kraft-combined-logs": ".", "/tmp/kafka-logs": "."}
+        for path, data in paths.items():
             with self.subTest(path):
                 volume = new_directory()
                 self.start_broker(Options(volumes={path: volume})).remove()
@@ -62,8 +63,35 @@ class Run(ImageCase):
         broker = self.start_broker(Options(ports=PORTS, volumes=own))
         self.assert_round_trip(9092)
         broker.remove()
-        self.start_broker(Options(ports=PORTS, volumes=own | {"/var/lib/kafka/data": new_directory()}))
+        broker = self.start_broker(Options(ports=PORTS, volumes=own | {"/var/lib/kafka/data": new_directory()}))
         self.assert_stored(9092)
+        self.assertIn("/var/lib/kafka/data is not used", broker.log())
+
+    def test_data_in_two_volumes_stops_the_container(self):
+        volumes = {"/var/lib/thalweg": new_directory(), "/var/lib/kafka/data": new_directory()}
+        for path, volume in volumes.items():
+            self.start_broker(Options(volumes={path: volume})).remove()
+        broker = self.start(Options(volumes=volumes))
+        self.assertEqual(broker.process.wait(60), 1)
+        self.assertIn("Set KAFKA_LOG_DIRS", broker.log())
+
+    def test_a_host_directory_with_the_path_of_another_image_is_no_volume_there(self):
+        """The mount table also lists a volume's path on the host, as with `-v /var/lib/kafka:/var/lib/thalweg`."""
+        host = new_directory()
+        mount("-t", "tmpfs", "tmpfs", host)
+        volume = host / "var/lib/kafka"
+        volume.mkdir(parents=True)
+        self.start_broker(Options(volumes={"/var/lib/thalweg": volume})).remove()
+        self.assertTrue((volume / "data/meta.properties").exists())
+
+    def test_a_file_at_the_path_of_another_image_is_read(self):
+        for path in ("/etc/kafka/docker", "/bitnami/kafka/config"):
+            with self.subTest(path):
+                file = new_directory() / "server.properties"
+                file.write_text("listeners=PLAINTEXT://:9099\nlog.dirs=/var/lib/thalweg/data\n")
+                broker = self.start_broker(Options(volumes={f"{path}/server.properties": file}))
+                broker.output("nc", "-z", "localhost", "9099")
+                broker.remove()
 
     def test_a_wrong_variable_stops_the_container_and_is_named(self):
         broker = self.start(Options(environment={"KAFKA_NUM_PARTITIONS": "many"}))
