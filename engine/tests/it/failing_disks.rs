@@ -296,7 +296,7 @@ fn a_disk_that_fills_up_under_acknowledged_data_keeps_it() {
         acked.push(n);
         if n == 4 {
             // Somebody else takes all that is left.
-            world.set_disk_bytes(1 << 20);
+            world.fill_disk();
         }
     }
     server.runner.run_for(Duration::from_secs(10)).unwrap();
