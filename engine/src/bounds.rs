@@ -50,14 +50,8 @@ const _: () = assert!(SEND_BUFFERS_MAX <= 1024);
 const _: () = assert!(TRANSFER_BYTES_MAX.is_multiple_of(crate::io::PAGE_BYTES));
 const _: () = assert!(MESH_MESSAGES_PER_TURN_MAX <= MESH_CALLS_PER_PAIR_MAX);
 
-/// Size of the file that a new durable journal starts with, bytes. Every shard pre-writes one before a listener opens, and an idle
-/// shard never needs another.
-pub const JOURNAL_STARTER_FILE_BYTES: u64 = 256 << 10;
-
-/// Size of a journal's first regular file, bytes: small, so that it is ready soon.
+/// Size of a journal's first file, bytes: small, so that a start is quick and an idle shard takes little.
 pub const JOURNAL_FIRST_FILE_BYTES: u64 = 8 << 20;
-
-const _: () = assert!(JOURNAL_STARTER_FILE_BYTES < JOURNAL_FIRST_FILE_BYTES);
 
 /// Size of a journal's further files, bytes.
 pub const JOURNAL_FILE_BYTES: u64 = 64 << 20;

@@ -4,10 +4,6 @@
 //! segments under a durable checkpoint (`release`). Files are pre-written with zeros before their first use,
 //! so that a durable write never has to journal file-system metadata.
 //!
-//! A new durable journal has only a small starter file, so that a start writes few zeros. Its first regular file is created when
-//! half of that is in use, and the starter file is deleted once it is released. While the disk has no room for a regular file
-//! beside its reserve, checkpoints recycle the starter file, and a commit that is too large for it gets a larger one.
-//!
 //! The cached lane's files are only allocated: its commits go to the page cache, and are no longer needed
 //! once the kernel has their batches as part of a segment.
 
@@ -25,8 +21,8 @@ use super::file::{self, FIRST_COMMIT, JournalFileId, Lane};
 use super::gathering::Gathering;
 use crate::bounds::{
     CACHED_JOURNAL_FILES, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES, JOURNAL_PRESSED_PERCENT,
-    JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT, JOURNAL_STARTER_FILE_BYTES,
-    PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
+    JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT, PREWRITE_AHEAD_BYTES,
+    PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
 };
 use crate::disk::DiskRoom;
 use crate::error::IoFailure;
@@ -126,14 +122,7 @@ impl Space {
         if !self.files.borrow().is_empty() {
             return Ok(());
         }
-        match self.lane {
-            Lane::Durable => self.grow(JOURNAL_STARTER_FILE_BYTES).await,
-            Lane::Cached => self.grow(self.next_file_bytes()).await,
-        }
-    }
-
-    fn is_starter(&self, file: &JournalFile) -> bool {
-        self.lane == Lane::Durable && file.bytes < JOURNAL_FIRST_FILE_BYTES
+        self.grow(self.next_file_bytes()).await
     }
 
     /// Waits for a place of `bytes` for the commit with this sequence.
@@ -155,10 +144,7 @@ impl Space {
                 match self.grow_for(bytes).await {
                     // A checkpoint will free a file that is there already; nothing that
                     // is acknowledged needs more.
-                    Err(_) if self.could_fit(bytes) => {
-                        self.recycle_starters();
-                        self.pause().await;
-                    }
+                    Err(_) if self.could_fit(bytes) => self.pause().await,
                     // Who waits is told so after a while; the others' commits must not end with it.
                     Err(failure) if failure.is_shortage() => self.pause().await,
                     grown => grown?,
@@ -166,18 +152,9 @@ impl Space {
             } else {
                 if self.lane == Lane::Cached {
                     self.checkpoint_wanted.notify_one();
-                } else if !may_grow {
-                    self.recycle_starters();
                 }
                 changed.await;
             }
-        }
-    }
-
-    /// Asks for a checkpoint if there are only starter files: they fill up long before the next periodic one.
-    fn recycle_starters(&self) {
-        if self.total_bytes() == 0 {
-            self.checkpoint_wanted.notify_one();
         }
     }
 
@@ -260,39 +237,16 @@ impl Space {
 
     /// Forgets the largest file that nothing is in. One of the size that the largest commit may need stays.
     fn drop_idle(&self) -> Option<JournalFile> {
-        let files = self.files.borrow();
+        let mut files = self.files.borrow_mut();
         let most = files.iter().map(|file| file.bytes).max().unwrap_or(0);
         let is_only = files.iter().filter(|file| file.bytes == most).count() == 1;
         let is_spare = |file: &JournalFile| file.last_sequence == 0 && !(is_only && file.bytes == most);
         let idle = files.iter().enumerate().filter(|(_, file)| is_spare(file));
         let (index, _) = idle.max_by_key(|(_, file)| file.bytes)?;
-        drop(files);
-        Some(self.forget(index))
-    }
-
-    /// Takes a file that nothing is in off the list.
-    fn forget(&self, index: usize) -> JournalFile {
         if let Some((active, position)) = self.active.get().filter(|(active, _)| *active > index) {
             self.active.set(Some((active - 1, position)));
         }
-        self.files.borrow_mut().remove(index)
-    }
-
-    /// Deletes the starter files that are replaced. As the only free file, one would keep the journal from growing in time.
-    fn retire_starters(&self) {
-        while let Some(index) = self.replaced_starter() {
-            let (io, path) = (self.io.clone(), self.forget(index).path);
-            // If it stays, the next start adopts it and deletes it again.
-            self.io.spawn("journal shrink", async move { drop(io.unlink(&*path).await) }).detach();
-        }
-    }
-
-    /// An unused starter file beside a regular file, or beside a larger starter file that is unused too.
-    fn replaced_starter(&self) -> Option<usize> {
-        let files = self.files.borrow();
-        let successors = files.iter().filter(|file| !self.is_starter(file) || file.last_sequence == 0);
-        let most = successors.map(|file| file.bytes).max()?;
-        files.iter().position(|file| self.is_starter(file) && file.last_sequence == 0 && file.bytes < most)
+        Some(files.remove(index))
     }
 
     /// As much as there is already, so that a young journal is not busy with files that it will need much
@@ -332,12 +286,11 @@ impl Space {
         position as f64 / self.files.borrow()[index].bytes as f64
     }
 
-    /// Makes a file of the usual size, or where the disk has no room for that beside its reserve and no file is
+    /// Makes a file of the usual size, or where the disk has no room for that and no file is
     /// large enough, one for this commit alone.
     async fn grow_for(&self, bytes: u64) -> Result<(), IoFailure> {
         let least = (FIRST_COMMIT + bytes).next_multiple_of(PAGE_BYTES as u64);
-        let usual = self.next_file_bytes().max(least);
-        let wanted = if self.room.has_beside_reserve(usual) { usual } else { least };
+        let wanted = self.next_file_bytes().max(least);
         let grown = self.grow(wanted).await;
         let is_short = grown.as_ref().is_err_and(IoFailure::is_no_space);
         if is_short && least < wanted && !self.could_fit(bytes) { self.grow(least).await } else { grown }
@@ -376,8 +329,7 @@ impl Space {
         }
         let file = self.io.open(&*path, OpenMode::DirectCreate).await.map_err(|e| failed("create", e))?;
         file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
-        let zero_bytes = JOURNAL_PREWRITE_BYTES.min(usize::try_from(bytes).unwrap_or(usize::MAX));
-        let zeros: Bytes = AlignedBuf::zeroed(zero_bytes).freeze();
+        let zeros: Bytes = AlignedBuf::zeroed(JOURNAL_PREWRITE_BYTES).freeze();
         let mut position = 0;
         while position < bytes {
             let is_ahead = self.is_ahead(position as f64 / bytes as f64);
@@ -417,13 +369,11 @@ impl Space {
                 }
             }
         }
-        self.retire_starters();
         self.changed.notify_all();
     }
 
-    /// Without starter files.
     fn total_bytes(&self) -> u64 {
-        self.files.borrow().iter().filter(|file| !self.is_starter(file)).map(|file| file.bytes).sum()
+        self.files.borrow().iter().map(|file| file.bytes).sum()
     }
 
     /// Bytes in files that hold needed commits, the active one up to where it is written.

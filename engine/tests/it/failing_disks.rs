@@ -234,8 +234,6 @@ fn too_many_open_files_refuse_clearly_and_pass() {
     (1..=5).for_each(|n| {
         append(&server, id, numbered(n, 30_000)).unwrap();
     });
-    // The journal outgrows its starter file.
-    server.runner.run_for(Duration::from_secs(1)).unwrap();
     world.set_open_files_max(0);
     let storage = server.storage_of(id).clone();
     let name = thalweg_engine::id::TopicPartition { topic: "more".into(), partition: 0 };
@@ -296,7 +294,7 @@ fn a_disk_that_fills_up_under_acknowledged_data_keeps_it() {
         acked.push(n);
         if n == 4 {
             // Somebody else takes all that is left.
-            world.fill_disk();
+            world.set_disk_bytes(1 << 20);
         }
     }
     server.runner.run_for(Duration::from_secs(10)).unwrap();

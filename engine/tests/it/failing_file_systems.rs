@@ -124,7 +124,7 @@ fn a_commit_that_finds_no_room_waits_for_it() {
 fn a_full_disk_has_room_again_without_an_append() {
     for durability in [Durability::Disk, Durability::Os] {
         let (world, server, [_, id]) = started(durability);
-        world.fill_disk();
+        world.set_disk_bytes(1 << 20);
         wait(&server, 30);
         assert_eq!(has_room(&server, id), [false; 2]);
         world.set_disk_bytes(1 << 40);
@@ -158,7 +158,7 @@ fn a_follower_on_a_full_disk_is_not_fenced_and_goes_on_when_there_is_room() {
         server.run(id, async move { log.cut(end).await }).unwrap()
     };
     (0..8).for_each(|offset| assert!(copy(offset).is_ok()));
-    world.fill_disk();
+    world.set_disk_bytes(1 << 20);
     wait(&server, 1);
     assert!(matches!(copy(8), Err(AppendError::NoSpace { .. })));
     assert!(truncate(4).is_err(), "the log's last batches are in no segment yet");

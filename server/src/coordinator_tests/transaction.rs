@@ -62,7 +62,7 @@ fn a_transaction_ends_on_a_full_disk() {
         };
         assert!(matches!(refused, AppendError::NoSpace { .. }), "{refused}");
         // What is written to segments leaves some room again: somebody else takes that.
-        filling.fill_disk();
+        filling.set_disk_bytes(1 << 20);
         end(&shard.transactions, ID, producer, true, false).await.unwrap();
         shard.io.sleep(Duration::from_secs(1)).await;
         assert_eq!(log(&shard).transaction_of(producer.id), None);

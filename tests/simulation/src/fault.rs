@@ -278,7 +278,7 @@ impl Schedule {
 
     async fn fill_disk(&self, victim: i32) {
         let (cluster, disk) = (&self.cluster, self.cluster.disk(victim));
-        disk.fill_disk();
+        disk.set_disk_bytes(1 << 20);
         self.wait().await;
         let states = cluster.observer.states();
         if let Some(partition) = states.keys().find(|partition| states[partition].leader == victim) {

@@ -289,11 +289,6 @@ impl SimWorld {
         self.world.borrow_mut().disk.set_capacity(bytes);
     }
 
-    /// Makes the disk smaller than what any engine has on it, so that it stays full when the engine releases its reserve file.
-    pub fn fill_disk(&self) {
-        self.set_disk_bytes(crate::bounds::JOURNAL_STARTER_FILE_BYTES / 4);
-    }
-
     /// The most bytes of disk space that one operation gave back so far: a device that is told of every freed block is
     /// busy for as long.
     pub fn freed_bytes_max(&self) -> u64 {

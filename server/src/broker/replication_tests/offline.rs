@@ -66,7 +66,7 @@ fn a_leader_with_a_full_disk_refuses_its_role_only_if_another_replica_can_lead()
         run(async move |broker| {
             broker.assign(leader(5, isr)).await;
             broker.append(1).await;
-            broker.world.fill_disk();
+            broker.world.set_disk_bytes(1 << 20);
             broker.pause(30).await;
             assert_eq!(broker.log_dir_events() > 0, expected.is_err());
             assert_eq!(broker.try_assign(leader(6, isr)).await, expected);
@@ -86,7 +86,7 @@ fn a_truncation_that_waits_for_disk_space_does_not_block_a_role_change() {
         broker.leader.log(0).epochs = vec![1, 5];
         broker.pause(2).await;
         let change = broker.start_waiting(async |broker| broker.try_assign(follower(6)).await).await;
-        broker.world.fill_disk();
+        broker.world.set_disk_bytes(1 << 20);
         broker.pause(10).await;
         assert_eq!(change.response().await, Err(KafkaStorageError));
         broker.world.lift(fault);

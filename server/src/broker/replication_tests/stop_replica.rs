@@ -145,7 +145,7 @@ fn a_delayed_request_does_not_delete_a_replica_that_has_refused_a_newer_role() {
     run(async |broker| {
         broker.assign(leader(5, &[1, 2])).await;
         broker.append(1).await;
-        broker.world.fill_disk();
+        broker.world.set_disk_bytes(1 << 20);
         broker.pause(30).await;
         assert_eq!(broker.try_assign(leader(8, &[1, 2])).await, Err(KafkaStorageError));
         assert_eq!(broker.stop(7, true).await, Err(FencedLeaderEpoch));

@@ -89,7 +89,7 @@ pub async fn a_damaged_replica_does_not_lead(mut stage: Stage) {
 
 pub async fn a_leader_with_a_full_disk_hands_over(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
-    stage.cluster.disk(1).fill_disk();
+    stage.cluster.disk(1).set_disk_bytes(1 << 20);
     stage.wait_for_leader(&partition, 2).await;
     stage.write(&partition).await;
     stage.cluster.disk(1).set_disk_bytes(1 << 40);
