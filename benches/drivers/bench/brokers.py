@@ -11,7 +11,7 @@ from broker import HarnessError, ROOT, Server
 
 KAFKA = str(ROOT / "tests/interop/kafka")
 KAFKA_VERSION = "3.2.0"
-KAFKA_VERSIONS = ("3.2.0", "4.1.0")
+KAFKA_VERSIONS = ("3.2.0", "4.1.0", "4.4.0")
 # Deleted topics must give their gigabytes back before the next measurement.
 SETTINGS = {"log.segment.delete.delay.ms": "1000", "log.retention.check.interval.ms": "5000"}
 

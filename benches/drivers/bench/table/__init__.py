@@ -1,0 +1,19 @@
+"""The table of docs/performance.md and the README's chart, from one run.
+
+    targets      the lines of the table and their targets
+    procedures   how each row is measured, and for how long
+    servers      the processes under test
+    topics       creating, filling and deleting topics
+    testbed      the running servers, and the isolation between measurements
+    measure      single measurements
+    run          rounds, failures and the time limit
+    verdict      ratios and verdicts, computed from a report
+    text, chart  a report as Markdown and as SVG
+    cli          the command line
+"""
+
+import sys
+from pathlib import Path
+
+TESTS = Path(__file__).resolve().parents[4] / "tests"
+sys.path += [str(TESTS), str(TESTS / "cluster.d"), str(TESTS / "interop")]

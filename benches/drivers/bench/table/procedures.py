@@ -1,0 +1,89 @@
+"""How each row is measured, and how long that takes."""
+
+import os
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from bench import disks
+
+from . import measure
+from .measure import Measure, Window
+from .targets import COLUMNS, KAFKA_3, KAFKA_4, KAFKAS, THALWEGS
+from .testbed import Deployment
+from .topics import Layout
+
+BROKERS = (*KAFKAS, *THALWEGS)
+REPLAY_BYTES = 1_200_000_000
+
+
+def churning(partitions: int) -> tuple[Layout]:
+    return (Layout(partitions, retention=True, staggered=True),)
+
+
+def cold_replay_lacks() -> str:
+    return "" if measure.may_drop_caches() else "needs root"
+
+
+def cloud_lacks() -> str:
+    if os.geteuid() != 0:
+        return "needs root"
+    return "" if os.access(disks.BLOCK_GROUP / "blkio.throttle.write_bps_device", os.W_OK) else "needs cgroup v1"
+
+
+@dataclass(frozen=True)
+class Procedure:
+    measure: Measure
+    columns: tuple[str, ...]
+    layouts: tuple[Layout, ...]
+    window: Window
+    # Estimates that do not scale: for each measurement beyond its window, and for each column before the first round.
+    overhead_s: float
+    setup_s: float = 0
+    # Kafka first runs the row's load, or `warm_up`, for this long.
+    warm_s: float = 2
+    warm_up: Measure | None = None
+    deployment: Deployment = Deployment.SINGLE
+    # In MB/s. With `at_kafkas_limit` it applies only if Kafka is left out.
+    rate: float = 0
+    at_kafkas_limit: bool = False
+    floor_writes_once: bool = False
+    lacks: Callable[[], str] = str
+
+    @property
+    def is_sequential(self) -> bool:
+        """Nothing is compared between the columns, so each runs all its rounds on a broker of its own."""
+        return self.deployment in (Deployment.CLOUD, Deployment.MANY_FILES)
+
+    @property
+    def shares_cores(self) -> bool:
+        return self.deployment in (Deployment.UNPINNED, Deployment.CLUSTER)
+
+
+FULL_LOAD = Window(0.5, 3)
+REPLAYED = (Layout(4, fill_bytes=REPLAY_BYTES),)
+
+# In the order of the run: rows that share topics or servers are neighbours. The Java client and TLS come after the rows
+# whose compiled code they would invalidate in Kafka.
+PROCEDURES = {
+    "1k": Procedure(measure.full_load("1k"), COLUMNS, churning(64), FULL_LOAD, 0.9, setup_s=4),
+    "16k": Procedure(measure.full_load("16k"), COLUMNS, churning(16), FULL_LOAD, 1.3, setup_s=4),
+    "tail": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 5), 1.1, rate=300, at_kafkas_limit=True),
+    "steady": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 3.5), 0.7, rate=40),
+    "64k": Procedure(measure.full_load("64k"), COLUMNS, churning(4), FULL_LOAD, 1.3, setup_s=3, floor_writes_once=True),
+    "1m": Procedure(measure.full_load("1m"), COLUMNS, churning(4), FULL_LOAD, 1.3, floor_writes_once=True),
+    "one-group": Procedure(measure.groups(1), BROKERS, churning(4), Window(0.5, 2.5), 0.9, warm_s=4, rate=100),
+    "three-groups": Procedure(measure.groups(3), BROKERS, churning(4), Window(0.5, 2.5), 0.9, rate=100),
+    "tls": Procedure(measure.tls, (KAFKA_4, *THALWEGS), churning(4), FULL_LOAD, 1.3, warm_s=20),
+    "java": Procedure(measure.java, BROKERS, churning(4), Window(1.5, 4), 2, setup_s=1.5, warm_s=10,
+                      warm_up=measure.java_warm_up, deployment=Deployment.UNPINNED, rate=10),
+    "replay": Procedure(measure.replay, BROKERS, REPLAYED, Window(1, 2), 0.4, setup_s=4, warm_s=3),
+    "cold-replay": Procedure(measure.cold_replay, BROKERS, REPLAYED, Window(0, 2), 0.8, warm_s=0, lacks=cold_replay_lacks),
+    "replicated": Procedure(measure.replicated, (KAFKA_3, *THALWEGS), churning(6), Window(0.5, 4), 1.5, setup_s=7,
+                            deployment=Deployment.CLUSTER),
+    "replicated-latency": Procedure(measure.one_request, (KAFKA_3, *THALWEGS), (Layout(1),), Window(0.5, 1.5), 0.4, setup_s=2,
+                                    warm_s=8, deployment=Deployment.CLUSTER),
+    "cloud": Procedure(measure.full_load("64k"), THALWEGS, churning(4), Window(2, 7), 2, setup_s=12,
+                       deployment=Deployment.CLOUD, lacks=cloud_lacks),
+    "partitions": Procedure(measure.partitions, THALWEGS, (Layout(256), Layout(2000)), Window(1, 2.5), 7, setup_s=10,
+                            deployment=Deployment.MANY_FILES),
+}

@@ -1,0 +1,131 @@
+"""A report as Markdown, and its place in docs/performance.md."""
+
+from collections.abc import Callable, Iterator
+
+from broker import HarnessError
+
+from bench.results import figure as number
+
+from . import verdict
+from .report import Report, Result
+from .targets import (
+    COLUMNS,
+    DELETED,
+    FLOOR,
+    HIGHER_IS_BETTER,
+    JIT_SHARE,
+    LOAD_BUSY,
+    RATE_REACHED,
+    ROWS,
+    THALWEGS,
+    Line,
+)
+
+BEGIN, END = "<!-- bench-kafka: begin -->", "<!-- bench-kafka: end -->"
+DRIVERS = {"uring": "io_uring", "epoll": "epoll"}
+DOUBTS: tuple[tuple[str, str, Callable[[float], bool]], ...] = (
+    ("The load generator used over 90 % of its core", LOAD_BUSY, lambda share: share > 0.9),
+    ("The rate was more than 2 % off the fixed rate", RATE_REACHED, lambda share: abs(share - 1) > 0.02),
+    ("Kafka's JIT compiler took over 10 % of its CPU time", JIT_SHARE, lambda share: share > 0.1),
+)
+
+
+def title(name: str, result: Result) -> str:
+    return ROWS[name].title.format(rate=number(result.rate) if result.rate else "?")
+
+
+def measured(report: Report) -> list[tuple[str, Result]]:
+    """In the order of the table, which is not that of the run."""
+    return [(name, report.rows[name]) for name in ROWS if name in report.rows]
+
+
+def figure_cell(result: Result, column: str, line: Line) -> str:
+    if column in result.errors:
+        return "**failed**"
+    if result.skipped and column in THALWEGS:
+        return result.skipped
+    value = verdict.figure(result, column, line.metric)
+    return "" if value is None else number(value)
+
+
+def ratio(value: float) -> str:
+    return f"{value:.2f}" if value < 10 else number(value)
+
+
+def score_cell(result: Result, column: str, line: Line) -> str:
+    found = verdict.score(result, column, line)
+    if found is None:
+        return ""
+    shown = number if line.absolute else ratio
+    return f"{shown(found.value)}{'' if line.absolute else 'x'} ({shown(found.low)}–{shown(found.high)})"
+
+
+def target_cell(result: Result, column: str, line: Line) -> str:
+    target = line.target(column)
+    if target is None:
+        return ""
+    stated = f"{'≥' if line.metric in HIGHER_IS_BETTER else '≤'} {target:.3g}{'' if line.absolute else 'x'}"
+    if line.floor_factor:
+        stated += " or floor" if line.floor_factor == 1 else f" or {line.floor_factor:g}x floor"
+    outcome = {True: "met", False: "**missed**", None: "not measured"}[verdict.is_met(result, column, line)]
+    return f"{stated}: {outcome}"
+
+
+def table(report: Report) -> Iterator[str]:
+    suffix = " on epoll" if report.io_driver == "epoll" else ""
+    yield (f"| load | metric | Kafka 3.2.0 | Kafka 4.4.0 | `os`{suffix} | `disk`{suffix} | floor "
+           "| `os` (range) | `os` target | `disk` (range) | `disk` target |")
+    yield "|---|---|" + "---:|" * len(COLUMNS) + "---|" * 4
+    for name, result in measured(report):
+        for index, line in enumerate(ROWS[name].lines):
+            cells = ["" if index else title(name, result), line.metric]
+            cells += [figure_cell(result, column, line) for column in COLUMNS]
+            cells += [cell(result, column, line) for column in THALWEGS for cell in (score_cell, target_cell)]
+            yield "| " + " | ".join(cells) + " |"
+
+
+def summary(report: Report) -> str:
+    rows = measured(report)
+    outcomes = [verdict.is_met(result, column, line) for name, result in rows for line in ROWS[name].lines for column in THALWEGS]
+    runs = len({result.run for _, result in rows})
+    source = f"One run of {report.seconds / 60:.0f} minutes" if runs <= 1 else f"{runs} separate runs"
+    return (f"{source} at commit {report.commit}, on {DRIVERS[report.io_driver]}: {report.machine}.\n"
+            "Figures are medians of the rounds, except the longest pause. Ratios (x) are to the better Kafka, and ranges are "
+            f"those of the rounds.\nTargets: {outcomes.count(True)} met, {outcomes.count(False)} missed.")
+
+
+def places(report: Report, applies: Callable[[Result, str], bool]) -> str:
+    """The rows and columns for which something holds."""
+    found = ((title(name, result), [one for one in COLUMNS if applies(result, one)]) for name, result in measured(report))
+    return "; ".join(f"{row} ({', '.join(columns)})" for row, columns in found if columns)
+
+
+def is_doubtful(metric: str, is_bad: Callable[[float], bool]) -> Callable[[Result, str], bool]:
+    return lambda result, column: (value := verdict.figure(result, column, metric)) is not None and is_bad(value)
+
+
+def deleted_nothing(result: Result, column: str) -> bool:
+    counts = result.values(column, DELETED)
+    return result.expects_deletes and column != FLOOR and bool(counts) and not any(counts)
+
+
+def notes(report: Report) -> Iterator[str]:
+    """What limits the meaning of a figure."""
+    checks = [(text, is_doubtful(metric, is_bad)) for text, metric, is_bad in DOUBTS]
+    checks += [("Retention deleted no segment", deleted_nothing),
+               ("A first attempt failed, and the row was repeated", lambda result, column: column in result.earlier_errors)]
+    for text, applies in checks:
+        if where := places(report, applies):
+            yield f"- {text}: {where}."
+
+
+def markdown(report: Report) -> str:
+    parts = [summary(report), "\n".join(table(report)), "\n".join(notes(report))]
+    return "\n\n".join(part for part in parts if part) + "\n"
+
+
+def between_markers(page: str, content: str) -> str:
+    """The page with `content` in place of what is between its markers."""
+    if page.count(BEGIN) != 1 or page.count(END) != 1 or page.index(END) < page.index(BEGIN):
+        raise HarnessError(f"docs/performance.md needs one line {BEGIN} and, after it, one line {END}")
+    return f"{page[:page.index(BEGIN)]}{BEGIN}\n\n{content}\n{page[page.index(END):]}"

@@ -1,0 +1,65 @@
+"""Figures over rounds, ratios to the better Kafka, and whether they meet their targets."""
+
+from dataclasses import dataclass
+from statistics import median
+
+from .report import Result
+from .targets import FLOOR, HIGHER_IS_BETTER, KAFKAS, PAUSE, Line
+
+
+@dataclass(frozen=True)
+class Score:
+    """A figure or a ratio, with the lowest and highest of its rounds."""
+
+    value: float
+    low: float
+    high: float
+
+
+def figure(result: Result, column: str, metric: str) -> float | None:
+    """The median of the rounds. For the longest pause it is their maximum."""
+    values = result.values(column, metric)
+    if not values:
+        return None
+    return max(values) if metric == PAUSE else median(values)
+
+
+def better_kafka(result: Result, metric: str) -> str | None:
+    """Chosen for each metric, so throughput and CPU may be compared with different versions."""
+    figures = {column: value for column in KAFKAS if (value := figure(result, column, metric))}
+    best = max if metric in HIGHER_IS_BETTER else min
+    return best(figures, key=figures.__getitem__) if figures else None
+
+
+def score(result: Result, column: str, line: Line) -> Score | None:
+    """What the target of a line applies to: the figure itself, or its ratio to the better Kafka's."""
+    ours = figure(result, column, line.metric)
+    if ours is None:
+        return None
+    if line.absolute:
+        values = result.values(column, line.metric)
+        return Score(ours, min(values), max(values))
+    kafka = better_kafka(result, line.metric)
+    theirs = figure(result, kafka, line.metric) if kafka else None
+    if not kafka or not theirs:
+        return None
+    pairs = zip(result.values(column, line.metric), result.values(kafka, line.metric), strict=False)
+    ratios = [one / other for one, other in pairs if other] or [ours / theirs]
+    return Score(ours / theirs, min(ratios), max(ratios))
+
+
+def meets_target(result: Result, column: str, line: Line) -> bool | None:
+    """None without a target, or without the measurements that it needs."""
+    target, found = line.target(column), score(result, column, line)
+    if target is None or found is None:
+        return None
+    return found.value >= target if line.metric in HIGHER_IS_BETTER else found.value <= target
+
+
+def is_near_floor(result: Result, column: str, line: Line) -> bool:
+    ours, floor = figure(result, column, line.metric), figure(result, FLOOR, line.metric)
+    return line.floor_factor is not None and ours is not None and floor is not None and ours <= line.floor_factor * floor
+
+
+def is_met(result: Result, column: str, line: Line) -> bool | None:
+    return is_near_floor(result, column, line) or meets_target(result, column, line)
