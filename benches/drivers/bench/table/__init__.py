@@ -6,7 +6,10 @@
     topics       creating, filling and deleting topics
     testbed      the running servers, and the isolation between measurements
     measure      single measurements
-    run          rounds, failures and the time limit
+    warm_up      Kafka's warm-up, and its highest sustained rate
+    plan         the duration of a run, and its time limit
+    run          rounds and failures
+    report       the results in JSON
     verdict      ratios and verdicts, computed from a report
     text, chart  a report as Markdown and as SVG
     cli          the command line

@@ -72,7 +72,7 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     option("--skip-floor", action="store_true", help="leave the floor out")
     option("--rounds", type=int, default=3, choices=range(1, 100), metavar="N", help="rounds of each row (3)")
     option("--scale", type=positive, default=1, metavar="FACTOR", help="multiplies all measurement and warm-up times (1)")
-    option("--minutes", type=positive, help="a late run shortens its windows to end in time (25, unless scale or rounds are raised)")
+    option("--minutes", type=positive, help="a late run shortens its windows to end in time (25, or none for longer runs)")
     option("--tail-rate", type=positive, metavar="MB/S", help="rate of the row `tail` (Kafka's highest, or 300 without Kafka)")
     option("--io-driver", choices=("auto", "uring", "epoll"), default="auto", help="auto uses epoll if uring fails, and says so")
     option("--server-cpus", type=cpu_list, default="0", metavar="LIST", help="cores of the server (0)")

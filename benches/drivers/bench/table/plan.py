@@ -9,6 +9,8 @@ from .testbed import Deployment
 
 # A run that is late shortens its remaining measurements, but not below this share.
 PACE_MIN = 0.4
+# The share of its limit that a row's warm-up takes on average.
+WARM_SHARE = 0.6
 KAFKA_START_S = 10
 CLUSTER_START_S = 25
 CLEANUP_S = 10
@@ -39,7 +41,7 @@ class Plan:
             return 0
         kafkas = sum(column in KAFKAS for column in columns)
         measurement = (procedure.window.run_in_s + procedure.window.seconds * pace) * self.scale + procedure.overhead_s
-        warm = kafkas * (procedure.warm_s * self.scale + procedure.overhead_s) if procedure.warm_s else 0
+        warm = kafkas * (procedure.warm_s * WARM_SHARE * self.scale + procedure.overhead_s) if procedure.warm_s else 0
         probes = 2 * (warm_up.PROBE.seconds * self.scale + procedure.overhead_s) if procedure.at_kafkas_limit and kafkas else 0
         return len(columns) * (procedure.setup_s + self.rounds * measurement) + warm + probes
 

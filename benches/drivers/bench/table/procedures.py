@@ -39,8 +39,8 @@ class Procedure:
     # Estimates that do not scale: for each measurement beyond its window, and for each column before the first round.
     overhead_s: float
     setup_s: float = 0
-    # Kafka first runs the row's load, or `warm_up`, for this long.
-    warm_s: float = 2
+    # Kafka first runs the row's load, or `warm_up`, until it is compiled or for this long.
+    warm_s: float = 8
     warm_up: Measure | None = None
     deployment: Deployment = Deployment.SINGLE
     # In MB/s. With `at_kafkas_limit` it applies only if Kafka is left out.
@@ -65,24 +65,24 @@ REPLAYED = (Layout(4, fill_bytes=REPLAY_BYTES),)
 # In the order of the run: rows that share topics or servers are neighbours. The Java client and TLS come after the rows
 # whose compiled code they would invalidate in Kafka.
 PROCEDURES = {
-    "1k": Procedure(measure.full_load("1k"), COLUMNS, churning(64), FULL_LOAD, 0.9, setup_s=4),
-    "16k": Procedure(measure.full_load("16k"), COLUMNS, churning(16), FULL_LOAD, 1.3, setup_s=4),
-    "tail": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 5), 1.1, rate=300, at_kafkas_limit=True),
-    "steady": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 3.5), 0.7, rate=40),
-    "64k": Procedure(measure.full_load("64k"), COLUMNS, churning(4), FULL_LOAD, 1.3, setup_s=3, floor_writes_once=True),
-    "1m": Procedure(measure.full_load("1m"), COLUMNS, churning(4), FULL_LOAD, 1.3, floor_writes_once=True),
-    "one-group": Procedure(measure.groups(1), BROKERS, churning(4), Window(0.5, 2.5), 0.9, warm_s=4, rate=100),
-    "three-groups": Procedure(measure.groups(3), BROKERS, churning(4), Window(0.5, 2.5), 0.9, rate=100),
-    "tls": Procedure(measure.tls, (KAFKA_4, *THALWEGS), churning(4), FULL_LOAD, 1.3, warm_s=20),
-    "java": Procedure(measure.java, BROKERS, churning(4), Window(1.5, 4), 2, setup_s=1.5, warm_s=10,
+    "1k": Procedure(measure.full_load("1k"), COLUMNS, churning(64), FULL_LOAD, 0.8, setup_s=4),
+    "16k": Procedure(measure.full_load("16k"), COLUMNS, churning(16), FULL_LOAD, 1, setup_s=4),
+    "tail": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 4), 1, rate=300, at_kafkas_limit=True),
+    "steady": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 3), 0.7, rate=40),
+    "64k": Procedure(measure.full_load("64k"), COLUMNS, churning(4), FULL_LOAD, 1, setup_s=3, floor_writes_once=True),
+    "1m": Procedure(measure.full_load("1m"), COLUMNS, churning(4), FULL_LOAD, 1, floor_writes_once=True),
+    "one-group": Procedure(measure.groups(1), BROKERS, churning(4), Window(0.5, 2), 0.8, rate=100),
+    "three-groups": Procedure(measure.groups(3), BROKERS, churning(4), Window(0.5, 2), 0.8, rate=100),
+    "tls": Procedure(measure.tls, (KAFKA_4, *THALWEGS), churning(4), FULL_LOAD, 1, warm_s=28),
+    "java": Procedure(measure.java, BROKERS, churning(4), Window(1.5, 3), 2, setup_s=1.5, warm_s=16,
                       warm_up=measure.java_warm_up, deployment=Deployment.UNPINNED, rate=10),
-    "replay": Procedure(measure.replay, BROKERS, REPLAYED, Window(1, 2), 0.4, setup_s=4, warm_s=3),
+    "replay": Procedure(measure.replay, BROKERS, REPLAYED, Window(1, 2), 0.4, setup_s=5),
     "cold-replay": Procedure(measure.cold_replay, BROKERS, REPLAYED, Window(0, 2), 0.8, warm_s=0, lacks=cold_replay_lacks),
-    "replicated": Procedure(measure.replicated, (KAFKA_3, *THALWEGS), churning(6), Window(0.5, 4), 1.5, setup_s=7,
-                            deployment=Deployment.CLUSTER),
+    "replicated": Procedure(measure.replicated, (KAFKA_3, *THALWEGS), churning(6), Window(0.5, 3), 1.5, setup_s=7,
+                            warm_s=16, deployment=Deployment.CLUSTER),
     "replicated-latency": Procedure(measure.one_request, (KAFKA_3, *THALWEGS), (Layout(1),), Window(0.5, 1.5), 0.4, setup_s=2,
-                                    warm_s=8, deployment=Deployment.CLUSTER),
-    "cloud": Procedure(measure.full_load("64k"), THALWEGS, churning(4), Window(2, 7), 2, setup_s=12,
+                                    warm_s=12, deployment=Deployment.CLUSTER),
+    "cloud": Procedure(measure.full_load("64k"), THALWEGS, churning(4), Window(2, 6), 2, setup_s=12,
                        deployment=Deployment.CLOUD, lacks=cloud_lacks),
     "partitions": Procedure(measure.partitions, THALWEGS, (Layout(256), Layout(2000)), Window(1, 2.5), 7, setup_s=10,
                             deployment=Deployment.MANY_FILES),

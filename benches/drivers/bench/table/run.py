@@ -90,7 +90,7 @@ class Run:
             subject.rate = result.rate
         for subject in kafkas if procedure.warm_s else ():
             with self.guarded(result, subject.column):
-                measure.observed(subject, Window(0, procedure.warm_s * self.plan.scale), procedure.warm_up or procedure.measure)
+                warm_up.until_compiled(subject, procedure.warm_up or procedure.measure, procedure.warm_s * self.plan.scale)
         return subjects
 
     def warm_new_jvms(self, procedure: Procedure, servers: dict[str, Server], result: Result) -> None:

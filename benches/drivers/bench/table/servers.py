@@ -27,6 +27,7 @@ SETTINGS = {
 }
 # A JVM is suspended while others are measured, and its session must outlast that.
 SESSION_MS = "3600000"
+TIMEOUTS = ("zookeeper.session.timeout.ms", "replica.lag.time.max.ms", "replica.socket.timeout.ms")
 START_DEADLINE_S = 90
 CLOUD_DISK_GB = 4
 # The default depends on the machine's memory, and would absorb the whole measurement on a slow disk.
@@ -107,13 +108,25 @@ class Server(ABC):
         """Of all threads, including ended ones and io_uring workers. The clock id is that of clock_getcpuclockid(3)."""
         return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids)
 
-    def jit_seconds(self) -> float:
-        nanoseconds = 0
+    def jit_threads(self) -> list[Path]:
+        found = []
         for thread in self.threads() if self.is_jvm else ():
             with contextlib.suppress(OSError):
-                if "CompilerThre" in (thread / "comm").read_text():
-                    nanoseconds += int((thread / "schedstat").read_text().split()[0])
+                found += [thread] if "CompilerThre" in (thread / "comm").read_text() else []
+        return found
+
+    def jit_seconds(self) -> float:
+        nanoseconds = 0
+        for thread in self.jit_threads():
+            with contextlib.suppress(OSError):
+                nanoseconds += int((thread / "schedstat").read_text().split()[0])
         return nanoseconds / 1e9
+
+    def set_jit_nice(self, nice: int) -> None:
+        """A negative value takes effect only for root."""
+        for thread in self.jit_threads():
+            with contextlib.suppress(PermissionError, ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, int(thread.name), nice)
 
 
 class Thalweg(Server):
@@ -193,8 +206,7 @@ class Cluster(Server):
         self.zookeeper = node.ZooKeeper(home, free_port(), more={"maxSessionTimeout": SESSION_MS})
         settings: dict[str, object] = {
             **SETTINGS, "zookeeper.connect": self.zookeeper.address, "zookeeper.connection.timeout.ms": 60_000,
-            **({"io.driver": driver} if driver else {"replica.lag.time.max.ms": SESSION_MS}),
-            "zookeeper.session.timeout.ms": 30_000 if driver else SESSION_MS,
+            **({"io.driver": driver, "zookeeper.session.timeout.ms": 30_000} if driver else dict.fromkeys(TIMEOUTS, SESSION_MS)),
         }
         kind, jvm = "thalweg" if driver else "kafka", node.java("1g", node.AS_SHIPPED)
         self.brokers = [node.Broker(home, number + 1, kind, free_port(), settings, jvm) for number in range(self.REPLICAS)]

@@ -56,8 +56,11 @@ def score_cell(result: Result, column: str, line: Line) -> str:
     found = verdict.score(result, column, line)
     if found is None:
         return ""
-    shown = number if line.absolute else ratio
-    return f"{shown(found.value)}{'' if line.absolute else 'x'} ({shown(found.low)}–{shown(found.high)})"
+    if line.absolute:
+        return f"{number(found.value)} ({number(found.low)}–{number(found.high)})"
+    # With as many digits as a target has.
+    value = f"{found.value:.3f}" if found.value < 1 else ratio(found.value)
+    return f"{value}x ({ratio(found.low)}–{ratio(found.high)})"
 
 
 def target_cell(result: Result, column: str, line: Line) -> str:

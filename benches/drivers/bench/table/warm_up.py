@@ -1,12 +1,12 @@
 """Warms Kafka up, and finds its highest sustained rate."""
 
 import contextlib
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 
 from bench.workloads import BATCHES
 
 from . import measure
-from .measure import Arguments, Window
+from .measure import Arguments, Measure, Window
 from .targets import RATE_REACHED, THROUGHPUT
 from .testbed import Subject
 from .topics import Layout
@@ -22,7 +22,13 @@ SINGLE: Steps = (
     (BATCHES["64k"], 6),
     (BATCHES["1k"], 6),
 )
-CLUSTER: Steps = ((("--producers", 6, "--batch-bytes", "1KiB", "--record-size", 900), 25), (measure.REPLICATED, 20))
+CLUSTER: Steps = ((("--producers", 6, "--batch-bytes", "1KiB", "--record-size", 900), 30), (measure.REPLICATED, 25))
+
+# Among a dozen busy threads, the compiler would get too little of a core to finish within minutes.
+JIT_NICE = -15
+# A row's warm-up ends early, after the first of its steps in which the compiler takes less than this share of the CPU time.
+ROW_STEPS = 4
+COMPILED_SHARE = 0.05
 
 SUSTAINED_SHARE = 0.98
 RATE_STEP = 0.9
@@ -34,11 +40,33 @@ def duration_s(steps: Steps) -> float:
     return sum(seconds for _, seconds in steps)
 
 
+@contextlib.contextmanager
+def compiling(subject: Subject) -> Iterator[None]:
+    """The JVM is active on all cores, and its compiler has priority."""
+    with subject.active():
+        subject.server.pin(subject.bed.all_cpus)
+        subject.server.set_jit_nice(JIT_NICE)
+        try:
+            yield
+        finally:
+            subject.server.set_jit_nice(0)
+
+
+def until_compiled(subject: Subject, load: Measure, seconds_max: float) -> None:
+    server = subject.server
+    with compiling(subject):
+        for _ in range(ROW_STEPS):
+            cpu, jit = server.cpu_seconds(), server.jit_seconds()
+            load(subject, Window(0, max(seconds_max / ROW_STEPS, 0.5)))
+            if server.jit_seconds() - jit < COMPILED_SHARE * (server.cpu_seconds() - cpu):
+                return
+
+
 def warm(subjects: Sequence[Subject], steps: Steps, scale: float) -> None:
-    """All at the same time, on all cores. A failure shows when the broker is measured, so it is ignored here."""
+    """All at the same time. A failure shows when the broker is measured, so it is ignored here."""
     with contextlib.ExitStack() as active:
         for subject in subjects:
-            active.enter_context(subject.active())
+            active.enter_context(compiling(subject))
         for arguments, seconds in steps:
             with contextlib.ExitStack() as stack:
                 window, load = Window(0, seconds * scale), (*arguments, *measure.SHORT_DRAIN)
