@@ -66,7 +66,7 @@ def finish(load: Load, result: Path, timeout_s: float, may_lag: bool = False) ->
     found: Document = json.loads(result.read_text(encoding="utf-8"))["repeats"][0] if result.exists() else {}
     lagged = may_lag and found and found["unread_consumers"] and not found["produce_errors"]
     if not found or (code != 0 and not lagged):
-        raise HarnessError(f"the load generator ended with code {code}: {broker.last_line(load.log)}")
+        raise HarnessError(f"the load generator ended with code {code}: {' '.join(broker.last_line(load.log).split())}")
     return found
 
 
@@ -158,7 +158,9 @@ def partitions(subject: Subject, window: Window) -> Metrics:
     for topic in (1, 0) if subject.round % 2 else (0, 1):
         if rates:
             subject.settle()
-        rates[topic] = run(subject, window, BATCHES["16k"], topic)["bytes_per_second"] / 1e6
+        result = run(subject, window, BATCHES["16k"], topic)
+        # From acknowledgements, because reading thousands of end offsets under load may outlast the window.
+        rates[topic] = result["window_acked_records"] * RECORD_BYTES / result["window_seconds"] / 1e6
     return {targets.PARTITION_RATIO: rates[1] / rates[0],
             **{f"MB/s at {subject.layouts[topic].partitions}": rate for topic, rate in sorted(rates.items())}}
 

@@ -82,8 +82,8 @@ PROCEDURES = {
                             warm_s=16, deployment=Deployment.CLUSTER),
     "replicated-latency": Procedure(measure.one_request, (KAFKA_3, *THALWEGS), (Layout(1),), Window(0.5, 1.5), 0.4, setup_s=2,
                                     warm_s=12, deployment=Deployment.CLUSTER),
-    "cloud": Procedure(measure.full_load("64k"), THALWEGS, churning(4), Window(2, 6), 2, setup_s=12,
+    "cloud": Procedure(measure.full_load("64k"), THALWEGS, churning(4), Window(2, 6), 3, setup_s=14,
                        deployment=Deployment.CLOUD, lacks=cloud_lacks),
-    "partitions": Procedure(measure.partitions, THALWEGS, (Layout(256), Layout(2000)), Window(1, 2.5), 7, setup_s=10,
+    "partitions": Procedure(measure.partitions, THALWEGS, (Layout(256), Layout(2000)), Window(1, 2.5), 5, setup_s=8,
                             deployment=Deployment.MANY_FILES),
 }

@@ -12,10 +12,10 @@ from .plan import Plan, family
 from .procedures import PROCEDURES, Procedure
 from .report import Report, Result
 from .servers import Server
-from .targets import KAFKAS, THROUGHPUT
+from .targets import FLOOR, KAFKAS, THROUGHPUT
 from .testbed import Deployment, Subject, Testbed
 
-# A failed row is repeated once, if the remaining rows then keep this share of their windows.
+# A row in which a broker failed is repeated once, if the remaining rows then keep this share of their windows.
 RETRY_PACE_MIN = 0.7
 
 
@@ -38,7 +38,7 @@ class Run:
             if index and family(row) is not family(plan.rows[index - 1]):
                 self.bed.discard_servers()
             result = self.row(index)
-            if result.errors and plan.pace(index, self.elapsed_s()) >= RETRY_PACE_MIN:
+            if set(result.errors) - {FLOOR} and plan.pace(index, self.elapsed_s()) >= RETRY_PACE_MIN:
                 self.say(f"{row}: repeating the row")
                 self.row(index, result.errors)
 
