@@ -10,9 +10,15 @@ pub const RECEIVE_BYTES_MIN: usize = 4 << 10;
 /// The most that the other side may send during a TLS handshake.
 pub(crate) const HANDSHAKE_BYTES_MAX: usize = 128 << 10;
 
-/// Bytes that are decrypted, and encrypted, in one step. A TLS record holds at most 16 KiB.
+/// Bytes that are decrypted in one step. A TLS record holds at most 16 KiB.
 pub(crate) const TLS_RECEIVE_BYTES: usize = 64 << 10;
-pub(crate) const TLS_SEND_BYTES: usize = 64 << 10;
+
+/// Bytes that are encrypted for one send. A saturated shard completes one receive or send per connection in each turn of
+/// its event loop, so a consumer keeps up with several producers only if this is a multiple of a receive.
+pub(crate) const TLS_SEND_BYTES: usize = 8 * TLS_RECEIVE_BYTES;
+
+/// Bytes that are encrypted into one buffer of a send. Each buffer is freed when the socket has taken it.
+pub(crate) const TLS_SEND_BUFFER_BYTES: usize = 64 << 10;
 
 /// The largest response of another broker before this broker has authenticated.
 pub(crate) const LOGIN_BYTES_MAX: usize = 64 << 10;

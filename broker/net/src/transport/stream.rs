@@ -1,6 +1,7 @@
 //! A TLS connection that is encrypted in user space, on its shard.
 
 use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
 use std::io::{self, Write};
 
 use bytes::{Bytes, BytesMut};
@@ -10,7 +11,7 @@ use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_security::records;
 
 use super::handshake::Established;
-use crate::bounds::{TLS_RECEIVE_BYTES, TLS_SEND_BYTES};
+use crate::bounds::{TLS_RECEIVE_BYTES, TLS_SEND_BUFFER_BYTES, TLS_SEND_BYTES};
 
 /// A TLS connection. Receives and sends may be under way at the same time.
 pub struct TlsStream {
@@ -104,25 +105,12 @@ impl TlsStream {
     /// # Errors
     /// As there.
     pub async fn send_counting(&self, data: Vec<Bytes>, mut sent_bytes: impl FnMut(usize)) -> io::Result<()> {
-        let mut data = data.into_iter().peekable();
-        while data.peek().is_some() {
-            let lock = self.sending.acquire(1).await;
-            let mut count = 0;
-            let records = {
-                let mut session = self.session.borrow_mut();
-                while let Some(piece) = data.peek_mut().filter(|_| count < TLS_SEND_BYTES) {
-                    let some = piece.split_to(piece.len().min(TLS_SEND_BYTES - count));
-                    session.writer().write_all(&some)?;
-                    count += some.len();
-                    if piece.is_empty() {
-                        data.next();
-                    }
-                }
-                pending(&mut session)
-            };
-            self.socket.send_all(vec![records], data.peek().is_some()).await?;
-            drop(lock);
-            sent_bytes(count);
+        let mut data = VecDeque::from(data);
+        while !data.is_empty() {
+            let _lock = self.sending.acquire(1).await;
+            let (records, mut unsent) = encrypt(&mut self.session.borrow_mut(), &mut data)?;
+            let count = |bytes| sent_bytes(unsent.subtract(bytes));
+            self.socket.send_counting(records, !data.is_empty(), count).await?;
         }
         Ok(())
     }
@@ -144,6 +132,44 @@ impl TlsStream {
     }
 }
 
+/// What is left of one send, before and after encryption.
+#[derive(Default)]
+struct Unsent {
+    plain_bytes: usize,
+    encrypted_bytes: usize,
+}
+
+impl Unsent {
+    /// Returns the plaintext bytes that count as sent now, so that the progress of a slow client shows within a send.
+    fn subtract(&mut self, encrypted_bytes: usize) -> usize {
+        self.encrypted_bytes = self.encrypted_bytes.saturating_sub(encrypted_bytes);
+        let sent = self.plain_bytes.saturating_sub(self.encrypted_bytes);
+        self.plain_bytes -= sent;
+        sent
+    }
+}
+
+/// Encrypts up to [`TLS_SEND_BYTES`] from the front of `data`.
+fn encrypt(session: &mut Connection, data: &mut VecDeque<Bytes>) -> io::Result<(Vec<Bytes>, Unsent)> {
+    let (mut records, mut unsent) = (Vec::new(), Unsent::default());
+    while unsent.plain_bytes < TLS_SEND_BYTES && !data.is_empty() {
+        let mut room = TLS_SEND_BUFFER_BYTES;
+        while let Some(piece) = data.front_mut().filter(|_| room > 0) {
+            let some = piece.split_to(piece.len().min(room));
+            session.writer().write_all(&some)?;
+            room -= some.len();
+            if piece.is_empty() {
+                data.pop_front();
+            }
+        }
+        let buffer = pending(session);
+        unsent.plain_bytes += TLS_SEND_BUFFER_BYTES - room;
+        unsent.encrypted_bytes += buffer.len();
+        records.extend((!buffer.is_empty()).then_some(buffer));
+    }
+    Ok((records, unsent))
+}
+
 /// Decrypts `raw` and returns whether it ended with `close_notify`.
 pub(super) fn feed(session: &mut Connection, raw: &[u8], take: impl FnMut(&[u8])) -> io::Result<bool> {
     match session {
@@ -163,6 +189,40 @@ pub(super) fn pending(session: &mut Connection) -> Bytes {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::transport::rig;
+
+    fn connected() -> (Connection, Connection) {
+        let (client, server) = rig::sides(rig::suites()[0]);
+        let (mut client, mut server) = (Connection::from(client), Connection::from(server));
+        server.set_buffer_limit(None);
+        while client.is_handshaking() || server.is_handshaking() || server.wants_write() {
+            feed(&mut server, &pending(&mut client), |_| ()).unwrap();
+            feed(&mut client, &pending(&mut server), |_| ()).unwrap();
+        }
+        (client, server)
+    }
+
+    #[test]
+    fn a_large_response_is_encrypted_in_bounded_sends_and_arrives_unchanged() {
+        let (mut client, mut server) = connected();
+        let plain: Bytes = (0..TLS_SEND_BYTES + 100).map(|index| (index % 251) as u8).collect();
+        let mut data = VecDeque::from([plain.slice(..7), Bytes::new(), plain.slice(7..), Bytes::new()]);
+        let (mut received, mut sends) = (Vec::new(), Vec::new());
+        while !data.is_empty() {
+            let (records, unsent) = encrypt(&mut server, &mut data).unwrap();
+            assert_eq!(unsent.encrypted_bytes, records.iter().map(Bytes::len).sum::<usize>());
+            sends.push((unsent.plain_bytes, records.len()));
+            feed(&mut client, &records.concat(), |some| received.extend_from_slice(some)).unwrap();
+        }
+        assert_eq!(sends, [(TLS_SEND_BYTES, TLS_SEND_BYTES / TLS_SEND_BUFFER_BYTES), (100, 1)]);
+        assert!(received == plain);
+    }
+
+    #[test]
+    fn a_partial_send_counts_as_progress_and_only_the_last_byte_completes_it() {
+        let mut unsent = Unsent { plain_bytes: 1000, encrypted_bytes: 1022 };
+        assert_eq!([10, 500, 511, 1].map(|bytes| unsent.subtract(bytes)), [0, 488, 511, 1]);
+    }
 
     #[test]
     fn who_receives_gets_no_more_than_was_asked_for_and_nothing_is_lost() {
