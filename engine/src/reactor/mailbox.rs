@@ -39,6 +39,8 @@ pub(super) struct Mailbox<M> {
     incoming: Receiver<Delivery<M>>,
     /// By shard.
     outgoing: Vec<RefCell<Vec<M>>>,
+    /// The shards that have outgoing messages, so that a turn costs nothing for the others.
+    recipients: RefCell<Vec<ShardId>>,
     is_closed: Cell<bool>,
 }
 
@@ -54,6 +56,7 @@ impl<M> Mailbox<M> {
             addresses: Arc::clone(&addresses),
             incoming,
             outgoing: (0..shards).map(|_| RefCell::default()).collect(),
+            recipients: RefCell::default(),
             is_closed: Cell::new(false),
         };
         (0..shards).zip(receivers).map(mailbox).collect()
@@ -79,28 +82,37 @@ impl<M> Mailbox<M> {
 
     /// It leaves with the next [`flush`](Self::flush).
     pub fn send(&self, to: ShardId, message: M) {
-        self.outgoing[usize::from(to.0)].borrow_mut().push(message);
+        let mut outgoing = self.outgoing[usize::from(to.0)].borrow_mut();
+        if outgoing.is_empty() {
+            self.recipients.borrow_mut().push(to);
+        }
+        outgoing.push(message);
     }
 
     pub fn flush(&self) {
-        let is_last = self.is_closed.get();
-        for (outgoing, address) in self.outgoing.iter().zip(self.addresses.iter()) {
-            if outgoing.borrow().is_empty() && !is_last {
-                continue;
-            }
-            // Whoever is not there to take it has said so.
-            drop(address.deliveries.send(Delivery { from: self.me, messages: outgoing.take(), is_last }));
-            // A swap, as in `open`: either the gate is seen here, or the delivery there.
-            address.has_mail.swap(true, Ordering::AcqRel);
-            if let Some(gate) = address.gate.get() {
-                gate.knock();
-            }
+        let mut recipients = self.recipients.take();
+        recipients.drain(..).for_each(|to| self.deliver(to));
+        // Dropping an undeliverable message may have sent another.
+        recipients.append(&mut self.recipients.borrow_mut());
+        self.recipients.replace(recipients);
+    }
+
+    fn deliver(&self, to: ShardId) {
+        let (address, messages) =
+            (&self.addresses[usize::from(to.0)], self.outgoing[usize::from(to.0)].take());
+        // Whoever is not there to take it has said so.
+        drop(address.deliveries.send(Delivery { from: self.me, messages, is_last: self.is_closed.get() }));
+        // A swap, as in `open`: either the gate is seen here, or the delivery there.
+        address.has_mail.swap(true, Ordering::AcqRel);
+        if let Some(gate) = address.gate.get() {
+            gate.knock();
         }
     }
 
     /// Sends what is left, and tells all others that nothing follows.
     pub fn close(&self) {
         if !self.is_closed.replace(true) {
+            self.recipients.replace((0..self.shards()).map(ShardId).collect());
             self.flush();
         }
     }
@@ -168,5 +180,20 @@ mod tests {
         assert_eq!(received(&to, 2), [(vec![1, 2], false)]);
         assert_eq!(received(&to, 2), [(vec![3], true)], "what one turn leaves, the next one finds");
         assert!(!to.has_mail());
+    }
+
+    /// Every turn of every shard looked at the lists of all shards.
+    #[test]
+    fn a_flush_touches_only_the_lists_of_its_recipients() {
+        let all = Mailbox::wire(64);
+        let (from, to) = (&all[0], &all[40]);
+        from.send(to.me(), 1);
+        from.send(to.me(), 2);
+        let others = from.outgoing.iter().enumerate().filter(|(shard, _)| *shard != 40);
+        let locked: Vec<_> = others.map(|(_, list)| list.borrow_mut()).collect();
+        from.flush();
+        drop(locked);
+        assert_eq!(received(to, 9), [(vec![1, 2], false)]);
+        assert!(all.iter().all(|mailbox| !mailbox.has_mail()));
     }
 }

@@ -10,7 +10,7 @@
 //! waits on the other shard, so long waits belong in registrations, not in calls.
 
 use std::any::Any;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -95,15 +95,16 @@ impl<C: 'static> MeshEnd<C> {
     /// Starts taking calls on this reactor; they see `context`.
     pub fn attach(self, io: &Io, context: Rc<C>) -> Mesh<C> {
         let MeshEnd { mailbox, calls_per_pair } = self;
-        let target = |_| Target {
-            credits: Semaphore::new(calls_per_pair),
-            long_calls: Semaphore::new((calls_per_pair - calls_per_pair / 4).max(1)),
-            is_gone: Cell::new(false),
-        };
-        let targets = (0..mailbox.shards()).map(target).collect();
+        let targets = (0..mailbox.shards()).map(|_| Target::default()).collect();
         mailbox.open(io.gate());
-        let attached =
-            Rc::new(Attached { io: io.clone(), context, mailbox, targets, calls: RefCell::default() });
+        let attached = Rc::new(Attached {
+            io: io.clone(),
+            context,
+            mailbox,
+            targets,
+            calls_per_pair,
+            calls: RefCell::default(),
+        });
         io.add_inbox(Rc::clone(&attached) as Rc<dyn Inbox>);
         Mesh(attached)
     }
@@ -118,11 +119,17 @@ impl<C> Clone for Mesh<C> {
     }
 }
 
+/// There is one for each pair of shards, so it allocates nothing before the first call.
+#[derive(Default)]
 struct Target {
-    credits: Semaphore,
+    credits: OnceCell<Credits>,
+    is_gone: Cell<bool>,
+}
+
+struct Credits {
+    calls: Semaphore,
     /// Held by calls that may take long, so that they leave credits to the others.
     long_calls: Semaphore,
-    is_gone: Cell<bool>,
 }
 
 struct Attached<C> {
@@ -130,6 +137,7 @@ struct Attached<C> {
     context: Rc<C>,
     mailbox: Mailbox<Message<C>>,
     targets: Vec<Target>,
+    calls_per_pair: usize,
     calls: RefCell<Slab<Call>>,
 }
 
@@ -161,7 +169,7 @@ impl<C: 'static> Mesh<C> {
     /// To be held during a [`call`](Self::call) that may wait for a disk: a part of the credits stays free for
     /// those that do not. Given out in order; calls on this very shard need none.
     pub async fn long_call(&self, target: ShardId) -> Option<OwnedPermit> {
-        if target == self.me() { None } else { Some(self.0.target(target).long_calls.acquire(1).await) }
+        if target == self.me() { None } else { Some(self.0.credits(target).long_calls.acquire(1).await) }
     }
 
     /// Runs the future that `f` makes from the target's context, on the target, and returns its output. Calls
@@ -180,7 +188,7 @@ impl<C: 'static> Mesh<C> {
         if target == caller {
             return Ok(f(Rc::clone(&self.0.context)).await);
         }
-        let credit = self.0.target(target).credits.acquire(1).await;
+        let credit = self.0.credits(target).calls.acquire(1).await;
         let call = self.0.begin_call(target, credit)?;
         let envelope = Box::new(Envelope { caller, call, work: Some(f), output: None });
         self.0.mailbox.send(target, Message::Request(envelope));
@@ -194,6 +202,14 @@ impl<C: 'static> Mesh<C> {
 impl<C> Attached<C> {
     fn target(&self, shard: ShardId) -> &Target {
         &self.targets[usize::from(shard.0)]
+    }
+
+    fn credits(&self, shard: ShardId) -> &Credits {
+        let calls = self.calls_per_pair;
+        self.target(shard).credits.get_or_init(|| Credits {
+            calls: Semaphore::new(calls),
+            long_calls: Semaphore::new((calls - calls / 4).max(1)),
+        })
     }
 
     fn begin_call(&self, target: ShardId, credit: OwnedPermit) -> Result<CallKey, ShardGone> {
@@ -391,11 +407,11 @@ mod tests {
         };
         let abandoned = io_a.spawn("abandoned", call(a.clone()));
         io_a.step(crate::io::Park::Poll).unwrap();
-        assert_eq!(a.0.targets[1].credits.available(), 0);
+        assert_eq!(a.0.credits(ShardId(1)).calls.available(), 0);
         drop(abandoned);
         step([&io_a, &io_b]);
         assert_eq!(b.0.context.served.get(), 1, "what was asked for is done");
-        assert_eq!(a.0.targets[1].credits.available(), 1);
+        assert_eq!(a.0.credits(ShardId(1)).calls.available(), 1);
         assert!(a.0.calls.borrow().is_empty());
         [&io_a, &io_b].iter().for_each(|io| io.shutdown());
     }
@@ -452,5 +468,14 @@ mod tests {
         let me = io_a.block_on(a.call(ShardId(0), |here| async move { here.me })).unwrap();
         assert_eq!(me, Ok(ShardId(0)));
         io_a.shutdown();
+    }
+
+    #[test]
+    fn only_a_shard_that_is_called_gets_credits() {
+        let io = reactor();
+        let mesh = MeshEnd::wire(64).remove(0).attach(&io, Rc::new(()));
+        assert_eq!(io.block_on(mesh.call(ShardId(9), |_| async {})).unwrap(), Err(ShardGone));
+        assert_eq!(mesh.0.targets.iter().filter(|target| target.credits.get().is_some()).count(), 1);
+        io.shutdown();
     }
 }
