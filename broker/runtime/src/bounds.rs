@@ -1,4 +1,4 @@
-//! Bounds of the tables that are keyed by names from clients. See [`occupancy`](crate::occupancy).
+//! The limits of this crate. For the tables that are keyed by names from clients, see [`occupancy`](crate::occupancy).
 
 use std::time::Duration;
 
@@ -25,3 +25,6 @@ pub const FETCH_SESSIONS_MEMORY_SHARE: usize = 8;
 
 /// The minimum time between two log lines of the same kind.
 pub const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
+
+/// With up to this many futures, polling all of them on each wake costs less than a waker for each.
+pub const JOIN_POLLS_ALL_MAX: usize = 8;

@@ -9,7 +9,7 @@ use std::rc::Rc;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::reactor::ShardGone;
 
-use crate::join::join_all;
+use crate::join::join_independent;
 use crate::shard::Sharded;
 
 /// Runs `work` with the instance of `service` on `target` and returns its output.
@@ -63,11 +63,10 @@ pub async fn scatter<
         return work(Rc::clone(service), local).await.into_iter().map(Some).collect();
     }
     let mut responses: Vec<Option<R>> = requests.iter().map(|_| None).collect();
-    let calls =
-        by_shard(requests, service.shards).into_iter().map(|(target, indexes, requests)| async move {
-            (indexes, long_call_on(service, target, requests, work).await)
-        });
-    for (indexes, returned) in join_all(calls.collect()).await {
+    let calls = by_shard(requests).into_iter().map(|(target, indexes, requests)| async move {
+        (indexes, long_call_on(service, target, requests, work).await)
+    });
+    for (indexes, returned) in join_independent(calls.collect()).await {
         let Some(returned) = returned else { continue };
         for (index, response) in indexes.into_iter().zip(returned) {
             responses[index] = Some(response);
@@ -77,17 +76,20 @@ pub async fn scatter<
 }
 
 /// The requests for one shard, with their indexes among all requests.
-type Group<Q> = (ShardId, Vec<usize>, Vec<Q>);
+pub type ShardGroup<Q> = (ShardId, Vec<usize>, Vec<Q>);
 
-fn by_shard<Q>(requests: Vec<(ShardId, Q)>, shards: u16) -> Vec<Group<Q>> {
-    let mut groups: Vec<Group<Q>> =
-        (0..shards).map(|shard| (ShardId(shard), Vec::new(), Vec::new())).collect();
+/// Groups requests by their shard, in shard order. Shards without a request cost nothing.
+pub fn by_shard<Q>(requests: impl IntoIterator<Item = (ShardId, Q)>) -> Vec<ShardGroup<Q>> {
+    let mut groups: Vec<ShardGroup<Q>> = Vec::new();
     for (index, (owner, request)) in requests.into_iter().enumerate() {
-        let (_, indexes, grouped) = &mut groups[usize::from(owner.0)];
-        indexes.push(index);
-        grouped.push(request);
+        match groups.binary_search_by_key(&owner, |(shard, ..)| *shard) {
+            Ok(at) => {
+                groups[at].1.push(index);
+                groups[at].2.push(request);
+            }
+            Err(at) => groups.insert(at, (owner, vec![index], vec![request])),
+        }
     }
-    groups.retain(|(_, indexes, _)| !indexes.is_empty());
     groups
 }
 
@@ -115,7 +117,13 @@ mod tests {
     #[test]
     fn groups_keep_places_and_order() {
         let requests = vec![(ShardId(2), 'a'), (ShardId(0), 'b'), (ShardId(2), 'c')];
-        let groups = by_shard(requests, 3);
+        let groups = by_shard(requests);
         assert_eq!(groups, [(ShardId(0), vec![1], vec!['b']), (ShardId(2), vec![0, 2], vec!['a', 'c'])]);
+    }
+
+    /// Each request allocated a group for every shard of the broker.
+    #[test]
+    fn grouping_allocates_only_for_the_shards_involved() {
+        assert!(by_shard([(ShardId(1023), ()), (ShardId(0), ())]).capacity() <= 4);
     }
 }

@@ -2,7 +2,10 @@
 
 use std::future::Future;
 use std::pin::Pin;
-use std::task::Poll;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Context, Poll, Wake, Waker};
+
+use crate::bounds::JOIN_POLLS_ALL_MAX;
 
 /// Resolves when either does.
 pub async fn first_of(one: impl Future<Output = ()>, other: impl Future<Output = ()>) {
@@ -46,5 +49,113 @@ pub async fn join_in_batches<F: Future>(futures: impl Iterator<Item = F>, at_onc
             return outputs;
         }
         outputs.extend(join_all(some).await);
+    }
+}
+
+/// Like [`join_all`], for futures that end at different times, such as calls to different shards. A wake polls only the future that
+/// it is for, at the cost of a waker for each.
+pub async fn join_independent<F: Future>(futures: Vec<F>) -> Vec<F::Output> {
+    if futures.len() <= JOIN_POLLS_ALL_MAX {
+        return join_all(futures).await;
+    }
+    let woken = Arc::new(Mutex::new(Woken { indexes: (0..futures.len()).collect(), task: None }));
+    let waker = |index| Waker::from(Arc::new(IndexWaker { index, woken: Arc::clone(&woken) }));
+    let mut running: Vec<_> =
+        futures.into_iter().enumerate().map(|(index, future)| (Box::pin(future), waker(index))).collect();
+    let mut outputs: Vec<Option<F::Output>> = running.iter().map(|_| None).collect();
+    let (mut left, mut due) = (running.len(), Vec::new());
+    std::future::poll_fn(|cx| {
+        lock(&woken).take(&mut due, cx.waker());
+        for index in due.drain(..) {
+            let (future, waker) = &mut running[index];
+            if outputs[index].is_none()
+                && let Poll::Ready(output) = future.as_mut().poll(&mut Context::from_waker(waker))
+            {
+                outputs[index] = Some(output);
+                left -= 1;
+            }
+        }
+        if left == 0 { Poll::Ready(()) } else { Poll::Pending }
+    })
+    .await;
+    outputs.into_iter().flatten().collect()
+}
+
+/// The futures of a [`join_independent`] that are to be polled.
+struct Woken {
+    indexes: Vec<usize>,
+    /// Taken by the first wake after a poll.
+    task: Option<Waker>,
+}
+
+impl Woken {
+    fn take(&mut self, due: &mut Vec<usize>, task: &Waker) {
+        std::mem::swap(&mut self.indexes, due);
+        self.task = Some(task.clone());
+    }
+}
+
+fn lock(woken: &Mutex<Woken>) -> MutexGuard<'_, Woken> {
+    woken.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+struct IndexWaker {
+    index: usize,
+    woken: Arc<Mutex<Woken>>,
+}
+
+impl Wake for IndexWaker {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let mut woken = lock(&self.woken);
+        woken.indexes.push(self.index);
+        let task = woken.task.take();
+        drop(woken);
+        task.into_iter().for_each(Waker::wake);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+    use std::sync::atomic::{AtomicUsize, Ordering};
+
+    use thalweg_engine::reactor::sync::oneshot;
+
+    use super::*;
+
+    #[derive(Default)]
+    struct Wakes(AtomicUsize);
+
+    impl Wake for Wakes {
+        fn wake(self: Arc<Self>) {
+            self.0.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    /// Each reply to a request for 64 shards polled all calls that were left: 2,144 polls.
+    #[test]
+    fn futures_that_end_one_by_one_are_polled_twice_each() {
+        const SHARDS: usize = 64;
+        let (polls, wakes) = (&Cell::new(0), Arc::new(Wakes::default()));
+        let (senders, receivers): (Vec<_>, Vec<_>) = (0..SHARDS).map(|_| oneshot()).unzip();
+        let counted = receivers.into_iter().map(|mut receiver| {
+            std::future::poll_fn(move |cx| {
+                polls.set(polls.get() + 1);
+                Pin::new(&mut receiver).poll(cx).map(Result::unwrap)
+            })
+        });
+        let mut joined = std::pin::pin!(join_independent(counted.collect()));
+        let waker = Waker::from(Arc::clone(&wakes));
+        let mut poll = || joined.as_mut().poll(&mut Context::from_waker(&waker));
+        for (index, sender) in senders.into_iter().enumerate().rev() {
+            assert!(poll().is_pending());
+            sender.send(index);
+        }
+        assert_eq!(poll(), Poll::Ready((0..SHARDS).collect::<Vec<_>>()));
+        assert_eq!((polls.get(), wakes.0.load(Ordering::Relaxed)), (2 * SHARDS, SHARDS));
     }
 }

@@ -7,10 +7,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::Isolation;
-use thalweg_runtime::{detached_call_on, first_of, join_all};
+use thalweg_runtime::{by_shard, detached_call_on, first_of, join_all, join_independent};
 
 use super::ReplicaManager;
 use crate::bounds::{DISK_CHECK_INTERVAL, INTERNAL_APPEND_TIMEOUT};
@@ -53,20 +53,11 @@ impl ReplicaManager {
             return outcomes;
         }
         let deadline = self.io.now().after(timeout);
-        let owned_by = |owner: ShardId| {
-            let owned =
-                awaited.iter().enumerate().filter(move |(_, one)| self.owning_shard(one.partition) == owner);
-            owned.map(|(place, one)| (place, *one)).unzip::<_, _, Vec<usize>, Vec<Awaited>>()
-        };
-        let owners = (0..self.shards).map(ShardId).map(|owner| (owner, owned_by(owner)));
-        let calls = owners.filter(|(_, (places, _))| !places.is_empty()).map(
-            |(owner, (places, awaited))| async move {
-                let done =
-                    detached_call_on(self, owner, move |there| there.wait_here(awaited, deadline)).await;
-                (places, done)
-            },
-        );
-        for (places, done) in join_all(calls.collect()).await {
+        let owners = by_shard(awaited.into_iter().map(|one| (self.owning_shard(one.partition), one)));
+        let calls = owners.into_iter().map(|(owner, places, awaited)| async move {
+            (places, detached_call_on(self, owner, move |there| there.wait_here(awaited, deadline)).await)
+        });
+        for (places, done) in join_independent(calls.collect()).await {
             let done =
                 done.unwrap_or_else(|_gone| vec![Err(ResponseError::NotLeaderOrFollower); places.len()]);
             places.into_iter().zip(done).for_each(|(place, outcome)| outcomes[place] = outcome);
