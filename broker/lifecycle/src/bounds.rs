@@ -8,3 +8,7 @@ pub const LOG_CHANGES_MAX: usize = 32;
 
 /// Producer ids that are reserved durably at a time, as in Kafka.
 pub const PRODUCER_ID_BLOCK: i64 = 1000;
+
+/// A shard leases one producer id for this many that it has issued, and at most that many at a time.
+pub(crate) const PRODUCER_ID_LEASE_SHARE: i64 = 8;
+pub(crate) const PRODUCER_ID_LEASE_MAX: i64 = 100;

@@ -20,6 +20,7 @@ mod host;
 pub mod identity;
 mod log_config;
 mod preflight;
+mod producer_id;
 mod selection;
 mod stop;
 
@@ -29,6 +30,7 @@ pub use host::{Host, NotReady};
 pub use identity::Identity;
 pub use log_config::reconfigure_logs;
 pub use preflight::with_reactor;
+pub use producer_id::{ProducerIdLease, take_producer_ids};
 pub use selection::{
     AUTO_MODE, FormatItem, Selection, SelectionInput, Selector, check_format, configure, select,
 };

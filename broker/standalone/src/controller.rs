@@ -12,6 +12,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 use std::sync::Arc;
 
 use thalweg_engine::clean::CleanerOptions;
@@ -20,6 +21,7 @@ use thalweg_engine::format::topic_id;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_lifecycle::bounds::{PRODUCER_ID_BLOCK, TOPICS_PER_TURN};
+use thalweg_lifecycle::take_producer_ids;
 use thalweg_metadata::creation::{self, Creation, CreationError, MetricNames, PartitionBudget, TopicSpec};
 use thalweg_metadata::{
     ChangeError, DeletionError, ImageBuilder, Metadata, MetadataImage, Topic, TopicRef, pending_deletion,
@@ -281,31 +283,24 @@ impl<S: Source, H: Shards> Controller<S, H> {
         Ok(())
     }
 
-    /// A producer id that nobody has had.
-    pub(crate) async fn next_producer_id(&self) -> Result<i64, ChangeError> {
-        if let Some(id) = self.take_producer_id() {
-            return Ok(id);
+    /// Between one and `count` producer ids that nobody has had.
+    pub(crate) async fn next_producer_ids(&self, count: i64) -> Result<Range<i64>, ChangeError> {
+        if let Some(ids) = take_producer_ids(&self.producer_ids, count) {
+            return Ok(ids);
         }
         let _lock = self.lock.acquire(1).await;
         // The previous holder of the lock may have reserved a block.
-        if let Some(id) = self.take_producer_id() {
-            return Ok(id);
+        if let Some(ids) = take_producer_ids(&self.producer_ids, count) {
+            return Ok(ids);
         }
         let image = self.metadata.snapshot();
         let first = block_start(image.next_producer_id, self.shards.random());
         let next = first + PRODUCER_ID_BLOCK;
         let block = ProducerIdsRecord { broker_id: image.broker.id, broker_epoch: 0, next_producer_id: next };
         self.make(vec![block.into()]).await?;
-        self.producer_ids.set((first + 1, next));
-        Ok(first)
-    }
-
-    fn take_producer_id(&self) -> Option<i64> {
-        let (next, end) = self.producer_ids.get();
-        (next < end).then(|| {
-            self.producer_ids.set((next + 1, end));
-            next
-        })
+        let taken = first..next.min(first + count);
+        self.producer_ids.set((taken.end, next));
+        Ok(taken)
     }
 
     fn new_topic_id(&self, image: &MetadataImage) -> Uuid {

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use thalweg_engine::id::TopicPartition;
 use thalweg_engine::reactor::sync::{SenderGone, oneshot};
-use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle};
+use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle, ProducerIdLease};
 use thalweg_metadata::acl::{Binding, Filter};
 use thalweg_metadata::delegation::TokenError;
 use thalweg_metadata::{
@@ -47,13 +47,19 @@ pub struct StandalonePlane {
     context: Arc<BrokerContext>,
     /// Why this broker is standalone, for the log.
     reason: String,
+    producer_ids: ProducerIdLease,
 }
 
 impl StandalonePlane {
     pub(crate) fn new(shard: &Rc<Shard>, context: &Arc<BrokerContext>, reason: String) -> StandalonePlane {
         let service =
             ControllerService { logs: LogService::new(shard, context), controller: OnceCell::new() };
-        StandalonePlane { service: shard.register(service), context: Arc::clone(context), reason }
+        StandalonePlane {
+            service: shard.register(service),
+            context: Arc::clone(context),
+            reason,
+            producer_ids: ProducerIdLease::default(),
+        }
     }
 
     /// Loads the metadata and starts the controller. The caller keeps `host` alive.
@@ -129,7 +135,9 @@ impl ControlPlane for StandalonePlane {
     }
 
     fn next_producer_id(&self) -> Pending<'_, Result<i64, ChangeError>> {
-        Box::pin(async { self.submit(async |controller| controller.next_producer_id().await).await? })
+        Box::pin(self.producer_ids.next_id(async |count| {
+            self.submit(async move |controller| controller.next_producer_ids(count).await).await?
+        }))
     }
 
     fn auto_create_topics(&self, specs: Vec<TopicSpec>) -> Pending<'_, Vec<Result<Creation, CreationError>>> {

@@ -269,7 +269,7 @@ fn what_is_not_durable_is_not_shown() {
     controller.source.fails.set(true);
     let results = now(controller.create(vec![spec("a")], false));
     assert_eq!(results[0].as_ref().unwrap_err().fault, CreationFault::Storage);
-    assert!(now(controller.next_producer_id()).is_err());
+    assert!(now(controller.next_producer_ids(1)).is_err());
     assert!(story.borrow().is_empty());
     assert_eq!((metadata.image().topics().count(), metadata.image().next_producer_id), (0, 0));
 }
@@ -399,9 +399,9 @@ fn a_partition_whose_directory_is_away_gets_no_second_log_when_its_topic_grows()
 #[test]
 fn producer_ids_come_from_durable_blocks_and_never_twice() {
     let (controller, metadata, story) = controller();
-    let ids: Vec<i64> = (0..1500).map(|_| now(controller.next_producer_id()).unwrap()).collect();
+    let ids: Vec<i64> = (0..200).flat_map(|_| now(controller.next_producer_ids(7)).unwrap()).collect();
     assert!(crate::bounds::PRODUCER_ID_STARTS.contains(&ids[0]), "where Kafka's are not");
-    assert_eq!(ids, (ids[0]..ids[0] + 1500).collect::<Vec<_>>());
+    assert_eq!(ids, (ids[0]..ids[0] + 1399).collect::<Vec<_>>(), "one lease ends early, with its block");
     assert_eq!(story.borrow().len(), 2, "two blocks");
     assert_eq!(metadata.image().next_producer_id, ids[0] + 2 * PRODUCER_ID_BLOCK);
 }

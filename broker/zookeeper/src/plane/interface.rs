@@ -120,8 +120,10 @@ impl ControlPlane for ZooKeeperPlane {
     }
 
     fn next_producer_id(&self) -> Pending<'_, Result<i64, ChangeError>> {
-        let id = self.call(async |there| to_controller::next_producer_id(&there).await);
-        Box::pin(async { id.await.flatten().ok_or(ChangeError::Closing) })
+        Box::pin(self.0.producer_id_lease.next_id(async |count| {
+            let ids = self.call(async move |there| to_controller::next_producer_ids(&there, count).await);
+            ids.await.flatten().ok_or(ChangeError::Closing)
+        }))
     }
 
     fn auto_create_topics(&self, specs: Vec<TopicSpec>) -> Pending<'_, Vec<Result<Creation, CreationError>>> {

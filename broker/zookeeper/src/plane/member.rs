@@ -8,7 +8,7 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use thalweg_config::{BrokerConfig, ConnectString};
 use thalweg_engine::reactor::sync::Semaphore;
-use thalweg_lifecycle::{BrokerContext, Host};
+use thalweg_lifecycle::{BrokerContext, Host, ProducerIdLease};
 use thalweg_metadata::Metadata;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::Shard;
@@ -68,6 +68,8 @@ pub(super) struct ClusterMember {
     pub cluster: OnceCell<Rc<Cluster>>,
     pub proposals: ProposalQueue,
     pub producer_ids: ProducerIds,
+    /// This shard's part of them.
+    pub producer_id_lease: ProducerIdLease,
     /// Held while changed settings are applied.
     pub settings_lock: Semaphore,
     /// Held while an UpdateMetadata is applied.
@@ -103,6 +105,7 @@ impl ClusterMember {
             cluster: OnceCell::new(),
             proposals: ProposalQueue::default(),
             producer_ids: ProducerIds::default(),
+            producer_id_lease: ProducerIdLease::default(),
             settings_lock: Semaphore::new(1),
             metadata_lock: Semaphore::new(1),
             acls_lock: Semaphore::new(1),

@@ -1,6 +1,7 @@
 //! This broker's requests to the active controller, wherever it runs. On the controller shard.
 
 use std::io;
+use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -12,6 +13,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_lifecycle::take_producer_ids;
 use thalweg_metadata::{Creation, CreationError, CreationFault, TopicSpec};
 use thalweg_net::Peer;
 use thalweg_protocol::control::ControlledShutdownRequest;
@@ -69,17 +71,15 @@ impl Default for ProducerIds {
     }
 }
 
-/// An unused producer id. None if the controller allocates no block within the time that a client waits.
-pub(super) async fn next_producer_id(member: &Rc<ClusterMember>) -> Option<i64> {
+/// Between one and `count` unused producer ids. None if the controller allocates no block within the time that a client waits.
+pub(super) async fn next_producer_ids(member: &Rc<ClusterMember>, count: i64) -> Option<Range<i64>> {
     let ids = &member.producer_ids;
     let _lock = ids.lock.acquire(1).await;
     let deadline = member.io.now().after(CLIENT_WAIT_MAX);
     let mut controller = ControllerChannel::default();
     loop {
-        let (next, end) = ids.left.get();
-        if next < end {
-            ids.left.set((next + 1, end));
-            return Some(next);
+        if let Some(taken) = take_producer_ids(&ids.left, count) {
+            return Some(taken);
         }
         match allocate(member, &mut controller).await {
             Ok(block) => ids.left.set(block),
