@@ -1,5 +1,6 @@
 //! Authorization checks for one request.
 
+use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -13,10 +14,16 @@ use super::refusal;
 /// See the module. Costs nothing where there is no authorizer.
 pub(crate) struct Access(Option<Rules>);
 
-struct Rules {
+/// One shard's references to what all shards share. Requests clone its `Rc`: with the `Arc`s, every core would write to the same
+/// reference counts.
+struct Policy {
     config: Arc<AuthorizerConfig>,
-    /// As they were when the request began.
     acls: Arc<Acls>,
+}
+
+struct Rules {
+    /// As it was when the request began.
+    policy: Rc<Policy>,
     who: Rc<Requester>,
     /// Of the request, for the log: which it is, and when it came.
     api: &'static str,
@@ -26,18 +33,21 @@ struct Rules {
 /// Decides on requests by the ACLs of the current metadata image.
 #[derive(Clone)]
 pub(crate) struct Authorizer {
-    config: Option<Arc<AuthorizerConfig>>,
+    /// That of the latest request. None without an authorizer.
+    policy: Option<Rc<RefCell<Rc<Policy>>>>,
     metadata: Arc<Metadata>,
 }
 
 impl Authorizer {
     pub(crate) fn new(config: Option<Arc<AuthorizerConfig>>, metadata: Arc<Metadata>) -> Authorizer {
-        Authorizer { config, metadata }
+        let policy =
+            config.map(|config| Rc::new(RefCell::new(Rc::new(Policy { config, acls: Arc::default() }))));
+        Authorizer { policy, metadata }
     }
 
     /// Whether `authorizer.class.name` is set.
     pub(crate) fn is_enabled(&self) -> bool {
-        self.config.is_some()
+        self.policy.is_some()
     }
 
     /// The access of one request. `who` is called only if the authorizer is enabled; `api` and `received` are for the log.
@@ -47,14 +57,18 @@ impl Authorizer {
         api: &'static str,
         received: Monotonic,
     ) -> Access {
-        Access(self.config.as_ref().map(|config| Rules {
-            config: Arc::clone(config),
-            acls: Arc::clone(self.metadata.image().acls()),
-            who: who(),
-            api,
-            received,
-        }))
+        let policy = self.policy.as_ref().map(|latest| current_policy(latest, self.metadata.image().acls()));
+        Access(policy.map(|policy| Rules { policy, who: who(), api, received }))
     }
+}
+
+/// Replaces the `latest` policy if the ACLs have changed.
+fn current_policy(latest: &RefCell<Rc<Policy>>, acls: &Arc<Acls>) -> Rc<Policy> {
+    let mut latest = latest.borrow_mut();
+    if !Arc::ptr_eq(&latest.acls, acls) {
+        *latest = Rc::new(Policy { config: Arc::clone(&latest.config), acls: Arc::clone(acls) });
+    }
+    Rc::clone(&latest)
 }
 
 impl Access {
@@ -97,9 +111,9 @@ impl Access {
     /// Whether there is any topic that may be written to.
     pub(crate) fn allows_some_writing(&self) -> bool {
         self.0.as_ref().is_none_or(|rules| {
-            let by_default = rules.config.allows_without_acl;
+            let by_default = rules.policy.config.allows_without_acl;
             let (write, topic) = (Operation::Write, ResourceKind::Topic);
-            rules.is_super_user() || rules.acls.authorize_any(&rules.who, write, topic, by_default)
+            rules.is_super_user() || rules.policy.acls.authorize_any(&rules.who, write, topic, by_default)
         })
     }
 
@@ -112,21 +126,21 @@ impl Access {
 
 impl Rules {
     fn is_super_user(&self) -> bool {
-        self.config.super_users.contains(&self.who.principal)
+        self.policy.config.super_users.contains(&self.who.principal)
     }
 
     fn allow(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
         let decide = || {
             self.is_super_user()
-                || match self.acls.authorize(&self.who, operation, kind, name) {
+                || match self.policy.acls.authorize(&self.who, operation, kind, name) {
                     Verdict::Allowed => true,
                     Verdict::Denied => false,
                     // Kafka 3.2 has no ACLs on users. An operator who enables this setting does not intend to let
                     // clients create tokens for each other.
-                    Verdict::NoAcl => self.config.allows_without_acl && kind != ResourceKind::User,
+                    Verdict::NoAcl => self.policy.config.allows_without_acl && kind != ResourceKind::User,
                 }
         };
-        self.who.cache.allows(self.acls.version(), (operation, kind), name, decide)
+        self.who.cache.allows(self.policy.acls.version(), (operation, kind), name, decide)
     }
 }
 
@@ -150,7 +164,12 @@ mod tests {
                 AuthorizerConfig { super_users: ["User:root".to_owned()].into(), allows_without_acl };
             let who = Requester::new(principal.to_owned(), "10.0.0.1".to_owned());
             let (config, who, received) = (Arc::new(config), Rc::new(who), Monotonic(0));
-            Access(Some(Rules { config, acls: Arc::default(), who, api: "Produce", received }))
+            Access(Some(Rules {
+                policy: Rc::new(Policy { config, acls: Arc::default() }),
+                who,
+                api: "Produce",
+                received,
+            }))
         };
         let write = |access: &Access| access.allows_topic(Operation::Write, "t");
         assert!(write(&access("User:root", false)) && !write(&access("User:al", false)));
@@ -159,5 +178,17 @@ mod tests {
         let may_pass_for =
             |access: &Access| access.would_allow(Operation::CreateTokens, ResourceKind::User, "User:root");
         assert!(may_pass_for(&access("User:root", true)) && !may_pass_for(&access("User:al", true)));
+    }
+
+    #[test]
+    fn requests_take_no_reference_to_shared_acls_and_see_a_change_at_once() {
+        let config =
+            Arc::new(AuthorizerConfig { super_users: Default::default(), allows_without_acl: false });
+        let latest = RefCell::new(Rc::new(Policy { config, acls: Arc::default() }));
+        let (before, after) = (Arc::default(), Arc::default());
+        let running: Vec<_> = (0..100).map(|_| current_policy(&latest, &before)).collect();
+        assert_eq!((Arc::strong_count(&before), Arc::strong_count(&running[0].config)), (2, 1));
+        assert!(Arc::ptr_eq(&current_policy(&latest, &after).acls, &after));
+        assert!(Arc::ptr_eq(&running[0].acls, &before));
     }
 }
