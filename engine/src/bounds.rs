@@ -163,6 +163,11 @@ pub const WRITE_BEHIND_SYNC_SHARE: usize = 64;
 /// Percent of a journal in use from which on segments should take over, for `disk` with a checkpoint.
 pub const JOURNAL_PRESSED_PERCENT: u64 = 50;
 
+/// The same for a cached journal that has grown for many logs. What it holds, less one file, is what they can gather for a write.
+pub const GATHERING_PRESSED_PERCENT: u64 = 68;
+
+const _: () = assert!(GATHERING_PRESSED_PERCENT < JOURNAL_SHORT_PERCENT);
+
 /// Bytes of one step of pre-writing a journal file.
 pub const JOURNAL_PREWRITE_BYTES: usize = 1 << 20;
 

@@ -27,6 +27,11 @@ impl Gathering {
         self.bytes.get()
     }
 
+    /// Whether many logs have made it larger than it is otherwise.
+    pub fn has_grown(&self) -> bool {
+        self.bytes.get() > calm_bytes(self.bytes_max)
+    }
+
     /// What it may have now, for when they do not.
     pub fn bytes_max(&self) -> u64 {
         (self.bytes.get() * CACHED_JOURNAL_ROOM).min(self.bytes_max)
@@ -64,8 +69,10 @@ mod tests {
         gathering.gathered(10, 10 * WRITE_WORTH_BYTES);
         gathering.gathered(0, 0);
         assert_eq!(gathering.bytes(), calm, "nothing small was written");
+        assert!(!gathering.has_grown());
         gathering.gathered(10, 10 * WRITE_WORTH_BYTES - 1);
         assert_eq!(gathering.bytes(), 2 * calm);
+        assert!(gathering.has_grown());
         (0..10).for_each(|_| gathering.gathered(2_000, 8 << 20));
         assert_eq!((gathering.bytes(), gathering.bytes_max()), (256 << 20, 256 << 20));
         gathering.relax();

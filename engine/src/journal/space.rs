@@ -20,9 +20,9 @@ use super::demand::Demand;
 use super::file::{self, FIRST_COMMIT, JournalFileId, Lane};
 use super::gathering::Gathering;
 use crate::bounds::{
-    CACHED_JOURNAL_FILES, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES, JOURNAL_PRESSED_PERCENT,
-    JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT, PREWRITE_AHEAD_BYTES,
-    PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
+    CACHED_JOURNAL_FILES, GATHERING_PRESSED_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
+    JOURNAL_PRESSED_PERCENT, JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT,
+    PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
 };
 use crate::disk::DiskRoom;
 use crate::error::IoFailure;
@@ -411,6 +411,10 @@ impl Space {
 
     /// So much is in use that its oldest part should be in segments now.
     pub fn is_pressed(&self) -> bool {
+        if self.gathering.has_grown() {
+            // Not by the files that there are: it gets more only when these are all in use.
+            return self.uses_more_than(GATHERING_PRESSED_PERCENT, self.gathering.bytes());
+        }
         let capacity_bytes = match self.lane {
             Lane::Durable => self.capacity_bytes(),
             Lane::Cached => self.capacity_bytes().min(self.gathering.bytes()),

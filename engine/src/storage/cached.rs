@@ -42,7 +42,8 @@ impl Storage {
         let Some(last) = journal.oldest_full().filter(|_| journal.is_pressed()) else { return false };
         let (began, next) = (journal.committed_bytes(), journal.committed_sequence() + 1);
         let first = |log: &Log| log.first_needed_sequence(Lane::Cached);
-        let holding = self.some_logs(volume, |log| first(log).is_some_and(|first| first <= last));
+        let holds_file = |log: &Log| first(log).is_some_and(|first| first <= last);
+        let holding = self.some_logs(volume, holds_file);
         let bytes = holding.iter().map(|log| log.with_state(|state| state.unwritten_bytes())).sum();
         journal.gathered(holding.len(), bytes);
         let writing = self.each(holding.clone(), |log| async move { log.write_out(Goal::Committed).await });
@@ -50,13 +51,11 @@ impl Storage {
         let written = loop {
             match self.io.timeout(CACHED_RELEASE_EVERY, writing.as_mut()).await {
                 Ok(written) => break written,
+                // From the back, since they are written in order: thousands of logs need no look while the last one waits.
+                Err(_) if holding.iter().rev().any(|log| holds_file(log)) => (),
                 // Appends may wait for the first file that is free, and a slow disk takes seconds for all. Other logs need
                 // nothing of what these files had when it began.
-                Err(_) => {
-                    let needed =
-                        holding.iter().filter_map(|log| first(log)).fold(next.min(last + 1), u64::min);
-                    journal.release(needed, began);
-                }
+                Err(_) => journal.release(next.min(last + 1), began),
             }
         };
         self.spare_journal(volume, &failed_of(written)).await;
