@@ -53,6 +53,9 @@ const _: () = assert!(MESH_MESSAGES_PER_TURN_MAX <= MESH_CALLS_PER_PAIR_MAX);
 /// Size of a journal's first file, bytes: small, so that a start is quick and an idle shard takes little.
 pub const JOURNAL_FIRST_FILE_BYTES: u64 = 8 << 20;
 
+/// The same for a shard that gets its first partition while the disk is nearly full, bytes.
+pub const JOURNAL_SMALL_FILE_BYTES: u64 = 256 << 10;
+
 /// Size of a journal's further files, bytes.
 pub const JOURNAL_FILE_BYTES: u64 = 64 << 20;
 
@@ -117,7 +120,7 @@ pub const CHANGE_THREADS_MAX: usize = 2 * CHECKPOINT_SYNCS_MAX;
 /// The same for closing files.
 pub const CLOSE_THREADS_MAX: usize = 4;
 
-/// Threads that list directories and look up free space, per shard and log directory.
+/// Threads that list directories, per shard and log directory. All shards share as many per directory to look up its free space.
 pub const QUERY_THREADS_MAX: usize = 4;
 
 /// A thread for blocking calls ends after so long without work.
@@ -253,6 +256,12 @@ pub const UNCOMMITTED_BYTES_MAX: usize = 32 << 20;
 /// Idle slabs of 2 MiB that a busy shard has ready, mapped and touched.
 pub const SLABS_AHEAD: usize = 2;
 
+/// A shard counts as busy for that purpose with this many slabs in use.
+pub const SLABS_AHEAD_FROM: usize = 4;
+
+/// Buffers that a shard without slabs takes from the heap before it gets its first, bytes.
+pub const SLABS_AFTER_BYTES: usize = 4 << 20;
+
 /// Idle slabs of 2 MiB that a shard keeps for good while it is busy. More are kept as long as they are used
 /// again: logs that fill their chunks in step let go of many at once and take as many a little later.
 pub const SLABS_KEPT: usize = 8;
@@ -335,6 +344,9 @@ pub const DISCARD_PAUSE_MAX: Duration = Duration::from_millis(50);
 /// Room that a shard keeps in each directory for the checkpoints of a full disk, bytes: a checkpoint of
 /// 10,000 idempotent producers takes about 1 MB.
 pub const BALLAST_BYTES: u64 = 2 << 20;
+
+/// The same for a shard without a partition in the directory, whose checkpoint is only a header.
+pub const BALLAST_UNUSED_BYTES: u64 = 64 << 10;
 
 /// How often free disk space is looked up, milliseconds; and how often with less than this free, bytes: a
 /// fast device fills gigabytes in a second.

@@ -69,7 +69,7 @@ impl Region {
         if bytes > REGION_BYTES_MAX {
             return Region::zeroed(bytes);
         }
-        match POOL.with(|pool| pool.take(bytes)) {
+        match POOL.with(|pool| pool.take_if_busy(bytes)) {
             Some((start, home)) => Region { start, bytes, home: Some(home) },
             None => Region::zeroed(bytes),
         }

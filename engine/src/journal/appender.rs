@@ -36,6 +36,14 @@ pub struct JournalSettings {
     pub has_failed: FailedMark,
 }
 
+/// When a journal that finds no file creates one.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum FirstFile {
+    Now,
+    /// In [`Journal::prepare`], or else with the first commit.
+    Deferred,
+}
+
 /// Where an entry went.
 pub struct Submitted {
     /// Sequence of the commit that carries it.
@@ -72,6 +80,15 @@ impl Journal {
         settings: JournalSettings,
         files: &[JournalFileId],
     ) -> Result<Rc<Journal>, IoFailure> {
+        Journal::open_with(io, settings, files, FirstFile::Now).await
+    }
+
+    pub(crate) async fn open_with(
+        io: &Io,
+        settings: JournalSettings,
+        files: &[JournalFileId],
+        first_file: FirstFile,
+    ) -> Result<Rc<Journal>, IoFailure> {
         let space = Rc::new(Space::new(io, &settings));
         for id in files {
             match settings.lane {
@@ -79,7 +96,9 @@ impl Journal {
                 Lane::Cached => space.discard(*id).await,
             }
         }
-        space.prepare().await?;
+        if first_file == FirstFile::Now {
+            space.prepare().await?;
+        }
         let journal = Rc::new(Journal {
             io: io.clone(),
             settings,
@@ -96,6 +115,15 @@ impl Journal {
         });
         io.spawn("journal", Rc::clone(&journal).write_commits()).detach();
         Ok(journal)
+    }
+
+    /// Creates the first file, if that was deferred.
+    pub(crate) async fn prepare(&self) -> Result<(), IoFailure> {
+        self.space.prepare_late().await
+    }
+
+    pub(crate) fn has_files(&self) -> bool {
+        self.space.has_files()
     }
 
     pub fn dir(&self) -> &Path {

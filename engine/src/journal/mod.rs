@@ -24,6 +24,7 @@ mod window;
 mod write;
 mod writer;
 
+pub(crate) use appender::FirstFile;
 pub use appender::{Journal, JournalSettings, Submitted};
 pub use commit::CommitId;
 pub use file::{JournalFileId, Lane};

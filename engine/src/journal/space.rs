@@ -22,7 +22,7 @@ use super::gathering::Gathering;
 use crate::bounds::{
     CACHED_JOURNAL_FILES, GATHERING_PRESSED_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
     JOURNAL_PRESSED_PERCENT, JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT,
-    PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
+    JOURNAL_SMALL_FILE_BYTES, PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
 };
 use crate::disk::DiskRoom;
 use crate::error::IoFailure;
@@ -119,10 +119,28 @@ impl Space {
 
     /// Creates the first file when none was adopted.
     pub async fn prepare(&self) -> Result<(), IoFailure> {
-        if !self.files.borrow().is_empty() {
+        if self.has_files() {
             return Ok(());
         }
         self.grow(self.next_file_bytes()).await
+    }
+
+    /// As [`prepare`](Self::prepare), while the broker runs: many shards may do so at once, and must not use up the disk's reserve.
+    pub async fn prepare_late(&self) -> Result<(), IoFailure> {
+        while !self.has_files() && self.growing.get() {
+            self.changed.notified().await;
+        }
+        if self.has_files() {
+            return Ok(());
+        }
+        let usual = self.next_file_bytes();
+        // Enough for this shard and all below it, which may have seen the same free space.
+        let has_room = self.room.has_beside_reserve(usual * (u64::from(self.shard.0) + 1));
+        self.grow(if has_room { usual } else { JOURNAL_SMALL_FILE_BYTES }).await
+    }
+
+    pub fn has_files(&self) -> bool {
+        !self.files.borrow().is_empty()
     }
 
     /// Waits for a place of `bytes` for the commit with this sequence.

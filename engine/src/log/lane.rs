@@ -43,7 +43,7 @@ impl Log {
         let mut state = self.state.borrow_mut();
         let stronger = options.lane() == Lane::Durable && state.lane == Lane::Cached;
         self.lane_stale.set(stronger && !state.is_drained());
-        state.options = options;
+        state.options = self.volume().options.copy_of(options);
         self.options_unknown.set(false);
     }
 

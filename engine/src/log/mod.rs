@@ -23,6 +23,7 @@ mod intake;
 mod lane;
 mod large;
 mod load;
+mod local_options;
 mod lookup;
 mod lz4_high;
 mod old_format;
@@ -68,6 +69,7 @@ pub use copy::LogRole;
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
 pub(crate) use flush::{Goal, Written};
 pub(crate) use large::check_memory;
+pub(crate) use local_options::LocalOptions;
 pub use lookup::TimestampedOffset;
 pub use old_format::{first_batch, is_old, unpack_set};
 pub use options::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
@@ -302,7 +304,7 @@ impl Log {
             unsynced.note_name();
         }
         let state = LogState {
-            options,
+            options: volume.options.copy_of(options),
             status: seed.corruption.map_or(Status::Open, Status::Corrupt),
             reach,
             segments,

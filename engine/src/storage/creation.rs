@@ -73,10 +73,12 @@ impl Storage {
         }
         let chosen = (volume, directory);
         let (volume, directory) = self.begun.borrow_mut().entry(id).or_insert(chosen).clone();
+        let journal_prepared = volume.begin_use();
         self.forget_removed(&volume, name, id).await?;
         self.make_directory(&directory).await?;
         mark(&self.io, &directory, &name.topic, id.topic).await?;
         self.sync_names(volume.dir()).await?;
+        journal_prepared.await?;
         self.begun.borrow_mut().remove(&id);
         let seed = LogSeed { id: Some(id), name: Some(name.clone()), directory, ..LogSeed::default() };
         if self.log(id).is_none() {

@@ -27,7 +27,7 @@ use crate::clean::CleanerOptions;
 use crate::error::{AppendError, IoFailure, StorageError};
 use crate::id::{ByPartition, PartitionId, ShardId};
 use crate::io::trim_recycled;
-use crate::journal::Lane;
+use crate::journal::{FirstFile, Lane};
 use crate::log::{
     Checkpointed, ColdCache, Log, LogOptions, LogPosition, LogSeed, TailCache, Written, purge_slowly,
 };
@@ -546,7 +546,11 @@ async fn open_volumes(io: &Io, seed: &StorageSeed) -> Result<Vec<Rc<Volume>>, Io
         open_segments: open_segments_max(io, usize::from(seed.shards) * seed.volumes.len()),
     };
     for volume in &seed.volumes {
-        let opened = Volume::open(io, volume.clone(), seed.shard, limits).await;
+        // Shard 0 finds out at the start whether a directory can be written.
+        let is_here = |log: &LogSeed| log.directory.parent() == Some(&volume.dir);
+        let is_used = seed.shard.0 == 0 || seed.logs.iter().any(is_here);
+        let first_file = if is_used { FirstFile::Now } else { FirstFile::Deferred };
+        let opened = Volume::open_with(io, volume.clone(), seed.shard, limits, first_file).await;
         match opened {
             Ok(volume) => volumes.push(volume),
             Err(failure) => {

@@ -14,6 +14,7 @@ use crate::id::PartitionId;
 use crate::log::{Log, purge};
 use crate::partition_mark::{mark_with_id, unmark};
 use crate::relocation::{Copy, Relocation, RelocationError};
+use crate::volume::Volume;
 
 impl Storage {
     /// Has a partition moved to the log directory `dir` while it is written and read. When this returns the
@@ -53,7 +54,7 @@ impl Storage {
         let directory = log.directory_in(target, DirectoryStage::Future(log.new_id()));
         let relocation = Relocation::new(Rc::clone(target), directory.clone(), log.log_start());
         log.set_relocation(Some(Rc::clone(&relocation)));
-        if let Err(failure) = self.make_copy_directory(&directory, id, dir).await {
+        if let Err(failure) = self.make_copy_directory(&directory, id, target).await {
             end(&log, &relocation);
             return Err(failure.into());
         }
@@ -65,11 +66,12 @@ impl Storage {
         &self,
         directory: &Path,
         id: PartitionId,
-        parent: &Path,
+        target: &Rc<Volume>,
     ) -> Result<(), IoFailure> {
+        target.begin_use().await?;
         self.make_directory(directory).await?;
         mark_with_id(&self.io, directory, id.topic).await?;
-        self.sync_names(parent).await
+        self.sync_names(target.dir()).await
     }
 
     /// A start finds no topic in the copy's directory then, and does not begin the move again.

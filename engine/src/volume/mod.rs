@@ -8,6 +8,7 @@ mod behind;
 mod core_use;
 mod discard;
 mod files;
+mod first_use;
 mod reserve_file;
 mod shared_sync;
 mod sharing;
@@ -33,16 +34,16 @@ pub(crate) use reserve_file::is_reserve_file;
 pub use sharing::SharedSyncs;
 
 use crate::bounds::{
-    CACHED_JOURNAL_BYTES_MAX, CACHED_JOURNAL_SHARE, CHUNK_BYTES_MAX, DEPARTURES_MAX, DISK_SPACE_EVERY_MS,
-    OPEN_SEGMENTS_MAX, OPEN_SEGMENTS_MIN, RECOVERY_LOGS_MAX, SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX,
-    SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX, SEGMENT_WRITES_PACED, SHARED_BYTES_MIN,
-    UNCOMMITTED_BYTES_MAX, UNPACKING_MAX,
+    BALLAST_BYTES, BALLAST_UNUSED_BYTES, CACHED_JOURNAL_BYTES_MAX, CACHED_JOURNAL_SHARE, CHUNK_BYTES_MAX,
+    DEPARTURES_MAX, DISK_SPACE_EVERY_MS, OPEN_SEGMENTS_MAX, OPEN_SEGMENTS_MIN, RECOVERY_LOGS_MAX,
+    SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX,
+    SEGMENT_WRITES_PACED, SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX, UNPACKING_MAX,
 };
 use crate::disk::{Claim, DiskRoom, FailedMark};
 use crate::error::{AppendError, IoFailure};
 use crate::id::ShardId;
-use crate::journal::{Journal, JournalFileId, JournalSettings, Lane};
-use crate::log::{Log, TailShare};
+use crate::journal::{FirstFile, Journal, JournalFileId, JournalSettings, Lane};
+use crate::log::{LocalOptions, Log, TailShare};
 use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
 
@@ -110,6 +111,7 @@ pub struct Volume {
     pub files: SegmentFiles,
     /// What its logs have in memory.
     pub(crate) tails: TailShare,
+    pub(crate) options: LocalOptions,
     /// Of logs that have left the journal.
     pub(crate) sharing: Sharing,
     pub(crate) shared_sync: SharedSync,
@@ -149,10 +151,20 @@ impl Volume {
         shard: ShardId,
         limits: VolumeLimits,
     ) -> Result<Rc<Volume>, IoFailure> {
+        Volume::open_with(io, seed, shard, limits, FirstFile::Now).await
+    }
+
+    pub(crate) async fn open_with(
+        io: &Io,
+        seed: VolumeSeed,
+        shard: ShardId,
+        limits: VolumeLimits,
+        first_file: FirstFile,
+    ) -> Result<Rc<Volume>, IoFailure> {
         let paced = Some(Semaphore::new(SEGMENT_WRITES_PACED));
         let volume = Volume::new(io, seed, shard, limits, (SEGMENT_WRITES_BYTES_MAX, paced));
         volume.room.refresh();
-        let journal = volume.open_journal(Lane::Durable).await?;
+        let journal = volume.open_journal(Lane::Durable, first_file).await?;
         let _ = volume.durable.set(journal);
         Ok(volume)
     }
@@ -197,6 +209,7 @@ impl Volume {
             files: SegmentFiles::new(io, limits.open_segments, behind.open_files()),
             behind,
             tails: TailShare::default(),
+            options: LocalOptions::default(),
             sharing: Sharing::new(limits.shared_syncs),
             shared_sync: SharedSync::default(),
             room: Rc::new(DiskRoom::new(io, &seed.dir)),
@@ -217,7 +230,7 @@ impl Volume {
         })
     }
 
-    async fn open_journal(&self, lane: Lane) -> Result<Rc<Journal>, IoFailure> {
+    async fn open_journal(&self, lane: Lane, first_file: FirstFile) -> Result<Rc<Journal>, IoFailure> {
         let files: Vec<JournalFileId> = self
             .seed
             .journal_files
@@ -240,7 +253,7 @@ impl Volume {
             room: Rc::clone(&self.room),
             has_failed: self.seed.has_failed.clone(),
         };
-        Journal::open(&self.io, settings, &files).await
+        Journal::open_with(&self.io, settings, &files, first_file).await
     }
 
     /// With so much on its way at a time, a log that waits for the disk leaves the journal.
@@ -281,7 +294,7 @@ impl Volume {
         let volume = Rc::clone(self);
         self.io
             .spawn("journal open", async move {
-                match volume.open_journal(Lane::Cached).await {
+                match volume.open_journal(Lane::Cached, FirstFile::Now).await {
                     Ok(journal) => drop(volume.cached.set(journal)),
                     Err(failure) => {
                         tracing::warn!(
@@ -373,7 +386,8 @@ impl Volume {
 
     /// Keeps some room for that, while there is some.
     pub(crate) async fn allocate_reserve_file(&self) {
-        self.reserve_file.take_on(&self.room).await;
+        let bytes = if self.is_in_use() { BALLAST_BYTES } else { BALLAST_UNUSED_BYTES };
+        self.reserve_file.take_on(&self.room, bytes).await;
     }
 
     /// Whether the directory itself was removed: what is written goes to files that nobody will find.

@@ -22,6 +22,8 @@ pub(super) struct ReserveFile {
     file: RefCell<Option<File>>,
     /// Allocated to it.
     bytes: Cell<u64>,
+    /// What it has when nothing is given up.
+    full_bytes: Cell<u64>,
 }
 
 /// Whether a file of a log directory is one.
@@ -32,26 +34,34 @@ pub(crate) fn is_reserve_file(name: &str) -> bool {
 impl ReserveFile {
     pub fn new(io: &Io, dir: &Path, shard: ShardId) -> ReserveFile {
         let path = dir.join(format!("{NAME}{}", shard.0));
-        ReserveFile { io: io.clone(), path, file: RefCell::default(), bytes: Cell::new(0) }
+        ReserveFile {
+            io: io.clone(),
+            path,
+            file: RefCell::default(),
+            bytes: Cell::new(0),
+            full_bytes: Cell::new(0),
+        }
     }
 
-    /// Makes it where the disk has room beside its reserve. What was given up of it comes back as soon as it
+    /// Makes it `wanted` bytes large where the disk has room beside its reserve. What was given up of it comes back as soon as it
     /// fits, before others take that: a checkpoint frees the one that it replaces.
-    pub async fn take_on(&self, room: &DiskRoom) {
-        if self.bytes.get() == BALLAST_BYTES {
+    pub async fn take_on(&self, room: &DiskRoom, wanted: u64) {
+        let grows = wanted > self.full_bytes.get() && room.has_beside_reserve(wanted);
+        let bytes = if grows { wanted } else { self.full_bytes.get() };
+        if self.bytes.get() == bytes {
             return;
         }
         let known = self.file.borrow().clone();
         let file = match known {
             Some(file) => file,
-            None if !room.has_beside_reserve(BALLAST_BYTES) => return,
             None => {
                 let Ok(file) = self.io.open(&*self.path, OpenMode::DirectCreate).await else { return };
                 file
             }
         };
-        match file.allocate(0, BALLAST_BYTES, true).await {
-            Ok(()) => self.bytes.set(BALLAST_BYTES),
+        self.full_bytes.set(bytes);
+        match file.allocate(0, bytes, true).await {
+            Ok(()) => self.bytes.set(bytes),
             // What it got before the disk was full would be missing to checkpoints.
             Err(_) => drop(file.truncate(self.bytes.get()).await),
         }

@@ -42,6 +42,7 @@ mod retention;
 mod seeds;
 mod set_aside;
 mod shard_panic;
+mod shards;
 mod shortage;
 mod topic_ids;
 mod transactions;

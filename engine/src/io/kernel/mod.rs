@@ -10,6 +10,7 @@ mod crowding;
 pub(super) mod doorbell;
 mod event_loop;
 pub(super) mod file_call;
+mod free_space;
 pub(super) mod isolation;
 mod linger;
 mod mapped;
@@ -204,7 +205,7 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn query_space(&self, path: &Path) -> Query<(u64, u64)> {
-        self.query(path, blocking::disk_space)
+        free_space::query(path)
     }
 
     fn open_files_max(&self) -> usize {

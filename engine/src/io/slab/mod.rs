@@ -6,6 +6,9 @@
 //! only when its core is idle. Slabs that stay unused for a while are returned to the kernel, a few at a
 //! time.
 //!
+//! A slab is resident as a whole, and each region size needs its own. So a shard with little traffic gets none
+//! and uses the heap, and only a shard with several slabs in use has a prefault thread.
+//!
 //! Regions return to the pool they came from, from whichever thread drops them last.
 
 mod arena;
@@ -18,7 +21,9 @@ use arena::Mapping;
 use prefault::PrefaultThread;
 
 use super::PAGE_BYTES;
-use crate::bounds::{SLABS_AHEAD, SLABS_KEPT, SLABS_LOOKS, SLABS_RELEASED_AT_ONCE};
+use crate::bounds::{
+    SLABS_AFTER_BYTES, SLABS_AHEAD, SLABS_AHEAD_FROM, SLABS_KEPT, SLABS_LOOKS, SLABS_RELEASED_AT_ONCE,
+};
 
 /// Bytes of a slab, and its alignment: one huge page of x86-64 and aarch64.
 pub(super) const SLAB_BYTES: usize = 2 << 20;
@@ -45,6 +50,9 @@ struct State {
     /// Slabs that nothing uses any more, their pages touched; the last one is taken first.
     idle: Vec<Mapping>,
     demand: Demand,
+    /// Bytes that were left to the heap since the pool was last empty.
+    declined_bytes: usize,
+    may_prefault: bool,
 }
 
 /// How many of the idle slabs were not needed lately.
@@ -99,9 +107,9 @@ impl Pool {
         Arc::new(Pool { state: Mutex::default(), prefault_thread: OnceLock::new() })
     }
 
-    /// From now on slabs are brought ahead of need, by a thread that runs where this one may.
+    /// From now on, while several slabs are in use, further ones are brought ahead of need by a thread that runs where this one may.
     pub(super) fn keep_ahead(&self) {
-        self.prefault_thread.get_or_init(PrefaultThread::start);
+        self.state().may_prefault = true;
     }
 
     fn prefault_thread(&self) -> Option<&PrefaultThread> {
@@ -113,11 +121,20 @@ impl Pool {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// As [`take`](Self::take), but None for the first [`SLABS_AFTER_BYTES`].
+    pub(super) fn take_if_busy(self: &Arc<Pool>, bytes: usize) -> Option<(NonNull<u8>, Home)> {
+        let mut state = self.state();
+        if state.declined_bytes < SLABS_AFTER_BYTES {
+            state.declined_bytes += bytes;
+            return None;
+        }
+        self.take(state, bytes)
+    }
+
     /// A region of `bytes`, a power of two from [`PAGE_BYTES`] to [`REGION_BYTES_MAX`], with unspecified
     /// contents. None when the kernel gives no more memory.
-    pub(super) fn take(self: &Arc<Pool>, bytes: usize) -> Option<(NonNull<u8>, Home)> {
+    fn take(self: &Arc<Pool>, mut state: MutexGuard<'_, State>, bytes: usize) -> Option<(NonNull<u8>, Home)> {
         let class = class_of(bytes);
-        let mut state = self.state();
         let slab = match state.partial[class].last() {
             Some(slab) => *slab,
             None => {
@@ -127,7 +144,10 @@ impl Pool {
             }
         };
         let (start, index) = state.cut(slab);
-        if let Some(prefault_thread) = self.prefault_thread() {
+        if state.may_prefault
+            && state.slabs_in_use() >= SLABS_AHEAD_FROM
+            && let Some(prefault_thread) = self.prefault_thread.get_or_init(PrefaultThread::start)
+        {
             prefault_thread.ask(SLABS_AHEAD.saturating_sub(state.idle.len()));
         }
         Some((start, Home { pool: Arc::clone(self), slab, index }))
@@ -141,6 +161,9 @@ impl Pool {
         let surplus = state.demand.look(idle, rests);
         // Those at the bottom: the others are more likely to be in the core's caches.
         let given_back: Vec<_> = state.idle.drain(..surplus).collect();
+        if !given_back.is_empty() && state.idle.is_empty() && state.slabs_in_use() == 0 {
+            state.declined_bytes = 0;
+        }
         drop(state);
         // Emptied without holding up others.
         drop(given_back);
@@ -155,6 +178,10 @@ impl Pool {
 }
 
 impl State {
+    fn slabs_in_use(&self) -> usize {
+        self.slabs.len() - self.vacant.len()
+    }
+
     fn take_idle(&mut self) -> Option<Mapping> {
         let mapping = self.idle.pop()?;
         self.demand.taken(self.idle.len());
@@ -237,15 +264,34 @@ mod tests {
     use super::*;
 
     fn slabs(pool: &Pool) -> usize {
-        let state = pool.state();
-        state.slabs.len() - state.vacant.len()
+        pool.state().slabs_in_use()
+    }
+
+    fn take(pool: &Arc<Pool>, bytes: usize) -> Option<(NonNull<u8>, Home)> {
+        pool.take(pool.state(), bytes)
+    }
+
+    /// 10 MB of records over 64 shards took 530 MB: a slab for each buffer size on each shard, and two ahead.
+    #[test]
+    fn little_traffic_gets_no_slab_also_after_a_rest() {
+        const BYTES: usize = 64 << 10;
+        let pool = Pool::new();
+        for _burst in 0..2 {
+            assert!((0..SLABS_AFTER_BYTES / BYTES).all(|_| pool.take_if_busy(BYTES).is_none()));
+            assert_eq!(slabs(&pool), 0);
+            let region = pool.take_if_busy(BYTES);
+            pool.trim(true);
+            assert!(region.is_some() && pool.take_if_busy(BYTES).is_some());
+            drop(region);
+            pool.trim(true);
+        }
     }
 
     #[test]
     fn regions_of_a_size_share_slabs_and_do_not_overlap() {
         let pool = Pool::new();
         const BYTES: usize = SLAB_BYTES / 2;
-        let mut taken: Vec<_> = (0..3).map(|_| pool.take(BYTES).unwrap()).collect();
+        let mut taken: Vec<_> = (0..3).map(|_| take(&pool, BYTES).unwrap()).collect();
         assert_eq!(slabs(&pool), 2);
         for (n, (start, _)) in (0..).zip(&taken) {
             assert!(start.as_ptr().addr().is_multiple_of(PAGE_BYTES));
@@ -258,19 +304,19 @@ mod tests {
             assert!(bytes.iter().all(|byte| *byte == n));
         }
         taken.remove(1);
-        taken.push(pool.take(BYTES).unwrap());
+        taken.push(take(&pool, BYTES).unwrap());
         assert_eq!(slabs(&pool), 2);
     }
 
     #[test]
     fn an_idle_slab_serves_another_size() {
         let pool = Pool::new();
-        let pages: Vec<_> = (0..SLAB_BYTES / PAGE_BYTES).map(|_| pool.take(PAGE_BYTES).unwrap()).collect();
+        let pages: Vec<_> = (0..SLAB_BYTES / PAGE_BYTES).map(|_| take(&pool, PAGE_BYTES).unwrap()).collect();
         let before = pages[0].0;
         assert_eq!((slabs(&pool), pool.state().idle.len()), (1, 0));
         drop(pages);
         assert_eq!((slabs(&pool), pool.state().idle.len()), (0, 1));
-        let (again, _home) = pool.take(64 << 10).unwrap();
+        let (again, _home) = take(&pool, 64 << 10).unwrap();
         assert_eq!(again, before);
         assert_eq!((slabs(&pool), pool.state().idle.len()), (1, 0));
     }
@@ -278,7 +324,7 @@ mod tests {
     #[test]
     fn a_region_dropped_by_another_thread_goes_home() {
         let pool = Pool::new();
-        let (_, home) = pool.take(PAGE_BYTES).unwrap();
+        let (_, home) = take(&pool, PAGE_BYTES).unwrap();
         std::thread::scope(|scope| scope.spawn(move || drop(home)).join()).unwrap();
         assert_eq!((slabs(&pool), pool.state().idle.len()), (0, 1));
         pool.trim(true);
@@ -290,7 +336,7 @@ mod tests {
         const WAVE: usize = SLABS_KEPT + 3 * SLABS_RELEASED_AT_ONCE;
         let pool = Pool::new();
         let wave =
-            |pool: &Arc<Pool>| -> Vec<_> { (0..WAVE).map(|_| pool.take(SLAB_BYTES).unwrap()).collect() };
+            |pool: &Arc<Pool>| -> Vec<_> { (0..WAVE).map(|_| take(pool, SLAB_BYTES).unwrap()).collect() };
         let idle = |pool: &Pool| pool.state().idle.len();
         for _ in 0..5 {
             drop(wave(&pool));
@@ -309,10 +355,12 @@ mod tests {
     }
 
     #[test]
-    fn slabs_come_from_the_prefault_thread_once_there_is_one() {
+    fn slabs_come_from_a_prefault_thread_once_several_are_in_use() {
         let pool = Pool::new();
         pool.keep_ahead();
-        let first = pool.take(REGION_BYTES_MAX).unwrap();
+        let _few: Vec<_> = (1..SLABS_AHEAD_FROM).map(|_| take(&pool, REGION_BYTES_MAX).unwrap()).collect();
+        assert!(pool.prefault_thread().is_none());
+        let first = take(&pool, REGION_BYTES_MAX).unwrap();
         let deadline = Instant::now() + Duration::from_secs(30);
         let brought = loop {
             if let Some(mapping) = pool.prefault_thread().unwrap().take() {

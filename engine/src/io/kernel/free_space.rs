@@ -1,0 +1,42 @@
+//! Looks up the free space of log directories, on threads that all shards share.
+//!
+//! Every shard asks twice a second, also an idle one, which would keep a thread alive for each shard and directory. A directory
+//! has its own threads, so a file system that hangs delays no other.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+
+use super::blocking;
+use super::pool::{Pool, lock};
+use crate::bounds::QUERY_THREADS_MAX;
+use crate::io::Query;
+
+/// By log directory. An unused pool has no thread.
+static POOLS: Mutex<BTreeMap<PathBuf, Arc<Pool>>> = Mutex::new(BTreeMap::new());
+
+/// Free and total bytes of the file system of a log directory.
+pub(super) fn query(dir: &Path) -> Query<(u64, u64)> {
+    let owned = dir.to_path_buf();
+    pool_of(dir).query(move || blocking::disk_space(&owned))
+}
+
+fn pool_of(dir: &Path) -> Arc<Pool> {
+    let mut pools = lock(&POOLS);
+    Arc::clone(pools.entry(dir.to_path_buf()).or_insert_with(|| Arc::new(Pool::new(QUERY_THREADS_MAX))))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::thread;
+
+    use super::*;
+
+    #[test]
+    fn shards_share_the_threads_of_a_directory_and_directories_do_not() {
+        let pool = |dir: &'static str| thread::spawn(move || pool_of(Path::new(dir))).join().unwrap();
+        let pools = ["/one", "/one", "/two", "/one"].map(pool);
+        assert_eq!(pools.iter().map(Arc::as_ptr).collect::<HashSet<_>>().len(), 2);
+    }
+}
