@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
 use std::mem;
+use std::net::Ipv4Addr;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
@@ -87,7 +88,9 @@ impl<B: Pages> Appender<B> {
     /// A request that has no answer: the connection must close.
     pub async fn answer(&self, frame: &[u8], out: &mut Vec<u8>) -> io::Result<()> {
         match wire::read(frame)? {
-            Request::Other(other) => other.answer(self.port, self.state.borrow().end_offset, out),
+            Request::Other(other) => {
+                other.answer((Ipv4Addr::LOCALHOST, self.port).into(), self.state.borrow().end_offset, out)
+            }
             Request::Produce(produce) => {
                 if self.checks_crc && !produce.crc_ok() {
                     return Err(io::Error::new(io::ErrorKind::InvalidData, "a batch with a wrong CRC"));

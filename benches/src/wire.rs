@@ -5,6 +5,7 @@
 //! the cost of a general codec.
 
 use std::io;
+use std::net::SocketAddr;
 
 /// Bytes of a frame with its size field; a larger one closes the connection.
 pub const FRAME_BYTES_MAX: usize = 3 << 20;
@@ -132,16 +133,16 @@ impl Produce<'_> {
 }
 
 impl Other<'_> {
-    /// Appends the response frame to `out`. `port`: where clients reach this server;
+    /// Appends the response frame to `out`. `address`: where clients reach this server;
     /// `end_offset`: of every log.
     ///
     /// # Errors
     /// Fetch, which has no answer here, and a frame that ends too early.
-    pub fn answer(&self, port: u16, end_offset: i64, out: &mut Vec<u8>) -> io::Result<()> {
+    pub fn answer(&self, address: SocketAddr, end_offset: i64, out: &mut Vec<u8>) -> io::Result<()> {
         let start = begin(out, self.correlation);
         match self.key {
             API_VERSIONS => api_versions(out),
-            METADATA => metadata(self.body, port, out)?,
+            METADATA => metadata(self.body, address, out)?,
             LIST_OFFSETS => list_offsets(self.body, end_offset, out)?,
             key => return Err(invalid(format!("API {key} has no answer here: nothing is read back"))),
         }
@@ -160,12 +161,12 @@ fn api_versions(out: &mut Vec<u8>) {
     }
 }
 
-fn metadata(mut asked: Fields<'_>, port: u16, out: &mut Vec<u8>) -> io::Result<()> {
+fn metadata(mut asked: Fields<'_>, address: SocketAddr, out: &mut Vec<u8>) -> io::Result<()> {
     put_i32(out, 0);
     put_i32(out, 1);
     put_i32(out, 0);
-    put_string(out, "127.0.0.1");
-    put_i32(out, port.into());
+    put_string(out, &address.ip().to_string());
+    put_i32(out, address.port().into());
     put_i16(out, -1);
     put_i16(out, -1);
     put_i32(out, 0);

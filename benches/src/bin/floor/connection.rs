@@ -1,26 +1,41 @@
-//! The connections: at most one receive or send in flight each; what waits for a commit has neither.
+//! The connections. Each takes the requests that have arrived, waits for their commit, sends the replies, and only then takes more.
 
 use std::io;
-use std::net::TcpStream;
+use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::os::fd::{AsRawFd, FromRawFd};
 
+use nix::libc;
 use slab::Slab;
 use thalweg_benches::inbox::Inbox;
 
-use crate::ring::Ring;
+use crate::ring::{Finished, Ring};
+
+/// A multishot receive cannot apply backpressure, so a connection with more unread bytes than this is closed.
+const UNREAD_BYTES_MAX: usize = 64 << 20;
 
 pub struct Connection {
     stream: TcpStream,
+    /// The address at which its client reached the floor.
+    pub address: SocketAddr,
     pub inbox: Inbox,
     /// Replies, each appended when its batch went into a group; sent when none of them waits.
     pub replies: Vec<u8>,
     sent: usize,
+    is_sending: bool,
+    is_receiving: bool,
     /// Batches of this connection that are not committed yet.
     pub uncommitted: usize,
     /// The frame at the front of the inbox has no room; it is tried again.
     pub is_parked: bool,
-    /// It sent what has no answer; closed once none of its batches is in a group.
+    /// It has ended, or sent what has no answer; closed once none of its batches is in a group.
     pub is_broken: bool,
+}
+
+impl Connection {
+    /// Whether it waits for a commit, for room or for a send.
+    pub fn is_busy(&self) -> bool {
+        self.uncommitted > 0 || self.is_parked || self.is_sending
+    }
 }
 
 #[derive(Default)]
@@ -29,62 +44,111 @@ pub struct Connections {
 }
 
 impl Connections {
-    /// Takes over a socket that the kernel accepted.
+    /// Takes over a socket that the kernel accepted, and returns its index.
     ///
     /// # Errors
-    /// As setsockopt(2).
-    pub fn open(&mut self, ring: &mut Ring, socket: i32) -> io::Result<()> {
+    /// As setsockopt(2) and [`Ring::register_file`].
+    pub fn open(&mut self, ring: &mut Ring, socket: i32) -> io::Result<usize> {
         // SAFETY: a descriptor that an accept just returned, known to nobody else.
         let stream = unsafe { TcpStream::from_raw_fd(socket) };
         stream.set_nodelay(true)?;
-        let index = self.all.insert(Connection {
+        let address = stream.local_addr()?;
+        ring.register_file(socket)?;
+        Ok(self.all.insert(Connection {
             stream,
+            address,
             inbox: Inbox::default(),
             replies: Vec::new(),
             sent: 0,
+            is_sending: false,
+            is_receiving: false,
             uncommitted: 0,
             is_parked: false,
             is_broken: false,
-        });
-        self.receive(ring, index)
+        }))
     }
 
-    /// Asks for more of the frame under way, or for the next.
+    /// Asks for more of the frame under way, or for the next, unless a receive is in flight.
     ///
     /// # Errors
     /// A frame that is too large; the connection must close.
     pub fn receive(&mut self, ring: &mut Ring, index: usize) -> io::Result<()> {
         let connection = &mut self.all[index];
+        if connection.is_receiving {
+            return Ok(());
+        }
         let lacks = connection.inbox.make_room()?;
         let filled = connection.inbox.filled;
         let room = &mut connection.inbox.bytes[filled..];
-        // SAFETY: the inbox is on the heap, and nobody touches it while the receive is in flight: a
-        // connection has one operation, and is only closed when that has finished.
+        // SAFETY: the inbox is on the heap. Only a completion of this receive gives the connection something to do, and it is
+        // not closed before the last one.
         unsafe { ring.receive(connection.stream.as_raw_fd(), index, room, lacks) }
+        connection.is_receiving = true;
         Ok(())
     }
 
-    /// Sends the replies from where the last send ended.
-    pub fn send(&mut self, ring: &mut Ring, index: usize) {
-        let connection = &self.all[index];
-        // SAFETY: as in `receive`: the replies are on the heap, and untouched while the send is in flight.
-        unsafe { ring.send(connection.stream.as_raw_fd(), index, &connection.replies[connection.sent..]) }
+    /// Notes a completion of a receive.
+    pub fn received(&mut self, ring: &mut Ring, finished: Finished) {
+        let connection = &mut self.all[finished.index];
+        connection.is_receiving = finished.has_more();
+        if ring.skips_send_completions() && std::mem::take(&mut connection.is_sending) {
+            connection.replies.clear();
+        }
+        match finished.result() {
+            Ok(1..) => ring.deliver(finished, &mut connection.inbox),
+            Err(error) if error.raw_os_error() == Some(libc::ENOBUFS) => {}
+            _ => connection.is_broken = true,
+        }
+        if connection.inbox.filled > UNREAD_BYTES_MAX {
+            connection.is_broken = true;
+            // An error means that the peer has gone, which ends the receive as well.
+            let _ = connection.stream.shutdown(Shutdown::Both);
+        }
     }
 
-    /// Notes what a send took; whether all is sent.
-    pub fn sent(&mut self, index: usize, bytes: usize) -> bool {
+    /// Sends the replies from where the last send ended.
+    ///
+    /// # Errors
+    /// As [`receive`](Self::receive), before anything is submitted.
+    pub fn send(&mut self, ring: &mut Ring, index: usize) -> io::Result<()> {
         let connection = &mut self.all[index];
-        connection.sent += bytes;
-        let is_all = connection.sent >= connection.replies.len();
-        if is_all {
+        let (socket, unsent) = (connection.stream.as_raw_fd(), &connection.replies[connection.sent..]);
+        if ring.skips_send_completions() {
+            let lacks = connection.inbox.make_room()?;
+            let room = &mut connection.inbox.bytes[connection.inbox.filled..];
+            // SAFETY: both are on the heap, and untouched while the connection is sending.
+            unsafe { ring.send_then_receive(socket, index, unsent, room, lacks) }
+        } else {
+            // SAFETY: the replies are on the heap, and untouched while the connection is sending.
+            unsafe { ring.send(socket, index, unsent) }
+        }
+        connection.is_sending = true;
+        Ok(())
+    }
+
+    /// Notes a completion of a send.
+    pub fn sent(&mut self, ring: &Ring, finished: Finished) {
+        let connection = &mut self.all[finished.index];
+        connection.is_sending = false;
+        match finished.result() {
+            Ok(bytes @ 1..) if !ring.skips_send_completions() => connection.sent += bytes as usize,
+            _ => connection.is_broken = true,
+        }
+        if connection.sent >= connection.replies.len() {
             connection.replies.clear();
             connection.sent = 0;
         }
-        is_all
     }
 
-    /// Closes a connection that has no operation in flight and no batch in a group.
-    pub fn close(&mut self, index: usize) {
+    /// Closes a connection that is not busy. If a multishot receive is in flight, this only ends that receive.
+    pub fn close(&mut self, ring: &mut Ring, index: usize) {
+        let connection = &self.all[index];
+        if connection.is_receiving {
+            // An error means that the peer has gone, which ends the receive as well.
+            let _ = connection.stream.shutdown(Shutdown::Both);
+            return;
+        }
+        ring.unregister_file(connection.stream.as_raw_fd());
         drop(self.all.remove(index));
     }
 }

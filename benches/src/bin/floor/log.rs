@@ -89,9 +89,11 @@ impl Log {
         }
         // SAFETY: all are owned by this log, which lives as long as the process.
         unsafe { ring.register(&buffers) };
+        // The flag is with each write, so that the same descriptor serves both ways.
+        let journal = journal::open(path, false)?;
+        ring.register_file(journal.as_raw_fd())?;
         Ok(Log {
-            // The flag is with each write, so that the same descriptor serves both ways.
-            journal: journal::open(path, false)?,
+            journal,
             cursor: journal::Cursor::new(options.journal_bytes),
             fresh_bytes: once.then_some(options.journal_bytes),
             durable: options.durable,

@@ -9,15 +9,19 @@
 //! fresh blocks and is the only one; what it leaves out
 //! is named in the crate's documentation. A figure of the engine is read against this one.
 
+mod buffer_ring;
 mod checkpoint;
 mod connection;
 mod log;
 mod ring;
 mod segment;
+mod technique;
+#[cfg(test)]
+mod tests;
 
 use std::error::Error;
 use std::io;
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::os::fd::AsRawFd;
 
 use clap::{ArgAction, Parser};
@@ -29,6 +33,7 @@ use connection::Connections;
 use log::Log;
 use ring::{Finished, Purpose, Ring};
 use segment::ALLOCATE_BYTES;
+use technique::Techniques;
 
 /// The bare-ring floor, driven by thalweg-loadgen
 #[derive(Debug, Parser)]
@@ -44,6 +49,11 @@ struct Cli {
     /// Size at which a segment is full
     #[arg(long, default_value_t = 1 << 30, value_parser = segment_bytes)]
     segment_bytes: u64,
+    /// Address to listen on instead of 127.0.0.1, for a load in another network namespace
+    #[arg(long, default_value_t = Ipv4Addr::LOCALHOST.into(), hide_default_value = true)]
+    host: IpAddr,
+    #[command(flatten)]
+    techniques: Techniques,
 }
 
 fn segment_bytes(text: &str) -> Result<u64, String> {
@@ -56,7 +66,6 @@ fn segment_bytes(text: &str) -> Result<u64, String> {
 
 struct Floor {
     listener: TcpListener,
-    port: u16,
     ring: Ring,
     connections: Connections,
     parked: Vec<usize>,
@@ -64,38 +73,35 @@ struct Floor {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let Cli { options, segments, once, segment_bytes } = Cli::parse();
-    options.pin()?;
+    let cli = Cli::parse();
+    cli.options.pin()?;
     report::print_on_signal()?;
-    let path = journal::prepare(&options.dir, options.journal_bytes)?;
-    let mut ring = Ring::new()?;
-    let log = Log::new(&mut ring, &options, &path, (segments && !once).then_some(segment_bytes), once)?;
-    let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, options.port))?;
-    let address = listener.local_addr()?;
-    let floor = Floor {
-        listener,
-        port: address.port(),
-        ring,
-        connections: Connections::default(),
-        parked: Vec::new(),
-        log,
-    };
-    report::print_listening(address);
-    Ok(floor.run()?)
+    let mut floor = Floor::new(&cli)?;
+    report::print_listening(floor.listener.local_addr()?);
+    let mut finished = Vec::new();
+    loop {
+        floor.turn(&mut finished)?;
+    }
 }
 
 impl Floor {
-    fn run(mut self) -> io::Result<()> {
-        let mut finished = Vec::new();
-        self.ring.accept(self.listener.as_raw_fd());
-        loop {
-            self.retry_parked();
-            self.log.pump(&mut self.ring)?;
-            self.ring.turn(&mut finished)?;
-            for entry in finished.drain(..) {
-                self.finish(entry)?;
-            }
-        }
+    fn new(cli: &Cli) -> io::Result<Floor> {
+        let Cli { ref options, segments, once, segment_bytes, host, techniques } = *cli;
+        let path = journal::prepare(&options.dir, options.journal_bytes)?;
+        let mut ring = Ring::new(techniques)?;
+        let log = Log::new(&mut ring, options, &path, (segments && !once).then_some(segment_bytes), once)?;
+        let listener = TcpListener::bind((host, options.port))?;
+        ring.accept(listener.as_raw_fd());
+        Ok(Floor { listener, ring, connections: Connections::default(), parked: Vec::new(), log })
+    }
+
+    /// One iteration of the loop. It leaves its completions in `finished`.
+    fn turn(&mut self, finished: &mut Vec<Finished>) -> io::Result<()> {
+        self.retry_parked();
+        self.log.pump(&mut self.ring)?;
+        finished.clear();
+        self.ring.turn(finished)?;
+        finished.iter().try_for_each(|entry| self.finish(*entry))
     }
 
     /// An error here is one of the disk: the floor ends. A connection's errors end the connection.
@@ -103,27 +109,20 @@ impl Floor {
         let index = finished.index;
         match finished.purpose {
             Purpose::Accept => {
-                let opened =
-                    finished.result().and_then(|socket| self.connections.open(&mut self.ring, socket));
-                if let Err(error) = opened {
-                    eprintln!("accept: {error}");
+                match finished.result().and_then(|socket| self.connections.open(&mut self.ring, socket)) {
+                    Ok(opened) => self.rest(opened),
+                    Err(error) => eprintln!("accept: {error}"),
                 }
                 self.ring.accept(self.listener.as_raw_fd());
             }
-            Purpose::Receive => match finished.result() {
-                Ok(count @ 1..) => {
-                    self.connections.all[index].inbox.filled += count as usize;
-                    self.advance(index);
-                }
-                _ => self.connections.close(index),
-            },
-            Purpose::Send => match finished.result() {
-                Ok(count @ 1..) => {
-                    self.connections.sent(index, count as usize);
-                    self.rest(index);
-                }
-                _ => self.connections.close(index),
-            },
+            Purpose::Receive => {
+                self.connections.received(&mut self.ring, finished);
+                self.rest(index);
+            }
+            Purpose::Send => {
+                self.connections.sent(&self.ring, finished);
+                self.rest(index);
+            }
             Purpose::Commit => {
                 for member in self.log.committed(finished)? {
                     self.connections.all[member].uncommitted -= 1;
@@ -156,7 +155,7 @@ impl Floor {
         while let Some(end) = connection.inbox.whole_frame()? {
             match wire::read(&connection.inbox.bytes[..end])? {
                 Request::Other(other) => {
-                    other.answer(self.port, self.log.end_offset(), &mut connection.replies)?;
+                    other.answer(connection.address, self.log.end_offset(), &mut connection.replies)?;
                 }
                 Request::Produce(produce) => match self.log.append(&produce, index)? {
                     Some(base_offset) => {
@@ -176,19 +175,24 @@ impl Floor {
         Ok(())
     }
 
-    /// A connection with nothing in flight: what it does next, if it may.
+    /// Starts what a connection does next, unless it is busy.
     fn rest(&mut self, index: usize) {
         let connection = &self.connections.all[index];
-        if connection.uncommitted > 0 || connection.is_parked {
+        if connection.is_busy() {
             return;
         }
-        if connection.is_broken {
-            self.connections.close(index);
+        let started = if connection.is_broken {
+            return self.connections.close(&mut self.ring, index);
         } else if !connection.replies.is_empty() {
-            self.connections.send(&mut self.ring, index);
-        } else if let Err(error) = self.connections.receive(&mut self.ring, index) {
+            self.connections.send(&mut self.ring, index)
+        } else if matches!(connection.inbox.whole_frame(), Ok(None)) {
+            self.connections.receive(&mut self.ring, index)
+        } else {
+            return self.advance(index);
+        };
+        if let Err(error) = started {
             eprintln!("connection: {error}");
-            self.connections.close(index);
+            self.connections.close(&mut self.ring, index);
         }
     }
 }

@@ -5,14 +5,22 @@ use std::collections::VecDeque;
 use std::io;
 use std::os::fd::RawFd;
 
-use io_uring::{IoUring, opcode, squeue, types};
+use io_uring::{CompletionQueue, IoUring, SubmissionQueue, Submitter, cqueue, opcode, squeue, types};
 use nix::libc;
+use thalweg_benches::inbox::Inbox;
 use thalweg_engine::io::AlignedBuf;
+
+use crate::buffer_ring::{self, BufferRing};
+use crate::technique::Techniques;
 
 const ENTRIES: u32 = 1024;
 const COMPLETIONS: u32 = 8192;
 /// IORING_RECVSEND_POLL_FIRST: do not try to receive before the socket says that it has something.
 const POLL_FIRST: u16 = 1;
+/// Slots for registered files. A file's slot is its descriptor; the table may not exceed the usual `ulimit -n`.
+const FILE_SLOTS: u32 = 1024;
+/// The kernel waits beyond a batch's time for a first completion only if the wait has a later deadline.
+const BATCH_DEADLINE: types::Timespec = types::Timespec::new().sec(1);
 
 /// What an entry is for; the index beside it says of which connection, buffer or file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,9 +61,15 @@ pub struct Finished {
     pub purpose: Purpose,
     pub index: usize,
     result: i32,
+    flags: u32,
 }
 
 impl Finished {
+    /// Whether the entry is a multishot receive that stays in flight.
+    pub fn has_more(&self) -> bool {
+        cqueue::more(self.flags)
+    }
+
     /// # Errors
     /// As the system call that the entry stands for.
     pub fn result(&self) -> io::Result<i32> {
@@ -85,18 +99,74 @@ pub struct Source {
     pub number: u16,
 }
 
+/// Lives as long as the process.
 pub struct Ring {
-    uring: IoUring,
-    backlog: VecDeque<squeue::Entry>,
+    submitter: Submitter<'static>,
+    submissions: SubmissionQueue<'static>,
+    completions: CompletionQueue<'static>,
+    /// Entries that did not fit. Linked ones stay together, because a link ends with its submission.
+    backlog: VecDeque<Vec<squeue::Entry>>,
+    techniques: Techniques,
+    buffer_ring: Option<&'static mut BufferRing>,
     has_registered: bool,
 }
 
 impl Ring {
-    pub fn new() -> io::Result<Ring> {
+    /// # Errors
+    /// As io_uring_setup(2) and io_uring_register(2), and if the kernel cannot batch completions.
+    pub fn new(techniques: Techniques) -> io::Result<Ring> {
         let mut builder = IoUring::builder();
         builder.setup_single_issuer().setup_defer_taskrun().setup_coop_taskrun();
         builder.setup_cqsize(COMPLETIONS).dontfork();
-        Ok(Ring { uring: builder.build(ENTRIES)?, backlog: VecDeque::new(), has_registered: false })
+        let uring: &mut IoUring = Box::leak(Box::new(builder.build(ENTRIES)?));
+        if techniques.batch_completions > 1 && !uring.params().is_feature_min_timeout() {
+            return Err(io::Error::new(io::ErrorKind::Unsupported, "--batch-completions needs Linux 6.12"));
+        }
+        let (mut submitter, submissions, completions) = uring.split();
+        if techniques.registered_files {
+            submitter.register_files_sparse(FILE_SLOTS)?;
+            submitter.register_ring_fd()?;
+        }
+        // SAFETY: it is leaked.
+        let buffer_ring =
+            techniques.multishot.then(|| unsafe { BufferRing::register(&submitter) }).transpose()?;
+        let buffer_ring = buffer_ring.map(|buffer_ring| Box::leak(Box::new(buffer_ring)));
+        let backlog = VecDeque::new();
+        Ok(Ring {
+            submitter,
+            submissions,
+            completions,
+            backlog,
+            techniques,
+            buffer_ring,
+            has_registered: false,
+        })
+    }
+
+    pub fn skips_send_completions(&self) -> bool {
+        self.techniques.skip_send_completions
+    }
+
+    /// With `--registered-files`, registers a socket or the journal.
+    ///
+    /// # Errors
+    /// As io_uring_register(2): EINVAL for a descriptor beyond the table.
+    pub fn register_file(&mut self, file: RawFd) -> io::Result<()> {
+        self.update_file_slot(file, file)
+    }
+
+    /// Before a registered socket is closed: the table would keep it open.
+    pub fn unregister_file(&mut self, file: RawFd) {
+        if let Err(error) = self.update_file_slot(file, -1) {
+            eprintln!("unregister a socket: {error}");
+        }
+    }
+
+    fn update_file_slot(&mut self, slot: RawFd, file: RawFd) -> io::Result<()> {
+        if self.techniques.registered_files {
+            self.submitter.register_files_update(slot as u32, &[file])?;
+        }
+        Ok(())
     }
 
     /// Registers the buffers, numbered in order; without the memory limit for it, writes go unregistered.
@@ -104,12 +174,15 @@ impl Ring {
     /// # Safety
     /// The buffers live as long as the ring.
     pub unsafe fn register(&mut self, buffers: &[&AlignedBuf]) {
+        if !self.techniques.registered_buffers {
+            return;
+        }
         let vectors: Vec<_> = buffers
             .iter()
             .map(|b| libc::iovec { iov_base: b.as_ptr().cast_mut().cast(), iov_len: b.len() })
             .collect();
         // SAFETY: the caller's promise; the vectors themselves are only read during the call.
-        match unsafe { self.uring.submitter().register_buffers(&vectors) } {
+        match unsafe { self.submitter.register_buffers(&vectors) } {
             Ok(()) => self.has_registered = true,
             Err(error) => {
                 eprintln!("buffers stay unregistered: {error}; raise the memlock limit (ulimit -l)")
@@ -120,11 +193,25 @@ impl Ring {
     /// # Safety
     /// What the entry points to stays valid, and is not changed by others, until it has finished.
     unsafe fn push(&mut self, purpose: Purpose, index: usize, entry: squeue::Entry) {
-        let entry = entry.user_data((purpose as u64) << 32 | index as u64);
         // SAFETY: the caller's promise.
-        if !self.backlog.is_empty() || unsafe { self.uring.submission().push(&entry) }.is_err() {
-            self.backlog.push_back(entry);
+        unsafe { self.push_together(&[self.label(purpose, index, entry)]) }
+    }
+
+    /// # Safety
+    /// As [`push`](Self::push).
+    unsafe fn push_together(&mut self, entries: &[squeue::Entry]) {
+        // SAFETY: the caller's promise.
+        if !self.backlog.is_empty() || unsafe { self.submissions.push_multiple(entries) }.is_err() {
+            self.backlog.push_back(entries.to_vec());
         }
+    }
+
+    /// Adds the user data, and says whether the entry's descriptor stands for a registered file.
+    fn label(&self, purpose: Purpose, index: usize, entry: squeue::Entry) -> squeue::Entry {
+        let is_registered = self.techniques.registered_files
+            && matches!(purpose, Purpose::Receive | Purpose::Send | Purpose::Commit);
+        let flags = if is_registered { squeue::Flags::FIXED_FILE } else { squeue::Flags::empty() };
+        entry.flags(flags).user_data((purpose as u64) << 32 | index as u64)
     }
 
     pub fn accept(&mut self, listener: RawFd) {
@@ -134,20 +221,50 @@ impl Ring {
     }
 
     /// Receives into `room`. `lacks`: bytes that the frame under way still needs;
-    /// they are waited for together.
+    /// they are waited for together. A multishot receive uses neither.
     ///
     /// # Safety
     /// `room` stays where it is and untouched until the entry has finished.
     pub unsafe fn receive(&mut self, socket: RawFd, index: usize, room: &mut [u8], lacks: usize) {
-        let (bytes, flags) = match lacks.min(room.len()) {
-            0 => (room.len(), 0),
-            lacks => (lacks, libc::MSG_WAITALL),
+        let receive = match self.buffer_ring {
+            Some(_) => opcode::RecvMulti::new(types::Fd(socket), buffer_ring::GROUP).build(),
+            None => receive_entry(socket, room, lacks),
         };
-        let receive = opcode::Recv::new(types::Fd(socket), room.as_mut_ptr(), bytes as u32).flags(flags);
-        // Between requests nothing is there yet.
-        let receive = if lacks == 0 { receive.ioprio(POLL_FIRST) } else { receive };
         // SAFETY: the caller's promise.
-        unsafe { self.push(Purpose::Receive, index, receive.build()) }
+        unsafe { self.push(Purpose::Receive, index, receive) }
+    }
+
+    /// Adds the bytes of a successful receive to `inbox`.
+    pub fn deliver(&mut self, finished: Finished, inbox: &mut Inbox) {
+        let bytes = finished.result as usize;
+        match (&mut self.buffer_ring, cqueue::buffer_select(finished.flags)) {
+            (Some(buffer_ring), Some(id)) => buffer_ring.deliver(id, bytes, inbox),
+            _ => inbox.filled += bytes,
+        }
+    }
+
+    /// Sends all of `bytes`, and then receives. There is one completion: the send's if it fails, and otherwise the receive's.
+    ///
+    /// # Safety
+    /// As [`send`](Self::send) and [`receive`](Self::receive), until that completion.
+    pub unsafe fn send_then_receive(
+        &mut self,
+        socket: RawFd,
+        index: usize,
+        bytes: &[u8],
+        room: &mut [u8],
+        lacks: usize,
+    ) {
+        let send = opcode::Send::new(types::Fd(socket), bytes.as_ptr(), bytes.len() as u32);
+        let send = send.flags(libc::MSG_NOSIGNAL | libc::MSG_WAITALL).build();
+        let send = self.label(
+            Purpose::Send,
+            index,
+            send.flags(squeue::Flags::IO_LINK | squeue::Flags::SKIP_SUCCESS),
+        );
+        let receive = self.label(Purpose::Receive, index, receive_entry(socket, room, lacks));
+        // SAFETY: the caller's promise.
+        unsafe { self.push_together(&[send, receive]) }
     }
 
     /// # Safety
@@ -227,33 +344,52 @@ impl Ring {
     pub fn turn(&mut self, finished: &mut Vec<Finished>) -> io::Result<()> {
         while !self.backlog.is_empty() {
             self.enter(0)?;
-            let mut queue = self.uring.submission();
-            while let Some(entry) = self.backlog.front() {
-                // SAFETY: promised when the entry was queued.
-                if unsafe { queue.push(entry) }.is_err() {
+            while let Some(entries) = self.backlog.front() {
+                // SAFETY: promised when the entries were queued.
+                if unsafe { self.submissions.push_multiple(entries) }.is_err() {
                     break;
                 }
                 self.backlog.pop_front();
             }
         }
-        self.enter(1)?;
-        let completions = self.uring.completion();
-        finished.extend(completions.filter_map(|entry| {
+        self.enter(self.techniques.batch_completions.into())?;
+        self.completions.sync();
+        finished.extend(self.completions.by_ref().filter_map(|entry| {
             let purpose = *Purpose::ALL.get((entry.user_data() >> 32) as usize)?;
-            Some(Finished { purpose, index: entry.user_data() as u32 as usize, result: entry.result() })
+            let index = entry.user_data() as u32 as usize;
+            Some(Finished { purpose, index, result: entry.result(), flags: entry.flags() })
         }));
+        self.completions.sync();
         Ok(())
     }
 
     fn enter(&mut self, wait_for: usize) -> io::Result<()> {
-        match self.uring.submitter().submit_and_wait(wait_for) {
+        self.submissions.sync();
+        let entered = if wait_for > 1 {
+            let batch = types::SubmitArgs::new().min_wait_usec(self.techniques.batch_wait_us);
+            self.submitter.submit_with_args(wait_for, &batch.timespec(&BATCH_DEADLINE))
+        } else {
+            self.submitter.submit_and_wait(wait_for)
+        };
+        self.submissions.sync();
+        match entered {
             Ok(_) => Ok(()),
-            Err(error) if matches!(error.raw_os_error(), Some(libc::EINTR | libc::EBUSY | libc::EAGAIN)) => {
-                Ok(())
-            }
-            Err(error) => Err(error),
+            Err(error) => match error.raw_os_error() {
+                Some(libc::EINTR | libc::EBUSY | libc::EAGAIN | libc::ETIME) => Ok(()),
+                _ => Err(error),
+            },
         }
     }
+}
+
+fn receive_entry(socket: RawFd, room: &mut [u8], lacks: usize) -> squeue::Entry {
+    let (bytes, flags) = match lacks.min(room.len()) {
+        0 => (room.len(), 0),
+        lacks => (lacks, libc::MSG_WAITALL),
+    };
+    let receive = opcode::Recv::new(types::Fd(socket), room.as_mut_ptr(), bytes as u32).flags(flags);
+    // Between requests nothing is there yet.
+    if lacks == 0 { receive.ioprio(POLL_FIRST) } else { receive }.build()
 }
 
 #[cfg(test)]
