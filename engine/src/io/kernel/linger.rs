@@ -5,6 +5,9 @@
 //! that is about to wait first looks for a while, but only as long as that has been worth it: the window
 //! grows when a sleep turns out to have been short, and shrinks when it was long, as the guest's own halt
 //! polling does (Linux, Documentation/virt/guest-halt-polling.rst). A shard with little to do sleeps.
+//!
+//! The steps of a single request are short waits too, and would open the window just before the next idle period. So after
+//! such a period the driver does not poll until enough short waits have shown that the load is continuous.
 
 use std::time::Duration;
 
@@ -31,12 +34,20 @@ const CPU_WAIT_STALE: Duration = Duration::from_millis(40);
 /// One part in this many of the time spent waiting for the core shows that others want it.
 const CPU_WAIT_PARTS: u32 = 32;
 
+/// A wait of more than this many of the largest windows is an idle period.
+const IDLE_PERIOD_WINDOWS: u32 = 4;
+
+/// Waits without polling after an idle period. A request takes three to five.
+const WAITS_AFTER_IDLE_PERIOD: u32 = 16;
+
 /// Looks between two of the clock.
 const LOOKS: usize = 16;
 
 pub(super) struct Linger {
     window: Duration,
     window_max: Duration,
+    /// Waits that are left before polling resumes after an idle period.
+    unpolled_waits: u32,
     /// Until then it does not look: others wanted the core, or nothing is gained.
     given_up_until: Monotonic,
     /// How long the core was left to others the last time that they wanted it.
@@ -51,6 +62,7 @@ impl Linger {
         Linger {
             window: Duration::ZERO,
             window_max,
+            unpolled_waits: 0,
             given_up_until: Monotonic(0),
             given_up_for: Duration::ZERO,
             cpu_wait: (Monotonic(0), Duration::ZERO),
@@ -60,7 +72,7 @@ impl Linger {
     /// `cpu_wait` is for how long the thread has waited for its core since it began. While we look, others wait without
     /// our seeing it; but then we wait for them as well.
     pub(super) fn is_worth_it(&mut self, now: Monotonic, cpu_wait: impl FnOnce() -> Duration) -> bool {
-        if self.window.is_zero() || now < self.given_up_until {
+        if self.window.is_zero() || self.unpolled_waits > 0 || now < self.given_up_until {
             return false;
         }
         let (asked, before) = self.cpu_wait;
@@ -120,6 +132,9 @@ impl Linger {
 
     /// It took so long from the beginning of the wait until there was work, with or without a look before it.
     pub(super) fn waited(&mut self, idle: Duration) {
+        let was_idle = idle > self.window_max.saturating_mul(IDLE_PERIOD_WINDOWS);
+        self.unpolled_waits =
+            if was_idle { WAITS_AFTER_IDLE_PERIOD } else { self.unpolled_waits.saturating_sub(1) };
         self.window = if idle > self.window_max {
             Some(self.window / 2).filter(|window| *window >= WINDOW_MIN).unwrap_or_default()
         } else if idle > self.window {
@@ -161,11 +176,41 @@ mod tests {
         assert_eq!(linger.window, MAX);
         linger.waited(Duration::from_micros(60));
         assert_eq!(linger.window, MAX, "what the window covers changes nothing");
-        (0..4).for_each(|_| linger.waited(Duration::from_millis(1)));
+        (0..4).for_each(|_| linger.waited(2 * MAX));
         assert!(!linger.is_worth_it(now, unhindered));
         let mut off = Linger::new(Duration::ZERO);
         off.waited(Duration::from_nanos(1));
         assert!(!off.is_worth_it(now, unhindered));
+    }
+
+    /// How many of these waits, in microseconds, begin with polling.
+    fn polls(linger: &mut Linger, waits: &[u64]) -> usize {
+        let is_polled = |micros: &&u64| {
+            let is_polled = linger.is_worth_it(Monotonic(0), unhindered);
+            linger.waited(Duration::from_micros(**micros));
+            is_polled
+        };
+        waits.iter().filter(is_polled).count()
+    }
+
+    #[test]
+    fn requests_between_idle_periods_are_not_polled_for() {
+        // The idle period, the rest of the request, its commit and its send.
+        let request = [2_000, 5, 90, 30];
+        assert_eq!(polls(&mut Linger::new(MAX), &request.repeat(100)), 0);
+    }
+
+    #[test]
+    fn polling_resumes_under_continuous_load() {
+        let mut linger = Linger::new(MAX);
+        assert_eq!(polls(&mut linger, &[2_000]), 0);
+        assert_eq!(polls(&mut linger, &[50; 100]), 100 - WAITS_AFTER_IDLE_PERIOD as usize);
+    }
+
+    #[test]
+    fn a_write_that_outlasts_the_window_is_no_idle_period() {
+        let mut linger = Linger { window: MAX, ..Linger::new(MAX) };
+        assert_eq!(polls(&mut linger, &[300, 30, 60].repeat(100)), 300);
     }
 
     #[test]
