@@ -21,6 +21,9 @@ pub const SUBMISSION_ENTRIES: u32 = 1024;
 /// Entries of a ring's completion queue; more wait in the kernel.
 pub const COMPLETION_ENTRIES: u32 = 8192;
 
+/// A shard does not poll while it makes durable writes of this size, bytes: they take much longer than a wake-up.
+pub const UNPOLLED_WRITE_BYTES: usize = 96 << 10;
+
 /// Events that one `epoll_wait` returns; more wait in the kernel for the next turn.
 pub const EPOLL_EVENTS_MAX: usize = 1024;
 
@@ -180,6 +183,9 @@ pub const PREWRITE_AHEAD_BYTES: usize = 256 << 10;
 pub const PREWRITE_PAUSE_SHARE: u32 = 4;
 pub const PREWRITE_PAUSE_MAX: Duration = Duration::from_millis(10);
 
+/// Pre-writing ends when this share of the active file is in use: the new one has yet to be synced.
+pub const PREWRITE_UNTIL_SHARE: f64 = 0.875;
+
 /// Payload bytes of one commit; a single larger batch still makes one. With several in
 /// flight, more in one adds nothing.
 pub const COMMIT_BYTES_MAX: usize = 1 << 20;
@@ -314,6 +320,9 @@ pub const JOURNAL_SHORT_PERCENT: u64 = 75;
 pub const ALLOCATE_BYTES_MIN: u64 = 64 << 10;
 pub const ALLOCATE_BYTES_MAX: u64 = 64 << 20;
 
+/// After a segment that filled within this time, the next one is expected to become as large.
+pub const SEGMENT_FILLED_QUICKLY: Duration = Duration::from_secs(30);
+
 /// Segments per shard and directory that are closed at the same time beside appends: each takes its indexes' memory once more.
 pub const SEGMENT_CLOSINGS_MAX: usize = 8;
 
@@ -335,9 +344,22 @@ pub const SNAPSHOT_LOGS_PER_TURN: usize = 32;
 /// Free disk space below which appends are refused, bytes.
 pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
 
-/// Bytes of a removed file that are freed at a time, and the pause after it: this many times as long as that
-/// took, but at most so long.
+/// Bytes of a removed file that are freed at a time: usually, and at most.
 pub const DISCARD_STEP_BYTES: u64 = 1 << 20;
+pub const DISCARD_STEP_BYTES_MAX: u64 = 64 << 20;
+
+/// Removed files are freed at least this many times as fast as producers append.
+pub const DISCARD_PER_APPENDED: f64 = 2.0;
+
+/// They are freed without pauses once nothing has been appended for this long.
+pub const DISCARD_IDLE_AFTER: Duration = Duration::from_millis(100);
+
+/// They are freed as fast as possible while less than one in so many bytes of the disk is free.
+pub const DISCARD_URGENT_SHARE: u64 = 20;
+
+const _: () = assert!(DISCARD_STEP_BYTES_MAX.is_multiple_of(DISCARD_STEP_BYTES));
+
+/// The pause after a step: this many times as long as it took, but at most so long.
 pub const DISCARD_PAUSE_SHARE: u32 = 3;
 pub const DISCARD_PAUSE_MAX: Duration = Duration::from_millis(50);
 

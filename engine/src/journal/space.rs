@@ -2,12 +2,14 @@
 //!
 //! Invariants: a file is written front to back, and is not reused until all of its contents are in synced
 //! segments under a durable checkpoint (`release`). Files are pre-written with zeros before their first use,
-//! so that a durable write never has to journal file-system metadata.
+//! so that a durable write does not have to journal file-system metadata. That is only an optimisation, and no commit waits for it:
+//! what is not pre-written in time is allocated, reads as zeros too, and is written by the first commits.
 //!
 //! The cached lane's files are only allocated: its commits go to the page cache, and are no longer needed
 //! once the kernel has their batches as part of a segment.
 
 use std::cell::{Cell, RefCell};
+use std::io;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -23,6 +25,7 @@ use crate::bounds::{
     CACHED_JOURNAL_FILES, GATHERING_PRESSED_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
     JOURNAL_PRESSED_PERCENT, JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT,
     JOURNAL_SMALL_FILE_BYTES, PREWRITE_AHEAD_BYTES, PREWRITE_PAUSE_MAX, PREWRITE_PAUSE_SHARE,
+    PREWRITE_UNTIL_SHARE,
 };
 use crate::disk::DiskRoom;
 use crate::error::IoFailure;
@@ -333,7 +336,7 @@ impl Space {
         Ok(())
     }
 
-    /// Creates and pre-writes a file: every block allocated, written and durable, then the header.
+    /// Creates a file: every block is allocated, and with the header it is durable.
     async fn create(&self, id: JournalFileId, bytes: u64) -> Result<JournalFile, IoFailure> {
         let path: Rc<Path> = self.dir.join(id.file_name()).into();
         let failed = |action, error| IoFailure::new(action, &*path, error);
@@ -347,31 +350,30 @@ impl Space {
         }
         let file = self.io.open(&*path, OpenMode::DirectCreate).await.map_err(|e| failed("create", e))?;
         file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
-        let zeros: Bytes = AlignedBuf::zeroed(JOURNAL_PREWRITE_BYTES).freeze();
-        let mut position = 0;
-        while position < bytes {
-            let is_ahead = self.is_ahead(position as f64 / bytes as f64);
-            let step = if is_ahead { PREWRITE_AHEAD_BYTES } else { zeros.len() };
-            let step = (bytes - position).min(step as u64);
-            let part = zeros.slice(..usize::try_from(step).unwrap_or(zeros.len()));
-            let began = self.io.now();
-            file.write_at(part, position, false).await.map_err(|e| failed("pre-write", e))?;
-            position += step;
-            if is_ahead {
-                let worked = self.io.now().since(began);
-                self.io.sleep((worked * PREWRITE_PAUSE_SHARE).min(PREWRITE_PAUSE_MAX)).await;
-            }
-        }
+        self.prewrite(&file, bytes).await.map_err(|e| failed("pre-write", e))?;
         file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
         file.sync().await.map_err(|e| failed("sync", e))?;
         self.io.sync_dir(&self.dir).await.map_err(|e| IoFailure::new("sync", &self.dir, e))?;
         Ok(JournalFile { file, path, bytes, last_sequence: 0 })
     }
 
-    /// Whether a new file that is `done` so far, 0 to 1, may take its time: commits share the device with it.
-    /// It may while it is further than they are on the second half of theirs.
-    fn is_ahead(&self, done: f64) -> bool {
-        !self.awaited.get() && self.active.get().is_some() && done >= 2.0 * self.used_share() - 1.0
+    /// Writes zeros to a new file until it is full or needed. Beside commits, which share the device, it pauses after each step.
+    async fn prewrite(&self, file: &File, bytes: u64) -> io::Result<()> {
+        let zeros: Bytes = AlignedBuf::zeroed(JOURNAL_PREWRITE_BYTES).freeze();
+        let mut position = 0;
+        while position < bytes && !self.awaited.get() && self.used_share() < PREWRITE_UNTIL_SHARE {
+            let is_beside_commits = self.active.get().is_some();
+            let step = if is_beside_commits { PREWRITE_AHEAD_BYTES } else { zeros.len() };
+            let step = usize::try_from(bytes - position).map_or(step, |left| left.min(step));
+            let began = self.io.now();
+            file.write_at(zeros.slice(..step), position, false).await?;
+            position += step as u64;
+            if is_beside_commits {
+                let worked = self.io.now().since(began);
+                self.io.sleep((worked * PREWRITE_PAUSE_SHARE).min(PREWRITE_PAUSE_MAX)).await;
+            }
+        }
+        Ok(())
     }
 
     /// Everything below `needed` is in synced segments under a durable checkpoint, which began at

@@ -13,9 +13,7 @@ use bytes::Bytes;
 use super::segment::FileKind;
 use super::tail::Chunk;
 use super::{Log, LogPosition};
-use crate::bounds::{
-    ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_SHARE_OF_ROOM, CHUNK_IDLE_MS, SEGMENT_WRITES_BYTES_MAX,
-};
+use crate::bounds::{CHUNK_IDLE_MS, SEGMENT_WRITES_BYTES_MAX};
 use crate::error::{AppendError, IoFailure};
 use crate::io::{AlignedBuf, PAGE_BYTES};
 use crate::journal::Lane;
@@ -279,39 +277,6 @@ impl Log {
             segment.created = true;
         }
         Ok(file)
-    }
-
-    /// Allocates ahead of need, in steps that grow with the segment: an allocation punts to a kernel worker,
-    /// and a write past the end of the file would take the inode's lock.
-    async fn allocate(&self, file: &File, path: &Path, base_offset: i64, end: u64) -> Result<(), IoFailure> {
-        let (allocated, segment_bytes, preallocate) = {
-            let mut state = self.state.borrow_mut();
-            let preallocate = state.options.preallocate;
-            let most = u64::from(state.options.segment_bytes).next_multiple_of(PAGE_BYTES as u64);
-            let Some(segment) = state.segment_mut(base_offset) else { return Ok(()) };
-            (segment.allocated, if preallocate { most } else { most.min(end * 2) }, preallocate)
-        };
-        if end <= allocated {
-            return Ok(());
-        }
-        let share = self.volume().room.spare_bytes() / ALLOCATE_SHARE_OF_ROOM;
-        let step_max = share.clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
-        let step = if preallocate { segment_bytes } else { allocated.clamp(ALLOCATE_BYTES_MIN, step_max) };
-        let mut target = (allocated + step).min(segment_bytes).max(end).next_multiple_of(PAGE_BYTES as u64);
-        let from = allocated / PAGE_BYTES as u64 * PAGE_BYTES as u64;
-        let failed = |error| IoFailure::new("allocate", path, error);
-        let mut outcome = file.allocate(from, target - from, true).await.map_err(failed);
-        let needed = end.next_multiple_of(PAGE_BYTES as u64);
-        if needed < target && outcome.as_ref().is_err_and(IoFailure::is_no_space) {
-            // What is acknowledged may fit although what might follow does not.
-            target = needed;
-            outcome = file.allocate(from, target - from, true).await.map_err(failed);
-        }
-        outcome?;
-        if let Some(segment) = self.state.borrow_mut().segment_mut(base_offset) {
-            segment.allocated = target;
-        }
-        Ok(())
     }
 
     fn note_written(&self, write: &Write) {

@@ -6,6 +6,7 @@
 //!
 //! It deliberately does not depend on topic configuration keys, requests or other partitions.
 
+mod allocation;
 mod append;
 mod closing;
 mod cold;

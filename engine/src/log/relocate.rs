@@ -216,8 +216,10 @@ impl Log {
             target.fence(IoFailure::new("sync", target.dir(), error));
             return Ok(live);
         }
-        let (io, away) = (self.io.clone(), away.to_path_buf());
-        self.io.spawn("partition removal", async move { super::purge_slowly(&io, &away).await }).detach();
+        let (discarder, away) = (source.discarder.clone(), away.to_path_buf());
+        self.io
+            .spawn("partition removal", async move { super::purge_slowly(&discarder, &away).await })
+            .detach();
         Ok(live)
     }
 

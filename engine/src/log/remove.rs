@@ -1,6 +1,7 @@
 //! The end of a log: its directory is renamed away durably, then its files go in the background.
 
-use std::path::Path;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use super::retention::unlink_all;
@@ -8,9 +9,14 @@ use super::{Log, Status};
 use crate::error::IoFailure;
 use crate::format::names::DirectoryStage;
 use crate::reactor::Io;
-use crate::volume::shorten_file;
+use crate::volume::{Discarder, Volume};
 
 impl Log {
+    /// Deletes files in the log's directory.
+    pub(super) fn discarder(&self) -> Discarder {
+        self.volume().discarder.clone()
+    }
+
     /// Removes the partition. When it returns, no start will find it again. Its readers
     /// and writers get `Removed`.
     ///
@@ -37,16 +43,11 @@ impl Log {
         volume.checkpoint_stale.set(true);
         volume.checkpoint_wanted.notify_one();
         self.cold.forget(self.content.get(), None);
-        let away = self.directory_in(&volume, DirectoryStage::Delete(self.id.topic));
+        let away = self.rename_away(&volume).await?;
         let io = self.io.clone();
-        match io.rename(&directory, &away).await {
-            // An earlier attempt has come this far, or somebody has removed it.
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => (),
-            renamed => renamed.map_err(|error| IoFailure::new("rename", &directory, error))?,
-        }
         let parent = volume.dir();
         io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))?;
-        let background = io.clone();
+        let background = volume.discarder.clone();
         let rests = self.take_spill_files();
         let removal = async move {
             unlink_all(&background, rests).await;
@@ -55,12 +56,33 @@ impl Log {
         io.spawn("partition removal", removal).detach();
         Ok(())
     }
+
+    /// Gives the directory the name of a removed partition, and returns that.
+    async fn rename_away(&self, volume: &Volume) -> Result<PathBuf, IoFailure> {
+        let directory = self.directory();
+        let mut away = self.directory_in(volume, DirectoryStage::Delete(self.id.topic));
+        let mut renamed = self.io.rename(&directory, &away).await;
+        let is_taken = |kind| matches!(kind, ErrorKind::DirectoryNotEmpty | ErrorKind::AlreadyExists);
+        if renamed.as_ref().is_err_and(|error| is_taken(error.kind())) {
+            // An earlier replica of this partition is still being deleted.
+            away = self.directory_in(volume, DirectoryStage::Delete(self.new_id()));
+            renamed = self.io.rename(&directory, &away).await;
+        }
+        match renamed {
+            // NotFound: an earlier attempt has come this far, or somebody has removed it.
+            Err(error) if error.kind() != ErrorKind::NotFound => {
+                Err(IoFailure::new("rename", &directory, error))
+            }
+            _ => Ok(away),
+        }
+    }
 }
 
 /// As [`purge`], beside clients whose commits share the device.
-pub(crate) async fn purge_slowly(io: &Io, directory: &Path) {
+pub(crate) async fn purge_slowly(discarder: &Discarder, directory: &Path) {
+    let io = discarder.io();
     for entry in io.list_dir(directory).await.unwrap_or_default() {
-        shorten_file(io, &directory.join(&entry.name)).await;
+        discarder.shorten_file(&directory.join(&entry.name)).await;
     }
     purge(io, directory).await;
 }

@@ -24,7 +24,6 @@ use crate::format::time_index::TimestampOffset;
 use crate::io::OpenMode;
 use crate::reactor::File;
 use crate::small_file::write_synced;
-use crate::volume::shorten;
 
 /// A compacted segment, synced as `.log.cleaned`.
 pub(crate) struct CleanedSegment {
@@ -70,15 +69,15 @@ impl Log {
         let kinds = [FileKind::Index, FileKind::TimeIndex, FileKind::Log];
         let paths = kinds.map(|kind| staged(&kind.path(&self.directory(), base_offset), FileStage::Cleaned));
         let records = self.io.open(&paths[2], OpenMode::Direct).await.ok();
-        unlink_all(&self.io, paths.into()).await;
+        unlink_all(&self.discarder(), paths.into()).await;
         self.free_in_background(records);
     }
 
     /// Gives back the blocks of a file that has no name any more, little by little.
     fn free_in_background(&self, unnamed: Option<File>) {
         let Some(file) = unnamed else { return };
-        let io = self.io.clone();
-        self.io.spawn("segment deletion", async move { shorten(&io, &file).await }).detach();
+        let discarder = self.discarder();
+        self.io.spawn("segment deletion", async move { discarder.shorten(&file).await }).detach();
     }
 
     /// Replaces the closed segments at `group`, which follow one another, by
@@ -118,7 +117,7 @@ impl Log {
         let removal = async move {
             log.io.sleep(delay).await;
             if !log.is_removed() {
-                unlink_all(&log.io, deleted).await;
+                unlink_all(&log.discarder(), deleted).await;
             }
         };
         self.io.spawn("segment deletion", removal).detach();

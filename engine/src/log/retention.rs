@@ -16,8 +16,7 @@ use crate::canary::Canary;
 use crate::error::ReadError;
 use crate::format::names::{FileStage, SegmentFile, SegmentFileKind};
 use crate::format::time_index::TimestampOffset;
-use crate::reactor::Io;
-use crate::volume::discard_file;
+use crate::volume::Discarder;
 
 /// Why a segment is deleted, in Kafka's words.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -229,7 +228,7 @@ impl Log {
         drop(one);
         io.sleep(delay).await;
         if !self.is_removed() {
-            unlink_all(io, renamed).await;
+            unlink_all(&self.discarder(), renamed).await;
         }
     }
 }
@@ -270,10 +269,11 @@ impl WriteTimes<'_> {
     }
 }
 
-pub(super) async fn unlink_all(io: &Io, paths: Vec<PathBuf>) {
+pub(super) async fn unlink_all(discarder: &Discarder, paths: Vec<PathBuf>) {
     for path in paths {
         let is_deleted = path.extension().is_some_and(|extension| extension == "deleted");
-        let unlinked = if is_deleted { discard_file(io, &path).await } else { io.unlink(&path).await };
+        let unlinked =
+            if is_deleted { discarder.discard_file(&path).await } else { discarder.io().unlink(&path).await };
         match unlinked {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 tracing::warn!("Failed to delete {}: {error}", path.display());

@@ -127,7 +127,7 @@ impl Log {
         beside.push(".tmp");
         let beside = PathBuf::from(beside);
         if let Err(error) = self.write_rest(&beside, id).await {
-            unlink_all(&self.io, vec![beside]).await;
+            unlink_all(&self.discarder(), vec![beside]).await;
             return Err(error);
         }
         if let Some(spill) = &mut self.state.borrow_mut().spill {
@@ -189,7 +189,7 @@ impl Log {
         let spill = self.state.borrow_mut().spill.take_if(is_whole);
         if let Some(spill) = spill {
             tracing::info!("Flushed {} to its segments. Accepting appends again", self.name);
-            unlink_all(&self.io, spill.files).await;
+            unlink_all(&self.discarder(), spill.files).await;
         }
     }
 

@@ -227,8 +227,8 @@ impl Log {
         self.trim_transaction_indexes(at.offset).await?;
         let synced = self.io.sync_dir(&*directory).await;
         synced.map_err(|error| IoFailure::new("sync", &directory, error))?;
-        let io = self.io.clone();
-        self.io.spawn("segment deletion", async move { unlink_all(&io, deleted).await }).detach();
+        let discarder = self.discarder();
+        self.io.spawn("segment deletion", async move { unlink_all(&discarder, deleted).await }).detach();
         Ok(())
     }
 }

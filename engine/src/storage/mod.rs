@@ -221,10 +221,13 @@ impl Storage {
             self.io.spawn("cleaner", Rc::clone(self).clean_periodically()).detach();
         }
         self.io.spawn("relocation", Rc::clone(self).resume_relocations()).detach();
-        let (io, removed) = (self.io.clone(), self.removed.take());
+        let (volumes, removed) = (self.volumes.clone(), self.removed.take());
         let removal = async move {
             for directory in removed {
-                purge_slowly(&io, &directory).await;
+                // Of a log directory that is offline, the next start removes it.
+                if let Some(volume) = volumes.iter().find(|volume| directory.parent() == Some(volume.dir())) {
+                    purge_slowly(&volume.discarder, &directory).await;
+                }
             }
         };
         self.io.spawn("partition removal", removal).detach();

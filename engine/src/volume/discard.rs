@@ -1,40 +1,195 @@
-//! Deletes large files incrementally. With `mount -o discard`, freeing a gigabyte at once keeps a device busy
+//! Frees the blocks of deleted files incrementally. With `mount -o discard`, freeing a gigabyte at once keeps a device busy
 //! for hundreds of milliseconds, and journal commits wait behind that.
+//!
+//! Partitions that are written at the same rate expire together, so a shard frees one file of a directory at a time, and pauses
+//! after each step. Deletion has to outpace the producers, so their rate shortens the pauses, and once there are none it
+//! enlarges the steps. There are no pauses either while nothing is appended, and a disk that is short of space also gets the
+//! largest steps.
 
+use std::cell::Cell;
 use std::io;
 use std::path::Path;
+use std::rc::Rc;
+use std::time::Duration;
 
-use crate::bounds::{DISCARD_PAUSE_MAX, DISCARD_PAUSE_SHARE, DISCARD_STEP_BYTES};
-use crate::io::OpenMode;
+use crate::bounds::{
+    DISCARD_IDLE_AFTER, DISCARD_PAUSE_MAX, DISCARD_PAUSE_SHARE, DISCARD_PER_APPENDED, DISCARD_STEP_BYTES,
+    DISCARD_STEP_BYTES_MAX, DISCARD_URGENT_SHARE,
+};
+use crate::disk::DiskRoom;
+use crate::io::{Monotonic, OpenMode};
+use crate::reactor::sync::Semaphore;
 use crate::reactor::{File, Io};
 
-/// Shortens the file in steps, then removes it. A crash leaves a part of it: only for files that a
-/// start removes without looking.
-///
-/// # Errors
-/// As unlink(2).
-pub async fn discard_file(io: &Io, path: &Path) -> io::Result<()> {
-    shorten_file(io, path).await;
-    io.unlink(path).await
+/// See the module. Clones share the queue.
+#[derive(Clone)]
+pub(crate) struct Discarder {
+    io: Io,
+    room: Rc<DiskRoom>,
+    lock: Rc<Semaphore>,
+    /// When a step last found that something was appended, and the bytes appended until then.
+    last_append: Rc<Cell<(Monotonic, u64)>>,
 }
 
-/// Frees all but the last step of a file that is to be removed.
-pub async fn shorten_file(io: &Io, path: &Path) {
-    if let Ok(file) = io.open(path, OpenMode::Direct).await {
-        shorten(io, &file).await;
+impl Discarder {
+    pub fn new(io: &Io, room: &Rc<DiskRoom>) -> Discarder {
+        Discarder {
+            io: io.clone(),
+            room: Rc::clone(room),
+            lock: Rc::new(Semaphore::new(1)),
+            last_append: Rc::default(),
+        }
+    }
+
+    pub fn io(&self) -> &Io {
+        &self.io
+    }
+
+    /// Shortens the file in steps, then removes it. A crash leaves a part of it: only for files that a
+    /// start removes without looking.
+    ///
+    /// # Errors
+    /// As unlink(2).
+    pub async fn discard_file(&self, path: &Path) -> io::Result<()> {
+        self.shorten_file(path).await;
+        self.io.unlink(path).await
+    }
+
+    /// Frees all but the last step of a file that is to be removed.
+    pub async fn shorten_file(&self, path: &Path) {
+        if let Ok(file) = self.io.open(path, OpenMode::Direct).await {
+            self.shorten(&file).await;
+        }
+    }
+
+    /// The same with a file that is open. One whose last name is durably gone frees the rest when it is closed, and a
+    /// crash frees all of it.
+    pub async fn shorten(&self, file: &File) {
+        let mut left = file.len().unwrap_or(0);
+        if left <= DISCARD_STEP_BYTES {
+            return;
+        }
+        let _one = self.lock.acquire(1).await;
+        let mut step_bytes = DISCARD_STEP_BYTES;
+        while left > DISCARD_STEP_BYTES {
+            // A size within a block would have the file system read that block, and write it again.
+            left = left.next_multiple_of(DISCARD_STEP_BYTES).saturating_sub(step_bytes);
+            let began = self.io.now();
+            if file.truncate(left).await.is_err() {
+                break;
+            }
+            let pace = self.pace_after(began);
+            step_bytes = pace.step_bytes;
+            self.io.sleep(pace.pause).await;
+        }
+    }
+
+    /// How to go on after the step that `began` then.
+    fn pace_after(&self, began: Monotonic) -> Pace {
+        if self.room.space().is_some_and(|(free, total)| free < total / DISCARD_URGENT_SHARE) {
+            return Pace::URGENT;
+        }
+        let (now, appended_bytes) = (self.io.now(), self.room.appended_bytes());
+        let (then, bytes_then) = self.last_append.get();
+        if appended_bytes > bytes_then {
+            self.last_append.set((now, appended_bytes));
+        } else if now.since(then) >= DISCARD_IDLE_AFTER {
+            return Pace::IDLE;
+        }
+        let append_rate = (appended_bytes - bytes_then) as f64 / now.since(then).as_secs_f64().max(1e-9);
+        Pace::after(now.since(began), append_rate)
     }
 }
 
-/// The same with a file that is open. One whose last name is durably gone frees the rest when it is closed, and a
-/// crash frees all of it.
-pub async fn shorten(io: &Io, file: &File) {
-    let mut left = file.len().unwrap_or(0);
-    while left > DISCARD_STEP_BYTES {
-        left -= DISCARD_STEP_BYTES;
-        let began = io.now();
-        if file.truncate(left).await.is_err() {
-            break;
+/// The pause before the next step, and its size.
+#[derive(Debug, PartialEq, Eq)]
+struct Pace {
+    pause: Duration,
+    /// A multiple of [`DISCARD_STEP_BYTES`].
+    step_bytes: u64,
+}
+
+impl Pace {
+    const IDLE: Pace = Pace { pause: Duration::ZERO, step_bytes: DISCARD_STEP_BYTES };
+    const URGENT: Pace = Pace { pause: Duration::ZERO, step_bytes: DISCARD_STEP_BYTES_MAX };
+
+    /// After a step that `took` so long, while producers append `append_rate` bytes per second.
+    fn after(took: Duration, append_rate: f64) -> Pace {
+        let rate = (append_rate * DISCARD_PER_APPENDED).max(1.0);
+        let needed_bytes = (rate * took.as_secs_f64()) as u64;
+        let step_bytes = needed_bytes.clamp(1, DISCARD_STEP_BYTES_MAX).next_multiple_of(DISCARD_STEP_BYTES);
+        let spare = Duration::from_secs_f64(step_bytes as f64 / rate).saturating_sub(took);
+        Pace { pause: spare.min(took * DISCARD_PAUSE_SHARE).min(DISCARD_PAUSE_MAX), step_bytes }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::sim::{SimOptions, SimRunner, SimWorld};
+
+    const MIB: u64 = 1 << 20;
+    const FILE_BYTES: u64 = 6 * MIB + 123;
+
+    #[test]
+    fn with_few_appends_deletion_takes_a_quarter_of_the_time() {
+        let pause = Duration::from_millis(3);
+        for append_rate in [0.0, 1e6, 100e6] {
+            assert_eq!(Pace::after(Duration::from_millis(1), append_rate), Pace { pause, step_bytes: MIB });
         }
-        io.sleep((io.now().since(began) * DISCARD_PAUSE_SHARE).min(DISCARD_PAUSE_MAX)).await;
+    }
+
+    #[test]
+    fn deletion_outpaces_the_producers_with_the_smallest_step_that_does() {
+        for took in [100, 1_000, 10_000].map(Duration::from_micros) {
+            for append_rate in [10e6, 300e6, 2e9] {
+                let Pace { pause, step_bytes } = Pace::after(took, append_rate);
+                let rate = |bytes, time: Duration| bytes as f64 / time.as_secs_f64();
+                assert!(rate(step_bytes, took + pause) > 1.9 * append_rate, "{took:?}, {append_rate}");
+                assert!(rate(step_bytes - MIB, took) < 2.0 * append_rate, "{took:?}, {append_rate}");
+            }
+        }
+    }
+
+    /// Discards three files at once. Returns each set of sizes that the directory had meanwhile.
+    fn sizes_while_discarding(world: &SimWorld) -> Vec<Vec<u64>> {
+        let runner = SimRunner::new(world, 1);
+        let (io, dir) = (runner.io(0).clone(), Path::new("/data"));
+        world.make_dirs(dir).unwrap();
+        let discarder = Discarder::new(&io, &Rc::new(DiskRoom::new(&io, dir)));
+        for name in ["a", "b", "c"] {
+            world.put_file(dir.join(name), &vec![1; FILE_BYTES as usize]).unwrap();
+            let discarder = discarder.clone();
+            io.spawn("discard", async move { discarder.discard_file(&dir.join(name)).await.unwrap() })
+                .detach();
+        }
+        let watch = async move {
+            let mut seen: Vec<Vec<u64>> = Vec::new();
+            while seen.last().is_none_or(|sizes| !sizes.is_empty()) {
+                seen.push(io.driver().list_dir(dir).unwrap().iter().map(|entry| entry.len).collect());
+                io.sleep(Duration::from_micros(20)).await;
+            }
+            seen
+        };
+        runner.run(0, Duration::from_secs(60), watch).unwrap()
+    }
+
+    /// Sixteen partitions that expired together each took a quarter of the device's time.
+    #[test]
+    fn files_are_freed_one_at_a_time_and_in_whole_blocks() {
+        let world = SimWorld::new(SimOptions::new(1));
+        for sizes in sizes_while_discarding(&world) {
+            let in_progress = sizes.iter().filter(|size| MIB < **size && **size < FILE_BYTES);
+            assert!(in_progress.count() <= 1, "{sizes:?}");
+            assert!(sizes.iter().all(|size| *size == FILE_BYTES || size % MIB == 0), "{sizes:?}");
+        }
+        assert_eq!(world.freed_bytes_max(), MIB);
+    }
+
+    #[test]
+    fn a_disk_that_is_short_of_space_gets_it_back_at_once() {
+        let world = SimWorld::new(SimOptions { disk_bytes: 3 * FILE_BYTES + MIB / 4, ..SimOptions::new(1) });
+        sizes_while_discarding(&world);
+        assert_eq!(world.freed_bytes_max(), 6 * MIB);
     }
 }

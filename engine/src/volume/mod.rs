@@ -28,7 +28,7 @@ use reserve_file::ReserveFile;
 use shared_sync::SharedSync;
 use sharing::Sharing;
 
-pub(crate) use discard::{discard_file, shorten, shorten_file};
+pub(crate) use discard::Discarder;
 pub use files::SegmentFiles;
 pub(crate) use reserve_file::is_reserve_file;
 pub use sharing::SharedSyncs;
@@ -116,6 +116,7 @@ pub struct Volume {
     pub(crate) sharing: Sharing,
     pub(crate) shared_sync: SharedSync,
     pub room: Rc<DiskRoom>,
+    pub(crate) discarder: Discarder,
     reserve_file: ReserveFile,
     failure: RefCell<Option<IoFailure>>,
     /// New partitions that were placed here and have no directory yet.
@@ -190,6 +191,7 @@ impl Volume {
         (writes_bytes_max, paced_writes): (usize, Option<Semaphore>),
     ) -> Rc<Volume> {
         let behind = WriteBehind::new(limits.write_behind_bytes, limits.open_segments / 2);
+        let room = Rc::new(DiskRoom::new(io, &seed.dir));
         Rc::new(Volume {
             io: io.clone(),
             shard,
@@ -212,7 +214,8 @@ impl Volume {
             options: LocalOptions::default(),
             sharing: Sharing::new(limits.shared_syncs),
             shared_sync: SharedSync::default(),
-            room: Rc::new(DiskRoom::new(io, &seed.dir)),
+            discarder: Discarder::new(io, &room),
+            room,
             reserve_file: ReserveFile::new(io, &seed.dir, shard),
             failure: RefCell::new(None),
             reserved_logs: Cell::new(0),

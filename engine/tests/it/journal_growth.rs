@@ -60,3 +60,20 @@ fn a_batch_that_no_file_can_hold_gets_one() {
     append(&server, id, large.into()).unwrap();
     assert_eq!(journal_mib(&server), [8, 8, 16, 32, 38]);
 }
+
+/// Under heavy load the zeros took the device's bandwidth, and commits waited for the last of them.
+#[test]
+fn no_commit_waits_for_zeros_and_the_file_is_durable_without_them() {
+    let options = EngineOptions { journal_bytes_max: 64 << 20, ..engine_options(1) };
+    let world = SimWorld::new(SimOptions { keep_trace: true, ..SimOptions::new(5) });
+    let server = Server::start(&world, &options);
+    let id = create(&server, 1);
+    let roomy = LogOptions { message_bytes_max: 60 << 20, segment_bytes: 128 << 20, ..small_options() };
+    server.set_options(id, roomy);
+    let large = BatchBuilder::new().record(1, None, Some(&vec![7; 9_000_000])).build();
+    append(&server, id, large.into()).unwrap();
+    let is_write = |line: &&String| line.contains("thalweg-journal.0.d.1") && line.contains("durable=false");
+    assert_eq!(world.trace().iter().filter(is_write).count(), 1, "only the header");
+    drop(server);
+    assert_eq!(Server::start(&world.power_loss(), &options).log(id).unwrap().end(), 1);
+}

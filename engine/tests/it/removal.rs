@@ -66,3 +66,21 @@ fn a_removal_fails_until_the_directory_is_gone() {
     drop(server);
     assert!(Server::start(&world.process_kill(), &engine_options(1)).log(id).is_none());
 }
+
+/// Both replicas were to get the same name, and the second removal failed for as long as the first one's files were being deleted.
+#[test]
+fn a_partition_is_removed_again_while_its_earlier_files_are_still_being_deleted() {
+    let world = SimWorld::new(SimOptions::new(3));
+    let server = Server::start(&world, &engine_options(1));
+    let stall = world.inject(Fault::stall(Duration::from_secs(60)).on(OpKind::Unlink).path("-delete"));
+    for number in 1..=2 {
+        let id = create(&server, 1);
+        append(&server, id, numbered(number, 100)).unwrap();
+        server.runner.run_for(Duration::from_secs(6)).unwrap();
+        remove(&server, id).unwrap();
+    }
+    world.lift(stall);
+    server.runner.run_for(Duration::from_secs(120)).unwrap();
+    let entries = server.runner.io(0).driver().list_dir("/data".as_ref()).unwrap();
+    assert!(entries.iter().all(|entry| !entry.is_dir), "{entries:?}");
+}

@@ -16,6 +16,7 @@ use super::isolation::Isolation;
 use super::linger::Linger;
 use super::offload::Offload;
 use super::scheduling::Scheduling;
+use crate::bounds::UNPOLLED_WRITE_BYTES;
 use crate::io::{Capabilities, Completion, FileId, Op, OpId, Outcome, Park, SocketId};
 
 /// How long dropping a driver waits for the kernel; what is still in flight then is leaked, not freed.
@@ -44,7 +45,7 @@ impl<B: Backend> EventLoop<B> {
     }
 
     pub fn submit(&mut self, id: OpId, op: Op) {
-        if matches!(op, Op::Read { .. }) {
+        if is_bulk(&op) {
             self.linger.give_up(monotonic());
         }
         match self.isolation.submit(id, op) {
@@ -136,6 +137,17 @@ impl<B: Backend> EventLoop<B> {
 
     fn is_busy(&self) -> bool {
         self.backend.is_busy() || self.offload.in_flight() > 0
+    }
+}
+
+/// Whether it belongs to a load that is bound by the disk's bandwidth, where polling only adds CPU time.
+fn is_bulk(op: &Op) -> bool {
+    match op {
+        Op::Read { .. } => true,
+        Op::Write { data, durable: true, .. } | Op::WriteBoth { data: [data, _], durable: true, .. } => {
+            data.len() >= UNPOLLED_WRITE_BYTES
+        }
+        _ => false,
     }
 }
 

@@ -1,0 +1,70 @@
+//! Allocates a segment's blocks ahead of its writes: an allocation goes to a kernel worker, and a write past the end of the file
+//! would take the inode's lock.
+//!
+//! A write waits for its allocation, and with direct appends so do the producers. So steps double with the segment, and a segment
+//! that follows one that filled quickly starts with a large step.
+
+use std::path::Path;
+
+use super::{Log, LogState};
+use crate::bounds::{ALLOCATE_BYTES_MAX, ALLOCATE_BYTES_MIN, ALLOCATE_SHARE_OF_ROOM, SEGMENT_FILLED_QUICKLY};
+use crate::error::IoFailure;
+use crate::io::PAGE_BYTES;
+use crate::reactor::File;
+
+const PAGE: u64 = PAGE_BYTES as u64;
+
+impl Log {
+    /// Gives the segment's file room up to byte `end`, and usually more.
+    pub(super) async fn allocate(
+        &self,
+        file: &File,
+        path: &Path,
+        base_offset: i64,
+        end: u64,
+    ) -> Result<(), IoFailure> {
+        let allocated = self.state.borrow_mut().segment_mut(base_offset).map(|segment| segment.allocated);
+        let Some(allocated) = allocated.filter(|allocated| *allocated < end) else { return Ok(()) };
+        let mut target = self.allocation_target(base_offset, allocated, end);
+        let from = allocated / PAGE * PAGE;
+        let failed = |error| IoFailure::new("allocate", path, error);
+        let mut outcome = file.allocate(from, target - from, true).await.map_err(failed);
+        let needed = end.next_multiple_of(PAGE);
+        if needed < target && outcome.as_ref().is_err_and(IoFailure::is_no_space) {
+            // What is acknowledged may fit although what might follow does not.
+            target = needed;
+            outcome = file.allocate(from, target - from, true).await.map_err(failed);
+        }
+        outcome?;
+        if let Some(segment) = self.state.borrow_mut().segment_mut(base_offset) {
+            segment.allocated = target;
+        }
+        Ok(())
+    }
+
+    /// The next size of a file that has `allocated` bytes and needs `end`.
+    fn allocation_target(&self, base_offset: i64, allocated: u64, end: u64) -> u64 {
+        let share = self.volume().room.spare_bytes() / ALLOCATE_SHARE_OF_ROOM;
+        let state = self.state.borrow();
+        let full = u64::from(state.options.segment_bytes);
+        let ahead = if state.options.preallocate {
+            full
+        } else {
+            let expected = state.expected_bytes(base_offset);
+            let step_max = share.clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
+            let step = allocated.max(expected).clamp(ALLOCATE_BYTES_MIN, step_max);
+            (allocated + step).min(expected.max(2 * end)).min(full)
+        };
+        ahead.max(end).next_multiple_of(PAGE)
+    }
+}
+
+impl LogState {
+    /// The size that a segment is likely to reach soon: that of the one before, if it filled quickly. Otherwise 0.
+    fn expected_bytes(&self, base_offset: i64) -> u64 {
+        let pair = self.segments.windows(2).rfind(|pair| pair[1].base_offset == base_offset);
+        let Some([before, segment]) = pair else { return 0 };
+        let took = before.started.zip(segment.started).map(|(from, to)| to.since(from));
+        if took.is_some_and(|took| took < SEGMENT_FILLED_QUICKLY) { before.bytes } else { 0 }
+    }
+}
