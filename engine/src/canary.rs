@@ -35,6 +35,18 @@ pub enum Canary {
     DeleteRecordsOnLeaderOnly,
     /// The controller keeps the deletion mark of a topic that does not exist.
     StaleDeletionMarkKept,
+    /// A restarted leader goes on in the epoch in which followers may have fetched batches that it has lost.
+    RestartedLeaderKeepsEpoch,
+    /// Followers fetch uncommitted batches before the log has a committed batch of the epoch.
+    FirstBatchReplicatedEarly,
+    /// A deletion removes the epoch's last committed batch while followers can fetch uncommitted ones.
+    DeletionErasesEpoch,
+    /// Followers fetch uncommitted batches from a leader that may be the only member of the ISR.
+    SoleIsrMemberReplicatesEarly,
+    /// A leader shrinks the ISR to itself before it has committed what followers have fetched.
+    IsrShrinksBeforeCommit,
+    /// The high watermark does not wait for the leader's own commit.
+    HighWatermarkPassesLeader,
 }
 
 thread_local! {

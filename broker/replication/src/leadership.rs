@@ -190,7 +190,8 @@ impl Leadership {
         most.map(|(id, _)| *id).filter(|_| !same_rack.contains(&self.broker_id))
     }
 
-    /// The high watermark of a log whose leader has committed everything below `end`.
+    /// The offset below which every awaited follower has the records of a log that ends at `end`. The high watermark also waits for
+    /// the leader's own commit.
     pub(crate) fn high_watermark(&self, end: i64, now: Monotonic) -> i64 {
         self.awaited(now).map(|progress| progress.end).fold(end, i64::min)
     }

@@ -12,6 +12,7 @@
 //! - A broker acts on the role that the controller has sent, never on a guess.
 //! - A follower fetches from the end of the part of its log that survives a crash. The leader counts only that, and only what was
 //!   reported in its current epoch.
+//! - A leader never assigns an offset twice in one epoch, although followers fetch batches before it has committed them (`early`).
 //! - Short of an unclean election, an ISR member never replaces a lost log with an empty one while another replica may have records.
 //!
 //! Leader elections are not here: the control plane holds them.
@@ -21,6 +22,7 @@
 
 pub mod bounds;
 mod divergence;
+mod early;
 mod fetcher;
 mod leadership;
 mod membership;

@@ -9,6 +9,7 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::Log;
 use thalweg_engine::reactor::sync::{Notify, Semaphore};
 
+use crate::early::EarlyReplication;
 use crate::leadership::{Assignment, Leadership};
 
 /// The leader id of a partition without a leader.
@@ -34,6 +35,7 @@ pub(crate) struct Replica {
     pub is_append_failing: Cell<bool>,
     /// A checkpoint with a higher log start offset is in progress.
     pub is_persisting_start: Cell<bool>,
+    pub early: EarlyReplication,
     /// Held while a leader's response is applied to the log. A role change waits for it.
     pub lock: Semaphore,
 }
@@ -56,6 +58,7 @@ impl Replica {
             is_new_follower: Cell::new(false),
             is_append_failing: Cell::new(false),
             is_persisting_start: Cell::new(false),
+            early: EarlyReplication::new(log.last_epoch()),
             lock: Semaphore::new(1),
             log,
         }
@@ -69,6 +72,7 @@ impl Replica {
         lag_max: Duration,
     ) {
         let end = self.log.end();
+        self.early.note_leadership(assignment.leader_epoch);
         let mut role = self.role.borrow_mut();
         match &mut *role {
             Role::Leader(leadership) => leadership.reassign(assignment, end, now),
@@ -99,12 +103,14 @@ impl Replica {
         self.changed.notify_all();
     }
 
-    /// On the leader: advances the high watermark to the offset that every in-sync replica has reached.
+    /// On the leader: advances the high watermark to the offset that every in-sync replica has reached, and turns early replication
+    /// on or off. Called after every change of the leader's state.
     pub(crate) fn update_high_watermark(&self, now: Monotonic) {
         let role = self.role.borrow();
         let Role::Leader(leadership) = &*role else { return };
         self.log.let_tell(leadership.waits_for_followers(now));
-        self.log.tell_high_watermark(leadership.high_watermark(self.log.committed(), now));
+        self.log.set_replicated(leadership.high_watermark(self.log.end(), now));
+        self.log.allow_early_replication(self.early.is_allowed(leadership.assignment()));
     }
 
     #[inline]

@@ -334,6 +334,7 @@ impl Log {
         }
         let entry = Entry { partition: self.id, bytes: stored, gap: gap_between(follows, base_offset) };
         let ticket = self.submit(state, &journal, entry, admitted);
+        self.replicate_early(state);
         drop(guard);
         if let Some(first_offset) = sealed {
             let volume = self.volume();

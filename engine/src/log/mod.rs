@@ -15,6 +15,7 @@ mod cold_size;
 mod compact;
 mod copy;
 mod direct;
+mod early;
 pub mod epoch;
 mod flush;
 mod gathering;
@@ -236,6 +237,8 @@ pub struct Log {
     leader_epoch: Cell<i32>,
     /// Producers append here, and not at another broker.
     is_leading: Cell<bool>,
+    /// Followers may fetch batches before they are committed.
+    replicates_early: Cell<bool>,
     state: RefCell<LogState>,
     /// Something was committed, or the status changed.
     progress: Notify,
@@ -335,6 +338,7 @@ impl Log {
             tails,
             leader_epoch: Cell::new(leader_epoch),
             is_leading: Cell::new(seed.told.is_none()),
+            replicates_early: Cell::new(false),
             state: RefCell::new(state),
             progress: Notify::new(),
             flushing: Semaphore::new(1),
@@ -602,7 +606,7 @@ impl LogState {
     /// Up to where readers see the log.
     fn visible_end(&self, isolation: Isolation) -> i64 {
         let unstable = match isolation {
-            Isolation::Replica => return self.reach.committed(),
+            Isolation::Replica => return self.reach.fetchable(),
             Isolation::Uncommitted => None,
             Isolation::Committed => self.transactions.first_unstable(),
         };

@@ -1,14 +1,16 @@
 //! A log's offsets: its start, its end, and the progress of each stage after an append.
 //!
 //! ```text
-//! synced <= written <= committed <= end        log start <= high watermark <= end
+//! synced <= written <= committed <= fetchable <= end        log start <= high watermark <= end
 //! ```
 //!
 //! Only a large append that goes straight to its segment is written before it is committed (`direct`). If
 //! this broker has the only replica, consumers see what is committed, or everything with `durability=memory`.
-//! With other replicas, the partition's leader determines the high watermark (`told`).
+//! With other replicas, the partition's leader determines the high watermark (`told`). Followers read up to
+//! `fetchable`, which is above `committed` only with early replication (`early`).
 
 use super::LogPosition;
+use crate::canary::Canary;
 
 /// See the module.
 #[derive(Clone, Copy, Debug)]
@@ -20,6 +22,10 @@ pub(crate) struct Reach {
     end: i64,
     /// Offset after the last batch that is as durable as asked for.
     committed: i64,
+    /// Offset after the last batch that followers may fetch.
+    fetchable: i64,
+    /// On the leader: every in-sync follower has the records below it.
+    replicated: i64,
     /// What consumers may see.
     high_watermark: i64,
     is_told: bool,
@@ -39,6 +45,8 @@ impl Reach {
             durable_start: log_start,
             end: end.offset,
             committed: end.offset,
+            fetchable: end.offset,
+            replicated: -1,
             high_watermark: told.map_or(end.offset, |told| told.clamp(log_start, end.offset.max(log_start))),
             is_told: told.is_some(),
             written: end,
@@ -61,6 +69,10 @@ impl Reach {
 
     pub fn committed(&self) -> i64 {
         self.committed
+    }
+
+    pub fn fetchable(&self) -> i64 {
+        self.fetchable
     }
 
     pub fn high_watermark(&self) -> i64 {
@@ -93,9 +105,19 @@ impl Reach {
     /// Everything below `end` is as durable as asked for.
     pub fn commit(&mut self, end: i64) {
         self.committed = self.committed.max(end.min(self.end));
-        if !self.is_told {
-            self.high_watermark = self.high_watermark.max(self.committed);
-        }
+        self.fetchable = self.fetchable.max(self.committed);
+        let visible = if self.is_told { self.committed.min(self.replicated) } else { self.committed };
+        self.high_watermark = self.high_watermark.max(visible);
+    }
+
+    /// Followers may fetch all of the log.
+    pub fn make_fetchable(&mut self) {
+        self.fetchable = self.end;
+    }
+
+    /// Commits raise the high watermark up to `offset`.
+    pub fn set_replicated(&mut self, offset: i64) {
+        self.replicated = offset;
     }
 
     /// Consumers see all of it, durable or not, unless somebody else decides.
@@ -118,7 +140,8 @@ impl Reach {
     pub fn tell(&mut self, offset: i64) -> bool {
         let before = self.high_watermark;
         if self.is_told {
-            self.high_watermark = before.max(offset.min(self.committed));
+            let own = if Canary::HighWatermarkPassesLeader.is_active() { self.end } else { self.committed };
+            self.high_watermark = before.max(offset.min(own));
         }
         self.high_watermark > before
     }
@@ -174,7 +197,7 @@ impl Reach {
     /// The log ends at `end`, which is in a segment, whatever it had behind that.
     pub fn cut(&mut self, end: LogPosition) {
         self.end = end.offset;
-        self.committed = end.offset;
+        (self.committed, self.fetchable, self.replicated) = (end.offset, end.offset, -1);
         self.log_start = self.log_start.min(end.offset);
         self.durable_start = self.durable_start.min(end.offset);
         self.high_watermark = self.high_watermark.min(end.offset);

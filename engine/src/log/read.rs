@@ -28,7 +28,7 @@ pub enum Isolation {
     Uncommitted,
     /// Of them those before the first open transaction.
     Committed,
-    /// All that survive here: for the partition's other copies.
+    /// For followers: all that are committed here, and those that are [replicated early](Log::allow_early_replication).
     Replica,
 }
 

@@ -127,14 +127,20 @@ impl Log {
     /// # Errors
     /// [`ReadError::OutOfRange`] when `before` is above the high watermark.
     pub async fn delete_records(self: &Rc<Self>, before: i64) -> Result<i64, ReadError> {
+        let target = if before == -1 { self.high_watermark() } else { before };
         // What is said of the log for its new directory is fixed already.
         self.unless_replacing().await;
+        while self.with_state(|state| state.must_keep_below(target)) {
+            if !self.wait_for_early_batches().await {
+                return Err(self.volume().failure().map_or(ReadError::Removed, Into::into));
+            }
+            self.unless_replacing().await;
+        }
         self.check_readable()?;
         let gone = {
             let mut guard = self.state.borrow_mut();
             let state = &mut *guard;
             let high_watermark = state.reach.high_watermark();
-            let target = if before == -1 { high_watermark } else { before };
             if target > high_watermark || target < 0 {
                 let log_start = state.reach.log_start();
                 return Err(ReadError::OutOfRange { log_start, high_watermark });
@@ -151,7 +157,7 @@ impl Log {
     }
 
     /// Removes segments from the front of the log and their files behind it. Not while compacted ones are put
-    /// in place: the next check does it then.
+    /// in place, or early replication needs them: the next check does it then.
     fn drop_segments(self: &Rc<Self>, gone: Vec<Deletion>) -> usize {
         if self.replacing.get() {
             return 0;
@@ -159,8 +165,12 @@ impl Log {
         let Some((last, _)) = gone.last().copied() else { return 0 };
         let next = {
             let mut state = self.state.borrow_mut();
+            let next = state.segments.iter().map(|segment| segment.base_offset).find(|base| *base > last);
+            let next = next.unwrap_or(state.reach.end());
+            if state.must_keep_below(next) {
+                return 0;
+            }
             state.segments.retain(|segment| segment.base_offset > last);
-            let next = state.segments.first().map_or(state.reach.end(), |segment| segment.base_offset);
             state.reach.start_at(next);
             let log_start = state.reach.log_start();
             state.epochs.trim_below(log_start);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine::io::{Driver, Monotonic};
-use thalweg_engine::log::Log;
+use thalweg_engine::log::{Isolation, Log};
 use thalweg_engine::reactor::Io;
 use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper};
 
@@ -31,6 +31,15 @@ struct Machine {
     last_exit: Option<Exit>,
 }
 
+/// How often a follower was seen with batches that its leader had not committed.
+#[derive(Default)]
+pub struct EarlyCounts {
+    /// By the periodic check of the invariants.
+    pub sampled: Cell<usize>,
+    /// At a crash of that leader.
+    pub crashed: Cell<usize>,
+}
+
 /// See the module.
 pub struct Cluster {
     pub plan: Plan,
@@ -39,6 +48,7 @@ pub struct Cluster {
     pub network: Rc<RefCell<Network>>,
     pub history: RefCell<History>,
     pub observer: Observer,
+    pub early: EarlyCounts,
     zookeeper: Rc<SimulatedZooKeeper>,
     prng: RefCell<Prng>,
     machines: Vec<RefCell<Machine>>,
@@ -76,6 +86,7 @@ impl Cluster {
             io: client_process.spawn_reactor(),
             history: RefCell::default(),
             observer: Observer::new(&zookeeper),
+            early: EarlyCounts::default(),
             prng: RefCell::new(prng),
             plan,
             network,
@@ -186,12 +197,17 @@ impl Cluster {
 
     /// SIGKILL.
     pub fn kill(&self, id: i32) {
-        self.machine(id).borrow_mut().end(SimWorld::process_kill);
+        self.crash(id, SimWorld::process_kill);
     }
 
     pub fn cut_power(&self, id: i32) {
         self.network.borrow_mut().set_power(Host::broker(id), false);
-        self.machine(id).borrow_mut().end(SimWorld::power_loss);
+        self.crash(id, SimWorld::power_loss);
+    }
+
+    fn crash(&self, id: i32, how: fn(&SimWorld) -> SimWorld) {
+        self.early.crashed.update(|count| count + self.partitions_replicated_early(id));
+        self.machine(id).borrow_mut().end(how);
     }
 
     /// SIGTERM, and waits for the exit.
@@ -242,6 +258,18 @@ impl Cluster {
 
     pub fn log(&self, id: i32, partition: &Partition) -> Option<Rc<Log>> {
         self.logs(id).into_iter().find(|log| log.name() == partition)
+    }
+
+    /// Of how many partitions another broker has fetched batches that `leader` has not committed.
+    pub fn partitions_replicated_early(&self, leader: i32) -> usize {
+        let is_fetched_early = |log: &Rc<Log>| {
+            let early = log.committed() + 1..=log.visible_end(Isolation::Replica);
+            let mut copies =
+                self.brokers().filter(|id| *id != leader).filter_map(|id| self.log(id, log.name()));
+            !early.is_empty()
+                && copies.any(|copy| copy.last_epoch() == log.last_epoch() && early.contains(&copy.end()))
+        };
+        self.logs(leader).into_iter().filter(is_fetched_early).count()
     }
 }
 

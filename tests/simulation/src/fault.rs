@@ -12,6 +12,7 @@ use thalweg_engine::io::sim::{Fault as DiskFault, OpKind};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::machine::Host;
+use crate::missed_restart;
 
 /// Fetch, LeaderAndIsr and AlterPartition: their epochs make a duplicate harmless. Kafka's other requests between
 /// brokers have no such protection.
@@ -43,10 +44,12 @@ pub enum Fault {
     RequestsDuplicated,
     /// A broker restarts while the controller cannot reach it.
     ControllerSlow,
+    /// A broker crashes with commits in flight, and keeps its leader epochs, as it may under Kafka's controller.
+    RestartMissed,
 }
 
 impl Fault {
-    pub const ALL: [Fault; 20] = [
+    pub const ALL: [Fault; 21] = [
         Fault::Kill,
         Fault::PowerLoss,
         Fault::PowerLossEverywhere,
@@ -67,6 +70,7 @@ impl Fault {
         Fault::ConnectionsReset,
         Fault::RequestsDuplicated,
         Fault::ControllerSlow,
+        Fault::RestartMissed,
     ];
 
     /// With `durability=os` these take records that a broker cannot know it had.
@@ -80,7 +84,16 @@ impl Fault {
 
     pub fn delays_requests(self) -> bool {
         use Fault::*;
-        matches!(self, Pause | DiskSlow | OneWayPartition | Isolated | ConnectionsStalled | ControllerSlow)
+        matches!(
+            self,
+            Pause
+                | DiskSlow
+                | OneWayPartition
+                | Isolated
+                | ConnectionsStalled
+                | ControllerSlow
+                | RestartMissed
+        )
     }
 
     fn destroys_data(self) -> bool {
@@ -224,6 +237,13 @@ impl Schedule {
             Fault::ControllerSlow => {
                 let controller = cluster.observer.controller().filter(|id| *id != victim).map(Host::broker);
                 return self.restart_behind(victim, controller.map(|from| (from, host)).as_slice()).await;
+            }
+            Fault::RestartMissed => {
+                missed_restart::stall_commits(cluster, victim);
+                cluster.sleep_between_ms(0, 1_500).await;
+                missed_restart::suspend_controller(cluster);
+                missed_restart::restart(cluster, victim).await;
+                return missed_restart::resume_controller(cluster);
             }
         }
         self.wait().await;

@@ -17,6 +17,7 @@ mod fault;
 mod history;
 mod log;
 mod machine;
+mod missed_restart;
 mod plan;
 mod run;
 mod scenario;

@@ -31,9 +31,11 @@ async fn simulate(cluster: Rc<Cluster>) -> String {
     check::audit(&cluster).await;
     let history = cluster.history.borrow();
     format!(
-        "{} records committed, {} transactions, {} s of virtual time, fingerprint {:016x}",
+        "{} records committed, {} transactions, a follower ahead of its leader in {} samples and {} crashes, {} s of virtual time, fingerprint {:016x}",
         history.partitions.values().map(|promises| promises.committed.len()).sum::<usize>(),
         history.transactions.len(),
+        cluster.early.sampled.get(),
+        cluster.early.crashed.get(),
         cluster.now().0 / 1_000_000_000,
         cluster.network.borrow().fingerprint,
     )

@@ -107,6 +107,11 @@ impl Observer {
         self.zookeeper.tree.borrow().get(&format!("/brokers/ids/{broker}")).map(|(_, stat)| stat.owner)
     }
 
+    /// The transaction that has registered a broker.
+    pub fn registration(&self, broker: i32) -> Option<i64> {
+        self.zookeeper.tree.borrow().get(&format!("/brokers/ids/{broker}")).map(|(_, stat)| stat.czxid)
+    }
+
     pub fn topic_setting(&self, topic: &str, key: &str) -> Option<String> {
         self.json(&format!("/config/topics/{topic}"))?["config"][key].as_str().map(str::to_owned)
     }

@@ -45,6 +45,12 @@ async fn replay<S: StateMachine>(io: &Io, log: &Rc<Log>) -> Result<S::Replay, St
     let mut offset = log.log_start();
     // A new leader must also see what is above the high watermark, and what it was still appending as a follower.
     let end = log.end();
+    if !log.wait_for_early_batches().await {
+        return Err(
+            "the log was closed, or its directory has failed, before its last batches were committed"
+                .to_owned(),
+        );
+    }
     while offset < end.max(log.committed()) {
         log.wait_past(offset, Isolation::Replica).await;
         let request = ReadRequest { offset, max_bytes: LOAD_READ_BYTES, at_least_one: true, once: true };

@@ -17,6 +17,7 @@ use thalweg_engine::volume::Volume;
 use super::lost_log::Remedy;
 use super::{ReplicaManager, RoleAssignment};
 use crate::bounds::LOG_CREATION_BACKOFF;
+use crate::early::EarlyReplication;
 use crate::leadership::Assignment;
 use crate::replica::Replica;
 
@@ -29,6 +30,8 @@ pub(super) enum Obstacle {
     /// It is in the ISR and has no log.
     LogLost,
     NotCreated(String),
+    /// It is to lead in the epoch in which it led before its restart.
+    EpochUsed(i32),
 }
 
 /// A replica that has not taken its last role.
@@ -66,7 +69,15 @@ pub(super) fn obstacle(
     {
         return Some(Obstacle::Damaged(corruption.to_string()));
     }
-    let is_truncating = replicas.table.get(id).is_some_and(|replica| replica.lock.available() == 0);
+    let replica = replicas.table.get(id);
+    let needs_new_epoch = match &replica {
+        Some(replica) => replica.early.needs_new_epoch(assignment),
+        None => EarlyReplication::new(log.last_epoch()).needs_new_epoch(assignment),
+    };
+    if assignment.leader == broker_id && needs_new_epoch && !may_be_empty {
+        return Some(Obstacle::EpochUsed(assignment.leader_epoch));
+    }
+    let is_truncating = replica.is_some_and(|replica| replica.lock.available() == 0);
     if is_truncating && !log.has_room() {
         return Some(Obstacle::DiskFull);
     }
@@ -189,6 +200,11 @@ impl fmt::Display for Obstacle {
             Obstacle::LogLost => write!(
                 f,
                 "it is in the ISR but has no log, for example after a disk replacement. It rejoins as a follower once another replica is elected"
+            ),
+            Obstacle::EpochUsed(epoch) => write!(
+                f,
+                "the controller has missed this broker's restart, and followers may have records of leader epoch {epoch} that it lacks. \
+                 It rejoins once the controller has elected a leader in a new epoch"
             ),
             Obstacle::NotCreated(cause) => write!(f, "its log cannot be created: {cause}"),
         }

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use thalweg_engine::canary::Canary;
 use thalweg_engine::io::Monotonic;
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 
@@ -60,6 +61,7 @@ pub(super) fn propose(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>, prop
     if let Role::Leader(leadership) = &mut *replica.role.borrow_mut() {
         leadership.begin_proposal(&proposal);
     }
+    replica.early.note_proposal(&proposal);
     replica.update_high_watermark(replicas.io.recent());
     let task = complete_proposal(Rc::clone(replicas), Rc::clone(replica), proposal);
     replicas.io.spawn("ISR proposal", task).detach();
@@ -71,6 +73,13 @@ async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, p
         let current = replica.as_leader(|leadership| leadership.assignment().clone());
         current.filter(|current| current.leader_epoch == proposal.leader_epoch)
     };
+    // The only member of the ISR may keep its epoch after a restart, so followers must not have more than it does.
+    if proposal.isr.len() == 1
+        && !Canary::IsrShrinksBeforeCommit.is_active()
+        && !replica.log.wait_for_early_batches().await
+    {
+        return;
+    }
     let confirmed = loop {
         match replicas.control_plane.alter_isr(replica.name.clone(), proposal.clone()).await {
             IsrOutcome::Current(isr, partition_epoch) => break Some((isr, partition_epoch)),

@@ -33,6 +33,8 @@ pub async fn watch_replicas(cluster: Rc<Cluster>) {
     loop {
         cluster.sleep_ms(WATCH_INTERVAL_MS).await;
         cluster.observer.states().iter().for_each(|(partition, state)| replicas(&cluster, partition, state));
+        let early: usize = cluster.brokers().map(|id| cluster.partitions_replicated_early(id)).sum();
+        cluster.early.sampled.update(|count| count + early);
     }
 }
 

@@ -3,6 +3,7 @@
 //! A scenario that names a canary has to pass without it and to fail with it.
 
 mod disk;
+mod early;
 mod replication;
 
 use std::future::Future;
@@ -56,6 +57,14 @@ scenarios! {
     disk::a_topic_is_deleted_only_when_its_logs_are_gone => None,
     disk::a_damaged_replica_does_not_lead => Some(Canary::DamagedReplicaLeads),
     disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
+    early::a_leader_that_lost_replicated_batches_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
+    early::a_leader_gives_up_its_epoch_after_several_restarts => Some(Canary::RestartedLeaderKeepsEpoch),
+    early::the_first_batch_of_an_epoch_is_committed_before_it_is_replicated => Some(Canary::FirstBatchReplicatedEarly),
+    early::a_deletion_leaves_the_epoch_of_batches_that_were_replicated_early => Some(Canary::DeletionErasesEpoch),
+    early::the_only_isr_member_replicates_only_what_it_has_committed => Some(Canary::SoleIsrMemberReplicatesEarly),
+    early::the_isr_shrinks_to_the_leader_only_after_its_commit => Some(Canary::IsrShrinksBeforeCommit),
+    early::consumers_wait_for_the_leaders_own_commit => Some(Canary::HighWatermarkPassesLeader),
+    early::a_follower_truncates_what_a_reelected_leader_has_lost => None,
 }
 
 pub fn find(name: &str) -> Result<&'static Scenario, String> {

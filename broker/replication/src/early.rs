@@ -1,0 +1,104 @@
+//! When followers may fetch a batch that the leader has not committed yet, and what the leader owes them after a restart. Pure.
+//!
+//! A crash can take such a batch from the leader. If the leader then went on in the same epoch, it would assign the batch's offsets
+//! again, and no truncation would ever remove the follower's copy. Kafka 3.2.0's controller does keep the epoch when the restart
+//! falls into a controller failover. These rules need nothing of the controller:
+//!
+//! 1. A restarted broker refuses to lead in the last epoch of its log. The log guarantees that this is the epoch of any batch that it
+//!    has replicated early and lost. The controller elects another ISR member, as it would have if it had seen the restart.
+//! 2. The only member of an ISR does not refuse, because nobody could replace it. So a leader that may be the only member replicates
+//!    nothing early, and it proposes such an ISR only after it has committed what followers could fetch.
+
+use std::cell::Cell;
+
+use thalweg_engine::canary::Canary;
+use thalweg_metadata::IsrProposal;
+
+use crate::leadership::Assignment;
+
+/// One replica's state. It outlasts role changes.
+pub(crate) struct EarlyReplication {
+    /// The log's last epoch when this process opened it, until this process has led in that epoch.
+    inherited_epoch: Cell<Option<i32>>,
+    /// The leader epoch and partition epoch of the last proposal to shrink the ISR to the leader. Whatever the response was, a copy of
+    /// that request may take effect until a later state is known.
+    proposed_alone_at: Cell<(i32, i32)>,
+}
+
+impl EarlyReplication {
+    /// `last_epoch`: of the log, before its first role in this process.
+    pub(crate) fn new(last_epoch: i32) -> EarlyReplication {
+        EarlyReplication {
+            inherited_epoch: Cell::new(Some(last_epoch)),
+            proposed_alone_at: Cell::new((-1, -1)),
+        }
+    }
+
+    /// Whether this broker must refuse to be the leader of `assignment`.
+    pub(crate) fn needs_new_epoch(&self, assignment: &Assignment) -> bool {
+        self.inherited_epoch.get() == Some(assignment.leader_epoch)
+            && assignment.isr.len() > 1
+            && !Canary::RestartedLeaderKeepsEpoch.is_active()
+    }
+
+    /// This broker has become the leader. The role stays valid when the ISR grows.
+    pub(crate) fn note_leadership(&self, leader_epoch: i32) {
+        self.inherited_epoch.set(self.inherited_epoch.get().filter(|epoch| *epoch != leader_epoch));
+    }
+
+    pub(crate) fn note_proposal(&self, proposal: &IsrProposal) {
+        if proposal.isr.len() == 1 {
+            self.proposed_alone_at.set((proposal.leader_epoch, proposal.partition_epoch));
+        }
+    }
+
+    /// Whether the leader may replicate early. `assignment` is what the controller has confirmed.
+    pub(crate) fn is_allowed(&self, assignment: &Assignment) -> bool {
+        let is_current = (assignment.leader_epoch, assignment.partition_epoch) > self.proposed_alone_at.get();
+        is_current && assignment.isr.len() > 1 || Canary::SoleIsrMemberReplicatesEarly.is_active()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn state(leader_epoch: i32, partition_epoch: i32, isr: &[i32]) -> Assignment {
+        Assignment { leader: 1, leader_epoch, partition_epoch, isr: isr.to_vec(), replicas: vec![1, 2, 3] }
+    }
+
+    fn proposal(isr: &[i32]) -> IsrProposal {
+        IsrProposal { leader_epoch: 4, partition_epoch: 7, isr: isr.to_vec() }
+    }
+
+    #[test]
+    fn only_the_last_epoch_of_the_log_is_refused() {
+        let early = EarlyReplication::new(4);
+        assert_eq!(
+            [3, 4, 5].map(|epoch| early.needs_new_epoch(&state(epoch, 7, &[1, 2]))),
+            [false, true, false]
+        );
+        early.note_leadership(3);
+        assert!(early.needs_new_epoch(&state(4, 7, &[1, 2])), "a delayed role changes nothing");
+    }
+
+    #[test]
+    fn the_only_isr_member_keeps_its_epoch_also_after_the_isr_has_grown() {
+        let early = EarlyReplication::new(4);
+        assert!(!early.needs_new_epoch(&state(4, 7, &[1])));
+        early.note_leadership(4);
+        assert!(!early.needs_new_epoch(&state(4, 8, &[1, 2])));
+    }
+
+    #[test]
+    fn a_leader_that_may_be_the_only_isr_member_does_not_replicate_early() {
+        let early = EarlyReplication::new(-1);
+        assert!(!early.is_allowed(&state(4, 6, &[1])));
+        early.note_proposal(&proposal(&[1, 2]));
+        assert!(early.is_allowed(&state(4, 7, &[1, 2, 3])));
+        early.note_proposal(&proposal(&[1]));
+        assert!(!early.is_allowed(&state(4, 7, &[1, 2, 3])), "the proposal may have succeeded");
+        assert!(early.is_allowed(&state(4, 9, &[1, 2])));
+        assert!(early.is_allowed(&state(5, 0, &[1, 2])));
+    }
+}

@@ -1,0 +1,62 @@
+//! Early replication: followers fetch a batch while the leader's own commit of it is in flight.
+//!
+//! A crash can then leave a follower with a batch that the leader has lost. The follower truncates it only if the leader's next
+//! batch has a later epoch, so the leader must recognize the epoch after a restart, and not append in it again.
+//!
+//! Invariant: while a follower can fetch an uncommitted batch of the current epoch, the log holds a committed batch of that epoch
+//! above its start offset. After a crash, [`Log::last_epoch`] is therefore that epoch. Acting on it is up to the caller.
+
+use super::{Log, LogState};
+use crate::canary::Canary;
+
+impl Log {
+    /// On the leader: whether followers may fetch the next batches before they are committed here. What they may fetch already stays
+    /// fetchable. [`begin_epoch`](Self::begin_epoch) turns it off.
+    pub fn allow_early_replication(&self, is_allowed: bool) {
+        self.replicates_early.set(is_allowed);
+    }
+
+    /// On the leader: every in-sync follower has the records below `offset`. The high watermark rises to it as they are committed
+    /// here. A lower offset replaces a higher one, since a replica may have joined.
+    pub fn set_replicated(&self, offset: i64) {
+        self.state.borrow_mut().reach.set_replicated(offset);
+        self.tell_high_watermark(offset);
+    }
+
+    /// Waits until everything that followers can fetch now is committed. False if the log closes or its directory fails first.
+    pub async fn wait_for_early_batches(&self) -> bool {
+        let fetchable = self.state.borrow().reach.fetchable();
+        let is_committed = |state: &LogState| state.reach.committed() >= fetchable.min(state.reach.end());
+        self.wait_until(|state| is_committed(state) || self.volume().failure().is_some()).await;
+        self.with_state(is_committed)
+    }
+
+    /// Lets followers fetch the batch that was just appended, if that is safe.
+    pub(super) fn replicate_early(&self, state: &mut LogState) {
+        if !self.replicates_early.get() || !state.has_committed_in(self.leader_epoch.get()) {
+            return;
+        }
+        // Behind an uncommitted batch, that batch's commit wakes the followers. Waking every waiter for each append would cost more.
+        let is_first = state.reach.fetchable() == state.reach.committed();
+        state.reach.make_fetchable();
+        if is_first {
+            self.progress.notify_all();
+        }
+    }
+}
+
+impl LogState {
+    fn has_committed_in(&self, epoch: i32) -> bool {
+        let last = self.epochs.starts().last();
+        last.is_some_and(|last| last.epoch == epoch && last.start_offset < self.reach.committed())
+            || Canary::FirstBatchReplicatedEarly.is_active()
+    }
+
+    /// Whether raising the log start offset to `offset` would break the module's invariant.
+    pub(super) fn must_keep_below(&self, offset: i64) -> bool {
+        offset == self.reach.committed()
+            && offset > self.reach.log_start()
+            && offset < self.reach.fetchable()
+            && !Canary::DeletionErasesEpoch.is_active()
+    }
+}

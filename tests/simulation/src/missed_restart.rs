@@ -1,0 +1,79 @@
+//! A restart that no controller notices, so that the broker is told to lead in the epoch that it had before.
+//!
+//! Kafka 3.2.0 does that when the broker registers again during a controller failover. Thalweg's controller compares the
+//! registration with the partition's `state` node, so here that node is rewritten while no controller is active.
+
+use std::time::Duration;
+
+use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_zookeeper::testing::Op;
+use thalweg_zookeeper::testing::node::{self, ControllerNode, StateNode, path};
+
+use crate::cluster::Cluster;
+use crate::history::Partition;
+
+/// A controller that does not exist.
+const NOBODY: i32 = 99;
+
+/// Longer than a session timeout and a recovery.
+const REGISTRATION_TIME_MAX_MS: u64 = 10_000;
+
+/// Keeps a broker's commits from completing, until its process ends.
+pub fn stall_commits(cluster: &Cluster, broker: i32) {
+    let stall = Fault::stall(Duration::from_secs(600)).on(OpKind::Write).path("thalweg-journal");
+    cluster.disk(broker).inject(stall);
+}
+
+/// Fences the controller, and keeps another one from being elected.
+pub fn suspend_controller(cluster: &Cluster) {
+    let Some(epoch) = cluster.observer.controller_epoch() else { return };
+    let nobody = ControllerNode { version: 1, brokerid: NOBODY, timestamp: "0".to_owned() };
+    let mut ops = Vec::from_iter(cluster.observer.controller().map(|_| Op::delete(path::CONTROLLER)));
+    ops.push(Op::create(path::CONTROLLER, node::write(&nobody)));
+    ops.push(Op::set(path::CONTROLLER_EPOCH, (epoch + 1).to_string(), -1));
+    cluster.zookeeper().change(&ops);
+}
+
+pub fn resume_controller(cluster: &Cluster) {
+    if cluster.observer.controller() == Some(NOBODY) {
+        cluster.zookeeper().change(&[Op::delete(path::CONTROLLER)]);
+    }
+}
+
+/// Crashes and restarts a broker while the controller is suspended. It loses power, unless the run's durability does not survive that.
+pub async fn restart(cluster: &Cluster, broker: i32) {
+    let before = cluster.observer.registration(broker);
+    let crash = if cluster.plan.is_durable { Cluster::cut_power } else { Cluster::kill };
+    crash(cluster, broker);
+    cluster.start(broker);
+    hide(cluster, broker, before).await;
+}
+
+/// Waits until a broker that had the registration `before` has another one, and hides that from the next controller.
+pub async fn hide(cluster: &Cluster, broker: i32, before: Option<i64>) {
+    let has_registered = || cluster.observer.registration(broker) > before;
+    let is_back = cluster.within_ms(REGISTRATION_TIME_MAX_MS, has_registered).await;
+    let Some(before) = before.filter(|_| is_back && cluster.observer.controller() == Some(NOBODY)) else {
+        return;
+    };
+    for (partition, _) in cluster.observer.states().iter().filter(|(_, state)| state.leader == broker) {
+        rewrite_state(cluster, partition, before);
+    }
+}
+
+/// Makes the `state` node account for its leader's new registration, unless that would hide an earlier restart or another
+/// replica's too. `before`: the leader's previous registration.
+fn rewrite_state(cluster: &Cluster, partition: &Partition, before: i64) {
+    let path = format!("/brokers/topics/{}/partitions/{}/state", partition.topic, partition.partition);
+    let (state, written): (StateNode, i64) = {
+        let tree = cluster.zookeeper().tree.borrow();
+        let (data, stat) = tree.get(&path).expect("an observed state has a node");
+        (node::read(&path, data).expect("a state node"), stat.mzxid)
+    };
+    let followers = cluster.observer.replicas(partition).into_iter().filter(|id| *id != state.leader);
+    let latest = followers.filter_map(|id| cluster.observer.registration(id)).fold(before, i64::max);
+    if latest <= state.thalweg_broker_epoch.unwrap_or(written) {
+        let by_kafka = StateNode { thalweg_broker_epoch: None, ..state };
+        cluster.zookeeper().change(&[Op::set(path, node::write(&by_kafka), -1)]);
+    }
+}
