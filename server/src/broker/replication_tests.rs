@@ -2,6 +2,7 @@
 
 mod alter_partition;
 mod client;
+mod early;
 mod fetch;
 mod fetcher;
 mod fixture;
