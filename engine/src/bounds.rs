@@ -30,6 +30,23 @@ pub const EPOLL_EVENTS_MAX: usize = 1024;
 /// Buffers of one gathering send; a longer list is sent in several.
 pub const SEND_BUFFERS_MAX: usize = 64;
 
+/// Bytes of one zero-copy send. Below the minimum, pinning pages and the notification cost more than a copy. A longer response
+/// takes several sends, so that its memory is released as it goes, and one send fits the usual locked memory limit.
+pub const ZERO_COPY_BYTES_MIN: usize = 32 << 10;
+pub const ZERO_COPY_BYTES_MAX: usize = 1 << 20;
+
+/// The minimum average size of its buffers: each takes one of a packet's 17 fragments.
+pub const ZERO_COPY_PART_BYTES_MIN: usize = 4 << 10;
+
+/// Bytes that a shard's zero-copy sends may pin; further sends are copied.
+pub const ZERO_COPY_PINNED_BYTES_MAX: usize = 32 << 20;
+
+/// A longer response is copied. It holds a [large batch](LARGE_BATCH_BYTES), whose memory other readers wait for.
+pub const ZERO_COPY_RESPONSE_BYTES_MAX: usize = LARGE_BATCH_BYTES + (64 << 10);
+
+const _: () = assert!(ZERO_COPY_BYTES_MIN <= ZERO_COPY_BYTES_MAX);
+const _: () = assert!(ZERO_COPY_PINNED_BYTES_MAX.is_multiple_of(ZERO_COPY_BYTES_MAX));
+
 /// What a record of TLS holds at most (RFC 8446, section 5.1).
 pub const TLS_RECORD_BYTES_MAX: usize = 16 << 10;
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{AlignedBuf, RecordType, TlsKey};
+use super::{AlignedBuf, PinnedBuffers, RecordType, TlsKey};
 
 /// Names one operation in flight; chosen by the reactor: a dense slab index (low 32 bits), which a driver may
 /// use to index storage of its own, and above it a generation of 31 bits. The highest bit is the driver's,
@@ -265,6 +265,17 @@ pub trait Driver {
     /// Starts a [`Write`](Op::Write) of the concatenation of `parts` to a file that was not opened for direct I/O. It is not durable.
     fn submit_gathered(&self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
         self.submit(id, Op::Write { file, offset, data: parts.concat().into(), durable: false });
+    }
+
+    /// Whether [`submit_zero_copy`](Self::submit_zero_copy) can avoid the copy.
+    fn has_zero_copy(&self) -> bool {
+        false
+    }
+
+    /// Starts a [`Send`](Op::Send) from the caller's memory. It completes when the socket has taken the bytes. However it ends, the
+    /// driver keeps `buffers` until the kernel reads them no more, and then [releases](PinnedBuffers::release) them.
+    fn submit_zero_copy(&self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
+        self.submit(id, buffers.into_plain_send(socket));
     }
 
     /// Asks for an early end of an operation in flight; it still completes (as

@@ -18,6 +18,7 @@ mod slab;
 mod stream;
 mod tls;
 mod uring;
+mod zero_copy;
 
 pub use buf::{AlignedBuf, PAGE_BYTES, SharedRegion, trim_recycled};
 pub use choice::{DriverChoice, DriverOptions, SelectedDriver};
@@ -31,3 +32,5 @@ pub use memory::memory_limit_bytes;
 pub use probe::{Capabilities, Probe, StartError};
 pub use tls::{KernelTls, RecordType, TlsCipher, TlsKey, TlsVersion};
 pub use uring::UringDriver;
+pub(crate) use zero_copy::ZeroCopyConnection;
+pub use zero_copy::{PinnedBuffers, ZeroCopyStats};

@@ -12,7 +12,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 
 use super::turn::Io;
-use crate::io::{Completion, FileId, Op, OpId, Outcome};
+use crate::io::{Completion, FileId, Op, OpId, Outcome, PinnedBuffers, SocketId};
 
 const NO_SLOT: u32 = u32::MAX;
 
@@ -163,6 +163,13 @@ impl Io {
         let id = self.operations().start(State::Waiting(None));
         self.driver().submit_gathered(id, file, offset, parts);
         Pending { io: self.clone(), id, endless: false, finished: false }
+    }
+
+    /// The same for a zero-copy send.
+    pub(super) fn submit_zero_copy(&self, socket: SocketId, buffers: PinnedBuffers) -> Pending {
+        let id = self.operations().start(State::Waiting(None));
+        self.driver().submit_zero_copy(id, socket, buffers);
+        Pending { io: self.clone(), id, endless: true, finished: false }
     }
 
     /// Submits an operation whose end nobody waits for.

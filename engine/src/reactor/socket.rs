@@ -1,14 +1,17 @@
 //! Connected sockets: accept, connect, receive, send everything, hand over to another shard.
 
+use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
+use std::rc::Rc;
 
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::file::count;
 use super::op::unexpected;
 use super::turn::Io;
-use crate::io::{Buffer, ListenerId, Op, Outcome, RecordType, SocketId, TlsKey};
+use crate::bounds::{ZERO_COPY_BYTES_MIN, ZERO_COPY_RESPONSE_BYTES_MAX};
+use crate::io::{Buffer, ListenerId, Op, Outcome, RecordType, SocketId, TlsKey, ZeroCopyConnection};
 
 /// A connection of this shard; dropping it closes it.
 pub struct Socket {
@@ -16,6 +19,8 @@ pub struct Socket {
     id: Option<SocketId>,
     /// What it sends, where the kernel encrypts that.
     record: Option<RecordType>,
+    /// Set at the first send that is large enough.
+    zero_copy: OnceCell<Rc<ZeroCopyConnection>>,
 }
 
 impl Io {
@@ -43,7 +48,7 @@ impl Io {
 
     /// Takes over a connection that another shard gave up with [`Socket::into_id`].
     pub fn adopt(&self, id: SocketId) -> Socket {
-        Socket { io: self.clone(), id: Some(id), record: None }
+        Socket { io: self.clone(), id: Some(id), record: None, zero_copy: OnceCell::new() }
     }
 }
 
@@ -88,6 +93,41 @@ impl Socket {
         sent_bytes: impl FnMut(usize),
     ) -> io::Result<()> {
         self.send(data, more, self.record, sent_bytes).await
+    }
+
+    /// As [`send_counting`](Self::send_counting), without a copy where that pays and the kernel allows it. It does not wait for the
+    /// peer's acknowledgement: the driver holds the memory until then.
+    ///
+    /// # Errors
+    /// As send(2); the connection is of no use afterwards.
+    pub async fn send_zero_copy(
+        &self,
+        mut data: Vec<Bytes>,
+        mut sent_bytes: impl FnMut(usize),
+    ) -> io::Result<()> {
+        let connection = self.zero_copy_for(&data);
+        while let Some(connection) = connection
+            && let Some(buffers) = connection.pin(&data)
+        {
+            match count(self.io.submit_zero_copy(self.id(), buffers).await.result) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(sent) => {
+                    sent_bytes(sent);
+                    data = skip(data, sent);
+                }
+                Err(error) => connection.fall_back_after(error)?,
+            }
+        }
+        self.send(data, false, self.record, sent_bytes).await
+    }
+
+    /// None if all of `data` is to be copied. Kernel TLS always copies, as it encrypts.
+    fn zero_copy_for(&self, data: &[Bytes]) -> Option<&Rc<ZeroCopyConnection>> {
+        let bytes = data.iter().map(Bytes::len).sum();
+        let qualifies = (ZERO_COPY_BYTES_MIN..=ZERO_COPY_RESPONSE_BYTES_MAX).contains(&bytes)
+            && self.record.is_none()
+            && self.io.driver().has_zero_copy();
+        qualifies.then(|| self.zero_copy.get_or_init(|| ZeroCopyConnection::new(self.io.zero_copy())))
     }
 
     async fn send(

@@ -18,7 +18,7 @@ use super::stall::{StallDetector, Stalls};
 use super::task::{Task, TaskName, Tasks};
 use super::timer::{Elapsed, Sleep, Timers};
 use crate::bounds::{TASK_POLLS_PER_TURN_MAX, TURN_TIME_MAX};
-use crate::io::{Completion, Driver, Monotonic, Park};
+use crate::io::{Completion, Driver, Monotonic, Park, ZeroCopyStats};
 
 /// Handle of this shard's reactor. Cheap to clone; every clone names the same reactor.
 #[derive(Clone)]
@@ -50,6 +50,7 @@ struct Reactor {
     yielded: RefCell<Vec<Waker>>,
     completions: RefCell<Vec<Completion>>,
     stalls: StallDetector,
+    zero_copy: Rc<Cell<ZeroCopyStats>>,
     stepping: Cell<bool>,
     /// The latest look at the clock.
     looked: Cell<Monotonic>,
@@ -93,6 +94,7 @@ impl Io {
             yielded: RefCell::default(),
             completions: RefCell::default(),
             stalls: StallDetector::default(),
+            zero_copy: Rc::default(),
             stepping: Cell::new(false),
             looked: Cell::new(Monotonic(0)),
         }))
@@ -271,6 +273,11 @@ impl Io {
         self.0.stalls.seen()
     }
 
+    /// What has come of [`Socket::send_zero_copy`](super::Socket::send_zero_copy) on this shard.
+    pub fn zero_copy_stats(&self) -> ZeroCopyStats {
+        self.0.zero_copy.get()
+    }
+
     /// Operations that the driver has not given back, or whose tasks have not looked yet.
     pub fn operations_in_flight(&self) -> usize {
         self.0.operations.in_flight()
@@ -315,6 +322,10 @@ impl Io {
 
     pub(super) fn operations(&self) -> &Operations {
         &self.0.operations
+    }
+
+    pub(super) fn zero_copy(&self) -> &Rc<Cell<ZeroCopyStats>> {
+        &self.0.zero_copy
     }
 
     pub(super) fn timers(&self) -> &Timers {

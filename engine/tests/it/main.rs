@@ -50,6 +50,7 @@ mod transactions;
 mod truncation;
 mod workload;
 mod write_behind;
+mod zero_copy;
 
 /// The server's. Simulated disks are many pages that come and go.
 #[global_allocator]

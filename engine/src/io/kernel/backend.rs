@@ -5,18 +5,26 @@ use std::sync::Arc;
 
 use super::doorbell::EventDoorbell;
 use super::isolation::Ready;
-use crate::io::{Capabilities, Completion, ListenerId, Op, OpId, Park, SocketId};
+use crate::io::{Capabilities, Completion, ListenerId, Op, OpId, Park, PinnedBuffers, SocketId};
 
 /// A kernel interface that starts operations and waits for them. A turn is `prepare`, `enter` and `reap`.
 pub trait Backend: Sized + 'static {
     /// Whether the shard may poll for work while threads perform its file operations.
     const POLLS_BESIDE_THREADS: bool;
 
+    /// See [`Driver::has_zero_copy`](crate::io::Driver::has_zero_copy).
+    const HAS_ZERO_COPY: bool = false;
+
     /// A write to the doorbell's descriptor has to end a wait.
     fn new(capabilities: &Capabilities, doorbell: &Arc<EventDoorbell>) -> io::Result<Self>;
 
     /// Takes an operation on a socket or listener.
     fn submit(&mut self, id: OpId, op: Op);
+
+    /// See [`Driver::submit_zero_copy`](crate::io::Driver::submit_zero_copy).
+    fn submit_zero_copy(&mut self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
+        self.submit(id, buffers.into_plain_send(socket));
+    }
 
     /// Takes an operation on a file or path, or gives it back for a thread to perform.
     fn offer(&mut self, ready: Ready) -> Option<Ready>;

@@ -35,7 +35,7 @@ use self::linger::Linger;
 use self::mapped::MappedFiles;
 use super::{
     Capabilities, Completion, DirEntry, Doorbell, Driver, FileId, ListenOptions, ListenerId, Monotonic, Op,
-    OpId, Park, Query, RecordType, SocketId, TlsKey,
+    OpId, Park, PinnedBuffers, Query, RecordType, SocketId, TlsKey,
 };
 use super::{buf, tls};
 
@@ -109,6 +109,14 @@ impl<B: Backend> Driver for KernelDriver<B> {
 
     fn submit_gathered(&self, id: OpId, file: FileId, offset: u64, parts: Vec<Bytes>) {
         self.event_loop.borrow_mut().submit_gathered(id, file, offset, parts);
+    }
+
+    fn has_zero_copy(&self) -> bool {
+        B::HAS_ZERO_COPY
+    }
+
+    fn submit_zero_copy(&self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
+        self.event_loop.borrow_mut().backend.submit_zero_copy(id, socket, buffers);
     }
 
     fn cancel(&self, id: OpId) {

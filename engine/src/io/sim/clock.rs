@@ -18,6 +18,8 @@ pub(super) enum Event {
     Complete(u64),
     /// Something may have changed for this connection or listener: look at its waiting operations.
     Socket(i32),
+    /// The network releases the memory of a zero-copy send.
+    Release(u64),
 }
 
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use nix::errno::Errno;
 use super::world::World;
 use crate::io::{
     AlignedBuf, Completion, DirEntry, Doorbell, Driver, FileId, ListenOptions, ListenerId, Monotonic, Op,
-    OpId, Park,
+    OpId, Park, PinnedBuffers, SocketId,
 };
 
 pub struct SimDriver {
@@ -53,6 +53,14 @@ impl Driver for SimDriver {
             op => op,
         };
         self.world.borrow_mut().submit(self.index, id, op);
+    }
+
+    fn has_zero_copy(&self) -> bool {
+        true
+    }
+
+    fn submit_zero_copy(&self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
+        self.world.borrow_mut().submit_zero_copy(self.index, id, socket, buffers);
     }
 
     fn cancel(&self, id: OpId) {

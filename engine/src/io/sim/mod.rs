@@ -29,6 +29,7 @@ mod stream;
 mod submit;
 mod trace;
 mod world;
+mod zero_copy;
 
 pub use client::SimClient;
 pub use disk::DiskImage;
@@ -38,3 +39,4 @@ pub use options::{Delay, OnViolation, SimOptions, SimViolation};
 pub use prng::Prng;
 pub use runner::{RunError, SimRunner};
 pub use world::{CrashPoint, SimWorld};
+pub use zero_copy::ZeroCopyMode;

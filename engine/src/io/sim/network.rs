@@ -18,6 +18,7 @@ use crate::io::Monotonic;
 pub(super) struct Pipe {
     segments: VecDeque<(Monotonic, Bytes)>,
     bytes: usize,
+    taken: u64,
     /// When the reader sees the end of the stream.
     ends_at: Option<Monotonic>,
     last_arrival: Monotonic,
@@ -43,6 +44,16 @@ impl Pipe {
         self.bytes
     }
 
+    /// Bytes that were ever taken.
+    pub(super) fn taken(&self) -> u64 {
+        self.taken
+    }
+
+    /// Bytes that were ever sent.
+    pub(super) fn pushed(&self) -> u64 {
+        self.taken + self.bytes as u64
+    }
+
     fn is_ended(&self) -> bool {
         self.ends_at.is_some()
     }
@@ -63,6 +74,7 @@ impl Pipe {
             }
         }
         self.bytes -= taken;
+        self.taken += taken as u64;
         taken
     }
 

@@ -28,6 +28,9 @@ impl World {
         let result = match flight.verdict {
             Some(errno) => {
                 self.fail(&flight, errno);
+                if let Op::Send { socket, .. } = flight.op {
+                    self.zero_copy_sent(key, socket.0, 0);
+                }
                 Err(errno.into())
             }
             None => self.perform(&mut flight),

@@ -251,6 +251,7 @@ impl World {
             self.serve_accepts(id);
         }
         self.relay(id);
+        self.acknowledge(id);
         let Some(connection) = self.network.connections.get(&id) else { return };
         let (recv, send) = (connection.recv, connection.send);
         if let Some(key) = recv.filter(|key| self.may_look(*key)) {
@@ -363,6 +364,7 @@ impl World {
                 Ok(Outcome::Count(wanted))
             }
         };
+        self.zero_copy_sent(key, id, if result.is_ok() { wanted } else { 0 });
         self.look_at(id, arrival);
         self.finish(flight, result);
     }

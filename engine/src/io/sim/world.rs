@@ -24,6 +24,7 @@ use super::options::{OnViolation, SimOptions, SimViolation};
 use super::prng::Prng;
 use super::submit::{Handle, InFlight};
 use super::trace::Trace;
+use super::zero_copy::{ZeroCopyMode, ZeroCopySends};
 use crate::io::{Completion, Doorbell, Monotonic};
 
 /// A moment at which the world ends by itself. Counts start at 1 and belong to one world.
@@ -72,6 +73,7 @@ pub(super) struct World {
     pub(super) clock: Clock,
     pub(super) disk: Disk,
     pub(super) network: Network,
+    pub(super) zero_copy: ZeroCopySends,
     pub(super) faults: FaultPlan,
     pub(super) trace: Trace,
     pub(super) drivers: Vec<DriverState>,
@@ -96,6 +98,7 @@ impl World {
             prng,
             disk,
             network: Network::default(),
+            zero_copy: ZeroCopySends::default(),
             faults: FaultPlan::default(),
             drivers: Vec::new(),
             in_flight: BTreeMap::new(),
@@ -151,6 +154,7 @@ impl World {
                 Event::Land(key) => self.land(key),
                 Event::Complete(key) => self.complete(key),
                 Event::Socket(id) => self.serve(id),
+                Event::Release(key) => self.release(key),
             }
         }
     }
@@ -298,6 +302,11 @@ impl SimWorld {
     /// Changes how many descriptors a process may have open.
     pub fn set_open_files_max(&self, open_files_max: usize) {
         self.world.borrow_mut().options.open_files_max = open_files_max;
+    }
+
+    /// Changes what happens to zero-copy sends.
+    pub fn set_zero_copy(&self, mode: ZeroCopyMode) {
+        self.world.borrow_mut().zero_copy.mode = mode;
     }
 
     /// Changes how much memory a process may still take, bytes.

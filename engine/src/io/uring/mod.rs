@@ -5,6 +5,7 @@
 
 mod ring;
 mod slot;
+mod zero_copy;
 
 use std::io;
 use std::sync::Arc;
@@ -16,6 +17,7 @@ use nix::libc;
 pub(super) use self::ring::RingMode;
 use self::ring::{Finished, Ring};
 use self::slot::{InFlight, Step};
+use self::zero_copy::ZeroCopySends;
 use super::kernel::KernelDriver;
 use super::kernel::backend::Backend;
 use super::kernel::blocking;
@@ -24,7 +26,7 @@ use super::kernel::file_call::c_path;
 use super::kernel::isolation::{Class, Ready, Request};
 use super::kernel::message::Message;
 use super::probe::{self, Capabilities};
-use super::{Buffer, Completion, ListenerId, Op, OpId, Outcome, Park};
+use super::{Buffer, Completion, ListenerId, Op, OpId, Outcome, Park, PinnedBuffers, SocketId};
 use crate::bounds::SEND_HEADERS_KEPT_MAX;
 
 /// Marks entries that belong to no operation.
@@ -44,6 +46,7 @@ pub struct Uring {
     ended: Vec<Completion>,
     #[expect(clippy::vec_box, reason = "a header must not move while the kernel may read it")]
     spare_messages: Vec<Box<Message>>,
+    zero_copy: ZeroCopySends,
     doorbell: Arc<EventDoorbell>,
     doorbell_armed: bool,
     /// Where the ring reads the doorbell's counter to.
@@ -171,6 +174,7 @@ impl Uring {
 
 impl Backend for Uring {
     const POLLS_BESIDE_THREADS: bool = true;
+    const HAS_ZERO_COPY: bool = true;
 
     fn new(capabilities: &Capabilities, doorbell: &Arc<EventDoorbell>) -> io::Result<Uring> {
         Ok(Uring {
@@ -179,6 +183,7 @@ impl Backend for Uring {
             in_flight: 0,
             ended: Vec::new(),
             spare_messages: Vec::new(),
+            zero_copy: ZeroCopySends::default(),
             doorbell: Arc::clone(doorbell),
             doorbell_armed: false,
             rings: Box::new(0),
@@ -188,6 +193,15 @@ impl Backend for Uring {
 
     fn submit(&mut self, id: OpId, op: Op) {
         self.submit_to_ring(id, op, false);
+    }
+
+    fn submit_zero_copy(&mut self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
+        if !self.zero_copy.admits(id) {
+            return self.submit(id, buffers.into_plain_send(socket));
+        }
+        let message = self.spare_messages.pop().unwrap_or_else(Message::empty);
+        let (in_flight, entry) = self.zero_copy.start(id, socket, buffers, message);
+        self.start(id, in_flight, entry);
     }
 
     fn offer(&mut self, ready: Ready) -> Option<Ready> {
@@ -233,7 +247,9 @@ impl Backend for Uring {
     fn reap(&mut self, completions: &mut Vec<Completion>) {
         completions.append(&mut self.ended);
         while let Some(finished) = self.ring.next_finished() {
-            self.finish(&finished, completions);
+            if !self.zero_copy.intercept(&finished) {
+                self.finish(&finished, completions);
+            }
         }
     }
 

@@ -21,6 +21,7 @@ pub(super) struct Ring {
 pub(super) struct Finished {
     pub user_data: u64,
     pub result: i32,
+    pub flags: u32,
 }
 
 /// How completions are delivered, from the best down; an older kernel refuses the first ones with EINVAL.
@@ -154,6 +155,6 @@ impl Ring {
 
     pub(super) fn next_finished(&mut self) -> Option<Finished> {
         let entry = self.uring.completion().next()?;
-        Some(Finished { user_data: entry.user_data(), result: entry.result() })
+        Some(Finished { user_data: entry.user_data(), result: entry.result(), flags: entry.flags() })
     }
 }

@@ -26,6 +26,7 @@ mod file;
 mod sandbox;
 mod socket;
 mod wait;
+mod zero_copy;
 
 use std::io::Write;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
