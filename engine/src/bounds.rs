@@ -412,6 +412,18 @@ pub const COLD_CACHE_FIRST_BYTES: usize = 16 << 20;
 /// Cold chunks read ahead of a reader that moves forward.
 pub const READ_AHEAD_CHUNKS: u64 = 4;
 
+/// In a directory without producers, read-ahead covers this many reads of the reader's size, its current one included, up to
+/// so many chunks. It advances by [`READ_AHEAD_CHUNKS`] adjacent chunks, which the kernel merges into one request.
+pub const IDLE_READ_AHEAD_READS: u64 = 2;
+pub const IDLE_READ_AHEAD_CHUNKS_MAX: u64 = 16;
+
+/// It pauses while a shard is loading this many chunks, so that a reader that waits does not queue for long.
+pub const IDLE_READ_AHEAD_LOADS_MAX: usize = 32;
+
+/// A cold chunk remembers the CRC check of batches from this size on, which takes at most 3 % of its size. Checking a smaller
+/// batch again is as cheap as looking it up.
+pub const VALIDATED_BATCH_BYTES_MIN: usize = 256;
+
 /// Segment files kept open per shard and directory, beside those in use: a share of the
 /// process's limit, within these.
 pub const OPEN_SEGMENTS_MIN: usize = 64;
@@ -435,6 +447,14 @@ const _: () = assert!(ALLOCATE_BYTES_MIN.is_multiple_of(crate::io::PAGE_BYTES as
 /// Cold reads in flight per shard, few because commits share the device with them. Read-ahead begins only
 /// while more than half of them are free.
 pub const COLD_READS_MAX: usize = 2;
+
+/// A directory without an append for this long, or up to twice as long, allows up to this many times as many. Each read that is
+/// slower than the last value lowers the number again.
+pub const COLD_READS_IDLE_AFTER: Duration = Duration::from_millis(500);
+pub const COLD_READS_IDLE_FACTOR: usize = 8;
+pub const COLD_READ_SLOW: Duration = Duration::from_millis(5);
+
+const _: () = assert!(RECOVERY_READS_MAX * COLD_READS_IDLE_FACTOR <= DIRECTORY_READS_MAX);
 
 /// For so long after an append consumers' cold reads are paced: a few appends a second cost a replay little.
 pub const COLD_PACED_FOR: Duration = Duration::from_millis(10);

@@ -8,11 +8,12 @@
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
 
 use crate::bounds::{
-    DISK_FULL_FOR, DISK_RESERVE_BYTES, DISK_SHORT_BYTES, DISK_SPACE_EVERY_MS, DISK_SPACE_EVERY_MS_WHEN_SHORT,
+    COLD_READS_IDLE_AFTER, DISK_FULL_FOR, DISK_RESERVE_BYTES, DISK_SHORT_BYTES, DISK_SPACE_EVERY_MS,
+    DISK_SPACE_EVERY_MS_WHEN_SHORT,
 };
 use crate::error::AppendError;
 use crate::io::{Monotonic, Query};
@@ -21,15 +22,36 @@ use crate::reactor::Io;
 
 /// Set once any shard has seen a directory fail; all shards have the same one.
 #[derive(Clone, Debug, Default)]
-pub struct FailedMark(Arc<AtomicBool>);
+pub struct FailedMark {
+    has_failed: Arc<AtomicBool>,
+    /// The other fact about a directory that its shards share.
+    pub(crate) producers: ProducerActivity,
+}
 
 impl FailedMark {
     pub fn note(&self) {
-        self.0.store(true, Ordering::Relaxed);
+        self.has_failed.store(true, Ordering::Relaxed);
     }
 
     pub fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
+        self.has_failed.load(Ordering::Relaxed)
+    }
+}
+
+/// Until when a log directory counts as having producers. All shards have the same one.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct ProducerActivity(Arc<AtomicU64>);
+
+impl ProducerActivity {
+    /// Writes at most once per [`COLD_READS_IDLE_AFTER`], so that shards do not contend for the cache line.
+    pub fn note_append(&self, now: Monotonic) {
+        if !self.is_active(now.after(COLD_READS_IDLE_AFTER)) {
+            self.0.store(now.after(2 * COLD_READS_IDLE_AFTER).0, Ordering::Relaxed);
+        }
+    }
+
+    pub fn is_active(&self, now: Monotonic) -> bool {
+        now.0 < self.0.load(Ordering::Relaxed)
     }
 }
 

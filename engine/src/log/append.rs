@@ -331,6 +331,7 @@ impl Log {
         if !state.options.uses_reserve {
             // Not offsets: a consumer would give way to its own commits.
             self.cold.pace.note_appended(batch.len(), now);
+            self.volume().producers().note_append(now);
         }
         let entry = Entry { partition: self.id, bytes: stored, gap: gap_between(follows, base_offset) };
         let ticket = self.submit(state, &journal, entry, admitted);

@@ -3,23 +3,26 @@
 //! full speed leaves the disk to the journal.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
-
+use super::cold_chunk::ColdChunk;
 use super::cold_pace::ColdPace;
 use super::cold_size::ColdSize;
 use super::large::LargeBatches;
-use crate::bounds::{CACHED_INDEXES_MAX, COLD_CHUNK_BYTES, READ_AHEAD_CHUNKS};
+use crate::bounds::{
+    CACHED_INDEXES_MAX, COLD_CHUNK_BYTES, IDLE_READ_AHEAD_CHUNKS_MAX, IDLE_READ_AHEAD_LOADS_MAX,
+    IDLE_READ_AHEAD_READS, READ_AHEAD_CHUNKS,
+};
 use crate::error::IoFailure;
 use crate::format::segment_index::IndexBytes;
 use crate::io::{AlignedBuf, OpenMode};
 use crate::reactor::Io;
-use crate::reactor::sync::{Notify, OwnedPermit, Semaphore};
-use crate::volume::Volume;
+use crate::reactor::sync::{Notify, OwnedPermit};
+use crate::volume::{ColdReads, Volume};
 
 /// A chunk of a segment: log, segment's base offset, index of the chunk.
 type Key = (u64, i64, u64);
@@ -29,7 +32,7 @@ type HeldIndex = ((u64, i64), Rc<IndexBytes>);
 
 struct Cached {
     /// Valid bytes; a chunk at the growing end of a segment is read again once more of it is written.
-    bytes: Bytes,
+    chunk: ColdChunk,
     used: u64,
 }
 
@@ -39,6 +42,28 @@ struct Contents {
     by_use: BTreeMap<u64, Key>,
     bytes: usize,
     loading: HashMap<Key, Notify>,
+    /// Chunks that were or are being read ahead, and that no reader has asked for yet.
+    unread: HashSet<Key>,
+}
+
+impl Contents {
+    fn remove(&mut self, key: Key) {
+        if let Some(cached) = self.chunks.remove(&key) {
+            self.by_use.remove(&cached.used);
+            self.unread.remove(&key);
+            self.bytes -= COLD_CHUNK_BYTES;
+        }
+    }
+}
+
+/// The work that a shard has done for readers of segments since it started.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ColdTotals {
+    /// Bytes read from files, read-ahead included.
+    pub read_bytes: u64,
+    /// Bytes of batches whose CRC was computed.
+    pub validated_bytes: u64,
 }
 
 /// See the module. One per shard.
@@ -54,6 +79,7 @@ pub struct ColdCache {
     pub(super) pace: ColdPace,
     /// Chunks that a reader wanted: those that were here, and the others.
     wanted: Cell<(u64, u64)>,
+    totals: RefCell<ColdTotals>,
     large: LargeBatches,
 }
 
@@ -72,6 +98,13 @@ pub(super) struct ColdSource<'a> {
     pub patience: Duration,
 }
 
+impl ColdSource<'_> {
+    /// Those of the chunks that the segment has.
+    fn existing(&self, indexes: Range<u64>) -> Range<u64> {
+        indexes.start..indexes.end.min(self.valid.div_ceil(COLD_CHUNK_BYTES as u64))
+    }
+}
+
 impl ColdCache {
     /// `paced_rate`: bytes that consumers read in a second beside producers; None for as many as they can.
     pub fn new(io: &Io, bytes_max: usize, reads_max: usize, paced_rate: Option<u64>) -> Rc<ColdCache> {
@@ -85,6 +118,7 @@ impl ColdCache {
             reads_max,
             pace: ColdPace::new(paced_rate),
             wanted: Cell::default(),
+            totals: RefCell::default(),
             large: LargeBatches::default(),
         })
     }
@@ -102,12 +136,12 @@ impl ColdCache {
 
     /// Waits for a turn to read from segments' files.
     pub(super) async fn read_turn(&self, volume: &Volume) -> OwnedPermit {
-        self.reads(volume).acquire(1).await
+        self.reads(volume).acquire(volume.producers().is_active(self.io.recent())).await
     }
 
     /// Each directory has turns of its own: a disk that hangs keeps all that it gets.
-    fn reads<'a>(&self, volume: &'a Volume) -> &'a Semaphore {
-        volume.cold_reads.get_or_init(|| Semaphore::new(self.reads_max))
+    fn reads<'a>(&self, volume: &'a Volume) -> &'a ColdReads {
+        volume.cold_reads.get_or_init(|| ColdReads::new(self.reads_max))
     }
 
     /// The chunk with this index, all of it that is valid.
@@ -115,13 +149,14 @@ impl ColdCache {
         self: &Rc<Self>,
         source: ColdSource<'_>,
         index: u64,
-    ) -> Result<Bytes, IoFailure> {
+    ) -> Result<ColdChunk, IoFailure> {
         let key = (source.log, source.segment, index);
         let wanted = valid_in_chunk(source.valid, index);
         self.count_wanted(self.has(key, wanted));
+        self.contents.borrow_mut().unread.remove(&key);
         loop {
-            if let Some(bytes) = self.lookup(key, wanted) {
-                return Ok(bytes);
+            if let Some(chunk) = self.lookup(key, wanted) {
+                return Ok(chunk);
             }
             let Some(loading) = self.begin(key) else {
                 return self.load(source, key, wanted).await;
@@ -131,7 +166,7 @@ impl ColdCache {
     }
 
     fn has(&self, key: Key, wanted: usize) -> bool {
-        self.contents.borrow().chunks.get(&key).is_some_and(|cached| cached.bytes.len() >= wanted)
+        self.contents.borrow().chunks.get(&key).is_some_and(|cached| cached.chunk.bytes.len() >= wanted)
     }
 
     fn count_wanted(&self, was_here: bool) {
@@ -144,19 +179,28 @@ impl ColdCache {
         self.wanted.get()
     }
 
+    /// See [`ColdTotals`].
+    pub fn totals(&self) -> ColdTotals {
+        *self.totals.borrow()
+    }
+
+    pub(super) fn count_validated(&self, bytes: usize) {
+        self.totals.borrow_mut().validated_bytes += bytes as u64;
+    }
+
     /// Bytes held by chunks.
     pub fn memory_bytes(&self) -> usize {
         self.contents.borrow().bytes
     }
 
-    fn lookup(&self, key: Key, wanted: usize) -> Option<Bytes> {
+    fn lookup(&self, key: Key, wanted: usize) -> Option<ColdChunk> {
         let mut contents = self.contents.borrow_mut();
         let contents = &mut *contents;
-        let cached = contents.chunks.get_mut(&key).filter(|cached| cached.bytes.len() >= wanted)?;
+        let cached = contents.chunks.get_mut(&key).filter(|cached| cached.chunk.bytes.len() >= wanted)?;
         contents.by_use.remove(&cached.used);
         cached.used = self.tick();
         contents.by_use.insert(cached.used, key);
-        Some(cached.bytes.clone())
+        Some(cached.chunk.clone())
     }
 
     /// None: the caller loads it. Some: somebody else does, wait for that.
@@ -174,7 +218,7 @@ impl ColdCache {
         source: ColdSource<'_>,
         key: Key,
         wanted: usize,
-    ) -> Result<Bytes, IoFailure> {
+    ) -> Result<ColdChunk, IoFailure> {
         let loading = Loading { cache: self, key };
         let wait = self.pace.take_turn(wanted, source.patience, self.io.now());
         if !wait.is_zero() {
@@ -188,26 +232,28 @@ impl ColdCache {
         } else {
             source.volume.files.open(source.path).await?
         };
-        let offset = key.2 * COLD_CHUNK_BYTES as u64;
+        let (offset, began) = (key.2 * COLD_CHUNK_BYTES as u64, self.io.recent());
         let (read, buf) =
             file.read_at(AlignedBuf::recycled(COLD_CHUNK_BYTES), COLD_CHUNK_BYTES, offset).await;
         let read = read.map_err(|error| IoFailure::new("read", source.path, error))?;
+        self.reads(source.volume).note_latency(self.io.recent().since(began));
+        self.totals.borrow_mut().read_bytes += read as u64;
         if read < wanted {
             let error =
                 std::io::Error::other(format!("unexpected end of file: {} bytes are missing", wanted - read));
             return Err(IoFailure::new("read", source.path, error));
         }
-        let bytes = buf.freeze().slice(..wanted);
-        self.insert(key, bytes.clone());
+        let chunk = ColdChunk::new(buf.freeze().slice(..wanted));
+        self.insert(key, chunk.clone());
         drop(loading);
-        Ok(bytes)
+        Ok(chunk)
     }
 
-    fn insert(&self, key: Key, bytes: Bytes) {
+    fn insert(&self, key: Key, chunk: ColdChunk) {
         let used = self.tick();
         let mut contents = self.contents.borrow_mut();
         contents.bytes += COLD_CHUNK_BYTES;
-        if let Some(old) = contents.chunks.insert(key, Cached { bytes, used }) {
+        if let Some(old) = contents.chunks.insert(key, Cached { chunk, used }) {
             contents.by_use.remove(&old.used);
             contents.bytes -= COLD_CHUNK_BYTES;
         }
@@ -217,8 +263,7 @@ impl ColdCache {
         while contents.bytes > size.bytes() {
             let Some((_, oldest)) = contents.by_use.pop_first() else { break };
             size.note_dropped(oldest);
-            contents.chunks.remove(&oldest);
-            contents.bytes -= COLD_CHUNK_BYTES;
+            contents.remove(oldest);
         }
     }
 
@@ -227,42 +272,59 @@ impl ColdCache {
         if !source.patience.is_zero() && self.pace.is_crowded(self.io.recent()) {
             return;
         }
-        let last = source.valid.saturating_sub(1) / COLD_CHUNK_BYTES as u64;
-        for ahead in index + 1..=last.min(index + READ_AHEAD_CHUNKS) {
-            let key = (source.log, source.segment, ahead);
-            let wanted = valid_in_chunk(source.valid, ahead);
-            if self.has(key, wanted)
-                || self.reads(source.volume).available() <= self.reads_max / 2
-                || self.begin(key).is_some()
-            {
-                continue;
+        for ahead in source.existing(index + 1..index + 1 + READ_AHEAD_CHUNKS) {
+            if self.reads(source.volume).is_mostly_free() {
+                // It is not needed before those in front of it.
+                let patience = source.patience.mul_f64((ahead - index) as f64);
+                self.prefetch(ColdSource { patience, ..source }, ahead);
             }
-            let (cache, volume, path) =
-                (Rc::clone(self), Rc::clone(source.volume), source.path.to_path_buf());
-            let ColdSource { log, segment, valid, is_behind, .. } = source;
-            // It is not needed before those in front of it.
-            let patience = source.patience.mul_f64((ahead - index) as f64);
-            self.io
-                .spawn("read ahead", async move {
-                    let source =
-                        ColdSource { volume: &volume, path: &path, log, segment, valid, is_behind, patience };
-                    // The reader that comes for it will see the error itself.
-                    drop(cache.load(source, key, wanted).await);
-                })
-                .detach();
         }
     }
 
-    /// Drops chunks that their reader is done with.
-    pub(super) fn let_go(&self, source: ColdSource<'_>, indexes: std::ops::Range<u64>) {
-        let mut contents = self.contents.borrow_mut();
-        let contents = &mut *contents;
-        for index in indexes {
-            if let Some(cached) = contents.chunks.remove(&(source.log, source.segment, index)) {
-                contents.by_use.remove(&cached.used);
-                contents.bytes -= COLD_CHUNK_BYTES;
-            }
+    /// In a directory without producers, starts all that a read of `bytes` at `position` needs, and what its reader needs next.
+    /// Chunks that no reader has reached take at most half of the cache, or they would be evicted before their use.
+    pub(super) fn read_ahead_if_idle(self: &Rc<Self>, source: ColdSource<'_>, position: u64, bytes: usize) {
+        let now = self.io.recent();
+        if source.volume.producers().is_active(now) || self.pace.is_active(now) {
+            return;
         }
+        let first = position / COLD_CHUNK_BYTES as u64;
+        let chunks = (bytes.div_ceil(COLD_CHUNK_BYTES) as u64).saturating_mul(IDLE_READ_AHEAD_READS);
+        let end = (first + 1 + chunks.min(IDLE_READ_AHEAD_CHUNKS_MAX)).next_multiple_of(READ_AHEAD_CHUNKS);
+        let unread_max = self.size.borrow().bytes() / 2 / COLD_CHUNK_BYTES;
+        let has_room = |contents: &Contents| {
+            contents.unread.len() < unread_max && contents.loading.len() < IDLE_READ_AHEAD_LOADS_MAX
+        };
+        for index in source.existing(first + 1..end).take_while(|_| has_room(&self.contents.borrow())) {
+            self.prefetch(source, index);
+        }
+    }
+
+    /// Loads a chunk in the background, unless it is here or on its way.
+    fn prefetch(self: &Rc<Self>, source: ColdSource<'_>, index: u64) {
+        let key = (source.log, source.segment, index);
+        let wanted = valid_in_chunk(source.valid, index);
+        if self.has(key, wanted) || self.begin(key).is_some() {
+            return;
+        }
+        self.contents.borrow_mut().unread.insert(key);
+        let (cache, volume, path) = (Rc::clone(self), Rc::clone(source.volume), source.path.to_path_buf());
+        let ColdSource { log, segment, valid, is_behind, patience, .. } = source;
+        let load = async move {
+            let source =
+                ColdSource { volume: &volume, path: &path, log, segment, valid, is_behind, patience };
+            // The reader that comes for it will see the error itself.
+            if cache.load(source, key, wanted).await.is_err() {
+                cache.contents.borrow_mut().unread.remove(&key);
+            }
+        };
+        self.io.spawn("read ahead", load).detach();
+    }
+
+    /// Drops chunks that their reader is done with.
+    pub(super) fn let_go(&self, source: ColdSource<'_>, indexes: Range<u64>) {
+        let mut contents = self.contents.borrow_mut();
+        indexes.for_each(|index| contents.remove((source.log, source.segment, index)));
     }
 
     /// A closed segment's index, if it was read lately.
@@ -295,6 +357,7 @@ impl ColdCache {
         let mut contents = self.contents.borrow_mut();
         let contents = &mut *contents;
         let gone = |key: &Key| key.0 == log && before.is_none_or(|before| key.1 < before);
+        contents.unread.retain(|key| !gone(key));
         contents.chunks.retain(|key, cached| {
             let keep = !gone(key);
             if !keep {

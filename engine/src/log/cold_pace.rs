@@ -50,6 +50,11 @@ impl ColdPace {
         Some(set.max(self.produced_rate.get() * CATCH_UP_FACTOR))
     }
 
+    /// Whether reads are being throttled.
+    pub fn is_active(&self, now: Monotonic) -> bool {
+        self.rate(now).is_some()
+    }
+
     /// So many reads wait for their turn that none should be begun ahead of need.
     pub fn is_crowded(&self, now: Monotonic) -> bool {
         self.next_turn.get().since(now) > COLD_WAIT_MAX / 2

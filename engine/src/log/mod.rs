@@ -10,6 +10,7 @@ mod allocation;
 mod append;
 mod closing;
 mod cold;
+mod cold_chunk;
 mod cold_pace;
 mod cold_size;
 mod compact;
@@ -65,7 +66,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 pub use append::{Appended, Origin, TransactionPass};
-pub use cold::ColdCache;
+pub use cold::{ColdCache, ColdTotals};
 pub(crate) use compact::SegmentInfo;
 pub use copy::LogRole;
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};

@@ -340,6 +340,9 @@ impl Log {
             let state = self.state.borrow();
             (state.empty_slice(request.offset, isolation), state.visible_end(isolation))
         };
+        if !request.once {
+            self.cold.read_ahead_if_idle(segment.source(), first.position, request.max_bytes);
+        }
         let mut stretch = Stretch::new(self, segment, first.position);
         let mut next = Some(first);
         let mut end = first.position;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::Log;
+use super::cold_chunk::ColdChunk;
 use super::read::{ColdSegment, OFFSETS_GO_BACK};
 use crate::batch::BatchHeader;
 use crate::bounds::COLD_CHUNK_BYTES;
@@ -41,7 +42,7 @@ pub(super) struct Stretch<'a> {
     /// Index of the first chunk.
     first: u64,
     /// All are whole but the segment's last.
-    chunks: Vec<Bytes>,
+    chunks: Vec<ColdChunk>,
 }
 
 impl<'a> Stretch<'a> {
@@ -59,7 +60,7 @@ impl<'a> Stretch<'a> {
         self.reach(end).await?;
         let (mut header, mut len) = ([0; HEADER_BYTES], 0);
         for (chunk, within) in self.pieces(position..end) {
-            header[len..len + within.len()].copy_from_slice(&chunk[within.clone()]);
+            header[len..len + within.len()].copy_from_slice(&chunk.bytes[within.clone()]);
             len += within.len();
         }
         self.decode(position, &header[..len])
@@ -100,13 +101,7 @@ impl<'a> Stretch<'a> {
     /// the segment ends there or it is damaged: that is for its own reader to hear.
     pub async fn check(&mut self, found: &Found) -> Result<Option<Found>, ReadError> {
         self.reach(found.end()).await?;
-        let mut checksum = found.header.checksum();
-        self.pieces(found.position..found.end()).for_each(|(chunk, within)| checksum.add(&chunk[within]));
-        let (crc, expected) = (checksum.value(), found.header.crc);
-        if crc != expected {
-            let what = format!("batch CRC {crc:#010x}, expected {expected:#010x}");
-            return Err(self.log.damage(self.segment, found.position, found.base_offset, &what));
-        }
+        self.check_crc(found)?;
         match self.header(found.end()).await {
             Ok(Some(next)) if next.base_offset <= found.last_offset => {
                 Err(self.log.damage(self.segment, next.position, next.base_offset, OFFSETS_GO_BACK))
@@ -115,9 +110,27 @@ impl<'a> Stretch<'a> {
         }
     }
 
+    /// Computes the CRC, unless another reader has done so on the same memory.
+    fn check_crc(&self, found: &Found) -> Result<(), ReadError> {
+        let pieces = || self.pieces(found.position..found.end());
+        if pieces().all(|(chunk, _)| chunk.is_validated(found.position, found.total)) {
+            return Ok(());
+        }
+        let mut checksum = found.header.checksum();
+        pieces().for_each(|(chunk, within)| checksum.add(&chunk.bytes[within]));
+        self.log.cold.count_validated(found.total);
+        let (crc, expected) = (checksum.value(), found.header.crc);
+        if crc != expected {
+            let what = format!("batch CRC {crc:#010x}, expected {expected:#010x}");
+            return Err(self.log.damage(self.segment, found.position, found.base_offset, &what));
+        }
+        pieces().for_each(|(chunk, _)| chunk.mark_validated(found.position, found.total));
+        Ok(())
+    }
+
     /// Batches that were checked, without a copy.
     pub fn slices(&self, range: Range<u64>) -> Vec<Bytes> {
-        self.pieces(range).map(|(chunk, within)| chunk.slice(within)).collect()
+        self.pieces(range).map(|(chunk, within)| chunk.bytes.slice(within)).collect()
     }
 
     /// Gets the chunks up to `end`, which the segment's file has.
@@ -130,7 +143,7 @@ impl<'a> Stretch<'a> {
     }
 
     /// The chunks that have a part of `range`, each with that part.
-    fn pieces(&self, range: Range<u64>) -> impl Iterator<Item = (&Bytes, Range<usize>)> {
+    fn pieces(&self, range: Range<u64>) -> impl Iterator<Item = (&ColdChunk, Range<usize>)> {
         let end = if range.is_empty() { 0 } else { range.end.div_ceil(CHUNK_BYTES) };
         (range.start / CHUNK_BYTES..end).map(move |index| {
             let within =

@@ -29,7 +29,8 @@ use crate::id::{ByPartition, PartitionId, ShardId};
 use crate::io::trim_recycled;
 use crate::journal::{FirstFile, Lane};
 use crate::log::{
-    Checkpointed, ColdCache, Log, LogOptions, LogPosition, LogSeed, TailCache, Written, purge_slowly,
+    Checkpointed, ColdCache, ColdTotals, Log, LogOptions, LogPosition, LogSeed, TailCache, Written,
+    purge_slowly,
 };
 use crate::reactor::Io;
 use crate::reactor::sync::Semaphore;
@@ -191,6 +192,11 @@ impl Storage {
     /// How often a reader that is behind found its bytes in memory, and how often it had to wait for the disk.
     pub fn cache_hits_and_misses(&self) -> (u64, u64) {
         self.cold.hits_and_misses()
+    }
+
+    /// What was read from segments and validated for those readers.
+    pub fn cold_totals(&self) -> ColdTotals {
+        self.cold.totals()
     }
 
     /// The shard's part of each log directory.

@@ -5,6 +5,7 @@
 //! the shard are not touched.
 
 mod behind;
+mod cold_reads;
 mod core_use;
 mod discard;
 mod files;
@@ -28,6 +29,7 @@ use reserve_file::ReserveFile;
 use shared_sync::SharedSync;
 use sharing::Sharing;
 
+pub(crate) use cold_reads::ColdReads;
 pub(crate) use discard::Discarder;
 pub use files::SegmentFiles;
 pub(crate) use reserve_file::is_reserve_file;
@@ -39,7 +41,7 @@ use crate::bounds::{
     SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX,
     SEGMENT_WRITES_PACED, SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX, UNPACKING_MAX,
 };
-use crate::disk::{Claim, DiskRoom, FailedMark};
+use crate::disk::{Claim, DiskRoom, FailedMark, ProducerActivity};
 use crate::error::{AppendError, IoFailure};
 use crate::id::ShardId;
 use crate::journal::{FirstFile, Journal, JournalFileId, JournalSettings, Lane};
@@ -102,7 +104,7 @@ pub struct Volume {
     /// Those of full chunks, while they are paced; recovery paces nothing.
     paced_writes: Option<Semaphore>,
     /// Reads from segments in flight; the cold cache decides how many.
-    pub(crate) cold_reads: OnceCell<Semaphore>,
+    pub(crate) cold_reads: OnceCell<ColdReads>,
     /// Segments that are closed beside appends.
     pub(crate) closings: Semaphore,
     core_use: CoreUse,
@@ -168,6 +170,11 @@ impl Volume {
         let journal = volume.open_journal(Lane::Durable, first_file).await?;
         let _ = volume.durable.set(journal);
         Ok(volume)
+    }
+
+    /// Whether any shard has appended to the directory lately.
+    pub(crate) fn producers(&self) -> &ProducerActivity {
+        &self.seed.has_failed.producers
     }
 
     /// For recovery, which writes segments and appends nothing new.

@@ -4,15 +4,19 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use thalweg_engine::bounds::COLD_CACHE_FIRST_BYTES;
+use thalweg_engine::bounds::{
+    COLD_CACHE_FIRST_BYTES, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_IDLE_AFTER, COLD_READS_MAX,
+};
+use thalweg_engine::error::ReadError;
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::io::sim::{SimOptions, SimWorld};
+use thalweg_engine::io::sim::{Fault, OpKind, SimOptions, SimWorld};
 use thalweg_engine::log::{Isolation, LogOptions, ReadRequest};
+use thalweg_engine::reactor::Task;
 use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::BatchView;
 
 use crate::faults::{append, create, numbered};
-use crate::harness::{Server, engine_options, split};
+use crate::harness::{LIMIT, Server, engine_options, split};
 
 const RATE: u64 = 8 << 20;
 const BATCHES: u64 = 400;
@@ -157,4 +161,93 @@ fn the_cache_grows_only_for_readers_that_come_back_to_what_it_can_hold() {
             "{bytes}, {misses}"
         );
     }
+}
+
+/// Starts a reader that goes from `offset` to the end of the log. It returns the bytes that it got.
+fn read_to_end(server: &Server, id: PartitionId, mut offset: i64, max_bytes: usize) -> Task<usize> {
+    let log = server.log(id).unwrap();
+    server.runner.io(server.home(id)).spawn("reader", async move {
+        let mut bytes = 0;
+        while offset < BATCHES as i64 {
+            let slice =
+                log.read(ReadRequest { offset, max_bytes, at_least_one: true, once: false }).await.unwrap();
+            (bytes, offset) = (bytes + slice.total_bytes, slice.next_offset);
+        }
+        bytes
+    })
+}
+
+#[test]
+fn readers_of_the_same_range_share_one_disk_read_and_one_checksum_pass() {
+    let (server, id) = with_cache(None, 256 << 20);
+    let first = BATCHES as i64 - 100;
+    let readers =
+        [(first + 41, 1), (first, 1 << 20), (first, 1 << 20), (first + 1, 300_000), (first + 7, 8 << 20)];
+    let readers = readers.map(|(offset, max_bytes)| read_to_end(&server, id, offset, max_bytes));
+    let range_bytes = readers.map(|reader| server.run(id, reader).unwrap())[1];
+    server.run(id, read_to_end(&server, id, first + 3, 1 << 20)).unwrap();
+    let totals = server.storage_of(id).cold_totals();
+    assert_eq!(totals.validated_bytes, range_bytes as u64);
+    // The range begins within a chunk.
+    assert!(
+        (range_bytes..range_bytes + 2 * COLD_CHUNK_BYTES).contains(&(totals.read_bytes as usize)),
+        "{totals:?}"
+    );
+}
+
+/// A batch spans two chunks. The first stays in the cache, validated; the second is evicted, and damaged on the disk.
+#[test]
+fn a_batch_is_validated_again_if_any_part_of_it_is_read_again() {
+    let (server, id) = with_old_records(None);
+    let read = |offset| {
+        let (log, request) =
+            (server.log(id).unwrap(), ReadRequest { offset, max_bytes: 1, at_least_one: true, once: false });
+        server.run(id, async move { log.read(request).await }).unwrap()
+    };
+    let spanning = (COLD_CHUNK_BYTES / BATCH_BYTES) as i64;
+    read(spanning).unwrap();
+    server
+        .runner
+        .world()
+        .corrupt("/data/topic1-0/00000000000000000000.log", COLD_CHUNK_BYTES as u64 + 10, 1)
+        .unwrap();
+    assert!(BatchView::parse(&read(spanning).unwrap().bytes.concat()).unwrap().crc_ok(), "from memory");
+    for offset in (100..BATCHES as i64).step_by(2) {
+        read(offset).unwrap();
+        read(0).unwrap();
+    }
+    assert!(matches!(read(spanning), Err(ReadError::Corrupt(_))));
+}
+
+/// The most operations in flight during a replay.
+fn replay_depth(server: &Server, id: PartitionId) -> usize {
+    let (reader, mut depth) = (read_to_end(server, id, 0, 4 << 20), 0);
+    let is_done = || {
+        depth = depth.max(server.runner.io(server.home(id)).operations_in_flight());
+        reader.is_finished()
+    };
+    server.runner.run_until(LIMIT, is_done).unwrap();
+    depth
+}
+
+#[test]
+fn a_replay_has_many_reads_in_flight_only_on_a_fast_disk_that_no_shard_appends_to() {
+    let (server, id) = with_cache(None, 64 << 20);
+    assert!(replay_depth(&server, id) > 4 * COLD_READS_MAX);
+
+    let default_log_options = LogOptions { retention_ms: None, ..LogOptions::default() };
+    let options = EngineOptions { cache_bytes: 64 << 20, default_log_options, ..engine_options(2) };
+    server.shutdown().unwrap();
+    let server = Server::start(&server.runner.world().process_kill(), &options);
+    let other = (2..)
+        .map(|topic| create(&server, topic))
+        .find(|other| server.home(*other) != server.home(id))
+        .unwrap();
+    append(&server, other, numbered(0, 100)).unwrap();
+    assert!(replay_depth(&server, id) <= 2 * COLD_READS_MAX, "another shard has appended");
+
+    server.runner.run_for(2 * COLD_READS_IDLE_AFTER).unwrap();
+    server.runner.world().inject(Fault::stall(2 * COLD_READ_SLOW).on(OpKind::Read));
+    replay_depth(&server, id);
+    assert!(replay_depth(&server, id) <= 2 * COLD_READS_MAX, "the disk is slow");
 }

@@ -1,0 +1,45 @@
+//! How many reads of segments a shard has in flight in one log directory.
+//!
+//! Commits share the device with them, so there are few while any shard appends to the directory. Otherwise the number grows
+//! for as long as reads complete quickly, which also bounds how long the next append can queue behind them.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use crate::bounds::{COLD_READ_SLOW, COLD_READS_IDLE_FACTOR};
+use crate::reactor::sync::{OwnedPermit, Semaphore};
+
+/// See the module.
+pub(crate) struct ColdReads {
+    permits: Semaphore,
+    permits_max: usize,
+    /// The permits that a read takes in an idle directory. Beside producers it takes [`COLD_READS_IDLE_FACTOR`].
+    idle_cost: Cell<usize>,
+}
+
+impl ColdReads {
+    /// `reads_max` applies beside producers.
+    pub fn new(reads_max: usize) -> ColdReads {
+        let permits_max = reads_max * COLD_READS_IDLE_FACTOR;
+        ColdReads {
+            permits: Semaphore::new(permits_max),
+            permits_max,
+            idle_cost: Cell::new(COLD_READS_IDLE_FACTOR),
+        }
+    }
+
+    /// Waits until another read may start.
+    pub async fn acquire(&self, has_producers: bool) -> OwnedPermit {
+        self.permits.acquire(if has_producers { COLD_READS_IDLE_FACTOR } else { self.idle_cost.get() }).await
+    }
+
+    pub fn is_mostly_free(&self) -> bool {
+        self.permits.available() > self.permits_max / 2
+    }
+
+    pub fn note_latency(&self, latency: Duration) {
+        let cost = self.idle_cost.get();
+        let cost = if latency > COLD_READ_SLOW { cost + 1 } else { cost - 1 };
+        self.idle_cost.set(cost.clamp(1, COLD_READS_IDLE_FACTOR));
+    }
+}
