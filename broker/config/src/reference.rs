@@ -25,6 +25,7 @@ const OWN_KEYS: &[&str] = &[
     "metrics.listener",
     "metrics.topics.max",
     "num.shards",
+    "socket.zero.copy.enable",
     "tls.kernel.enable",
     "write.behind.bytes",
 ];

@@ -238,7 +238,8 @@ pub(super) async fn serve(
                 && coalescing.should_send(&connection.pipeline, &connection.connections.io, cx)
             {
                 let taken = Rc::clone(&connection.taken);
-                sending.set(Some(send(socket, std::mem::take(&mut connection.ready), taken)));
+                let zero_copy = connection.connections.config.socket_zero_copy;
+                sending.set(Some(send(socket, std::mem::take(&mut connection.ready), taken, zero_copy)));
             }
             let sent = ready(sending.as_mut(), cx);
             connection.count_taken();
@@ -301,8 +302,18 @@ async fn receive(
     socket.recv(buffer, room).await
 }
 
-async fn send(socket: &Transport, pieces: Vec<Bytes>, taken: Rc<Cell<usize>>) -> io::Result<()> {
-    socket.send_counting(pieces, |bytes| taken.set(taken.get() + bytes)).await
+async fn send(
+    socket: &Transport,
+    pieces: Vec<Bytes>,
+    taken: Rc<Cell<usize>>,
+    zero_copy: bool,
+) -> io::Result<()> {
+    let count = |bytes| taken.set(taken.get() + bytes);
+    if zero_copy {
+        socket.send_zero_copy(pieces, count).await
+    } else {
+        socket.send_counting(pieces, count).await
+    }
 }
 
 impl Connection {

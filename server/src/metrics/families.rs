@@ -142,6 +142,27 @@ fn connections(out: &mut Exposition, view: &View<'_>) {
     }
     let unsent = view.sum(|sample| sample.unsent_bytes as u64);
     out.gauge("thalweg_unsent_bytes", "Response bytes waiting for clients to read them.", unsent);
+    zero_copy(out, view);
+}
+
+fn zero_copy(out: &mut Exposition, view: &View<'_>) {
+    let sent = view.sum(|sample| sample.zero_copy.sent_bytes);
+    out.counter(
+        "thalweg_zero_copy_sent_bytes_total",
+        "Response bytes that the kernel sent without a copy.",
+        sent,
+    );
+    let pinned = view.sum(|sample| sample.zero_copy.pinned_bytes as u64);
+    out.gauge(
+        "thalweg_zero_copy_pinned_bytes",
+        "Response bytes that the kernel has not released yet.",
+        pinned,
+    );
+    let help =
+        "Connections that went back to plain sends because the kernel copied or refused a zero-copy send.";
+    let mut family = out.family(Kind::Counter, "thalweg_zero_copy_fallbacks_total", help);
+    family.sample(&[("reason", "copied")], view.sum(|sample| sample.zero_copy.copied_connections));
+    family.sample(&[("reason", "refused")], view.sum(|sample| sample.zero_copy.refused_connections));
 }
 
 fn logs(out: &mut Exposition, view: &View<'_>) {
@@ -161,6 +182,10 @@ fn logs(out: &mut Exposition, view: &View<'_>) {
     );
     family.sample(&[("outcome", "hit")], view.sum(|sample| sample.cache_hits_and_misses.0));
     family.sample(&[("outcome", "miss")], view.sum(|sample| sample.cache_hits_and_misses.1));
+    let read = view.sum(|sample| sample.cold.read_bytes);
+    out.counter("thalweg_segment_read_bytes_total", "Bytes read from segments into the cache.", read);
+    let validated = view.sum(|sample| sample.cold.validated_bytes);
+    out.counter("thalweg_segment_validated_bytes_total", "Bytes of those whose CRC was checked.", validated);
 }
 
 fn topics_by_name(out: &mut Exposition, view: &View<'_>) {

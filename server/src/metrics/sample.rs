@@ -10,7 +10,8 @@ use std::sync::Arc;
 use thalweg_coordinator::GroupCoordinator;
 use thalweg_coordinator::group::{self, Positions};
 use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
-use thalweg_engine::log::{Log, Traffic};
+use thalweg_engine::io::ZeroCopyStats;
+use thalweg_engine::log::{ColdTotals, Log, Traffic};
 use thalweg_engine::meter::Durations;
 use thalweg_engine::reactor::Stalls;
 use thalweg_engine::volume::Volume;
@@ -33,9 +34,11 @@ pub(super) struct Sample {
     pub encrypted: Vec<(Encryption, usize)>,
     /// Replies that clients have not taken, bytes.
     pub unsent_bytes: usize,
+    pub zero_copy: ZeroCopyStats,
     pub stalls: Stalls,
     pub cache_bytes: usize,
     pub cache_hits_and_misses: (u64, u64),
+    pub cold: ColdTotals,
     pub directories: Vec<Directory>,
     pub partitions: Vec<Partition>,
     pub traffic: TrafficSums,
@@ -117,9 +120,11 @@ pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
         connections: sampler.connections.open(),
         encrypted: sampler.connections.encrypted().into(),
         unsent_bytes: sampler.connections.response_memory().used_bytes(),
+        zero_copy: sampler.shard.io.zero_copy_stats(),
         stalls: sampler.shard.io.stalls(),
         cache_bytes: sampler.shard.storage.cache_bytes(),
         cache_hits_and_misses: sampler.shard.storage.cache_hits_and_misses(),
+        cold: sampler.shard.storage.cold_totals(),
         directories: directories(sampler),
         partitions,
         traffic: traffic.clone(),

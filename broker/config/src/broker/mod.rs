@@ -92,6 +92,8 @@ pub struct BrokerConfig {
     pub socket_send_buffer_bytes: Option<usize>,
     /// `socket.receive.buffer.bytes`; None leaves it to the system (-1).
     pub socket_receive_buffer_bytes: Option<usize>,
+    /// `socket.zero.copy.enable`.
+    pub socket_zero_copy: bool,
     /// `socket.listen.backlog.size`.
     pub socket_backlog: i32,
     /// `socket.request.max.bytes`: a longer request closes its connection.

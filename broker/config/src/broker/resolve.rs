@@ -133,6 +133,7 @@ fn broker_config(
             .unwrap_or(i16::MAX),
         auto_create_topics: reader.flag("auto.create.topics.enable")?,
         delete_topics: reader.flag("delete.topic.enable")?,
+        socket_zero_copy: reader.flag("socket.zero.copy.enable")?,
         socket_send_buffer_bytes: usize::try_from(reader.number("socket.send.buffer.bytes")?).ok(),
         socket_receive_buffer_bytes: usize::try_from(reader.number("socket.receive.buffer.bytes")?).ok(),
         socket_backlog: reader.int("socket.listen.backlog.size")?,

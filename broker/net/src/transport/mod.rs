@@ -123,6 +123,17 @@ impl Transport {
         }
     }
 
+    /// As [`Socket::send_zero_copy`] without TLS, and as [`send_counting`](Self::send_counting) with it.
+    ///
+    /// # Errors
+    /// As there.
+    pub async fn send_zero_copy(&self, data: Vec<Bytes>, sent_bytes: impl FnMut(usize)) -> io::Result<()> {
+        match self {
+            Transport::Plain(socket) => socket.send_zero_copy(data, sent_bytes).await,
+            Transport::Tls(_) | Transport::Kernel(_) => self.send_counting(data, sent_bytes).await,
+        }
+    }
+
     /// Sends `close_notify` on a TLS connection.
     pub async fn close(&self) {
         match self {
