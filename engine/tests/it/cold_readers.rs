@@ -31,7 +31,8 @@ fn with_old_records(cold_read_rate: Option<u64>) -> (Server, PartitionId) {
 
 /// Half of the cache is for old records.
 fn with_cache(cold_read_rate: Option<u64>, cache_bytes: usize) -> (Server, PartitionId) {
-    let world = SimWorld::new(SimOptions::new(1));
+    // A slow commit would interrupt the producers, and with them the throttling.
+    let world = SimWorld::new(SimOptions { slow: 0.0, ..SimOptions::new(1) });
     let default_log_options = LogOptions { retention_ms: None, ..LogOptions::default() };
     let options = EngineOptions {
         cold_read_rate,
