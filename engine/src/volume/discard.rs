@@ -57,19 +57,21 @@ impl Discarder {
 
     /// Frees all but the last step of a file that is to be removed.
     pub async fn shorten_file(&self, path: &Path) {
-        if let Ok(file) = self.io.open(path, OpenMode::Direct).await {
+        let open = || self.io.open(path, OpenMode::Direct);
+        // It is closed again before the wait: thousands of files may be waiting.
+        if !open().await.and_then(|file| file.len()).is_ok_and(|bytes| bytes > DISCARD_STEP_BYTES) {
+            return;
+        }
+        let _one = self.lock.acquire(1).await;
+        if let Ok(file) = open().await {
             self.shorten(&file).await;
         }
     }
 
-    /// The same with a file that is open. One whose last name is durably gone frees the rest when it is closed, and a
-    /// crash frees all of it.
+    /// The same with a file that is open, and therefore without waiting for others. One whose last name is durably gone frees
+    /// the rest when it is closed, and a crash frees all of it.
     pub async fn shorten(&self, file: &File) {
         let mut left = file.len().unwrap_or(0);
-        if left <= DISCARD_STEP_BYTES {
-            return;
-        }
-        let _one = self.lock.acquire(1).await;
         let mut step_bytes = DISCARD_STEP_BYTES;
         while left > DISCARD_STEP_BYTES {
             // A size within a block would have the file system read that block, and write it again.
@@ -126,7 +128,7 @@ impl Pace {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::sim::{SimOptions, SimRunner, SimWorld};
+    use crate::io::sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 
     const MIB: u64 = 1 << 20;
     const FILE_BYTES: u64 = 6 * MIB + 123;
@@ -184,6 +186,25 @@ mod tests {
             assert!(sizes.iter().all(|size| *size == FILE_BYTES || size % MIB == 0), "{sizes:?}");
         }
         assert_eq!(world.freed_bytes_max(), MIB);
+    }
+
+    #[test]
+    fn files_that_wait_hold_no_descriptors() {
+        let world = SimWorld::new(SimOptions { open_files_max: 4, ..SimOptions::new(1) });
+        let runner = SimRunner::new(&world, 1);
+        let (io, dir) = (runner.io(0), Path::new("/data"));
+        world.make_dirs(dir).unwrap();
+        world.inject(Fault::stall(Duration::from_secs(10)).on(OpKind::Truncate).nth(1));
+        let discarder = Discarder::new(io, &Rc::new(DiskRoom::new(io, dir)));
+        for number in 0..8 {
+            let (path, discarder) = (dir.join(number.to_string()), discarder.clone());
+            world.put_file(&path, &vec![1; 2 * MIB as usize]).unwrap();
+            io.spawn("discard", async move { discarder.discard_file(&path).await.unwrap() }).detach();
+            runner.run_for(Duration::from_millis(100)).unwrap();
+        }
+        runner.run_for(Duration::from_secs(60)).unwrap();
+        // A file that could not be opened would have been freed at once.
+        assert_eq!((world.freed_bytes_max(), io.driver().list_dir(dir).unwrap().len()), (MIB, 0));
     }
 
     #[test]
