@@ -125,7 +125,17 @@ impl Space {
         if self.has_files() {
             return Ok(());
         }
-        self.grow(self.next_file_bytes()).await
+        self.grow_first(self.next_file_bytes()).await
+    }
+
+    /// A small file has to do where there is no room for `bytes`: a broker on a full disk must start, so that topics can be deleted.
+    async fn grow_first(&self, bytes: u64) -> Result<(), IoFailure> {
+        match self.grow(bytes).await {
+            Err(failure) if failure.is_no_space() && self.lane == Lane::Durable && self.shard.0 > 0 => {
+                self.grow(JOURNAL_SMALL_FILE_BYTES).await
+            }
+            grown => grown,
+        }
     }
 
     /// As [`prepare`](Self::prepare), while the broker runs: many shards may do so at once, and must not use up the disk's reserve.
@@ -139,7 +149,7 @@ impl Space {
         let usual = self.next_file_bytes();
         // Enough for this shard and all below it, which may have seen the same free space.
         let has_room = self.room.has_beside_reserve(usual * (u64::from(self.shard.0) + 1));
-        self.grow(if has_room { usual } else { JOURNAL_SMALL_FILE_BYTES }).await
+        self.grow_first(if has_room { usual } else { JOURNAL_SMALL_FILE_BYTES }).await
     }
 
     pub fn has_files(&self) -> bool {

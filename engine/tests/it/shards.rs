@@ -117,3 +117,23 @@ fn shards_keep_their_own_copy_of_a_topics_options() {
     assert!(logs.iter().all(|log| log.options() == shared));
     assert!(!Arc::ptr_eq(&logs[0].options(), &logs[1].options()));
 }
+
+/// The start insisted on a file of 8 MiB, so nobody could delete a topic to make room.
+#[test]
+fn a_shard_with_a_partition_and_no_journal_starts_on_a_nearly_full_disk() {
+    let world = SimWorld::new(SimOptions::new(6));
+    let (server, topic) = (start(&world), topic_on(3));
+    world.inject(Fault::error(Errno::ENOSPC).on(OpKind::Allocate).path("/data/thalweg-journal.3"));
+    let (id, name) = (partition(topic), TopicPartition { topic: format!("topic{topic}"), partition: 0 });
+    let storage = server.storage_of(id).clone();
+    let refused = async move { storage.create(&name, id, small_options().into()).await.is_err() };
+    assert!(server.run(id, refused).unwrap());
+    drop(server);
+    world.lift_all();
+    let world = world.process_kill();
+    let (free, total) = world.driver().disk_space(Path::new("/data")).unwrap();
+    world.set_disk_bytes(total - free + (4 << 20));
+    let server = start(&world);
+    assert!(server.log(id).is_some());
+    assert_eq!(taken(&server, 3).0, JOURNAL_SMALL_FILE_BYTES);
+}
