@@ -6,6 +6,7 @@
 //!
 //! 1. A restarted broker refuses to lead in the last epoch of its log. The log guarantees that this is the epoch of any batch that it
 //!    has replicated early and lost. The controller elects another ISR member, as it would have if it had seen the restart.
+//!    If none is alive, the replica stays stopped without an error until the controller removes them, which raises the epoch.
 //! 2. The only member of an ISR does not refuse, because nobody could replace it. So a leader that may be the only member replicates
 //!    nothing early, and it proposes such an ISR only after it has committed what followers could fetch.
 

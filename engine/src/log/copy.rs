@@ -66,6 +66,7 @@ impl Log {
     pub fn begin_epoch(&self, epoch: i32, leads: bool) {
         self.leader_epoch.set(epoch);
         self.is_leading.set(leads);
+        self.awaits_role.set(false);
         self.allow_early_replication(false);
         self.set_replicated(-1);
         if leads {

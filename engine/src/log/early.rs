@@ -5,6 +5,7 @@
 //!
 //! Invariant: while a follower can fetch an uncommitted batch of the current epoch, the log holds a committed batch of that epoch
 //! above its start offset. After a crash, [`Log::last_epoch`] is therefore that epoch. Acting on it is up to the caller.
+//! Retention keeps the last batch until the log has a role again, so that the epoch also survives further restarts.
 
 use super::{Log, LogState};
 use crate::canary::Canary;
@@ -29,6 +30,17 @@ impl Log {
         let is_committed = |state: &LogState| state.reach.committed() >= fetchable.min(state.reach.end());
         self.wait_until(|state| is_committed(state) || self.volume().failure().is_some()).await;
         self.with_state(is_committed)
+    }
+
+    /// Makes retention keep the last batch until the first [`begin_epoch`](Self::begin_epoch).
+    pub(crate) fn await_role(&self) {
+        self.awaits_role.set(true);
+    }
+
+    /// Whether retention must keep the segment at `base_offset`: the log has no role yet, and no later segment has a batch.
+    pub(super) fn keeps_for_epoch(&self, state: &LogState, base_offset: i64) -> bool {
+        let later = base_offset + 1..state.reach.end();
+        self.awaits_role.get() && !state.segments.iter().rev().any(|next| later.contains(&next.base_offset))
     }
 
     /// Lets followers fetch the batch that was just appended, if that is safe.

@@ -240,6 +240,8 @@ pub struct Log {
     is_leading: Cell<bool>,
     /// Followers may fetch batches before they are committed.
     replicates_early: Cell<bool>,
+    /// A cluster member found the log at its start, and has not given it a role yet.
+    awaits_role: Cell<bool>,
     state: RefCell<LogState>,
     /// Something was committed, or the status changed.
     progress: Notify,
@@ -340,6 +342,7 @@ impl Log {
             leader_epoch: Cell::new(leader_epoch),
             is_leading: Cell::new(seed.told.is_none()),
             replicates_early: Cell::new(false),
+            awaits_role: Cell::new(false),
             state: RefCell::new(state),
             progress: Notify::new(),
             flushing: Semaphore::new(1),

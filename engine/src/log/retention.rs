@@ -71,6 +71,7 @@ impl Log {
         }
         let gone = {
             let state = self.state.borrow();
+            candidates.retain(|(base, _)| !self.keeps_for_epoch(&state, *base));
             // Deleted by a client while they were not closed yet.
             let below = state.below(state.reach.log_start());
             if below.is_empty() { state.expired(&candidates) } else { below }

@@ -136,7 +136,10 @@ impl Storage {
         }
         storage.removals.borrow_mut().at_start = storage.logs.borrow().keys().copied().collect();
         if storage.in_cluster {
-            storage.logs.borrow().values().for_each(|log| log.await_options());
+            for log in storage.logs.borrow().values() {
+                log.await_options();
+                log.await_role();
+            }
         }
         storage.start_writers();
         Ok(storage)

@@ -1,6 +1,9 @@
 //! Which segments retention and DeleteRecords take, and what the log knows afterwards.
 
-use thalweg_engine::log::LogOptions;
+use std::time::Duration;
+
+use thalweg_engine::io::sim::{Fault, OpKind};
+use thalweg_engine::log::{Isolation, LogOptions, Origin};
 
 use crate::replica::{Batch, Replica, idempotent, keeping, marker, transactional};
 
@@ -93,4 +96,44 @@ fn the_last_stable_offset_follows_the_log_start_into_an_open_transaction() {
     replica.copy(&[marker(1, false)]);
     replica.commit();
     assert_eq!((replica.log.last_stable(), replica.log.aborted_in(7..8).len()), (13, 1));
+}
+
+/// An empty log has no epoch after a restart, so its broker could lead in that epoch again.
+#[test]
+fn retention_keeps_the_last_batch_until_a_restarted_replica_has_a_role() {
+    let mut replica = Replica::with(&[Batch::Plain; 12]);
+    for _ in 0..2 {
+        replica = replica.restart();
+        replica.server.set_options(replica.log.id(), LogOptions { retention_bytes: Some(0), ..keeping() });
+        replica.commit();
+        replica.wait(8);
+        assert_eq!((replica.log.log_start(), replica.log.last_epoch()), (10, 1));
+    }
+    replica.log.begin_epoch(2, false);
+    replica.wait(8);
+    assert_eq!(replica.log.log_start(), 12);
+}
+
+#[test]
+fn retention_keeps_the_last_committed_batch_while_the_next_is_replicated_early() {
+    let replica = Replica::new(LogOptions { retention_bytes: Some(0), ..keeping() });
+    assert_eq!(replica.produce(Batch::Plain), Ok(0));
+    // Retention closes the segment, which is still above the high watermark.
+    replica.wait(8);
+    replica.log.allow_early_replication(true);
+    let stall = Fault::stall(Duration::from_secs(20)).on(OpKind::Write).path("thalweg-journal");
+    let fault = replica.world.inject(stall);
+    let io = replica.server.runner.io(0).clone();
+    replica.run(async move |log| {
+        let append = async move { log.append_for(Origin::Producer(None), Batch::Plain.bytes().into()).await };
+        io.spawn("stalled append", append).detach();
+    });
+    replica.wait(1);
+    replica.world.lift(fault);
+    replica.log.tell_high_watermark(1);
+    replica.wait(8);
+    let log = &replica.log;
+    assert_eq!((log.log_start(), log.committed(), log.visible_end(Isolation::Replica)), (0, 1, 2));
+    replica.wait(30);
+    assert_eq!((log.log_start(), log.committed()), (1, 2));
 }

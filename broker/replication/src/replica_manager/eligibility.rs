@@ -30,8 +30,11 @@ pub(super) enum Obstacle {
     /// It is in the ISR and has no log.
     LogLost,
     NotCreated(String),
-    /// It is to lead in the epoch in which it led before its restart.
-    EpochUsed(i32),
+    /// It is to lead in the epoch in which it led before its restart. `can_hand_over`: another ISR member is alive.
+    EpochUsed {
+        epoch: i32,
+        can_hand_over: bool,
+    },
 }
 
 /// A replica that has not taken its last role.
@@ -69,20 +72,20 @@ pub(super) fn obstacle(
     {
         return Some(Obstacle::Damaged(corruption.to_string()));
     }
+    let is_successor = |id: &i32| *id != broker_id && image.live_broker(*id).is_some();
+    let can_hand_over = assignment.leader == broker_id && assignment.isr.iter().any(is_successor);
     let replica = replicas.table.get(id);
     let needs_new_epoch = match &replica {
         Some(replica) => replica.early.needs_new_epoch(assignment),
         None => EarlyReplication::new(log.last_epoch()).needs_new_epoch(assignment),
     };
     if assignment.leader == broker_id && needs_new_epoch && !may_be_empty {
-        return Some(Obstacle::EpochUsed(assignment.leader_epoch));
+        return Some(Obstacle::EpochUsed { epoch: assignment.leader_epoch, can_hand_over });
     }
     let is_truncating = replica.is_some_and(|replica| replica.lock.available() == 0);
     if is_truncating && !log.has_room() {
         return Some(Obstacle::DiskFull);
     }
-    let is_successor = |id: &i32| *id != broker_id && image.live_broker(*id).is_some();
-    let can_hand_over = assignment.leader == broker_id && assignment.isr.iter().any(is_successor);
     // The last member of the ISR serves what it can read.
     let damage = replicas.damage.borrow().get(&id).cloned();
     if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr) {
@@ -101,7 +104,13 @@ fn remedy(replicas: &ReplicaManager, id: PartitionId) -> Remedy {
 }
 
 fn refuses(obstacle: &Obstacle, remedy: Remedy) -> bool {
-    !matches!((obstacle, remedy), (Obstacle::LogLost, Remedy::HandOver))
+    match obstacle {
+        Obstacle::LogLost => remedy != Remedy::HandOver,
+        // The controller raises the epoch when it removes the dead members. Kafka's may handle a refusal only after that, and would
+        // then take the last ISR member offline.
+        Obstacle::EpochUsed { can_hand_over, .. } => *can_hand_over,
+        _ => true,
+    }
 }
 
 /// Notes that the replica has not taken its role. Returns the response for the controller.
@@ -201,7 +210,7 @@ impl fmt::Display for Obstacle {
                 f,
                 "it is in the ISR but has no log, for example after a disk replacement. It rejoins as a follower once another replica is elected"
             ),
-            Obstacle::EpochUsed(epoch) => write!(
+            Obstacle::EpochUsed { epoch, .. } => write!(
                 f,
                 "the controller has missed this broker's restart, and followers may have records of leader epoch {epoch} that it lacks. \
                  It rejoins once the controller has elected a leader in a new epoch"

@@ -185,6 +185,39 @@ fn a_restarted_leader_refuses_its_old_epoch_and_takes_the_next() {
     });
 }
 
+/// Kafka's controller would handle a refusal after it has shrunk the ISR, and take the partition offline.
+#[test]
+fn a_restarted_leader_without_a_live_successor_waits_for_the_next_epoch_without_an_error() {
+    after_a_crash(async |broker| {
+        broker.update_metadata_with_live(&follower(0), &[1, 3, 7]).await;
+        for _ in 0..2 {
+            assert_eq!(broker.try_assign(known(leader(5, &[1, 2]))).await, Ok(()));
+            assert_eq!(broker.produce(1).await, Err(NotLeaderOrFollower));
+        }
+        broker.assign(known(leader(6, &[1]))).await;
+        assert_eq!(broker.produce(1).await, Ok(1));
+    });
+}
+
+/// The same happens if the metadata that shows the successor arrives after the role.
+#[test]
+fn a_restarted_leader_refuses_its_old_epoch_once_a_successor_is_live() {
+    after_a_crash(async |broker| {
+        let state = known(leader(5, &[1, 2]));
+        broker.update_metadata_with_live(&state, &[1, 7]).await;
+        assert_eq!(broker.try_assign(state.clone()).await, Ok(()));
+        broker.pause(5).await;
+        let events = broker.log_dir_events();
+        broker.pause(5).await;
+        assert_eq!(broker.log_dir_events(), events, "nothing has changed");
+        broker.update_metadata(&state).await;
+        broker.pause(5).await;
+        assert!(broker.log_dir_events() > events, "the controller is asked for the role again");
+        assert_eq!(broker.try_assign(state).await, Err(KafkaStorageError));
+        assert!(!broker.is_leader());
+    });
+}
+
 #[test]
 fn a_restarted_broker_keeps_its_epoch_as_the_only_isr_member_or_of_a_new_partition() {
     for state in [known(leader(5, &[1])), leader(5, &[1, 2])] {

@@ -99,6 +99,11 @@ pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'stat
 impl Fixture {
     /// UpdateMetadata with `state` for both partitions. Broker N is in the rack "rack-N".
     pub(super) async fn update_metadata(&self, state: &LeaderAndIsrPartition) {
+        self.update_metadata_with_live(state, &[1, 2, 3, 7]).await;
+    }
+
+    /// As [`update_metadata`](Self::update_metadata), with only the brokers `live`.
+    pub(super) async fn update_metadata_with_live(&self, state: &LeaderAndIsrPartition, live: &[i32]) {
         let mut request: UpdateMetadataRequest = self.metadata(1, &[TOPIC]);
         for partition in &mut request.topics[0].partitions {
             (partition.leader, partition.leader_epoch) = (state.leader, state.leader_epoch);
@@ -106,7 +111,7 @@ impl Fixture {
             partition.partition_epoch = state.partition_epoch;
         }
         let template = request.live_brokers.remove(0);
-        for id in [1, 2, 3, 7] {
+        for &id in live {
             let mut broker = template.clone();
             (broker.id, broker.rack, broker.endpoints[0].port) =
                 (id, Some(format!("rack-{id}")), port(id).into());
