@@ -38,11 +38,15 @@ pub const ZERO_COPY_BYTES_MAX: usize = 1 << 20;
 /// The minimum average size of its buffers: each takes one of a packet's 17 fragments.
 pub const ZERO_COPY_PART_BYTES_MIN: usize = 4 << 10;
 
-/// Bytes that a shard's zero-copy sends may pin; further sends are copied.
+/// Bytes that a shard's zero-copy sends may be charged; further sends are copied. A buffer keeps its whole chunk in memory, so
+/// each is charged at least [`COLD_CHUNK_BYTES`].
 pub const ZERO_COPY_PINNED_BYTES_MAX: usize = 32 << 20;
 
-/// A longer response is copied. It holds a [large batch](LARGE_BATCH_BYTES), whose memory other readers wait for.
-pub const ZERO_COPY_RESPONSE_BYTES_MAX: usize = LARGE_BATCH_BYTES + (64 << 10);
+/// Sends that a connection copies after the kernel has refused one for lack of memory, that one included.
+pub const ZERO_COPY_BACKOFF_SENDS: u32 = 16;
+
+/// A longer response is copied. It may hold a [large batch](LARGE_BATCH_BYTES), whose memory other readers wait for.
+pub const ZERO_COPY_RESPONSE_BYTES_MAX: usize = LARGE_BATCH_BYTES;
 
 const _: () = assert!(ZERO_COPY_BYTES_MIN <= ZERO_COPY_BYTES_MAX);
 const _: () = assert!(ZERO_COPY_PINNED_BYTES_MAX.is_multiple_of(ZERO_COPY_BYTES_MAX));
@@ -448,8 +452,8 @@ const _: () = assert!(ALLOCATE_BYTES_MIN.is_multiple_of(crate::io::PAGE_BYTES as
 /// while more than half of them are free.
 pub const COLD_READS_MAX: usize = 2;
 
-/// A directory without an append for this long, or up to twice as long, allows up to this many times as many. Each read that is
-/// slower than the last value lowers the number again.
+/// A directory without an append (other than offset commits) for this long, or up to twice as long, allows up to this many times
+/// as many. Each read that is slower than the last value lowers the number again.
 pub const COLD_READS_IDLE_AFTER: Duration = Duration::from_millis(500);
 pub const COLD_READS_IDLE_FACTOR: usize = 8;
 pub const COLD_READ_SLOW: Duration = Duration::from_millis(5);
@@ -467,7 +471,8 @@ pub const COLD_WAIT_MAX: Duration = Duration::from_millis(50);
 /// A log's newest chunks that tell how fast it grows.
 pub const GROWTH_CHUNKS: usize = 8;
 
-/// Cold reads in flight per directory in recovery, when nobody appends.
+/// Cold reads in flight per directory in recovery, at first. Nobody appends then, so a fast disk gets up to
+/// [`COLD_READS_IDLE_FACTOR`] times as many.
 pub const RECOVERY_READS_MAX: usize = 8;
 
 /// Bytes that a batch may unpack to where it is looked into: for a lookup by timestamp, for the cleaner, for

@@ -3,8 +3,8 @@
 //! The kernel reads the pages of such a send until the peer has acknowledged them, long after the send has completed. Meanwhile
 //! the driver keeps a [`PinnedBuffers`], so the memory cannot return to a pool, and nothing writes to the memory of a live `Bytes`.
 //!
-//! Invariants: a shard pins at most [`ZERO_COPY_PINNED_BYTES_MAX`], and copies instead of waiting when that is used up. A connection
-//! on which the kernel has copied or refused a send makes no further attempt.
+//! Invariants: a shard is charged at most [`ZERO_COPY_PINNED_BYTES_MAX`], and copies instead of waiting when that is used up. A
+//! connection on which the kernel has copied or refused a send makes no further attempt on this shard. A lack of memory only pauses it.
 
 use std::cell::Cell;
 use std::io;
@@ -15,8 +15,8 @@ use nix::libc;
 
 use super::{Op, SocketId};
 use crate::bounds::{
-    SEND_BUFFERS_MAX, ZERO_COPY_BYTES_MAX, ZERO_COPY_BYTES_MIN, ZERO_COPY_PART_BYTES_MIN,
-    ZERO_COPY_PINNED_BYTES_MAX,
+    COLD_CHUNK_BYTES, SEND_BUFFERS_MAX, ZERO_COPY_BACKOFF_SENDS, ZERO_COPY_BYTES_MAX, ZERO_COPY_BYTES_MIN,
+    ZERO_COPY_PART_BYTES_MIN, ZERO_COPY_PINNED_BYTES_MAX,
 };
 
 /// A shard's zero-copy sends since it started.
@@ -31,6 +31,10 @@ pub struct ZeroCopyStats {
     pub copied_connections: u64,
     /// Connections that did so because the kernel refused a send.
     pub refused_connections: u64,
+    /// Connections that did so for a while, at least once, because the kernel lacked memory.
+    pub paused_connections: u64,
+    /// What counts toward [`ZERO_COPY_PINNED_BYTES_MAX`].
+    charged_bytes: usize,
 }
 
 /// The zero-copy state of one connection on one shard.
@@ -38,6 +42,9 @@ pub struct ZeroCopyStats {
 pub(crate) struct ZeroCopyConnection {
     shard: Rc<Cell<ZeroCopyStats>>,
     has_fallen_back: Cell<bool>,
+    has_paused: Cell<bool>,
+    /// Sends to copy before the next attempt.
+    backoff_sends: Cell<u32>,
 }
 
 /// The memory of one zero-copy send. It counts as pinned until this is dropped.
@@ -46,11 +53,17 @@ pub struct PinnedBuffers {
     connection: Rc<ZeroCopyConnection>,
     parts: Vec<Bytes>,
     bytes: usize,
+    charged_bytes: usize,
 }
 
 impl ZeroCopyConnection {
     pub fn new(shard: &Rc<Cell<ZeroCopyStats>>) -> Rc<ZeroCopyConnection> {
-        Rc::new(ZeroCopyConnection { shard: Rc::clone(shard), has_fallen_back: Cell::new(false) })
+        Rc::new(ZeroCopyConnection {
+            shard: Rc::clone(shard),
+            has_fallen_back: Cell::new(false),
+            has_paused: Cell::new(false),
+            backoff_sends: Cell::new(0),
+        })
     }
 
     /// The prefix of `data` for the next zero-copy send. None if the next send is to be a plain one.
@@ -58,14 +71,22 @@ impl ZeroCopyConnection {
         if self.has_fallen_back.get() {
             return None;
         }
+        if let Some(left) = self.backoff_sends.get().checked_sub(1) {
+            self.backoff_sends.set(left);
+            return None;
+        }
         let parts = prefix(data);
         let bytes: usize = parts.iter().map(Bytes::len).sum();
         let is_worthwhile = bytes >= ZERO_COPY_BYTES_MIN.max(parts.len() * ZERO_COPY_PART_BYTES_MIN);
-        if !is_worthwhile || self.shard.get().pinned_bytes + bytes > ZERO_COPY_PINNED_BYTES_MAX {
+        let charged_bytes: usize = parts.iter().map(|part| part.len().max(COLD_CHUNK_BYTES)).sum();
+        if !is_worthwhile || self.shard.get().charged_bytes + charged_bytes > ZERO_COPY_PINNED_BYTES_MAX {
             return None;
         }
-        self.update(|stats| stats.pinned_bytes += bytes);
-        Some(PinnedBuffers { connection: Rc::clone(self), parts, bytes })
+        self.update(|stats| {
+            stats.pinned_bytes += bytes;
+            stats.charged_bytes += charged_bytes;
+        });
+        Some(PinnedBuffers { connection: Rc::clone(self), parts, bytes, charged_bytes })
     }
 
     /// Falls back to plain sends if `error` only rules out zero-copy. A send that fails has sent nothing.
@@ -73,14 +94,26 @@ impl ZeroCopyConnection {
     /// # Errors
     /// `error`, if it concerns the connection itself.
     pub fn fall_back_after(&self, error: io::Error) -> io::Result<()> {
-        // A kernel before 6.2, a socket that cannot do it, the locked memory limit, net.core.optmem_max, and pages that cannot be pinned.
-        let refusals = [libc::EINVAL, libc::EOPNOTSUPP, libc::ENOMEM, libc::ENOBUFS, libc::EFAULT];
+        // The locked memory limit (since Linux 6.15) and net.core.optmem_max, which free up as peers acknowledge.
+        if matches!(error.raw_os_error(), Some(libc::ENOMEM | libc::ENOBUFS)) {
+            self.pause();
+            return Ok(());
+        }
+        // A kernel without usage reports, a socket that cannot do it, and pages that cannot be pinned.
+        let refusals = [libc::EINVAL, libc::EOPNOTSUPP, libc::EFAULT];
         if !error.raw_os_error().is_some_and(|code| refusals.contains(&code)) {
             return Err(error);
         }
         tracing::debug!("The kernel refused a zero-copy send: {error}. The connection uses plain sends");
         self.fall_back(|stats| stats.refused_connections += 1);
         Ok(())
+    }
+
+    fn pause(&self) {
+        self.backoff_sends.set(ZERO_COPY_BACKOFF_SENDS);
+        if !self.has_paused.replace(true) {
+            self.update(|stats| stats.paused_connections += 1);
+        }
     }
 
     fn fall_back(&self, count: impl FnOnce(&mut ZeroCopyStats)) {
@@ -131,7 +164,10 @@ impl PinnedBuffers {
 
 impl Drop for PinnedBuffers {
     fn drop(&mut self) {
-        self.connection.update(|stats| stats.pinned_bytes -= self.bytes);
+        self.connection.update(|stats| {
+            stats.pinned_bytes -= self.bytes;
+            stats.charged_bytes -= self.charged_bytes;
+        });
     }
 }
 
@@ -151,6 +187,25 @@ mod tests {
         assert!(connection.pin(&parts(1, ZERO_COPY_BYTES_MIN)).is_some());
         let many = connection.pin(&parts(100, ZERO_COPY_PART_BYTES_MIN)).unwrap();
         assert_eq!(many.parts().len(), SEND_BUFFERS_MAX);
+    }
+
+    #[test]
+    fn a_small_slice_is_charged_as_a_whole_chunk() {
+        let (connection, data) = (ZeroCopyConnection::new(&Rc::default()), parts(8, 8 << 10));
+        let pinned: Vec<_> = std::iter::from_fn(|| connection.pin(&data)).collect();
+        assert_eq!(pinned.len() * data.len() * COLD_CHUNK_BYTES, ZERO_COPY_PINNED_BYTES_MAX);
+    }
+
+    #[test]
+    fn a_connection_tries_again_after_the_kernel_has_lacked_memory() {
+        let (shard, data) = (Rc::default(), parts(1, ZERO_COPY_BYTES_MIN));
+        let connection = ZeroCopyConnection::new(&shard);
+        for code in [libc::ENOMEM, libc::ENOBUFS] {
+            connection.fall_back_after(io::Error::from_raw_os_error(code)).unwrap();
+            assert!((0..ZERO_COPY_BACKOFF_SENDS).all(|_| connection.pin(&data).is_none()));
+            assert!(connection.pin(&data).is_some());
+        }
+        assert_eq!((shard.get().paused_connections, shard.get().refused_connections), (1, 0));
     }
 
     #[test]

@@ -136,7 +136,22 @@ impl ColdCache {
 
     /// Waits for a turn to read from segments' files.
     pub(super) async fn read_turn(&self, volume: &Volume) -> OwnedPermit {
-        self.reads(volume).acquire(volume.producers().is_active(self.io.recent())).await
+        self.reads(volume).acquire(|| volume.producers().is_active(self.io.recent())).await
+    }
+
+    /// As [`read_turn`](Self::read_turn), after giving way to appends, also to those that began during the wait.
+    async fn paced_turn(&self, source: ColdSource<'_>, bytes: usize) -> OwnedPermit {
+        if !self.pace.is_active(self.io.now()) {
+            let turn = self.read_turn(source.volume).await;
+            if source.patience.is_zero() || !self.pace.is_active(self.io.recent()) {
+                return turn;
+            }
+        }
+        let wait = self.pace.take_turn(bytes, source.patience, self.io.now());
+        if !wait.is_zero() {
+            self.io.sleep(wait).await;
+        }
+        self.read_turn(source.volume).await
     }
 
     /// Each directory has turns of its own: a disk that hangs keeps all that it gets.
@@ -220,11 +235,7 @@ impl ColdCache {
         wanted: usize,
     ) -> Result<ColdChunk, IoFailure> {
         let loading = Loading { cache: self, key };
-        let wait = self.pace.take_turn(wanted, source.patience, self.io.now());
-        if !wait.is_zero() {
-            self.io.sleep(wait).await;
-        }
-        let _turn = self.read_turn(source.volume).await;
+        let _turn = self.paced_turn(source, wanted).await;
         let file = if source.is_behind {
             // A direct read would wait for the disk.
             let opened = self.io.open(source.path, OpenMode::Buffered).await;
@@ -281,7 +292,7 @@ impl ColdCache {
         }
     }
 
-    /// In a directory without producers, starts all that a read of `bytes` at `position` needs, and what its reader needs next.
+    /// In a directory without producers (offset commits do not count), starts all that a read of `bytes` at `position` needs, and what its reader needs next.
     /// Chunks that no reader has reached take at most half of the cache, or they would be evicted before their use.
     pub(super) fn read_ahead_if_idle(self: &Rc<Self>, source: ColdSource<'_>, position: u64, bytes: usize) {
         let now = self.io.recent();

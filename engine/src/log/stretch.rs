@@ -100,6 +100,9 @@ impl<'a> Stretch<'a> {
     /// Checks a batch's bytes against its CRC, and its offsets, which no CRC covers, against what follows it. Returns that, unless
     /// the segment ends there or it is damaged: that is for its own reader to hear.
     pub async fn check(&mut self, found: &Found) -> Result<Option<Found>, ReadError> {
+        if self.chunks.is_empty() {
+            self.confirm_header(found).await?;
+        }
         self.reach(found.end()).await?;
         self.check_crc(found)?;
         match self.header(found.end()).await {
@@ -108,6 +111,15 @@ impl<'a> Stretch<'a> {
             }
             following => Ok(following.unwrap_or(None)),
         }
+    }
+
+    /// The first batch was found in other memory, and its chunk may have been read again since. No CRC covers the start of a header.
+    async fn confirm_header(&mut self, found: &Found) -> Result<(), ReadError> {
+        if self.header(found.position).await?.is_some_and(|again| again.header == found.header) {
+            return Ok(());
+        }
+        let what = "batch header differs between two reads";
+        Err(self.log.damage(self.segment, found.position, found.base_offset, what))
     }
 
     /// Computes the CRC, unless another reader has done so on the same memory.

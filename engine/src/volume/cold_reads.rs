@@ -1,7 +1,8 @@
 //! How many reads of segments a shard has in flight in one log directory.
 //!
-//! Commits share the device with them, so there are few while any shard appends to the directory. Otherwise the number grows
-//! for as long as reads complete quickly, which also bounds how long the next append can queue behind them.
+//! Commits share the device with them, so there are few while any shard appends to the directory (offset commits do not count).
+//! Otherwise the number grows for as long as reads complete quickly, which also bounds how long the next append can queue
+//! behind them.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -28,9 +29,15 @@ impl ColdReads {
         }
     }
 
-    /// Waits until another read may start.
-    pub async fn acquire(&self, has_producers: bool) -> OwnedPermit {
-        self.permits.acquire(if has_producers { COLD_READS_IDLE_FACTOR } else { self.idle_cost.get() }).await
+    /// Waits until another read may start. If producers return meanwhile, it queues again at the higher cost.
+    pub async fn acquire(&self, has_producers: impl Fn() -> bool) -> OwnedPermit {
+        if !has_producers() {
+            let permit = self.permits.acquire(self.idle_cost.get()).await;
+            if permit.permits() == COLD_READS_IDLE_FACTOR || !has_producers() {
+                return permit;
+            }
+        }
+        self.permits.acquire(COLD_READS_IDLE_FACTOR).await
     }
 
     pub fn is_mostly_free(&self) -> bool {
@@ -41,5 +48,27 @@ impl ColdReads {
         let cost = self.idle_cost.get();
         let cost = if latency > COLD_READ_SLOW { cost + 1 } else { cost - 1 };
         self.idle_cost.set(cost.clamp(1, COLD_READS_IDLE_FACTOR));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+    use std::task::{Context, Poll, Waker};
+
+    use super::*;
+
+    #[test]
+    fn a_queued_read_pays_the_full_cost_once_producers_have_returned() {
+        let (reads, has_producers) = (ColdReads::new(1), Cell::new(false));
+        reads.note_latency(Duration::ZERO);
+        let in_flight = reads.permits.try_acquire(COLD_READS_IDLE_FACTOR).unwrap();
+        let mut queued = pin!(reads.acquire(|| has_producers.get()));
+        let mut context = Context::from_waker(Waker::noop());
+        assert!(queued.as_mut().poll(&mut context).is_pending());
+        has_producers.set(true);
+        drop(in_flight);
+        let permits = queued.as_mut().poll(&mut context).map(|permit| permit.permits());
+        assert_eq!(permits, Poll::Ready(COLD_READS_IDLE_FACTOR));
     }
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use thalweg_engine::bounds::{
     COLD_CACHE_FIRST_BYTES, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_IDLE_AFTER, COLD_READS_MAX,
+    LARGE_BATCH_BYTES, LARGE_BATCHES_BYTES_MAX,
 };
 use thalweg_engine::error::ReadError;
 use thalweg_engine::id::PartitionId;
@@ -251,4 +252,54 @@ fn a_replay_has_many_reads_in_flight_only_on_a_fast_disk_that_no_shard_appends_t
     server.runner.world().inject(Fault::stall(2 * COLD_READ_SLOW).on(OpKind::Read));
     replay_depth(&server, id);
     assert!(replay_depth(&server, id) <= 2 * COLD_READS_MAX, "the disk is slow");
+}
+
+/// A reader has found a large batch and waits for memory. Meanwhile the header's chunk is evicted, and its CRC field damaged.
+#[test]
+fn a_header_that_is_damaged_after_it_was_found_is_not_served() {
+    let (server, id) = with_old_records(None);
+    let (large, batch) = (create(&server, 2), numbered(0, LARGE_BATCH_BYTES + 1));
+    let message_bytes_max = u32::try_from(batch.len()).unwrap();
+    server.set_options(large, LogOptions { message_bytes_max, retention_ms: None, ..LogOptions::default() });
+    let fitting = LARGE_BATCHES_BYTES_MAX / batch.len();
+    append(&server, large, batch).unwrap();
+    server.shutdown().unwrap();
+    let default_log_options = LogOptions { retention_ms: None, ..LogOptions::default() };
+    let options = EngineOptions { cache_bytes: CACHE_BYTES as u64, default_log_options, ..engine_options(1) };
+    let server = Server::start(&server.runner.world().process_kill(), &options);
+    let read = || {
+        let log = server.log(large).unwrap();
+        let request = ReadRequest { offset: 0, max_bytes: 1, at_least_one: true, once: false };
+        server.runner.io(0).spawn("reader", async move { log.read(request).await })
+    };
+    let held: Vec<_> = (0..fitting).map(|_| server.run(large, read()).unwrap().unwrap()).collect();
+    let waiting = read();
+    server.runner.run_for(READ_FOR).unwrap();
+    server.run(id, read_to_end(&server, id, 0, 1 << 20)).unwrap();
+    assert!(!waiting.is_finished());
+    server.runner.world().corrupt("/data/topic2-0/00000000000000000000.log", 20, 1).unwrap();
+    drop(held);
+    assert!(matches!(server.run(large, waiting).unwrap(), Err(ReadError::Corrupt(_))));
+    assert!(matches!(server.run(large, read()).unwrap(), Err(ReadError::Corrupt(_))), "a later reader");
+}
+
+#[test]
+fn queued_read_ahead_is_paced_once_producers_have_returned() {
+    let (server, id) = with_cache(Some(RATE), 64 << 20);
+    let other = another_log(&server, false);
+    append(&server, other, numbered(0, 100)).unwrap();
+    server.runner.run_for(3 * COLD_READS_IDLE_AFTER).unwrap();
+    // A slow disk has two reads in flight, so the others queue.
+    server.runner.world().inject(Fault::stall(COLD_READ_SLOW + Duration::from_millis(1)).on(OpKind::Read));
+    let chunks_read = || server.storage_of(id).cold_totals().read_bytes / COLD_CHUNK_BYTES as u64;
+    let _reader = read_to_end(&server, id, 0, 4 << 20);
+    server.runner.run_until(LIMIT, || chunks_read() >= 2).unwrap();
+    let (before, until) = (chunks_read(), server.runner.io(0).now().after(Duration::from_millis(35)));
+    while server.runner.io(0).now() < until {
+        append(&server, other, numbered(1, 100)).unwrap();
+        server.runner.run_for(Duration::from_millis(1)).unwrap();
+    }
+    // Those in flight, and two at the rate.
+    let chunks = chunks_read() - before;
+    assert!(chunks <= COLD_READS_MAX as u64 + 2, "{chunks}");
 }

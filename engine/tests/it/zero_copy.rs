@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use nix::errno::Errno;
+use thalweg_engine::bounds::LARGE_BATCH_BYTES;
 use thalweg_engine::io::sim::{SimClient, SimOptions, SimRunner, SimWorld, ZeroCopyMode};
 use thalweg_engine::io::{AlignedBuf, ListenOptions, ZeroCopyStats};
 
@@ -115,12 +116,20 @@ fn short_sends_and_fallbacks_lose_no_byte() {
     seeds::run("zero_copy::short_sends_and_fallbacks_lose_no_byte", 5, |seed| {
         let outcome = |mode| {
             let stats = Rig::new(SimOptions::varied(seed), mode, 100_000).read_slowly(|_| ());
-            (stats.sent_bytes > 0, stats.copied_connections, stats.refused_connections)
+            (
+                stats.sent_bytes > 0,
+                stats.copied_connections,
+                stats.refused_connections,
+                stats.paused_connections,
+            )
         };
-        assert_eq!(outcome(ZeroCopyMode::Pins), (true, 0, 0));
-        assert_eq!(outcome(ZeroCopyMode::Copies), (false, 1, 0));
-        for errno in [Errno::EINVAL, Errno::EOPNOTSUPP, Errno::ENOMEM, Errno::ENOBUFS] {
-            assert_eq!(outcome(ZeroCopyMode::Refuses(errno)), (false, 0, 1));
+        assert_eq!(outcome(ZeroCopyMode::Pins), (true, 0, 0, 0));
+        assert_eq!(outcome(ZeroCopyMode::Copies), (false, 1, 0, 0));
+        for errno in [Errno::EINVAL, Errno::EOPNOTSUPP] {
+            assert_eq!(outcome(ZeroCopyMode::Refuses(errno)), (false, 0, 1, 0));
+        }
+        for errno in [Errno::ENOMEM, Errno::ENOBUFS] {
+            assert_eq!(outcome(ZeroCopyMode::Refuses(errno)), (false, 0, 0, 1));
         }
     });
 }
@@ -133,4 +142,24 @@ fn a_reset_releases_everything_and_is_no_refusal() {
         rig.client.reset();
         assert_eq!((rig.settle().refused_connections, rig.freed()), (0, 3));
     });
+}
+
+#[test]
+fn a_stalled_peer_pins_no_large_batch() {
+    for (bytes, is_pinned) in [(LARGE_BATCH_BYTES, true), (LARGE_BATCH_BYTES + 1, false)] {
+        let world = SimWorld::new(whole_sends(1));
+        world.set_zero_copy(ZeroCopyMode::Pins);
+        let runner = SimRunner::new(&world, 1);
+        let io = runner.io(0).clone();
+        let options = ListenOptions { send_buffer_bytes: Some(RESPONSE_BYTES), ..ListenOptions::default() };
+        let (listener, address) = io.driver().listen("127.0.0.1:0".parse().unwrap(), options).unwrap();
+        let serve = async move {
+            let (socket, _) = io.accept(listener).await.unwrap();
+            socket.send_zero_copy(vec![Bytes::from(vec![0; bytes])], |_| ()).await.is_ok()
+        };
+        runner.io(0).spawn("server", serve).detach();
+        let _client = world.connect(address).unwrap();
+        runner.run_to_rest(LIMIT).unwrap();
+        assert_eq!(runner.io(0).zero_copy_stats().pinned_bytes > 0, is_pinned, "{bytes}");
+    }
 }

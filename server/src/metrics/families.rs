@@ -163,6 +163,7 @@ fn zero_copy(out: &mut Exposition, view: &View<'_>) {
     let mut family = out.family(Kind::Counter, "thalweg_zero_copy_fallbacks_total", help);
     family.sample(&[("reason", "copied")], view.sum(|sample| sample.zero_copy.copied_connections));
     family.sample(&[("reason", "refused")], view.sum(|sample| sample.zero_copy.refused_connections));
+    family.sample(&[("reason", "memory")], view.sum(|sample| sample.zero_copy.paused_connections));
 }
 
 fn logs(out: &mut Exposition, view: &View<'_>) {

@@ -154,7 +154,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("socket.receive.buffer.bytes", Kind::Int, Some("102400"), "SO_RCVBUF of connections. -1 uses the operating system's default.").check(Check::MinusOneOrMin(1)),
     Key::new("socket.request.max.bytes", Kind::Int, Some("104857600"), "The maximum size of a request. A larger one closes its connection.").check(Check::Min(1)),
     Key::new("socket.send.buffer.bytes", Kind::Int, Some("102400"), "SO_SNDBUF of connections. -1 uses the operating system's default.").check(Check::MinusOneOrMin(1)),
-    Key::new("socket.zero.copy.enable", Kind::Boolean, Some("true"), "Whether large responses on connections without TLS are sent without a copy into the socket. It needs io_uring and Linux 6.2. A connection goes back to plain sends if the kernel copies anyway, as on loopback, or refuses."),
+    Key::new("socket.zero.copy.enable", Kind::Boolean, Some("true"), "Whether large responses on connections without TLS are sent without a copy into the socket. It needs io_uring and Linux 6.2 or a recent 6.1. A connection goes back to plain sends if the kernel copies anyway, as on loopback, or refuses."),
     Key::new("ssl.client.auth", Kind::String, Some("none"), "Whether clients must present a certificate that the truststore trusts: required, requested or none.").check(Check::OneOf(&["required","requested","none",])),
     Key::new("ssl.enabled.protocols", Kind::List, Some("TLSv1.2,TLSv1.3"), "The enabled TLS versions: TLSv1.2, TLSv1.3."),
     Key::new("ssl.endpoint.identification.algorithm", Kind::String, Some("https"), "Host name verification of other brokers' certificates: https, or empty to disable it."),

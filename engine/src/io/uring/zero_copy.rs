@@ -1,4 +1,4 @@
-//! `IORING_OP_SENDMSG_ZC` (Linux 6.2 with usage reports), whose memory outlives its completion.
+//! `IORING_OP_SENDMSG_ZC` (with usage reports: Linux 6.2, and stable releases of 6.1), whose memory outlives its completion.
 //!
 //! The kernel posts two entries with the same user data: the result, flagged `F_MORE` if a notification follows, and the notification,
 //! once no packet refers to the pages. A send that fails or is cancelled may get one too. Closing the socket does not hasten it: the

@@ -11,7 +11,9 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use io_uring::{IoUring, Probe, opcode};
 use nix::sys::socket::{SockaddrStorage, connect, setsockopt, sockopt};
+use nix::sys::utsname::uname;
 
 use super::{Backend, LOOPBACK, reactor, report_skipped};
 use crate::bounds::ZERO_COPY_BYTES_MAX;
@@ -54,6 +56,16 @@ fn pattern(bytes: usize) -> Vec<u8> {
     (0..bytes).map(|at| (at % 251) as u8).collect()
 }
 
+/// Whether the kernel is certain to accept a well-formed zero-copy send. Only some releases of 6.1 do.
+fn kernel_has_zero_copy() -> bool {
+    let mut probe = Probe::new();
+    IoUring::new(2).unwrap().submitter().register_probe(&mut probe).unwrap();
+    let release = uname().unwrap().release().to_string_lossy().into_owned();
+    let numbers = release.split(|c: char| !c.is_ascii_digit()).take(2);
+    let version: Vec<u32> = numbers.map(|number| number.parse().unwrap()).collect();
+    probe.is_supported(opcode::SendMsgZc::CODE) && (version[0], version[1]) >= (6, 2)
+}
+
 /// A connection whose peer reads only when it is told to.
 struct Rig {
     io: Io,
@@ -86,9 +98,13 @@ impl Rig {
     }
 
     fn uses_zero_copy(&self) -> bool {
-        let is_refused = self.io.zero_copy_stats().refused_connections > 0;
+        let stats = self.io.zero_copy_stats();
+        assert!(stats.refused_connections == 0 || !kernel_has_zero_copy(), "a malformed submission");
+        let is_refused = stats.refused_connections + stats.paused_connections > 0;
         if is_refused {
-            report_skipped("the kernel refuses zero-copy sends");
+            report_skipped(
+                "the kernel is too old for zero-copy sends, or the locked memory limit is used up",
+            );
         }
         self.io.driver().has_zero_copy() && !is_refused
     }
@@ -217,5 +233,6 @@ fn a_refused_send_is_repeated_as_a_plain_one<B: Backend>() {
         .unwrap();
     assert!(reader.join().unwrap().unwrap() == pattern(BYTES) && counted == BYTES);
     let stats = await_release(&io);
-    assert_eq!((stats.refused_connections, stats.copied_connections), (u64::from(B::HAS_ZERO_COPY), 0));
+    let refusals = stats.refused_connections + stats.paused_connections;
+    assert_eq!((refusals, stats.copied_connections), (u64::from(B::HAS_ZERO_COPY), 0));
 }
