@@ -18,6 +18,7 @@ use thalweg_protocol::batch::BatchView;
 
 use crate::faults::{append, create, numbered};
 use crate::harness::{LIMIT, Server, engine_options, split};
+use crate::large_batches::sized;
 
 const RATE: u64 = 8 << 20;
 const BATCHES: u64 = 400;
@@ -258,11 +259,11 @@ fn a_replay_has_many_reads_in_flight_only_on_a_fast_disk_that_no_shard_appends_t
 #[test]
 fn a_header_that_is_damaged_after_it_was_found_is_not_served() {
     let (server, id) = with_old_records(None);
-    let (large, batch) = (create(&server, 2), numbered(0, LARGE_BATCH_BYTES + 1));
+    let (large, batch) = (create(&server, 2), sized(0, LARGE_BATCH_BYTES + 1));
     let message_bytes_max = u32::try_from(batch.len()).unwrap();
     server.set_options(large, LogOptions { message_bytes_max, retention_ms: None, ..LogOptions::default() });
     let fitting = LARGE_BATCHES_BYTES_MAX / batch.len();
-    append(&server, large, batch).unwrap();
+    append(&server, large, batch.into()).unwrap();
     server.shutdown().unwrap();
     let default_log_options = LogOptions { retention_ms: None, ..LogOptions::default() };
     let options = EngineOptions { cache_bytes: CACHE_BYTES as u64, default_log_options, ..engine_options(1) };

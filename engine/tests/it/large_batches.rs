@@ -12,7 +12,7 @@ use crate::harness::{Server, engine_options, small_options};
 use crate::kafka_in_between::{put_recovery_point, segment, stopped};
 
 /// A batch of `bytes` bytes with a number of its own.
-fn sized(number: u64, bytes: usize) -> Vec<u8> {
+pub fn sized(number: u64, bytes: usize) -> Vec<u8> {
     let batch_of = |filling: usize| {
         let value = [&number.to_le_bytes()[..], &vec![7; filling]].concat();
         BatchBuilder::new().record(1_700_000_000_000, None, Some(&value)).build()
