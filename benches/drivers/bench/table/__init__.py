@@ -5,6 +5,7 @@
     servers      the processes under test
     topics       creating, filling and deleting topics
     testbed      the running servers, and the isolation between measurements
+    groups       consumer groups
     measure      single measurements
     warm_up      Kafka's warm-up, and its highest sustained rate
     plan         the duration of a run, and its time limit

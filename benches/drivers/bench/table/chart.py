@@ -11,9 +11,9 @@ from html import escape
 from . import verdict
 from .report import Report, Result
 from .targets import CPU, DISK, OS, ROWS, THALWEGS, THROUGHPUT, Line
-from .text import DRIVERS, measured, ratio, title
+from .text import DRIVERS, kafkas_shortfall, measured, ratio, title
 
-WIDTH, TOP, ROW_HEIGHT, BAR_HEIGHT, FOOTER = 880, 96, 36, 13, 34
+WIDTH, TOP, ROW_HEIGHT, BAR_HEIGHT, FOOTER, FOOTNOTE = 880, 96, 36, 13, 34, 14
 LABELS_RIGHT, PANEL_WIDTH = 214, 270
 INK, MUTED, STRIPE = "#1f2328", "#59636e", "#f3f5f7"
 COLORS = {OS: "#56b4e9", DISK: "#0b5cad"}
@@ -39,7 +39,7 @@ def box(x: float, y: float, width: float, height: float, color: str) -> str:
 
 
 def ratios(name: str, result: Result, metric: str) -> dict[str, float]:
-    """By column. Empty if the row does not compare this metric with Kafka."""
+    """By column. Empty if the row does not compare this metric with Kafka, or if a Kafka has failed."""
     if not any(line.metric == metric and not line.absolute for line in ROWS[name].lines):
         return {}
     return {column: found.value for column in THALWEGS if (found := verdict.score(result, column, Line(metric)))}
@@ -58,10 +58,14 @@ def bars(panel: Panel, rows: list[tuple[str, Result]]) -> Iterator[str]:
             yield label(kafka + 8, top + 18, "fixed rate", f'font-size="12" fill="{MUTED}"')
         for column, value in row.items():
             y, end = top + THALWEGS.index(column) * (BAR_HEIGHT + 2), panel.left + value * unit
+            if reason := verdict.shortfall(result, column):
+                yield label(panel.left, y + 11, reason, f'font-size="12" fill="{COLORS[column]}"')
+                continue
             yield box(panel.left, y, value * unit, BAR_HEIGHT, COLORS[column])
             # Hides the dashed line where it would cross the number.
             yield box(end + 2, y, 38, BAR_HEIGHT, "#fff" if index % 2 else STRIPE)
-            yield label(end + 4, y + 11, f"{ratio(value)}x", 'font-size="12"')
+            mark = "*" if kafkas_shortfall(result, panel.metric) else ""
+            yield label(end + 4, y + 11, f"{ratio(value)}x{mark}", 'font-size="12"')
 
 
 def legend() -> Iterator[str]:
@@ -72,7 +76,9 @@ def legend() -> Iterator[str]:
 
 def svg(report: Report) -> str:
     rows = [(name, result) for name, result in measured(report) if any(ratios(name, result, panel.metric) for panel in PANELS)]
-    height = TOP + len(rows) * ROW_HEIGHT + FOOTER
+    is_flagged = any(ratios(name, result, panel.metric) and kafkas_shortfall(result, panel.metric)
+                     for name, result in rows for panel in PANELS)
+    height = TOP + len(rows) * ROW_HEIGHT + FOOTER + is_flagged * FOOTNOTE
     parts = [f'<svg xmlns="http://www.w3.org/2000/svg" width="{WIDTH}" height="{height}" viewBox="0 0 {WIDTH} {height}" '
              f'role="img" font-family="Helvetica, Arial, sans-serif" font-size="13" fill="{INK}">',
              "<title>Throughput and CPU time of Thalweg, relative to Apache Kafka</title>",
@@ -85,4 +91,7 @@ def svg(report: Report) -> str:
     parts += [part for panel in PANELS for part in bars(panel, rows)]
     footer = f"Relative to the better Kafka measured (3.2.0, 4.4.0). {DRIVERS[report.io_driver]}; {report.machine}."
     parts.append(label(16, height - 13, footer, f'font-size="11" fill="{MUTED}"'))
+    if is_flagged:
+        words = "* Kafka did not hold the rate, or its consumer fell behind."
+        parts.append(label(16, height - 13 - FOOTNOTE, words, f'font-size="11" fill="{MUTED}"'))
     return "\n".join([*parts, "</svg>"]) + "\n"

@@ -1,7 +1,7 @@
 """Measures the table of docs/performance.md and draws the README's chart: Kafka 3.2.0 and 4.4.0, Thalweg with durability=os
 and disk, and the bare io_uring floor, on this machine's disk while retention deletes segments.
 
-    bench-kafka                                  the whole table, in at most 25 minutes
+    bench-kafka                                  the whole table, in about 25 minutes
     bench-kafka --write-docs                     the same, written to docs/performance.md and docs/charts
     bench-kafka --row 64k --skip-kafka           one row, without the JVMs
     bench-kafka --row tls --update               measures one row again, and keeps the other stored rows
@@ -38,7 +38,8 @@ from .testbed import Deployment, Testbed
 SELECTING = ("--table", "--row", "--scale", "--render", "--write-docs")
 PAGE = ROOT / "docs/performance.md"
 CHART = ROOT / "docs/charts/kafka-comparison.svg"
-FREE_GB_MIN = 25
+# The row `partitions` deletes nothing, and writes about 20 GB.
+FREE_GB_MIN = 40
 # For the last row, which may take longer than estimated.
 RESERVE_S = 45
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)

@@ -16,7 +16,7 @@ from broker import HarnessError, Load
 from bench import brokers
 from bench.workloads import BATCHES, COLD_READERS, ONE, others_cpu
 
-from . import targets, topics
+from . import groups, targets, topics
 from .report import Metrics
 from .servers import wait_for
 from .targets import CPU, THROUGHPUT
@@ -28,6 +28,8 @@ Document = dict[str, Any]
 DROP_CACHES = Path("/proc/sys/vm/drop_caches")
 # Beyond the window, for the start and the drain.
 LOAD_TIMEOUT_S = 40
+# Requests per connection.
+IN_FLIGHT = 4
 JAVA_VERSION = "4.4.0"
 READERS = (*COLD_READERS, "--record-size", RECORD_BYTES)
 # A consumer that falls behind retention never reaches the end.
@@ -49,7 +51,7 @@ def running(subject: Subject, window: Window, arguments: Arguments, topic: int =
     server, bed = subject.server, subject.bed
     result = bed.work / f"load-{next(bed.numbers)}.json"
     address = server.tls_bootstrap if "--command-config" in arguments else server.bootstrap
-    in_flight = () if "--in-flight" in arguments else ("--in-flight", 4)
+    in_flight = () if "--in-flight" in arguments else ("--in-flight", IN_FLIGHT)
     load = Load(address, bed.work / "load.log", "--topic", subject.topics[topic], *in_flight, "--server-pid", server.pids[0],
                 "--warmup", f"{window.run_in_s * 1000:.0f}ms", "--duration", f"{window.seconds * 1000:.0f}ms", "--json", result,
                 *arguments, cpus=subject.load_cpus)
@@ -70,8 +72,20 @@ def finish(load: Load, result: Path, timeout_s: float, may_lag: bool = False) ->
     return found
 
 
+def watch_space(subject: Subject, load: Load, seconds: float) -> None:
+    """Until the load ends. Fails before it has filled the disk."""
+
+    def has_ended() -> bool:
+        subject.bed.check_space()
+        return load.process.poll() is not None
+
+    wait_for(has_ended, seconds + LOAD_TIMEOUT_S)
+
+
 def run(subject: Subject, window: Window, arguments: Arguments, topic: int = 0, may_lag: bool = False) -> Document:
     with running(subject, window, arguments, topic) as (load, result):
+        if subject.layouts[topic].is_unbounded:
+            watch_space(subject, load, window.run_in_s + window.seconds)
         found = finish(load, result, window.run_in_s + window.seconds, may_lag)
     if not found["window_acked_records"] and not found["consumed_records_per_second"]:
         raise HarnessError("no record was acknowledged or consumed within the measurement")
@@ -94,34 +108,34 @@ def produced(result: Document) -> Metrics:
     }
 
 
-def full_load(batches: str) -> Measure:
-    return lambda subject, window: produced(run(subject, window, BATCHES[batches]))
+def full_load(batches: str, in_flight: int = IN_FLIGHT) -> Measure:
+    return lambda subject, window: produced(run(subject, window, (*BATCHES[batches], "--in-flight", in_flight)))
 
 
-def at_rate(subject: Subject, window: Window, arguments: Arguments) -> tuple[Document, Metrics]:
+def at_rate(subject: Subject, window: Window, arguments: Arguments) -> Metrics:
     result = run(subject, window, (*arguments, "--rate", f"{subject.rate * 1e6 / RECORD_BYTES:.0f}/s"))
     metrics = produced(result)
-    return result, {**metrics, targets.RATE_REACHED: metrics[THROUGHPUT] / subject.rate}
+    return {**metrics, targets.RATE_REACHED: metrics[THROUGHPUT] / subject.rate}
 
 
 def fixed_rate(subject: Subject, window: Window) -> Metrics:
-    return at_rate(subject, window, BATCHES["16k"])[1]
+    return at_rate(subject, window, BATCHES["16k"])
 
 
-def groups(count: int) -> Measure:
-    """Each group is one consumer that reads all partitions. The first is in the producers' process, and reports the latency."""
+def with_groups(count: int) -> Measure:
+    """Consumed is what the slowest group has committed when it is stopped, right after the producers."""
 
     def measure(subject: Subject, window: Window) -> Metrics:
-        with contextlib.ExitStack() as stack:
-            until_interrupted = Window(0, window.run_in_s + window.seconds + LOAD_TIMEOUT_S)
-            others = [stack.enter_context(running(subject, until_interrupted, ("--producers", 0, "--consumers", 1)))
-                      for _ in range(count - 1)]
-            result, metrics = at_rate(subject, window, (*BATCHES["64k"], "--consumers", 1))
-            for load, _ in others:
-                load.interrupt()
-            consumed = min(one["consumed_records"] for one in (result, *(finish(load, path, 0) for load, path in others)))
-        return {**metrics, targets.END_TO_END: result["latencies"]["end_to_end"]["p99"] / 1000,
-                targets.RATE_REACHED: min(metrics[targets.RATE_REACHED], consumed / result["acked_records"])}
+        topic, partition_count = subject.topics[0], subject.layouts[0].partitions
+        with wire.Connection(subject.server.bootstrap, 30) as connection, contextlib.ExitStack() as stack:
+            members = [stack.enter_context(groups.started(subject)) for _ in range(count)]
+            groups.await_end(members, partition_count)
+            first = topics.end_offsets(connection, topic, partition_count)
+            metrics = at_rate(subject, window, BATCHES["64k"])
+            groups.leave(members)
+            last = topics.end_offsets(connection, topic, partition_count)
+            shares = [groups.committed_share(connection, member.group, topic, first, last) for member in members]
+        return {**metrics, targets.CONSUMED: min(shares)}
 
     return measure
 
@@ -190,7 +204,7 @@ def java_producer(subject: Subject, window: Window, records_per_second: int, *se
     with wire.Connection(server.bootstrap, 30) as connection, contextlib.ExitStack() as stack:
 
         def records() -> int:
-            return topics.end_offsets(connection, topic, subject.layouts[0].partitions)
+            return sum(topics.end_offsets(connection, topic, subject.layouts[0].partitions))
 
         initial = records()
         producer = broker.spawn(list(map(str, command)), log, subject.load_cpus)

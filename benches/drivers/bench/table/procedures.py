@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from bench import disks
 
-from . import measure
+from . import groups, measure
 from .measure import Measure, Window
 from .targets import COLUMNS, KAFKA_3, KAFKA_4, KAFKAS, THALWEGS
 from .testbed import Deployment
@@ -61,6 +61,7 @@ class Procedure:
 
 FULL_LOAD = Window(0.5, 3)
 REPLAYED = (Layout(4, fill_bytes=REPLAY_BYTES),)
+FEW_AND_MANY = (Layout(256, is_unbounded=True), Layout(2000, is_unbounded=True))
 
 # In the order of the run: rows that share topics or servers are neighbours. The Java client and TLS come after the rows
 # whose compiled code they would invalidate in Kafka.
@@ -70,9 +71,9 @@ PROCEDURES = {
     "tail": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 4), 1, rate=300, at_kafkas_limit=True),
     "steady": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 3), 0.7, rate=40),
     "64k": Procedure(measure.full_load("64k"), COLUMNS, churning(4), FULL_LOAD, 1, setup_s=3, floor_writes_once=True),
-    "1m": Procedure(measure.full_load("1m"), COLUMNS, churning(4), FULL_LOAD, 1, floor_writes_once=True),
-    "one-group": Procedure(measure.groups(1), BROKERS, churning(4), Window(0.5, 2), 0.8, rate=100),
-    "three-groups": Procedure(measure.groups(3), BROKERS, churning(4), Window(0.5, 2), 0.8, rate=100),
+    "1m": Procedure(measure.full_load("1m", in_flight=1), COLUMNS, churning(4), FULL_LOAD, 1, floor_writes_once=True),
+    "one-group": Procedure(measure.with_groups(1), BROKERS, churning(4), Window(0.5, 2), 1.3, rate=100, lacks=groups.lacks),
+    "three-groups": Procedure(measure.with_groups(3), BROKERS, churning(4), Window(0.5, 2), 1.3, rate=100, lacks=groups.lacks),
     "tls": Procedure(measure.tls, (KAFKA_4, *THALWEGS), churning(4), FULL_LOAD, 1, warm_s=28),
     "java": Procedure(measure.java, BROKERS, churning(4), Window(1.5, 3), 2, setup_s=1.5, warm_s=16,
                       warm_up=measure.java_warm_up, deployment=Deployment.UNPINNED, rate=10),
@@ -84,6 +85,6 @@ PROCEDURES = {
                                     warm_s=12, deployment=Deployment.CLUSTER),
     "cloud": Procedure(measure.full_load("64k"), THALWEGS, churning(4), Window(2, 6), 3, setup_s=14,
                        deployment=Deployment.CLOUD, lacks=cloud_lacks),
-    "partitions": Procedure(measure.partitions, THALWEGS, (Layout(256), Layout(2000)), Window(1, 2.5), 5, setup_s=8,
+    "partitions": Procedure(measure.partitions, THALWEGS, FEW_AND_MANY, Window(1, 2.5), 5, setup_s=8,
                             deployment=Deployment.MANY_FILES),
 }

@@ -22,6 +22,8 @@ class Result:
     # What this machine lacks for the row.
     skipped: str = ""
     rate: float = 0
+    # False if Kafka held none of the probed rates.
+    is_rate_sustained: bool = True
     expects_deletes: bool = False
     window_seconds: float = 0
     seconds: float = 0

@@ -111,8 +111,8 @@ class Run:
         full_load = self.report.rows.get("16k", Result())
         maxima = {column: verdict.figure(full_load, column, THROUGHPUT) for column in KAFKAS}
         with self.guarded(result, *(subject.column for subject in kafkas)):
-            result.rate = warm_up.sustained_rate(kafkas, maxima, self.plan.scale)
-            self.say(f"Kafka sustains {result.rate} MB/s")
+            result.rate, result.is_rate_sustained = warm_up.sustained_rate(kafkas, maxima, self.plan.scale)
+            self.say(f"Kafka {'sustains' if result.is_rate_sustained else 'does not even sustain'} {result.rate} MB/s")
 
     def rounds(self, name: str, subjects: list[Subject], window: Window, result: Result) -> None:
         for index, measured in enumerate(result.rounds):

@@ -27,7 +27,10 @@ SETTINGS = {
 }
 # A JVM is suspended while others are measured, and its session must outlast that.
 SESSION_MS = "3600000"
-TIMEOUTS = ("zookeeper.session.timeout.ms", "replica.lag.time.max.ms", "replica.socket.timeout.ms")
+TIMEOUTS = ("zookeeper.session.timeout.ms", "replica.lag.time.max.ms", "replica.socket.timeout.ms", "request.timeout.ms")
+# As tests/interop/kafka sets them for Kafka.
+GROUP_SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "4"}
+REQUEST_TIMED_OUT = 7
 START_DEADLINE_S = 90
 CLOUD_DISK_GB = 4
 # The default depends on the machine's memory, and would absorb the whole measurement on a slow disk.
@@ -78,8 +81,9 @@ class Server(ABC):
         shutil.rmtree(self.home, ignore_errors=True)
 
     def create_topic(self, topic: str, partitions: int, settings: dict[str, str]) -> None:
+        """A creation that has timed out continues, so the caller waits until the topic is served."""
         with wire.Connection(self.bootstrap, 60) as connection:
-            if error := wire.create_topic(connection, topic, partitions, settings):
+            if (error := wire.create_topic(connection, topic, partitions, settings)) not in (0, REQUEST_TIMED_OUT):
                 raise HarnessError(f"CreateTopics for {topic} failed with error {error}")
 
     def is_alive(self) -> bool:
@@ -134,7 +138,7 @@ class Thalweg(Server):
 
     def __init__(self, home: Path, cpus: str, driver: str, keys: Path) -> None:
         super().__init__(home, cpus)
-        self.settings = {**SETTINGS, **tls_settings(keys), "io.driver": driver}
+        self.settings = {**SETTINGS, **GROUP_SETTINGS, **tls_settings(keys), "io.driver": driver}
         self.log_dirs, self.logs = [home / "data"], [home / "thalweg.log"]
 
     def start(self) -> None:

@@ -6,17 +6,33 @@
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 from xml.etree import ElementTree
 
 from broker import HarnessError
 
-from . import chart, cli, text, verdict
+from . import chart, cli, groups, measure, servers, text, verdict, warm_up
 from . import report as reports
 from .plan import PACE_MIN, Plan
 from .procedures import PROCEDURES
 from .report import Report, Result
 from .servers import SEGMENT_BYTES
-from .targets import COLUMNS, CPU, DELETED, DISK, FLOOR, KAFKA_3, KAFKA_4, OS, PAUSE, ROWS, THROUGHPUT, Line
+from .targets import (
+    COLUMNS,
+    CONSUMED,
+    CPU,
+    DELETED,
+    DISK,
+    FLOOR,
+    KAFKA_3,
+    KAFKA_4,
+    OS,
+    PAUSE,
+    RATE_REACHED,
+    ROWS,
+    THROUGHPUT,
+    Line,
+)
 from .topics import RETENTION_BYTES, Layout
 
 
@@ -56,9 +72,33 @@ class Verdicts(unittest.TestCase):
         self.assertIsNone(verdict.is_met(result(THROUGHPUT, {OS: [500]}), OS, Line(THROUGHPUT, 2, 2)))
 
     def test_the_rounds_of_a_failed_column_do_not_count(self):
-        speeds = result(THROUGHPUT, SPEEDS, errors={KAFKA_4: "gone", DISK: "gone"})
-        self.assertEqual(verdict.score(speeds, OS, Line(THROUGHPUT)).value, 5)
+        speeds = result(THROUGHPUT, SPEEDS, errors={DISK: "gone"})
+        self.assertEqual(verdict.score(speeds, OS, Line(THROUGHPUT)).value, 2.5)
         self.assertIsNone(verdict.is_met(speeds, DISK, Line(THROUGHPUT, 1, 1)))
+
+    def test_a_failed_kafka_leaves_no_verdict_and_no_bar(self):
+        rows = {"64k": result(THROUGHPUT, SPEEDS, errors={KAFKA_4: "gone"})}
+        self.assertEqual(cells(rows, THROUGHPUT)[7:9], ["", "≥ 2.5x: no verdict (Kafka failed)"])
+        self.assertNotIn("64 KB", chart.svg(report(rows)))
+        self.assertIsNone(verdict.is_met(result(PAUSE, {OS: [5]}, errors={KAFKA_3: "gone"}), OS, ROWS["tail"].lines[1]))
+
+    def test_a_fixed_rate_must_be_held_even_near_the_floor(self):
+        rows = {"steady": Result([{KAFKA_3: {CPU: 10}, FLOOR: {CPU: 1}, OS: {CPU: 1, RATE_REACHED: 0.98},
+                                   DISK: {CPU: 2, RATE_REACHED: 0.97}}], rate=40)}
+        self.assertEqual([cell.partition(": ")[2] for cell in cells(rows, CPU)[8::2]], ["met", "**missed** (rate not held)"])
+        drawing = chart.svg(report(rows))
+        self.assertEqual([words in drawing for words in ("0.10x<", "0.20x", "rate not held")], [True, False, True])
+
+    def test_a_kafka_below_the_rate_is_flagged(self):
+        rows = {"java": Result([{KAFKA_3: {CPU: 10, RATE_REACHED: 0.9}, OS: {CPU: 1, RATE_REACHED: 1}}], rate=10)}
+        self.assertEqual(cells(rows, CPU)[8], "≤ 0.4x: met (Kafka: rate not held)")
+        self.assertIn("0.10x*", chart.svg(report(rows)))
+
+    def test_tls_is_not_met_while_the_consumer_falls_behind(self):
+        fast = {THROUGHPUT: 900, CPU: 1}
+        tls = Result([{KAFKA_4: {THROUGHPUT: 100, CPU: 9}, OS: {**fast, CONSUMED: 0.94}, DISK: {**fast, CONSUMED: 0.95}}])
+        for line in ROWS["tls"].lines:
+            self.assertEqual([verdict.is_met(tls, column, line) for column in (OS, DISK)], [False, True])
 
     def test_the_floor_is_a_second_way_to_meet_the_steady_target(self):
         costs = result(CPU, {KAFKA_3: [10], OS: [5], DISK: [5.1], FLOOR: [4]})
@@ -90,6 +130,10 @@ class Rendering(unittest.TestCase):
         rows = {"64k": result(DELETED, {OS: [0, 1], DISK: [0, 0]}, expects_deletes=True)}
         self.assertEqual(list(text.notes(report(rows))), ["- Retention deleted no segment: 64 KB x4 (thalweg disk)."])
 
+    def test_the_notes_name_thalwegs_cache_and_a_rate_that_kafka_did_not_sustain(self):
+        self.assertIn("256 MiB", text.markdown(report({"cold-replay": Result()})))
+        self.assertIn("none of the probed rates", text.markdown(report({"tail": Result(is_rate_sustained=False)})))
+
     def test_only_the_text_between_the_markers_is_replaced(self):
         page = text.between_markers(f"before\n{text.BEGIN}\nold\n{text.END}\nafter\n", "new\n")
         self.assertEqual(page, f"before\n{text.BEGIN}\n\nnew\n\n{text.END}\nafter\n")
@@ -114,6 +158,41 @@ class Rendering(unittest.TestCase):
             for other in ("", "[]", '{"rounds": []}', '{"format": 2}'):
                 path.write_text(other, encoding="utf-8")
                 self.assertRaises(HarnessError, reports.load, path)
+
+
+class Measuring(unittest.TestCase):
+    def test_only_the_largest_batches_have_one_request_in_flight(self):
+        for row, expected in (("1m", 1), ("64k", 4)):
+            with mock.patch.object(measure, "run") as run, mock.patch.object(measure, "produced"):
+                PROCEDURES[row].measure(None, None)
+            arguments = run.call_args.args[2]
+            self.assertEqual(arguments[arguments.index("--in-flight") + 1], expected)
+
+    def test_only_a_rate_that_was_held_is_reported_as_sustained(self):
+        for limit, expected in ((950, (900, True)), (500, (450, True)), (100, (330, False))):
+            def observed(subject, *_, limit=limit):
+                return {RATE_REACHED: min(limit / subject.rate, 1)}
+
+            with mock.patch.object(measure, "observed", observed):
+                self.assertEqual(warm_up.sustained_rate([mock.Mock(column=KAFKA_3)], {KAFKA_3: 1000}, 1), expected)
+
+    def test_a_creation_may_time_out_but_not_fail(self):
+        with mock.patch("wire.Connection"), mock.patch("wire.create_topic", side_effect=[servers.REQUEST_TIMED_OUT, 37]):
+            servers.Server.create_topic(mock.Mock(), "topic", 2000, {})
+            self.assertRaises(HarnessError, servers.Server.create_topic, mock.Mock(), "topic", 2000, {})
+
+    def test_the_partitions_row_stops_its_load_before_the_disk_is_full(self):
+        subject = mock.MagicMock(layouts=PROCEDURES["partitions"].layouts, round=0)
+        subject.bed.check_space.side_effect = [None, HarnessError("full")]
+        with mock.patch.object(measure, "Load") as load:
+            load.return_value.process.poll.return_value = None
+            self.assertRaisesRegex(HarnessError, "full", measure.partitions, subject, measure.Window(0, 1))
+        load.return_value.discard.assert_called_once()
+
+    def test_a_group_counts_only_what_it_has_committed(self):
+        with mock.patch("wire.committed_offset", side_effect=[(0, 150), (0, -1), (0, -1), (0, -1)]):
+            self.assertEqual(groups.committed_share(None, "group", "topic", [100, 100], [200, 200]), 0.25)
+            self.assertRaises(HarnessError, groups.committed_share, None, "group", "topic", [100, 100], [200, 200])
 
 
 class Planning(unittest.TestCase):

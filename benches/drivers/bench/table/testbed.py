@@ -22,7 +22,7 @@ from .topics import Layout
 DURABILITIES = {OS: {"durability": "os"}, DISK: {"durability": "disk"}}
 FREE_BYTES_MIN = 4_000_000_000
 DELETES_DEADLINE_S = 5
-IDLE_DISK_DEADLINE_S = 2
+IDLE_DISK_DEADLINE_S = 0.5
 IDLE_DISK_S = 0.1
 
 

@@ -10,10 +10,12 @@ from . import verdict
 from .report import Report, Result
 from .targets import (
     COLUMNS,
+    CONSUMED,
     DELETED,
     FLOOR,
     HIGHER_IS_BETTER,
     JIT_SHARE,
+    KEPT_UP,
     LOAD_BUSY,
     RATE_REACHED,
     ROWS,
@@ -26,6 +28,7 @@ DRIVERS = {"uring": "io_uring", "epoll": "epoll"}
 DOUBTS: tuple[tuple[str, str, Callable[[float], bool]], ...] = (
     ("The load generator used over 90 % of its core", LOAD_BUSY, lambda share: share > 0.9),
     ("The rate was more than 2 % off the fixed rate", RATE_REACHED, lambda share: abs(share - 1) > 0.02),
+    ("A consumer fell behind", CONSUMED, lambda share: share < KEPT_UP),
     ("Kafka's JIT compiler took over 10 % of its CPU time", JIT_SHARE, lambda share: share > 0.1),
 )
 
@@ -70,8 +73,25 @@ def target_cell(result: Result, column: str, line: Line) -> str:
     stated = f"{'≥' if line.metric in HIGHER_IS_BETTER else '≤'} {target:.3g}{'' if line.absolute else 'x'}"
     if line.floor_factor:
         stated += " or floor" if line.floor_factor == 1 else f" or {line.floor_factor:g}x floor"
-    outcome = {True: "met", False: "**missed**", None: "not measured"}[verdict.is_met(result, column, line)]
-    return f"{stated}: {outcome}"
+    return f"{stated}: {outcome(result, column, line)}"
+
+
+def outcome(result: Result, column: str, line: Line) -> str:
+    met = verdict.is_met(result, column, line)
+    if met is None:
+        return "no verdict (Kafka failed)" if verdict.has_kafka_failed(result) else "not measured"
+    word = "met" if met else "**missed**"
+    if reason := verdict.shortfall(result, column):
+        return f"{word} ({reason})"
+    reason = "" if line.absolute else kafkas_shortfall(result, line.metric)
+    return f"{word} ({reason})" if reason else word
+
+
+def kafkas_shortfall(result: Result, metric: str) -> str:
+    """That of the Kafka which this metric is compared with."""
+    kafka = verdict.better_kafka(result, metric)
+    reason = verdict.shortfall(result, kafka) if kafka else ""
+    return reason and f"Kafka: {reason}"
 
 
 def table(report: Report) -> Iterator[str]:
@@ -120,6 +140,11 @@ def notes(report: Report) -> Iterator[str]:
     for text, applies in checks:
         if where := places(report, applies):
             yield f"- {text}: {where}."
+    for name, result in measured(report):
+        if not result.is_rate_sustained:
+            yield f"- Kafka held none of the probed rates, and this is the lowest: {title(name, result)}."
+        if name == "cold-replay" and not result.skipped:
+            yield f"- Only the kernel's cache is dropped, and Thalweg keeps its own cache of 256 MiB: {title(name, result)}."
 
 
 def markdown(report: Report) -> str:

@@ -32,6 +32,8 @@ class Layout:
     retention: bool = False
     staggered: bool = False
     fill_bytes: int = 0
+    # It is written at full speed, and nothing is deleted.
+    is_unbounded: bool = False
 
     def settings(self) -> dict[str, str]:
         return {"retention.bytes": str(RETENTION_BYTES // self.partitions)} if self.retention else {}
@@ -87,6 +89,6 @@ def files(server: Server, topic: str, suffix: str) -> set[Path]:
         return set()
 
 
-def end_offsets(connection: wire.Connection, topic: str, partitions: int) -> int:
-    """Their sum, on a single broker."""
-    return sum(wire.list_offset(connection, topic, wire.LATEST, partition)[2] for partition in range(partitions))
+def end_offsets(connection: wire.Connection, topic: str, partitions: int) -> list[int]:
+    """By partition, on a single broker."""
+    return [wire.list_offset(connection, topic, wire.LATEST, partition)[2] for partition in range(partitions)]

@@ -4,7 +4,9 @@ from dataclasses import dataclass
 from statistics import median
 
 from .report import Result
-from .targets import FLOOR, HIGHER_IS_BETTER, KAFKAS, PAUSE, Line
+from .targets import CONSUMED, FLOOR, HIGHER_IS_BETTER, KAFKAS, KEPT_UP, PAUSE, RATE_HELD, RATE_REACHED, Line
+
+SHORTFALLS = ((RATE_REACHED, RATE_HELD, "rate not held"), (CONSUMED, KEPT_UP, "consumer fell behind"))
 
 
 @dataclass(frozen=True)
@@ -24,8 +26,22 @@ def figure(result: Result, column: str, metric: str) -> float | None:
     return max(values) if metric == PAUSE else median(values)
 
 
+def shortfall(result: Result, column: str) -> str:
+    """Why the column did less work than the row asks for, which flatters its figures. Empty if it did all."""
+    for metric, least, reason in SHORTFALLS:
+        if (share := figure(result, column, metric)) is not None and share < least:
+            return reason
+    return ""
+
+
+def has_kafka_failed(result: Result) -> bool:
+    return any(column in result.errors for column in KAFKAS)
+
+
 def better_kafka(result: Result, metric: str) -> str | None:
-    """Chosen for each metric, so throughput and CPU may be compared with different versions."""
+    """Chosen for each metric, so throughput and CPU may be compared with different versions. Unknown if one has failed."""
+    if has_kafka_failed(result):
+        return None
     figures = {column: value for column in KAFKAS if (value := figure(result, column, metric))}
     best = max if metric in HIGHER_IS_BETTER else min
     return best(figures, key=figures.__getitem__) if figures else None
@@ -62,4 +78,8 @@ def is_near_floor(result: Result, column: str, line: Line) -> bool:
 
 
 def is_met(result: Result, column: str, line: Line) -> bool | None:
-    return is_near_floor(result, column, line) or meets_target(result, column, line)
+    """None if there is no verdict."""
+    if has_kafka_failed(result):
+        return None
+    met = is_near_floor(result, column, line) or meets_target(result, column, line)
+    return met and not shortfall(result, column)

@@ -7,7 +7,7 @@ from bench.workloads import BATCHES
 
 from . import measure
 from .measure import Arguments, Measure, Window
-from .targets import RATE_REACHED, THROUGHPUT
+from .targets import RATE_HELD, RATE_REACHED, THROUGHPUT
 from .testbed import Subject
 from .topics import Layout
 
@@ -30,9 +30,8 @@ JIT_NICE = -15
 ROW_STEPS = 4
 COMPILED_SHARE = 0.05
 
-SUSTAINED_SHARE = 0.98
-RATE_STEP = 0.9
-PROBES_MAX = 5
+# The shares of the rate at full load that are probed, in this order.
+PROBED_SHARES = (1, 0.9, 0.81, 0.73, 0.66, 0.55, 0.45, 0.33)
 PROBE = Window(0.5, 2.5)
 
 
@@ -74,16 +73,15 @@ def warm(subjects: Sequence[Subject], steps: Steps, scale: float) -> None:
                     process.wait(window.seconds + measure.LOAD_TIMEOUT_S)
 
 
-def sustained_rate(kafkas: Sequence[Subject], maxima: dict[str, float | None], scale: float) -> float:
-    """The highest fixed rate in MB/s that the faster Kafka keeps up with, in steps of 10 % down from its rate at full load.
+def sustained_rate(kafkas: Sequence[Subject], maxima: dict[str, float | None], scale: float) -> tuple[float, bool]:
+    """The highest probed rate in MB/s that the faster Kafka holds, and True. If it holds none, the lowest and False.
 
     `maxima` has the rates at full load that are already known, by column."""
     window = Window(PROBE.run_in_s * scale, PROBE.seconds * scale)
     rates = [maxima.get(one.column) or measure.observed(one, window, measure.full_load("16k"))[THROUGHPUT] for one in kafkas]
     fastest = kafkas[rates.index(max(rates))]
-    fastest.rate = round(max(rates))
-    for _ in range(PROBES_MAX):
-        if measure.observed(fastest, window, measure.fixed_rate)[RATE_REACHED] >= SUSTAINED_SHARE:
-            break
-        fastest.rate = round(fastest.rate * RATE_STEP)
-    return fastest.rate
+    for share in PROBED_SHARES:
+        fastest.rate = max(round(max(rates) * share), 1)
+        if measure.observed(fastest, window, measure.fixed_rate)[RATE_REACHED] >= RATE_HELD:
+            return fastest.rate, True
+    return fastest.rate, False
