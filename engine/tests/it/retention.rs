@@ -102,6 +102,8 @@ fn the_last_stable_offset_follows_the_log_start_into_an_open_transaction() {
 #[test]
 fn retention_keeps_the_last_batch_until_a_restarted_replica_has_a_role() {
     let mut replica = Replica::with(&[Batch::Plain; 12]);
+    // Without a checkpoint, a replay would put all batches into one segment.
+    replica.wait(8);
     for _ in 0..2 {
         replica = replica.restart();
         replica.server.set_options(replica.log.id(), LogOptions { retention_bytes: Some(0), ..keeping() });
