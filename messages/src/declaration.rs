@@ -1,0 +1,161 @@
+//! The macros that generated files are written in. They expand to tables and forwarding calls only, which keeps the
+//! crate quick to compile.
+
+/// Declares a structure with public fields. Each line is
+/// `field: Type = default, "kafkaName" in FIRST..=LAST [nullable FIRST_VERSION] [tag NUMBER];`.
+macro_rules! structure {
+    ($name:ident: $(
+        $field:ident: $type:ty = $default:expr, $kafka_name:literal in $first:literal..=$last:literal
+        $(nullable $nullable:literal)? $(tag $tag:literal)?;
+    )*) => {
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        pub struct $name {
+            $(pub $field: $type,)*
+        }
+
+        impl Default for $name {
+            fn default() -> Self {
+                Self { $($field: $default,)* }
+            }
+        }
+
+        const _: () = {
+            use $crate::output::Output;
+            use $crate::structure::{self, Field};
+            use $crate::value::{Input, Value};
+            use $crate::CodecError;
+
+            const FIELDS: &[Field] =
+                &[$(Field::new($kafka_name, $first, $last)$(.nullable_from($nullable))?$(.tagged($tag))?,)*];
+
+            impl $name {
+                /// A bit for each tag whose field has its default.
+                fn default_tags(&self) -> u32 {
+                    0 $($(| { let default: $type = $default; u32::from(self.$field == default) << $tag })?)*
+                }
+            }
+
+            impl Value for $name {
+                fn encode_value(&self, output: &mut Output) -> Result<(), CodecError> {
+                    structure::write(FIELDS, &[$(&self.$field,)*], self.default_tags(), output)
+                }
+
+                fn decode_value(&mut self, input: &mut Input<'_>) -> Result<(), CodecError> {
+                    structure::read(FIELDS, &mut [$(&mut self.$field,)*], input)
+                }
+
+                fn json(&self, version: i16, out: &mut String) {
+                    structure::json(FIELDS, &[$(&self.$field,)*], self.default_tags(), version, out);
+                }
+            }
+        };
+    };
+}
+
+macro_rules! schema {
+    ($name:ident, $first:literal..=$last:literal, $flexible:expr) => {
+        impl $crate::Schema for $name {
+            const NAME: &'static str = stringify!($name);
+            const FIRST_VERSION: i16 = $first;
+            const LAST_VERSION: i16 = $last;
+            const FIRST_FLEXIBLE: Option<i16> = $flexible;
+        }
+    };
+}
+
+/// Implements the traits of `kafka-protocol` that requests and responses share.
+macro_rules! message {
+    ($name:ident, $first:literal..=$last:literal, $flexible:expr, headers $classic:literal or $tagged:literal) => {
+        schema!($name, $first..=$last, $flexible);
+
+        const _: () = {
+            use kafka_protocol::protocol::{self, buf};
+            use $crate::{Schema, message};
+
+            impl protocol::Message for $name {
+                const VERSIONS: protocol::VersionRange = protocol::VersionRange { min: $first, max: $last };
+                const DEPRECATED_VERSIONS: Option<protocol::VersionRange> = None;
+            }
+
+            impl protocol::HeaderVersion for $name {
+                fn header_version(version: i16) -> i16 {
+                    if Self::is_flexible(version) { $tagged } else { $classic }
+                }
+            }
+
+            impl protocol::Encodable for $name {
+                fn encode<B: buf::ByteBufMut>(&self, buffer: &mut B, version: i16) -> anyhow::Result<()> {
+                    message::encode(self, version)?.for_each_slice(&mut |slice| buffer.put_slice(slice));
+                    Ok(())
+                }
+
+                fn compute_size(&self, version: i16) -> anyhow::Result<usize> {
+                    Ok(message::encode(self, version)?.len())
+                }
+            }
+
+            impl protocol::Decodable for $name {
+                fn decode<B: buf::ByteBuf>(buffer: &mut B, version: i16) -> anyhow::Result<Self> {
+                    let (decoded, used) =
+                        message::decode(&buffer.peek_bytes(0..buffer.remaining()), version)?;
+                    buffer.advance(used);
+                    Ok(decoded)
+                }
+            }
+        };
+    };
+}
+
+macro_rules! request {
+    ($name:ident, $key:literal, $first:literal..=$last:literal, $flexible:expr, $response:ty) => {
+        message!($name, $first..=$last, $flexible, headers 1 or 2);
+
+        impl kafka_protocol::protocol::Request for $name {
+            const KEY: i16 = $key;
+            type Response = $response;
+        }
+    };
+}
+
+macro_rules! response {
+    // The header of an ApiVersions response never has tagged fields (KIP-511).
+    ($name:ident, 18, $first:literal..=$last:literal, $flexible:expr) => {
+        message!($name, $first..=$last, $flexible, headers 0 or 0);
+    };
+    ($name:ident, $key:literal, $first:literal..=$last:literal, $flexible:expr) => {
+        message!($name, $first..=$last, $flexible, headers 0 or 1);
+    };
+}
+
+macro_rules! record {
+    ($name:ident, $type:literal, $first:literal..=$last:literal, $flexible:expr, is_key $is_key:literal) => {
+        schema!($name, $first..=$last, $flexible);
+
+        impl $crate::record::Record for $name {
+            const TYPE: i16 = $type;
+            const IS_KEY: bool = $is_key;
+        }
+    };
+}
+
+macro_rules! record_key {
+    ($($arguments:tt)*) => { record!($($arguments)*, is_key true); };
+}
+
+macro_rules! record_value {
+    ($($arguments:tt)*) => { record!($($arguments)*, is_key false); };
+}
+
+macro_rules! api_table {
+    ($table:ident: $($request:ident, $response:ident;)*) => {
+        /// Every generated API, in the order of their keys.
+        pub const $table: &[$crate::ApiCodec] = &[$($crate::ApiCodec::of::<$request, $response>(),)*];
+    };
+}
+
+macro_rules! record_table {
+    ($table:ident: $($key:ident, $value:ident;)*) => {
+        /// The record types of the internal topic with this name, in ascending order.
+        pub const $table: &[$crate::record::RecordCodec] = &[$($crate::record::RecordCodec::of::<$key, $value>(),)*];
+    };
+}

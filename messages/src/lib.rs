@@ -1,0 +1,32 @@
+//! The Kafka messages and coordinator records that the `kafka-protocol` crate lacks.
+//!
+//! `scripts/generate-messages` writes `generated/` from Kafka's schemas: one table of fields for each structure. The
+//! rest of this crate interprets those tables. Requests and responses implement the traits of `kafka-protocol`, so
+//! callers treat both kinds alike.
+//!
+//! Invariants: no count from the input sizes an allocation; a field that a version lacks is not encoded, and decodes to
+//! its default; unknown tagged fields are skipped.
+
+#[macro_use]
+mod declaration;
+
+#[path = "generated/api/mod.rs"]
+mod api;
+pub mod error_code;
+mod json;
+mod message;
+mod output;
+pub mod record;
+mod structure;
+mod value;
+
+pub use api::*;
+pub use kafka_protocol::protocol::StrBytes;
+pub use message::{ApiCodec, CodecError, Schema};
+
+/// What generated files name.
+mod prelude {
+    pub(crate) use bytes::Bytes;
+    pub(crate) use kafka_protocol::protocol::StrBytes;
+    pub(crate) use uuid::Uuid;
+}
