@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::time::Duration;
 
-use kafka_protocol::messages::ApiKey;
-use kafka_protocol::protocol::VersionRange;
+use kafka_protocol::messages::{ApiKey, OffsetCommitRequest, OffsetFetchRequest};
+use kafka_protocol::protocol::{Message, VersionRange};
+use thalweg_messages::{DescribeShareGroupOffsetsRequest, ShareAcknowledgeRequest, ShareFetchRequest};
 
 use crate::client::{Connection, Node};
 use crate::failure::Failure;
@@ -64,16 +65,25 @@ fn listed(theirs: &BTreeMap<i16, VersionRange>) -> String {
     }
     for (key, range) in theirs {
         let line = match ApiKey::try_from(*key) {
-            Ok(api) => format!(
-                "\t{api:?}({key}): {} [usable: {}]",
-                span(range),
-                usable(range, &api.valid_versions())
-            ),
+            Ok(api) => format!("\t{api:?}({key}): {} [usable: {}]", span(range), usable(range, &spoken(api))),
             Err(_) => format!("\tUNKNOWN({key}): {}", span(range)),
         };
         lines.insert(*key, line);
     }
     format!("(\n{}\n)", lines.into_values().collect::<Vec<_>>().join(",\n"))
+}
+
+/// The versions that the tools can send. The share requests come from `thalweg-messages`, which has newer ones.
+fn spoken(api: ApiKey) -> VersionRange {
+    match api {
+        ApiKey::ShareFetch => ShareFetchRequest::VERSIONS,
+        ApiKey::ShareAcknowledge => ShareAcknowledgeRequest::VERSIONS,
+        ApiKey::DescribeShareGroupOffsets => DescribeShareGroupOffsetsRequest::VERSIONS,
+        // For these, `valid_versions` has the range of the response, which goes further.
+        ApiKey::OffsetCommit => OffsetCommitRequest::VERSIONS,
+        ApiKey::OffsetFetch => OffsetFetchRequest::VERSIONS,
+        other => other.valid_versions(),
+    }
 }
 
 fn span(range: &VersionRange) -> String {

@@ -1,5 +1,5 @@
 //! Kafka's command-line tools: the options, the exit codes and the output of
-//! Apache Kafka 3.2.0, without a JVM.
+//! Apache Kafka 3.2.0, and of 4.4.0 for what is newer, without a JVM.
 //!
 //! One module per tool; [`tool`] lists them and runs one by name. [`options`] reads a command line as Kafka's
 //! tools do, [`client`] speaks to brokers, [`failure`] is how a tool ends badly. A tool writes to the `Write`
@@ -30,6 +30,8 @@ pub mod console_consumer;
 #[cfg(feature = "librdkafka")]
 pub mod console_producer;
 #[cfg(feature = "librdkafka")]
+pub mod console_share_consumer;
+#[cfg(feature = "librdkafka")]
 pub mod consumer_perf;
 pub mod coordinator_record;
 pub mod delegation_tokens;
@@ -38,6 +40,7 @@ pub mod doctor;
 pub mod dump_log;
 pub mod failure;
 pub mod get_offsets;
+pub mod group_list;
 pub mod groups;
 pub mod java;
 pub mod json_file;
@@ -50,6 +53,9 @@ pub mod reassign_partitions;
 #[cfg(feature = "librdkafka")]
 pub mod record_client;
 pub mod session;
+#[cfg(feature = "librdkafka")]
+pub mod share_consumer;
+pub mod share_groups;
 pub mod storage;
 pub mod text_file;
 pub mod tool;

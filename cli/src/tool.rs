@@ -10,12 +10,13 @@ use crate::options::commands::Commands;
 use crate::options::{Parsed, Spec, usage};
 use crate::{
     acls, api_versions, balance, cluster, configs, delegation_tokens, delete_records, doctor, dump_log,
-    get_offsets, groups, leader_election, log_dirs, reassign_partitions, storage, topics, transactions,
+    get_offsets, group_list, groups, leader_election, log_dirs, reassign_partitions, share_groups, storage,
+    topics, transactions,
 };
 #[cfg(feature = "librdkafka")]
 use crate::{
-    console_consumer, console_producer, consumer_perf, producer_perf, verifiable_consumer,
-    verifiable_producer,
+    console_consumer, console_producer, console_share_consumer, consumer_perf, producer_perf,
+    verifiable_consumer, verifiable_producer,
 };
 
 /// One of Kafka's tools.
@@ -33,7 +34,9 @@ pub struct Tool {
 /// Every tool, Kafka's and one of ours; `thalweg help` and the shell completion are made from this table.
 pub const TOOLS: &[Tool] = &[
     topics::TOOL,
+    group_list::TOOL,
     groups::TOOL,
+    share_groups::TOOL,
     configs::TOOL,
     acls::TOOL,
     delete_records::TOOL,
@@ -54,6 +57,8 @@ pub const TOOLS: &[Tool] = &[
     console_consumer::TOOL,
     #[cfg(feature = "librdkafka")]
     console_producer::TOOL,
+    #[cfg(feature = "librdkafka")]
+    console_share_consumer::TOOL,
     #[cfg(feature = "librdkafka")]
     consumer_perf::TOOL,
     #[cfg(feature = "librdkafka")]

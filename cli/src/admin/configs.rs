@@ -1,12 +1,17 @@
-//! Configuration of topics, brokers and their loggers.
+//! Configuration of topics, groups, brokers and their loggers.
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use kafka_protocol::messages::{
+    DescribeConfigsRequest, IncrementalAlterConfigsRequest, ListConfigResourcesRequest,
+};
 
-use super::str_bytes;
+use super::{settled, str_bytes};
 use crate::client::{Client, ClientError, KafkaError, Target};
+
+const GROUP_RESOURCE: i8 = 32;
 
 /// What has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,6 +20,7 @@ pub enum Resource {
     /// A broker by its id, or the defaults of all brokers.
     Broker(Option<i32>),
     BrokerLogger(i32),
+    Group(String),
 }
 
 impl Resource {
@@ -23,12 +29,13 @@ impl Resource {
             Resource::Topic(_) => 2,
             Resource::Broker(_) => 4,
             Resource::BrokerLogger(_) => 8,
+            Resource::Group(_) => GROUP_RESOURCE,
         }
     }
 
     fn name(&self) -> String {
         match self {
-            Resource::Topic(name) => name.clone(),
+            Resource::Topic(name) | Resource::Group(name) => name.clone(),
             Resource::Broker(id) => id.map(|id| id.to_string()).unwrap_or_default(),
             Resource::BrokerLogger(id) => id.to_string(),
         }
@@ -52,6 +59,7 @@ impl Source {
     pub const DYNAMIC_BROKER: Source = Source(2);
     pub const DYNAMIC_DEFAULT_BROKER: Source = Source(3);
     pub const DEFAULT: Source = Source(5);
+    pub const GROUP: Source = Source(8);
 
     /// As Kafka's tools print it.
     pub fn name(self) -> &'static str {
@@ -62,6 +70,7 @@ impl Source {
             4 => "STATIC_BROKER_CONFIG",
             5 => "DEFAULT_CONFIG",
             6 => "DYNAMIC_BROKER_LOGGER_CONFIG",
+            8 => "DYNAMIC_GROUP_CONFIG",
             _ => "UNKNOWN",
         }
     }
@@ -148,6 +157,26 @@ fn entries(result: &DescribeConfigsResult) -> Vec<Entry> {
                 .collect(),
         })
         .collect()
+}
+
+/// The groups that have settings of their own; `None` if the broker cannot list them, or not for this user.
+///
+/// # Errors
+/// Any other refusal.
+pub fn configured_groups(client: &mut Client) -> Result<Option<Vec<String>>, ClientError> {
+    match client.version_of::<ListConfigResourcesRequest>(&Target::Any) {
+        // Version 0 lists only client metrics.
+        Ok(0) | Err(ClientError::Unsupported { .. }) => return Ok(None),
+        other => other?,
+    };
+    let request = |_| ListConfigResourcesRequest::default().with_resource_types(vec![GROUP_RESOURCE]);
+    let unavailable = [ResponseError::ClusterAuthorizationFailed, ResponseError::UnsupportedVersion];
+    match client.call_checked(&Target::Any, request, |response| settled(response.error_code, None)) {
+        Err(ClientError::Refused(error)) if unavailable.contains(&error.code) => Ok(None),
+        response => {
+            Ok(Some(response?.config_resources.iter().map(|one| one.resource_name.to_string()).collect()))
+        }
+    }
 }
 
 /// Changes single keys of a resource and leaves the others alone.

@@ -1,88 +1,188 @@
-//! Consumer groups: which there are, what they look like, their deletion.
+//! Groups of all types: their listing and deletion. Consumer groups of both protocols: their description.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Buf;
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::consumer_group_describe_response as consumer;
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::offset_delete_request::{
     OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
 };
 use kafka_protocol::messages::{
-    ConsumerProtocolAssignment, DeleteGroupsRequest, DescribeGroupsRequest, GroupId, ListGroupsRequest,
-    OffsetDeleteRequest,
+    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DeleteGroupsRequest, DescribeGroupsRequest,
+    GroupId, ListGroupsRequest, OffsetDeleteRequest,
 };
 use kafka_protocol::protocol::Decodable;
 
-use super::{Place, by_topic, str_bytes, topic_name};
+use super::{Place, by_topic, settled, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
+
+/// The group types, as Kafka's tools print them.
+const KINDS: [&str; 4] = ["Classic", "Consumer", "Share", "Streams"];
+
+/// The protocol types of consumer groups. A group that has only committed offsets has the empty one.
+const CONSUMER_PROTOCOLS: [&str; 2] = ["consumer", ""];
 
 /// A group as a listing shows it.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Listed {
     pub id: String,
     pub state: String,
+    /// `Classic`, `Consumer`, `Share`, `Streams` or `Unknown`.
+    pub kind: &'static str,
+    /// The protocol type, such as `consumer` or `connect`.
+    pub protocol: String,
 }
 
 /// A member and what it has.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Member {
     pub id: String,
     pub instance: Option<String>,
     pub client: String,
     pub host: String,
     pub assignment: Vec<Place>,
+    /// `None` in a classic group.
+    pub epoch: Option<i32>,
+    /// The target assignment, in a group with the consumer protocol.
+    pub target: Vec<Place>,
+    /// Whether a member of such a group uses that protocol itself, if the broker reports it.
+    pub upgraded: Option<bool>,
 }
 
 /// A group as a description shows it.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub struct Group {
     pub id: String,
     pub state: String,
     pub strategy: String,
+    /// `None` for a classic group.
+    pub epochs: Option<Epochs>,
     pub members: Vec<Member>,
 }
 
-/// The consumer groups of all brokers, in the order in which the brokers name them.
-/// `states` filters, unless empty.
+/// The group epoch, and the epoch of the target assignment.
+#[derive(Debug, Clone, Copy)]
+pub struct Epochs {
+    pub group: i32,
+    pub assignment: i32,
+}
+
+impl Listed {
+    pub fn is_consumer_group(&self) -> bool {
+        CONSUMER_PROTOCOLS.contains(&self.protocol.as_str())
+    }
+}
+
+impl Group {
+    pub fn is_classic(&self) -> bool {
+        self.epochs.is_none()
+    }
+}
+
+/// The group type with this name, in any case.
+pub fn kind(name: &str) -> Option<&'static str> {
+    KINDS.into_iter().find(|kind| kind.eq_ignore_ascii_case(name))
+}
+
+/// The consumer groups among [`list_all`].
+///
+/// # Errors
+/// As [`list_all`].
+pub fn list(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, ClientError> {
+    Ok(list_all(client, states)?.into_iter().filter(Listed::is_consumer_group).collect())
+}
+
+/// The groups of all brokers, in the order in which the brokers name them. `states` filters, unless empty.
 ///
 /// # Errors
 /// When a broker does not answer, or cannot filter.
-pub fn list(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, ClientError> {
+pub fn list_all(client: &mut Client, states: &[&str]) -> Result<Vec<Listed>, ClientError> {
     let brokers: Vec<i32> = client.nodes()?.iter().map(|node| node.id).collect();
-    let mut listed: Vec<Listed> = Vec::new();
+    let request = |_| {
+        ListGroupsRequest::default().with_states_filter(states.iter().map(|state| str_bytes(state)).collect())
+    };
+    let (mut listed, mut seen) = (Vec::new(), HashSet::new());
     for broker in brokers {
-        let request = |_| {
-            ListGroupsRequest::default()
-                .with_states_filter(states.iter().map(|state| str_bytes(state)).collect())
-        };
         let answer =
             client.call_checked(&Target::Broker(broker), request, |answer| refusal(answer.error_code))?;
-        for group in answer.groups {
-            // An empty type is a group that only ever committed.
-            let consumers = ["consumer", ""].contains(&group.protocol_type.as_str());
-            if consumers && listed.iter().all(|other| *other.id != **group.group_id) {
-                listed.push(Listed { id: group.group_id.to_string(), state: group.group_state.to_string() });
-            }
-        }
+        let unseen = answer.groups.into_iter().filter(|group| seen.insert(group.group_id.to_string()));
+        listed.extend(unseen.map(|group| Listed {
+            id: group.group_id.to_string(),
+            state: group.group_state.to_string(),
+            // A broker that reports no type has only classic groups.
+            kind: if group.group_type.is_empty() {
+                "Classic"
+            } else {
+                kind(&group.group_type).unwrap_or("Unknown")
+            },
+            protocol: group.protocol_type.to_string(),
+        }));
     }
     Ok(listed)
 }
 
+/// A consumer group of either protocol.
+///
 /// # Errors
 /// The coordinator's refusal. A group that does not exist is described as `Dead`.
 pub fn describe(client: &mut Client, group: &str) -> Result<Group, ClientError> {
+    let absent = [ResponseError::GroupIdNotFound, ResponseError::UnsupportedVersion];
+    match describe_consumer(client, group) {
+        Err(ClientError::Unsupported { .. }) => describe_classic(client, group),
+        Err(ClientError::Refused(error)) if absent.contains(&error.code) => describe_classic(client, group),
+        described => described,
+    }
+}
+
+fn describe_consumer(client: &mut Client, group: &str) -> Result<Group, ClientError> {
+    let request = |_| ConsumerGroupDescribeRequest::default().with_group_ids(vec![GroupId(str_bytes(group))]);
+    let response = client.call_checked(&Target::Group(group.to_owned()), request, |response| {
+        response.groups.iter().try_for_each(|one| settled(one.error_code, one.error_message.as_deref()))
+    })?;
+    let described = response.groups.first().ok_or_else(|| omitted(group))?;
+    Ok(Group {
+        id: group.to_owned(),
+        state: described.group_state.to_string(),
+        strategy: described.assignor_name.to_string(),
+        epochs: Some(Epochs { group: described.group_epoch, assignment: described.assignment_epoch }),
+        members: described.members.iter().map(consumer_member).collect(),
+    })
+}
+
+/// The error for a response without the group that was asked for.
+pub(super) fn omitted(group: &str) -> ClientError {
+    ClientError::Unusable(format!("The coordinator's response does not include group {group}."))
+}
+
+fn consumer_member(member: &consumer::Member) -> Member {
+    let places = |assignment: &consumer::Assignment| {
+        let topics = assignment.topic_partitions.iter();
+        topics
+            .flat_map(|topic| topic.partitions.iter().map(|index| Place::new(&topic.topic_name, *index)))
+            .collect()
+    };
+    Member {
+        id: member.member_id.to_string(),
+        instance: member.instance_id.as_ref().map(|instance| instance.to_string()),
+        client: member.client_id.to_string(),
+        host: member.client_host.to_string(),
+        assignment: places(&member.assignment),
+        epoch: Some(member.member_epoch),
+        target: places(&member.target_assignment),
+        upgraded: (member.member_type >= 0).then_some(member.member_type == 1),
+    }
+}
+
+fn describe_classic(client: &mut Client, group: &str) -> Result<Group, ClientError> {
     let request = |_| DescribeGroupsRequest::default().with_groups(vec![GroupId(str_bytes(group))]);
     let answer = client.call_checked(&Target::Group(group.to_owned()), request, |answer| {
         answer.groups.first().map_or(Ok(()), missing_is_no_error)
     });
     match answer?.groups.first() {
         Some(described) => decoded(described),
-        None => Ok(Group {
-            id: group.to_owned(),
-            state: "Dead".to_owned(),
-            strategy: String::new(),
-            members: vec![],
-        }),
+        None => Ok(Group { id: group.to_owned(), state: "Dead".to_owned(), ..Group::default() }),
     }
 }
 
@@ -92,8 +192,7 @@ fn missing_is_no_error(group: &DescribedGroup) -> Result<(), ClientError> {
 }
 
 fn decoded(group: &DescribedGroup) -> Result<Group, ClientError> {
-    let consumers = ["consumer", ""].contains(&group.protocol_type.as_str());
-    if !consumers {
+    if !CONSUMER_PROTOCOLS.contains(&group.protocol_type.as_str()) {
         let (id, kind) = (group.group_id.to_string(), &group.protocol_type);
         return Err(ClientError::Unusable(format!("GroupId {id} is not a consumer group ({kind}).")));
     }
@@ -102,6 +201,7 @@ fn decoded(group: &DescribedGroup) -> Result<Group, ClientError> {
         id: group.group_id.to_string(),
         state: group.group_state.to_string(),
         strategy: group.protocol_data.to_string(),
+        epochs: None,
         members: members?,
     })
 }
@@ -113,6 +213,7 @@ fn member(member: &DescribedGroupMember) -> Result<Member, ClientError> {
         client: member.client_id.to_string(),
         host: member.client_host.to_string(),
         assignment: assignment(member)?,
+        ..Member::default()
     })
 }
 

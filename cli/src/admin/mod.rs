@@ -12,6 +12,7 @@ pub mod offsets;
 pub mod quotas;
 pub mod reassignments;
 pub mod records;
+pub mod share_groups;
 pub mod throttles;
 pub mod tokens;
 pub mod topics;
@@ -26,7 +27,7 @@ use kafka_protocol::protocol::StrBytes;
 use crate::client::{ClientError, KafkaError};
 
 /// What an answer's error code says, as an outcome.
-fn settled(code: i16, message: Option<&str>) -> Result<(), ClientError> {
+pub(crate) fn settled(code: i16, message: Option<&str>) -> Result<(), ClientError> {
     KafkaError::of(code, message).map_or(Ok(()), |error| Err(ClientError::Refused(error)))
 }
 

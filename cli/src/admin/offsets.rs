@@ -85,11 +85,30 @@ fn request_topics(asked: &[Place], times: &BTreeMap<&Place, i64>) -> Vec<ListOff
         .collect()
 }
 
+/// A committed offset.
+#[derive(Debug, Clone, Copy)]
+pub struct Committed {
+    pub offset: i64,
+    pub leader_epoch: Option<i32>,
+}
+
 /// All offsets that a group has committed.
 ///
 /// # Errors
 /// The coordinator's refusal.
 pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<Place, i64>, ClientError> {
+    let committed = committed_with_epochs(client, group)?;
+    Ok(committed.into_iter().map(|(place, committed)| (place, committed.offset)).collect())
+}
+
+/// The same with their leader epochs.
+///
+/// # Errors
+/// The coordinator's refusal.
+pub fn committed_with_epochs(
+    client: &mut Client,
+    group: &str,
+) -> Result<BTreeMap<Place, Committed>, ClientError> {
     let id = GroupId(str_bytes(group));
     let request = |version| match version {
         8.. => {
@@ -103,19 +122,22 @@ pub fn committed(client: &mut Client, group: &str) -> Result<BTreeMap<Place, i64
         KafkaError::of(code, None).map_or(Ok(()), |error| Err(ClientError::Refused(error)))
     })?;
     let mut offsets = BTreeMap::new();
-    let mut insert = |topic: &str, partition: i32, offset: i64| {
+    let mut insert = |topic: &str, partition: i32, offset: i64, epoch: i32| {
         if offset >= 0 {
-            offsets.insert(Place::new(topic, partition), offset);
+            offsets.insert(
+                Place::new(topic, partition),
+                Committed { offset, leader_epoch: (epoch >= 0).then_some(epoch) },
+            );
         }
     };
     for topic in answer.groups.iter().flat_map(|group| &group.topics) {
         for one in &topic.partitions {
-            insert(&topic.name, one.partition_index, one.committed_offset);
+            insert(&topic.name, one.partition_index, one.committed_offset, one.committed_leader_epoch);
         }
     }
     for topic in &answer.topics {
         for one in &topic.partitions {
-            insert(&topic.name, one.partition_index, one.committed_offset);
+            insert(&topic.name, one.partition_index, one.committed_offset, one.committed_leader_epoch);
         }
     }
     Ok(offsets)

@@ -37,6 +37,19 @@ pub fn parse_bootstrap(list: &str) -> Result<Vec<Address>, String> {
 pub const UNRESOLVABLE: &str = "No resolvable bootstrap urls given in bootstrap.servers";
 
 impl Address {
+    /// A broker's address in a response.
+    ///
+    /// # Errors
+    /// When the port is out of range.
+    pub fn of_broker(host: &str, port: i32) -> Result<Address, super::ClientError> {
+        let address = u16::try_from(port).ok().map(|port| Address { host: host.to_owned(), port });
+        address.ok_or_else(|| {
+            super::ClientError::Bootstrap(format!(
+                "the cluster metadata has an invalid broker address {host}:{port}"
+            ))
+        })
+    }
+
     /// Whether the host's name can be resolved. Blocks for as long as that takes.
     pub fn is_known(&self) -> bool {
         (self.host.as_str(), self.port).to_socket_addrs().is_ok()

@@ -307,7 +307,7 @@ impl Client {
         for node in &described.brokers {
             self.nodes.push(Node {
                 id: node.broker_id.0,
-                address: address(&node.host, node.port)?,
+                address: Address::of_broker(&node.host, node.port)?,
                 rack: None,
             });
         }
@@ -341,7 +341,7 @@ impl Client {
         if code != 0 {
             return Err(ClientError::refused(code, message.as_deref().filter(|text| *text != "NONE")));
         }
-        let address = address(&host, port)?;
+        let address = Address::of_broker(&host, port)?;
         if self.nodes.iter().all(|node| node.id != id.0) {
             self.nodes.push(Node { id: id.0, address: address.clone(), rack: None });
         }
@@ -409,7 +409,7 @@ impl Client {
         for broker in &answer.brokers {
             nodes.push(Node {
                 id: broker.node_id.0,
-                address: address(&broker.host, broker.port)?,
+                address: Address::of_broker(&broker.host, broker.port)?,
                 rack: broker.rack.as_ref().map(|rack| rack.to_string()),
             });
         }
@@ -421,14 +421,6 @@ impl Client {
 
 fn topic(name: &str) -> MetadataRequestTopic {
     MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_string(name.to_owned()))))
-}
-
-fn address(host: &str, port: i32) -> Result<Address, ClientError> {
-    let port = u16::try_from(port).ok();
-    let named = port.map(|port| Address { host: host.to_owned(), port });
-    named.ok_or_else(|| {
-        ClientError::Bootstrap(format!("the cluster metadata has an invalid broker address {host}:{port:?}"))
-    })
 }
 
 /// There is no broker to ask, in the words of Kafka's admin client.

@@ -3,11 +3,13 @@
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::{Duration, Instant};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes, VersionRange};
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use thalweg_security::client::Stream;
 
 use super::{Address, ClientError, Settings};
@@ -72,6 +74,17 @@ impl Connection {
     /// Whether the broker still takes the client for who it is, for a while longer.
     pub fn is_authenticated(&self) -> bool {
         self.authenticated_until.is_none_or(|until| Instant::now() + REAUTHENTICATION_HEADROOM < until)
+    }
+
+    /// The socket, to wait for a response on several connections at once.
+    pub fn as_fd(&self) -> BorrowedFd<'_> {
+        self.stream.socket().as_fd()
+    }
+
+    /// Whether a response has begun to arrive, or the connection has ended.
+    pub fn is_readable(&self) -> bool {
+        poll(&mut [PollFd::new(self.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO)
+            .is_ok_and(|ready| ready > 0)
     }
 
     /// The APIs and versions that the broker has named.

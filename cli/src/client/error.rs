@@ -135,6 +135,7 @@ pub fn exception(code: ResponseError) -> String {
         ResponseError::NonEmptyGroup => "GroupNotEmpty",
         ResponseError::ClusterAuthorizationFailed => "ClusterAuthorization",
         ResponseError::TopicAuthorizationFailed => "TopicAuthorization",
+        ResponseError::GroupAuthorizationFailed => "GroupAuthorization",
         ResponseError::DelegationTokenAuthorizationFailed => "DelegationTokenAuthorization",
         ResponseError::DelegationTokenAuthDisabled => "DelegationTokenDisabled",
         ResponseError::DelegationTokenRequestNotAllowed => "UnsupportedByAuthentication",
@@ -191,6 +192,14 @@ fn default_message(code: ResponseError) -> String {
         E::TopicDeletionDisabled => "Topic deletion is disabled.",
         E::ClusterAuthorizationFailed => "Cluster authorization failed.",
         E::TopicAuthorizationFailed => "Topic authorization failed.",
+        E::GroupAuthorizationFailed => "Group authorization failed.",
+        E::GroupMaxSizeReached => "The group has reached its maximum size.",
+        E::InvalidRecordState => {
+            "The record state is invalid. The acknowledgement of delivery could not be completed."
+        }
+        E::ShareSessionNotFound => "The share session was not found.",
+        E::InvalidShareSessionEpoch => "The share session epoch is invalid.",
+        E::ShareSessionLimitReached => "The limit of share sessions has been reached.",
         E::PreferredLeaderNotAvailable => "The preferred leader was not available.",
         E::EligibleLeadersNotAvailable => "Eligible topic partition leaders are not available.",
         E::NoReassignmentInProgress => "No partition reassignment is in progress.",

@@ -53,6 +53,16 @@ pub enum SettingsError {
     Security(#[from] SettingError),
 }
 
+impl SettingsError {
+    /// The message for a client that is not an admin client.
+    pub fn cause(&self) -> String {
+        match self {
+            SettingsError::Security(error) => error.to_string(),
+            other => other.to_string(),
+        }
+    }
+}
+
 impl Settings {
     /// `request.timeout.ms` as requests carry it.
     pub fn request_timeout_ms(&self) -> i32 {

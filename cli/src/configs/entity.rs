@@ -15,18 +15,21 @@ pub enum Kind {
     Broker,
     Ip,
     BrokerLogger,
+    Group,
 }
 
-const KINDS: [Kind; 6] = [Kind::Topic, Kind::Client, Kind::User, Kind::Broker, Kind::Ip, Kind::BrokerLogger];
+const KINDS: [Kind; 7] =
+    [Kind::Topic, Kind::Client, Kind::User, Kind::Broker, Kind::Ip, Kind::BrokerLogger, Kind::Group];
 
 /// The short options with a name, in the order in which Kafka's tool takes them, and those for defaults.
-const FLAGS: [(&str, Kind); 6] = [
+const FLAGS: [(&str, Kind); 7] = [
     ("topic", Kind::Topic),
     ("client", Kind::Client),
     ("user", Kind::User),
     ("broker", Kind::Broker),
     ("broker-logger", Kind::BrokerLogger),
     ("ip", Kind::Ip),
+    ("group", Kind::Group),
 ];
 const DEFAULT_FLAGS: [(&str, Kind); 4] = [
     ("client-defaults", Kind::Client),
@@ -44,6 +47,7 @@ impl Kind {
             Kind::Broker => "brokers",
             Kind::Ip => "ips",
             Kind::BrokerLogger => "broker-loggers",
+            Kind::Group => "groups",
         }
     }
 

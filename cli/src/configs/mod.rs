@@ -1,4 +1,4 @@
-//! `kafka-configs.sh`: shows and changes the configuration of topics, brokers and their loggers, and the
+//! `kafka-configs.sh`: shows and changes the configuration of topics, groups, brokers and their loggers, and the
 //! quotas of users, clients and addresses.
 //!
 //! [`options`] is the command line, [`entity`] whom it is about, [`changes`] what is to be changed;
@@ -63,7 +63,7 @@ fn perform(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result
     let mut client = session::connect(options)?;
     if options.has("describe") {
         return match entities.first() {
-            Kind::Topic | Kind::Broker | Kind::BrokerLogger => {
+            Kind::Topic | Kind::Group | Kind::Broker | Kind::BrokerLogger => {
                 resource::describe(&mut client, entities, options.has("all"), out)
             }
             Kind::User | Kind::Client => {
@@ -78,7 +78,9 @@ fn perform(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result
     }
     let changes = changes::Changes::of(options, out)?;
     match entities.first() {
-        Kind::Topic | Kind::Broker | Kind::BrokerLogger => resource::alter(&mut client, entities, &changes)?,
+        Kind::Topic | Kind::Group | Kind::Broker | Kind::BrokerLogger => {
+            resource::alter(&mut client, entities, &changes)?
+        }
         Kind::User | Kind::Client => {
             quota::check_names(entities, &changes)?;
             match changes.any(quota::is_quota) {

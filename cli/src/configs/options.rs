@@ -30,12 +30,12 @@ pub const SPEC: Spec = Spec {
         text(
             "entity-type",
             "entity type",
-            "The entity type: topics, clients, users, brokers, broker-loggers or ips.",
+            "The entity type: topics, clients, users, brokers, broker-loggers, ips or groups.",
         ),
         text(
             "entity-name",
             "entity name",
-            "The entity name: a topic, client.id, user, broker id or IP address.",
+            "The entity name: a topic, client.id, user, broker id, IP address or group id.",
         ),
         flag(
             "entity-default",
@@ -59,6 +59,7 @@ pub const SPEC: Spec = Spec {
         text("broker-logger", "broker id", "The loggers of a broker."),
         text("ip", "address", "An IP address."),
         flag("ip-defaults", "The default for all IP addresses."),
+        text("group", "group id", "A consumer group or share group."),
         HELP,
         VERSION,
     ],
@@ -81,6 +82,9 @@ pub fn check(options: &Parsed, entities: &Entities) -> Result<(), Failure> {
             "an entity name must be specified with --describe of {}",
             entities.kinds_text()
         )));
+    }
+    if options.has("describe") && entities.has(Kind::Group) && defaulted {
+        return Err(Failure::message("--entity-default must not be specified with --describe of groups"));
     }
     if options.has("alter") {
         check_alter(options, entities, named, defaulted)?;
@@ -141,7 +145,11 @@ fn check_alter(options: &Parsed, entities: &Entities, named: bool, defaulted: bo
     }
     if !may_default && !named {
         let kinds = entities.kinds_text();
-        return Err(Failure::message(format!("an entity name must be specified with --alter of {kinds}")));
+        // Groups are new in Kafka 4, which capitalizes the message.
+        let article = if entities.has(Kind::Group) { "An" } else { "an" };
+        return Err(Failure::message(format!(
+            "{article} entity name must be specified with --alter of {kinds}"
+        )));
     }
     match (options.has("add-config"), options.has("add-config-file"), options.has("delete-config")) {
         (true, true, _) => {

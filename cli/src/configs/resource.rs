@@ -1,11 +1,12 @@
-//! What has a configuration: topics, brokers, loggers of brokers.
+//! What has a configuration: topics, groups, brokers, loggers of brokers.
 
+use std::collections::HashSet;
 use std::io::Write;
 
 use super::changes::Changes;
 use super::entity::{Entities, Kind};
 use crate::admin::configs::{self, Change, Entry, Resource, Source};
-use crate::admin::topics;
+use crate::admin::{groups, topics};
 use crate::client::Client;
 use crate::failure::Failure;
 use crate::java;
@@ -18,6 +19,9 @@ pub fn describe(
 ) -> Result<(), Failure> {
     let kind = entities.first();
     let names = match entities.names.first() {
+        Some(name) if kind == Kind::Group && !all && is_unknown_group(client, name)? => {
+            return Ok(writeln!(out, "The group '{name}' doesn't exist and doesn't have dynamic config.")?);
+        }
         Some(name) => vec![name.clone()],
         None => every(client, kind)?,
     };
@@ -49,9 +53,29 @@ fn every(client: &mut Client, kind: Kind) -> Result<Vec<String>, Failure> {
     if kind == Kind::Topic {
         return Ok(topics::names(client)?.into_iter().map(|(name, _)| name).collect());
     }
+    if kind == Kind::Group {
+        return every_group(client);
+    }
     let mut names: Vec<String> = client.nodes()?.iter().map(|node| node.id.to_string()).collect();
     names.push(String::new());
     Ok(names)
+}
+
+/// The groups that exist, then those that only have settings.
+fn every_group(client: &mut Client) -> Result<Vec<String>, Failure> {
+    let mut names: Vec<String> = groups::list_all(client, &[])?.into_iter().map(|group| group.id).collect();
+    java::hash_map_order(&mut names, |name| name);
+    names.extend(configs::configured_groups(client)?.unwrap_or_default());
+    let mut seen = HashSet::new();
+    names.retain(|name| seen.insert(name.clone()));
+    Ok(names)
+}
+
+/// Whether a group is known to have neither state nor settings.
+fn is_unknown_group(client: &mut Client, name: &str) -> Result<bool, Failure> {
+    let is_unconfigured =
+        configs::configured_groups(client)?.is_some_and(|names| names.iter().all(|other| other != name));
+    Ok(is_unconfigured && groups::list_all(client, &[])?.iter().all(|group| group.id != name))
 }
 
 /// The entries of one resource: all, or those that were set for it itself.
@@ -64,7 +88,10 @@ fn own(
 ) -> Result<Vec<Entry>, Failure> {
     let (resource, source) = resource(kind, name)?;
     let mut entries = configs::describe(client, &resource, synonyms)?;
-    java::hash_map_order(&mut entries, |entry| &entry.name);
+    match kind {
+        Kind::Group => entries.sort_by(|a, b| a.name.cmp(&b.name)),
+        _ => java::hash_map_order(&mut entries, |entry| &entry.name),
+    }
     entries.retain(|entry| all || source.is_none_or(|source| entry.source == source));
     Ok(entries)
 }
@@ -80,6 +107,7 @@ fn resource(kind: Kind, name: &str) -> Result<(Resource, Option<Source>), Failur
     };
     Ok(match kind {
         Kind::Topic => (Resource::Topic(name.to_owned()), Some(Source::TOPIC)),
+        Kind::Group => (Resource::Group(name.to_owned()), Some(Source::GROUP)),
         Kind::Broker if name.is_empty() => (Resource::Broker(None), Some(Source::DYNAMIC_DEFAULT_BROKER)),
         Kind::Broker => (Resource::Broker(Some(id()?)), Some(Source::DYNAMIC_BROKER)),
         _ => (Resource::BrokerLogger(id()?), None),
@@ -90,6 +118,18 @@ fn resource(kind: Kind, name: &str) -> Result<(Resource, Option<Source>), Failur
 /// tool sends all of them anew.
 pub fn alter(client: &mut Client, entities: &Entities, changes: &Changes) -> Result<(), Failure> {
     let (kind, name) = (entities.first(), &entities.names[0]);
+    // Kafka 4 lets a user delete a key that is not set.
+    if kind != Kind::Group {
+        check_keys(client, kind, name, changes)?;
+    }
+    let set = changes.set.iter().map(|(key, value)| Change::Set(key.clone(), value.clone()));
+    let deleted = changes.deleted.iter().map(|key| Change::Delete(key.clone()));
+    let all: Vec<Change> = set.chain(deleted).collect();
+    Ok(configs::alter(client, &resource(kind, name)?.0, &all)?)
+}
+
+/// Rejects the deletion of a key that is not set, and a logger that does not exist.
+fn check_keys(client: &mut Client, kind: Kind, name: &str, changes: &Changes) -> Result<(), Failure> {
     let entries = own(client, kind, name, false, false)?;
     let known = |key: &String| entries.iter().any(|entry| entry.name == *key);
     let mut invalid: Vec<String> = changes.deleted.iter().filter(|key| !known(key)).cloned().collect();
@@ -100,8 +140,5 @@ pub fn alter(client: &mut Client, entities: &Entities, changes: &Changes) -> Res
         let what = if kind == Kind::BrokerLogger { "broker logger(s)" } else { "config(s)" };
         return Err(Failure::message(format!("Invalid {what}: {}", invalid.join(","))));
     }
-    let set = changes.set.iter().map(|(key, value)| Change::Set(key.clone(), value.clone()));
-    let deleted = changes.deleted.iter().map(|key| Change::Delete(key.clone()));
-    let all: Vec<Change> = set.chain(deleted).collect();
-    Ok(configs::alter(client, &resource(kind, name)?.0, &all)?)
+    Ok(())
 }

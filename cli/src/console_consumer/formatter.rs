@@ -1,9 +1,14 @@
 //! How a record is written: Kafka's formatters by the names of their classes.
 
 use std::io::{self, Write};
+use std::ops::RangeInclusive;
+
+use thalweg_messages::record::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 
 use super::deserializer::Deserializer;
-use crate::coordinator_record::{CoordinatorRecordError, format_group, format_offset, format_transaction};
+use crate::coordinator_record::{
+    CoordinatorRecordError, format_group, format_offset, format_transaction, is_newer_type, json,
+};
 use crate::record_client::Properties;
 use crate::record_client::exception::Exception;
 
@@ -12,6 +17,8 @@ use crate::record_client::exception::Exception;
 pub struct Incoming<'a> {
     pub partition: i32,
     pub offset: i64,
+    /// Only a share consumer has one.
+    pub delivery_count: Option<i16>,
     pub timestamp: Stamp,
     pub key: Option<&'a [u8]>,
     pub value: Option<&'a [u8]>,
@@ -40,7 +47,6 @@ pub enum FormatError {
 }
 
 /// One of Kafka's formatters.
-#[derive(Debug)]
 pub enum Formatter {
     Default(Box<Columns>),
     /// The default one; what it logs is below the level that Kafka's tools show.
@@ -49,6 +55,8 @@ pub enum Formatter {
     Offsets,
     Groups,
     Transactions,
+    /// Kafka 4's formatter for these record types of an internal topic.
+    Json(json::Topic, RangeInclusive<i16>),
 }
 
 impl Formatter {
@@ -56,19 +64,35 @@ impl Formatter {
     /// When there is no such class, or a property names something that is not known.
     pub fn of_class(class: &str, properties: &Properties) -> Result<Formatter, Exception> {
         match class {
-            "kafka.tools.DefaultMessageFormatter" => {
+            "kafka.tools.DefaultMessageFormatter"
+            | "org.apache.kafka.tools.consumer.DefaultMessageFormatter" => {
                 Ok(Formatter::Default(Box::new(Columns::new(properties)?)))
             }
-            "kafka.tools.LoggingMessageFormatter" => {
+            "kafka.tools.LoggingMessageFormatter"
+            | "org.apache.kafka.tools.consumer.LoggingMessageFormatter" => {
                 Ok(Formatter::Logging(Box::new(Columns::new(properties)?)))
             }
-            "kafka.tools.NoOpMessageFormatter" => Ok(Formatter::NoOp),
+            "kafka.tools.NoOpMessageFormatter" | "org.apache.kafka.tools.consumer.NoOpMessageFormatter" => {
+                Ok(Formatter::NoOp)
+            }
             "kafka.coordinator.group.GroupMetadataManager$OffsetsMessageFormatter" => Ok(Formatter::Offsets),
             "kafka.coordinator.group.GroupMetadataManager$GroupMetadataMessageFormatter" => {
                 Ok(Formatter::Groups)
             }
             "kafka.coordinator.transaction.TransactionLog$TransactionLogMessageFormatter" => {
                 Ok(Formatter::Transactions)
+            }
+            "org.apache.kafka.tools.consumer.OffsetsMessageFormatter" => {
+                Ok(Formatter::Json(CONSUMER_OFFSETS, 0..=1))
+            }
+            "org.apache.kafka.tools.consumer.GroupMetadataMessageFormatter" => {
+                Ok(Formatter::Json(CONSUMER_OFFSETS, 2..=2))
+            }
+            "org.apache.kafka.tools.consumer.ShareGroupMessageFormatter" => {
+                Ok(Formatter::Json(CONSUMER_OFFSETS, 10..=15))
+            }
+            "org.apache.kafka.tools.consumer.group.share.ShareGroupStateMessageFormatter" => {
+                Ok(Formatter::Json(SHARE_GROUP_STATE, 0..=1))
             }
             other => Err(Exception::new("java.lang.ClassNotFoundException", other)),
         }
@@ -81,11 +105,15 @@ impl Formatter {
             Formatter::Default(columns) | Formatter::Logging(columns) => return columns.write(record, out),
             Formatter::NoOp => {}
             Formatter::Offsets | Formatter::Groups => {
-                let Some(key) = record.key else { return Ok(()) };
+                let Some(key) = record.key.filter(|key| !is_newer_type(key)) else { return Ok(()) };
                 let format = if matches!(self, Formatter::Offsets) { format_offset } else { format_group };
                 if let Some(line) = format(key, record.value)? {
                     out.write_all(line.as_bytes())?;
                 }
+            }
+            Formatter::Json(topic, kinds) => {
+                let Some(key) = record.key else { return Ok(()) };
+                out.write_all(json::format(topic, kinds, key, record.value)?.unwrap_or_default().as_bytes())?;
             }
             Formatter::Transactions => {
                 let Some(key) = record.key else { return Ok(()) };
@@ -102,6 +130,8 @@ pub struct Columns {
     timestamp: bool,
     partition: bool,
     offset: bool,
+    delivery: bool,
+    epoch: bool,
     headers: bool,
     key: bool,
     value: bool,
@@ -129,6 +159,8 @@ impl Columns {
             timestamp: is("print.timestamp", false),
             partition: is("print.partition", false),
             offset: is("print.offset", false),
+            delivery: is("print.delivery", false),
+            epoch: is("print.epoch", false),
             headers: is("print.headers", false),
             key: is("print.key", false),
             value: is("print.value", true),
@@ -145,10 +177,13 @@ impl Columns {
     /// Each column is followed by the separator, the last one by the end of the line.
     fn write(&self, record: &Incoming<'_>, out: &mut dyn Write) -> Result<(), FormatError> {
         type Column = fn(&Columns, &Incoming<'_>, &mut dyn Write) -> Result<(), FormatError>;
-        let columns: [(bool, Column); 6] = [
+        let columns: [(bool, Column); 8] = [
             (self.timestamp, Columns::write_timestamp),
             (self.partition, |_, record, out| Ok(write!(out, "Partition:{}", record.partition)?)),
             (self.offset, |_, record, out| Ok(write!(out, "Offset:{}", record.offset)?)),
+            (self.delivery, Columns::write_delivery),
+            // Kafka's tools do not pass the leader epoch to their formatter.
+            (self.epoch, |_, _, out| Ok(write!(out, "Epoch:NOT_PRESENT")?)),
             (self.headers, Columns::write_headers),
             (self.key, |own, record, out| own.write_field(own.key_deserializer, record.key, out)),
             (self.value, |own, record, out| own.write_field(own.value_deserializer, record.value, out)),
@@ -166,6 +201,14 @@ impl Columns {
             Stamp::None => write!(out, "NO_TIMESTAMP")?,
             Stamp::Create(at) => write!(out, "CreateTime:{at}")?,
             Stamp::LogAppend(at) => write!(out, "LogAppendTime:{at}")?,
+        }
+        Ok(())
+    }
+
+    fn write_delivery(&self, record: &Incoming<'_>, out: &mut dyn Write) -> Result<(), FormatError> {
+        match record.delivery_count {
+            Some(count) => write!(out, "Delivery:{count}")?,
+            None => write!(out, "Delivery:NOT_PRESENT")?,
         }
         Ok(())
     }
@@ -206,6 +249,7 @@ mod tests {
         let record = Incoming {
             partition: 1,
             offset: 2,
+            delivery_count: Some(4),
             timestamp: Stamp::Create(3),
             key: Some(b"k"),
             value: None,
@@ -230,12 +274,32 @@ mod tests {
         assert_eq!(written(&["print.key=true", "print.value=false", "line.separator=;"]), "k;");
         assert_eq!(written(&["print.key=TRUE ", "key.separator=|", "null.literal=-"]), "k|-\n");
         assert_eq!(written(&["print.value=false"]), "");
+        assert_eq!(written(&["print.delivery=true", "print.offset=true"]), "Offset:2\tDelivery:4\tnull\n");
+    }
+
+    #[test]
+    fn the_formatters_of_offsets_and_classic_groups_skip_newer_records() {
+        let key = Some(&[0, 3, 0, 1, b'g'][..]);
+        let record = Incoming {
+            partition: 0,
+            offset: 0,
+            delivery_count: None,
+            timestamp: Stamp::None,
+            key,
+            value: None,
+            headers: &[],
+        };
+        for formatter in [Formatter::Offsets, Formatter::Groups, Formatter::Json(CONSUMER_OFFSETS, 0..=1)] {
+            let mut out = Vec::new();
+            formatter.write(&record, &mut out).unwrap();
+            assert!(out.is_empty());
+        }
     }
 
     #[test]
     fn an_unknown_class_is_named() {
         let error =
-            Formatter::of_class("kafka.tools.ChecksumMessageFormatter", &Properties::new()).unwrap_err();
+            Formatter::of_class("kafka.tools.ChecksumMessageFormatter", &Properties::new()).err().unwrap();
         assert_eq!(
             error.to_string(),
             "java.lang.ClassNotFoundException: kafka.tools.ChecksumMessageFormatter"

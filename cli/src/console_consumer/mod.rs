@@ -10,8 +10,8 @@
 //! record could not be written; with 128 + the signal after Ctrl-C.
 
 mod deserializer;
-mod formatter;
-mod options;
+pub(crate) mod formatter;
+pub(crate) mod options;
 mod subscription;
 
 use std::io::Write;
@@ -47,10 +47,12 @@ pub const TOOL: Tool = Tool {
 };
 
 const LOGGER: &str = "kafka.tools.ConsoleConsumer$";
-const UNKNOWN_ERROR: &str = "Unknown error when running consumer: ";
+pub(crate) const UNKNOWN_ERROR: &str = "Unknown error when running consumer: ";
+pub(crate) const TERMINATING: &str = "Error processing message, terminating consumer process: ";
+const UNREAD: &str = "Unable to write to standard out, closing consumer.";
 
 /// How long one wait for records is at most: signals are looked at in between.
-const WAIT: Duration = Duration::from_millis(50);
+pub(crate) const WAIT: Duration = Duration::from_millis(50);
 
 /// Records between two times that stdout is written out.
 const UNWRITTEN_MAX: usize = 500;
@@ -129,7 +131,7 @@ struct Console {
 }
 
 /// Why reading has come to an end.
-enum End {
+pub(crate) enum End {
     Enough,
     Signal(u8),
     /// Told on stderr already.
@@ -243,25 +245,40 @@ impl Console {
     }
 
     fn complain(&self, what: &str) {
-        let message = "Error processing message, terminating consumer process: ";
-        log::write_caught(Level::Error, LOGGER, message, what);
+        log::write_caught(Level::Error, LOGGER, TERMINATING, what);
     }
 
     /// Leaves the group, which commits what was stored, and says how many records there were.
     fn finish(mut self, end: End, out: &mut dyn Write) -> Result<(), Failure> {
-        if matches!(end, End::Unread) || self.write_out(out).is_some() {
-            tell!("Unable to write to standard out, closing consumer.");
+        if !matches!(end, End::Unread) && self.write_out(out).is_some() {
+            tell!("{UNREAD}");
         }
         let Console { consumer, records, settings, .. } = self;
         drop(consumer);
+        end.report(LOGGER, records, settings.systest_events, out)
+    }
+}
+
+impl End {
+    /// Prints the record count, and returns the tool's result.
+    pub(crate) fn report(
+        self,
+        logger: &str,
+        records: u64,
+        systest_events: bool,
+        out: &mut dyn Write,
+    ) -> Result<(), Failure> {
+        if matches!(self, End::Unread) {
+            tell!("{UNREAD}");
+        }
         tell!("Processed a total of {records} messages");
-        if settings.systest_events {
+        if systest_events {
             writeln!(out, "shutdown_complete")?;
         }
-        match end {
+        match self {
             End::Enough | End::Failed | End::Unread => Ok(()),
             End::Broken(why) => {
-                log::write_caught(Level::Error, LOGGER, UNKNOWN_ERROR, why);
+                log::write_caught(Level::Error, logger, UNKNOWN_ERROR, why);
                 Err(Failure::Said(1))
             }
             End::Signal(code) => Err(Failure::Said(code)),
@@ -295,6 +312,7 @@ fn write(
     let record = Incoming {
         partition: message.partition(),
         offset: message.offset(),
+        delivery_count: None,
         timestamp,
         key: message.key(),
         value: message.payload(),

@@ -1,4 +1,5 @@
-//! The options of `kafka-console-consumer.sh` in Kafka 3.2.0, checked in its order and in its words.
+//! The options of `kafka-console-consumer.sh` in Kafka 3.2.0, checked in its order and in its words, and their
+//! spellings in Kafka 4.
 
 use crate::failure::Failure;
 use crate::options::{HELP, Opt, Parsed, Spec, VERSION, flag, integer, text};
@@ -29,7 +30,9 @@ const OPTIONS: &[Opt] = &[
          kafka.tools.LoggingMessageFormatter, kafka.tools.NoOpMessageFormatter, \
          kafka.coordinator.group.GroupMetadataManager$OffsetsMessageFormatter or \
          $GroupMetadataMessageFormatter, \
-         kafka.coordinator.transaction.TransactionLog$TransactionLogMessageFormatter.",
+         kafka.coordinator.transaction.TransactionLog$TransactionLogMessageFormatter. In Kafka 4's \
+         org.apache.kafka.tools.consumer: the first three, and for JSON OffsetsMessageFormatter, \
+         GroupMetadataMessageFormatter, ShareGroupMessageFormatter and group.share.ShareGroupStateMessageFormatter.",
     )
     .or("kafka.tools.DefaultMessageFormatter"),
     text(
@@ -39,6 +42,10 @@ const OPTIONS: &[Opt] = &[
          print.value (true or false), key.separator, line.separator, headers.separator, null.literal, \
          key.deserializer, value.deserializer, headers.deserializer (a class of Kafka's).",
     ),
+    text("command-property", "consumer_prop", "Kafka 4's name for --consumer-property."),
+    text("command-config", "config file", "Kafka 4's name for --consumer.config."),
+    text("formatter-property", "prop", "Kafka 4's name for --property."),
+    text("formatter-config", "config file", "A properties file for the formatter; --property takes precedence."),
     flag("from-beginning", "Start at the earliest record if the group has no committed offset."),
     integer("max-messages", "num_messages", "Exit after this many records."),
     integer("timeout-ms", "timeout_ms", "Exit when no record arrives for this many milliseconds."),
@@ -113,33 +120,45 @@ impl Settings {
             (Some(topic), None, _) => Source::Topic(topic.to_owned()),
             (None, _, pattern) => Source::Matching(pattern.unwrap_or_default().to_owned()),
         };
+        let consumer = consumer_properties(options, file, given)?;
+        let (records_max, timeout_ms) = limits(options)?;
         Ok(Settings {
             source,
-            consumer: consumer_properties(options, file, given)?,
+            consumer,
             formatter_class: options.value("formatter")?.unwrap_or_default().to_owned(),
             formatter,
-            records_max: options.number::<i32>("max-messages")?.filter(|&max| max != -1).map(not_below_zero),
-            timeout_ms: options.number::<i32>("timeout-ms")?.filter(|&ms| ms >= 0).map(not_below_zero),
+            records_max,
+            timeout_ms,
             skip_on_error: options.has("skip-message-on-error"),
             systest_events: options.has("enable-systest-events"),
         })
     }
 }
 
-fn not_below_zero(number: i32) -> u64 {
-    u64::try_from(number).unwrap_or(0)
+/// `--max-messages` and `--timeout-ms`, where they set a limit.
+pub fn limits(options: &Parsed) -> Result<(Option<u64>, Option<u64>), Failure> {
+    let records_max = options.number::<i32>("max-messages")?.filter(|&max| max != -1);
+    let timeout_ms = options.number::<i32>("timeout-ms")?.and_then(|ms| u64::try_from(ms).ok());
+    Ok((records_max.map(|max| u64::try_from(max).unwrap_or(0)), timeout_ms))
 }
 
 fn given_properties(options: &Parsed) -> Result<(Properties, Properties), Failure> {
-    let file = match options.value("consumer.config")? {
-        Some(path) => Properties::load(path)?,
-        None => Properties::new(),
-    };
-    Ok((file, Properties::of_arguments(options.values("consumer-property"))))
+    let given = options.values(options.spelling("consumer-property", "command-property")?);
+    let file = options.value(options.spelling("consumer.config", "command-config")?)?;
+    Ok((Properties::of_file(file)?, Properties::of_arguments(given)))
 }
 
 fn formatter_properties(options: &Parsed) -> Result<Properties, Failure> {
-    let mut properties = Properties::of_arguments(options.values("property"));
+    let given = options.values(options.spelling("property", "formatter-property")?);
+    let mut properties = Properties::of_file(options.value("formatter-config")?)?;
+    properties.extend(Properties::of_arguments(given));
+    properties.extend(deserializers(options)?);
+    Ok(properties)
+}
+
+/// `--key-deserializer` and `--value-deserializer` as properties of the formatter.
+pub fn deserializers(options: &Parsed) -> Result<Properties, Failure> {
+    let mut properties = Properties::new();
     for (option, key) in
         [("key-deserializer", "key.deserializer"), ("value-deserializer", "value.deserializer")]
     {
@@ -191,9 +210,24 @@ fn from(options: &Parsed) -> Result<From, Failure> {
     }
 }
 
-/// All places that name a group must agree. Without one a group is made up, which commits
-/// nothing. Whether one was given.
+/// Without a group one is made up, which commits nothing. Whether one was given.
 fn settle_group(options: &Parsed, file: &mut Properties, given: &Properties) -> Result<bool, Failure> {
+    let Some(group) = given_group(options, file, given, "consumer.config")? else {
+        file.set("group.id", format!("console-consumer-{}", number_below(100_000)));
+        file.set_default("enable.auto.commit", "false");
+        return Ok(false);
+    };
+    file.set("group.id", group);
+    Ok(true)
+}
+
+/// The group of `--group`, of the file and of the properties, which must agree.
+pub fn given_group(
+    options: &Parsed,
+    file: &Properties,
+    given: &Properties,
+    file_option: &str,
+) -> Result<Option<String>, Failure> {
     let mut groups: Vec<&str> = Vec::new();
     for group in [options.value("group")?, file.get("group.id"), given.get("group.id")].into_iter().flatten()
     {
@@ -201,23 +235,14 @@ fn settle_group(options: &Parsed, file: &mut Properties, given: &Properties) -> 
             groups.push(group);
         }
     }
-    match groups.as_slice() {
-        [] => {
-            file.set("group.id", format!("console-consumer-{}", number_below(100_000)));
-            file.set_default("enable.auto.commit", "false");
-            Ok(false)
-        }
-        [group] => {
-            let group = (*group).to_owned();
-            file.set("group.id", group);
-            Ok(true)
-        }
-        several => Err(Failure::usage(format!(
+    if groups.len() > 1 {
+        return Err(Failure::usage(format!(
             "The group ids provided in different places (directly using '--group', via '--consumer-property', or via \
-             '--consumer.config') do not match. Detected group ids: '{}'",
-            several.join("', '")
-        ))),
+             '--{file_option}') do not match. Detected group ids: '{}'",
+            groups.join("', '")
+        )));
     }
+    Ok(groups.pop().map(str::to_owned))
 }
 
 /// Good enough to keep made-up groups apart.

@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::record_client::property::Translated;
 
 /// The topics that only brokers write.
-const INTERNAL: [&str; 2] = ["__consumer_offsets", "__transaction_state"];
+const INTERNAL: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
 /// How long the list of topics may take to come; in the meantime nothing is read.
 const LIST_WAIT: Duration = Duration::from_millis(1000);

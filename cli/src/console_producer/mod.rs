@@ -26,7 +26,6 @@ use rdkafka::producer::{NoCustomPartitioner, Producer, ProducerContext};
 
 use crate::failure::Failure;
 use crate::options::Parsed;
-use crate::record_client::Properties;
 use crate::record_client::exception::{self, Exception};
 use crate::record_client::log::{self, Level};
 use crate::record_client::producer::{self, Outgoing, Sender};
@@ -56,7 +55,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let topic = options.value("topic")?.unwrap_or_default();
     let properties = options::properties(options)?;
     check_reader_class(options)?;
-    let reader = LineReader::new(&Properties::of_arguments(options.values("property")))
+    let reader = LineReader::new(&options::reader_properties(options)?)
         .map_err(|exception| Failure::message(exception.to_string()))?;
     let config = producer::configure_plain(properties)?;
     let signals = Signals::watch()?;
@@ -67,7 +66,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
 
 fn check_reader_class(options: &Parsed) -> Result<(), Failure> {
     match options.value("line-reader")? {
-        Some(READER_CLASS) | None => Ok(()),
+        Some(READER_CLASS | "org.apache.kafka.tools.LineMessageReader") | None => Ok(()),
         Some(other) => Err(Failure::message(format!("java.lang.ClassNotFoundException: {other}"))),
     }
 }

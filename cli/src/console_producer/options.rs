@@ -57,6 +57,14 @@ const OPTIONS: &[Opt] = &[
         "config file",
         "A producer properties file; --producer-property takes precedence.",
     ),
+    text("command-property", "producer_prop", "Kafka 4's name for --producer-property."),
+    text("command-config", "config file", "Kafka 4's name for --producer.config."),
+    text("reader-property", "prop", "Kafka 4's name for --property."),
+    text(
+        "reader-config",
+        "config file",
+        "A properties file for the line reader; --property takes precedence.",
+    ),
     HELP,
     VERSION,
 ];
@@ -67,11 +75,10 @@ const OPTIONS: &[Opt] = &[
 /// # Errors
 /// For an option that was given twice, or a file that cannot be read.
 pub fn properties(options: &Parsed) -> Result<Properties, Failure> {
-    let mut properties = match options.value("producer.config")? {
-        Some(path) => Properties::load(path)?,
-        None => Properties::new(),
-    };
-    properties.extend(Properties::of_arguments(options.values("producer-property")));
+    let file = options.value(options.spelling("command-config", "producer.config")?)?;
+    let given = options.values(options.spelling("command-property", "producer-property")?);
+    let mut properties = Properties::of_file(file)?;
+    properties.extend(Properties::of_arguments(given));
     properties.set("bootstrap.servers", bootstrap(options)?);
     properties.set("compression.type", compression(options)?);
     properties.set_default("client.id", "console-producer");
@@ -96,6 +103,17 @@ pub fn properties(options: &Parsed) -> Result<Properties, Failure> {
             }
         }
     }
+    Ok(properties)
+}
+
+/// The line reader's properties.
+///
+/// # Errors
+/// As [`properties`].
+pub fn reader_properties(options: &Parsed) -> Result<Properties, Failure> {
+    let given = options.values(options.spelling("reader-property", "property")?);
+    let mut properties = Properties::of_file(options.value("reader-config")?)?;
+    properties.extend(Properties::of_arguments(given));
     Ok(properties)
 }
 

@@ -41,8 +41,9 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
             "WARNING: option [threads] and [num-fetch-threads] have been deprecated and will be ignored by the test"
         )?;
     }
-    options.require(&["topic", "messages"])?;
-    for option in ["messages", "threads", "num-fetch-threads", "timeout"] {
+    let count = options::count_option(options)?;
+    options.require(&["topic", count])?;
+    for option in [count, "threads", "num-fetch-threads", "timeout"] {
         options.checked(option)?;
     }
     let properties = options::properties(options)?;
@@ -150,7 +151,7 @@ impl<'a> Test<'a> {
             client_id,
             topic: options.value("topic")?.unwrap_or_default().to_owned(),
             records_wanted: options
-                .number::<i64>("messages")?
+                .number::<i64>(options::count_option(options)?)?
                 .and_then(|count| u64::try_from(count).ok())
                 .unwrap_or(0),
             patience: Duration::from_millis(u64::try_from(patience).unwrap_or(0)),

@@ -30,17 +30,30 @@ const OPTIONS: &[Opt] = &[
     text("date-format", "date format", "The time format, as a java.text.SimpleDateFormat pattern.")
         .or("yyyy-MM-dd HH:mm:ss:SSS"),
     flag("hide-header", "Do not print the header line."),
+    long("num-records", "count", "Kafka 4's name for --messages."),
+    text("command-config", "config file", "Kafka 4's name for --consumer.config."),
+    text("command-property", "prop1=val1", "KEY=VALUE for the consumer; takes precedence over the file."),
     HELP,
     VERSION,
 ];
 
+/// The option that has the number of records.
+///
+/// # Errors
+/// When both of its spellings are given.
+pub fn count_option(options: &Parsed) -> Result<&'static str, Failure> {
+    let both =
+        || Failure::usage("Exactly one of the following arguments is required: [messages], [num-records]");
+    options.spelling("messages", "num-records").ok().ok_or_else(both)
+}
+
 /// # Errors
 /// For an option that was given twice, brokers that are not named, or a file that cannot be read.
 pub fn properties(options: &Parsed) -> Result<Properties, Failure> {
-    let mut properties = match options.value("consumer.config")? {
-        Some(path) => Properties::load(path)?,
-        None => Properties::new(),
-    };
+    options.exclude("consumer.config", &["command-config"])?;
+    let mut properties =
+        Properties::of_file(options.value("consumer.config")?.or(options.value("command-config")?))?;
+    properties.extend(Properties::of_arguments(options.values("command-property")));
     let group = match options.value("group")? {
         Some(group) => group.to_owned(),
         None => format!("perf-consumer-{}", number_below(100_000)),

@@ -8,6 +8,11 @@ use super::{CoordinatorRecordError, topic_partition};
 
 const UNKNOWN_GROUP_VERSION: &str = "Unknown group metadata message version";
 
+/// Whether a key has a type above those of offsets and classic groups.
+pub fn is_newer_type(key: &[u8]) -> bool {
+    key.first_chunk().is_some_and(|kind| i16::from_be_bytes(*kind) > 2)
+}
+
 fn decode_key(bytes: &[u8]) -> Result<Key<'_>, CoordinatorRecordError> {
     Key::decode(bytes).map_err(|error| CoordinatorRecordError::new(error, UNKNOWN_GROUP_VERSION))
 }

@@ -3,12 +3,14 @@
 //!
 //! Each record has two texts: that of the console consumer's formatters, which is the `toString` of Scala's classes
 //! down to the order of a hash map, and that of `kafka-dump-log.sh`. Any input gives a text or an error.
+//! The record types that Kafka 3.2.0 lacks, and the formatters of Kafka 4, use [`json`].
 
 mod group;
+pub mod json;
 mod scala;
 mod transaction;
 
-pub use group::{dump, format_group, format_offset};
+pub use group::{dump, format_group, format_offset, is_newer_type};
 pub use transaction::{dump as dump_transaction, format as format_transaction};
 
 use thalweg_protocol::coordinator::RecordError;
@@ -23,6 +25,8 @@ pub enum CoordinatorRecordError {
     Missing(&'static str),
     #[error("the record is malformed: {0}")]
     Malformed(#[from] WireError),
+    #[error("the record cannot be decoded: {0}")]
+    Undecodable(#[from] thalweg_messages::CodecError),
 }
 
 impl CoordinatorRecordError {

@@ -14,7 +14,7 @@ mod index;
 mod index_file;
 mod legacy;
 mod options;
-mod record;
+pub(crate) mod record;
 mod snapshot;
 mod source;
 mod time_index;
@@ -109,6 +109,7 @@ impl Settings {
             "offsets-decoder",
             "transaction-log-decoder",
             "cluster-metadata-decoder",
+            "share-group-state-decoder",
             "value-decoder-class",
             "key-decoder-class",
         ];

@@ -1,4 +1,4 @@
-//! The options of `kafka-dump-log.sh` in Kafka 3.2.0.
+//! The options of `kafka-dump-log.sh`.
 
 use crate::options::{HELP, Opt, Spec, VERSION, flag, integer, text};
 
@@ -17,7 +17,7 @@ const OPTIONS: &[Opt] = &[
     text(
         "value-decoder-class",
         "",
-        "StringDecoder, LongDecoder, IntegerDecoder or DefaultDecoder of kafka.serializer.",
+        "StringDecoder, LongDecoder, IntegerDecoder or DefaultDecoder of kafka.serializer or org.apache.kafka.tools.api.",
     )
     .optional()
     .or(DECODER),
@@ -27,6 +27,7 @@ const OPTIONS: &[Opt] = &[
     flag("offsets-decoder", "Decode the records as __consumer_offsets records."),
     flag("transaction-log-decoder", "Decode the records as __transaction_state records."),
     flag("cluster-metadata-decoder", "Decode the records as __cluster_metadata records."),
+    flag("share-group-state-decoder", "Decode the records as __share_group_state records."),
     flag("skip-record-metadata", "Print only the key and value of each record."),
     HELP,
     VERSION,

@@ -19,7 +19,7 @@ pub type Gaps = Vec<(i64, i64)>;
 ///
 /// # Errors
 /// When the records are malformed.
-pub fn show(
+pub(super) fn show(
     batch: &Batch,
     settings: &Settings,
     last_offset: &mut Option<i64>,

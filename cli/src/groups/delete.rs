@@ -21,21 +21,31 @@ pub fn groups(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Res
     for group in groups {
         match groups::delete(client, &group) {
             Ok(()) => deleted.push(group),
-            Err(error) => failed.push((group, error)),
+            Err(error) => failed.push((group, format!("{WRAPPER}: {}", error.described()))),
         }
     }
-    let deleted = format!("'{}'", deleted.join("', '"));
+    // Kafka 3.2.0 reports the deletion of no groups as that of one without a name.
+    let is_quoted = failed.is_empty() || !deleted.is_empty();
+    let deleted = if is_quoted { format!("'{}'", deleted.join("', '")) } else { String::new() };
+    print_outcome("consumer", &deleted, &failed, out)
+}
+
+/// Reports the deletion of groups of one `kind`: the list of those that are `deleted`, and why each other one is not.
+pub fn print_outcome(
+    kind: &str,
+    deleted: &str,
+    failed: &[(String, String)],
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     if failed.is_empty() {
-        writeln!(out, "Deletion of requested consumer groups ({deleted}) was successful.")?;
-        return Ok(());
+        return Ok(writeln!(out, "Deletion of requested {kind} groups ({deleted}) was successful.")?);
     }
-    print_error(out, "Deletion of some consumer groups failed:")?;
-    for (group, error) in failed {
-        let why = error.described();
-        writeln!(out, "* Group '{group}' could not be deleted due to: {WRAPPER}: {why}")?;
+    print_error(out, &format!("Deletion of some {kind} groups failed:"))?;
+    for (group, why) in failed {
+        writeln!(out, "* Group '{group}' could not be deleted due to: {why}")?;
     }
-    if deleted != "''" {
-        writeln!(out, "\nThese consumer groups were deleted successfully: {deleted}")?;
+    if !deleted.is_empty() {
+        writeln!(out, "\nThese {kind} groups were deleted successfully: {deleted}")?;
     }
     Ok(())
 }

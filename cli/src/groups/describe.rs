@@ -1,16 +1,19 @@
 //! `--describe`: offsets with their lag, members, or the state of groups.
+//!
+//! A classic group is printed in the layout of Kafka 3.2.0, which scripts parse. A group with the consumer
+//! protocol (KIP-848) is printed in that of Kafka 4.4.0, which has the epochs.
 
-use std::collections::BTreeMap;
+use std::collections::HashSet;
 use std::io::Write;
 
+use super::table::{self, NONE, Table, or_none};
 use super::{Failure, print_error, selected};
+use crate::admin::Place;
 use crate::admin::groups::{self, Group, Member};
-use crate::admin::{Place, offsets};
+use crate::admin::offsets::{self, Committed};
 use crate::client::Client;
+use crate::java;
 use crate::options::Parsed;
-
-/// What is not known stands as this.
-const NONE: &str = "-";
 
 pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let mut ids = selected(client, options)?;
@@ -21,59 +24,57 @@ pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> R
     for id in &ids {
         described.push(groups::describe(client, id)?);
     }
+    let verbose = options.has("verbose");
     for group in &described {
         if options.has("members") {
-            print_members(group, options.has("verbose"), out)?;
+            print_members(group, verbose, out)?;
         } else if options.has("state") {
-            print_state(client, group, out)?;
+            print_state(client, group, verbose, out)?;
         } else {
-            print_offsets(group, &rows(client, group)?, out)?;
+            print_offsets(group, &rows(client, group)?, verbose, out)?;
         }
     }
     Ok(())
 }
 
 /// A line of the table of offsets.
-struct Row {
-    place: Option<Place>,
-    committed: Option<i64>,
+struct Row<'a> {
+    place: Place,
+    committed: Option<Committed>,
     end: Option<i64>,
-    member: String,
-    host: String,
-    client: String,
+    member: Option<&'a Member>,
 }
 
 /// First what members have, those with most first; then what only has a committed offset.
-fn rows(client: &mut Client, group: &Group) -> Result<Vec<Row>, Failure> {
-    let committed = offsets::committed(client, &group.id)?;
-    let mut members: Vec<&Member> =
-        group.members.iter().filter(|member| !member.assignment.is_empty()).collect();
+fn rows<'a>(client: &mut Client, group: &'a Group) -> Result<Vec<Row<'a>>, Failure> {
+    let committed = offsets::committed_with_epochs(client, &group.id)?;
+    let mut members: Vec<&Member> = group.members.iter().collect();
     members.sort_by_key(|member| std::cmp::Reverse(member.assignment.len()));
     let mut places: Vec<(Place, Option<&Member>)> = Vec::new();
     for member in members {
-        let mut assigned = member.assignment.clone();
-        assigned.sort_by_key(|place| (place.partition, place.topic.clone()));
-        places.extend(assigned.into_iter().map(|place| (place, Some(member))));
+        places.extend(sorted(group, member.assignment.clone()).map(|place| (place, Some(member))));
     }
-    let mut unassigned: Vec<Place> =
-        committed.keys().filter(|place| places.iter().all(|(taken, _)| taken != *place)).cloned().collect();
-    unassigned.sort_by_key(|place| (place.partition, place.topic.clone()));
-    places.extend(unassigned.into_iter().map(|place| (place, None)));
+    let assigned: HashSet<&Place> = group.members.iter().flat_map(|member| &member.assignment).collect();
+    let unassigned = committed.keys().filter(|place| !assigned.contains(place)).cloned().collect();
+    places.extend(sorted(group, unassigned).map(|place| (place, None)));
 
     let asked: Vec<(Place, i64)> = places.iter().map(|(place, _)| (place.clone(), offsets::LATEST)).collect();
     let ends = offsets::at(client, &asked)?;
-    let told = |member: Option<&Member>, what: fn(&Member) -> &String| {
-        member.map_or_else(|| NONE.to_owned(), |member| what(member).clone())
-    };
-    let row = |(place, member): (Place, Option<&Member>)| Row {
+    let row = |(place, member)| Row {
         committed: committed.get(&place).copied(),
         end: ends.get(&place).and_then(|end| end.as_ref().ok().copied()),
-        place: Some(place),
-        member: told(member, |member| &member.id),
-        host: told(member, |member| &member.host),
-        client: told(member, |member| &member.client),
+        place,
+        member,
     };
     Ok(places.into_iter().map(row).collect())
+}
+
+fn sorted(group: &Group, mut places: Vec<Place>) -> impl Iterator<Item = Place> {
+    places.sort();
+    if group.is_classic() {
+        places.sort_by_key(|place| place.partition);
+    }
+    places.into_iter()
 }
 
 /// Says what a state means for the reader, and whether there is anything to show.
@@ -84,7 +85,7 @@ fn is_shown(group: &Group, rows: usize, out: &mut dyn Write) -> Result<bool, Fai
             out.flush()?;
             tell!("\nConsumer group '{}' has no active members.", group.id);
         }
-        "PreparingRebalance" | "CompletingRebalance" => {
+        "PreparingRebalance" | "CompletingRebalance" | "Assigning" | "Reconciling" => {
             out.flush()?;
             tell!("\nWarning: Consumer group '{}' is rebalancing.", group.id);
         }
@@ -98,133 +99,144 @@ fn is_shown(group: &Group, rows: usize, out: &mut dyn Write) -> Result<bool, Fai
     Ok(group.state != "Dead" && rows > 0)
 }
 
-fn print_offsets(group: &Group, rows: &[Row], out: &mut dyn Write) -> Result<(), Failure> {
+fn print_offsets(group: &Group, rows: &[Row<'_>], verbose: bool, out: &mut dyn Write) -> Result<(), Failure> {
     if !is_shown(group, rows.len(), out)? {
         return Ok(());
     }
-    let topic = |row: &Row| row.place.as_ref().map_or(NONE.to_owned(), |place| place.topic.clone());
-    let widest = |of: &dyn Fn(&Row) -> usize| rows.iter().map(of).fold(15, usize::max);
-    let (groups, topics) = (group.id.len().max(15), widest(&|row| topic(row).len()));
-    let (members, hosts) = (widest(&|row| row.member.len()), widest(&|row| row.host.len()));
-    writeln!(out)?;
-    let mut line = |cells: [&str; 9]| {
-        let [group, topic, partition, committed, end, lag, member, host, client] = cells;
-        writeln!(
-            out,
-            "{group:<groups$} {topic:<topics$} {partition:<10} {committed:<15} {end:<15} {lag:<15} \
-             {member:<members$} {host:<hosts$} {client}"
-        )
-    };
-    line([
-        "GROUP",
-        "TOPIC",
-        "PARTITION",
-        "CURRENT-OFFSET",
-        "LOG-END-OFFSET",
-        "LAG",
-        "CONSUMER-ID",
-        "HOST",
-        "CLIENT-ID",
-    ])?;
-    for row in rows {
-        let number = |number: Option<i64>| number.map_or(NONE.to_owned(), |number| number.to_string());
-        let lag = row.committed.zip(row.end).map(|(committed, end)| end - committed);
-        let partition = row.place.as_ref().map_or(NONE.to_owned(), |place| place.partition.to_string());
-        line([
-            &group.id,
-            &topic(row),
-            &partition,
-            &number(row.committed),
-            &number(row.end),
-            &number(lag),
-            &row.member,
-            &row.host,
-            &row.client,
-        ])?;
+    let offset = |row: &Row<'_>| row.committed.map(|committed| committed.offset);
+    let mut table = Table::new(rows);
+    table.fit("GROUP", 15, &|_| group.id.clone());
+    table.fit("TOPIC", 15, &|row| row.place.topic.clone());
+    table.fixed("PARTITION", 10, &|row| row.place.partition.to_string());
+    if verbose && !group.is_classic() {
+        table.fixed("LEADER-EPOCH", 15, &|row| or_none(row.committed.and_then(|one| one.leader_epoch)));
     }
-    Ok(())
+    table.fixed("CURRENT-OFFSET", 15, &|row| or_none(offset(row)));
+    table.fixed("LOG-END-OFFSET", 15, &|row| or_none(row.end));
+    table.fixed("LAG", 15, &|row| or_none(offset(row).zip(row.end).map(|(offset, end)| end - offset)));
+    table.fit("CONSUMER-ID", 15, &|row| or_none(row.member.map(|member| &member.id)));
+    table.fit("HOST", 15, &|row| or_none(row.member.map(|member| &member.host)));
+    table.last("CLIENT-ID", &|row| or_none(row.member.map(|member| &member.client)));
+    Ok(table.print(out)?)
 }
 
 fn print_members(group: &Group, verbose: bool, out: &mut dyn Write) -> Result<(), Failure> {
-    if !is_shown(group, group.members.len(), out)? {
+    // Kafka 4 prints the header for an empty group too.
+    if !is_shown(group, group.members.len(), out)? && group.is_classic() {
         return Ok(());
     }
-    let widest =
-        |least: usize, of: fn(&Member) -> usize| group.members.iter().map(of).fold(least, usize::max);
-    let groups = group.id.len().max(15);
-    let (ids, hosts, clients) = (
-        widest(15, |member| member.id.len()),
-        widest(15, |member| member.host.len()),
-        widest(15, |member| member.client.len()),
-    );
-    let instances = widest(17, |member| instance(member).len());
-    let any_instance = group.members.iter().any(|member| member.instance.is_some());
-    writeln!(out)?;
-    let mut line = |cells: [&str; 6], assignment: &str| -> Result<(), Failure> {
-        let [group, id, instance, host, client, partitions] = cells;
-        write!(out, "{group:<groups$} {id:<ids$} ")?;
-        if any_instance {
-            write!(out, "{instance:<instances$} ")?;
-        }
-        writeln!(out, "{host:<hosts$} {client:<clients$} {partitions:<15} {assignment}")?;
-        Ok(())
-    };
-    let titles = ["GROUP", "CONSUMER-ID", "GROUP-INSTANCE-ID", "HOST", "CLIENT-ID", "#PARTITIONS"];
-    line(titles, if verbose { "ASSIGNMENT" } else { "" })?;
-    for member in &group.members {
-        let count = member.assignment.len().to_string();
-        let cells = [&group.id, &member.id, instance(member), &member.host, &member.client, &count];
-        line(cells, &if verbose { assignment(&member.assignment) } else { String::new() })?;
+    let mut table = Table::new(&group.members);
+    table.fit("GROUP", 15, &|_| group.id.clone());
+    table.fit("CONSUMER-ID", 15, &|member| member.id.clone());
+    if group.members.iter().any(|member| member.instance.is_some()) {
+        table.fit("GROUP-INSTANCE-ID", 17, &|member| member.instance.clone().unwrap_or_default());
     }
-    Ok(())
+    table.fit("HOST", 15, &|member| member.host.clone());
+    table.fit("CLIENT-ID", 15, &|member| member.client.clone());
+    table.fixed("#PARTITIONS", 15, &|member| member.assignment.len().to_string());
+    match (verbose, group.epochs) {
+        (false, _) => table.last("", &|_| String::new()),
+        (true, None) => table.last("ASSIGNMENT", &|member| classic_assignment(&member.assignment)),
+        (true, Some(epochs)) => add_epochs(&mut table, &group.members, epochs.assignment),
+    }
+    Ok(table.print(out)?)
 }
 
-fn instance(member: &Member) -> &str {
-    member.instance.as_deref().unwrap_or_default()
+fn add_epochs(table: &mut Table<'_, Member>, members: &[Member], target_epoch: i32) {
+    let assignment =
+        |places: &[Place]| or_none(Some(table::assignment(places)).filter(|text| !text.is_empty()));
+    table.fixed("CURRENT-EPOCH", 15, &|member| or_none(member.epoch));
+    table.fit("CURRENT-ASSIGNMENT", 20, &|member| assignment(&member.assignment));
+    table.fixed("TARGET-EPOCH", 15, &|_| target_epoch.to_string());
+    table.fit("TARGET-ASSIGNMENT", 20, &|member| assignment(&member.target));
+    let has = |upgraded| members.iter().any(|member| member.upgraded == Some(upgraded));
+    if has(true) && has(false) {
+        table.last("UPGRADED", &|member| or_none(member.upgraded));
+    }
 }
 
 /// `topic(0,1), other(2)`
-fn assignment(places: &[Place]) -> String {
+fn classic_assignment(places: &[Place]) -> String {
     if places.is_empty() {
         return NONE.to_owned();
     }
-    let mut topics: BTreeMap<&str, Vec<i32>> = BTreeMap::new();
-    for place in places {
-        topics.entry(&place.topic).or_default().push(place.partition);
-    }
-    let text = topics.into_iter().map(|(topic, mut partitions)| {
-        partitions.sort_unstable();
-        let partitions: Vec<String> = partitions.iter().map(i32::to_string).collect();
-        format!("{topic}({})", partitions.join(","))
-    });
-    text.collect::<Vec<_>>().join(", ")
+    let topics = table::partitions_by_topic(places).into_iter();
+    java::join(topics.map(|(topic, partitions)| format!("{topic}({partitions})")), ", ")
 }
 
-fn print_state(client: &mut Client, group: &Group, out: &mut dyn Write) -> Result<(), Failure> {
+fn print_state(
+    client: &mut Client,
+    group: &Group,
+    verbose: bool,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let node = client.coordinator(&group.id)?;
     if !is_shown(group, 1, out)? {
         return Ok(());
     }
-    let coordinator = format!("{}:{} ({})", node.address.host, node.address.port, node.id);
-    let width = coordinator.len().max(25);
-    let mut line = |cells: [&str; 5]| {
-        let [group, coordinator, strategy, state, members] = cells;
-        write!(out, "\n{group:<width$} {coordinator:<25} {strategy:<20} {state:<15} {members}")
-    };
-    line(["GROUP", "COORDINATOR (ID)", "ASSIGNMENT-STRATEGY", "STATE", "#MEMBERS"])?;
-    line([&group.id, &coordinator, &group.strategy, &group.state, &group.members.len().to_string()])?;
-    writeln!(out)?;
-    Ok(())
+    let mut table = Table::new(std::slice::from_ref(group));
+    if let Some(epochs) = group.epochs {
+        table.fit("GROUP", 15, &|group| group.id.clone());
+        table.fit("COORDINATOR (ID)", 25, &|_| table::coordinator(&node));
+        let strategy = Some(&group.strategy).filter(|name| !name.is_empty());
+        table.fixed("ASSIGNMENT-STRATEGY", 20, &|_| or_none(strategy));
+        table.fixed("STATE", 20, &|group| group.state.clone());
+        if verbose {
+            table.fixed("GROUP-EPOCH", 15, &|_| epochs.group.to_string());
+            table.fixed("TARGET-ASSIGNMENT-EPOCH", 25, &|_| epochs.assignment.to_string());
+        }
+    } else {
+        let coordinator = format!("{}:{} ({})", node.address.host, node.address.port, node.id);
+        // Kafka 3.2.0 applies the coordinator's width to the group's column.
+        table.fixed("GROUP", coordinator.len().max(25), &|group| group.id.clone());
+        table.fixed("COORDINATOR (ID)", 25, &|_| coordinator.clone());
+        table.fixed("ASSIGNMENT-STRATEGY", 20, &|group| group.strategy.clone());
+        table.fixed("STATE", 15, &|group| group.state.clone());
+    }
+    table.last("#MEMBERS", &|group| group.members.len().to_string());
+    Ok(table.print(out)?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::admin::groups::Epochs;
 
     #[test]
     fn an_assignment_is_shown_by_topic_in_order() {
-        assert_eq!(assignment(&[]), "-");
+        assert_eq!(classic_assignment(&[]), "-");
         let places = [Place::new("b", 1), Place::new("a", 2), Place::new("b", 0)];
-        assert_eq!(assignment(&places), "a(2), b(0,1)");
+        assert_eq!(classic_assignment(&places), "a(2), b(0,1)");
+    }
+
+    fn verbose_members(upgraded: [bool; 2]) -> Vec<String> {
+        let member = |upgraded| Member {
+            id: "m".into(),
+            host: "h".into(),
+            client: "c".into(),
+            epoch: Some(2),
+            target: vec![Place::new("t", 0)],
+            upgraded: Some(upgraded),
+            ..Member::default()
+        };
+        let group = Group {
+            id: "g".into(),
+            state: "Stable".into(),
+            epochs: Some(Epochs { group: 4, assignment: 3 }),
+            members: upgraded.map(member).to_vec(),
+            ..Group::default()
+        };
+        let mut out = Vec::new();
+        print_members(&group, true, &mut out).unwrap();
+        let text = String::from_utf8(out).unwrap();
+        text.lines().skip(1).map(|line| java::join(line.split_whitespace(), " ")).collect()
+    }
+
+    #[test]
+    fn only_a_migrating_group_shows_which_members_are_upgraded() {
+        let mixed = verbose_members([true, false]);
+        assert!(mixed[0].ends_with("TARGET-ASSIGNMENT UPGRADED"));
+        assert_eq!(mixed[1..], ["g m h c 0 2 - 3 t:0 true", "g m h c 0 2 - 3 t:0 false"]);
+        assert_eq!(verbose_members([true, true])[1], "g m h c 0 2 - 3 t:0");
     }
 }

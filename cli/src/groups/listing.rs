@@ -1,39 +1,71 @@
-//! `--list`: the ids, or with `--state` a table.
+//! `--list`: the ids, or with `--state` or `--type` a table.
 
 use std::io::Write;
 
 use super::Failure;
-use crate::admin::groups;
+use super::table::Table;
+use crate::admin::groups::{self, Listed};
 use crate::client::Client;
+use crate::java;
 use crate::options::Parsed;
 
 /// As brokers write them, in the order in which Kafka names them.
-const STATES: [&str; 5] = ["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty"];
+const STATES: &[&str] =
+    &["PreparingRebalance", "CompletingRebalance", "Stable", "Dead", "Empty", "Assigning", "Reconciling"];
+const TYPES: &[&str] = &["Consumer", "Classic"];
 
 pub fn list(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
-    if !options.has("state") {
-        for group in groups::list(client, &[])? {
-            writeln!(out, "{}", group.id)?;
-        }
-        return Ok(());
+    let types = types(options.value("type")?)?;
+    let mut listed = groups::list(client, &states(options.value("state")?, STATES)?)?;
+    if !options.has("type") {
+        return print(&listed, options.has("state"), out);
     }
-    let states = options.value("state")?.map(states).transpose()?.unwrap_or_default();
-    let listed = groups::list(client, &states)?;
-    let width = listed.iter().map(|group| group.id.len()).fold(15, usize::max);
-    writeln!(out, "{:<width$} STATE", "GROUP")?;
-    for group in listed {
-        let state = if group.state.is_empty() { "Unknown" } else { &group.state };
-        writeln!(out, "{:<width$} {state}", group.id)?;
+    listed.retain(|group| types.is_empty() || types.contains(&group.kind));
+    java::hash_map_order(&mut listed, |group| &group.id);
+    let width = listed.iter().map(|group| group.id.chars().count()).fold(15, usize::max) + 10;
+    let mut table = Table::new(&listed);
+    table.fixed("GROUP", width, &|group| group.id.clone());
+    table.fixed("TYPE", 20, &|group| group.kind.to_owned());
+    if options.has("state") {
+        table.fixed("STATE", 20, &state);
     }
-    Ok(())
+    Ok(table.print_lines(out)?)
 }
 
-fn states(text: &str) -> Result<Vec<&'static str>, Failure> {
-    let known = |name: &str| STATES.into_iter().find(|state| state.eq_ignore_ascii_case(name.trim()));
-    let states: Option<Vec<&'static str>> = text.split(',').map(known).collect();
-    states.ok_or_else(|| {
-        Failure::usage(format!("Invalid state list '{text}'. Valid states are: {}", STATES.join(", ")))
+/// Prints the ids, or a table of ids and states.
+pub fn print(listed: &[Listed], with_state: bool, out: &mut dyn Write) -> Result<(), Failure> {
+    if !with_state {
+        return Ok(listed.iter().try_for_each(|group| writeln!(out, "{}", group.id))?);
+    }
+    let mut table = Table::new(listed);
+    table.fit("GROUP", 15, &|group| group.id.clone());
+    table.last("STATE", &state);
+    Ok(table.print_lines(out)?)
+}
+
+fn state(group: &Listed) -> String {
+    if group.state.is_empty() { "Unknown".to_owned() } else { group.state.clone() }
+}
+
+/// The states in the argument of `--state`; none without an argument.
+pub fn states(text: Option<&str>, valid: &[&'static str]) -> Result<Vec<&'static str>, Failure> {
+    let Some(text) = text else { return Ok(Vec::new()) };
+    names(text, valid).ok_or_else(|| {
+        Failure::usage(format!("Invalid state list '{text}'. Valid states are: {}", valid.join(", ")))
     })
+}
+
+fn types(text: Option<&str>) -> Result<Vec<&'static str>, Failure> {
+    let Some(text) = text else { return Ok(Vec::new()) };
+    names(text, TYPES).ok_or_else(|| {
+        Failure::usage(format!("Invalid types list '{text}'. Valid types are: {}", TYPES.join(", ")))
+    })
+}
+
+/// The names in a comma-separated list, in any case, if all are valid.
+fn names(text: &str, valid: &[&'static str]) -> Option<Vec<&'static str>> {
+    let known = |name: &str| valid.iter().copied().find(|valid| valid.eq_ignore_ascii_case(name.trim()));
+    text.split_terminator(',').map(known).collect()
 }
 
 #[cfg(test)]
@@ -42,7 +74,13 @@ mod tests {
 
     #[test]
     fn states_are_known_in_any_case() {
-        assert_eq!(states("stable, Empty").unwrap(), ["Stable", "Empty"]);
-        assert!(states("stable,odd").unwrap_err().text().contains("'stable,odd'"));
+        assert_eq!(states(Some("stable, Empty"), STATES).unwrap(), ["Stable", "Empty"]);
+        assert!(states(Some("stable,odd"), STATES).unwrap_err().text().contains("'stable,odd'"));
+    }
+
+    #[test]
+    fn a_share_group_is_no_type_of_consumer_group() {
+        assert_eq!(types(Some("CLASSIC,consumer")).unwrap(), ["Classic", "Consumer"]);
+        assert!(types(Some("share")).unwrap_err().text().starts_with("Invalid types list 'share'"));
     }
 }

@@ -4,14 +4,15 @@
 //! actions; a reset is made of [`scope`] (which partitions), [`scenario`] (to which offsets), [`when`]
 //! (times as text) and [`plan`] (CSV).
 
-mod delete;
+pub(crate) mod delete;
 mod describe;
-mod listing;
-mod options;
+pub(crate) mod listing;
+pub(crate) mod options;
 pub mod plan;
-mod reset;
-mod scenario;
-mod scope;
+pub(crate) mod reset;
+pub(crate) mod scenario;
+pub(crate) mod scope;
+pub(crate) mod table;
 mod when;
 
 use std::io::Write;
@@ -34,6 +35,9 @@ pub const TOOL: Tool = Tool {
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     options::check(options)?;
+    if let Some(pattern) = options.value("validate-regex")? {
+        return Ok(writeln!(out, "The regular expression `{pattern}` is {}.", validity(pattern))?);
+    }
     let settings = session::settings(options)?;
     let timeout = options.number("timeout").map_err(|fault| Failure::message(fault.to_string()));
     let bootstrap = options.value("bootstrap-server")?.unwrap_or_default().to_owned();
@@ -66,6 +70,16 @@ fn perform(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result
     }
 }
 
+/// Whether a pattern is valid for a subscription that the coordinator resolves.
+fn validity(pattern: &str) -> String {
+    match regex_syntax::parse(pattern) {
+        Ok(_) => "valid".to_owned(),
+        Err(regex_syntax::Error::Parse(error)) => format!("invalid: {}", error.kind()),
+        Err(regex_syntax::Error::Translate(error)) => format!("invalid: {}", error.kind()),
+        Err(error) => format!("invalid: {error}"),
+    }
+}
+
 /// The groups that `--group` names, or all.
 fn selected(client: &mut Client, options: &Parsed) -> Result<Vec<String>, Failure> {
     if options.has("all-groups") {
@@ -75,7 +89,7 @@ fn selected(client: &mut Client, options: &Parsed) -> Result<Vec<String>, Failur
     Ok(options.values("group").to_vec())
 }
 
-fn print_error(out: &mut dyn Write, message: &str) -> Result<(), Failure> {
+pub(crate) fn print_error(out: &mut dyn Write, message: &str) -> Result<(), Failure> {
     writeln!(out, "\nError: {message}")?;
     Ok(())
 }

@@ -31,9 +31,11 @@ pub const SPEC: Spec = Spec {
         flag("to-current", "Reset to the group's current offsets; useful with --export."),
         long("shift-by", "number-of-offsets", "Shift the offsets by this many records; negative values move them back."),
         flag("members", "Describe the members of the group."),
-        flag("verbose", "Show more detail: with --members, also each member's assigned partitions."),
+        flag("verbose", "Show more detail: with --members, also each member's assigned partitions; for a group with the consumer protocol, also epochs."),
         flag("offsets", "Describe the offsets of the group. This is the default."),
         text("state", "state", "With --describe: the state of the group. With --list: list the state too, or only groups in these states, as in `stable,empty`.").optional(),
+        text("type", "", "With --list: list the type too, or only groups of these types: `classic`, `consumer`.").optional(),
+        text("validate-regex", "regex", "Check the syntax of a regular expression for a subscription."),
         HELP,
         VERSION,
     ],
@@ -52,7 +54,7 @@ pub const SCENARIOS: [&str; 8] = [
     "from-file",
 ];
 
-const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
+pub const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "delete-offsets"];
 
 /// Refuses what makes no sense together.
 ///
@@ -60,7 +62,10 @@ const ACTIONS: [&str; 5] = ["list", "describe", "delete", "reset-offsets", "dele
 /// The message of Kafka's tool.
 pub fn check(options: &Parsed) -> Result<(), Failure> {
     check_availability(options)?;
-    options.require(&["bootstrap-server"])?;
+    let validates = options.has("validate-regex");
+    if !validates {
+        options.require(&["bootstrap-server"])?;
+    }
     let grouped = options.has("group") || options.has("all-groups");
     if options.has("describe") {
         check_describe(options, grouped)?;
@@ -84,7 +89,7 @@ pub fn check(options: &Parsed) -> Result<(), Failure> {
     options.exclude("group", &["all-groups"])?;
     options.exclude("group", &["list"])?;
     options.exclude("topic", &["list", "describe"])?;
-    if ACTIONS.iter().filter(|action| options.has(action)).count() != 1 {
+    if ACTIONS.iter().filter(|action| options.has(action)).count() + usize::from(validates) != 1 {
         return Err(Failure::usage(
             "Command must include exactly one action: --list, --describe, --delete, --reset-offsets, --delete-offsets",
         ));
@@ -93,12 +98,15 @@ pub fn check(options: &Parsed) -> Result<(), Failure> {
 }
 
 /// What only makes sense beside another option.
-fn check_availability(options: &Parsed) -> Result<(), Failure> {
+pub fn check_availability(options: &Parsed) -> Result<(), Failure> {
     let describes = options.has("describe");
     let mut options_alone = vec!["members", "verbose", "offsets"];
     options_alone.retain(|option| options.has(option) && !describes);
     if options.has("state") && !describes && !options.has("list") {
         options_alone.push("state");
+    }
+    if options.has_if_known("type") && !options.has("list") {
+        options_alone.push("type");
     }
     match options_alone.is_empty() {
         true => Ok(()),
@@ -113,6 +121,11 @@ fn check_describe(options: &Parsed, grouped: bool) -> Result<(), Failure> {
     if !grouped {
         return Err(needs_group("describe"));
     }
+    check_describe_details(options)
+}
+
+/// `--describe` shows one of members, offsets and state.
+pub fn check_describe_details(options: &Parsed) -> Result<(), Failure> {
     if ["members", "offsets", "state"].iter().filter(|what| options.has(what)).count() > 1 {
         return Err(Failure::usage(
             "Option [describe] takes at most one of these options: [members], [offsets], [state]",
@@ -136,11 +149,7 @@ fn check_reset(options: &Parsed, grouped: bool) -> Result<(), Failure> {
     if !grouped {
         return Err(needs_group("reset-offsets"));
     }
-    for scenario in SCENARIOS {
-        let others: Vec<&'static str> = SCENARIOS.into_iter().filter(|other| *other != scenario).collect();
-        options.exclude(scenario, &others)?;
-    }
-    Ok(())
+    Ok(options.exclude_each_other(&SCENARIOS)?)
 }
 
 fn needs_group(action: &str) -> Failure {

@@ -44,7 +44,7 @@ pub fn reset(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Resu
 }
 
 /// What `--from-file` says of these groups. All of it is checked before the first group is reset.
-fn read_plan(
+pub fn read_plan(
     client: &mut Client,
     options: &Parsed,
     groups: &[String],

@@ -10,7 +10,7 @@ use crate::admin::offsets::{self, EARLIEST, Found, LATEST};
 use crate::client::{Client, ClientError};
 use crate::options::Parsed;
 
-type Offsets = BTreeMap<Place, i64>;
+pub type Offsets = BTreeMap<Place, i64>;
 
 /// The new offsets of one group's partitions.
 ///
@@ -24,7 +24,7 @@ pub fn prepare(
     given: Option<&plan::File>,
     out: &mut dyn Write,
 ) -> Result<Offsets, Failure> {
-    let scenario = SCENARIOS.into_iter().find(|scenario| options.has(scenario));
+    let scenario = SCENARIOS.into_iter().find(|scenario| options.has_if_known(scenario));
     match scenario {
         Some("to-offset") => {
             let offset = number(options, "to-offset")?.unwrap_or_default();
@@ -41,7 +41,10 @@ pub fn prepare(
             let time = when::before_now(options.value("by-duration")?.unwrap_or_default())?;
             at_time(client, places, time, out)
         }
-        Some("to-current") => current(client, group, places),
+        Some("to-current") => {
+            let committed = offsets::committed(client, group)?;
+            current(client, &committed, places)
+        }
         Some(_) => match given.and_then(|file| file.get(group)) {
             Some(places) => within_log(client, plan::offsets(places)),
             None => {
@@ -119,8 +122,7 @@ fn at_time(
 }
 
 /// What is committed, or the end of the log where nothing is.
-fn current(client: &mut Client, group: &str, places: &[Place]) -> Result<Offsets, Failure> {
-    let committed = offsets::committed(client, group)?;
+pub fn current(client: &mut Client, committed: &Offsets, places: &[Place]) -> Result<Offsets, Failure> {
     let (with, without): (Vec<&Place>, Vec<&Place>) =
         places.iter().partition(|place| committed.contains_key(place));
     let without: Vec<Place> = without.into_iter().cloned().collect();

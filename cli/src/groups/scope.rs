@@ -18,6 +18,14 @@ pub fn scope(client: &mut Client, options: &Parsed, group: &str) -> Result<Vec<P
     if options.has("all-topics") {
         return Ok(offsets::committed(client, group)?.into_keys().collect());
     }
+    named(client, options)
+}
+
+/// The partitions that `--topic` names; none if a file names them.
+///
+/// # Errors
+/// As [`scope`].
+pub fn named(client: &mut Client, options: &Parsed) -> Result<Vec<Place>, Failure> {
     if !options.has("topic") {
         return match options.has("from-file") {
             true => Ok(Vec::new()),

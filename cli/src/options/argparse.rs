@@ -61,6 +61,24 @@ impl Program {
         Ok(Outcome::Parsed(Parsed::of(spec, given, words.to_vec())))
     }
 
+    /// An error in a command line that was read, with exit code 1.
+    pub fn error(&self, why: &str) -> Failure {
+        Failure::message(format!("{}: error: {why}", self.name))
+    }
+
+    /// The file of `--command-config`, or of the `older` option that it replaces in Kafka 4.
+    ///
+    /// # Errors
+    /// When both are given.
+    pub fn config_file<'a>(
+        &self,
+        options: &'a Parsed,
+        older: &'static str,
+    ) -> Result<Option<&'a str>, Failure> {
+        let both = || self.error(&format!("Options --{older} and --command-config are mutually exclusive."));
+        Ok(options.value(options.spelling(older, "command-config").ok().ok_or_else(both)?)?)
+    }
+
     /// What the user is told of a command line that makes no sense.
     fn complaint(&self, spec: &Spec, why: &str) -> Failure {
         complaint(&self.usage(spec), self.name, why)

@@ -21,6 +21,8 @@ pub enum Fault {
     Missing(&'static str),
     #[error("Option \"[{used}]\" can't be used with option \"[{with}]\"")]
     Excluded { used: &'static str, with: &'static str },
+    #[error("Options --{0} and --{1} cannot be specified together.")]
+    Together(&'static str, &'static str),
 }
 
 /// The options of one command line.
@@ -227,6 +229,28 @@ impl Parsed {
             None => Ok(()),
         }
     }
+
+    /// # Errors
+    /// Names the first two of these options that were given.
+    pub fn exclude_each_other(&self, names: &[&'static str]) -> Result<(), Fault> {
+        let mut given = names.iter().copied().filter(|name| self.has(name));
+        match (given.next(), given.next()) {
+            (Some(used), Some(with)) => Err(Fault::Excluded { used, with }),
+            _ => Ok(()),
+        }
+    }
+
+    /// For an option that Kafka 4 has renamed (KIP-1147): the spelling that was given, or `first` if neither was.
+    ///
+    /// # Errors
+    /// When both were given. The message names them in this order.
+    pub fn spelling(&self, first: &'static str, second: &'static str) -> Result<&'static str, Fault> {
+        match (self.has(first), self.has(second)) {
+            (true, true) => Err(Fault::Together(first, second)),
+            (_, true) => Ok(second),
+            _ => Ok(first),
+        }
+    }
 }
 
 fn looks_like_an_option(word: &str) -> bool {
@@ -301,6 +325,17 @@ mod tests {
         assert_eq!(
             twice.value("partitions").unwrap_err().to_string(),
             "Found multiple arguments for option partitions, but you asked for only one"
+        );
+    }
+
+    #[test]
+    fn only_one_spelling_of_an_option_may_be_given() {
+        let spelling = |line| parse(&STRICT, line).unwrap().spelling("topic", "topic-id");
+        assert_eq!(spelling("--list"), Ok("topic"));
+        assert_eq!(spelling("--topic-id a"), Ok("topic-id"));
+        assert_eq!(
+            spelling("--topic-id a --topic b").unwrap_err().to_string(),
+            "Options --topic and --topic-id cannot be specified together."
         );
     }
 

@@ -41,12 +41,13 @@ pub const TOOL: Tool = Tool {
 };
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
-    if !options.has("producer-props") && !options.has("producer.config") {
-        return Err(Failure::message(format!(
-            "{}: error: Either --producer-props or --producer.config must be specified.",
-            PROGRAM.name
-        )));
-    }
+    check_sources(options)?;
+    let interval = options
+        .number::<i64>("reporting-interval")?
+        .and_then(|ms| u64::try_from(ms).ok())
+        .filter(|&ms| ms > 0);
+    let interval =
+        interval.ok_or_else(|| PROGRAM.error("--reporting-interval should be greater than zero."))?;
     let payload = match options.value("payload-file")? {
         Some(path) => Payload::of_file(path, options.value("payload-delimiter")?.unwrap_or_default(), out)?,
         None => Payload::letters(options.number::<usize>("record-size")?.unwrap_or(0)),
@@ -67,8 +68,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         config.client.set("statistics.interval.ms", metrics::INTERVAL_MS);
     }
     let signals = Signals::watch()?;
-    let context =
-        Deliveries { statistics: Mutex::new(Statistics::new(records)), metrics: Metrics::default() };
+    let statistics = Statistics::new(records, Duration::from_millis(interval));
+    let context = Deliveries { statistics: Mutex::new(statistics), metrics: Metrics::default() };
     let sender = Sender::new(&config, options.value("topic")?.unwrap_or_default(), context)?;
     let throttle = Throttle::new(options.number::<i64>("throughput")?.unwrap_or(-1));
     let transaction = transaction.map(Duration::from_millis);
@@ -80,12 +81,24 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     test.signals.exit_code().map_or(Ok(()), |code| Err(Failure::Said(code)))
 }
 
+/// The producer's properties must come from somewhere, and from only one spelling of each option.
+fn check_sources(options: &Parsed) -> Result<(), Failure> {
+    let sources =
+        ["bootstrap-server", "command-property", "producer-props", "command-config", "producer.config"];
+    if !sources.into_iter().any(|name| options.has(name)) {
+        return Err(PROGRAM.error("Either --producer-props or --producer.config must be specified."));
+    }
+    for (new, old) in [("command-property", "producer-props"), ("command-config", "producer.config")] {
+        if options.has(new) && options.has(old) {
+            return Err(PROGRAM.error(&format!("--{new} and --{old} cannot be specified together.")));
+        }
+    }
+    Ok(())
+}
+
 fn properties(options: &Parsed, transactions: bool) -> Result<Properties, Failure> {
-    let mut properties = match options.value("producer.config")? {
-        Some(path) => Properties::load(path)?,
-        None => Properties::new(),
-    };
-    for pair in options.values("producer-props") {
+    let mut properties = Properties::of_file(PROGRAM.config_file(options, "producer.config")?)?;
+    for pair in options.values(options.spelling("command-property", "producer-props")?) {
         let pieces: Vec<&str> = pair.trim_end_matches('=').split('=').collect();
         match pieces.as_slice() {
             [key, value] => properties.set(key, *value),
@@ -96,6 +109,9 @@ fn properties(options: &Parsed, transactions: bool) -> Result<Properties, Failur
                 .uncaught());
             }
         }
+    }
+    if let Some(servers) = options.value("bootstrap-server")? {
+        properties.set("bootstrap.servers", servers);
     }
     if transactions {
         properties.set("transactional.id", options.value("transactional-id")?.unwrap_or_default());

@@ -10,7 +10,7 @@ pub const PROGRAM: Program = Program {
     // In the order in which argparse4j misses them.
     required: &["throughput", "num-records", "topic"],
     exclusive: &["record-size", "payload-file"],
-    several: &["producer-props"],
+    several: &["producer-props", "command-property"],
     choices: None,
 };
 
@@ -30,6 +30,14 @@ const OPTIONS: &[Opt] = &[
         "Producer properties; they take precedence over --producer.config.",
     ),
     text("producer.config", "CONFIG-FILE", "A producer properties file."),
+    text(
+        "bootstrap-server",
+        "BOOTSTRAP-SERVER",
+        "The brokers to connect to; takes precedence over bootstrap.servers.",
+    ),
+    text("command-property", "PROP-NAME=PROP-VALUE", "Kafka 4's name for --producer-props."),
+    text("command-config", "CONFIG-FILE", "Kafka 4's name for --producer.config."),
+    long("reporting-interval", "INTERVAL-MS", "Milliseconds between progress reports.").or("5000"),
     flag("print-metrics", "Print the client's metrics at the end."),
     text("transactional-id", "TRANSACTIONAL-ID", "The transactional id, if transactions are enabled.")
         .or("performance-producer-default-transactional-id"),

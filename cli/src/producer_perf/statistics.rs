@@ -1,10 +1,8 @@
-//! Latencies and rates of a run, in windows of five seconds and in all.
+//! Latencies and rates of a run, for each reporting interval and in total.
 
 use std::time::{Duration, Instant};
 
 use crate::record_client::number::fixed;
-
-const WINDOW: Duration = Duration::from_secs(5);
 
 /// Latencies that are kept for the percentiles: every one up to so many records, a sample of them beyond.
 const SAMPLES_MAX: u64 = 500_000;
@@ -12,6 +10,8 @@ const SAMPLES_MAX: u64 = 500_000;
 #[derive(Debug)]
 pub struct Statistics {
     started: Instant,
+    /// The time between two reports.
+    interval: Duration,
     total: Sum,
     window_started: Instant,
     window: Sum,
@@ -51,11 +51,12 @@ impl Sum {
 }
 
 impl Statistics {
-    pub fn new(records: u64) -> Statistics {
+    pub fn new(records: u64, interval: Duration) -> Statistics {
         let sampling = records / records.clamp(1, SAMPLES_MAX);
         let now = Instant::now();
         Statistics {
             started: now,
+            interval,
             total: Sum::default(),
             window_started: now,
             window: Sum::default(),
@@ -73,7 +74,7 @@ impl Statistics {
         if iteration.is_multiple_of(self.sampling) {
             self.latencies.push(u32::try_from(latency_ms).unwrap_or(u32::MAX));
         }
-        if self.window_started.elapsed() >= WINDOW {
+        if self.window_started.elapsed() >= self.interval {
             let report = self.window_report();
             self.reports.push(report);
             (self.window_started, self.window) = (Instant::now(), Sum::default());
@@ -121,7 +122,7 @@ mod tests {
 
     #[test]
     fn the_total_has_kafkas_form() {
-        let mut statistics = Statistics::new(100);
+        let mut statistics = Statistics::new(100, Duration::MAX);
         for iteration in 0..100 {
             statistics.record(iteration, Duration::from_millis(iteration), 10);
         }
@@ -130,6 +131,6 @@ mod tests {
         assert!(report.ends_with(
             "49.50 ms avg latency, 99.00 ms max latency, 50 ms 50th, 95 ms 95th, 99 ms 99th, 99 ms 99.9th."
         ));
-        assert_eq!(Statistics::new(1_500_000).sampling, 3);
+        assert_eq!(Statistics::new(1_500_000, Duration::MAX).sampling, 3);
     }
 }

@@ -10,7 +10,7 @@ use rdkafka::message::BorrowedMessage;
 use super::exception::{self, Exception};
 use super::log::{self, Level};
 use super::property::{COMMON, Key, Kind, Meaning, Properties, Translated, key, unconstructed};
-use super::relay;
+use super::{group_protocol, relay};
 use crate::failure::Failure;
 
 /// The keys of the Java consumer.
@@ -22,6 +22,8 @@ const NETWORK_CLIENT: &str = "org.apache.kafka.clients.NetworkClient";
 const OWN: &[Key] = &[
     key("group.id", Kind::Text, Meaning::As(&["group.id"])),
     key("group.instance.id", Kind::Text, Meaning::As(&["group.instance.id"])),
+    key("group.protocol", Kind::Text, Meaning::Tool).or("classic"),
+    key("group.remote.assignor", Kind::Text, Meaning::As(&["group.remote.assignor"])),
     key("client.rack", Kind::Text, Meaning::As(&["client.rack"])),
     key(
         "session.timeout.ms",
@@ -129,6 +131,7 @@ fn fetch_bytes(value: &str, config: &mut ClientConfig) -> Result<(), String> {
 /// In its words.
 pub fn configure(properties: Properties) -> Result<Translated, Failure> {
     let mut translated = properties.translate(CLASS, TABLE)?;
+    group_protocol::apply(&mut translated)?;
     if translated.number("heartbeat.interval.ms") >= translated.number("session.timeout.ms") {
         let why = "Heartbeat must be set lower than the session timeout";
         return Err(unconstructed("consumer", &format!("java.lang.IllegalArgumentException: {why}")));
@@ -142,6 +145,7 @@ pub fn configure(properties: Properties) -> Result<Translated, Failure> {
         .set("enable.metrics.push", "false");
     translated.check_servers("consumer")?;
     translated.secure("consumer")?;
+    group_protocol::check_cluster(&translated)?;
     Ok(translated)
 }
 

@@ -10,6 +10,7 @@
 pub mod beginning;
 pub mod consumer;
 pub mod exception;
+pub mod group_protocol;
 pub mod log;
 pub mod metrics;
 pub mod number;

@@ -21,7 +21,7 @@ use thalweg_security::placeholder::{self, Resolved};
 use super::log::{self, Level};
 use super::relay::{self, Route};
 use crate::bounds::CONNECT_MS_MAX;
-use crate::client::{Address, UNRESOLVABLE, parse_bootstrap};
+use crate::client::{Address, Settings, UNRESOLVABLE, parse_bootstrap};
 use crate::failure::Failure;
 use crate::java;
 
@@ -103,6 +103,14 @@ impl Properties {
         Ok(Properties(read))
     }
 
+    /// The properties of an optional file.
+    ///
+    /// # Errors
+    /// As [`Properties::load`].
+    pub fn of_file(path: Option<&str>) -> Result<Properties, Failure> {
+        path.map_or_else(|| Ok(Properties::new()), Properties::load)
+    }
+
     /// `key=value` as it stands after `--property` and its like; a missing value is an empty one.
     pub fn of_arguments(arguments: &[String]) -> Properties {
         let pair = |argument: &String| match argument.split_once('=') {
@@ -143,9 +151,8 @@ impl Properties {
         client: &str,
         table: &'static [&'static [Key]],
     ) -> Result<Translated, Failure> {
-        let resolved = placeholder::resolve(&mut self.0).map_err(|error| {
-            Failure::message(format!("org.apache.kafka.common.config.ConfigException: {error}"))
-        })?;
+        let resolved =
+            placeholder::resolve(&mut self.0).map_err(|error| config_exception(&error.to_string()))?;
         let failed = |message: String| Failure::message(resolved.redact(&message));
         let mut config = ClientConfig::new();
         // Below its errors there is one thing to tell: see [`log::pass_on`].
@@ -180,6 +187,11 @@ fn unknown(client: &str, name: &str, value: &str) -> Result<(), Failure> {
 
 pub(super) fn refusal(name: &str, value: &str, why: &str) -> String {
     format!("thalweg: the property {name}={value} is not supported: {why}")
+}
+
+/// The Java client's error for an invalid configuration.
+pub fn config_exception(message: &str) -> Failure {
+    Failure::message(format!("org.apache.kafka.common.config.ConfigException: {message}"))
 }
 
 fn invalid(name: &str, value: &str, why: &str) -> String {
@@ -272,6 +284,15 @@ impl Translated {
             self.client.remove("bootstrap.servers").set("socket.nagle.disable", "false");
         }
         Ok(())
+    }
+
+    /// The settings with which the tools' own client reaches the same brokers.
+    pub fn client_settings(&self) -> Settings {
+        let mut settings = Settings { security: self.security.clone(), ..Settings::default() };
+        if let Some(id) = self.given.get("client.id") {
+            id.clone_into(&mut settings.client_id);
+        }
+        settings
     }
 
     fn is_relayed(&self) -> bool {

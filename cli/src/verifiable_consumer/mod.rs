@@ -17,11 +17,11 @@ use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::options::Parsed;
-use crate::record_client::Properties;
 use crate::record_client::consumer::{self, Portion, Trouble};
 use crate::record_client::exception::{self, Exception};
 use crate::record_client::log::{self, Level};
 use crate::record_client::signal::Signals;
+use crate::record_client::{Properties, group_protocol};
 use crate::tool::Tool;
 use crate::verifiable_producer::{bare_line, line};
 
@@ -111,10 +111,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
 
 /// The file first: options win.
 fn properties(options: &Parsed) -> Result<Properties, Failure> {
-    let mut properties = match options.value("consumer.config")? {
-        Some(path) => Properties::load(path)?,
-        None => Properties::new(),
-    };
+    let mut properties = Properties::of_file(PROGRAM.config_file(options, "consumer.config")?)?;
     let servers = match options.value("bootstrap-server")? {
         Some(servers) => servers,
         None => options.value("broker-list")?.unwrap_or_default(),
@@ -125,16 +122,31 @@ fn properties(options: &Parsed) -> Result<Properties, Failure> {
         ("group.id", "group-id"),
         ("group.instance.id", "group-instance-id"),
         ("auto.offset.reset", "reset-policy"),
-        ("session.timeout.ms", "session-timeout"),
-        ("partition.assignment.strategy", "assignment-strategy"),
+        ("group.protocol", "group-protocol"),
     ] {
         if let Some(value) = options.value(option)? {
             properties.set(key, value);
         }
     }
+    set_protocol_properties(options, &mut properties)?;
     let client_id = format!("consumer-{}-1", properties.get("group.id").unwrap_or_default());
     properties.set_default("client.id", client_id);
     Ok(properties)
+}
+
+/// Each group protocol has its own option for the assignor. Only the classic one has a default session timeout.
+fn set_protocol_properties(options: &Parsed, properties: &mut Properties) -> Result<(), Failure> {
+    let is_classic = !properties.get("group.protocol").is_some_and(group_protocol::is_consumer);
+    for (applies, key, option) in [
+        (is_classic, "partition.assignment.strategy", "assignment-strategy"),
+        (!is_classic, "group.remote.assignor", "group-remote-assignor"),
+        (is_classic || options.has("session-timeout"), "session.timeout.ms", "session-timeout"),
+    ] {
+        if let Some(value) = options.value(option)?.filter(|_| applies) {
+            properties.set(key, value);
+        }
+    }
+    Ok(())
 }
 
 /// Lines of rebalances, until the main loop writes them.

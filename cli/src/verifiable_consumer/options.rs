@@ -40,6 +40,17 @@ const OPTIONS: &[Opt] = &[
         "CONFIG_FILE",
         "A consumer properties file; command-line options take precedence.",
     ),
+    text("command-config", "CONFIG_FILE", "Kafka 4's name for --consumer.config."),
+    text(
+        "group-protocol",
+        "GROUP-PROTOCOL",
+        "classic (the default), or consumer for the protocol of KIP-848.",
+    ),
+    text(
+        "group-remote-assignor",
+        "GROUP-REMOTE-ASSIGNOR",
+        "The coordinator's assignor, for the consumer protocol.",
+    ),
     text("bootstrap-server", "HOST1:PORT1[,HOST2:PORT2[...]]", "The brokers to connect to."),
     text("broker-list", "HOST1:PORT1[,HOST2:PORT2[...]]", "DEPRECATED: use --bootstrap-server."),
 ];

@@ -120,9 +120,7 @@ fn properties(options: &Parsed) -> Result<Properties, Failure> {
     properties.set("bootstrap.servers", servers);
     properties.set("acks", options.value("acks")?.unwrap_or_default());
     properties.set("retries", "0");
-    if let Some(path) = options.value("producer.config")? {
-        properties.extend(Properties::load(path)?);
-    }
+    properties.extend(Properties::of_file(PROGRAM.config_file(options, "producer.config")?)?);
     properties.set_default("client.id", "producer-1");
     Ok(properties)
 }

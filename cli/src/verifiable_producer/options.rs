@@ -24,6 +24,7 @@ const OPTIONS: &[Opt] = &[
     .or("-1"),
     integer("acks", "ACKS", "The producer's acks setting.").or("-1"),
     text("producer.config", "CONFIG_FILE", "A producer properties file."),
+    text("command-config", "CONFIG_FILE", "Kafka 4's name for --producer.config."),
     long(
         "message-create-time",
         "CREATETIME",

@@ -3,8 +3,10 @@
 mod metadata;
 mod schema;
 
+use thalweg_messages::record::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
+
 use super::{DumpError, corrupt};
-use crate::coordinator_record;
+use crate::coordinator_record::{self, is_newer_type, json};
 use crate::failure::Failure;
 use crate::options::Parsed;
 
@@ -15,6 +17,7 @@ pub enum Decoder {
     Offsets,
     Transactions,
     Metadata,
+    ShareState,
 }
 
 /// The decoders of `kafka.serializer`.
@@ -41,21 +44,36 @@ impl Decoder {
         if options.has("cluster-metadata-decoder") {
             return Ok(Decoder::Metadata);
         }
+        if options.has("share-group-state-decoder") {
+            return Ok(Decoder::ShareState);
+        }
         let scalar = |option| Scalar::of(options.value(option)?.unwrap_or_default());
         Ok(Decoder::Plain { value: scalar("value-decoder-class")?, key: scalar("key-decoder-class")? })
     }
 
     /// One of each kind, for fuzzing.
-    pub fn all() -> [Decoder; 4] {
+    pub fn all() -> [Decoder; 5] {
         let plain = Decoder::Plain { key: Scalar::Text, value: Scalar::Long };
-        [plain, Decoder::Offsets, Decoder::Transactions, Decoder::Metadata]
+        [plain, Decoder::Offsets, Decoder::Transactions, Decoder::Metadata, Decoder::ShareState]
     }
 
     /// # Errors
     /// When the bytes are not what the decoder reads; those of cluster metadata tell it in the text instead.
     pub fn decode(self, offset: i64, key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Decoded, DumpError> {
         let both = |(key, value)| (Some(key), Some(value));
+        let as_json = |topic| {
+            let key = key.ok_or_else(|| {
+                corrupt(format!(
+                    "java.lang.RuntimeException: Failed to decode message at offset {offset} using the specified \
+                     decoder (message had a missing key)"
+                ))
+            })?;
+            let (key, value) = json::dump(topic, offset, key, value);
+            Ok((Some(key), value))
+        };
         match self {
+            Decoder::ShareState => as_json(SHARE_GROUP_STATE),
+            Decoder::Offsets if key.is_some_and(is_newer_type) => as_json(CONSUMER_OFFSETS),
             Decoder::Plain { key: of_key, value: of_value } => Ok((
                 key.map(|key| of_key.text(key)).transpose()?,
                 value.map(|value| of_value.text(value)).transpose()?,
@@ -73,12 +91,13 @@ impl Decoder {
 
 impl Scalar {
     fn of(class: &str) -> Result<Scalar, Failure> {
-        match class {
+        let packages = ["kafka.serializer.", "org.apache.kafka.tools.api."];
+        match packages.into_iter().find_map(|package| class.strip_prefix(package)) {
             // The default decoder's bytes would show as an address in Java; as text they say more.
-            "kafka.serializer.StringDecoder" | "kafka.serializer.DefaultDecoder" => Ok(Scalar::Text),
-            "kafka.serializer.LongDecoder" => Ok(Scalar::Long),
-            "kafka.serializer.IntegerDecoder" => Ok(Scalar::Integer),
-            other => Err(Failure::message(format!("java.lang.ClassNotFoundException: {other}"))),
+            Some("StringDecoder" | "DefaultDecoder") => Ok(Scalar::Text),
+            Some("LongDecoder") => Ok(Scalar::Long),
+            Some("IntegerDecoder") => Ok(Scalar::Integer),
+            _ => Err(Failure::message(format!("java.lang.ClassNotFoundException: {class}"))),
         }
     }
 
