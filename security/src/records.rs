@@ -15,7 +15,7 @@ pub fn decrypt<S: SideData>(
 ) -> io::Result<bool> {
     let mut is_over = false;
     while !raw.is_empty() && !is_over {
-        session.read_tls(&mut raw)?;
+        fill(session, &mut raw)?;
         let state = session.process_new_packets();
         let state = state.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         is_over = state.peer_has_closed();
@@ -31,6 +31,17 @@ pub fn decrypt<S: SideData>(
         }
     }
     Ok(is_over)
+}
+
+/// Gives the library as much of `raw` as its buffer takes, which is at least one record.
+///
+/// It reads 4 KiB at a time. Each attempt to process an incomplete record moves the buffer onto itself, and musl's `memmove` does
+/// that one byte at a time.
+fn fill<S: SideData>(session: &mut ConnectionCommon<S>, raw: &mut &[u8]) -> io::Result<()> {
+    session.read_tls(raw)?;
+    // A full buffer is an error. If processing does not empty it, the next call reports that.
+    while !raw.is_empty() && session.read_tls(raw).is_ok_and(|count| count > 0) {}
+    Ok(())
 }
 
 /// Records that are to be sent.

@@ -219,6 +219,27 @@ mod tests {
     }
 
     #[test]
+    fn records_are_decrypted_wherever_a_receive_ends() {
+        let plain: Bytes = (0..100_000).map(|index| (index % 251) as u8).collect();
+        for step in [3, 4096, 16_406, 18_437, 70_000] {
+            let (mut client, mut server) = connected();
+            let (records, _) = encrypt(&mut server, &mut VecDeque::from([plain.clone()])).unwrap();
+            let mut received = Vec::new();
+            for raw in records.concat().chunks(step) {
+                feed(&mut client, raw, |some| received.extend_from_slice(some)).unwrap();
+            }
+            assert!(received == plain, "{step}");
+        }
+    }
+
+    #[test]
+    fn a_record_that_is_larger_than_tls_allows_is_an_error() {
+        let (mut client, _server) = connected();
+        let raw = [&[23, 3, 3, 0xff, 0xff][..], &[0; 0xffff]].concat();
+        assert!(feed(&mut client, &raw, |_| ()).is_err());
+    }
+
+    #[test]
     fn a_partial_send_counts_as_progress_and_only_the_last_byte_completes_it() {
         let mut unsent = Unsent { plain_bytes: 1000, encrypted_bytes: 1022 };
         assert_eq!([10, 500, 511, 1].map(|bytes| unsent.subtract(bytes)), [0, 488, 511, 1]);
