@@ -48,6 +48,18 @@ macro_rules! structure {
                     structure::json(FIELDS, &[$(&self.$field,)*], self.default_tags(), version, out);
                 }
             }
+
+            #[cfg(test)]
+            impl $crate::tests::Arbitrary for $name {
+                fn arbitrary(random: &mut $crate::tests::Random, version: i16) -> Self {
+                    let mut value = Self::default();
+                    $(if ($first..=$last).contains(&version) {
+                        value.$field = $crate::tests::Arbitrary::arbitrary(random, version);
+                        $(if version < $nullable { value.$field.get_or_insert_default(); })?
+                    })*
+                    value
+                }
+            }
         };
     };
 }
@@ -150,6 +162,11 @@ macro_rules! api_table {
     ($table:ident: $($request:ident, $response:ident;)*) => {
         /// Every generated API, in the order of their keys.
         pub const $table: &[$crate::ApiCodec] = &[$($crate::ApiCodec::of::<$request, $response>(),)*];
+
+        #[test]
+        fn every_message_survives_a_round_trip() {
+            $($crate::tests::round_trip::<$request>(); $crate::tests::round_trip::<$response>();)*
+        }
     };
 }
 
@@ -157,5 +174,14 @@ macro_rules! record_table {
     ($table:ident: $($key:ident, $value:ident;)*) => {
         /// The record types of the internal topic with this name, in ascending order.
         pub const $table: &[$crate::record::RecordCodec] = &[$($crate::record::RecordCodec::of::<$key, $value>(),)*];
+
+        #[cfg(test)]
+        #[allow(non_snake_case)]
+        mod $table {
+            #[test]
+            fn every_record_survives_a_round_trip() {
+                $($crate::tests::round_trip::<super::$key>(); $crate::tests::round_trip::<super::$value>();)*
+            }
+        }
     };
 }

@@ -18,6 +18,8 @@ mod message;
 mod output;
 pub mod record;
 mod structure;
+#[cfg(test)]
+mod tests;
 mod value;
 
 pub use api::*;
