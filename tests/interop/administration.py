@@ -491,9 +491,12 @@ def quotas_credentials_and_features(broker):
     expect("credentials", (answer["error_code"], answer["error_message"]),
            (RESOURCE_NOT_FOUND, "Attempt to delete a user credential that does not exist"))
     update = {"feature": "f", "max_version_level": 3, "allow_downgrade": False, "upgrade_type": 1}
-    answer = broker.ask("UpdateFeatures", 0, timeout_ms=5000, feature_updates=[update])["results"][0]
-    expect("features", (answer["error_code"], answer["error_message"]), (
-        INVALID_REQUEST, "Could not apply finalized feature update because the provided feature is not supported."))
+    answer = broker.ask("UpdateFeatures", 0, timeout_ms=5000, feature_updates=[update])
+    if answer["results"]:  # Kafka 3.2.0 refuses each feature, and Kafka 4 the whole request.
+        expect("features", (answer["results"][0]["error_code"], answer["results"][0]["error_message"]), (
+            INVALID_REQUEST, "Could not apply finalized feature update because the provided feature is not supported."))
+    else:
+        expect("features", answer["error_code"], 95)  # INVALID_UPDATE_VERSION
 
 
 if __name__ == "__main__":

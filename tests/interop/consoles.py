@@ -269,7 +269,8 @@ def start(_):
     """Every tool answers --help within 50 ms, the best of ten."""
     for tool in ("topics", "consumer-groups", "configs", "get-offsets", "delete-records", "log-dirs", "broker-api-versions",
                  "console-producer", "console-consumer", "dump-log", "producer-perf-test", "consumer-perf-test", "verifiable-producer",
-                 "verifiable-consumer", "transactions", "reassign-partitions", "leader-election", "delegation-tokens", "cluster"):
+                 "verifiable-consumer", "transactions", "reassign-partitions", "leader-election", "delegation-tokens", "cluster",
+                 "groups", "share-groups", "console-share-consumer"):
         took = []
         for _ in range(10):
             begun = time.monotonic()

@@ -5,6 +5,7 @@
 //	franz admin   -b HOST:PORT -t TOPIC
 //	franz group   -b HOST:PORT -t TOPIC
 //	franz transform -b HOST:PORT -t NAME
+//	franz agent < commands > events
 //
 // produce writes one record per line, with the client's own partitioner if there is no -p, and exits non-zero if any
 // record fails. consume reads from the
@@ -46,7 +47,7 @@ func main() {
 
 func run(args []string) error {
 	if len(args) < 2 {
-		return errors.New("usage: franz produce|consume|admin|group|transform -b HOST:PORT -t TOPIC [-p PARTITION] [-z CODEC] [-acks ACKS]")
+		return errors.New("usage: franz produce|consume|admin|group|transform|agent -b HOST:PORT -t TOPIC [-p PARTITION] [-z CODEC] [-acks ACKS]")
 	}
 	var o options
 	flags := flag.NewFlagSet(args[1], flag.ContinueOnError)
@@ -71,6 +72,8 @@ func run(args []string) error {
 		return group(ctx, o)
 	case "transform":
 		return transform(ctx, o)
+	case "agent":
+		return agent()
 	}
 	return fmt.Errorf("unknown command %q", args[1])
 }
