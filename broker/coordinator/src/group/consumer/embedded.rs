@@ -1,0 +1,105 @@
+//! The subscriptions and assignments that classic members embed in JoinGroup and SyncGroup. They name topics, where the group
+//! uses ids.
+//!
+//! ```text
+//! subscription  version int16 | topics | user data | 1: owned partitions | 2: generation int32 | 3: rack
+//! assignment    version int16 | partitions | user data
+//! ```
+
+use std::collections::BTreeSet;
+
+use bytes::{BufMut, Bytes};
+use kafka_protocol::protocol::StrBytes;
+use thalweg_protocol::coordinator::consumer;
+use thalweg_protocol::wire::Reader;
+
+use super::member::Partition;
+use crate::group::assignor::Assignment;
+use crate::group::machine::own;
+use crate::group::topics::Topics;
+
+/// The protocol type of Kafka's consumers.
+pub(super) const CONSUMER: &str = "consumer";
+
+/// Version 0, without topics and user data.
+pub(super) const NO_SUBSCRIPTION: &[u8] = b"\0\0\0\0\0\0\xff\xff\xff\xff";
+
+/// A later version only appends fields, and is read as this one.
+const VERSION_MAX: i16 = 3;
+
+/// What a classic member says in the metadata of a protocol.
+pub(super) struct Subscription {
+    pub topics: Vec<StrBytes>,
+    /// Without partitions that do not exist. A member with the eager protocol owns none when it joins.
+    pub owned: BTreeSet<Partition>,
+    pub rack_id: Option<StrBytes>,
+}
+
+/// Why an assignment cannot be taken over.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Unusable {
+    Malformed,
+    /// A custom assignor has put data into it that the group cannot keep.
+    UserData,
+}
+
+fn version(bytes: &[u8]) -> Option<i16> {
+    Reader::new(bytes, false)
+        .i16()
+        .ok()
+        .filter(|version| *version >= 0)
+        .map(|version| version.min(VERSION_MAX))
+}
+
+fn existing(topics: &dyn Topics, name: &str, index: i32) -> Option<Partition> {
+    topics.get(name).filter(|topic| (0..topic.partitions).contains(&index)).map(|topic| (topic.id, index))
+}
+
+/// None if the bytes are malformed.
+pub(super) fn decode_subscription(bytes: &[u8], topics: &dyn Topics) -> Option<Subscription> {
+    let version = version(bytes)?;
+    let mut reader = Reader::at(bytes, 2, false);
+    let names = (0..reader.count().ok()?).map(|_| reader.string().ok().map(own)).collect::<Option<_>>()?;
+    reader.nullable_bytes().ok()?;
+    let mut owned = BTreeSet::new();
+    for _ in 0..if version >= 1 { reader.count().ok()? } else { 0 } {
+        let name = reader.string().ok()?;
+        for _ in 0..reader.count().ok()? {
+            owned.extend(existing(topics, name, reader.i32().ok()?));
+        }
+    }
+    if version >= 2 {
+        reader.i32().ok()?;
+    }
+    let rack = if version >= 3 { reader.nullable_string().ok()? } else { None };
+    Some(Subscription { topics: names, owned, rack_id: rack.filter(|rack| !rack.is_empty()).map(own) })
+}
+
+/// The partitions of an assignment that exist.
+pub(super) fn decode_assignment(bytes: &[u8], topics: &dyn Topics) -> Result<BTreeSet<Partition>, Unusable> {
+    let assignment =
+        version(bytes).and(consumer::Assignment::decode(bytes).ok()).ok_or(Unusable::Malformed)?;
+    if assignment.user_data.is_some_and(|data| !data.is_empty()) {
+        return Err(Unusable::UserData);
+    }
+    Ok(assignment.partitions.into_iter().filter_map(|(name, index)| existing(topics, name, index)).collect())
+}
+
+/// An assignment in the version of the member's `subscription`, without topics that no longer exist.
+pub(super) fn encode_assignment(assignment: &Assignment, subscription: &[u8], topics: &dyn Topics) -> Bytes {
+    let named: Vec<_> =
+        assignment.iter().filter_map(|(id, indexes)| Some((topics.by_id(*id)?.0, indexes))).collect();
+    let mut out = Vec::new();
+    out.put_i16(version(subscription).unwrap_or(0));
+    // Topic names and partition counts are far below the range of their length fields.
+    out.put_u32(named.len() as u32);
+    for (name, indexes) in named {
+        out.put_u16(name.len() as u16);
+        out.put_slice(name.as_bytes());
+        out.put_u32(indexes.len() as u32);
+        indexes.iter().for_each(|index| out.put_i32(*index));
+    }
+    let no_user_data = -1;
+    out.put_i32(no_user_data);
+    Bytes::from(out)
+}

@@ -1,0 +1,113 @@
+//! Subscriptions by regular expression. The group decides when they are resolved, and the coordinator matches them against the
+//! topics that the requesting client may describe.
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::io::Monotonic;
+
+use super::Context;
+use super::admission::too_large;
+use super::record::{Record, names_bytes, record_bytes};
+use super::state::ConsumerGroup;
+use super::subscription::{list_bytes, sorted};
+use super::target::reason;
+use crate::bounds::REGEX_REFRESH_INTERVAL_MIN;
+use crate::group::error::Refusal;
+use crate::group::machine::Output;
+
+/// The progress of resolving. All expressions of a group are resolved together.
+#[derive(Debug, Default)]
+pub(super) struct Refresh {
+    /// The coordinator has not taken the request yet.
+    is_requested: bool,
+    /// The version of the metadata when the unanswered request was made.
+    in_flight: Option<u64>,
+    /// When the last result came, and the version of the metadata that it is valid for.
+    last: Option<(Monotonic, u64)>,
+}
+
+impl ConsumerGroup {
+    pub(super) fn may_refresh_regexes(&self, cx: &Context) -> bool {
+        let has_waited = |(at, _)| cx.clock.now.since(at) > REGEX_REFRESH_INTERVAL_MIN;
+        self.refresh.in_flight.is_none() && self.refresh.last.is_none_or(has_waited)
+    }
+
+    /// Asks for a resolution if an expression is new, the topics may have changed, or the clients' permissions may have.
+    pub(super) fn request_regexes(&mut self, cx: &Context) {
+        let in_use = self.subscriptions.regexes.len();
+        let is_outdated = |(at, version)| {
+            version != cx.topics.version() || cx.clock.now.since(at) > cx.settings.regex_refresh_interval
+        };
+        if in_use > 0
+            && (in_use != self.subscriptions.resolved().len() || self.refresh.last.is_none_or(is_outdated))
+        {
+            self.refresh.is_requested = true;
+            self.refresh.in_flight = Some(cx.topics.version());
+        }
+    }
+
+    /// The expressions that the last request wants resolved. The caller must call [`resolve_regexes`](Self::resolve_regexes).
+    pub(crate) fn take_regex_request(&mut self) -> Option<Vec<StrBytes>> {
+        let is_requested = std::mem::take(&mut self.refresh.is_requested);
+        is_requested.then(|| self.subscriptions.regexes.keys().cloned().collect())
+    }
+
+    /// Stores the topic names that each expression matches. An empty list of results means that resolving has failed.
+    pub(crate) fn resolve_regexes(
+        &mut self,
+        results: Vec<(StrBytes, Vec<StrBytes>)>,
+        cx: &Context,
+        out: &mut Output,
+    ) {
+        // Without a request, the results are for a group of the same name that has been deleted.
+        let Some(version) = self.refresh.in_flight.take() else { return };
+        let (mut changed, mut stored, mut room) = (false, false, cx.room);
+        for (regex, names) in results {
+            if self.subscriptions.regexes.count(&regex) == 0 {
+                continue;
+            }
+            self.refresh.last = Some((cx.clock.now, version));
+            let (names, old) = (sorted(names), self.subscriptions.resolved().get(&regex));
+            if old == Some(&names) {
+                continue;
+            }
+            let differs = old.is_some() || !names.is_empty();
+            match self.check_resolved(&regex, &names, &Context { room, ..*cx }) {
+                Ok(growth) => {
+                    self.write(Record::resolved(regex, names, cx.clock.wall_ms), cx, out);
+                    (changed, stored, room) = (changed || differs, true, room - growth);
+                }
+                Err(refusal) => {
+                    out.notice(format!("Failed to resolve a regular expression. {}", reason(&refusal)))
+                }
+            }
+        }
+        // A member whose new expression matches nothing still has the target of its old one.
+        let is_outdated = self.subscriptions.hash(cx.topics) != self.metadata_hash;
+        if changed || is_outdated || stored && self.has_incomplete_target(cx.topics) {
+            self.raise_epoch(1, cx, out);
+        }
+    }
+
+    /// Returns the bytes by which the group grows.
+    fn check_resolved(&self, regex: &StrBytes, names: &[StrBytes], cx: &Context) -> Result<usize, Refusal> {
+        if record_bytes(cx.name, regex, names_bytes(names)) > cx.settings.record_set_bytes_max {
+            return Err(too_large("The list of matching topics"));
+        }
+        let freed = self.subscriptions.resolved().get(regex).map_or(0, |old| list_bytes(old));
+        let growth = list_bytes(names).saturating_sub(freed);
+        self.check_growth(growth, cx).map(|()| growth)
+    }
+
+    /// Deletes the resolutions that no member subscribes to any more.
+    pub(super) fn delete_unused_regexes(&mut self, cx: &Context, out: &mut Output) {
+        let resolved = self.subscriptions.resolved().keys();
+        let unused: Vec<_> =
+            resolved.filter(|regex| self.subscriptions.regexes.count(*regex) == 0).cloned().collect();
+        for regex in unused {
+            self.write(Record::Regex(regex, None), cx, out);
+            if self.subscriptions.resolved().is_empty() {
+                self.refresh.last = None;
+            }
+        }
+    }
+}

@@ -1,0 +1,55 @@
+//! A multiset: how many members name each assignor, own each partition, and so on.
+
+use std::borrow::Borrow;
+use std::collections::BTreeMap;
+
+/// See the module.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Tally<K>(BTreeMap<K, usize>);
+
+impl<K> Default for Tally<K> {
+    fn default() -> Tally<K> {
+        Tally(BTreeMap::new())
+    }
+}
+
+impl<K: Ord> Tally<K> {
+    /// Returns whether the key is new.
+    pub(super) fn add(&mut self, key: K) -> bool {
+        let count = self.0.entry(key).or_default();
+        *count += 1;
+        *count == 1
+    }
+
+    /// Returns whether this was the last occurrence of the key.
+    pub(super) fn remove(&mut self, key: &K) -> bool {
+        let Some(count) = self.0.get_mut(key) else { return false };
+        *count -= 1;
+        *count == 0 && self.0.remove(key).is_some()
+    }
+
+    pub(super) fn count<Q: Ord + ?Sized>(&self, key: &Q) -> usize
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get(key).copied().unwrap_or(0)
+    }
+
+    /// The stored key that equals `key`.
+    pub(super) fn find<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&K>
+    where
+        K: Borrow<Q>,
+    {
+        self.0.get_key_value(key).map(|(stored, _)| stored)
+    }
+
+    /// The number of distinct keys.
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
+    /// The distinct keys, in ascending order.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
+        self.0.keys()
+    }
+}
