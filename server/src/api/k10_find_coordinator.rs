@@ -1,7 +1,8 @@
-//! FindCoordinator (key 10), versions 0 to 6: the leader of the partition that stores a group or transactional id.
+//! FindCoordinator (key 10), versions 0 to 6: the leader of the partition that stores a group, a transactional id or the
+//! state of a share partition.
 //!
-//! From version 4 a request has several keys; duplicates appear once in the response. Share groups (key type 2, from
-//! version 6) are not supported and return INVALID_REQUEST, as on a Kafka without them. The address is that of the
+//! From version 4 a request has several keys; duplicates appear once in the response. The key of a share partition (type 2,
+//! from version 6) is `group:topicId:partition` and needs ClusterAction. The address is that of the
 //! client's listener, or COORDINATOR_NOT_AVAILABLE if that listener is not advertised. The first request creates the
 //! internal topic. Kafka returns COORDINATOR_NOT_AVAILABLE in that case; Thalweg creates the topic before it responds.
 
@@ -12,6 +13,7 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::share_state::ShareKey;
 use thalweg_metadata::MetadataImage;
 
 use super::shape::{Shape, fixed, plain_array, string};
@@ -35,6 +37,10 @@ const SEVERAL_FROM: i16 = 4;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE: i8 = 2;
+
+/// First version with keys of share partitions.
+const SHARE_FROM: i16 = 6;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let mut body: FindCoordinatorRequest = request.decode(SHAPE)?;
@@ -47,10 +53,15 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
         TRANSACTION if !access.allows_transaction(Operation::Describe, key) => {
             Err(ResponseError::TransactionalIdAuthorizationFailed)
         }
+        SHARE if request.version < SHARE_FROM => Err(ResponseError::InvalidRequest),
+        SHARE if !access.allows_cluster(Operation::ClusterAction) => {
+            Err(ResponseError::ClusterAuthorizationFailed)
+        }
+        SHARE if ShareKey::parse(key).is_none() => Err(ResponseError::InvalidRequest),
         _ => Ok(()),
     };
     let mut keys = body.coordinator_keys.iter().chain((request.version < SEVERAL_FROM).then_some(&body.key));
-    let is_refused = access.is_restricted() && keys.all(|key| allowed(key).is_err());
+    let is_refused = (access.is_restricted() || key_type == SHARE) && keys.all(|key| allowed(key).is_err());
     let kept_in = match body.key_type {
         // An unauthorized request does not create the topic.
         _ if is_refused => Err(ResponseError::CoordinatorNotAvailable),
@@ -62,12 +73,21 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
             Ok(()) => Ok(thalweg_metadata::TRANSACTIONS_TOPIC),
             Err(error) => Err(errors::of_transaction(error)),
         },
+        SHARE if !services.metadata.image().features().share_groups => {
+            Err(ResponseError::CoordinatorNotAvailable)
+        }
+        SHARE => match services.share_state.ensure_topic().await {
+            Ok(()) => Ok(thalweg_metadata::SHARE_STATE_TOPIC),
+            Err(error) => Err(error.error),
+        },
         _ => Err(ResponseError::InvalidRequest),
     };
     let image = services.metadata.image();
     let find = |key: &str| {
         allowed(key)?;
-        coordinator_of(&image, kept_in?, key, &request.client.listener.name)
+        // The hash is that of the usual spelling, in which a partition has no sign or leading zero.
+        let usual = (key_type == SHARE).then(|| ShareKey::parse(key)).flatten().map(|key| key.to_string());
+        coordinator_of(&image, kept_in?, usual.as_deref().unwrap_or(key), &request.client.listener.name)
     };
     let response = respond(body, find, request.version);
     request.reply(&response)
@@ -127,7 +147,8 @@ fn reason(error: ResponseError) -> StrBytes {
         }
         ResponseError::GroupAuthorizationFailed => "Group authorization failed.",
         ResponseError::TransactionalIdAuthorizationFailed => "Transactional Id authorization failed.",
-        _ => "Unknown coordinator type.",
+        ResponseError::ClusterAuthorizationFailed => "Cluster authorization failed.",
+        _ => "Unknown coordinator type, or invalid share partition key (expected group:topicId:partition).",
     })
 }
 
