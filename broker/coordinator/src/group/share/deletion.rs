@@ -1,0 +1,187 @@
+//! Deletes the share state of a group: for DeleteShareGroupOffsets, for DeleteGroups, and after a topic has been deleted.
+//!
+//! The ledger stores the intent first, so the partitions are not assigned again without a new initialization, and a deletion that
+//! fails half way can be repeated.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::StrBytes;
+use uuid::Uuid;
+
+use super::ledger::Ledger;
+use super::route::{Locked, with_lock};
+use super::state::{Context, ShareGroup};
+use crate::bounds::GROUPS_PER_YIELD;
+use crate::group::coordinator::{GroupCoordinator, GroupPartition};
+use crate::group::error::{GroupError, Refusal};
+use crate::group::machine::Output;
+use crate::group::slot::{Group, Slot};
+use crate::group::topics::TopicInfo;
+use crate::share_state::{Operation, StateError};
+
+/// The outcome of DeleteShareGroupOffsets for one topic.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DeletedOffsets {
+    pub name: StrBytes,
+    /// Nil if the topic has no offsets.
+    pub id: Uuid,
+    pub result: Result<(), StateError>,
+}
+
+/// A topic whose state is to be deleted, or the reason why it has none.
+pub(super) type Candidate = (StrBytes, Result<TopicInfo, StateError>);
+
+impl ShareGroup {
+    /// Begins to delete the state of some topics. As in Kafka, a group that has never had state returns no topic at all.
+    pub(super) fn begin_offset_deletion(
+        &mut self,
+        names: Vec<StrBytes>,
+        context: &Context<'_>,
+        out: &mut Output,
+    ) -> Result<Vec<Candidate>, Refusal> {
+        self.check_empty()?;
+        let Some(ledger) = &self.ledger else { return Ok(Vec::new()) };
+        let unknown = ResponseError::UnknownTopicOrPartition;
+        let candidate = |name: StrBytes| match context.topics.get(&name) {
+            Some(topic)
+                if ledger.initialized.contains_key(&topic.id) || ledger.deleting.contains_key(&topic.id) =>
+            {
+                (name, Ok(topic))
+            }
+            Some(_) => (name, Err(StateError::new(unknown, "There is no offset information to delete."))),
+            None => (name, Err(unknown.into())),
+        };
+        let candidates: Vec<Candidate> = names.into_iter().map(candidate).collect();
+        self.update_ledger(context, out, |ledger| {
+            candidates.iter().flat_map(|(_, topic)| topic).for_each(|topic| ledger.begin_deletion(topic.id));
+        });
+        Ok(candidates)
+    }
+
+    /// Begins to delete all state. Returns the topics that still exist; the share coordinator cleans up after the others.
+    pub(super) fn begin_group_deletion(
+        &mut self,
+        context: &Context<'_>,
+        out: &mut Output,
+    ) -> Result<Vec<TopicInfo>, Refusal> {
+        self.check_empty()?;
+        let ids: Vec<Uuid> = self.topics_with_state().into_keys().collect();
+        if !ids.is_empty() {
+            self.update_ledger(context, out, |ledger| ids.iter().for_each(|id| ledger.begin_deletion(*id)));
+        }
+        Ok(ids.into_iter().filter_map(|id| Some(context.topics.by_id(id)?.1)).collect())
+    }
+
+    /// Drops topics that have no state any more from the ledger.
+    pub(super) fn forget_topics(&mut self, ids: &[Uuid], context: &Context<'_>, out: &mut Output) {
+        if self.ledger.is_some() {
+            self.update_ledger(context, out, |ledger| ids.iter().for_each(|id| ledger.forget(*id)));
+        }
+    }
+
+    fn topics_with_state(&self) -> BTreeMap<Uuid, StrBytes> {
+        self.ledger.as_ref().map(Ledger::topics).unwrap_or_default()
+    }
+}
+
+/// Deletes the share state of some topics of an empty group. The topics that succeed come first.
+///
+/// # Errors
+/// If the group does not exist, has members, or is not a share group.
+pub async fn delete_offsets(
+    groups: &Rc<GroupCoordinator>,
+    group: StrBytes,
+    topics: Vec<StrBytes>,
+) -> Result<Vec<DeletedOffsets>, Refusal> {
+    let work = async move |group: Locked| {
+        let candidates =
+            group.step(false, |group, context, out| group.begin_offset_deletion(topics, context, out));
+        let candidates = candidates.await?;
+        let existing: Vec<TopicInfo> = candidates.iter().flat_map(|(_, topic)| topic).copied().collect();
+        let failures = delete(&group, &existing).await?;
+        let outcome = |(name, topic): Candidate| match topic {
+            Ok(TopicInfo { id, .. }) => {
+                DeletedOffsets { name, id, result: failures.get(&id).cloned().map_or(Ok(()), Err) }
+            }
+            Err(error) => DeletedOffsets { name, id: Uuid::nil(), result: Err(error) },
+        };
+        let mut outcomes: Vec<DeletedOffsets> = candidates.into_iter().map(outcome).collect();
+        outcomes.sort_by_key(|outcome| outcome.result.is_err());
+        Ok(outcomes)
+    };
+    with_lock(groups, group, work).await
+}
+
+/// Deletes all share state of an empty share group, before the group itself is deleted. A member may join meanwhile.
+pub(in crate::group) async fn delete_state(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+) -> Result<(), GroupError> {
+    let group = Locked::acquire(groups, partition.id, &slot.name).await;
+    let topics =
+        group.step(false, ShareGroup::begin_group_deletion).await.map_err(|refusal| refusal.error)?;
+    let failures = delete(&group, &topics).await.map_err(|refusal| refusal.error)?;
+    // A retry skips a topic that has been deleted meanwhile.
+    if failures.is_empty() { Ok(()) } else { Err(GroupError::NotAvailable) }
+}
+
+/// Deletes the state of all partitions of `topics`, and updates the ledger. Returns an error for each topic that has failed.
+async fn delete(group: &Locked, topics: &[TopicInfo]) -> Result<BTreeMap<Uuid, StateError>, Refusal> {
+    let all = || topics.iter().flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index)));
+    let results = group.call(all().map(|partition| (partition, Operation::Delete))).await;
+    let failures: BTreeMap<_, _> =
+        all().zip(results).filter_map(|((id, _), result)| Some((id, result.err()?))).collect();
+    let deleted: Vec<Uuid> =
+        topics.iter().map(|topic| topic.id).filter(|id| !failures.contains_key(id)).collect();
+    let completed = group.step(false, |group, context, out| {
+        group.forget_topics(&deleted, context, out);
+        Ok(())
+    });
+    completed.await?;
+    Ok(failures)
+}
+
+/// Removes deleted topics from the share groups and from the share coordinator of this shard.
+pub(in crate::group) async fn forget_deleted_topics(groups: &Rc<GroupCoordinator>) {
+    groups.state.share_state.forget_deleted_topics().await;
+    // The control plane is asked once about each topic.
+    let mut is_deleted = BTreeMap::new();
+    for partition in groups.ready_partitions() {
+        for slots in partition.all_slots().chunks(GROUPS_PER_YIELD) {
+            for slot in slots {
+                forget_in_group(groups, &partition, slot, &mut is_deleted).await;
+            }
+            groups.io.yield_now().await;
+        }
+    }
+}
+
+async fn forget_in_group(
+    groups: &Rc<GroupCoordinator>,
+    partition: &GroupPartition,
+    slot: &Slot,
+    is_deleted: &mut BTreeMap<Uuid, bool>,
+) {
+    let topics = match &*slot.group.borrow() {
+        Group::Share(group) => group.topics_with_state(),
+        _ => return,
+    };
+    for (id, name) in &topics {
+        if !is_deleted.contains_key(id) {
+            is_deleted.insert(*id, groups.state.share_state.is_topic_deleted(*id, Some(name)).await);
+        }
+    }
+    let deleted: Vec<Uuid> = topics.into_keys().filter(|id| is_deleted.get(id) == Some(&true)).collect();
+    if !deleted.is_empty()
+        && let Ok(partition) = groups.partition(partition.id)
+    {
+        let _repeated_by_the_next_scan =
+            groups.apply_share(&partition, &slot.name, false, |group, context, out| {
+                group.forget_topics(&deleted, context, out);
+                Ok(())
+            });
+    }
+}

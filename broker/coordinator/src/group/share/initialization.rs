@@ -1,0 +1,211 @@
+//! Creates the share state of a group's partitions: for the topics that its members subscribe to, and for AlterShareGroupOffsets.
+//!
+//! The ledger stores the intent, the share coordinator creates the state, and the ledger stores the outcome.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use kafka_protocol::protocol::StrBytes;
+use thalweg_net::LogLimiter;
+use uuid::Uuid;
+
+use super::ledger::{Ledger, entry_bytes};
+use super::record::Writer;
+use super::route::{Locked, with_lock};
+use super::state::{Context, ShareGroup};
+use crate::bounds::LOGGED_BYTES_MAX;
+use crate::group::coordinator::GroupCoordinator;
+use crate::group::error::{GroupError, Refusal};
+use crate::group::machine::Output;
+use crate::share_state::{Operation, StateError};
+
+/// Start offsets by topic id and partition.
+pub type StartOffsets = BTreeMap<Uuid, BTreeMap<i32, i64>>;
+
+/// The partitions whose start offset could not be set.
+pub type Failures = BTreeMap<(Uuid, i32), StateError>;
+
+/// Lets the partition's leader apply `share.auto.offset.reset`.
+const NO_START_OFFSET: i64 = -1;
+
+/// The state that is to be created.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Initialization {
+    pub state_epoch: i32,
+    pub offsets: StartOffsets,
+}
+
+impl ShareGroup {
+    /// Whether a subscribed partition needs an initialization.
+    pub(super) fn lacks_state(&self, context: &Context<'_>) -> bool {
+        !self.missing(context).is_empty()
+    }
+
+    /// A partition that is added to a topic of the group starts at 0, so that the group gets all of its records.
+    fn missing(&self, context: &Context<'_>) -> StartOffsets {
+        let none = Ledger::default();
+        let ledger = self.ledger.as_ref().unwrap_or(&none);
+        let topics = self.subscribed.iter().filter_map(|name| context.topics.get(name));
+        let missing = topics.map(|topic| {
+            let start = if ledger.initialized.contains_key(&topic.id) { 0 } else { NO_START_OFFSET };
+            (
+                topic.id,
+                ledger.missing(topic, context.clock.now).into_iter().map(|index| (index, start)).collect(),
+            )
+        });
+        missing.filter(|(_, offsets): &(Uuid, BTreeMap<i32, i64>)| !offsets.is_empty()).collect()
+    }
+
+    /// Begins to initialize the subscribed partitions that need it, as far as the ledger has room for them.
+    pub(super) fn begin_initialization(&mut self, context: &Context<'_>, out: &mut Output) -> Initialization {
+        let (mut offsets, mut room) = (self.missing(context), self.ledger_room(context));
+        let wanted = offsets.len();
+        offsets.retain(|id, offsets| {
+            let left = room.checked_sub(growth(*id, offsets, context));
+            room = left.unwrap_or(room);
+            left.is_some()
+        });
+        let was_full = std::mem::replace(&mut self.is_ledger_full, offsets.len() < wanted);
+        if self.is_ledger_full && !was_full {
+            out.notice(format!("{} subscribed topics are not assigned. {FULL}", wanted - offsets.len()));
+        }
+        self.begin(offsets, context, out)
+    }
+
+    /// Begins to reset partitions of an empty group.
+    pub(super) fn begin_alteration(
+        &mut self,
+        offsets: StartOffsets,
+        context: &Context<'_>,
+        out: &mut Output,
+    ) -> Result<Initialization, Refusal> {
+        self.check_empty()?;
+        let growth: usize = offsets.iter().map(|(id, offsets)| growth(*id, offsets, context)).sum();
+        if growth > self.ledger_room(context) {
+            return Err(GroupError::InvalidRequest.with(FULL.to_owned()));
+        }
+        Ok(self.begin(offsets, context, out))
+    }
+
+    fn ledger_room(&self, context: &Context<'_>) -> usize {
+        let used = self.ledger.as_ref().map_or(0, Ledger::record_bytes);
+        context.settings.value_bytes_max.saturating_sub(used).min(context.room)
+    }
+
+    fn begin(&mut self, offsets: StartOffsets, context: &Context<'_>, out: &mut Output) -> Initialization {
+        let until = context.clock.now.after(context.settings.initialize_retry_interval);
+        let begin = |ledger: &mut Ledger| {
+            for (id, offsets) in &offsets {
+                let name = context.topics.by_id(*id).map_or("", |(name, _)| name);
+                ledger.begin_initialization(*id, name, &Vec::from_iter(offsets.keys().copied()), until);
+            }
+        };
+        if !offsets.is_empty() {
+            self.update_ledger(context, out, begin);
+        }
+        Initialization { state_epoch: self.epoch, offsets }
+    }
+
+    /// Makes the topics without a failure assignable. The others are initialized again after the next heartbeat.
+    pub(super) fn complete_initialization(
+        &mut self,
+        begun: &Initialization,
+        failures: &Failures,
+        context: &Context<'_>,
+        out: &mut Output,
+    ) {
+        self.update_ledger(context, out, |ledger| {
+            for (id, offsets) in &begun.offsets {
+                if offsets.keys().any(|index| failures.contains_key(&(*id, *index))) {
+                    ledger.in_flight.remove(id);
+                } else {
+                    ledger.complete_initialization(*id, &Vec::from_iter(offsets.keys().copied()));
+                }
+            }
+        });
+    }
+
+    /// Changes the ledger, and stores it if its record has changed.
+    pub(super) fn update_ledger(
+        &mut self,
+        context: &Context<'_>,
+        out: &mut Output,
+        update: impl FnOnce(&mut Ledger),
+    ) {
+        let ledger = self.ledger.get_or_insert_default();
+        let before = ledger.clone();
+        update(ledger);
+        if *ledger != (Ledger { in_flight: ledger.in_flight.clone(), ..before }) {
+            Writer::new(context.name, out).ledger(ledger);
+            self.changed();
+        }
+    }
+}
+
+const FULL: &str = "The share group has more partitions than max.message.bytes of the offsets topic or \
+                    coordinator.memory.bytes allows. Delete the offsets of topics that it no longer reads.";
+
+fn growth(id: Uuid, offsets: &BTreeMap<i32, i64>, context: &Context<'_>) -> usize {
+    entry_bytes(context.topics.by_id(id).map_or("", |(name, _)| name), offsets.len())
+}
+
+/// Rate-limits the log lines about initializations that fail. Each heartbeat retries them.
+static FAILURES: LogLimiter = LogLimiter::new();
+
+/// Initializes the subscribed partitions, until none is left or an attempt fails.
+pub(super) async fn initialize_subscribed(group: Locked) {
+    loop {
+        let begun =
+            group.step(false, |group, context, out| Ok(group.begin_initialization(context, out))).await;
+        let Some(begun) = begun.ok().filter(|begun| !begun.offsets.is_empty()) else { return };
+        let Ok(failures) = initialize(&group, &begun).await else { return };
+        let Some(error) = failures.values().next() else { continue };
+        if let Some(suppressed) = FAILURES.due(error.to_string(), group.now()) {
+            let name = group.name.as_str();
+            tracing::warn!(
+                suppressed,
+                "Unable to initialize share group state for {:?}: {error} Retrying after the next heartbeat.",
+                format!("{name:.LOGGED_BYTES_MAX$}")
+            );
+        }
+        return;
+    }
+}
+
+/// Sets the start offsets of existing partitions, and discards their delivery state. The group is created if it does not exist.
+///
+/// # Errors
+/// If the group has members, or is not a share group.
+pub async fn alter_offsets(
+    groups: &Rc<GroupCoordinator>,
+    group: StrBytes,
+    offsets: StartOffsets,
+) -> Result<Failures, Refusal> {
+    let alter = async move |group: Locked| {
+        let begun =
+            group.step(true, |group, context, out| group.begin_alteration(offsets, context, out)).await?;
+        if begun.offsets.is_empty() { Ok(Failures::new()) } else { initialize(&group, &begun).await }
+    };
+    with_lock(groups, group, alter).await
+}
+
+async fn initialize(group: &Locked, begun: &Initialization) -> Result<Failures, Refusal> {
+    let state_epoch = begun.state_epoch;
+    let all = || {
+        begun
+            .offsets
+            .iter()
+            .flat_map(|(id, offsets)| offsets.iter().map(|(index, start)| ((*id, *index), *start)))
+    };
+    let operation =
+        |(partition, start_offset)| (partition, Operation::Initialize { state_epoch, start_offset });
+    let results = group.call(all().map(operation)).await;
+    let failures = all().zip(results).filter_map(|((partition, _), result)| Some((partition, result.err()?)));
+    let failures: Failures = failures.collect();
+    let completed = group.step(false, |group, context, out| {
+        group.complete_initialization(begun, &failures, context, out);
+        Ok(())
+    });
+    completed.await?;
+    Ok(failures)
+}

@@ -1,0 +1,37 @@
+//! The membership of share groups (KIP-932), and the requests about their offsets.
+//!
+//! ```text
+//! membership, offset  ->  cross-shard call  ->  ShareGroup (pure: an event in, records out)
+//!                                           ->  initialization, deletion  ->  share coordinator
+//! ```
+//!
+//! Members share partitions, so nothing is revoked: a member takes its whole target in its next heartbeat. A partition is assigned only
+//! once the share coordinator has its state. The group's [`ledger`] records which partitions have state.
+//!
+//! Invariants: the ledger names a partition before its state is created and until it is deleted, so a failover finds both again; a
+//! heartbeat never initializes a partition that is already initialized; a heartbeat that changes nothing writes nothing.
+
+mod deletion;
+mod heartbeat;
+mod initialization;
+mod ledger;
+mod member;
+mod membership;
+mod offset;
+mod record;
+mod route;
+#[cfg(test)]
+mod simulation;
+mod state;
+#[cfg(test)]
+mod tests;
+
+pub use deletion::{DeletedOffsets, delete_offsets};
+pub(super) use deletion::{delete_state, forget_deleted_topics};
+pub use heartbeat::{Heartbeat, HeartbeatResponse};
+pub use initialization::{Failures, StartOffsets, alter_offsets};
+pub use membership::{describe, heartbeat};
+pub use offset::{DescribedOffset, describe_offsets, initialized_partitions};
+pub(crate) use record::Replay;
+pub use state::{Described, DescribedMember};
+pub(crate) use state::{Settings, ShareGroup};
