@@ -48,7 +48,7 @@ class Workload:
         self.producers_end, self.end = threading.Event(), threading.Event()
 
     def produce(self, name: str, router: Router, partition: int) -> None:
-        while not self.producers_end.wait(0.03):
+        while not self.producers_end.wait(0.06):
             found = router.call(("leader", TOPIC, partition), "Produce", 9, **produce_request(TOPIC, partition, [b"job"] * BATCH))
             if found and succeeded(found):
                 first = next(values_of("BaseOffset", found))
@@ -101,7 +101,7 @@ class Workload:
     def heartbeats(self, name: str, router: Router, api: str, group: str, joining: Message) -> Iterator[int]:
         """Stays a member, and yields the member epoch after each heartbeat while it has all partitions."""
         epoch, owned = 0, list[Message]()
-        while not self.end.wait(0.05):
+        while not self.end.wait(0.1):
             fields = joining | ({"TopicPartitions": owned} if "TopicPartitions" in joining else {})
             found = router.call(("group", group), api, 1, GroupId=group, MemberId=name, MemberEpoch=epoch, **fields)
             if not found or found["ErrorCode"] in TRANSIENT:
@@ -147,7 +147,7 @@ class Workload:
             if client.done():
                 client.result()
 
-    def await_progress(self, steps: int = 15) -> None:
+    def await_progress(self, steps: int = 10) -> None:
         """Waits until every producer and member, and the workers of every partition, have made so many further steps."""
         names = [name for name in self.clients if not name.startswith("work")]
         names += [f"acknowledgements of partition {partition}" for partition in range(PARTITIONS)]

@@ -3,6 +3,7 @@
 from contextlib import closing
 from pathlib import Path
 
+import leader_hints
 from actors import LONG_MS
 from agent import Agent
 from node import Broker
@@ -46,7 +47,7 @@ def expect_java_errors(java: Agent, addresses: list[str]) -> None:
         expect(JAVA_ERRORS[role] in " ".join(words), f"the Java client in the role {role} fails with: {' '.join(words)}")
 
 
-def replace_kafka(home: Path, kinds: tuple[str, ...], java: Agent) -> str:
+def replace_kafka(home: Path, kinds: tuple[str, ...], java: Agent) -> None:
     with running_cluster(home, kinds) as cluster, closing(Router(cluster.addresses)) as router:
         (kafka,) = (broker for broker in cluster.brokers if broker.kind == "kafka")
         others = [broker for broker in cluster.brokers if broker is not kafka]
@@ -72,4 +73,4 @@ def replace_kafka(home: Path, kinds: tuple[str, ...], java: Agent) -> str:
         expect(router.committed("g", "t", 1) == [7], "the committed offset has changed")
         for scenario in (rebalance, work_queue):
             scenario(Stage(java, cluster.addresses, f"{home.name}-{scenario.__name__}"))
-    return ""
+        leader_hints.check(cluster.addresses)

@@ -58,7 +58,8 @@ class Renderer:
         return text if re.fullmatch(r"[\w.#/:*-]+", text) and text != "null" else json.dumps(text)
 
     def struct(self, fields: list[Field], version: int, message: Message, is_sorted: bool) -> str:
-        shown = [item for item in fields if version in item.versions and message.get(item.name, item.default) != item.default]
+        present = [item for item in fields if version in item.versions and item.name in message]
+        shown = [item for item in present if item.name in VOLATILE or message[item.name] != item.default]
         return " ".join(f"{item.name}={self.field(item, version, message[item.name], is_sorted)}" for item in shown)
 
     def field(self, item: Field, version: int, value: Any, is_sorted: bool) -> str:

@@ -1,7 +1,7 @@
 """What unchanged clients must achieve, on Kafka 4.4.0 as on Thalweg. Records are produced only while the group is stable, so
 that every outcome is exact."""
 
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Callable
 
 from agent import Agent
@@ -102,14 +102,17 @@ class Stage:
 
     def await_deliveries(self, topic: str, group: str, partitions: int) -> None:
         """Every record so far is finished, after exactly the deliveries that its value calls for."""
-        expected = {value: DELIVERIES[value.partition(":")[0]] for value in self.values}
-        self.wait("all records are delivered", lambda: len(self.events("delivery")) >= sum(map(len, expected.values())))
+        expected = Counter((value, count) for value in self.values for count in DELIVERIES[value.partition(":")[0]])
+
+        def actual() -> Counter[tuple[str, int]]:
+            return Counter((value, int(count)) for _, _, value, count in self.events("delivery"))
+
+        def differences() -> str:
+            return f"missing deliveries {list(expected - actual())}, unexpected ones {list(actual() - expected)}"
+
+        await_true("all records are delivered", lambda: actual().total() >= expected.total(), differences)
         self.router.await_no_lag(group, topic, partitions)
-        actual: dict[str, list[int]] = defaultdict(list)
-        for _, _, value, count in self.events("delivery"):
-            actual[value] = sorted([*actual[value], int(count)])
-        wrong = {value: counts for value, counts in actual.items() if counts != expected.get(value)}
-        expect(not wrong, f"unexpected delivery counts: {wrong}")
+        expect(actual() == expected, differences())
 
 
 def rebalance(stage: Stage) -> None:

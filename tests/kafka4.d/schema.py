@@ -6,6 +6,7 @@ A message is a dict with Kafka's field names. A missing field has its default, a
 import json
 import re
 import struct
+import threading
 import zipfile
 from dataclasses import dataclass, field
 from functools import cache
@@ -17,6 +18,8 @@ from single_broker import jars
 Message = dict[str, Any]
 NUMBERS = {"bool": ">?", "int8": ">b", "int16": ">h", "uint16": ">H", "int32": ">i", "int64": ">q", "float64": ">d"}
 NO_ID = bytes(16)
+# Opening the jar is slow, so only one thread does it.
+JAR_LOCK = threading.Lock()
 
 
 def versions(text: str) -> range:
@@ -68,9 +71,15 @@ def parse_field(source: Message, shared: dict[str, Any]) -> Field:
 
 
 @cache
+def clients_jar() -> zipfile.ZipFile:
+    return zipfile.ZipFile(next(jars().glob("kafka-clients-*.jar")))
+
+
+@cache
 def schema(name: str) -> Schema:
-    with zipfile.ZipFile(next(jars().glob("kafka-clients-*.jar"))) as jar:
-        source = json.loads(re.sub(r"(?m)^\s*//.*$", "", jar.read(f"common/message/{name}.json").decode()))
+    with JAR_LOCK:
+        text = clients_jar().read(f"common/message/{name}.json").decode()
+    source = json.loads(re.sub(r"(?m)^\s*//.*$", "", text))
     shared = {common["name"]: common["fields"] for common in source.get("commonStructs", [])}
     return Schema(source.get("apiKey", -1), versions(source["validVersions"]), versions(source["flexibleVersions"]),
                   [parse_field(item, shared) for item in source["fields"]])

@@ -24,6 +24,13 @@ RECORD_TYPES = {OFFSETS: {1, 2, 3, 5, 6, 7, 8, 10, 11, 12, 13, 14, 15, 16}, SHAR
 State = dict[str, Message]
 
 
+def expect_no_write(s: Script, *members: Member) -> None:
+    before = len(stored_keys(s))
+    for member in members:
+        expect(succeeded(member.beat()), f"a heartbeat failed: {s.lines[-1]}")
+    expect(len(stored_keys(s)) == before, f"a heartbeat that changes nothing has written a record for {s.group}")
+
+
 def consumer_groups(s: Script, topic: str) -> None:
     """Groups in every state. Members change after others, so that compaction reorders their records."""
     s.group = s.name("stable")
@@ -32,6 +39,7 @@ def consumer_groups(s: Script, topic: str) -> None:
     c.leave()
     settle(a, b)
     b.beat(RackId="late")
+    expect_no_write(s, a, b)
     a.commit(topic, {0: 3})
     x = Transaction(s)
     x.commit_offsets(topic, {1: 4}, 4, MemberId="a", GenerationIdOrMemberEpoch=a.epoch)
@@ -71,6 +79,7 @@ def share_groups(s: Script, topic: str) -> None:
         m.await_assignment(4)
         ShareMember(s, "gone").join(topic).leave()
         m.beat()
+        expect_no_write(s, m)
         session = Session(s, "m", topic)
         session.fetch()
         for acknowledgement in (
@@ -196,7 +205,7 @@ def through_the_parser(home: Path, kind: str) -> str:
     return ", ".join(counts)
 
 
-def through_the_broker(home: Path) -> str:
+def through_the_broker(home: Path) -> None:
     """A directory of Kafka goes to Thalweg and back, as docs/migrate.md says. Each adds groups, and compacts the log."""
     kafka = Single(home / "kafka", "kafka", more=SETTINGS | {"metadata.log.dir": home / "kraft"})
     thalweg = Single(home / "thalweg", "thalweg", more=SETTINGS | {"log.dirs": kafka.data})
@@ -219,4 +228,3 @@ def through_the_broker(home: Path) -> str:
     finally:
         kafka.discard()
         thalweg.discard()
-    return ""

@@ -68,8 +68,8 @@ class Suite:
                 self.agents[library] = Agent(library, home)
             return self.agents[library]
 
-    def replace_kafka(self, home: Path, kinds: tuple[str, ...]) -> str:
-        return feature_gate.replace_kafka(home, kinds, self.agent("java", home.parent))
+    def replace_kafka(self, home: Path, kinds: tuple[str, ...]) -> None:
+        feature_gate.replace_kafka(home, kinds, self.agent("java", home.parent))
 
     def attempt(self, name: str, check: Callable[[], str | None]) -> None:
         began = time.monotonic()
@@ -108,4 +108,6 @@ class Suite:
         finally:
             for agent in self.agents.values():
                 agent.close()
-        return self.results
+        # The line of a site counts only if its brokers failed: its scenarios have lines of their own.
+        sites = {f"clients.{site}" for site in self.sites}
+        return {name: passed for name, passed in self.results.items() if not (passed and name in sites)}

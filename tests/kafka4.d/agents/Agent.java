@@ -125,9 +125,19 @@ public class Agent {
             Set<String> renewed = new HashSet<>();
             try (var consumer = new KafkaShareConsumer<>(settings, new StringDeserializer(), new StringDeserializer())) {
                 consumer.subscribe(List.of(topic));
+                consumer.setAcknowledgementCommitCallback((offsets, error) -> {
+                    if (error != null) {
+                        report("error " + error);
+                    }
+                });
                 while (!stopped.contains(name)) {
                     consumer.poll(POLL).forEach(record -> consumer.acknowledge(record, decide(record, renewed)));
-                    consumer.commitSync().values().forEach(error -> error.ifPresent(cause -> report("error " + cause)));
+                    // Client 4.4.0 waits for ever for a renewal if commitSync also goes to a broker without one, which responds last.
+                    if (renewed.isEmpty()) {
+                        consumer.commitSync();
+                    } else {
+                        consumer.commitAsync();
+                    }
                 }
             }
         }
