@@ -13,7 +13,7 @@ use thalweg_engine::reactor::ShardGone;
 use crate::shard::{Shard, Sharded};
 
 /// Runs `work` with the instance of `service` on `target` and returns its output. On another shard the work runs to its end even if
-/// the caller is dropped.
+/// the caller is dropped. `work` itself is called in order with the caller's other calls to `target`; its future is polled later.
 ///
 /// # Errors
 /// [`ShardGone`].
@@ -29,9 +29,9 @@ pub async fn detached_call_on<S: Sharded, R: Send + 'static, Fut: Future<Output 
     let (origin, number, output) = (service.id, ticket.number, Arc::new(Mutex::new(None)));
     let result = Arc::clone(&output);
     let start = move |there: Rc<S>| async move {
-        let here = Rc::clone(&there);
+        let (here, work) = (Rc::clone(&there), work(Rc::clone(&there)));
         let task = async move {
-            let done = work(Rc::clone(&here)).await;
+            let done = work.await;
             *result.lock().unwrap_or_else(PoisonError::into_inner) = Some(done);
             notify(&here, origin, number).await;
         };
