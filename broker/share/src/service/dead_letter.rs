@@ -1,0 +1,229 @@
+//! Writes a dead letter (KIP-1191) for each record that is archiving, and then archives the record.
+//!
+//! A failure is retried for as long as the share partition lives, also if only an operator can fix it: the records stay archiving,
+//! and count against the limit of locks. A letter is written twice if the leader changes before its record is archived.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use thalweg_engine::error::ReadError;
+use thalweg_engine::log::{ReadRequest, unpack};
+use thalweg_protocol::batch::{BatchBuilder, BatchHeaderWalker, BatchView, HEADER_BYTES, Header, Records};
+use thalweg_runtime::first_of;
+
+use super::SharePartitions;
+use super::dead_letter_topic::DeadLetterError;
+use super::partition::SharePartition;
+use crate::bounds::{
+    DEAD_LETTER_BACKOFF_MAX, DEAD_LETTER_BACKOFF_MIN, DEAD_LETTER_BATCH_BYTES, DEAD_LETTERS_MAX,
+};
+use crate::window::{DeadLetters, Span};
+
+/// More than a record's lengths, attributes and deltas can take, and a header's lengths.
+const RECORD_OVERHEAD_BYTES: usize = 32;
+const HEADER_OVERHEAD_BYTES: usize = 5;
+
+/// The key and value of a record.
+type Content = (Option<Vec<u8>>, Option<Vec<u8>>);
+
+impl SharePartitions {
+    /// Starts the task that writes the dead letters of `partition`, if it has some and no such task.
+    pub(super) fn write_dead_letters(self: &Rc<Self>, partition: &Rc<SharePartition>) {
+        if partition.writes_dead_letters.get() || self.due_letters(partition).is_empty() {
+            return;
+        }
+        partition.writes_dead_letters.set(true);
+        let (service, partition, writer) = (Rc::clone(self), Rc::clone(partition), partition.writers.enter());
+        let task = async move {
+            first_of(partition.superseded.wait(), service.drain_dead_letters(&partition)).await;
+            partition.writes_dead_letters.set(false);
+            drop(writer);
+        };
+        self.io.spawn("dead letters", task).detach();
+    }
+
+    fn due_letters(&self, partition: &SharePartition) -> Vec<DeadLetters> {
+        let may_write = !partition.superseded.is_set() && !self.is_stopping.get();
+        let letters = partition.if_loaded(|window| window.dead_letters(DEAD_LETTERS_MAX));
+        letters.filter(|_| may_write).unwrap_or_default()
+    }
+
+    async fn drain_dead_letters(self: &Rc<Self>, partition: &Rc<SharePartition>) {
+        let mut backoff = DEAD_LETTER_BACKOFF_MIN;
+        while let letters @ [_, ..] = self.due_letters(partition).as_slice() {
+            match self.send_letters(partition, letters).await {
+                Ok(last) => {
+                    backoff = DEAD_LETTER_BACKOFF_MIN;
+                    let update = partition.if_loaded(|window| window.archive(up_to(letters, last))).flatten();
+                    drop(update.map(|update| self.store(partition, update)));
+                    self.wake_next(partition);
+                }
+                Err(error) => {
+                    self.counters.borrow_mut().dead_letter_failures += 1;
+                    let problem =
+                        format_args!("Failed to write dead letters: {error}. Retrying in {backoff:?}.");
+                    self.warn("dead_letter_failed", partition, problem);
+                    self.io.sleep(backoff).await;
+                    backoff = (backoff * 2).min(DEAD_LETTER_BACKOFF_MAX);
+                }
+            }
+        }
+    }
+
+    /// Stores the first of `letters` in one batch, and returns the offset up to which they are dealt with.
+    async fn send_letters(
+        self: &Rc<Self>,
+        partition: &SharePartition,
+        letters: &[DeadLetters],
+    ) -> Result<i64, DeadLetterError> {
+        let settings = self.settings(&partition.group);
+        // The group no longer wants dead letters.
+        let Some(topic) = settings.dead_letter_topic else { return Ok(i64::MAX) };
+        let destination = self.destination(&topic, partition.key.partition).await?;
+        let (contents, read_until) = match settings.dead_letter_copies_record {
+            true => self.read_contents(partition, letters).await?,
+            false => (BTreeMap::new(), i64::MAX),
+        };
+        let source = Source {
+            group: &partition.group,
+            topic: &partition.log.name().topic,
+            index: partition.key.partition,
+        };
+        let mut batch = LetterBatch::new(source, destination.batch_bytes_max, self.io.wall_clock_ms());
+        let offsets =
+            letters.iter().flat_map(|one| (one.span.first..=one.span.last).map(move |offset| (offset, one)));
+        let added = offsets.take_while(|(offset, one)| {
+            *offset <= read_until && batch.push(*offset, one, contents.get(offset))
+        });
+        let last = added.last().map_or(-1, |(offset, _)| offset);
+        let count = batch.records.count().unsigned_abs();
+        self.produce(destination, Bytes::from(batch.records.build())).await?;
+        self.counters.borrow_mut().dead_letters += u64::from(count);
+        Ok(last)
+    }
+
+    /// Reads the records of the first `letters`. Returns them, and the offset up to which a record that is not among them is
+    /// missing from the log or cannot be decoded. That offset is at least the first letter's.
+    async fn read_contents(
+        &self,
+        partition: &SharePartition,
+        letters: &[DeadLetters],
+    ) -> Result<(BTreeMap<i64, Content>, i64), DeadLetterError> {
+        let offset = letters[0].span.first;
+        let request =
+            ReadRequest { offset, max_bytes: DEAD_LETTER_BATCH_BYTES, at_least_one: true, once: false };
+        let slice = match partition.log.read(request).await {
+            Err(ReadError::OutOfRange { log_start, .. }) => {
+                return Ok((BTreeMap::new(), offset.max(log_start - 1)));
+            }
+            read => read?,
+        };
+        if slice.total_bytes == 0 {
+            return Err(DeadLetterError::NotReadable(offset));
+        }
+        let (bytes, mut contents, mut kept_bytes) = (slice.bytes.concat(), BTreeMap::new(), 0);
+        let mut batches = BatchHeaderWalker::headers(&bytes);
+        while let Some(Ok((info, batch))) = batches.next_view() {
+            if letters
+                .iter()
+                .any(|one| one.span.first <= info.last_offset && info.base_offset <= one.span.last)
+            {
+                kept_bytes += self.copy_records(partition, batch, letters, &mut contents).await;
+            }
+            if kept_bytes >= DEAD_LETTER_BATCH_BYTES {
+                return Ok((contents, info.last_offset));
+            }
+        }
+        Ok((contents, slice.next_offset - 1))
+    }
+
+    /// Adds the records of `batch` that are among `letters` to `contents`, and returns their size.
+    async fn copy_records(
+        &self,
+        partition: &SharePartition,
+        batch: BatchView<'_>,
+        letters: &[DeadLetters],
+        contents: &mut BTreeMap<i64, Content>,
+    ) -> usize {
+        let Some(codec) = batch.codec().filter(|_| !batch.is_control()) else { return 0 };
+        let body = unpack(&self.io, codec, batch.body()).await.unwrap_or_else(|error| {
+            let problem = format_args!(
+                "Dead letters get no copy of the batch at offset {}: {error}",
+                batch.base_offset()
+            );
+            self.warn("dead_letter_without_copy", partition, problem);
+            Vec::new()
+        });
+        let mut bytes = 0;
+        for record in Records::new(&body, batch.count()).map_while(Result::ok) {
+            let offset = batch.base_offset() + i64::from(record.offset_delta);
+            let letter = letters.get(letters.partition_point(|one| one.span.last < offset));
+            if letter.is_some_and(|one| one.span.first <= offset) {
+                bytes += record.key.map_or(0, <[u8]>::len) + record.value.map_or(0, <[u8]>::len);
+                contents.insert(offset, (record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
+            }
+        }
+        bytes
+    }
+}
+
+fn up_to(letters: &[DeadLetters], last: i64) -> impl Iterator<Item = Span> {
+    let spans = letters.iter().map(move |one| Span { last: one.span.last.min(last), ..one.span });
+    spans.take_while(|span| span.len() > 0)
+}
+
+/// The share partition that dead letters come from.
+struct Source<'a> {
+    group: &'a str,
+    topic: &'a str,
+    index: i32,
+}
+
+/// A batch of dead letters that is being built.
+struct LetterBatch<'a> {
+    source: Source<'a>,
+    records: BatchBuilder,
+    bytes_max: usize,
+    timestamp_ms: i64,
+}
+
+impl<'a> LetterBatch<'a> {
+    fn new(source: Source<'a>, bytes_max: usize, timestamp_ms: i64) -> LetterBatch<'a> {
+        LetterBatch { source, records: BatchBuilder::new(), bytes_max, timestamp_ms }
+    }
+
+    /// Adds a letter with Kafka's headers, and returns whether it fits. The first always does. As in Kafka, a record that is too
+    /// large for the topic is not copied.
+    fn push(&mut self, offset: i64, letters: &DeadLetters, content: Option<&Content>) -> bool {
+        let cause = match letters.is_rejected {
+            true => "Offset rejected by client.",
+            false => "Offset delivery count exceeded the threshold.",
+        };
+        let numbers =
+            [i64::from(self.source.index), offset, i64::from(letters.deliveries)].map(|n| n.to_string());
+        let headers = [
+            ("__dlq.errors.topic", self.source.topic),
+            ("__dlq.errors.partition", &numbers[0]),
+            ("__dlq.errors.offset", &numbers[1]),
+            ("__dlq.errors.group", self.source.group),
+            ("__dlq.errors.delivery.count", &numbers[2]),
+            ("__dlq.errors.message", cause),
+        ];
+        let header_bytes = headers.iter().map(|(key, value)| key.len() + value.len() + HEADER_OVERHEAD_BYTES);
+        let bare_bytes = RECORD_OVERHEAD_BYTES + header_bytes.sum::<usize>();
+        let size =
+            |(key, value): &Content| key.as_ref().map_or(0, Vec::len) + value.as_ref().map_or(0, Vec::len);
+        let content = content.filter(|content| HEADER_BYTES + bare_bytes + size(content) <= self.bytes_max);
+        let total_bytes = self.records.total_bytes() + bare_bytes + content.map_or(0, size);
+        let fits = self.records.count() == 0 || total_bytes <= self.bytes_max.min(DEAD_LETTER_BATCH_BYTES);
+        if fits {
+            let headers =
+                headers.map(|(key, value)| Header { key: key.as_bytes(), value: Some(value.as_bytes()) });
+            let (key, value) =
+                content.map_or((None, None), |(key, value)| (key.as_deref(), value.as_deref()));
+            self.records.push(self.timestamp_ms, key, value, &headers);
+        }
+        fits
+    }
+}

@@ -1,0 +1,214 @@
+//! One ShareFetch, on the shard of its connection.
+//!
+//! ```text
+//! probe (all owning shards at once) -> acquire (one partition after the other, while records are wanted) -> or wait, and again
+//! ```
+//!
+//! The handler drives these steps, because it reserves the memory of the response between them.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::reactor::sync::Notify;
+use thalweg_runtime::{long_call_on, scatter};
+
+use super::SharePartitions;
+use super::read::{Budget, Delivery, Probe, Probed};
+use super::waiter::FetchId;
+use crate::failure::Failure;
+use crate::session::Session;
+use crate::window::{Acquired, Demand};
+
+/// What a fetch asks for.
+#[derive(Debug, Clone, Copy)]
+pub struct FetchLimits {
+    pub demand: Demand,
+    pub bytes_min: usize,
+}
+
+/// The result for one partition.
+pub type Fetched = (PartitionId, Result<Delivery, Failure>);
+
+enum Status {
+    Probed(Probed),
+    Done(Result<Delivery, Failure>),
+}
+
+/// See the module.
+pub struct ShareFetch {
+    service: Rc<SharePartitions>,
+    session: Arc<Session>,
+    limits: FetchLimits,
+    partitions: Vec<(PartitionId, Status)>,
+    has_probed: bool,
+    /// Set once it is going to wait.
+    alarm: Option<(FetchId, Rc<Notify>)>,
+}
+
+impl ShareFetch {
+    /// A fetch from `partitions`, of which the earlier ones have priority.
+    pub fn new(
+        service: &Rc<SharePartitions>,
+        session: &Arc<Session>,
+        partitions: Vec<PartitionId>,
+        limits: FetchLimits,
+    ) -> ShareFetch {
+        let partitions = partitions.into_iter().map(|id| (id, Status::Probed(Probed::Blocked))).collect();
+        let (service, session) = (Rc::clone(service), Arc::clone(session));
+        ShareFetch { service, session, limits, partitions, has_probed: false, alarm: None }
+    }
+
+    /// Looks at each partition that has no error, and loads its state if necessary. With `defers`, a partition for which other
+    /// fetches wait is left to them.
+    pub async fn probe(&mut self, defers: bool) {
+        let is_first = !std::mem::replace(&mut self.has_probed, true);
+        let probe = Probe { session: Arc::clone(&self.session), is_first, defers, waiter: self.waiter() };
+        let mut open: Vec<_> =
+            self.partitions.iter_mut().filter(|(_, status)| matches!(status, Status::Probed(_))).collect();
+        let probes =
+            open.iter().map(|(id, _)| (self.service.owning_shard(*id), (probe.clone(), *id))).collect();
+        let probed = scatter(&self.service, probes, |there, probes: Vec<(Probe, PartitionId)>| async move {
+            probes.iter().map(|(probe, id)| there.probe(probe, *id)).collect()
+        });
+        for ((_, status), probed) in open.iter_mut().zip(probed.await) {
+            *status = match probed.unwrap_or(Err(ResponseError::NotLeaderOrFollower.into())) {
+                Ok(probed) => Status::Probed(probed),
+                Err(failure) => Status::Done(Err(failure)),
+            };
+        }
+    }
+
+    /// Whether the last probe has found `bytes_min`, or may have.
+    pub fn has_enough(&self) -> bool {
+        let bytes = |(_, status): &(_, Status)| match status {
+            Status::Probed(Probed::Empty) => Some(0),
+            Status::Probed(Probed::Readable { bytes, .. }) => Some(bytes.unwrap_or(usize::MAX)),
+            _ => None,
+        };
+        let found = self.partitions.iter().filter_map(bytes).reduce(usize::saturating_add);
+        found.is_some_and(|bytes| bytes >= self.limits.bytes_min)
+    }
+
+    /// Whether there is nothing to wait for: every partition has an error, or the session has ended.
+    pub fn is_over(&self) -> bool {
+        self.session.has_ended()
+            || self.partitions.iter().all(|(_, status)| matches!(status, Status::Done(_)))
+    }
+
+    /// The largest size that the first batch can have. None if there is nothing to read.
+    pub fn first_batch_bytes_max(&self) -> Option<usize> {
+        self.partitions.iter().find_map(|(_, status)| match status {
+            Status::Probed(Probed::Readable { batch_bytes_max, .. }) => Some(*batch_bytes_max),
+            _ => None,
+        })
+    }
+
+    /// Acquires from the readable partitions, which share `bytes_max` evenly. Returns false if other fetches were faster.
+    pub async fn acquire(&mut self, bytes_max: usize) -> bool {
+        let is_readable =
+            |at: &usize| matches!(self.partitions[*at].1, Status::Probed(Probed::Readable { .. }));
+        let readable: Vec<_> = (0..self.partitions.len())
+            .filter(is_readable)
+            .map(|at| (self.service.owning_shard(self.partitions[at].0), at))
+            .collect();
+        let (demand, partition_bytes_max) = (self.limits.demand, bytes_max / readable.len().max(1));
+        let mut budget = Budget { demand, partition_bytes_max, is_untouched: true, waiter: self.waiter() };
+        let mut has_result = false;
+        for run in readable.chunk_by(|one, next| one.0 == next.0) {
+            if budget.demand.records_max <= 0 {
+                break;
+            }
+            let ids = run.iter().map(|(_, at)| self.partitions[*at].0).collect();
+            let work = (Arc::clone(&self.session), ids, budget);
+            let returned = long_call_on(&self.service, run[0].0, work, SharePartitions::take_all).await;
+            let Some((taken, left)) = returned else { continue };
+            budget = left;
+            for ((_, at), taken) in run.iter().zip(taken) {
+                if let Some(result) = taken.transpose() {
+                    (self.partitions[*at].1, has_result) = (Status::Done(result), true);
+                }
+            }
+        }
+        has_result
+    }
+
+    /// Resolves when another probe may find more. The first call returns at once, for the probe that registers the fetch.
+    pub async fn wait(&mut self) {
+        let Some((_, alarm)) = &self.alarm else {
+            self.alarm = Some(self.service.alarms.add(self.service.id));
+            return;
+        };
+        alarm.notified().await;
+    }
+
+    /// Record bytes that have been acquired.
+    pub fn bytes(&self) -> usize {
+        let bytes = |(_, status): &(_, Status)| {
+            if let Status::Done(Ok(delivery)) = status { delivery.bytes() } else { 0 }
+        };
+        self.partitions.iter().map(bytes).sum()
+    }
+
+    /// The results. As in Kafka, there is none for a partition that is loading or at its limit of locks.
+    pub fn finish(mut self) -> Vec<Fetched> {
+        self.stop_waiting();
+        let result = |(id, status)| match status {
+            Status::Probed(Probed::Blocked) => None,
+            Status::Probed(_) => Some((id, Ok(Delivery::default()))),
+            Status::Done(result) => Some((id, result)),
+        };
+        std::mem::take(&mut self.partitions).into_iter().filter_map(result).collect()
+    }
+
+    fn waiter(&self) -> Option<FetchId> {
+        self.alarm.as_ref().map(|(fetch, _)| *fetch)
+    }
+
+    /// Leaves the queues of the partitions. If the fetch was woken for records that it has not taken, the next one is woken.
+    fn stop_waiting(&mut self) {
+        let Some((fetch, _)) = self.alarm.take() else { return };
+        self.service.alarms.remove(fetch);
+        let queued = self.partitions.iter().filter(|(_, status)| matches!(status, Status::Probed(_)));
+        let queued =
+            queued.map(|(id, _)| (self.service.owning_shard(*id), (Arc::clone(&self.session), *id, fetch)));
+        let (queued, service): (Vec<_>, _) = (queued.collect(), Rc::clone(&self.service));
+        if !queued.is_empty() {
+            self.service
+                .io
+                .spawn("share fetch end", async move { scatter(&service, queued, leave).await })
+                .detach();
+        }
+    }
+}
+
+impl Drop for ShareFetch {
+    fn drop(&mut self) {
+        self.stop_waiting();
+    }
+}
+
+async fn leave(service: Rc<SharePartitions>, queued: Vec<(Arc<Session>, PartitionId, FetchId)>) -> Vec<()> {
+    let leave = |(session, id, fetch): (Arc<Session>, _, _)| {
+        if let Some(partition) = service.find(&session.group, id) {
+            partition.remove_waiter(fetch);
+            service.wake_next(&partition);
+        }
+    };
+    queued.into_iter().map(leave).collect()
+}
+
+impl SharePartitions {
+    /// Takes back what a fetch has acquired if its response will not carry it. That does not count as a delivery.
+    pub async fn revoke_all(self: &Rc<Self>, session: &Arc<Session>, fetched: Vec<Fetched>) {
+        let acquired = fetched.into_iter().filter_map(|(id, result)| Some((id, result.ok()?.acquired)));
+        let acquired = acquired.filter(|(_, acquired)| !acquired.is_empty());
+        let placed =
+            acquired.map(|(id, acquired)| (self.owning_shard(id), (Arc::clone(session), id, acquired)));
+        let revoke = |there: Rc<Self>, all: Vec<(Arc<Session>, PartitionId, Vec<Acquired>)>| async move {
+            all.iter().map(|(session, id, acquired)| there.revoke(session, *id, acquired)).collect()
+        };
+        scatter(self, placed.collect(), revoke).await;
+    }
+}

@@ -1,0 +1,151 @@
+//! Loads a share partition from the share coordinator, and chooses the start offset of a new one.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_config::OffsetReset;
+use thalweg_coordinator::share_state::StateUpdate;
+use thalweg_engine::id::PartitionId;
+
+use super::SharePartitions;
+use super::partition::{Phase, SharePartition};
+use crate::bounds::SHARD_PARTITIONS_MAX;
+use crate::failure::Failure;
+use crate::session::Session;
+use crate::window::Window;
+
+impl SharePartitions {
+    /// The share partition for a fetch, which may still be loading. A failed load is reported to the fetches that have waited
+    /// for it, and tried again for a `new` one.
+    pub(super) fn open(
+        self: &Rc<Self>,
+        session: &Session,
+        id: PartitionId,
+        is_new: bool,
+    ) -> Result<Rc<SharePartition>, Failure> {
+        let Some(known) = self.find(&session.group, id) else { return self.begin_load(session, id, None) };
+        self.check_leadership(&known);
+        let phase = known.phase.borrow().clone();
+        match phase {
+            Phase::Closed(Some(failure)) if !is_new => return Err(failure),
+            Phase::Closed(_) => return self.begin_load(session, id, Some(known)),
+            Phase::Active if session.generation > known.generation.get() => {
+                known.phase.replace(Phase::Verifying);
+                known.generation.set(session.generation);
+                self.io.spawn("share partition check", Rc::clone(self).verify(Rc::clone(&known))).detach();
+            }
+            _ => {}
+        }
+        known.last_fetched.set(self.io.recent());
+        Ok(known)
+    }
+
+    fn begin_load(
+        self: &Rc<Self>,
+        session: &Session,
+        id: PartitionId,
+        previous: Option<Rc<SharePartition>>,
+    ) -> Result<Rc<SharePartition>, Failure> {
+        let log = self.replicas.leader_log(id)?;
+        let partition =
+            Rc::new(SharePartition::new(&session.group, log, session.generation, self.io.recent()));
+        if previous.is_none() && self.partitions.borrow().len() >= SHARD_PARTITIONS_MAX {
+            let problem = format_args!(
+                "Refused a share fetch: the shard has {SHARD_PARTITIONS_MAX} share partitions. Add shards or brokers."
+            );
+            self.warn("share_partition_limit", &partition, problem);
+            return Err(ResponseError::UnknownServerError.into());
+        }
+        self.partitions.borrow_mut().insert((id, Arc::clone(&session.group)), Rc::clone(&partition));
+        self.start_sweeping();
+        let (service, loading, writer) = (Rc::clone(self), Rc::clone(&partition), partition.writers.enter());
+        let load = async move {
+            // An acceptance that is still being stored must be in what is read.
+            if let Some(previous) = previous {
+                previous.superseded.set();
+                previous.writers.wait().await;
+            }
+            let loaded = service.load(&loading).await;
+            service.finish_load(&loading, loaded);
+            drop(writer);
+        };
+        self.io.spawn("share partition load", load).detach();
+        Ok(partition)
+    }
+
+    async fn load(&self, partition: &SharePartition) -> Result<Window, Failure> {
+        let stored = self.share_state.read(&partition.key, partition.leader_epoch).await?;
+        partition.state_epoch.set(stored.state_epoch);
+        partition.stored_start.set(stored.start_offset);
+        let start = match stored.start_offset {
+            0.. => stored.start_offset,
+            _ => self.choose_start(partition).await?,
+        };
+        Window::load(start, &stored.batches, &self.rules(&partition.group).0).map_err(|error| Failure {
+            error: ResponseError::UnknownServerError,
+            message: Some(error.to_string().into()),
+        })
+    }
+
+    fn finish_load(self: &Rc<Self>, partition: &Rc<SharePartition>, loaded: Result<Window, Failure>) {
+        match loaded {
+            Ok(_) if partition.closed.is_set() => {}
+            Ok(window) => {
+                partition.window.replace(Some(window));
+                self.activate(partition);
+                self.write_dead_letters(partition);
+            }
+            Err(failure) => {
+                let (error, message) = (failure.error, failure.message.as_deref().unwrap_or_default());
+                let problem = format_args!("Failed to load the share partition: {error:?}. {message}");
+                self.warn("share_partition_load_failed", partition, problem);
+                self.close(partition, Some(failure));
+            }
+        }
+    }
+
+    /// Applies `share.auto.offset.reset`. An offset that depends on the moment is stored before anything is delivered: otherwise
+    /// the next leader would choose a later one, and skip the records in between.
+    async fn choose_start(&self, partition: &SharePartition) -> Result<i64, Failure> {
+        let (log, end) = (&partition.log, partition.log.high_watermark());
+        let start_offset = match self.settings(&partition.group).offset_reset {
+            OffsetReset::Earliest => return Ok(log.log_start()),
+            OffsetReset::Latest => end,
+            OffsetReset::ByDuration(age) => {
+                let age_ms = i64::try_from(age.as_millis()).unwrap_or(i64::MAX);
+                let found =
+                    log.offset_for_timestamp(self.io.wall_clock_ms().saturating_sub(age_ms).max(0)).await;
+                found.map_err(|error| Failure::from(&error))?.map_or(end, |found| found.offset)
+            }
+        };
+        let (state_epoch, leader_epoch) = (partition.state_epoch.get(), partition.leader_epoch);
+        let update = StateUpdate {
+            state_epoch,
+            leader_epoch,
+            start_offset,
+            delivery_complete_count: 0,
+            batches: Vec::new(),
+        };
+        self.share_state.write(&partition.key, update).await?;
+        partition.stored_start.set(start_offset);
+        Ok(start_offset)
+    }
+
+    /// Fences `partition` if the group's offsets were altered or deleted while it had no session here.
+    async fn verify(self: Rc<Self>, partition: Rc<SharePartition>) {
+        let start = partition.stored_start.get();
+        let stored = self.share_state.read(&partition.key, partition.leader_epoch).await;
+        let epoch = partition.state_epoch.get();
+        if !stored.is_ok_and(|stored| stored.state_epoch == epoch && stored.start_offset >= start) {
+            self.fence(&partition);
+        } else if !partition.closed.is_set() {
+            self.activate(&partition);
+        }
+    }
+
+    fn activate(self: &Rc<Self>, partition: &SharePartition) {
+        partition.phase.replace(Phase::Active);
+        self.wake_all(partition);
+    }
+}

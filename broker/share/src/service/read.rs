@@ -1,0 +1,212 @@
+//! A fetch's work on the owning shard: probes, which need no I/O, and reads that end in an acquisition.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use thalweg_engine::error::ReadError;
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::log::{Isolation, ReadRequest};
+
+use super::SharePartitions;
+use super::batches::Batches;
+use super::partition::SharePartition;
+use super::waiter::FetchId;
+use crate::bounds::READ_BYTES_MIN;
+use crate::failure::Failure;
+use crate::session::Session;
+use crate::window::{Acquired, Demand, Span};
+
+/// What a member gets from one partition.
+#[derive(Debug, Clone, Default)]
+pub struct Delivery {
+    /// Whole batches, as slices of the log's memory. They may have records that are not acquired.
+    pub records: Vec<Bytes>,
+    pub acquired: Vec<Acquired>,
+}
+
+impl Delivery {
+    pub fn bytes(&self) -> usize {
+        self.records.iter().map(Bytes::len).sum()
+    }
+
+    fn count(&self) -> i64 {
+        self.acquired.iter().map(Acquired::count).sum()
+    }
+}
+
+/// How a fetch probes.
+#[derive(Clone)]
+pub(super) struct Probe {
+    pub session: Arc<Session>,
+    pub is_first: bool,
+    /// The fetch cannot be answered yet anyway, so it leaves the records to those that wait.
+    pub defers: bool,
+    /// Set if the fetch is to be woken.
+    pub waiter: Option<FetchId>,
+}
+
+/// What a probe finds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Probed {
+    /// It is loading, or at its limit of locks.
+    Blocked,
+    /// The group is at the end of the log.
+    Empty,
+    /// `bytes` is None if only reading would tell.
+    Readable { bytes: Option<usize>, batch_bytes_max: usize },
+}
+
+/// What a fetch may still acquire.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Budget {
+    pub demand: Demand,
+    pub partition_bytes_max: usize,
+    /// Nothing has been acquired yet, so the first batch comes whole, however large.
+    pub is_untouched: bool,
+    pub waiter: Option<FetchId>,
+}
+
+/// None: another fetch was faster. An empty delivery: the share partition has skipped deleted or aborted records.
+pub(super) type Taken = Result<Option<Delivery>, Failure>;
+
+impl SharePartitions {
+    pub(super) fn probe(self: &Rc<Self>, probe: &Probe, id: PartitionId) -> Result<Probed, Failure> {
+        let partition = self.open(&probe.session, id, probe.is_first)?;
+        let rules @ (_, isolation) = self.rules(&partition.group);
+        let offer = partition.offer(&rules);
+        if let Some(fetch) = probe.waiter {
+            self.add_waiter(&partition, fetch, offer, isolation);
+        }
+        Ok(match offer {
+            Some(_) if probe.defers && !partition.waiters.borrow().is_empty() => Probed::Blocked,
+            Some(offer) => Probed::Readable {
+                bytes: partition.log.readable_bytes(offer.offset, isolation),
+                batch_bytes_max: partition.log.options().message_bytes_max as usize,
+            },
+            None if partition.next_offset(&rules.0).is_some() => Probed::Empty,
+            None => Probed::Blocked,
+        })
+    }
+
+    /// Acquires from `partitions` in their order, while the budget lasts. Returns what is left of it.
+    pub(super) async fn take_all(
+        self: Rc<Self>,
+        (session, partitions, mut budget): (Arc<Session>, Vec<PartitionId>, Budget),
+    ) -> (Vec<Taken>, Budget) {
+        let mut results = Vec::new();
+        for id in partitions {
+            if budget.demand.records_max <= 0 {
+                break;
+            }
+            let taken = self.take(&session, id, budget).await;
+            if let Ok(Some(delivery)) = &taken {
+                budget.demand.records_max -= delivery.count();
+                budget.is_untouched &= delivery.acquired.is_empty();
+            }
+            results.push(taken);
+        }
+        (results, budget)
+    }
+
+    /// Takes back what a response will not carry after all.
+    pub(super) fn revoke(self: &Rc<Self>, session: &Session, id: PartitionId, acquired: &[Acquired]) {
+        if let Some(partition) = self.active(&session.group, id) {
+            partition.if_active(|window| window.revoke(&session.member, acquired));
+            self.wake_next(&partition);
+        }
+    }
+
+    async fn take(self: &Rc<Self>, session: &Session, id: PartitionId, budget: Budget) -> Taken {
+        let Some(partition) = self.active(&session.group, id) else { return Ok(None) };
+        let lock = partition.fetch_lock.acquire(1).await;
+        let taken = self.read_and_acquire(session, &partition, budget).await;
+        drop(lock);
+        if let Some(fetch) = budget.waiter.filter(|_| !matches!(taken, Ok(None))) {
+            partition.remove_waiter(fetch);
+        }
+        self.wake_next(&partition);
+        taken
+    }
+
+    async fn read_and_acquire(
+        self: &Rc<Self>,
+        session: &Session,
+        partition: &SharePartition,
+        budget: Budget,
+    ) -> Taken {
+        let (rules, isolation) = self.rules(&session.group);
+        let Some(from) = partition.offer(&(rules, isolation)).map(|offer| offer.offset) else {
+            return Ok(None);
+        };
+        let last = partition.if_active(|window| window.last_offset_needed(from, budget.demand, &rules));
+        let read = match read(partition, Span { first: from, last: last.unwrap_or(from) }, isolation, budget)
+            .await
+        {
+            Ok(read) => read,
+            Err(error) => return self.read_failed(partition, &error),
+        };
+        if session.has_ended() || !self.check_leadership(partition) || !partition.delivers() {
+            return Ok(None);
+        }
+        let (claim, now) = ((&session.member, budget.demand), self.io.now());
+        let acquired =
+            partition.if_active(|window| window.acquire(claim, (from, &read.batches), now, &rules));
+        let acquired = acquired.unwrap_or_default();
+        let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else {
+            return Ok((partition.next_offset(&rules) != Some(from)).then(Delivery::default));
+        };
+        let records = read.slice(Span { first: first.first_offset, last: last.last_offset });
+        let delivery = Delivery { records, acquired };
+        self.counters.borrow_mut().acquired += delivery.count().unsigned_abs();
+        Ok(Some(delivery))
+    }
+
+    fn read_failed(&self, partition: &SharePartition, error: &ReadError) -> Taken {
+        if let ReadError::OutOfRange { log_start, .. } = error {
+            let has_moved = partition.if_active(|window| window.move_log_start(*log_start));
+            return Ok((has_moved == Some(true)).then(Delivery::default));
+        }
+        self.warn("share_fetch_failed", partition, format_args!("Error processing fetch operation: {error}"));
+        if matches!(error, ReadError::Corrupt(_)) {
+            self.replicas.report_corruption(partition.log.id(), error.to_string());
+        }
+        Err(error.into())
+    }
+}
+
+/// Reads the batches of `wanted`, as far as the budget allows. Clients allow far more bytes than their records take, so the size
+/// of a read follows that of the partition's records.
+async fn read(
+    partition: &SharePartition,
+    wanted: Span,
+    isolation: Isolation,
+    budget: Budget,
+) -> Result<Batches, ReadError> {
+    let (log, mut read, mut offset) = (&partition.log, Batches::default(), wanted.first);
+    while offset <= wanted.last {
+        let room = budget.partition_bytes_max.saturating_sub(read.bytes());
+        let missing = usize::try_from(wanted.last - offset + 1).unwrap_or(usize::MAX);
+        let estimate = missing.saturating_mul(partition.record_bytes.get()).saturating_add(READ_BYTES_MIN);
+        let request = ReadRequest { offset, max_bytes: estimate.min(room), at_least_one: true, once: false };
+        let slice = match log.read_isolated(request, isolation).await {
+            Ok(slice) => slice,
+            // The next fetch starts there, and reports it.
+            Err(_) if read.bytes() > 0 => break,
+            Err(error) => return Err(error),
+        };
+        if slice.total_bytes == 0 || slice.total_bytes > room && !(budget.is_untouched && read.bytes() == 0) {
+            break;
+        }
+        let aborted = if isolation == Isolation::Committed {
+            log.aborted_in(offset..slice.next_offset)
+        } else {
+            Vec::new()
+        };
+        read.extend(slice.bytes, &aborted);
+        offset = slice.next_offset;
+        let offsets = read.batches.first().and_then(|batch| usize::try_from(offset - batch.span.first).ok());
+        partition.record_bytes.set(read.bytes().div_ceil(offsets.unwrap_or(1).max(1)));
+    }
+    Ok(read)
+}

@@ -1,0 +1,150 @@
+//! Long polls: the fetches that wait for a share partition, in the order of their arrival.
+//!
+//! Only one of them can acquire a record, so an event wakes only one. Whatever that fetch does next (acquire, wait again or end)
+//! wakes the next if something is left.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::rc::Rc;
+
+use thalweg_engine::id::ShardId;
+use thalweg_engine::log::Isolation;
+use thalweg_engine::reactor::sync::Notify;
+use thalweg_runtime::{call_on, first_of};
+
+use super::SharePartitions;
+use super::partition::SharePartition;
+use crate::window::Rules;
+
+/// Names a fetch on all shards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct FetchId {
+    origin: ShardId,
+    number: u64,
+}
+
+/// What a fetch could acquire now: records from `offset` on, which is below the `end` of what its group may read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Offer {
+    pub offset: i64,
+    pub end: i64,
+}
+
+pub(super) struct Waiter {
+    fetch: FetchId,
+    /// An offer that had too few bytes for it.
+    declined: Option<Offer>,
+}
+
+/// The waiting fetches that began on this shard.
+#[derive(Default)]
+pub(super) struct Alarms {
+    last_number: Cell<u64>,
+    waiting: RefCell<HashMap<u64, Rc<Notify>>>,
+}
+
+impl Alarms {
+    pub(super) fn add(&self, origin: ShardId) -> (FetchId, Rc<Notify>) {
+        let (number, alarm) = (self.last_number.get() + 1, Rc::new(Notify::new()));
+        self.last_number.set(number);
+        self.waiting.borrow_mut().insert(number, Rc::clone(&alarm));
+        (FetchId { origin, number }, alarm)
+    }
+
+    pub(super) fn remove(&self, fetch: FetchId) {
+        self.waiting.borrow_mut().remove(&fetch.number);
+    }
+
+    fn ring(&self, fetch: FetchId) {
+        if let Some(alarm) = self.waiting.borrow().get(&fetch.number) {
+            alarm.notify_one();
+        }
+    }
+}
+
+impl SharePartition {
+    /// The offset to read next. None while it is loading, or at its limit of locks.
+    pub(super) fn next_offset(&self, rules: &Rules) -> Option<i64> {
+        self.if_active(|window| window.next_offset(rules)).flatten().filter(|_| self.delivers())
+    }
+
+    pub(super) fn offer(&self, (rules, isolation): &(Rules, Isolation)) -> Option<Offer> {
+        let end = self.log.visible_end(*isolation);
+        self.next_offset(rules).filter(|offset| *offset < end).map(|offset| Offer { offset, end })
+    }
+
+    pub(super) fn remove_waiter(&self, fetch: FetchId) {
+        self.waiters.borrow_mut().retain(|waiter| waiter.fetch != fetch);
+    }
+}
+
+impl SharePartitions {
+    /// Has `fetch` woken when there is another offer than `declined`. It keeps its place if it waits already.
+    pub(super) fn add_waiter(
+        self: &Rc<Self>,
+        partition: &Rc<SharePartition>,
+        fetch: FetchId,
+        declined: Option<Offer>,
+        isolation: Isolation,
+    ) {
+        let mut waiters = partition.waiters.borrow_mut();
+        match waiters.iter_mut().find(|waiter| waiter.fetch == fetch) {
+            Some(waiter) => waiter.declined = declined,
+            None => waiters.push_back(Waiter { fetch, declined }),
+        }
+        if partition.watched.replace(Some(isolation)) != Some(isolation) {
+            let seen = partition.log.visible_end(isolation);
+            self.io
+                .spawn("share log watch", Rc::clone(self).watch(Rc::clone(partition), isolation, seen))
+                .detach();
+        }
+    }
+
+    /// Wakes the first waiter for which there is something new.
+    pub(super) fn wake_next(self: &Rc<Self>, partition: &SharePartition) {
+        let mut waiters = partition.waiters.borrow_mut();
+        if waiters.is_empty() {
+            return;
+        }
+        let Some(offer) = partition.offer(&self.rules(&partition.group)) else { return };
+        let first = waiters.iter().position(|waiter| waiter.declined != Some(offer));
+        if let Some(waiter) = first.and_then(|at| waiters.remove(at)) {
+            self.wake(waiter.fetch);
+        }
+    }
+
+    pub(super) fn wake_all(self: &Rc<Self>, partition: &SharePartition) {
+        partition.waiters.take().into_iter().for_each(|waiter| self.wake(waiter.fetch));
+    }
+
+    fn wake(self: &Rc<Self>, fetch: FetchId) {
+        if fetch.origin == self.id {
+            return self.alarms.ring(fetch);
+        }
+        let service = Rc::clone(self);
+        let call = async move {
+            // A shard that has stopped has no fetch to wake.
+            let _gone =
+                call_on(&service, fetch.origin, move |there| async move { there.alarms.ring(fetch) }).await;
+        };
+        self.io.spawn("share fetch wake", call).detach();
+    }
+
+    /// Wakes a waiter whenever the log grows beyond `seen`, until there is none.
+    async fn watch(self: Rc<Self>, partition: Rc<SharePartition>, isolation: Isolation, mut seen: i64) {
+        let log = &partition.log;
+        while partition.watched.get() == Some(isolation) && self.check_leadership(&partition) {
+            let role = log.role();
+            first_of(log.wait_past_in(role, seen, isolation), partition.closed.wait()).await;
+            let before = std::mem::replace(&mut seen, log.visible_end(isolation));
+            if partition.closed.is_set() || seen <= before && role == log.role() {
+                // It or its log was closed. The sweep finds out what has become of the log.
+                return;
+            }
+            self.wake_next(&partition);
+            if partition.waiters.borrow().is_empty() && partition.watched.get() == Some(isolation) {
+                partition.watched.set(None);
+            }
+        }
+    }
+}
