@@ -1,4 +1,4 @@
-//! Loads a partition by replaying its log, at startup or when this broker becomes its leader.
+//! Loads a partition by replaying its log, at startup, when this broker becomes its leader, or after a failed write.
 
 use std::rc::Rc;
 
@@ -8,7 +8,7 @@ use thalweg_engine::reactor::Io;
 use thalweg_protocol::batch::{BatchView, Codec};
 
 use super::{CoordinatorRuntime, LoadState, Partition, StateMachine};
-use crate::bounds::{LOAD_BACKOFF_MAX, LOAD_READ_BYTES, RECORDS_PER_YIELD, RETRY_BACKOFF_MIN};
+use crate::bounds::{LOAD_BACKOFF_MAX, LOAD_READ_BYTES, RECORDS_PER_YIELD, RELOAD_DELAY, RETRY_BACKOFF_MIN};
 
 /// Starts loading in the background. An empty partition is ready at once.
 pub(super) fn begin<S: StateMachine>(runtime: &Rc<CoordinatorRuntime<S>>, partition: &Rc<Partition<S>>) {
@@ -18,11 +18,28 @@ pub(super) fn begin<S: StateMachine>(runtime: &Rc<CoordinatorRuntime<S>>, partit
     runtime.io.spawn("coordinator load", load(Rc::clone(runtime), Rc::clone(partition))).detach();
 }
 
+/// Replaces a partition that has [failed](Partition::fail) by what its log says.
+pub(super) async fn reload<S: StateMachine>(runtime: &Rc<CoordinatorRuntime<S>>, failed: Rc<Partition<S>>) {
+    runtime.io.sleep(RELOAD_DELAY).await;
+    if !runtime.is_current(&failed) {
+        return;
+    }
+    let (id, contents) = (failed.id, S::CONTENTS);
+    tracing::warn!(partition = %failed.log.name(), "Reloading {contents} from the log, because a write has failed");
+    runtime.partitions.borrow_mut().remove(&id);
+    let _loading = runtime.partition(id);
+    S::unload(runtime, vec![failed]).await;
+}
+
 async fn load<S: StateMachine>(runtime: Rc<CoordinatorRuntime<S>>, partition: Rc<Partition<S>>) {
     let (started, contents) = (runtime.io.now(), S::CONTENTS);
     match replay::<S>(&runtime.io, &partition.log).await {
         Ok(replay) => {
+            partition.loaded_end.set(partition.log.end());
             let summary = S::install(&runtime, &partition, replay).await;
+            if partition.has_failed() {
+                return;
+            }
             partition.load_state.set(LoadState::Ready);
             let took = runtime.io.now().since(started);
             tracing::info!(partition = %partition.log.name(), "Finished loading {contents} in {took:?}: {summary}");

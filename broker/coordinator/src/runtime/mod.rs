@@ -4,7 +4,8 @@
 //! it, on the shard that owns the partition. A [`StateMachine`] supplies what is specific to groups or to transactions.
 //!
 //! Invariants: a partition serves requests only after its whole log is replayed; records reach the log in the order in which they
-//! are submitted; their effects apply in that order, and only after the records are durable and replicated.
+//! are submitted; their effects apply in that order, and only after the records are durable and replicated. A state machine may
+//! instead change its memory at once, if it holds its responses back and calls [`Partition::fail`] when a write fails.
 
 mod load;
 mod partition;
@@ -181,7 +182,8 @@ impl<S: StateMachine> CoordinatorRuntime<S> {
         let removed = {
             let mut partitions = self.partitions.borrow_mut();
             let stale = partitions.extract_if(|id, _| !self.replicas.is_coordinator(*id, topic));
-            stale.map(|(_, partition)| partition).collect()
+            // Their queued writes must not reach the log behind the next load.
+            stale.map(|(_, partition)| partition).inspect(|partition| partition.abandon()).collect()
         };
         S::unload(self, removed).await;
     }

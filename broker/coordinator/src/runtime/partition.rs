@@ -12,7 +12,7 @@ use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{Log, Origin, TransactionPass};
 use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES};
 
-use super::{CoordinatorRuntime, RecordSet, StateMachine};
+use super::{CoordinatorRuntime, RecordSet, StateMachine, load};
 use crate::bounds::BATCH_BYTES;
 use crate::producer::Producer;
 
@@ -68,6 +68,10 @@ pub struct Partition<S: StateMachine> {
     queue: RefCell<VecDeque<Batch<S::Effect>>>,
     /// Whether a task is draining the queue.
     is_writing: Cell<bool>,
+    /// See [`fail`](Self::fail).
+    has_failed: Cell<bool>,
+    /// The offset up to which the load has replayed the log.
+    pub(super) loaded_end: Cell<i64>,
 }
 
 struct Batch<E> {
@@ -75,12 +79,36 @@ struct Batch<E> {
     effects: Vec<E>,
     /// A transactional batch holds a single record set.
     writer: Option<TransactionalWriter>,
+    /// It has only barriers.
+    is_empty: bool,
 }
 
 impl<S: StateMachine> Partition<S> {
     pub(super) fn new(id: PartitionId, log: Rc<Log>, state: S::PartitionState) -> Partition<S> {
-        let (slots, queue, is_writing) = Default::default();
-        Partition { id, log, load_state: Cell::new(LoadState::Loading), slots, state, queue, is_writing }
+        let (slots, queue, is_writing, has_failed, loaded_end) = Default::default();
+        let load_state = Cell::new(LoadState::Loading);
+        Partition { id, log, load_state, slots, state, queue, is_writing, has_failed, loaded_end }
+    }
+
+    /// Call this from [`StateMachine::complete`] when a write has failed whose change is in memory already. The partition stops
+    /// serving, all queued writes fail without reaching the log, and the runtime unloads it and loads it again.
+    pub(crate) fn fail(&self) {
+        self.abandon();
+        self.load_state.set(LoadState::Loading);
+    }
+
+    /// Fails all writes that have not begun.
+    pub(super) fn abandon(&self) {
+        self.has_failed.set(true);
+    }
+
+    pub(crate) fn has_failed(&self) -> bool {
+        self.has_failed.get()
+    }
+
+    /// Whether the load has replayed records that a failover could still lose. A barrier waits for them.
+    pub(crate) fn has_unreplicated_load(&self) -> bool {
+        self.log.high_watermark() < self.loaded_end.get()
     }
 
     pub(crate) fn is_ready(&self) -> bool {
@@ -110,6 +138,8 @@ impl<S: StateMachine> Partition<S> {
     }
 
     /// Queues `records` behind all earlier ones. [`StateMachine::complete`] gets `effect` when they are stored or have failed.
+    ///
+    /// A write without records is a barrier: it completes after all earlier ones, and needs no append of its own.
     pub(crate) fn write(
         self: &Rc<Self>,
         runtime: &Rc<CoordinatorRuntime<S>>,
@@ -128,6 +158,7 @@ impl<S: StateMachine> Partition<S> {
         }
         if let Some(batch) = queue.back_mut() {
             records.append_to(&mut batch.records, runtime.io.wall_clock_ms());
+            batch.is_empty &= records.is_empty();
             batch.effects.push(effect);
         }
         drop(queue);
@@ -137,12 +168,31 @@ impl<S: StateMachine> Partition<S> {
     }
 
     async fn drain(self: Rc<Self>, runtime: Rc<CoordinatorRuntime<S>>) {
-        while let Some(Batch { records, effects, writer }) = self.next_batch() {
-            let stored = self.store(&runtime, records, writer).await;
+        let had_failed = self.has_failed();
+        while let Some(Batch { records, effects, writer, is_empty }) = self.next_batch() {
+            let stored = if self.has_failed() {
+                Err(StoreError::Storage)
+            } else if is_empty {
+                self.confirm_load(&runtime).await
+            } else {
+                self.store(&runtime, records, writer).await
+            };
             for effect in effects {
                 S::complete(&runtime, &self, effect, stored);
             }
         }
+        if self.has_failed() && !had_failed {
+            load::reload(&runtime, self).await;
+        }
+    }
+
+    /// Waits until the in-sync replicas have all that the load has replayed. There is no batch, so the base offset is -1.
+    async fn confirm_load(&self, runtime: &CoordinatorRuntime<S>) -> Result<i64, StoreError> {
+        if self.has_unreplicated_load() {
+            let replicated = runtime.replicas.wait_for_followers(self.id, self.loaded_end.get() - 1).await;
+            replicated.map_err(|_timed_out_or_deposed| StoreError::Storage)?;
+        }
+        Ok(-1)
     }
 
     fn next_batch(&self) -> Option<Batch<S::Effect>> {
@@ -190,6 +240,6 @@ impl<E> Batch<E> {
             }
             None => BatchBuilder::new(),
         };
-        Batch { records, effects: Vec::new(), writer }
+        Batch { records, effects: Vec::new(), writer, is_empty: true }
     }
 }

@@ -1,5 +1,6 @@
 //! Encoded records that go into one batch, so that all or none of them are stored.
 
+use thalweg_messages::record::Record;
 use thalweg_protocol::batch::BatchBuilder;
 
 use crate::bounds::RECORD_OVERHEAD_BYTES;
@@ -26,6 +27,47 @@ impl RecordSet {
         self.ends.push((self.bytes.len(), None));
     }
 
+    pub(crate) fn put(&mut self, key: &impl Record, value: &impl Record) {
+        self.push(|out| key.write(out), |out| value.write(out));
+    }
+
+    /// Adds a tombstone.
+    pub(crate) fn delete(&mut self, key: &impl Record) {
+        self.push_tombstone(|out| key.write(out));
+    }
+
+    /// Adds a record that is already encoded.
+    pub(crate) fn push_encoded(&mut self, key: &[u8], value: Option<&[u8]>) {
+        match value {
+            Some(value) => self.push(|out| out.extend(key), |out| out.extend(value)),
+            None => self.push_tombstone(|out| out.extend(key)),
+        }
+    }
+
+    /// The same records in sets of at most `bytes_max`, except where one record is larger.
+    pub(crate) fn split(&self, bytes_max: usize) -> Vec<RecordSet> {
+        let (mut full, mut part) = (Vec::new(), RecordSet::default());
+        for (key, value) in self.iter() {
+            let bytes = key.len() + value.map_or(0, <[u8]>::len) + RECORD_OVERHEAD_BYTES;
+            if !part.is_empty() && part.batch_bytes() + bytes > bytes_max {
+                full.push(std::mem::take(&mut part));
+            }
+            part.push_encoded(key, value);
+        }
+        full.push(part);
+        full
+    }
+
+    /// The key and the value of each record.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let mut start = 0;
+        self.ends.iter().map(move |(key_end, value_end)| {
+            let key = &self.bytes[start..*key_end];
+            start = value_end.unwrap_or(*key_end);
+            (key, value_end.map(|end| &self.bytes[*key_end..end]))
+        })
+    }
+
     /// Removes the last record.
     pub(crate) fn pop(&mut self) {
         self.ends.pop();
@@ -48,11 +90,8 @@ impl RecordSet {
     }
 
     pub(super) fn append_to(&self, batch: &mut BatchBuilder, now_ms: i64) {
-        let mut start = 0;
-        for (key_end, value_end) in &self.ends {
-            let value = value_end.map(|end| &self.bytes[*key_end..end]);
-            batch.push(now_ms, Some(&self.bytes[start..*key_end]), value, &[]);
-            start = value_end.unwrap_or(*key_end);
+        for (key, value) in self.iter() {
+            batch.push(now_ms, Some(key), value, &[]);
         }
     }
 }
