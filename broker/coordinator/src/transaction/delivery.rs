@@ -99,7 +99,7 @@ async fn write(
     marker: TransactionMarker,
     targets: Vec<PartitionName>,
 ) -> Vec<PartitionName> {
-    let written = write_markers(transactions, marker, &targets).await;
+    let written = write_markers(transactions, marker, false, &targets).await;
     targets
         .into_iter()
         .zip(written)

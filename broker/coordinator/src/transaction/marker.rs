@@ -32,13 +32,16 @@ pub enum MarkerError {
 struct Write {
     partition: PartitionId,
     marker: TransactionMarker,
+    raises_epoch: bool,
     is_offsets_topic: bool,
 }
 
-/// Writes a marker to each partition, on its owning shard. Returns one result per partition, in order.
+/// Writes a marker to each partition, on its owning shard. Returns one result per partition, in order. With `raises_epoch`, a
+/// partition whose open transaction has the marker's epoch rejects it (KIP-1228).
 pub async fn write_markers(
     transactions: &Rc<TransactionCoordinator>,
     marker: TransactionMarker,
+    raises_epoch: bool,
     partitions: &[(StrBytes, i32)],
 ) -> Vec<Result<(), MarkerError>> {
     let mut known = Vec::with_capacity(partitions.len());
@@ -50,7 +53,10 @@ pub async fn write_markers(
             known.push(id.is_some());
             let is_offsets_topic = **topic == *OFFSETS_TOPIC;
             writes.extend(id.map(|id| {
-                (transactions.owning_shard(id), Write { partition: id, marker, is_offsets_topic })
+                (
+                    transactions.owning_shard(id),
+                    Write { partition: id, marker, raises_epoch, is_offsets_topic },
+                )
             }));
         }
     }
@@ -70,9 +76,13 @@ async fn write_local(
 }
 
 async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Result<(), MarkerError> {
-    let Write { partition, marker, is_offsets_topic } = write;
+    let Write { partition, marker, raises_epoch, is_offsets_topic } = write;
     let log = transactions.replicas.leader_log(partition).map_err(MarkerError::NotLed)?;
-    let appended = log.end_transaction(marker).await.inspect_err(|error| {
+    let appended = match raises_epoch {
+        true => log.end_transaction_raising_epoch(marker).await,
+        false => log.end_transaction(marker).await,
+    };
+    let appended = appended.inspect_err(|error| {
         let producer_id = marker.producer_id;
         tracing::warn!(partition = %log.name(), "Failed to write the transaction marker of producer {producer_id}: {error}");
     })?;
