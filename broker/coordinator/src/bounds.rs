@@ -1,5 +1,7 @@
 //! The limits, timeouts and backoffs of the coordinators.
 
+pub(crate) mod share;
+
 use std::time::Duration;
 
 /// A batch is closed at this size, or at `max.message.bytes` if that is smaller.
@@ -38,6 +40,27 @@ pub(crate) const GROUP_MEMBER_BYTES_MAX: usize = 64 << 20;
 /// A group with more subscribed topics is treated as subscribed to all.
 pub(crate) const SUBSCRIBED_TOPICS_MAX: usize = 100_000;
 
+/// The ids and names in a heartbeat of a consumer group. A string in a record's key has a 16-bit length.
+pub(crate) const MEMBER_TEXT_BYTES_MAX: usize = 32_767;
+
+/// The distinct regular expressions of one consumer group.
+pub(crate) const GROUP_REGEXES_MAX: usize = 100;
+
+/// The text of a regular expression, its compiled form, and how deeply its groups and repetitions nest.
+pub(crate) const REGEX_BYTES_MAX: usize = 4096;
+pub(crate) const REGEX_PROGRAM_BYTES_MAX: usize = 256 << 10;
+pub(crate) const REGEX_DEPTH_MAX: u32 = 100;
+
+/// A consumer group resolves its regular expressions at most this often.
+pub(crate) const REGEX_REFRESH_INTERVAL_MIN: Duration = Duration::from_secs(10);
+
+/// How long a consumer group waits before it computes a target assignment again that has exceeded a limit.
+pub(crate) const ASSIGNMENT_RETRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The resolution of a regular expression yields to other tasks after this many topics, or after this time.
+pub(crate) const REGEX_MATCHES_PER_YIELD: usize = 256;
+pub(crate) const REGEX_TIME_SLICE: Duration = Duration::from_micros(100);
+
 /// How long the first JoinGroup of a member may wait. The member cannot send heartbeats yet.
 pub(crate) const NEW_MEMBER_JOIN_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 
@@ -56,6 +79,15 @@ pub(crate) const REMOVED_MEMBERS_LOGGED_MAX: usize = 20;
 
 /// How much of a name from a client goes into a log line.
 pub(crate) const LOGGED_BYTES_MAX: usize = 120;
+
+/// The length of a log line about a consumer group or a share group.
+pub(crate) const NOTICE_BYTES_MAX: usize = 500;
+
+/// How often a share group with an expired session checks whether share groups are enabled again.
+pub(crate) const DISABLED_GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How long a partition waits after a failed write before it loads again. The next write may fail for the same reason.
+pub(crate) const RELOAD_DELAY: Duration = Duration::from_millis(500);
 
 pub(crate) const TRANSACTIONAL_IDS_PER_SHARD_MAX: usize = 1_000_000;
 

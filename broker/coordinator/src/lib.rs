@@ -1,10 +1,11 @@
-//! The group coordinator and the transaction coordinator.
+//! The group coordinator, the share coordinator and the transaction coordinator.
 //!
 //! | module | holds |
 //! |---|---|
 //! | `runtime` | `CoordinatorRuntime<S>`: loading and unloading partitions, batching, commit order and timers |
 //! | `offset` | the committed offsets of a group, independent of the type of group |
-//! | [`group`] | classic groups, and the requests about groups and offsets |
+//! | [`group`] | classic groups, consumer groups (KIP-848), share groups (KIP-932), and the requests about groups and offsets |
+//! | [`share_state`] | the stored delivery state of share partitions |
 //! | [`transaction`] | transactional ids, markers and verification. It uses `group`, never the reverse |
 //!
 //! Each coordinator is a per-shard service, and its functions may be called on any shard.
@@ -21,9 +22,11 @@ mod offset;
 mod placement;
 mod producer;
 mod runtime;
+pub mod share_state;
 pub mod transaction;
 
-pub use group::GroupCoordinator;
+pub use group::{GroupCoordinator, check_subscription_regex};
 pub use placement::partition_of;
 pub use runtime::Dependencies;
+pub use share_state::ShareCoordinator;
 pub use transaction::TransactionCoordinator;

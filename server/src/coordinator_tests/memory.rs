@@ -9,7 +9,7 @@ impl Rig {
         let (group, offset) = (text(group), committed(&"m".repeat(metadata_bytes)));
         let nobody = Identity { generation: -1, ..Identity::default() };
         self.run(async move |shard| {
-            commit(&shard.groups, group, nobody, vec![(long_topic(), partition, offset)]).await
+            commit(&shard.groups, group, nobody, vec![(long_topic(), partition, offset)], 9).await
         })
     }
 
@@ -68,7 +68,7 @@ fn a_group_with_members_makes_its_first_commit_when_new_groups_are_refused() {
     rig.run(async |shard| sync(&shard.groups, text("g"), request, &Latch::new()).await);
     assert!((0..1000).any(|group| rig.try_commit(&group.to_string(), 0, 0).is_err()));
     let offsets = (0..20).map(|partition| (long_topic(), partition, committed(""))).collect();
-    assert_eq!(rig.run(async |shard| commit(&shard.groups, text("g"), member, offsets).await), Ok(()));
+    assert_eq!(rig.run(async |shard| commit(&shard.groups, text("g"), member, offsets, 9).await), Ok(()));
 }
 
 /// The assignment stays when a member joins again, so its size is no credit.

@@ -1,6 +1,11 @@
 //! Tests of the coordinators in a standalone broker with one shard, on a simulated disk.
 
+mod consumer;
+mod durability;
+mod member;
 mod memory;
+mod migration;
+mod share;
 mod transaction;
 
 use std::future::Future;
@@ -84,7 +89,16 @@ impl Rig {
     }
 
     fn with_budget(world: &SimWorld, budget: MemoryBudget) -> Rig {
-        let config = Arc::new(resolve(Properties::from_iter(SETTINGS), 1).unwrap().0);
+        Rig::with_settings(world, budget, &[])
+    }
+
+    fn with_settings(
+        world: &SimWorld,
+        budget: MemoryBudget,
+        settings: &[(&'static str, &'static str)],
+    ) -> Rig {
+        let properties = Properties::from_iter(SETTINGS.into_iter().chain(settings.iter().copied()));
+        let config = Arc::new(resolve(properties, 1).unwrap().0);
         let options = EngineOptions {
             dirs: vec![Path::new("/data").to_owned()],
             shards: 1,
@@ -130,6 +144,7 @@ impl Rig {
             metrics,
             meters,
             budget: Arc::new(budget),
+            share_sessions: Arc::default(),
         };
         let shard = ShardServices::new(&shard, Rc::<StandalonePlane>::clone(&plane), shared);
         let host = crate::broker::host::new(&shard, Default::default(), crate::broker::host::ReadyLines::Own);
@@ -166,7 +181,7 @@ impl Rig {
                 let offsets =
                     (first..count.min(first + 50)).map(|index| (long_topic(), index, committed("")));
                 let nobody = Identity { generation: -1, ..Identity::default() };
-                commit(&shard.groups, text(group), nobody, offsets.collect()).await.unwrap();
+                commit(&shard.groups, text(group), nobody, offsets.collect(), 9).await.unwrap();
             }
         });
     }

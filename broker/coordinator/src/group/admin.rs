@@ -1,4 +1,4 @@
-//! Requests about many groups: ListGroups, DescribeGroups, DeleteGroups and the batched OffsetFetch.
+//! Requests about many groups: ListGroups, DescribeGroups, ConsumerGroupDescribe, DeleteGroups and the batched OffsetFetch.
 //!
 //! Each shard handles its groups one at a time and yields in between. The size of a response is bounded.
 
@@ -8,14 +8,17 @@ use std::rc::Rc;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::reactor::sync::oneshot;
-use thalweg_runtime::scatter;
+use thalweg_runtime::budget::Claimant;
+use thalweg_runtime::{detached_call_on, scatter};
 
-use super::classic::{Described, Phase};
+use super::classic::Described;
 use super::commit::{Fetched, OffsetQuery, fetch_local};
-use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
-use super::error::GroupError;
-use super::removal;
-use super::write::wait_for;
+use super::coordinator::{GroupCoordinator, GroupPartition};
+use super::error::{GroupError, Refusal};
+use super::heartbeat::{not_a_consumer_group, not_found};
+use super::slot::{Group, Kind, Slot};
+use super::write::{Stored, wait_for};
+use super::{consumer, removal, share};
 use crate::bounds::{GROUPS_PER_YIELD, GROUPS_RESPONSE_BYTES_MAX};
 use crate::runtime::LoadState;
 
@@ -51,7 +54,7 @@ async fn on_owners<
 async fn read_each<Q, R>(
     groups: Rc<GroupCoordinator>,
     requests: Vec<Located<Q>>,
-    read: impl Fn(&GroupPartition, &str, Q) -> R,
+    read: impl Fn(&GroupCoordinator, &GroupPartition, &str, Q) -> Result<R, GroupError>,
     bytes: impl Fn(&R) -> usize,
 ) -> Vec<Result<R, GroupError>> {
     let mut room = GROUPS_RESPONSE_BYTES_MAX;
@@ -60,9 +63,13 @@ async fn read_each<Q, R>(
         if !results.is_empty() {
             groups.io.yield_now().await;
         }
-        let result = match room {
-            0 => Err(GroupError::NotAvailable),
-            _ => groups.partition(id).map(|partition| read(&partition, &group, request)).map_err(Into::into),
+        let result = match groups.partition(id) {
+            _ if room == 0 => Err(GroupError::NotAvailable),
+            Ok(partition) => {
+                let result = read(&groups, &partition, &group, request);
+                groups.settled(&partition, &group).await.and(result)
+            }
+            Err(unavailable) => Err(unavailable.into()),
         };
         room = room.saturating_sub(result.as_ref().map_or(0, &bytes));
         results.push(result);
@@ -76,9 +83,8 @@ pub async fn fetch_several(
     queries: Vec<(StrBytes, OffsetQuery)>,
 ) -> Vec<Result<Vec<Fetched>, GroupError>> {
     let work = |owner, queries| {
-        read_each(owner, queries, fetch_local, |fetched: &Vec<Fetched>| {
-            fetched.iter().map(fetched_bytes).sum()
-        })
+        let read = |_: &_, partition: &_, group: &_, query| fetch_local(partition, group, query);
+        read_each(owner, queries, read, |fetched: &Vec<Fetched>| fetched.iter().map(fetched_bytes).sum())
     };
     on_owners(groups, queries, work).await
 }
@@ -88,52 +94,120 @@ fn fetched_bytes((topic, _, committed): &Fetched) -> usize {
     size_of::<Fetched>() + topic.len() + metadata
 }
 
-/// Describes groups. None for a group that does not exist.
+/// Describes classic groups. One that does not exist, or is of another kind, gets [`GroupError::NotFound`] with Kafka's message.
 pub async fn describe(
     groups: &Rc<GroupCoordinator>,
     names: Vec<StrBytes>,
-) -> Vec<Result<Option<Described>, GroupError>> {
+) -> Vec<Result<Described, Refusal>> {
     let requests = names.into_iter().map(|name| (name, ())).collect();
-    on_owners(groups, requests, |owner, requests| {
-        read_each(
-            owner,
-            requests,
-            |partition, group, ()| partition.slot(group).map(|slot| slot.group.borrow().describe()),
-            |described: &Option<Described>| described.as_ref().map_or(0, Described::bytes),
-        )
-    })
-    .await
+    let described = on_owners(groups, requests, |owner, requests| {
+        let read = |_: &_, partition: &_, name: &_, ()| Ok(describe_classic(partition, name));
+        read_each(owner, requests, read, |described| described.as_ref().map_or(0, Described::bytes))
+    });
+    described.await.into_iter().map(|described| described?).collect()
 }
 
-/// Deletes groups and their offsets. The tombstones are stored when this returns.
+fn describe_classic(partition: &GroupPartition, name: &str) -> Result<Described, Refusal> {
+    match &*partition.slot(name).ok_or_else(|| not_found(name))?.group.borrow() {
+        Group::Classic(group) => Ok(group.describe()),
+        _ => Err(GroupError::NotFound.with(format!("Group {name} is not a classic group."))),
+    }
+}
+
+/// As [`describe`], for consumer groups.
+pub async fn describe_consumer_groups(
+    groups: &Rc<GroupCoordinator>,
+    names: Vec<StrBytes>,
+) -> Vec<Result<consumer::Described, Refusal>> {
+    let requests = names.into_iter().map(|name| (name, ())).collect();
+    let described = on_owners(groups, requests, |owner, requests| {
+        let read = |groups: &_, partition: &_, name: &_, ()| Ok(describe_consumer(groups, partition, name));
+        read_each(owner, requests, read, |described| described.as_ref().map_or(0, consumer::Described::bytes))
+    });
+    described.await.into_iter().map(|described| described?).collect()
+}
+
+fn describe_consumer(
+    groups: &GroupCoordinator,
+    partition: &GroupPartition,
+    name: &str,
+) -> Result<consumer::Described, Refusal> {
+    match &*partition.slot(name).ok_or_else(|| not_found(name))?.group.borrow() {
+        Group::Consumer(group) => {
+            Ok(group.describe(&groups.environment(partition, name, Claimant::Established).consumer()))
+        }
+        _ => Err(not_a_consumer_group(name)),
+    }
+}
+
+/// How far the first pass of a deletion has come.
+enum Deletion {
+    Done,
+    /// Its share state has to go first, which may wait for other brokers.
+    ShareGroup(PartitionId, StrBytes),
+}
+
+/// Deletes groups with their offsets or their share state. The tombstones are stored when this returns.
 pub async fn delete(groups: &Rc<GroupCoordinator>, names: Vec<StrBytes>) -> Vec<Result<(), GroupError>> {
-    on_owners(groups, names.into_iter().map(|name| (name, ())).collect(), delete_local).await
+    let mut results = Vec::with_capacity(names.len());
+    for deletion in on_owners(groups, names.into_iter().map(|name| (name, ())).collect(), delete_local).await
+    {
+        results.push(match deletion {
+            Ok(Deletion::ShareGroup(id, name)) => {
+                let call = detached_call_on(groups, groups.owning_shard(id), move |owner| {
+                    delete_share_group(owner, id, name)
+                });
+                call.await.unwrap_or(Err(GroupError::NotAvailable))
+            }
+            deletion => deletion.map(drop),
+        });
+    }
+    results
 }
 
 async fn delete_local(
     groups: Rc<GroupCoordinator>,
     requests: Vec<Located<()>>,
-) -> Vec<Result<(), GroupError>> {
+) -> Vec<Result<Deletion, GroupError>> {
     let mut submitted = Vec::with_capacity(requests.len());
     for (id, group, ()) in requests {
         let submit = || {
             let partition = groups.partition(id)?;
             let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
-            let (done, stored) = oneshot();
-            removal::remove_group(&groups, &partition, &slot, Some(done))?;
-            Ok(stored)
+            (slot.kind() != Kind::Share).then(|| submit_deletion(&groups, &partition, &slot)).transpose()
         };
-        submitted.push(submit());
+        submitted.push((submit(), id, group));
         groups.io.yield_now().await;
     }
     let mut results = Vec::with_capacity(submitted.len());
-    for submitted in submitted {
+    for (submitted, id, group) in submitted {
         results.push(match submitted {
-            Ok(stored) => wait_for(stored).await,
+            Ok(Some(stored)) => wait_for(stored).await.map(|()| Deletion::Done),
+            Ok(None) => Ok(Deletion::ShareGroup(id, group)),
             Err(error) => Err(error),
         });
     }
     results
+}
+
+fn submit_deletion(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+) -> Result<Stored, GroupError> {
+    let (done, stored) = oneshot();
+    removal::remove_group(groups, partition, slot, Some(done)).map(|()| stored)
+}
+
+async fn delete_share_group(
+    groups: Rc<GroupCoordinator>,
+    id: PartitionId,
+    name: StrBytes,
+) -> Result<(), GroupError> {
+    let partition = groups.partition(id)?;
+    let slot = partition.slot(&name).ok_or(GroupError::NotFound)?;
+    share::delete_state(&groups, &partition, &slot).await?;
+    wait_for(submit_deletion(&groups, &partition, &slot)?).await
 }
 
 /// One group in a ListGroups response.
@@ -141,7 +215,9 @@ async fn delete_local(
 pub struct Listed {
     pub group: StrBytes,
     pub protocol_type: StrBytes,
-    pub phase: Phase,
+    pub kind: Kind,
+    /// Kafka's name for its state.
+    pub state: &'static str,
 }
 
 /// The loaded groups of all shards, and the reason if others may be missing.
@@ -180,9 +256,14 @@ async fn list_local(groups: &GroupCoordinator) -> Vec<Listed> {
 
 fn list_one(slot: &Slot) -> Option<Listed> {
     let group = slot.group.borrow();
-    (group.phase() != Phase::Dead).then(|| Listed {
+    let protocol_type = match &*group {
+        Group::Classic(group) => group.protocol_type().cloned().unwrap_or_default(),
+        group => StrBytes::from_static_str(group.kind().name()),
+    };
+    (!group.is_dead()).then(|| Listed {
         group: StrBytes::from_string(slot.name.clone()),
-        protocol_type: group.protocol_type().cloned().unwrap_or_default(),
-        phase: group.phase(),
+        protocol_type,
+        kind: group.kind(),
+        state: group.state_name(),
     })
 }

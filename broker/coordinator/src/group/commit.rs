@@ -8,10 +8,12 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::reactor::sync::oneshot;
 use thalweg_runtime::budget::Claimant;
 
-use super::classic::{Group, Identity, Phase};
-use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::classic::Identity;
+use super::consumer::CommitKind;
+use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
 use super::removal;
+use super::slot::{Group, Kind, Slot};
 use super::write::{self, Effect, Stored, wait_for};
 use crate::offset::{Commit, CommittedOffset};
 use crate::runtime::RecordSet;
@@ -30,9 +32,14 @@ pub struct OffsetQuery {
     pub partitions: Option<Vec<(StrBytes, i32)>>,
     /// Report offsets that an open transaction may still change as [`Unstable`].
     pub stable: bool,
+    /// The member id and epoch, which a consumer group checks if the request has them.
+    pub member: Option<(Option<StrBytes>, i32)>,
 }
 
-/// Commits offsets atomically. They are stored when this returns.
+/// The first version of OffsetCommit in which a group that does not exist has an error of its own.
+const NOT_FOUND_FROM: i16 = 9;
+
+/// Commits offsets atomically. They are stored when this returns. `version` is that of the OffsetCommit request.
 ///
 /// # Errors
 /// Why none of them is committed.
@@ -41,16 +48,49 @@ pub async fn commit(
     group: StrBytes,
     member: Identity,
     offsets: Vec<Commit>,
+    version: i16,
 ) -> Result<(), GroupError> {
     let id = groups.locate_group(&group)?;
     let _long = groups.mesh().long_call(groups.owning_shard(id)).await;
     let committed = groups.with_partition(id, move |owner, partition| async move {
-        match submit(&owner, &partition, &group, &member, offsets)? {
-            Some(stored) => wait_for(stored).await,
-            None => Ok(()),
-        }
+        let submitted = submit(&owner, &partition, &group, &member, offsets, version);
+        finish(&owner, &partition, &group, submitted).await
     });
     committed.await
+}
+
+/// Waits for the records of a commit. If it has none, it waits for those of the group, on which its result may rest.
+pub(super) async fn finish(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    group: &str,
+    submitted: Result<Option<Stored>, GroupError>,
+) -> Result<(), GroupError> {
+    match submitted {
+        Ok(Some(stored)) => wait_for(stored).await,
+        unwritten => groups.settled(partition, group).await.and(unwritten.map(drop)),
+    }
+}
+
+/// Checks that `member` may commit these offsets.
+pub(super) fn check_sender(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    member: &Identity,
+    kind: CommitKind,
+    offsets: &[Commit],
+) -> Result<(), GroupError> {
+    if slot.kind() == Kind::Classic {
+        return groups.apply(partition, slot, |group, clock, _| match kind {
+            CommitKind::Plain { .. } => group.check_commit(clock, member),
+            CommitKind::Transactional => group.check_transactional_commit(member),
+        })?;
+    }
+    let Group::Consumer(group) = &*slot.group.borrow() else { return Err(GroupError::NotFound) };
+    let image = groups.metadata.image();
+    let id = |topic: &str| image.topic(topic).map(|topic| topic.id).unwrap_or_default();
+    group.check_commit(member, kind, &mut offsets.iter().map(|(topic, index, _)| (id(topic), *index)))
 }
 
 /// Queues the commit. It never waits, so commits are stored in the order in which they arrive.
@@ -60,13 +100,15 @@ fn submit(
     group: &str,
     member: &Identity,
     offsets: Vec<Commit>,
+    version: i16,
 ) -> Result<Option<Stored>, GroupError> {
     let slot = match partition.slot(group) {
         Some(slot) => slot,
-        None if member.generation >= 0 => return Err(GroupError::NotFound),
-        None => groups.get_or_create(partition, group)?,
+        None if member.generation < 0 => groups.get_or_create(partition, group)?,
+        None if version < NOT_FOUND_FROM => return Err(GroupError::IllegalGeneration),
+        None => return Err(GroupError::NotFound),
     };
-    groups.apply(partition, &slot, |group, clock, _| group.check_commit(clock, member))?;
+    check_sender(groups, partition, &slot, member, CommitKind::Plain { version }, &offsets)?;
     if offsets.is_empty() {
         return Ok(None);
     }
@@ -124,16 +166,31 @@ pub async fn fetch(
     query: OffsetQuery,
 ) -> Result<Vec<Fetched>, GroupError> {
     let id = groups.locate_group(&group)?;
-    groups
-        .with_partition(id, move |_, partition| async move { Ok(fetch_local(&partition, &group, query)) })
-        .await
+    let fetched = groups.with_partition(id, move |owner, partition| async move {
+        let fetched = fetch_local(&partition, &group, query);
+        owner.settled(&partition, &group).await.and(fetched)
+    });
+    fetched.await
 }
 
-pub(super) fn fetch_local(partition: &GroupPartition, group: &str, query: OffsetQuery) -> Vec<Fetched> {
+pub(super) fn fetch_local(
+    partition: &GroupPartition,
+    group: &str,
+    query: OffsetQuery,
+) -> Result<Vec<Fetched>, GroupError> {
     let slot = partition.slot(group);
+    if let (Some(slot), Some((member_id, epoch))) = (&slot, &query.member)
+        && let Group::Consumer(group) = &*slot.group.borrow()
+    {
+        group.check_fetch(member_id.as_deref(), *epoch)?;
+    }
+    Ok(read_offsets(partition, slot, query))
+}
+
+fn read_offsets(partition: &GroupPartition, slot: Option<Rc<Slot>>, query: OffsetQuery) -> Vec<Fetched> {
     let pending = slot.as_ref().filter(|_| query.stable).map(|slot| partition.state.pending.of_group(slot));
     let pending = pending.unwrap_or_default();
-    let live = slot.as_ref().filter(|slot| slot.group.borrow().phase() != Phase::Dead);
+    let live = slot.as_ref().filter(|slot| !slot.group.borrow().is_dead());
     let offsets = live.map(|slot| slot.offsets.borrow());
     match query.partitions {
         Some(requested) => requested
@@ -166,6 +223,9 @@ pub async fn delete_offsets(
     group: StrBytes,
     requested: Vec<(StrBytes, i32)>,
 ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
+    if group.is_empty() {
+        return Err(GroupError::InvalidGroupId);
+    }
     let deleted = groups.with_partition(groups.locate_group(&group)?, move |owner, partition| async move {
         let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
         let mut results = check_deletions(&slot.group.borrow(), &requested)?;
@@ -193,7 +253,14 @@ fn check_deletions(
     group: &Group,
     requested: &[(StrBytes, i32)],
 ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-    let checked: Vec<_> = requested.iter().map(|(topic, _)| group.check_offset_delete(topic)).collect();
+    let topics = requested.iter().map(|(topic, _)| topic);
+    let checked: Vec<_> = match group {
+        Group::Classic(group) => topics.map(|topic| group.check_offset_delete(topic)).collect(),
+        Group::Consumer(group) => topics
+            .map(|topic| if group.is_subscribed(topic) { Err(GroupError::Subscribed) } else { Ok(()) })
+            .collect(),
+        Group::Share(_) => return Err(GroupError::NotFound),
+    };
     let fails_request =
         |result: &&Result<(), GroupError>| matches!(result, Err(GroupError::NonEmpty | GroupError::NotFound));
     match checked.iter().find(fails_request) {

@@ -1,5 +1,5 @@
-//! The group coordinator of one shard: its slots, their memory accounting and timers, and the execution of the actions that the
-//! state machines return. It makes no decisions about membership.
+//! The group coordinator of one shard: its slots, their memory accounting and timers, and the execution of the actions that
+//! classic groups return. It makes no decisions about membership.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashSet;
@@ -14,20 +14,23 @@ use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
 use thalweg_runtime::budget::{Charge, Claimant};
 use thalweg_runtime::occupancy;
 
-use super::classic::{Action, Clock, Group, Limits, Phase};
+use super::classic::{self, Action, Clock, Limits, Phase};
 use super::error::GroupError;
 use super::expiry;
 use super::load::{self, Replay};
 use super::response::{Response, Waiters, respond};
+use super::slot::{Group, Kind, Slot, empty_group_bytes};
+use super::topics::ImageVersions;
 use super::transactional::PendingOffsets;
 use super::write::{self, Effect};
+use crate::ShareCoordinator;
 use crate::bounds::{
     GROUP_MEMBER_BYTES_MAX, GROUP_MEMBERS_MAX, GROUPS_PER_SHARD_MAX, GROUPS_PER_YIELD, LOGGED_BYTES_MAX,
     REMOVED_MEMBERS_LOGGED_MAX,
 };
 use crate::offset::Offsets;
 use crate::runtime::{
-    CoordinatorRuntime, Dependencies, Partition, RecordSet, StateMachine, StoreError, Timer, Timers,
+    CoordinatorRuntime, Dependencies, Partition, RecordSet, StateMachine, StoreError, Timers,
 };
 
 /// The service that coordinates groups.
@@ -37,14 +40,18 @@ pub(super) type GroupPartition = Partition<Groups>;
 
 /// The state that all partitions of a shard share.
 pub struct Groups {
-    timers: Timers<Slot>,
+    pub(super) timers: Timers<Slot>,
     pub(super) count: Cell<usize>,
     /// The memory of all groups and their offsets, including offsets that are being written.
     pub(super) offset_bytes: Charge,
-    member_bytes: Charge,
+    pub(super) member_bytes: Charge,
     /// The bytes of all [long](occupancy) group ids.
     long_name_bytes: Cell<usize>,
     pub(super) waiters: Waiters,
+    pub(super) images: ImageVersions,
+    /// The new generations and group epochs since the start, by [`Kind`].
+    pub(super) rebalances: [Cell<u64>; Kind::ALL.len()],
+    pub(super) share_state: Rc<ShareCoordinator>,
 }
 
 /// The state of a partition besides its groups.
@@ -52,37 +59,14 @@ pub struct PartitionState {
     /// Topics that were deleted while the partition was loading.
     pub(super) deleted_topics: RefCell<HashSet<String>>,
     pub(super) pending: PendingOffsets,
+    pub(super) unknown_groups: RefCell<HashSet<String>>,
 }
 
-/// One group: its membership and, independent of the type of group, its committed offsets.
-pub struct Slot {
-    pub(super) name: String,
-    pub(super) group: RefCell<Group>,
-    pub(super) offsets: RefCell<Offsets>,
-    partition: PartitionId,
-    timer: Timer,
-}
-
-impl AsRef<Timer> for Slot {
-    fn as_ref(&self) -> &Timer {
-        &self.timer
+impl PartitionState {
+    /// Whether the log has records about the group that this broker does not understand, such as those of a streams group.
+    pub(super) fn has_unknown_records(&self, group: &str) -> bool {
+        self.unknown_groups.borrow().contains(group)
     }
-}
-
-impl Slot {
-    /// Whether nothing is left of the group once `removed` of its offsets are gone.
-    pub(super) fn is_empty_without(&self, removed: usize) -> bool {
-        self.group.borrow().is_idle() && self.offsets.borrow().len() == removed
-    }
-
-    /// The memory that it takes, apart from its members.
-    fn bytes(&self) -> usize {
-        empty_group_bytes(&self.name) + self.offsets.borrow().bytes()
-    }
-}
-
-fn empty_group_bytes(name: &str) -> usize {
-    1536 + 2 * name.len()
 }
 
 impl StateMachine for Groups {
@@ -97,7 +81,11 @@ impl StateMachine for Groups {
     type Effect = Effect;
 
     fn partition_state(groups: &GroupCoordinator) -> PartitionState {
-        PartitionState { deleted_topics: RefCell::default(), pending: PendingOffsets::new(&groups.budget) }
+        PartitionState {
+            deleted_topics: RefCell::default(),
+            unknown_groups: RefCell::default(),
+            pending: PendingOffsets::new(&groups.budget),
+        }
     }
 
     fn replay(replay: &mut Replay, batch: &BatchView<'_>, body: Option<&[u8]>) -> Result<(), String> {
@@ -117,7 +105,13 @@ impl StateMachine for Groups {
         for partition in removed {
             for slots in partition.all_slots().chunks(GROUPS_PER_YIELD) {
                 for slot in slots {
-                    groups.apply(&partition, slot, |group, clock, out| group.unload(clock, out));
+                    if slot.kind() != Kind::Classic {
+                        // A task that still holds the slot finds a dead group.
+                        let previous =
+                            slot.group.replace(Group::Classic(classic::Group::new(groups.limits())));
+                        groups.state.member_bytes.replace_part(previous.held_bytes(), 0);
+                    }
+                    let _classic = groups.apply(&partition, slot, classic::Group::unload);
                     groups.remove(&partition, slot);
                 }
                 groups.io.yield_now().await;
@@ -146,8 +140,11 @@ impl StateMachine for Groups {
 
 async fn run_timers(groups: Rc<GroupCoordinator>) {
     let tick = |slot: &Rc<Slot>| {
-        if let Some(partition) = groups.known_partition(slot.partition) {
-            groups.apply(&partition, slot, Group::tick);
+        if let Some(partition) = groups.known_partition(slot.partition)
+            // The slot may belong to an earlier load of the partition, which is still being unloaded.
+            && partition.slot(&slot.name).is_some_and(|current| Rc::ptr_eq(&current, slot))
+        {
+            groups.tick(&partition, slot);
         }
     };
     groups.state.timers.run(&groups.io, tick).await;
@@ -158,7 +155,7 @@ static REFUSALS: LogLimiter = LogLimiter::new();
 
 impl GroupCoordinator {
     /// Builds one shard's group coordinator. It loads nothing until [`start`](Self::start).
-    pub fn new(dependencies: Dependencies) -> Rc<GroupCoordinator> {
+    pub fn new(dependencies: Dependencies, share_state: Rc<ShareCoordinator>) -> Rc<GroupCoordinator> {
         let groups = Groups {
             timers: Timers::new(),
             count: Cell::new(0),
@@ -166,6 +163,9 @@ impl GroupCoordinator {
             member_bytes: Charge::new(&dependencies.budget.members),
             long_name_bytes: Cell::new(0),
             waiters: Waiters::default(),
+            images: ImageVersions::default(),
+            rebalances: Default::default(),
+            share_state,
         };
         CoordinatorRuntime::register(dependencies, groups)
     }
@@ -219,7 +219,8 @@ impl GroupCoordinator {
             name,
             now,
         ) {
-            return Ok(self.insert(partition, name, Group::new(self.limits()), Offsets::default()));
+            let group = Group::Classic(classic::Group::new(self.limits()));
+            return Ok(self.insert(partition, name, group, Offsets::default()));
         } else {
             return Err(GroupError::NotAvailable);
         };
@@ -246,6 +247,8 @@ impl GroupCoordinator {
             offsets: RefCell::new(offsets),
             partition: partition.id,
             timer: state.timers.create(),
+            unstored: Cell::new(0),
+            conversions: Cell::new(0),
         });
         state.long_name_bytes.set(state.long_name_bytes.get() + occupancy::long_bytes(name.len()));
         state.count.set(state.count.get() + 1);
@@ -278,22 +281,45 @@ impl GroupCoordinator {
         self.state.offset_bytes.replace_part(before, offsets.bytes());
     }
 
-    /// Applies an event to a group's state machine and executes the actions that it returns.
+    pub(super) fn count_rebalances(&self, kind: Kind, rebalances: u64) {
+        let counter = &self.state.rebalances[kind as usize];
+        counter.set(counter.get() + rebalances);
+    }
+
+    /// Applies an event to a classic group and executes the actions that it returns.
+    ///
+    /// # Errors
+    /// [`GroupError::NotFound`] if the group is of another kind.
     pub(super) fn apply<R>(
         self: &Rc<Self>,
         partition: &Rc<GroupPartition>,
         slot: &Rc<Slot>,
-        event: impl FnOnce(&mut Group, Clock, &mut Vec<Action>) -> R,
-    ) -> R {
+        event: impl FnOnce(&mut classic::Group, Clock, &mut Vec<Action>) -> R,
+    ) -> Result<R, GroupError> {
         let mut actions = Vec::new();
-        let (before, outcome) = {
-            let mut group = slot.group.borrow_mut();
-            let (phase, held) = (group.phase(), group.held_bytes());
-            let outcome = event(&mut group, self.clock(), &mut actions);
+        let outcome = {
+            let Group::Classic(group) = &mut *slot.group.borrow_mut() else {
+                return Err(GroupError::NotFound);
+            };
+            let (phase, held, generation) = (group.phase(), group.held_bytes(), group.generation());
+            let outcome = event(group, self.clock(), &mut actions);
             self.state.member_bytes.replace_part(held, group.held_bytes());
-            (phase, outcome)
+            self.count_rebalances(Kind::Classic, u64::from(group.generation() != generation));
+            log_changes(slot, group, phase, &actions);
+            outcome
         };
-        log_changes(slot, before, &actions);
+        self.execute(partition, slot, actions);
+        let due = slot.group.borrow().due();
+        self.state.timers.set(slot, due);
+        Ok(outcome)
+    }
+
+    pub(super) fn execute(
+        self: &Rc<Self>,
+        partition: &Rc<GroupPartition>,
+        slot: &Rc<Slot>,
+        actions: Vec<Action>,
+    ) {
         for action in actions {
             match action {
                 Action::RespondToJoin(ticket, joined) => respond(self, ticket, Response::Join(joined)),
@@ -302,24 +328,17 @@ impl GroupCoordinator {
                 Action::Store(id, metadata) => {
                     let mut records = RecordSet::default();
                     records.push_group(&slot.name, &metadata);
-                    write::submit(
-                        self,
-                        partition,
-                        None,
-                        &records,
-                        Effect::Group { slot: Rc::clone(slot), id },
-                    );
+                    let effect =
+                        Effect::Group { slot: Rc::clone(slot), conversions: slot.conversions.get(), id };
+                    write::submit(self, partition, None, &records, effect);
                 }
             }
         }
-        let due = slot.group.borrow().due();
-        self.state.timers.set(slot, due);
-        outcome
     }
 }
 
 /// Logs what an operator needs to explain a rebalance: the members that timed out, and the new state.
-fn log_changes(slot: &Slot, before: Phase, actions: &[Action]) {
+fn log_changes(slot: &Slot, group: &classic::Group, before: Phase, actions: &[Action]) {
     let mut removed = actions.iter().filter_map(|action| match action {
         Action::TimedOut(member, timeout) => Some((member, timeout)),
         _ => None,
@@ -332,7 +351,6 @@ fn log_changes(slot: &Slot, before: Phase, actions: &[Action]) {
     if more > 0 {
         tracing::info!(group = slot.name, more, "More members have failed at the same time and are removed");
     }
-    let group = slot.group.borrow();
     if group.phase() != before {
         let (before, after) = (before.name(), group.phase().name());
         let (generation, members) = (group.generation(), group.member_count());

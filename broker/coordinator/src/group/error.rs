@@ -41,6 +41,43 @@ pub enum GroupError {
     RecordTooLarge,
     #[error("the producer's transaction has ended")]
     TransactionEnded,
+    #[error("the member epoch is fenced; the member must give up its partitions and rejoin")]
+    FencedMemberEpoch,
+    #[error("the member epoch is stale")]
+    StaleMemberEpoch,
+    #[error("another member still uses the group.instance.id")]
+    UnreleasedInstance,
+    #[error("the assignor is not in group.consumer.assignors")]
+    UnsupportedAssignor,
+    #[error("the regular expression is invalid")]
+    InvalidRegex,
+    #[error("the request is invalid")]
+    InvalidRequest,
+    #[error("the request version or the feature is not supported")]
+    UnsupportedVersion,
+    #[error("the client may not describe a topic")]
+    TopicAuthorization,
+    #[error("the coordinator failed to handle the request")]
+    Internal,
+}
+
+/// An error with the message that its response carries.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refusal {
+    pub error: GroupError,
+    pub message: Option<String>,
+}
+
+impl GroupError {
+    pub fn with(self, message: impl Into<String>) -> Refusal {
+        Refusal { error: self, message: Some(message.into()) }
+    }
+}
+
+impl<E: Into<GroupError>> From<E> for Refusal {
+    fn from(error: E) -> Refusal {
+        Refusal { error: error.into(), message: None }
+    }
 }
 
 impl From<StoreError> for GroupError {

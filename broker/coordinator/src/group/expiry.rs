@@ -11,9 +11,10 @@ use thalweg_engine::reactor::sync::oneshot;
 use thalweg_metadata::OFFSETS_TOPIC;
 use thalweg_runtime::scatter;
 
-use super::classic::Phase;
-use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::removal::{remove_group, remove_offsets};
+use super::share;
+use super::slot::{Group, Slot};
 use super::write::{Stored, wait_for};
 use crate::bounds::GROUPS_PER_YIELD;
 
@@ -26,12 +27,34 @@ pub(super) async fn expire_all(groups: &Rc<GroupCoordinator>) {
             groups.io.yield_now().await;
         }
     }
+    share::forget_deleted_topics(groups).await;
+}
+
+/// None: neither the group nor its offsets expire.
+fn expired_offsets(
+    groups: &GroupCoordinator,
+    partition: &GroupPartition,
+    slot: &Slot,
+) -> Option<Vec<(StrBytes, i32)>> {
+    let retention_ms = i64::try_from(groups.config.groups.offsets_retention.as_millis()).unwrap_or(i64::MAX);
+    let (now_ms, offsets) = (groups.io.wall_clock_ms(), slot.offsets.borrow());
+    // The records that are not understood may be those of members that still need the offsets.
+    let is_known = !partition.state.has_unknown_records(&slot.name);
+    match &*slot.group.borrow() {
+        Group::Classic(group) if is_known || group.protocol_type().is_some() => {
+            Some(group.expired_offsets(&offsets, now_ms, retention_ms))
+        }
+        Group::Consumer(group) if is_known => {
+            Some(offsets.expired(now_ms, retention_ms, |topic, committed| {
+                (!group.is_subscribed(topic)).then_some(committed.commit_ms)
+            }))
+        }
+        _ => None,
+    }
 }
 
 fn expire(groups: &Rc<GroupCoordinator>, partition: &Rc<GroupPartition>, slot: &Rc<Slot>) {
-    let retention_ms = i64::try_from(groups.config.groups.offsets_retention.as_millis()).unwrap_or(i64::MAX);
-    let now_ms = groups.io.wall_clock_ms();
-    let expired = slot.group.borrow().expired_offsets(&slot.offsets.borrow(), now_ms, retention_ms);
+    let Some(expired) = expired_offsets(groups, partition, slot) else { return };
     if slot.is_empty_without(expired.len()) {
         tracing::info!(
             group = slot.name,
@@ -88,6 +111,7 @@ async fn topics_deleted_local(groups: &Rc<GroupCoordinator>, topics: &HashSet<St
         // A failure has been logged, and the next start retries.
         let _result = wait_for(stored).await;
     }
+    share::forget_deleted_topics(groups).await;
 }
 
 /// Removes a newly loaded group's offsets for topics that were deleted during the load or just before a crash.
@@ -107,7 +131,7 @@ fn remove_deleted(
     slot: &Rc<Slot>,
     offsets: &[(StrBytes, i32)],
 ) -> Option<Stored> {
-    if offsets.is_empty() || slot.group.borrow().phase() == Phase::Dead {
+    if offsets.is_empty() || slot.group.borrow().is_dead() {
         return None;
     }
     tracing::info!(group = slot.name, offsets = offsets.len(), "Removing the offsets of deleted topics");

@@ -11,32 +11,28 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::batch::{BatchView, Record, Records};
 use thalweg_protocol::coordinator::RecordError;
 use thalweg_protocol::coordinator::group::Key;
+use thalweg_protocol::wire::Reader;
+use thalweg_runtime::budget::Claimant;
 
-use super::classic::Group;
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::expiry;
-use super::record::{GroupMetadata, decode_group, decode_offset};
+use super::machine::Output;
+use super::record::{decode_group, decode_offset};
+use super::stored::StoredGroup;
+use super::write;
 use crate::bounds::GROUPS_PER_YIELD;
-use crate::offset::{CommittedOffset, Offsets};
+use crate::offset::CommittedOffset;
 
 /// The result of the records so far.
 #[derive(Default)]
 pub struct Replay {
-    groups: HashMap<String, Stored>,
+    groups: HashMap<String, StoredGroup>,
     /// The offsets of open transactions, by producer id.
     open: HashMap<i64, Vec<Pending>>,
     /// The base offset of the batch that last set each offset. It is tracked only while a transaction is open.
     applied_at: HashMap<OffsetKey, i64>,
     records: u64,
     skipped: u64,
-}
-
-#[derive(Default)]
-struct Stored {
-    metadata: Option<GroupMetadata>,
-    offsets: Offsets,
-    /// An open transaction has offsets of this group.
-    is_open: bool,
 }
 
 /// Group, topic, partition.
@@ -58,21 +54,18 @@ pub(super) async fn install(
 ) -> String {
     let open = replay.take_open();
     let mut installed = 0;
-    for (name, stored) in replay.groups {
-        if stored.metadata.is_none() && stored.offsets.is_empty() && !stored.is_open {
-            continue;
+    for (number, (name, stored)) in replay.groups.into_iter().enumerate() {
+        if stored.has_newer_records() {
+            groups.control_plane.note_new_group_records();
         }
-        if installed % GROUPS_PER_YIELD == 0 {
+        if number % GROUPS_PER_YIELD == 0 || stored.has_newer_records() {
             groups.io.yield_now().await;
             // Groups added to a partition that has been unloaded would never be removed.
             if !groups.is_current(partition) {
                 break;
             }
         }
-        let group = Group::loaded(groups.limits(), stored.metadata, groups.clock());
-        let slot = groups.insert(partition, &name, group, stored.offsets);
-        expiry::remove_orphans(groups, partition, &slot);
-        installed += 1;
+        installed += usize::from(install_group(groups, partition, &name, stored));
     }
     for (producer_id, Pending { key: (group, topic, index), base_offset, committed }) in open {
         if let Some(slot) = partition.slot(&group) {
@@ -83,6 +76,32 @@ pub(super) async fn install(
     partition.state.pending.catch_up(groups);
     partition.state.deleted_topics.take();
     format!("{installed} groups from {} records, {} skipped", replay.records, replay.skipped)
+}
+
+/// False if only tombstones are left of the group.
+fn install_group(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    name: &str,
+    stored: StoredGroup,
+) -> bool {
+    if stored.has_unknown_records() {
+        tracing::warn!(
+            group = name,
+            "The group has records of an unsupported type, such as those of a streams group. They stay in __consumer_offsets, \
+             and its offsets do not expire."
+        );
+        partition.state.unknown_groups.borrow_mut().insert(name.to_owned());
+    }
+    let (environment, mut repair) =
+        (groups.environment(partition, name, Claimant::Established), Output::default());
+    let Some((group, offsets)) = stored.finish(groups.limits(), &environment, &mut repair) else {
+        return false;
+    };
+    let slot = groups.insert(partition, name, group, offsets);
+    write::submit_change(groups, partition, &slot, &repair.records);
+    expiry::remove_orphans(groups, partition, &slot);
+    true
 }
 
 /// Where a record comes from.
@@ -153,10 +172,19 @@ impl Replay {
                 self.apply_offset((group, topic, partition), record.value, origin)
             }
             Ok(Key::Group { group }) => self.apply_group(group, record.value),
+            Err(RecordError::KeyVersion(key_type)) => return self.apply_newer(key_type, key, record.value),
             Err(error) => Err(error),
         };
         if let Err(error) = applied {
             self.skip(&error);
+        }
+    }
+
+    /// Every key type above 2 begins with the group id.
+    fn apply_newer(&mut self, key_type: i16, key: &[u8], value: Option<&[u8]>) {
+        let group = Reader::new(&key[size_of::<i16>()..], false).string().map_err(|error| error.to_string());
+        if let Err(cause) = group.and_then(|group| self.stored(group).apply_newer(key_type, key, value)) {
+            self.skip(&format_args!("key type {key_type}: {cause}"));
         }
     }
 
@@ -193,13 +221,13 @@ impl Replay {
 
     fn apply_group(&mut self, group: &str, value: Option<&[u8]>) -> Result<(), RecordError> {
         let metadata = value.map(decode_group).transpose()?;
-        self.stored(group).metadata = metadata;
+        self.stored(group).apply_classic(metadata);
         Ok(())
     }
 
-    fn stored(&mut self, group: &str) -> &mut Stored {
+    fn stored(&mut self, group: &str) -> &mut StoredGroup {
         if !self.groups.contains_key(group) {
-            self.groups.insert(group.to_owned(), Stored::default());
+            self.groups.insert(group.to_owned(), StoredGroup::default());
         }
         match self.groups.get_mut(group) {
             Some(stored) => stored,

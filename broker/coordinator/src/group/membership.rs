@@ -1,4 +1,6 @@
 //! JoinGroup, SyncGroup, Heartbeat and LeaveGroup: routes each request from any shard to its group.
+//!
+//! A consumer group (KIP-848) serves them too, for the classic members that it has during a migration.
 
 use std::rc::Rc;
 
@@ -7,14 +9,34 @@ use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::Latch;
 use thalweg_runtime::budget::Claimant;
 
-use super::classic::{Action, Identity, Join, Joined, Sync, Synced, Ticket};
-use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::classic::{Identity, Join, Joined, Sync, Synced, Ticket};
+use super::consumer::{self, ConsumerGroup};
+use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
-use super::response::{Response, respond, submit_and_wait};
+use super::machine::{Context, Output};
+use super::response::{Response, respond, respond_when_settled, submit_and_wait};
+use super::slot::{Group, Kind, Slot};
 
 /// A group that only stores offsets may have an empty id; one with members may not.
 fn locate(groups: &GroupCoordinator, group: &str) -> Result<PartitionId, GroupError> {
     if group.is_empty() { Err(GroupError::InvalidGroupId) } else { groups.locate_group(group) }
+}
+
+/// Applies a classic request to a group that is not classic.
+fn apply_consumer<R>(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    event: impl FnOnce(&mut ConsumerGroup, &Context<'_, consumer::Settings>, &mut Output) -> R,
+) -> Result<R, GroupError> {
+    groups.change(partition, slot, |group, environment, out| match group {
+        Group::Consumer(group) if environment.features().consumer_groups => {
+            Ok(event(group, &environment.consumer(), out))
+        }
+        // The client retries until the first session has expired, which makes the group a classic one.
+        Group::Consumer(group) if group.member_count() > 0 => Err(GroupError::NotAvailable),
+        _ => Err(GroupError::UnknownMember),
+    })
 }
 
 /// Joins a group. Returns when the join phase of the rebalance is complete, or when the client has `disconnected`.
@@ -34,41 +56,67 @@ pub async fn join(
     if !(config.session_timeout_min_ms..=config.session_timeout_max_ms).contains(&join.session_timeout_ms) {
         return refused(GroupError::InvalidSessionTimeout);
     }
-    let submit = move |owner: &Rc<GroupCoordinator>, ticket| join_local(owner, id, &group, ticket, join);
+    let submit = move |owner: &Rc<GroupCoordinator>, ticket| {
+        let member_id = join.member_id.clone();
+        if let Err(error) = join_local(owner, id, &group, ticket, join) {
+            respond(owner, ticket, Response::Join(Joined::refused(member_id, error)));
+        }
+    };
     match submit_and_wait(groups, id, disconnected, submit).await {
         Some(Response::Join(joined)) => joined,
         Some(Response::Sync(_)) | None => refused(GroupError::NotAvailable),
     }
 }
 
-type Found = Result<(Rc<GroupPartition>, Rc<Slot>), GroupError>;
-
-fn join_local(groups: &Rc<GroupCoordinator>, id: PartitionId, group: &str, ticket: Ticket, join: Join) {
-    let find = || -> Found {
-        let partition = groups.partition(id)?;
-        let slot = match partition.slot(group) {
-            Some(slot) => slot,
-            // The member id comes from a group that no longer exists.
-            None if !join.member_id.is_empty() => return Err(GroupError::UnknownMember),
-            None => groups.get_or_create(&partition, group)?,
-        };
-        Ok((partition, slot))
-    };
-    let (partition, slot) = match find() {
-        Ok(found) => found,
-        Err(error) => return respond(groups, ticket, Response::Join(Joined::refused(join.member_id, error))),
+/// Unless it fails, the ticket gets its response, now or later.
+fn join_local(
+    groups: &Rc<GroupCoordinator>,
+    id: PartitionId,
+    group: &str,
+    ticket: Ticket,
+    join: Join,
+) -> Result<(), GroupError> {
+    let partition = groups.partition(id)?;
+    let slot = match partition.slot(group) {
+        Some(slot) => slot,
+        // The member id comes from a group that no longer exists.
+        None if !join.member_id.is_empty() => return Err(GroupError::UnknownMember),
+        None => groups.get_or_create(&partition, group)?,
     };
     let has_members = slot.group.borrow().member_count() > 0;
-    let room = groups.budget.members.room(if has_members { Claimant::Established } else { Claimant::New });
-    let fits = slot.group.borrow().growth(&join) <= room;
-    groups.apply(&partition, &slot, |state, clock, out| {
-        if fits {
-            return state.join(clock, ticket, join, out);
+    let joined = match slot.kind() {
+        Kind::Classic => return join_classic(groups, &partition, &slot, ticket, join),
+        Kind::Consumer if has_members => apply_consumer(groups, &partition, &slot, |group, context, out| {
+            group.classic_join(&join, context, out)
+        })?,
+        Kind::Consumer if join.member_id.is_empty() => {
+            groups.dissolve(&partition, &slot);
+            return join_classic(groups, &partition, &slot, ticket, join);
         }
-        // A retriable error, and the member stays: GROUP_MAX_SIZE_REACHED would end a running consumer.
-        groups.budget.members.log_refusal(group, groups.io.recent());
-        out.push(Action::RespondToJoin(ticket, Joined::refused(join.member_id, GroupError::NotAvailable)));
-    });
+        Kind::Consumer => Joined::refused(join.member_id, GroupError::UnknownMember),
+        Kind::Share => Joined::refused(StrBytes::new(), GroupError::InconsistentProtocol),
+    };
+    joined.error.inspect(|error| groups.log_if_out_of_memory(group, *error));
+    respond_when_settled(groups, partition, slot, ticket, Response::Join(joined));
+    Ok(())
+}
+
+fn join_classic(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    ticket: Ticket,
+    join: Join,
+) -> Result<(), GroupError> {
+    groups.apply(partition, slot, |group, clock, out| {
+        let claimant = if group.member_count() > 0 { Claimant::Established } else { Claimant::New };
+        if !groups.budget.members.admits(claimant, group.growth(&join), &slot.name, groups.io.recent()) {
+            // A retriable error, and the member stays: GROUP_MAX_SIZE_REACHED would end a running consumer.
+            return Err(GroupError::NotAvailable);
+        }
+        group.join(clock, ticket, join, out);
+        Ok(())
+    })?
 }
 
 /// Gets a member's assignment. Returns when the leader's assignment is stored, or when the client has `disconnected`.
@@ -82,35 +130,48 @@ pub async fn sync(
         Ok(id) => id,
         Err(error) => return Synced::refused(error),
     };
-    let submit = move |owner: &Rc<GroupCoordinator>, ticket| sync_local(owner, id, &group, ticket, sync);
+    let submit = move |owner: &Rc<GroupCoordinator>, ticket| {
+        let error = match sync_local(owner, id, &group, ticket, sync) {
+            Ok(()) => return,
+            // The rebalance did not survive the change of coordinator, so the members have to rejoin.
+            Err(GroupError::Loading) => GroupError::Rebalance,
+            Err(error) => error,
+        };
+        respond(owner, ticket, Response::Sync(Synced::refused(error)));
+    };
     match submit_and_wait(groups, id, disconnected, submit).await {
         Some(Response::Sync(synced)) => synced,
         Some(Response::Join(_)) | None => Synced::refused(GroupError::NotAvailable),
     }
 }
 
-fn sync_local(groups: &Rc<GroupCoordinator>, id: PartitionId, group: &str, ticket: Ticket, sync: Sync) {
-    let find = || -> Found {
-        let partition = groups.partition(id)?;
-        let slot = partition.slot(group).ok_or(GroupError::UnknownMember)?;
-        let bytes: usize = sync.assignments.iter().map(|(_, assignment)| assignment.len()).sum();
-        let room = groups.budget.members.room(Claimant::Established);
-        if bytes > room && bytes > room + slot.group.borrow().assigned_bytes() {
+/// Unless it fails, the ticket gets its response, now or later.
+fn sync_local(
+    groups: &Rc<GroupCoordinator>,
+    id: PartitionId,
+    group: &str,
+    ticket: Ticket,
+    sync: Sync,
+) -> Result<(), GroupError> {
+    let partition = groups.partition(id)?;
+    let slot = partition.slot(group).ok_or(GroupError::UnknownMember)?;
+    if slot.kind() != Kind::Classic {
+        let synced = apply_consumer(groups, &partition, &slot, |group, context, _| {
+            group.classic_sync(&sync, context)
+        })?;
+        respond_when_settled(groups, partition, slot, ticket, Response::Sync(synced));
+        return Ok(());
+    }
+    let bytes: usize = sync.assignments.iter().map(|(_, assignment)| assignment.len()).sum();
+    let room = groups.budget.members.room(Claimant::Established);
+    groups.apply(&partition, &slot, |state, clock, out| {
+        if bytes > room && bytes > room + state.assigned_bytes() {
             groups.budget.members.log_refusal(group, groups.io.recent());
             return Err(GroupError::NotAvailable);
         }
-        Ok((partition, slot))
-    };
-    match find() {
-        Ok((partition, slot)) => {
-            groups.apply(&partition, &slot, |group, clock, out| group.sync(clock, ticket, sync, out));
-        }
-        // The rebalance did not survive the change of coordinator, so the members have to rejoin.
-        Err(GroupError::Loading) => {
-            respond(groups, ticket, Response::Sync(Synced::refused(GroupError::Rebalance)))
-        }
-        Err(error) => respond(groups, ticket, Response::Sync(Synced::refused(error))),
-    }
+        state.sync(clock, ticket, sync, out);
+        Ok(())
+    })?
 }
 
 /// Renews a member's session.
@@ -124,7 +185,13 @@ pub async fn heartbeat(
 ) -> Result<(), GroupError> {
     let renewed = groups.with_partition(locate(groups, &group)?, move |owner, partition| async move {
         let slot = partition.slot(&group).ok_or(GroupError::UnknownMember)?;
-        owner.apply(&partition, &slot, |group, clock, _| group.heartbeat(clock, &member))
+        if slot.kind() == Kind::Classic {
+            return owner.apply(&partition, &slot, |group, clock, _| group.heartbeat(clock, &member))?;
+        }
+        // It does not wait for the group's records: the response grants nothing, and only a rejoin would.
+        apply_consumer(&owner, &partition, &slot, |group, context, _| {
+            group.classic_heartbeat(&member, context)
+        })?
     });
     match renewed.await {
         // An error would cause a needless rebalance.
@@ -142,15 +209,31 @@ pub async fn leave(
     group: StrBytes,
     members: Vec<Identity>,
 ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
-    let left = groups.with_partition(locate(groups, &group)?, move |owner, partition| async move {
-        let Some(slot) = partition.slot(&group) else {
-            return Ok(vec![Err(GroupError::UnknownMember); members.len()]);
-        };
-        owner.apply(&partition, &slot, |group, clock, out| {
-            let results: Vec<_> = members.iter().map(|member| group.leave(clock, member, out)).collect();
-            let is_being_deleted = results.contains(&Err(GroupError::NotAvailable));
-            if is_being_deleted { Err(GroupError::NotAvailable) } else { Ok(results) }
-        })
+    locate(groups, &group)?;
+    let left = groups.with_group(group, move |owner, partition, name| {
+        match leave_local(owner, partition, name, &members) {
+            Err(GroupError::UnknownMember) => Ok(vec![Err(GroupError::UnknownMember); members.len()]),
+            left => Ok(left?),
+        }
     });
-    left.await
+    left.await.map_err(|refusal| refusal.error)
+}
+
+fn leave_local(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    name: &str,
+    members: &[Identity],
+) -> Result<Vec<Result<(), GroupError>>, GroupError> {
+    let slot = partition.slot(name).ok_or(GroupError::UnknownMember)?;
+    if slot.kind() != Kind::Classic {
+        return apply_consumer(groups, partition, &slot, |group, context, out| {
+            group.leave(members, context, out)
+        });
+    }
+    groups.apply(partition, &slot, |group, clock, out| {
+        let results: Vec<_> = members.iter().map(|member| group.leave(clock, member, out)).collect();
+        let is_being_deleted = results.contains(&Err(GroupError::NotAvailable));
+        if is_being_deleted { Err(GroupError::NotAvailable) } else { Ok(results) }
+    })?
 }

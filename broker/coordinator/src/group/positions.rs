@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::protocol::StrBytes;
 
-use super::coordinator::{GroupCoordinator, Slot};
+use super::coordinator::GroupCoordinator;
+use super::slot::{Kind, Slot};
 use crate::bounds::{GROUP_POSITIONS_MAX, GROUPS_PER_YIELD};
 
 /// See the module.
@@ -12,6 +13,10 @@ use crate::bounds::{GROUP_POSITIONS_MAX, GROUPS_PER_YIELD};
 pub struct Positions {
     /// The number of groups in each state, by Kafka's name for it.
     pub states: BTreeMap<&'static str, usize>,
+    /// The same for each kind of group.
+    pub kinds: BTreeMap<(Kind, &'static str), usize>,
+    /// For each kind, the generations or group epochs that have begun since the start.
+    pub rebalances: BTreeMap<Kind, u64>,
     pub groups: Vec<Position>,
     /// The number of groups omitted from `groups` because of the size limit.
     pub left_out: usize,
@@ -21,6 +26,7 @@ pub struct Positions {
 #[derive(Debug)]
 pub struct Position {
     pub group: String,
+    pub kind: Kind,
     pub state: &'static str,
     pub members: usize,
     /// Topic, partition index and committed offset, sorted by topic.
@@ -29,7 +35,8 @@ pub struct Position {
 
 /// The loaded groups of this shard, up to a fixed number of offsets.
 pub async fn positions(groups: &GroupCoordinator) -> Positions {
-    let mut found = Positions::default();
+    let rebalances = Kind::ALL.map(|kind| (kind, groups.state.rebalances[kind as usize].get()));
+    let mut found = Positions { rebalances: rebalances.into(), ..Positions::default() };
     let mut room = GROUP_POSITIONS_MAX;
     for partition in groups.ready_partitions() {
         for some in partition.all_slots().chunks(GROUPS_PER_YIELD) {
@@ -43,7 +50,8 @@ pub async fn positions(groups: &GroupCoordinator) -> Positions {
 impl Positions {
     fn add(&mut self, slot: &Slot, room: &mut usize) {
         let (group, offsets) = (slot.group.borrow(), slot.offsets.borrow());
-        let state = group.phase().name();
+        let (kind, state) = (group.kind(), group.state_name());
+        *self.kinds.entry((kind, state)).or_default() += 1;
         *self.states.entry(state).or_default() += 1;
         let Some(left) = room.checked_sub(1 + offsets.len()) else {
             self.left_out += 1;
@@ -54,6 +62,7 @@ impl Positions {
             offsets.iter().map(|(topic, index, committed)| (topic.clone(), index, committed.offset));
         self.groups.push(Position {
             group: slot.name.clone(),
+            kind,
             state,
             members: group.member_count(),
             offsets: offsets.collect(),

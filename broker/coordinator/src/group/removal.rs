@@ -6,8 +6,9 @@ use std::rc::Rc;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::coordinator::group::Key;
 
-use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
+use super::slot::{Group, Kind, Slot};
 use super::write::{self, Done, Effect};
 use crate::bounds::BATCH_BYTES;
 use crate::runtime::{RecordSet, StoreError};
@@ -59,10 +60,16 @@ pub(super) fn remove_group(
     slot: &Rc<Slot>,
     done: Option<Done>,
 ) -> Result<(), GroupError> {
-    groups.apply(partition, slot, |group, clock, _| group.begin_deletion(clock))?;
+    if slot.kind() != Kind::Classic {
+        if slot.group.borrow().member_count() > 0 {
+            return Err(GroupError::NonEmpty);
+        }
+        groups.dissolve(partition, slot);
+    }
+    groups.apply(partition, slot, |group, clock, _| group.begin_deletion(clock))??;
     let offsets = slot.offsets.borrow().keys();
     // The first metadata record is written with the first generation.
-    let extent = Extent::WholeGroup { recorded: slot.group.borrow().generation() > 0 };
+    let extent = Extent::WholeGroup { recorded: slot.group.borrow().epoch() > 0 };
     write_tombstones(groups, partition, slot, &offsets, extent, done);
     Ok(())
 }
@@ -90,7 +97,8 @@ fn write_tombstones(
     let outcome = Outcome::new(chunks.len());
     let removal = Rc::new(Removal { slot: Rc::clone(slot), extent, outcome, done: Cell::new(done) });
     for Chunk { records, offsets } in chunks {
-        if records.is_empty() {
+        // Without records, the write is a barrier behind those of the group.
+        if records.is_empty() && slot.unstored.get() == 0 {
             removal.complete(groups, partition, &offsets, Ok(()));
         } else {
             let effect = Effect::Tombstones { offsets, removal: Rc::clone(&removal) };
@@ -115,14 +123,20 @@ impl Removal {
         }
         let Some(outcome) = self.outcome.add(result) else { return };
         match (self.extent, outcome) {
-            // An empty group is removed with its last offset, and the request waits for that too.
-            (Extent::Offsets, Ok(())) if self.slot.is_empty_without(0) => {
+            // An empty classic group is removed with its last offset, and the request waits for that too.
+            (Extent::Offsets, Ok(()))
+                if self.slot.kind() == Kind::Classic && self.slot.is_empty_without(0) =>
+            {
                 let removed = remove_group(groups, partition, &self.slot, self.done.take());
                 debug_assert!(removed.is_ok(), "an empty group can be removed");
             }
             (Extent::Offsets, _) => (),
             (Extent::WholeGroup { .. }, Ok(())) => groups.remove(partition, &self.slot),
-            (Extent::WholeGroup { .. }, Err(_)) => self.slot.group.borrow_mut().undo_deletion(groups.clock()),
+            (Extent::WholeGroup { .. }, Err(_)) => {
+                if let Group::Classic(group) = &mut *self.slot.group.borrow_mut() {
+                    group.undo_deletion(groups.clock());
+                }
+            }
         }
         if let Some(done) = self.done.take() {
             done.send(outcome);

@@ -9,12 +9,14 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
 
+use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::reactor::sync::{Latch, OneshotSender, oneshot};
 use thalweg_runtime::call_on;
 
 use super::classic::{Joined, Synced, Ticket};
-use super::coordinator::GroupCoordinator;
+use super::coordinator::{GroupCoordinator, GroupPartition};
+use super::slot::Slot;
 
 #[derive(Debug)]
 pub(super) enum Response {
@@ -73,6 +75,26 @@ pub(super) async fn submit_and_wait(
         Poll::Pending => disconnected.as_mut().poll(cx).map(|()| None),
     })
     .await
+}
+
+/// Sends the response of a consumer group to a classic member, once the group's records are stored.
+pub(super) fn respond_when_settled(
+    groups: &Rc<GroupCoordinator>,
+    partition: Rc<GroupPartition>,
+    slot: Rc<Slot>,
+    ticket: Ticket,
+    response: Response,
+) {
+    let owner = Rc::clone(groups);
+    let send = async move {
+        let response = match (owner.settled(&partition, &slot.name).await, response) {
+            (Ok(()), response) => response,
+            (Err(error), Response::Join(_)) => Response::Join(Joined::refused(StrBytes::new(), error)),
+            (Err(error), Response::Sync(_)) => Response::Sync(Synced::refused(error)),
+        };
+        respond(&owner, ticket, response);
+    };
+    groups.io.spawn("group response", send).detach();
 }
 
 /// Sends a response to the shard that waits for it.

@@ -2,9 +2,10 @@
 
 use std::rc::Rc;
 
-use super::classic::Group;
+use super::classic;
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
+use super::slot::Group;
 pub use crate::bounds::{GROUPS_RESPONSE_BYTES_MAX, LOAD_BACKOFF_MAX};
 use crate::offset::{Commit, Offsets};
 use crate::runtime::LoadState;
@@ -48,7 +49,7 @@ pub fn insert_group(
 ) -> Result<(), GroupError> {
     let (partition, mut offsets) = (partition(groups, group)?, Offsets::default());
     offsets.load(&topic, index, committed);
-    groups.insert(&partition, group, Group::new(groups.limits()), offsets);
+    groups.insert(&partition, group, Group::Classic(classic::Group::new(groups.limits())), offsets);
     Ok(())
 }
 

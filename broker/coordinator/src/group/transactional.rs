@@ -13,10 +13,12 @@ use thalweg_engine::reactor::sync::oneshot;
 use thalweg_runtime::budget::{Charge, Claimant, MemoryBudget};
 
 use super::classic::Identity;
-use super::commit::{check_memory, encode};
-use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::commit::{check_memory, check_sender, encode, finish};
+use super::consumer::CommitKind;
+use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
-use super::write::{self, Effect, Stored, wait_for};
+use super::slot::Slot;
+use super::write::{self, Effect, Stored};
 use crate::offset::{Commit, CommittedOffset};
 use crate::runtime::{StoreError, TransactionalWriter};
 
@@ -149,10 +151,8 @@ pub(crate) async fn commit_pending(
 ) -> Result<(), GroupError> {
     let _long = groups.mesh().long_call(groups.owning_shard(id)).await;
     let committed = groups.with_partition(id, move |owner, partition| async move {
-        match submit(&owner, &partition, &group, &member, writer, offsets)? {
-            Some(stored) => wait_for(stored).await,
-            None => Ok(()),
-        }
+        let submitted = submit(&owner, &partition, &group, &member, writer, offsets);
+        finish(&owner, &partition, &group, submitted).await
     });
     committed.await
 }
@@ -165,8 +165,12 @@ fn submit(
     writer: TransactionalWriter,
     offsets: Vec<Commit>,
 ) -> Result<Option<Stored>, GroupError> {
-    let slot = groups.get_or_create(partition, group)?;
-    groups.apply(partition, &slot, |group, _, _| group.check_transactional_commit(member))?;
+    let slot = match partition.slot(group) {
+        Some(slot) => slot,
+        None if member.generation < 0 => groups.get_or_create(partition, group)?,
+        None => return Err(GroupError::NotFound),
+    };
+    check_sender(groups, partition, &slot, member, CommitKind::Transactional, &offsets)?;
     if offsets.is_empty() {
         return Ok(None);
     }

@@ -7,10 +7,11 @@ use thalweg_engine::reactor::sync::{OneshotReceiver, OneshotSender};
 use thalweg_protocol::coordinator::group::Key;
 
 use super::classic::StoreId;
-use super::coordinator::{GroupCoordinator, GroupPartition, Slot};
+use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
 use super::record::{self, GroupMetadata};
 use super::removal::Removal;
+use super::slot::Slot;
 use super::transactional::CommitNumber;
 use crate::offset::{Commit, CommittedOffset};
 use crate::runtime::{RecordSet, StoreError, TransactionalWriter};
@@ -35,7 +36,17 @@ pub enum Effect {
     },
     Group {
         slot: Rc<Slot>,
+        /// [`Slot::conversions`] at the time of the write.
+        conversions: u64,
         id: StoreId,
+    },
+    /// A change of a consumer group or a share group, which is in memory already.
+    Change {
+        slot: Rc<Slot>,
+    },
+    /// No records: a response waits for the earlier ones.
+    Barrier {
+        done: Done,
     },
     /// One part of a removal.
     Tombstones {
@@ -75,6 +86,26 @@ pub(super) fn submit(
     partition.write(groups, writer, records, effect);
 }
 
+/// Queues the records of a change that is in memory already. They form one batch, unless they exceed `max.message.bytes`.
+pub(super) fn submit_change(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    records: &RecordSet,
+) {
+    let write = |part: &RecordSet| {
+        groups.control_plane.note_new_group_records();
+        slot.unstored.set(slot.unstored.get() + 1);
+        partition.write(groups, None, part, Effect::Change { slot: Rc::clone(slot) });
+    };
+    let bytes_max = partition.record_set_bytes_max();
+    if records.batch_bytes() > bytes_max {
+        records.split(bytes_max).iter().for_each(write);
+    } else if !records.is_empty() {
+        write(records);
+    }
+}
+
 /// Applies the effect of a write. `stored` has the base offset of its batch.
 pub(super) fn complete(
     groups: &Rc<GroupCoordinator>,
@@ -95,9 +126,19 @@ pub(super) fn complete(
             partition.state.pending.complete(groups, commit, stored);
             done.send(result);
         }
-        Effect::Group { slot, id } => {
-            groups.apply(partition, &slot, |group, clock, out| group.stored(clock, id, result, out));
+        // The classic group that wrote the record has been converted since.
+        Effect::Group { slot, conversions, .. } if conversions != slot.conversions.get() => (),
+        Effect::Group { slot, id, .. } => {
+            let _classic =
+                groups.apply(partition, &slot, |group, clock, out| group.stored(clock, id, result, out));
         }
+        Effect::Change { slot } => {
+            slot.unstored.set(slot.unstored.get() - 1);
+            if result.is_err() {
+                partition.fail();
+            }
+        }
+        Effect::Barrier { done } => done.send(result),
         Effect::Tombstones { offsets, removal } => removal.complete(groups, partition, &offsets, result),
     }
 }

@@ -21,7 +21,7 @@ pub struct DescribedMember {
     pub instance_id: Option<StrBytes>,
     pub client_id: StrBytes,
     pub client_host: StrBytes,
-    /// Both are empty unless the group is stable.
+    /// Empty unless the group is stable.
     pub metadata: Bytes,
     pub assignment: Bytes,
 }
@@ -35,7 +35,7 @@ impl Group {
             client_id: member.client_id.clone(),
             client_host: member.client_host.clone(),
             metadata: protocol.as_ref().map(|name| member.metadata(name.as_bytes())).unwrap_or_default(),
-            assignment: protocol.as_ref().map(|_| member.assignment.clone()).unwrap_or_default(),
+            assignment: member.assignment.clone(),
         });
         Described {
             phase: self.phase,

@@ -6,6 +6,7 @@ mod action;
 mod describe;
 mod join;
 mod member;
+mod migration;
 mod offset_rules;
 mod pending;
 mod rebalance;
@@ -18,7 +19,8 @@ mod sync;
 #[cfg(test)]
 mod tests;
 
-pub(super) use action::{Action, Clock, StoreId, Ticket};
+pub(crate) use action::Clock;
+pub(super) use action::{Action, StoreId, Ticket};
 pub use action::{Identity, Join, Joined, JoinedMember, Sync, Synced};
 pub use describe::{Described, DescribedMember};
 pub use state::Phase;

@@ -16,8 +16,11 @@ impl Group {
         if self.phase == Phase::Dead {
             return Err(GroupError::NotAvailable);
         }
+        if who.generation < 0 && self.phase == Phase::Empty {
+            return Ok(());
+        }
         if who.generation < 0 && who.member_id.is_empty() && who.instance_id.is_none() {
-            return if self.phase == Phase::Empty { Ok(()) } else { Err(GroupError::UnknownMember) };
+            return Err(GroupError::UnknownMember);
         }
         self.check_member(who)?;
         self.check_generation(who)?;

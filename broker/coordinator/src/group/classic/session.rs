@@ -101,13 +101,18 @@ impl Group {
 
     /// The partition is being unloaded: waiting requests get NOT_COORDINATOR, and all deadlines are cancelled.
     pub(crate) fn unload(&mut self, clock: Clock, out: &mut Vec<Action>) {
+        self.close(GroupError::NotCoordinator, clock, out);
+    }
+
+    /// Ends the group. Waiting requests get `error`.
+    pub(crate) fn close(&mut self, error: GroupError, clock: Clock, out: &mut Vec<Action>) {
         for member in self.members.values_mut() {
             if let Some(ticket) = member.joining.take() {
-                let refused = Joined::refused(member.id.clone(), GroupError::NotCoordinator);
+                let refused = Joined::refused(member.id.clone(), error);
                 out.push(Action::RespondToJoin(ticket, refused));
             }
             if let Some(ticket) = member.syncing.take() {
-                out.push(Action::RespondToSync(ticket, Synced::refused(GroupError::NotCoordinator)));
+                out.push(Action::RespondToSync(ticket, Synced::refused(error)));
             }
         }
         self.joining = 0;

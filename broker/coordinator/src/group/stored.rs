@@ -1,0 +1,113 @@
+//! What the log of a partition says about one group id, and the group that follows from it.
+//!
+//! After compaction any record may be the first of its group, so each kind of group collects its own records. Records that this
+//! broker does not understand, such as those of streams groups, stay in the log untouched.
+
+use std::collections::HashSet;
+
+use thalweg_protocol::coordinator::group::Key;
+
+use super::classic::{self, Limits};
+use super::event::Environment;
+use super::machine::Output;
+use super::record::GroupMetadata;
+use super::slot::Group;
+use super::{consumer, share};
+use crate::offset::Offsets;
+
+/// See the module.
+#[derive(Default)]
+pub(super) struct StoredGroup {
+    metadata: Option<GroupMetadata>,
+    /// Boxed, because most groups have none.
+    newer: Option<Box<NewerRecords>>,
+    pub offsets: Offsets,
+    /// An open transaction has offsets of this group.
+    pub is_open: bool,
+}
+
+/// The records with key types above 2.
+#[derive(Default)]
+struct NewerRecords {
+    consumer: consumer::Replay,
+    share: share::Replay,
+    /// The keys whose last value is not understood.
+    unknown: HashSet<Vec<u8>>,
+    /// The record of a classic group came after them all. A broker that skips them has written it.
+    is_superseded: bool,
+}
+
+impl StoredGroup {
+    pub(super) fn apply_classic(&mut self, metadata: Option<GroupMetadata>) {
+        if let Some(newer) = &mut self.newer {
+            newer.is_superseded = metadata.is_some();
+        }
+        self.metadata = metadata;
+    }
+
+    /// # Errors
+    /// Why a record of a known type cannot be decoded.
+    pub(super) fn apply_newer(
+        &mut self,
+        key_type: i16,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), String> {
+        let newer = self.newer.get_or_insert_default();
+        newer.is_superseded &= value.is_none();
+        let applied = match key_type {
+            3..=8 | 16 => Some(newer.consumer.apply(key, value)),
+            10..=15 => Some(newer.share.apply(key, value)),
+            _ => None,
+        };
+        if applied == Some(Ok(())) || value.is_none() {
+            newer.unknown.remove(key);
+        } else {
+            newer.unknown.insert(key.to_vec());
+        }
+        applied.unwrap_or(Ok(()))
+    }
+
+    pub(super) fn has_newer_records(&self) -> bool {
+        self.newer.is_some()
+    }
+
+    pub(super) fn has_unknown_records(&self) -> bool {
+        self.newer.as_ref().is_some_and(|newer| !newer.unknown.is_empty())
+    }
+
+    /// The group and its offsets; None if only tombstones are left. `repair` gets the records that leave one kind of group in the log.
+    pub(super) fn finish(
+        self,
+        limits: Limits,
+        environment: &Environment<'_>,
+        repair: &mut Output,
+    ) -> Option<(Group, Offsets)> {
+        let is_superseded = self.newer.as_ref().is_some_and(|newer| newer.is_superseded);
+        match (self.newer.and_then(|newer| newer.finish(environment)), &self.metadata) {
+            (Some(older), Some(metadata)) if is_superseded => {
+                supersede(environment.name, &older, metadata, repair)
+            }
+            (Some(group), _) => return Some((group, self.offsets)),
+            (None, None) if self.offsets.is_empty() && !self.is_open => return None,
+            (None, _) => (),
+        }
+        Some((Group::Classic(classic::Group::loaded(limits, self.metadata, environment.clock)), self.offsets))
+    }
+}
+
+impl NewerRecords {
+    fn finish(self, environment: &Environment<'_>) -> Option<Group> {
+        let consumer = self.consumer.finish(&environment.consumer()).map(Group::Consumer);
+        consumer.or_else(|| self.share.finish(&environment.share()).map(Group::Share))
+    }
+}
+
+/// Removes the members of an `older` consumer group, which a later conversion would bring back. Kafka fails on their tombstones
+/// while it has a classic group of that name, so the classic record is taken out and written again.
+fn supersede(name: &str, older: &Group, metadata: &GroupMetadata, repair: &mut Output) {
+    let Group::Consumer(older) = older else { return };
+    repair.records.push_tombstone(|out| Key::Group { group: name }.encode(out));
+    older.tombstones(name, repair);
+    repair.records.push_group(name, metadata);
+}

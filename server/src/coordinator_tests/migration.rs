@@ -1,0 +1,176 @@
+//! Groups of different kinds under one name: conversions, refusals, and kinds that are disabled.
+
+use bytes::BufMut;
+use thalweg_coordinator::group::share;
+
+use super::member::{Consumer, SESSION_OVER, TOPIC, key_type, nobody};
+use super::*;
+
+const CLASSIC_ONLY: [(&str, &str); 2] =
+    [("group.coordinator.rebalance.protocols", "classic"), ("group.share.enable", "false")];
+
+/// Version 0 of the embedded consumer protocol: a subscription to [`TOPIC`], or with `partitions` an assignment of it.
+fn embedded(partitions: Option<&[i32]>) -> Bytes {
+    let mut bytes = vec![0, 0, 0, 0, 0, 1, 0, TOPIC.len() as u8];
+    bytes.put_slice(TOPIC.as_bytes());
+    if let Some(partitions) = partitions {
+        bytes.put_i32(partitions.len() as i32);
+        partitions.iter().for_each(|partition| bytes.put_i32(*partition));
+    }
+    bytes.put_i32(-1);
+    bytes.into()
+}
+
+fn classic_request(member_id: StrBytes, fresh: u128) -> Join {
+    let protocols = vec![(text("range"), embedded(None))];
+    Join { member_id, protocols, session_timeout_ms: 45_000, fresh: Uuid::from_u128(fresh), ..join_request() }
+}
+
+impl Rig {
+    fn join_classic(&self, member_id: StrBytes) -> Joined {
+        self.run(async |shard| {
+            join(&shard.groups, text("g"), classic_request(member_id, 1), &Latch::new()).await
+        })
+    }
+
+    /// Joins and syncs. A leader assigns all partitions to itself. Returns the member and its assignment.
+    fn rebalance_classic(&self, member_id: StrBytes) -> (Identity, Bytes) {
+        let Joined { error, member_id, generation, protocol_type, protocol, .. } =
+            self.join_classic(member_id);
+        assert_eq!(error, None);
+        let assignments = vec![(member_id.clone(), embedded(Some(&[0, 1, 2, 3])))];
+        let member = Identity { member_id, instance_id: None, generation };
+        let request = Sync { member: member.clone(), protocol_type, protocol, assignments };
+        let synced = self.run(async |shard| sync(&shard.groups, text("g"), request, &Latch::new()).await);
+        assert_eq!(synced.error, None);
+        (member, synced.assignment)
+    }
+
+    fn beat_classic(&self, member: &Identity) -> Result<(), GroupError> {
+        let member = member.clone();
+        self.run(async |shard| heartbeat(&shard.groups, text("g"), member).await)
+    }
+
+    fn join_share(&self, group: &'static str) -> Result<(), Refusal> {
+        let (client_id, client_host) = Default::default();
+        let topics = Some(vec![text(TOPIC)]);
+        let request = share::Heartbeat {
+            member_id: text("s"),
+            member_epoch: 0,
+            rack_id: None,
+            topics,
+            client_id,
+            client_host,
+        };
+        self.run(async |shard| share::heartbeat(&shard.groups, text(group), request).await.map(drop))
+    }
+}
+
+#[test]
+fn a_live_group_is_upgraded_and_downgraded_with_its_members_and_offsets_across_restarts() {
+    let world = SimWorld::new(SimOptions::new(1));
+    let rig = Rig::with_topic(&world, &[]);
+    let (old, _) = rig.rebalance_classic(StrBytes::new());
+    rig.commit_as("g", old.clone(), 0).unwrap();
+    let mut new = Consumer::joined(&rig, "g", "new");
+    assert!(new.partitions().is_empty(), "the classic member still has them all");
+    rig.stop();
+
+    let rig = Rig::with_topic(&world, &[]);
+    assert_eq!(rig.beat_classic(&old), Err(GroupError::Rebalance));
+    let (old, assignment) = rig.rebalance_classic(old.member_id);
+    rig.settle(&mut [&mut new]);
+    let rest = Vec::from_iter((0..4).filter(|partition| !new.partitions().contains(partition)));
+    assert_eq!((rest.len(), assignment), (2, embedded(Some(&rest))));
+    assert_eq!((rig.beat_classic(&old), rig.commit_as("g", old.clone(), 1)), (Ok(()), Ok(())));
+
+    new.leave(&rig);
+    assert_eq!(rig.listed("g"), Some((Kind::Classic, "PreparingRebalance")));
+    let (old, assignment) = rig.rebalance_classic(old.member_id);
+    assert_eq!(assignment, embedded(Some(&[0, 1, 2, 3])));
+    rig.stop();
+
+    let rig = Rig::with_topic(&world, &[]);
+    assert_eq!((rig.listed("g"), rig.beat_classic(&old)), (Some((Kind::Classic, "Stable")), Ok(())));
+    assert_eq!(rig.fetch("g").unwrap().len(), 2);
+}
+
+#[test]
+fn an_upgrade_tells_a_waiting_join_to_rejoin() {
+    let rig = Rig::with_topic(&SimWorld::new(SimOptions::new(1)), &[]);
+    rig.rebalance_classic(StrBytes::new());
+    let (shard, second) = (Rc::clone(&rig.shard), classic_request(StrBytes::new(), 2));
+    let waits = rig
+        .runner
+        .io(0)
+        .spawn("join", async move { join(&shard.groups, text("g"), second, &Latch::new()).await });
+    rig.wait(Duration::from_millis(100));
+    Consumer::joined(&rig, "g", "new");
+    assert_eq!(rig.run(async |_| waits.await).error, Some(GroupError::Rebalance));
+}
+
+#[test]
+fn without_migration_only_an_empty_group_changes_its_kind() {
+    let rig = Rig::with_topic(
+        &SimWorld::new(SimOptions::new(1)),
+        &[("group.consumer.migration.policy", "disabled")],
+    );
+    let (old, _) = rig.rebalance_classic(StrBytes::new());
+    rig.commit_as("g", old.clone(), 0).unwrap();
+    assert_eq!(Consumer::new("g", "new").beat(&rig).unwrap_err().error, GroupError::NotFound);
+    assert_eq!(rig.beat_classic(&old), Ok(()));
+    rig.wait(SESSION_OVER);
+    let new = Consumer::joined(&rig, "g", "new");
+    assert_eq!(rig.join_classic(StrBytes::new()).error, Some(GroupError::InconsistentProtocol));
+    new.leave(&rig);
+    assert_eq!(rig.join_classic(old.member_id).error, Some(GroupError::UnknownMember));
+    assert_eq!(rig.listed("g"), Some((Kind::Consumer, "Empty")));
+    rig.rebalance_classic(StrBytes::new());
+    assert_eq!((rig.listed("g"), rig.fetch("g").unwrap().len()), (Some((Kind::Classic, "Stable")), 1));
+}
+
+#[test]
+fn a_share_group_and_a_consumer_group_cannot_have_one_name() {
+    let rig = Rig::with_topic(&SimWorld::new(SimOptions::new(1)), &[]);
+    rig.join_share("g").unwrap();
+    let other_kind = GroupError::NotFound.with("Group g is not a consumer group.");
+    assert_eq!(
+        (Consumer::new("g", "a").beat(&rig), rig.describe("g")),
+        (Err(other_kind.clone()), Err(other_kind))
+    );
+    assert_eq!(rig.join_classic(StrBytes::new()).error, Some(GroupError::InconsistentProtocol));
+    assert_eq!(rig.commit_as("g", nobody(), 0), Err(GroupError::NotFound));
+    Consumer::joined(&rig, "c", "a");
+    assert_eq!(rig.join_share("c"), Err(GroupError::NotFound.with("Group c is not a share group.")));
+    let delete_group = || rig.run(async |shard| delete(&shard.groups, vec![text("g")]).await.remove(0));
+    assert_eq!(delete_group(), Err(GroupError::NonEmpty));
+    rig.wait(SESSION_OVER);
+    assert_eq!((delete_group(), Consumer::new("g", "a").beat(&rig)), (Ok(()), Ok(())));
+}
+
+#[test]
+fn a_disabled_kind_writes_only_tombstones_and_its_consumers_can_return_to_the_classic_protocol() {
+    let world = SimWorld::new(SimOptions::new(1));
+    let rig = Rig::with_topic(&world, &[]);
+    let mut member = Consumer::joined(&rig, "g", "a");
+    rig.commit_as("g", member.identity(), 0).unwrap();
+    rig.join_share("s").unwrap();
+    rig.wait(Duration::from_secs(5));
+    let (written, shared) = (rig.records("g").len(), rig.records("s"));
+    rig.stop();
+
+    let rig = Rig::with_topic(&world, &CLASSIC_ONLY);
+    let disabled = Err(GroupError::UnsupportedVersion.into());
+    assert_eq!(
+        [member.beat(&rig), Consumer::new("new", "a").beat(&rig), rig.join_share("s")],
+        [(); 3].map(|()| disabled.clone())
+    );
+    assert_eq!(rig.join_classic(StrBytes::new()).error, Some(GroupError::NotAvailable));
+    rig.wait(SESSION_OVER);
+    rig.rebalance_classic(StrBytes::new());
+    assert!(rig.records("g")[written..].iter().all(|record| key_type(record) == 2 || record.1.is_none()));
+    assert_eq!(
+        (rig.records("s"), rig.records("new"), rig.fetch("g").unwrap().len()),
+        (shared, Vec::new(), 1)
+    );
+}
