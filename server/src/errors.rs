@@ -6,10 +6,11 @@
 //! change its request.
 
 use kafka_protocol::error::ResponseError;
+use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::error::{AppendError, ReadError, Rejection};
 use thalweg_protocol::batch::Reject;
 
-use thalweg_coordinator::group::GroupError;
+use thalweg_coordinator::group::{GroupError, Refusal};
 use thalweg_coordinator::transaction::TransactionError;
 
 /// The code of "no error".
@@ -95,9 +96,26 @@ pub(crate) fn of_group(error: GroupError) -> ResponseError {
         GroupError::NonEmpty => ResponseError::NonEmptyGroup,
         GroupError::NotFound => ResponseError::GroupIdNotFound,
         GroupError::Subscribed => ResponseError::GroupSubscribedToTopic,
-        GroupError::RecordTooLarge => ResponseError::UnknownServerError,
+        GroupError::RecordTooLarge | GroupError::Internal => ResponseError::UnknownServerError,
         GroupError::TransactionEnded => ResponseError::InvalidProducerEpoch,
+        GroupError::FencedMemberEpoch => ResponseError::FencedMemberEpoch,
+        GroupError::StaleMemberEpoch => ResponseError::StaleMemberEpoch,
+        GroupError::UnreleasedInstance => ResponseError::UnreleasedInstanceId,
+        GroupError::UnsupportedAssignor => ResponseError::UnsupportedAssignor,
+        GroupError::InvalidRegex => ResponseError::InvalidRegularExpression,
+        GroupError::InvalidRequest => ResponseError::InvalidRequest,
+        GroupError::UnsupportedVersion => ResponseError::UnsupportedVersion,
+        GroupError::TopicAuthorization => ResponseError::TopicAuthorizationFailed,
     }
+}
+
+/// The error code and the error message of a group response. A message may quote the client, so it is cut to fit a string.
+pub(crate) fn of_refusal(Refusal { error, message }: Refusal) -> (i16, Option<StrBytes>) {
+    let fitted = |mut message: String| {
+        message.truncate(message.floor_char_boundary(thalweg_protocol::coordinator::STRING_BYTES_MAX));
+        StrBytes::from_string(message)
+    };
+    (of_group(error).code(), message.map(fitted))
 }
 
 /// Why a transaction does not go on as it is asked.

@@ -1,21 +1,21 @@
-//! OffsetCommit (key 8), versions 0 to 9: stores a group's offsets before it responds.
+//! OffsetCommit (key 8), versions 0 to 10: stores a group's offsets before it responds.
 //!
 //! All partitions of a request are stored together. Version 0, which Kafka keeps in ZooKeeper, is stored like the
-//! others. Version 1 carries a commit time, and versions 2 to 4 a retention time. The request is decoded without
+//! others. Version 1 carries a commit time, and versions 2 to 4 a retention time. Members of consumer groups (KIP-848)
+//! need version 9, in which the generation is their member epoch. Version 10 names topics by id. The request is decoded without
 //! copying, because consumers send it often. Commits on one connection may overlap, but they reach the log in order.
 
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::TopicName;
-use kafka_protocol::messages::offset_commit_response::{
-    OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
-};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::{self, Commit, CommittedOffset, GroupError, Identity};
+use thalweg_messages::OffsetCommitResponse;
+use thalweg_messages::offset_commit_response::{OffsetCommitResponsePartition, OffsetCommitResponseTopic};
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 use thalweg_protocol::wire::{Reader, WireError};
+use uuid::Uuid;
 
 use super::shape;
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
@@ -26,15 +26,15 @@ use crate::errors;
 pub const API: Api = Api {
     key: 8,
     name: "OffsetCommit",
-    versions: (0, 9),
+    versions: (0, 10),
     flexible: 8,
     overlaps: true,
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-/// First version in which a group that does not exist has an error of its own.
-const NOT_FOUND_FROM: i16 = 9;
-/// Versions 0 to 2 are answered alike, and `kafka-protocol` begins with 2.
+/// First version that names topics by id.
+const TOPIC_IDS_FROM: i16 = 10;
+/// Versions 0 to 2 are answered alike, and the codec begins with 2.
 const ENCODED_FROM: i16 = 2;
 
 /// A request, with its texts as slices of the frame.
@@ -46,7 +46,15 @@ pub struct CommitRequest<'a> {
     instance_id: Option<&'a str>,
     /// Milliseconds for which the offsets are kept; -1: as the broker keeps them.
     retention_ms: i64,
-    topics: Vec<(&'a str, Vec<CommitPartition<'a>>)>,
+    topics: Vec<CommitTopic<'a>>,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+struct CommitTopic<'a> {
+    /// Empty in a version that has the id.
+    name: &'a str,
+    id: Option<Uuid>,
+    partitions: Vec<CommitPartition<'a>>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -74,14 +82,14 @@ impl<'a> CommitRequest<'a> {
         let mut reader = Reader::new(body, API.is_flexible(version));
         let malformed = |error: WireError| RequestError::Malformed(error.to_string());
         let request = CommitRequest::read(&mut reader, version).map_err(malformed)?;
-        let elements: usize = request.topics.iter().map(|(_, partitions)| 1 + partitions.len()).sum();
+        let elements: usize = request.topics.iter().map(|topic| 1 + topic.partitions.len()).sum();
         if elements > REQUEST_ELEMENTS_MAX {
             return Err(RequestError::Malformed(format!(
                 "{elements} topics and partitions in one OffsetCommit request exceed the limit of {REQUEST_ELEMENTS_MAX}"
             )));
         }
         shape::check_repeated_names(
-            request.topics.iter().map(|(name, partitions)| name.len() * partitions.len()).sum(),
+            request.topics.iter().map(|topic| topic.name.len() * topic.partitions.len()).sum(),
         )?;
         Ok(request)
     }
@@ -93,7 +101,8 @@ impl<'a> CommitRequest<'a> {
         let retention_ms = if (2..=4).contains(&version) { reader.i64()? } else { -1 };
         let mut topics = Vec::new();
         for _ in 0..reader.count()? {
-            let name = reader.string()?;
+            let (name, id) =
+                if version >= TOPIC_IDS_FROM { ("", Some(reader.uuid()?)) } else { (reader.string()?, None) };
             let mut partitions = Vec::new();
             for _ in 0..reader.count()? {
                 partitions.push(CommitPartition {
@@ -106,7 +115,7 @@ impl<'a> CommitRequest<'a> {
                 reader.skip_tags()?;
             }
             reader.skip_tags()?;
-            topics.push((name, partitions));
+            topics.push(CommitTopic { name, id, partitions });
         }
         reader.skip_tags()?;
         Ok(CommitRequest { group, generation, member_id, instance_id, retention_ms, topics })
@@ -120,7 +129,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     let text = |text: &str| slice(&request, text);
     let access = request.access(&services.authorizer);
     if !access.allows_group(Operation::Read, requested.group) {
-        let partitions = requested.topics.iter().map(|(_, partitions)| partitions.len()).sum();
+        let partitions = requested.topics.iter().map(|topic| topic.partitions.len()).sum();
         let codes = vec![Some(ResponseError::GroupAuthorizationFailed.code()); partitions];
         return respond(&request, &requested, &codes, &text);
     }
@@ -133,8 +142,8 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
         instance_id: requested.instance_id.map(text),
         generation: requested.generation,
     };
-    let outcome = group::commit(&services.groups, text(requested.group), who, commits).await;
-    let code = outcome.err().map_or(errors::NONE, |error| code_of(error, request.version));
+    let outcome = group::commit(&services.groups, text(requested.group), who, commits, request.version).await;
+    let code = outcome.err().map_or(errors::NONE, code_of);
     for planned in &mut codes {
         // Per-partition errors (too large, unknown) are reported only if the group accepts commits at all.
         let refused = code != errors::NONE && !planned.is_some_and(is_settled);
@@ -147,9 +156,13 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
 
 /// Whether a partition has this code whatever becomes of the commit.
 fn is_settled(code: i16) -> bool {
-    [ResponseError::UnknownTopicOrPartition, ResponseError::TopicAuthorizationFailed]
-        .iter()
-        .any(|error| error.code() == code)
+    [
+        ResponseError::UnknownTopicOrPartition,
+        ResponseError::UnknownTopicId,
+        ResponseError::TopicAuthorizationFailed,
+    ]
+    .iter()
+    .any(|error| error.code() == code)
 }
 
 fn slice(request: &Request, text: &str) -> StrBytes {
@@ -158,9 +171,8 @@ fn slice(request: &Request, text: &str) -> StrBytes {
     StrBytes::from_utf8(bytes).unwrap_or_default()
 }
 
-fn code_of(error: GroupError, version: i16) -> i16 {
+fn code_of(error: GroupError) -> i16 {
     let code = match error {
-        GroupError::NotFound if version < NOT_FOUND_FROM => ResponseError::IllegalGeneration,
         GroupError::RecordTooLarge => ResponseError::InvalidCommitOffsetSize,
         error => errors::of_group(error),
     };
@@ -179,20 +191,43 @@ fn plan(
     let expire_ms = (requested.retention_ms != -1).then(|| now_ms.saturating_add(requested.retention_ms));
     let metadata_max = services.config.groups.offset_metadata_max;
     let (mut codes, mut commits) = (Vec::new(), Vec::new());
-    for (name, partitions) in &requested.topics {
-        let is_allowed = access.allows_topic(Operation::Read, name);
+    for CommitTopic { name, id, partitions } in &requested.topics {
+        let name = match readable_topic(&image, access, text(name), *id) {
+            Ok(name) => name,
+            Err(error) => {
+                codes.extend(partitions.iter().map(|_| Some(error.code())));
+                continue;
+            }
+        };
         for partition in partitions {
-            let refusal = match is_allowed {
-                true => refusal(&image, name, partition, metadata_max),
-                false => Some(ResponseError::TopicAuthorizationFailed),
-            };
+            let refusal = refusal(&image, &name, partition, metadata_max);
             codes.push(refusal.map(|refusal| refusal.code()));
             if refusal.is_none() {
-                commits.push((text(name), partition.index, committed(partition, now_ms, expire_ms)));
+                commits.push((name.clone(), partition.index, committed(partition, now_ms, expire_ms)));
             }
         }
     }
     (codes, commits)
+}
+
+/// The name of a topic for which the client may commit. A request gives either its `name` or its `id`.
+pub(super) fn readable_topic(
+    image: &MetadataImage,
+    access: &Access,
+    name: StrBytes,
+    id: Option<Uuid>,
+) -> Result<StrBytes, ResponseError> {
+    let name = match id {
+        Some(id) => {
+            StrBytes::from_string(image.topic_by_id(id).ok_or(ResponseError::UnknownTopicId)?.name.clone())
+        }
+        None => name,
+    };
+    if access.allows_topic(Operation::Read, &name) {
+        Ok(name)
+    } else {
+        Err(ResponseError::TopicAuthorizationFailed)
+    }
 }
 
 fn refusal(
@@ -233,17 +268,20 @@ fn respond(
     text: &dyn Fn(&str) -> StrBytes,
 ) -> Result<Reply, RequestError> {
     let mut codes = codes.iter();
-    let topics = requested.topics.iter().map(|(name, partitions)| {
-        let answered = partitions.iter().zip(codes.by_ref()).map(|(partition, code)| {
-            OffsetCommitResponsePartition::default()
-                .with_partition_index(partition.index)
-                .with_error_code(code.unwrap_or(errors::NONE))
+    let topics = requested.topics.iter().map(|topic| {
+        let answered = topic.partitions.iter().zip(codes.by_ref()).map(|(partition, code)| {
+            OffsetCommitResponsePartition {
+                partition_index: partition.index,
+                error_code: code.unwrap_or(errors::NONE),
+            }
         });
-        OffsetCommitResponseTopic::default()
-            .with_partitions(answered.collect())
-            .with_name(TopicName(text(name)))
+        OffsetCommitResponseTopic {
+            name: text(topic.name),
+            topic_id: topic.id.unwrap_or_default(),
+            partitions: answered.collect(),
+        }
     });
-    let response = OffsetCommitResponse::default().with_topics(topics.collect());
+    let response = OffsetCommitResponse { topics: topics.collect(), throttle_time_ms: 0 };
     let version = request.version.max(ENCODED_FROM);
     request.reply_as(&response, version, API.is_flexible(version))
 }
@@ -251,27 +289,32 @@ fn respond(
 #[cfg(test)]
 mod tests {
     use bytes::BytesMut;
-    use kafka_protocol::messages::OffsetCommitRequest;
-    use kafka_protocol::messages::offset_commit_request::{
-        OffsetCommitRequestPartition, OffsetCommitRequestTopic,
-    };
     use kafka_protocol::protocol::Encodable;
+    use thalweg_messages::OffsetCommitRequest;
+    use thalweg_messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 
     use super::*;
 
+    const TOPIC_ID: Uuid = Uuid::from_u128(7);
+
     fn encoded(version: i16) -> BytesMut {
-        let partition = OffsetCommitRequestPartition::default()
-            .with_partition_index(3)
-            .with_committed_offset(42)
-            .with_committed_metadata(Some(StrBytes::from_static_str("note")));
-        let topic = OffsetCommitRequestTopic::default()
-            .with_name(TopicName(StrBytes::from_static_str("t")))
-            .with_partitions(vec![partition]);
-        let request = OffsetCommitRequest::default()
-            .with_group_id(StrBytes::from_static_str("g").into())
-            .with_generation_id_or_member_epoch(5)
-            .with_member_id(StrBytes::from_static_str("m"))
-            .with_topics(vec![topic]);
+        let partition = OffsetCommitRequestPartition {
+            partition_index: 3,
+            committed_offset: 42,
+            committed_metadata: Some("note".into()),
+            ..Default::default()
+        };
+        let request = OffsetCommitRequest {
+            group_id: "g".into(),
+            generation_id_or_member_epoch: 5,
+            member_id: "m".into(),
+            topics: vec![OffsetCommitRequestTopic {
+                name: "t".into(),
+                topic_id: TOPIC_ID,
+                partitions: vec![partition],
+            }],
+            ..Default::default()
+        };
         let mut body = BytesMut::new();
         request.encode(&mut body, version).unwrap();
         body
@@ -284,8 +327,9 @@ mod tests {
             let read = CommitRequest::decode(&body, version).unwrap();
             assert_eq!((read.group, read.generation, read.member_id), ("g", 5, "m"), "version {version}");
             assert_eq!((read.instance_id, read.retention_ms), (None, -1));
-            let (topic, partitions) = &read.topics[0];
-            assert_eq!((*topic, partitions.len()), ("t", 1));
+            let CommitTopic { name, id, partitions } = &read.topics[0];
+            assert_eq!((*name, *id), if version < 10 { ("t", None) } else { ("", Some(TOPIC_ID)) });
+            assert_eq!(partitions.len(), 1);
             assert_eq!((partitions[0].index, partitions[0].offset), (3, 42));
             assert_eq!(partitions[0].metadata, Some("note"));
             for end in 0..body.len() {
@@ -302,18 +346,12 @@ mod tests {
         let v0 = b"\0\x01g\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0\x2a\0\x01n";
         let read = CommitRequest::decode(v0, 0).unwrap();
         assert_eq!(
-            (read.generation, read.topics[0].1[0].offset, read.topics[0].1[0].commit_ms),
+            (read.generation, read.topics[0].partitions[0].offset, read.topics[0].partitions[0].commit_ms),
             (-1, 42, -1)
         );
         let v1 = b"\0\x01g\0\0\0\x05\0\x01m\0\0\0\x01\0\x01t\0\0\0\x01\0\0\0\x03\0\0\0\0\0\0\0\x2a\0\0\0\0\0\0\0\x07\xff\xff";
         let read = CommitRequest::decode(v1, 1).unwrap();
-        assert_eq!((read.generation, read.topics[0].1[0].commit_ms), (5, 7));
-        assert_eq!(read.topics[0].1[0].metadata, None);
-    }
-
-    #[test]
-    fn a_missing_group_has_its_own_code_in_the_last_version_only() {
-        assert_eq!(code_of(GroupError::NotFound, 8), ResponseError::IllegalGeneration.code());
-        assert_eq!(code_of(GroupError::NotFound, 9), ResponseError::GroupIdNotFound.code());
+        assert_eq!((read.generation, read.topics[0].partitions[0].commit_ms), (5, 7));
+        assert_eq!(read.topics[0].partitions[0].metadata, None);
     }
 }

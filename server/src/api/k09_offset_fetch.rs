@@ -1,23 +1,25 @@
-//! OffsetFetch (key 9), versions 0 to 9: the committed offsets of groups.
+//! OffsetFetch (key 9), versions 0 to 10: the committed offsets of groups.
 //!
 //! Versions up to 7 take one group, later versions several. Duplicate groups and partitions appear once in the
 //! response. A null topic list (from version 2) means all topics. A partition without a commit has offset -1 and no
 //! error. With `require_stable` (from version 7), a partition with a pending transactional commit returns
-//! UNSTABLE_OFFSET_COMMIT and the consumer retries (KIP-447). The member id and epoch of version 9 belong to KIP-848
-//! groups; classic groups ignore them.
+//! UNSTABLE_OFFSET_COMMIT and the consumer retries (KIP-447). A consumer group (KIP-848) checks the member id and epoch
+//! of version 9; classic groups ignore them. Version 10 names topics by id.
 
 use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
-use kafka_protocol::messages::offset_fetch_response::{
-    OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition,
-    OffsetFetchResponsePartitions, OffsetFetchResponseTopic, OffsetFetchResponseTopics,
-};
-use kafka_protocol::messages::{GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_coordinator::group::{self, CommittedOffset, Fetched, OffsetQuery, Unstable};
+use thalweg_coordinator::group::{self, CommittedOffset, Fetched, GroupError, OffsetQuery, Unstable};
+use thalweg_messages::offset_fetch_request::{OffsetFetchRequestTopic, OffsetFetchRequestTopics};
+use thalweg_messages::offset_fetch_response::{
+    OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
+    OffsetFetchResponseTopic, OffsetFetchResponseTopics,
+};
+use thalweg_messages::{OffsetFetchRequest, OffsetFetchResponse};
+use thalweg_metadata::MetadataImage;
+use uuid::Uuid;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
@@ -27,13 +29,13 @@ use crate::errors;
 pub const API: Api = Api {
     key: 9,
     name: "OffsetFetch",
-    versions: (0, 9),
+    versions: (0, 10),
     flexible: 6,
     overlaps: false,
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
 };
 
-const TOPIC: &Shape = &[string(), plain_array(&fixed(4))];
+const TOPIC: &Shape = &[string().until(9), fixed(16).since(10), plain_array(&fixed(4))];
 const GROUP: &Shape = &[string(), string().since(9), fixed(4).since(9), array(TOPIC)];
 pub const SHAPE: &Shape =
     &[string().until(7), array(TOPIC).until(7), array(GROUP).since(8), fixed(1).since(7)];
@@ -42,7 +44,9 @@ pub const SHAPE: &Shape =
 const BATCHED_FROM: i16 = 8;
 /// First version with an error for the group as a whole.
 const GROUP_ERROR_FROM: i16 = 2;
-/// Versions 0 and 1 are alike, and `kafka-protocol` begins with 1.
+/// First version that names topics by id.
+const TOPIC_IDS_FROM: i16 = 10;
+/// Versions 0 and 1 are alike, and the codec begins with 1.
 const ENCODED_FROM: i16 = 1;
 
 /// A partition with its committed offset, if any, or its error.
@@ -89,7 +93,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     let body: OffsetFetchRequest = request.decode_as(SHAPE, version)?;
     let access = request.access(&services.authorizer);
     let response = match version {
-        BATCHED_FROM.. => several(&services, &access, body).await,
+        BATCHED_FROM.. => several(&services, &access, body, version).await,
         _ => single(&services, &access, body, request.version).await,
     };
     request.reply_as(&response, version, API.is_flexible(version))
@@ -99,46 +103,77 @@ async fn several(
     services: &Rc<GroupServices>,
     access: &Access,
     body: OffsetFetchRequest,
+    version: i16,
 ) -> OffsetFetchResponse {
-    let mut seen = HashSet::new();
-    let (mut requested, mut queries, mut groups) = (Vec::new(), Vec::new(), Vec::new());
-    for group in body.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
+    // One image maps ids to names and back.
+    let ids = (version >= TOPIC_IDS_FROM).then(|| services.metadata.snapshot());
+    let (mut requested, mut queries, mut seen) = (Vec::new(), Vec::new(), HashSet::new());
+    for mut group in body.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
         if !access.allows_group(Operation::Describe, &group.group_id) {
-            groups.push(described_group(group.group_id, Err(ResponseError::GroupAuthorizationFailed)));
+            requested.push((group.group_id, None));
             continue;
         }
+        let unknown =
+            ids.as_ref().zip(group.topics.as_mut()).map(|(image, topics)| resolve_names(image, topics));
         let mut partitions = group.topics.map(|topics| {
             wanted(topics.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice())))
         });
         let visibility = Visibility::of(access, &mut partitions);
-        queries.push((group.group_id.0.clone(), OffsetQuery { partitions, stable: body.require_stable }));
-        requested.push((group.group_id, visibility));
+        let member = Some((group.member_id, group.member_epoch));
+        queries
+            .push((group.group_id.clone(), OffsetQuery { partitions, stable: body.require_stable, member }));
+        requested.push((group.group_id, Some((visibility, unknown.unwrap_or_default()))));
     }
-    let fetched = group::fetch_several(&services.groups, queries).await;
-    groups.extend(requested.into_iter().zip(fetched).map(|((id, visibility), fetched)| {
-        described_group(id, fetched.map(|fetched| visibility.rows(fetched)).map_err(errors::of_group))
-    }));
-    OffsetFetchResponse::default().with_groups(groups)
+    let mut fetched = group::fetch_several(&services.groups, queries).await.into_iter();
+    let groups = requested.into_iter().map(|(id, allowed)| {
+        let topics =
+            allowed.ok_or(ResponseError::GroupAuthorizationFailed).and_then(|(visibility, unknown)| {
+                let fetched =
+                    fetched.next().unwrap_or(Err(GroupError::NotAvailable)).map_err(errors::of_group)?;
+                Ok(reported_topics(visibility.rows(fetched), ids.as_deref()).chain(unknown).collect())
+            });
+        reported_group(id, topics)
+    });
+    OffsetFetchResponse { groups: groups.collect(), ..Default::default() }
 }
 
-fn described_group(group: GroupId, rows: Result<Vec<Row>, ResponseError>) -> OffsetFetchResponseGroup {
-    let response = OffsetFetchResponseGroup::default().with_group_id(group);
-    let rows = match rows {
-        Ok(rows) => rows,
-        Err(error) => return response.with_error_code(error.code()),
+/// Fills in the names of topics that are given by id. Takes out those with an unknown id, and returns their responses.
+fn resolve_names(
+    image: &MetadataImage,
+    topics: &mut Vec<OffsetFetchRequestTopics>,
+) -> Vec<OffsetFetchResponseTopics> {
+    let is_unknown = |topic: &mut OffsetFetchRequestTopics| {
+        let known = image.topic_by_id(topic.topic_id);
+        known.map(|known| topic.name = StrBytes::from_string(known.name.clone())).is_none()
     };
-    let topics = by_topic(rows).into_iter().map(|(name, partitions)| {
-        let partitions = partitions.into_iter().map(|reported| {
-            OffsetFetchResponsePartitions::default()
-                .with_partition_index(reported.index)
-                .with_committed_offset(reported.offset)
-                .with_committed_leader_epoch(reported.leader_epoch)
-                .with_metadata(Some(reported.metadata))
-                .with_error_code(reported.code)
-        });
-        OffsetFetchResponseTopics::default().with_name(TopicName(name)).with_partitions(partitions.collect())
+    let unknown = topics.extract_if(.., is_unknown).map(|topic| {
+        let refused = |index| reported(index, Err(ResponseError::UnknownTopicId));
+        let partitions = topic.partition_indexes.into_iter().map(refused).collect();
+        OffsetFetchResponseTopics { name: topic.name, topic_id: topic.topic_id, partitions }
     });
-    response.with_topics(topics.collect())
+    unknown.collect()
+}
+
+/// With `ids`, topics that the image lacks are left out: the response cannot name them.
+fn reported_topics(
+    rows: Vec<Row>,
+    ids: Option<&MetadataImage>,
+) -> impl Iterator<Item = OffsetFetchResponseTopics> {
+    by_topic(rows).into_iter().filter_map(move |(name, partitions)| {
+        let topic_id = match ids {
+            Some(image) => image.topic(&name)?.id,
+            None => Uuid::nil(),
+        };
+        Some(OffsetFetchResponseTopics { name, topic_id, partitions })
+    })
+}
+
+fn reported_group(
+    group_id: StrBytes,
+    topics: Result<Vec<OffsetFetchResponseTopics>, ResponseError>,
+) -> OffsetFetchResponseGroup {
+    let error_code = topics.as_ref().err().map_or(errors::NONE, ResponseError::code);
+    OffsetFetchResponseGroup { group_id, topics: topics.unwrap_or_default(), error_code }
 }
 
 async fn single(
@@ -150,8 +185,8 @@ async fn single(
     let rows = if access.allows_group(Operation::Describe, &body.group_id) {
         let mut partitions = body.topics.as_deref().map(wanted_single);
         let visibility = Visibility::of(access, &mut partitions);
-        let wanted = OffsetQuery { partitions, stable: body.require_stable };
-        let fetched = group::fetch(&services.groups, body.group_id.0, wanted).await;
+        let wanted = OffsetQuery { partitions, stable: body.require_stable, member: None };
+        let fetched = group::fetch(&services.groups, body.group_id, wanted).await;
         fetched.map(|fetched| visibility.rows(fetched)).map_err(errors::of_group)
     } else {
         Err(ResponseError::GroupAuthorizationFailed)
@@ -168,25 +203,23 @@ async fn single(
         Err(_) => Vec::new(),
     };
     let topics = by_topic(rows).into_iter().map(|(name, partitions)| {
-        let partitions = partitions.into_iter().map(|reported| {
-            OffsetFetchResponsePartition::default()
-                .with_partition_index(reported.index)
-                .with_committed_offset(reported.offset)
-                .with_committed_leader_epoch(if version >= 5 { reported.leader_epoch } else { -1 })
-                .with_metadata(Some(reported.metadata))
-                .with_error_code(if reported.code == errors::NONE { per_partition } else { reported.code })
+        let partitions = partitions.into_iter().map(|reported| OffsetFetchResponsePartition {
+            partition_index: reported.partition_index,
+            committed_offset: reported.committed_offset,
+            committed_leader_epoch: reported.committed_leader_epoch,
+            metadata: reported.metadata,
+            error_code: if reported.error_code == errors::NONE { per_partition } else { reported.error_code },
         });
-        OffsetFetchResponseTopic::default().with_name(TopicName(name)).with_partitions(partitions.collect())
+        OffsetFetchResponseTopic { name, partitions: partitions.collect() }
     });
-    let response = OffsetFetchResponse::default().with_topics(topics.collect());
-    if version >= GROUP_ERROR_FROM { response.with_error_code(code) } else { response }
+    OffsetFetchResponse { topics: topics.collect(), error_code: code, ..Default::default() }
 }
 
 /// What is asked for, each partition once.
-fn wanted<'a>(topics: impl Iterator<Item = (&'a TopicName, &'a [i32])>) -> Vec<(StrBytes, i32)> {
+fn wanted<'a>(topics: impl Iterator<Item = (&'a StrBytes, &'a [i32])>) -> Vec<(StrBytes, i32)> {
     let mut seen = HashSet::new();
     let partitions =
-        topics.flat_map(|(name, indexes)| indexes.iter().map(move |index| (name.0.clone(), *index)));
+        topics.flat_map(|(name, indexes)| indexes.iter().map(move |index| (name.clone(), *index)));
     partitions.filter(|partition| seen.insert(partition.clone())).collect()
 }
 
@@ -194,35 +227,34 @@ fn wanted_single(topics: &[OffsetFetchRequestTopic]) -> Vec<(StrBytes, i32)> {
     wanted(topics.iter().map(|topic| (&topic.name, topic.partition_indexes.as_slice())))
 }
 
-/// The response fields of one partition.
-struct Reported {
-    index: i32,
-    offset: i64,
-    leader_epoch: i32,
-    metadata: StrBytes,
-    code: i16,
+fn reported(
+    partition_index: i32,
+    committed: Result<Option<CommittedOffset>, ResponseError>,
+) -> OffsetFetchResponsePartitions {
+    let error_code = committed.as_ref().err().map_or(errors::NONE, ResponseError::code);
+    let (committed_offset, committed_leader_epoch, metadata) = match committed {
+        Ok(Some(committed)) => (committed.offset, committed.leader_epoch, committed.metadata),
+        Ok(None) | Err(_) => (-1, -1, StrBytes::new()),
+    };
+    OffsetFetchResponsePartitions {
+        partition_index,
+        committed_offset,
+        committed_leader_epoch,
+        metadata: Some(metadata),
+        error_code,
+    }
 }
 
 /// Partitions of one topic come together, whatever the order of the request.
-fn by_topic(rows: Vec<Row>) -> Vec<(StrBytes, Vec<Reported>)> {
+fn by_topic(rows: Vec<Row>) -> Vec<(StrBytes, Vec<OffsetFetchResponsePartitions>)> {
     let mut places: BTreeMap<StrBytes, usize> = BTreeMap::new();
-    let mut topics: Vec<(StrBytes, Vec<Reported>)> = Vec::new();
+    let mut topics: Vec<(StrBytes, Vec<_>)> = Vec::new();
     for (topic, index, committed) in rows {
         let place = *places.entry(topic.clone()).or_insert_with(|| {
             topics.push((topic, Vec::new()));
             topics.len() - 1
         });
-        let code = committed.as_ref().err().map_or(errors::NONE, |error| error.code());
-        topics[place].1.push(match committed.ok().flatten() {
-            Some(committed) => Reported {
-                code,
-                index,
-                offset: committed.offset,
-                leader_epoch: committed.leader_epoch,
-                metadata: committed.metadata,
-            },
-            None => Reported { index, offset: -1, leader_epoch: -1, metadata: StrBytes::new(), code },
-        });
+        topics[place].1.push(reported(index, committed));
     }
     topics
 }
@@ -256,7 +288,10 @@ mod tests {
             .map(|(name, reported)| {
                 (
                     &**name,
-                    reported.iter().map(|reported| (reported.index, reported.offset)).collect::<Vec<_>>(),
+                    reported
+                        .iter()
+                        .map(|reported| (reported.partition_index, reported.committed_offset))
+                        .collect::<Vec<_>>(),
                 )
             })
             .collect();
@@ -265,7 +300,7 @@ mod tests {
 
     #[test]
     fn a_partition_that_is_named_twice_is_asked_for_once() {
-        let name = |name| TopicName(StrBytes::from_static_str(name));
+        let name = StrBytes::from_static_str;
         let topics = [(&name("a"), &[1, 0, 1][..]), (&name("b"), &[1]), (&name("a"), &[0, 2])];
         let wanted: Vec<_> =
             wanted(topics.into_iter()).into_iter().map(|(topic, index)| (topic.to_string(), index)).collect();
@@ -277,8 +312,9 @@ mod tests {
     fn every_batched_version_can_be_encoded() {
         for version in BATCHED_FROM..=API.versions.1 {
             for result in [Ok(fetched()), Err(ResponseError::NotCoordinator)] {
-                let group = described_group(GroupId(StrBytes::from_static_str("g")), result);
-                let response = OffsetFetchResponse::default().with_groups(vec![group]);
+                let group =
+                    reported_group("g".into(), result.map(|rows| reported_topics(rows, None).collect()));
+                let response = OffsetFetchResponse { groups: vec![group], ..Default::default() };
                 assert!(encode_reply(1, true, &response, version).is_ok(), "version {version}");
             }
         }

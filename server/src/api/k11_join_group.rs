@@ -11,6 +11,8 @@ use kafka_protocol::messages::JoinGroupRequest;
 use kafka_protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::group::{self, GroupError, Join, Joined, JoinedMember};
+use thalweg_engine::reactor::Io;
+use uuid::Uuid;
 
 use super::shape::{Shape, array, bytes, fixed, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
@@ -68,24 +70,34 @@ fn join(services: &GroupServices, request: &Request, body: JoinGroupRequest) -> 
     let is_dynamic = body.group_instance_id.is_none();
     let rebalance_timeout_ms =
         if request.version == 0 { body.session_timeout_ms } else { body.rebalance_timeout_ms };
-    let fresh = u128::from(services.io.random()) << 64 | u128::from(services.io.random());
     Join {
         member_id: body.member_id,
         instance_id: body.group_instance_id,
         client_id: client_id(request),
-        client_host: StrBytes::from_string(format!("/{}", request.client.peer.ip())),
+        client_host: client_host(request),
         session_timeout_ms: body.session_timeout_ms,
         rebalance_timeout_ms,
         protocol_type: body.protocol_type,
         protocols: body.protocols.into_iter().map(|protocol| (protocol.name, protocol.metadata)).collect(),
         requires_member_id: request.version >= 4 && is_dynamic,
         can_skip_assignment: request.version >= 9,
-        fresh: uuid::Builder::from_random_bytes(fresh.to_be_bytes()).into_uuid(),
+        fresh: random_id(&services.io),
     }
 }
 
+/// The random part of a new member's id.
+pub(super) fn random_id(io: &Io) -> Uuid {
+    let random = u128::from(io.random()) << 64 | u128::from(io.random());
+    uuid::Builder::from_random_bytes(random.to_be_bytes()).into_uuid()
+}
+
+/// The client's address, as Java prints it.
+pub(super) fn client_host(request: &Request) -> StrBytes {
+    StrBytes::from_string(format!("/{}", request.client.peer.ip()))
+}
+
 /// The client's id, shortened where it would not fit into the record of the group: it is only shown.
-fn client_id(request: &Request) -> StrBytes {
+pub(super) fn client_id(request: &Request) -> StrBytes {
     let id = StrBytes::from_utf8(request.client_id.clone()).unwrap_or_default();
     if id.len() <= CLIENT_TEXT_BYTES_MAX {
         return id;

@@ -1,7 +1,7 @@
 //! DescribeGroups (key 15), versions 0 to 6: the state, protocol and members of groups.
 //!
-//! A missing group is reported as `Dead`, without an error up to version 5 and with GROUP_ID_NOT_FOUND in version 6.
-//! Member metadata and assignments are included only while the group is stable. Duplicate groups are described once.
+//! A group that is missing or not classic is `Dead`, without an error up to version 5 and with GROUP_ID_NOT_FOUND in version 6.
+//! Member metadata is included only while the group is stable. Duplicate groups are described once.
 
 use std::collections::HashSet;
 use std::rc::Rc;
@@ -12,7 +12,7 @@ use kafka_protocol::messages::describe_groups_response::{
 };
 use kafka_protocol::messages::{DescribeGroupsRequest, GroupId};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_coordinator::group::{self, Described, DescribedMember, GroupError, Phase};
+use thalweg_coordinator::group::{self, Described, DescribedMember, GroupError, Phase, Refusal};
 
 use super::k03_metadata::NO_OPERATIONS;
 use super::shape::{Shape, fixed, plain_array, string};
@@ -57,29 +57,27 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
             .with_error_code(ResponseError::GroupAuthorizationFailed.code())
             .with_authorized_operations(NO_OPERATIONS)
     });
-    request.reply(&DescribeGroupsResponse::default().with_groups(groups.chain(refused).collect()))
+    request.reply(&DescribeGroupsResponse::default().with_groups(refused.chain(groups).collect()))
 }
 
 fn respond(
     id: GroupId,
-    described: Result<Option<Described>, GroupError>,
+    described: Result<Described, Refusal>,
     operations: i32,
     version: i16,
 ) -> DescribedGroup {
-    let group = DescribedGroup::default().with_group_id(id.clone()).with_authorized_operations(NO_OPERATIONS);
+    let group = DescribedGroup::default().with_group_id(id).with_authorized_operations(NO_OPERATIONS);
     let reported = match described {
-        Ok(Some(described)) => described,
-        Ok(None) => {
+        Ok(described) => described,
+        Err(refusal) if refusal.error == GroupError::NotFound => {
             let dead = group.with_group_state(StrBytes::from_static_str(Phase::Dead.name()));
             if version < NOT_FOUND_FROM {
                 return dead.with_authorized_operations(operations);
             }
-            let message = format!("Group {} not found.", id.0);
-            return dead
-                .with_error_code(errors::of_group(GroupError::NotFound).code())
-                .with_error_message(Some(StrBytes::from_string(message)));
+            let (code, message) = errors::of_refusal(refusal);
+            return dead.with_error_code(code).with_error_message(message);
         }
-        Err(error) => return group.with_error_code(errors::of_group(error).code()),
+        Err(refusal) => return group.with_error_code(errors::of_group(refusal.error).code()),
     };
     group
         .with_group_state(StrBytes::from_static_str(reported.phase.name()))
@@ -123,7 +121,9 @@ mod tests {
         };
         for version in API.versions.0..=API.versions.1 {
             let operations = if version >= 3 { 1 << 3 } else { NO_OPERATIONS };
-            for described in [Ok(Some(group.clone())), Ok(None), Err(GroupError::Loading)] {
+            for described in
+                [Ok(group.clone()), Err(GroupError::NotFound.with("gone")), Err(GroupError::Loading.into())]
+            {
                 let reported = respond(GroupId(text("g")), described, operations, version);
                 let response = DescribeGroupsResponse::default().with_groups(vec![reported]);
                 assert!(encode_reply(1, false, &response, version).is_ok(), "version {version}");

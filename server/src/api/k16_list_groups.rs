@@ -1,7 +1,7 @@
 //! ListGroups (key 16), versions 0 to 5: all groups of this broker, by state from version 4 on (KIP-518), by
 //! type in version 5 (KIP-848).
 //!
-//! All groups here are of the type `classic`. While some are still being read, those that are known are
+//! Filters ignore case. While some are still being read, those that are known are
 //! listed, with COORDINATOR_LOAD_IN_PROGRESS; with NOT_COORDINATOR if some cannot be.
 
 use std::rc::Rc;
@@ -9,8 +9,7 @@ use std::rc::Rc;
 use kafka_protocol::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 use kafka_protocol::messages::{GroupId, ListGroupsRequest};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_coordinator::group::Phase;
-use thalweg_coordinator::group::{self, Listed};
+use thalweg_coordinator::group::{self, Kind, Listed};
 
 use super::shape::{Shape, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
@@ -28,13 +27,14 @@ pub const API: Api = Api {
 
 pub const SHAPE: &Shape = &[plain_array(&string()).since(4), plain_array(&string()).since(5)];
 
-const CLASSIC: &str = "classic";
+/// The states in which groups of any kind are listed.
+const STATES: [&str; 6] =
+    ["Empty", "PreparingRebalance", "CompletingRebalance", "Assigning", "Reconciling", "Stable"];
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let mut requested: ListGroupsRequest = request.decode(SHAPE)?;
-    let states = [Phase::Empty, Phase::PreparingRebalance, Phase::CompletingRebalance, Phase::Stable];
-    shorten(&mut requested.states_filter, &states.map(Phase::name));
-    shorten(&mut requested.types_filter, &[CLASSIC]);
+    shorten(&mut requested.states_filter, &STATES);
+    shorten(&mut requested.types_filter, &Kind::ALL.map(Kind::name));
     let access = request.access(&services.authorizer);
     let sees_all = access.would_allow(Operation::Describe, ResourceKind::Cluster, CLUSTER);
     let is_seen = |group: &Listed| {
@@ -53,8 +53,9 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
 
 /// Leaves a filter that lets the same of `values` through and has each once, since every group is compared with it.
 fn shorten(filter: &mut Vec<StrBytes>, values: &[&str]) {
-    let named =
-        values.iter().filter_map(|value| filter.iter().find(|wanted| wanted.eq_ignore_ascii_case(value)));
+    let named = values
+        .iter()
+        .filter_map(|value| filter.iter().find(|wanted| wanted.trim().eq_ignore_ascii_case(value)));
     // One that matches nothing keeps it from becoming empty.
     *filter = named.chain(filter.first()).cloned().collect();
 }
@@ -62,19 +63,19 @@ fn shorten(filter: &mut Vec<StrBytes>, values: &[&str]) {
 /// An empty filter lets everything through.
 fn is_wanted(group: &Listed, requested: &ListGroupsRequest) -> bool {
     let passes = |filter: &[StrBytes], value: &str| {
-        filter.is_empty() || filter.iter().any(|wanted| wanted.eq_ignore_ascii_case(value))
+        filter.is_empty() || filter.iter().any(|wanted| wanted.trim().eq_ignore_ascii_case(value))
     };
-    passes(&requested.states_filter, group.phase.name()) && passes(&requested.types_filter, CLASSIC)
+    passes(&requested.states_filter, group.state) && passes(&requested.types_filter, group.kind.name())
 }
 
 fn respond(group: Listed, version: i16) -> ListedGroup {
     let mut listed =
         ListedGroup::default().with_group_id(GroupId(group.group)).with_protocol_type(group.protocol_type);
     if version >= 4 {
-        listed = listed.with_group_state(StrBytes::from_static_str(group.phase.name()));
+        listed = listed.with_group_state(StrBytes::from_static_str(group.state));
     }
     if version >= 5 {
-        listed = listed.with_group_type(StrBytes::from_static_str(CLASSIC));
+        listed = listed.with_group_type(StrBytes::from_static_str(group.kind.name()));
     }
     listed
 }
@@ -83,11 +84,10 @@ fn respond(group: Listed, version: i16) -> ListedGroup {
 mod tests {
     use super::super::encode_reply;
     use super::*;
-    use thalweg_coordinator::group::Phase;
 
     fn listed() -> Listed {
         let text = StrBytes::from_static_str;
-        Listed { group: text("g"), protocol_type: text("consumer"), phase: Phase::Stable }
+        Listed { group: text("g"), protocol_type: text("consumer"), kind: Kind::Classic, state: "Stable" }
     }
 
     #[test]

@@ -1,23 +1,24 @@
-//! TxnOffsetCommit (key 28), versions 0 to 5: group offsets that take effect when the producer's transaction commits.
+//! TxnOffsetCommit (key 28), versions 0 to 6: group offsets that take effect when the producer's transaction commits.
 //!
 //! They are stored before the response is sent. From version 3 the member and its generation are validated against the
-//! group (KIP-447). Version 5 adds the group to the transaction implicitly (`transaction.version` 2).
+//! group (KIP-447). Version 5 adds the group to the transaction implicitly (`transaction.version` 2). Version 6 names topics
+//! by id, and has GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH where earlier versions say ILLEGAL_GENERATION.
 
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::txn_offset_commit_request::{
-    TxnOffsetCommitRequest, TxnOffsetCommitRequestPartition,
-};
-use kafka_protocol::messages::txn_offset_commit_response::{
-    TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_coordinator::group::{self, CommittedOffset, Identity};
+use thalweg_coordinator::group::{self, CommittedOffset, GroupError, Identity};
 use thalweg_coordinator::transaction::{self, OffsetCommitError, Producer, TransactionalProducer};
+use thalweg_messages::txn_offset_commit_request::TxnOffsetCommitRequestPartition;
+use thalweg_messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use thalweg_messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 
+use super::k08_offset_commit::readable_topic;
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
@@ -26,14 +27,14 @@ use crate::errors;
 pub(crate) const API: Api = Api {
     key: 28,
     name: "TxnOffsetCommit",
-    versions: (0, 5),
+    versions: (0, 6),
     flexible: 3,
     overlaps: false,
     handler: Handler::Transaction(|services, request| Box::pin(handle(services, request))),
 };
 
 const PARTITION: &Shape = &[fixed(4), fixed(8), fixed(4).since(2), string()];
-const TOPIC: &Shape = &[string(), array(PARTITION)];
+const TOPIC: &Shape = &[string().until(5), fixed(16).since(6), array(PARTITION)];
 pub(crate) const SHAPE: &Shape = &[
     string(),
     string(),
@@ -47,6 +48,10 @@ pub(crate) const SHAPE: &Shape = &[
 
 /// First version that announces nothing before.
 const RAISES_EPOCH_FROM: i16 = 5;
+/// First version with topic ids, and with the error codes of consumer groups.
+const TOPIC_IDS_FROM: i16 = 6;
+/// First version whose clients retry on COORDINATOR_LOAD_IN_PROGRESS.
+const LOADING_FROM: i16 = 2;
 
 async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: TxnOffsetCommitRequest = request.decode(SHAPE)?;
@@ -62,57 +67,71 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
     {
         let (image, now_ms) = (services.metadata.image(), services.io.wall_clock_ms());
         for topic in &requested.topics {
-            let may_read = || access.allows_topic(Operation::Read, &topic.name);
-            let denied = of_all.or_else(|| (!may_read()).then_some(ResponseError::TopicAuthorizationFailed));
+            let id = (request.version >= TOPIC_IDS_FROM).then_some(topic.topic_id);
+            let name = of_all.map_or_else(|| readable_topic(&image, &access, topic.name.clone(), id), Err);
             for partition in &topic.partitions {
                 let metadata_max = services.config.groups.offset_metadata_max;
-                let refusal = denied.or_else(|| refusal(&image, &topic.name, partition, metadata_max));
-                codes.push(refusal.map(|refusal| refusal.code()));
-                if refusal.is_none() {
-                    commits.push((
-                        topic.name.0.clone(),
-                        partition.partition_index,
-                        committed(partition, now_ms),
-                    ));
-                }
+                let checked = name
+                    .clone()
+                    .and_then(|name| refusal(&image, &name, partition, metadata_max).map_or(Ok(name), Err));
+                codes.push(checked.as_ref().err().map(ResponseError::code));
+                commits.extend(
+                    checked.map(|name| (name, partition.partition_index, committed(partition, now_ms))),
+                );
             }
         }
     }
     if !commits.is_empty() {
-        let code = commit(&services, &requested, commits, request.version >= RAISES_EPOCH_FROM).await;
+        let code = commit(&services, &requested, commits, request.version).await;
         codes.iter_mut().for_each(|planned| *planned = Some(planned.unwrap_or(code)));
     }
     let mut codes = codes.into_iter();
     let topics = requested.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(codes.by_ref()).map(|(partition, code)| {
-            TxnOffsetCommitResponsePartition::default()
-                .with_partition_index(partition.partition_index)
-                .with_error_code(code.unwrap_or(errors::NONE))
+            TxnOffsetCommitResponsePartition {
+                partition_index: partition.partition_index,
+                error_code: code.unwrap_or(errors::NONE),
+            }
         });
-        TxnOffsetCommitResponseTopic::default().with_partitions(partitions.collect()).with_name(topic.name)
+        TxnOffsetCommitResponseTopic {
+            partitions: partitions.collect(),
+            name: topic.name,
+            topic_id: topic.topic_id,
+        }
     });
-    request.reply(&TxnOffsetCommitResponse::default().with_topics(topics.collect()))
+    request.reply(&TxnOffsetCommitResponse { topics: topics.collect(), throttle_time_ms: 0 })
+}
+
+fn group_error(error: GroupError, version: i16) -> ResponseError {
+    match error {
+        GroupError::NotFound | GroupError::StaleMemberEpoch if version < TOPIC_IDS_FROM => {
+            ResponseError::IllegalGeneration
+        }
+        GroupError::Loading if version < LOADING_FROM => ResponseError::CoordinatorNotAvailable,
+        error => errors::of_group(error),
+    }
 }
 
 async fn commit(
     services: &Rc<TransactionServices>,
     requested: &TxnOffsetCommitRequest,
     commits: Vec<group::Commit>,
-    bumps_epoch: bool,
+    version: i16,
 ) -> i16 {
+    let bumps_epoch = version >= RAISES_EPOCH_FROM;
     let who = Identity {
         member_id: requested.member_id.clone(),
         instance_id: requested.group_instance_id.clone(),
-        generation: requested.generation_id,
+        generation: requested.generation_id_or_member_epoch,
     };
     let writer = TransactionalProducer {
-        id: requested.transactional_id.0.clone(),
-        producer: Producer { id: requested.producer_id.0, epoch: requested.producer_epoch },
+        id: requested.transactional_id.clone(),
+        producer: Producer { id: requested.producer_id, epoch: requested.producer_epoch },
         bumps_epoch,
     };
     match transaction::commit_offsets(
         &services.transactions,
-        requested.group_id.0.clone(),
+        requested.group_id.clone(),
         who,
         writer,
         commits,
@@ -120,7 +139,7 @@ async fn commit(
     .await
     {
         Ok(()) => errors::NONE,
-        Err(OffsetCommitError::Group(error)) => errors::group_code(Some(error)),
+        Err(OffsetCommitError::Group(error)) => group_error(error, version).code(),
         Err(OffsetCommitError::Transaction(error)) => errors::in_produce(error, bumps_epoch).code(),
     }
 }

@@ -1,14 +1,14 @@
-//! DeleteGroups (key 42), versions 0 to 2: deletes empty groups and their committed offsets.
+//! DeleteGroups (key 42), versions 0 to 3: deletes empty groups of any kind, with their committed offsets or share state.
 //!
 //! The deletion is stored before the response is sent. A group with members returns NON_EMPTY_GROUP, and a missing one
-//! GROUP_ID_NOT_FOUND.
+//! GROUP_ID_NOT_FOUND. The error message of version 3 is null, as it is in Kafka for these kinds of groups.
 
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::DeleteGroupsRequest;
-use kafka_protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use thalweg_coordinator::group;
+use thalweg_messages::delete_groups_response::DeletableGroupResult;
+use thalweg_messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 use super::shape::{Shape, plain_array, string};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
@@ -18,7 +18,7 @@ use crate::errors;
 pub const API: Api = Api {
     key: 42,
     name: "DeleteGroups",
-    versions: (0, 2),
+    versions: (0, 3),
     flexible: 2,
     overlaps: false,
     handler: Handler::Group(|services, request| Box::pin(handle(services, request))),
@@ -33,14 +33,13 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     let access = request.access(&services.authorizer);
     let (allowed, refused): (Vec<_>, Vec<_>) =
         requested.groups_names.into_iter().partition(|group| access.allows_group(Operation::Delete, group));
+    let deleted = group::delete(&services.groups, allowed.clone()).await;
     let deleted =
-        group::delete(&services.groups, allowed.iter().map(|group| group.0.clone()).collect()).await;
-    let results = allowed.into_iter().zip(deleted).map(|(group, result)| {
-        DeletableGroupResult::default().with_group_id(group).with_error_code(errors::group_code(result.err()))
-    });
-    let refused = refused.into_iter().map(|group| {
-        let code = ResponseError::GroupAuthorizationFailed.code();
-        DeletableGroupResult::default().with_group_id(group).with_error_code(code)
-    });
-    request.reply(&DeleteGroupsResponse::default().with_results(results.chain(refused).collect()))
+        allowed.into_iter().zip(deleted).map(|(group, result)| (group, errors::group_code(result.err())));
+    let refused = refused.into_iter().map(|group| (group, ResponseError::GroupAuthorizationFailed.code()));
+    let result = |(group_id, error_code)| DeletableGroupResult { group_id, error_code, error_message: None };
+    request.reply(&DeleteGroupsResponse {
+        results: deleted.chain(refused).map(result).collect(),
+        throttle_time_ms: 0,
+    })
 }

@@ -1,7 +1,7 @@
 //! OffsetDelete (key 47), version 0: deletes the committed offsets of some partitions (KIP-496).
 //!
 //! If the group has members, offsets of subscribed topics cannot be deleted (GROUP_SUBSCRIBED_TO_TOPIC), and no offsets
-//! can if it is not a consumer group (NON_EMPTY_GROUP). The deletion is stored before the response is sent.
+//! can if its protocol type is not `consumer` (NON_EMPTY_GROUP). The deletion is stored before the response is sent.
 
 use std::rc::Rc;
 

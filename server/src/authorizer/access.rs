@@ -5,6 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::AuthorizerConfig;
+use thalweg_coordinator::group::TopicFilter;
 use thalweg_engine::io::Monotonic;
 use thalweg_metadata::Metadata;
 use thalweg_metadata::acl::{Acls, CLUSTER, Operation, Requester, ResourceKind, Verdict};
@@ -117,6 +118,15 @@ impl Access {
         })
     }
 
+    /// The topics that the client may describe, as a value that can go to another shard and outlive the request.
+    pub(crate) fn topic_filter(&self) -> TopicFilter {
+        let rules = self.0.as_ref()?;
+        let policy =
+            Policy { config: Arc::clone(&rules.policy.config), acls: Arc::clone(&rules.policy.acls) };
+        let who = Requester::new(rules.who.principal.clone(), rules.who.host.clone());
+        Some(Box::new(move |topic| policy.decide(&who, Operation::Describe, ResourceKind::Topic, topic)))
+    }
+
     /// All that may be done to it, a bit for each operation (KIP-430).
     pub(crate) fn operations(&self, kind: ResourceKind, name: &str) -> i32 {
         let allowed = kind.operations().iter().filter(|operation| self.would_allow(**operation, kind, name));
@@ -130,17 +140,21 @@ impl Rules {
     }
 
     fn allow(&self, operation: Operation, kind: ResourceKind, name: &str) -> bool {
-        let decide = || {
-            self.is_super_user()
-                || match self.policy.acls.authorize(&self.who, operation, kind, name) {
-                    Verdict::Allowed => true,
-                    Verdict::Denied => false,
-                    // Kafka 3.2 has no ACLs on users. An operator who enables this setting does not intend to let
-                    // clients create tokens for each other.
-                    Verdict::NoAcl => self.policy.config.allows_without_acl && kind != ResourceKind::User,
-                }
-        };
+        let decide = || self.policy.decide(&self.who, operation, kind, name);
         self.who.cache.allows(self.policy.acls.version(), (operation, kind), name, decide)
+    }
+}
+
+impl Policy {
+    fn decide(&self, who: &Requester, operation: Operation, kind: ResourceKind, name: &str) -> bool {
+        self.config.super_users.contains(&who.principal)
+            || match self.acls.authorize(who, operation, kind, name) {
+                Verdict::Allowed => true,
+                Verdict::Denied => false,
+                // Kafka 3.2 has no ACLs on users. An operator who enables this setting does not intend to let
+                // clients create tokens for each other.
+                Verdict::NoAcl => self.config.allows_without_acl && kind != ResourceKind::User,
+            }
     }
 }
 
