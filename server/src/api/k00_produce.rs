@@ -7,6 +7,7 @@
 //! Versions 0 to 2 carry message formats v0 and v1, which are up-converted; they also accept a v2 batch. `timeout_ms`
 //! limits the wait for other replicas. Before a transaction first writes to a partition, the coordinator verifies that
 //! the partition belongs to it. From version 12 the coordinator adds the partition implicitly (KIP-890).
+//! From version 10, NOT_LEADER_OR_FOLLOWER names the partition's leader (KIP-951).
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -20,15 +21,15 @@ use thalweg_engine::error::{AppendError, ProduceError, RecordError, Rejection};
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{AppendOptions, Appended, LogOptions, Origin, TransactionPass, is_old};
 use thalweg_metadata::{MetadataImage, Topic};
-use thalweg_protocol::TopicRef;
 use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
 use thalweg_protocol::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, RecordRefusal, TopicProduceResponse,
 };
+use thalweg_protocol::{CurrentLeader, NodeEndpoint, TopicRef};
 use thalweg_replication::{Awaited, Until};
 use thalweg_runtime::{join_all, long_call_on, scatter};
 
-use super::{Api, DataServices, Frame, Handler, Reply, Request, RequestError};
+use super::{Api, DataServices, Frame, Handler, Reply, Request, RequestError, leader_hint};
 use crate::authorizer::{Access, Operation};
 use crate::bounds::{PARTITIONS_WITH_RECORD_ERRORS_MAX, PRODUCE_PARTITIONS_MAX};
 use crate::conversion::ConversionError;
@@ -110,7 +111,7 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         return if produce.acks() == 0 {
             silent(&results)
         } else {
-            build_response(&request, &produce, &results)
+            build_response(&request, &produce, &results, &[], Vec::new())
         };
     }
     let converted = match request.version < FORMAT_2_FROM {
@@ -131,10 +132,11 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     if !appended.is_empty() {
         wait_for_replicas(&services, appended, produce.timeout_ms(), &mut results).await;
     }
-    let mut with_records = 0;
+    let (mut with_records, mut has_moved) = (0, false);
     for result in &mut results {
         if let PartitionResult::Refused(refusal) = result {
             services.counters.refused_produces.count(refusal.code);
+            has_moved |= leader_hint::accompanies(refusal.code);
             // A record's error is many times as long as the record.
             with_records += usize::from(refusal.records.is_some());
             if with_records > PARTITIONS_WITH_RECORD_ERRORS_MAX {
@@ -142,7 +144,46 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
             }
         }
     }
-    if produce.acks() == 0 { silent(&results) } else { build_response(&request, &produce, &results) }
+    if produce.acks() == 0 {
+        silent(&results)
+    } else if has_moved && request.version >= LEADER_HINT_FROM {
+        Box::pin(respond_with_leaders(&services, &request, &produce, &results)).await
+    } else {
+        build_response(&request, &produce, &results, &[], Vec::new())
+    }
+}
+
+/// First version whose response can name a partition's leader.
+const LEADER_HINT_FROM: i16 = 10;
+
+async fn respond_with_leaders(
+    services: &Rc<DataServices>,
+    request: &Request,
+    produce: &ProduceRequest,
+    results: &[PartitionResult],
+) -> Result<Reply, RequestError> {
+    let ids = partition_ids(&services.metadata.image(), produce);
+    let failed = ids.into_iter().zip(results).map(|(id, result)| match result {
+        PartitionResult::Refused(refusal) => Some((id?, refusal.code)),
+        PartitionResult::Appended(_) | PartitionResult::Waiting => None,
+    });
+    let listener = &request.client.listener.name;
+    let leaders = leader_hint::find(services, listener, failed.collect()).await;
+    let image = services.metadata.image();
+    let endpoints = leader_hint::endpoints(&image, listener, &leaders);
+    build_response(request, produce, results, &leaders, endpoints)
+}
+
+/// The partitions of the request, in its order.
+fn partition_ids(image: &MetadataImage, produce: &ProduceRequest) -> Vec<Option<PartitionId>> {
+    let of_topics = produce.topics().flat_map(|topic| {
+        let known = match topic.topic {
+            TopicRef::Name(name) => image.topic(name),
+            TopicRef::Id(id) => image.topic_by_id(id),
+        };
+        topic.indexes().map(move |index| known?.partition(index))
+    });
+    of_topics.collect()
 }
 
 /// Whether the client may write as the transactional id that it names, if it does write in a transaction.
@@ -444,20 +485,26 @@ fn silent(results: &[PartitionResult]) -> Result<Reply, RequestError> {
     Err(RequestError::FailedWithoutAcks(message.clone().unwrap_or_else(|| code.to_string())))
 }
 
+/// `leaders` is empty, or has an entry for each result.
 fn build_response(
     request: &Request,
     produce: &ProduceRequest,
     results: &[PartitionResult],
+    leaders: &[Option<CurrentLeader>],
+    node_endpoints: Vec<NodeEndpoint<'_>>,
 ) -> Result<Reply, RequestError> {
-    let results = RefCell::new(results.iter());
+    let results = RefCell::new(results.iter().enumerate());
     let topics = produce.topics().map(|topic| TopicProduceResponse {
         topic: topic.topic,
         partitions: topic.indexes().map(|index| {
-            let result = results.borrow_mut().next().unwrap_or(&PartitionResult::Waiting);
-            encode_partition(index, result)
+            let (place, result) =
+                results.borrow_mut().next().unwrap_or((usize::MAX, &PartitionResult::Waiting));
+            let mut encoded = encode_partition(index, result);
+            encoded.current_leader = leaders.get(place).copied().flatten();
+            encoded
         }),
     });
-    let response = ProduceResponse { topics, throttle_time_ms: 0, node_endpoints: Vec::new() };
+    let response = ProduceResponse { topics, throttle_time_ms: 0, node_endpoints };
     let mut frame = BytesMut::with_capacity(RESPONSE_BYTES_USUAL);
     let encoded = response.encode(request.correlation_id, request.version, &mut frame);
     encoded.map_err(|error| RequestError::Encode(error.to_string()))?;

@@ -5,10 +5,12 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::Log;
+use thalweg_protocol::CurrentLeader;
 use uuid::Uuid;
 
 use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
 use crate::leadership::{Assignment, Leadership};
+use crate::replica::Role;
 
 impl ReplicaManager {
     /// The log of a partition that this broker leads, for appends and for clients' reads.
@@ -57,6 +59,16 @@ impl ReplicaManager {
         replica
             .and_then(|replica| check_leader_epoch(current_leader_epoch, replica.leader_epoch()).err())
             .unwrap_or(error)
+    }
+
+    /// The leader as the local replica knows it, which may be newer than the metadata. None without a running replica.
+    pub fn current_leader(&self, id: PartitionId) -> Option<CurrentLeader> {
+        let replica = self.table.get(id).filter(|replica| !replica.is_stopped.get())?;
+        let leader_id = match &*replica.role.borrow() {
+            Role::Leader(_) => self.metadata.image().broker.id,
+            Role::Follower { leader, .. } => *leader,
+        };
+        Some(CurrentLeader { leader_id, leader_epoch: replica.leader_epoch() })
     }
 
     /// Whether this broker leads a partition, provided that the partition exists.

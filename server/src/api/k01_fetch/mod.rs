@@ -13,6 +13,7 @@
 //!
 //! Other replicas see all that survives here, and say by their offsets what they have. Consumers
 //! that know of it (version 11) may read from any replica, and the leader sends those with a rack to one that is there.
+//! From version 16, NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH name the partition's leader (KIP-951).
 
 mod convert;
 mod entry;
@@ -26,6 +27,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use thalweg_engine::io::Monotonic;
+use thalweg_protocol::CurrentLeader;
 use thalweg_protocol::fetch::FetchRequest;
 
 use convert::{FORMAT_2_FROM, convert_down};
@@ -39,7 +41,7 @@ use thalweg_runtime::first_of;
 pub(crate) use watch::FetchWatches;
 use watch::Watch;
 
-use super::{Api, DataServices, Handler, Reply, Request, RequestError, shape};
+use super::{Api, DataServices, Handler, Reply, Request, RequestError, leader_hint, shape};
 use crate::authorizer::Operation;
 use crate::bounds::{
     COLD_REQUEST_BYTES_MAX, FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES,
@@ -57,6 +59,8 @@ pub(crate) const API: Api = Api {
 
 /// First version whose consumers may be sent to a follower (KIP-392).
 const ANY_REPLICA_FROM: i16 = 11;
+/// First version whose response can name a partition's leader with its address.
+const LEADER_HINT_FROM: i16 = 16;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let mut fetch = decode(&request)?;
@@ -82,12 +86,30 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     }
     let refusals = found.iter().filter_map(Found::error);
     refusals.for_each(|error| services.counters.refused_fetches.count(error));
+    let has_moved = found.iter().filter_map(Found::error).any(leader_hint::accompanies);
+    let leaders = match has_moved && request.version >= LEADER_HINT_FROM {
+        true => Box::pin(find_leaders(&services, &request, &context.entries, &found)).await,
+        false => Vec::new(),
+    };
     let Context { session_id, entries, .. } = &context;
     let visible = match session_id {
         0 => Visible::all(entries.len()),
         id => services.fetch_sessions.update(*id, entries, &found, context.is_new),
     };
-    respond::encode(&request, &fetch, &context, found, &visible)
+    respond::encode(&services, &request, &fetch, &context, found, &visible, &leaders)
+}
+
+/// For each entry, the leader that its error names.
+async fn find_leaders(
+    services: &Rc<DataServices>,
+    request: &Request,
+    entries: &[Entry],
+    found: &[Found],
+) -> Vec<Option<CurrentLeader>> {
+    // A partition that the client may not read has another error, which names no leader.
+    let places = resolve(&services.metadata.image(), entries, request.version, |_| true);
+    let failures = places.into_iter().zip(found).map(|(place, found)| place.ok().zip(found.error()));
+    leader_hint::find(services, &request.client.listener.name, failures.collect()).await
 }
 
 fn decode(request: &Request) -> Result<FetchRequest, RequestError> {

@@ -3,6 +3,7 @@
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::transaction_index;
 use thalweg_engine::log::Isolation;
+use thalweg_protocol::CurrentLeader;
 use thalweg_protocol::fetch::{
     AbortedTransaction, FetchRequest, FetchResponse, PartitionFetchResponse, TopicFetchResponse,
 };
@@ -10,7 +11,7 @@ use thalweg_protocol::fetch::{
 use super::entry::Entry;
 use super::read::Found;
 use super::session::{Context, Visible};
-use crate::api::{Frame, Reply, Request, RequestError};
+use crate::api::{DataServices, Frame, Reply, Request, RequestError, leader_hint};
 use crate::errors;
 
 const READ_COMMITTED: i8 = 1;
@@ -33,26 +34,36 @@ pub(super) fn without_records(request: &Request, session_id: i32) -> Result<Repl
     frame(request, FetchResponse { session_id, ..empty() })
 }
 
-/// The response about every entry that is visible, topics and partitions in the order of service.
+/// The response about every entry that is visible, topics and partitions in the order of service. `leaders` is empty, or has
+/// one element for each entry.
 pub(super) fn encode(
+    services: &DataServices,
     request: &Request,
     fetch: &FetchRequest,
     context: &Context,
     found: Vec<Found>,
     visible: &Visible,
+    leaders: &[Option<CurrentLeader>],
 ) -> Result<Reply, RequestError> {
     let mut topics: Vec<TopicFetchResponse<'_, Vec<bytes::Bytes>>> = Vec::new();
     for (at, (entry, found)) in context.entries.iter().zip(found).enumerate() {
         if !visible.shows(at) {
             continue;
         }
-        let partition = partition(entry, found, fetch.isolation_level, request.version);
+        let mut partition = partition(entry, found, fetch.isolation_level, request.version);
+        partition.current_leader = leaders.get(at).copied().flatten();
         match topics.last_mut() {
             Some(topic) if topic.topic == entry.topic.as_ref() => topic.partitions.push(partition),
             _ => topics.push(TopicFetchResponse { topic: entry.topic.as_ref(), partitions: vec![partition] }),
         }
     }
-    frame(request, FetchResponse { session_id: context.session_id, topics, ..empty() })
+    let response = FetchResponse { session_id: context.session_id, topics, ..empty() };
+    if leaders.is_empty() {
+        return frame(request, response);
+    }
+    let image = services.metadata.image();
+    let node_endpoints = leader_hint::endpoints(&image, &request.client.listener.name, leaders);
+    frame(request, FetchResponse { node_endpoints, ..response })
 }
 
 fn empty<'a>() -> FetchResponse<'a, Vec<bytes::Bytes>> {
@@ -87,6 +98,12 @@ fn partition(
     };
     let aborted = found.aborted.iter().map(name).collect();
     match found.bounds {
+        // Kafka sends an empty list, and not null, for a partition that it rejects before reading.
+        Err(
+            ResponseError::UnknownTopicOrPartition
+            | ResponseError::UnknownTopicId
+            | ResponseError::TopicAuthorizationFailed,
+        ) => PartitionFetchResponse { records, aborted_transactions: Some(aborted), ..refused },
         Err(_) => PartitionFetchResponse { records, ..refused },
         Ok(bounds) => PartitionFetchResponse {
             high_watermark: bounds.high_watermark,
