@@ -99,6 +99,20 @@ impl Log {
         self.append_for(Origin::Transaction, marker.batch(self.io.wall_clock_ms()).into()).await
     }
 
+    /// As [`end_transaction`](Self::end_transaction), for a producer whose epoch rises with each transaction (KIP-890).
+    ///
+    /// # Errors
+    /// As `end_transaction`, and if the open transaction has the marker's epoch: the marker belongs to the one before.
+    pub async fn end_transaction_raising_epoch(
+        self: &Rc<Self>,
+        marker: TransactionMarker,
+    ) -> Result<Appended, AppendError> {
+        let batch = marker.batch(self.io.wall_clock_ms()).into();
+        let appended =
+            self.append_checked(Origin::Transaction, batch, &AppendOptions::DEFAULT, Some(&marker)).await;
+        appended.map_err(|failure| failure.error)
+    }
+
     /// To be asked for before it is found out whether the partition is in the producer's transaction. None while one is open
     /// here: there is nothing to find out.
     pub fn transaction_pass(&self, producer_id: i64) -> Option<TransactionPass> {
@@ -118,15 +132,26 @@ impl Log {
 
     /// As [`append_for`](Self::append_for), with the topic's settings for producers.
     ///
-    /// Each append that waits for the disk is one such future in memory, so what is rare is kept out of it, in a box.
-    ///
     /// # Errors
     /// As `append`, with the records at fault.
-    pub async fn append_with(
+    pub fn append_with(
+        self: &Rc<Self>,
+        origin: Origin,
+        batch: Bytes,
+        append_options: &AppendOptions,
+    ) -> impl Future<Output = Result<Appended, ProduceError>> {
+        self.append_checked(origin, batch, append_options, None)
+    }
+
+    /// `raising` is the marker in `batch`, if that has to raise its producer's epoch.
+    ///
+    /// Each append that waits for the disk is one such future in memory, so what is rare is kept out of it, in a box.
+    async fn append_checked(
         self: &Rc<Self>,
         origin: Origin,
         mut batch: Bytes,
         append_options: &AppendOptions,
+        raising: Option<&TransactionMarker>,
     ) -> Result<Appended, ProduceError> {
         self.check_appendable()?;
         self.check_size(&batch)?;
@@ -160,6 +185,9 @@ impl Log {
         if claim == Claim::Reserve {
             // Others may have taken of it meanwhile; from here on this batch is counted.
             self.check_room(claim, batch.len())?;
+        }
+        if let Some(marker) = raising {
+            self.state.borrow().check_raises_epoch(marker).map_err(AppendError::Rejected)?;
         }
         let placed = self.place(origin, &batch, admitted)?;
         drop(turn);
@@ -460,6 +488,16 @@ impl Log {
 }
 
 impl LogState {
+    /// A duplicate is harmless while no transaction is open, and the greatest epoch cannot be raised.
+    fn check_raises_epoch(&self, marker: &TransactionMarker) -> Result<(), Rejection> {
+        let TransactionMarker { producer_id, epoch, .. } = *marker;
+        let is_open = self.transactions.of_producer(producer_id).is_some();
+        if is_open && epoch < i16::MAX && self.producers.epoch(producer_id) == Some(epoch) {
+            return Err(Rejection::InvalidProducerEpoch { producer_id, current: epoch, got: epoch });
+        }
+        Ok(())
+    }
+
     /// Whether a batch may follow in its producer's name.
     fn judge(&self, produced: &Produced, origin: Origin) -> Result<Verdict, Rejection> {
         let (claim, is_transactional) = match produced {

@@ -96,6 +96,11 @@ impl Producers {
         self.entries.is_empty()
     }
 
+    /// The producer's current epoch, if it is known.
+    pub(crate) fn epoch(&self, producer_id: i64) -> Option<i16> {
+        self.entries.get(&producer_id).map(|entry| entry.epoch)
+    }
+
     /// The offset of the producer's last marker, -1 if none is known.
     pub fn last_marker(&self, producer_id: i64) -> i64 {
         let marker = self.entries.get(&producer_id).and_then(|entry| entry.marker);

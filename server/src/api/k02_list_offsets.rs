@@ -1,9 +1,9 @@
-//! ListOffsets (key 2), versions 0 to 10: the earliest offset, the latest offset, or the offset for a timestamp.
+//! ListOffsets (key 2), versions 0 to 11: the earliest offset, the latest offset, or the offset for a timestamp.
 //!
 //! "Latest" is the high watermark, or the last stable offset under `read_committed`. Lookups by timestamp have the same
 //! upper limit. There is no tiered storage, so "earliest local" (-4, KIP-405) is the log start offset and "latest
-//! tiered" (-5, KIP-1005) is -1. Version 0 may ask for several offsets per partition (Kafka returns segment
-//! boundaries); it gets the one offset that later versions get.
+//! tiered" (-5, KIP-1005) and "earliest pending upload" (-6, KIP-1023) are -1. Version 0 may ask for several offsets per
+//! partition (Kafka returns segment boundaries); it gets the one offset that later versions get.
 //!
 //! Replicas get the log end offset. A new leader returns OFFSET_NOT_AVAILABLE to clients until its high watermark has
 //! reached the start of its epoch, so the latest offset never moves backwards (KIP-207).
@@ -12,15 +12,13 @@ use std::collections::HashSet;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use kafka_protocol::messages::list_offsets_response::{
-    ListOffsetsPartitionResponse, ListOffsetsResponse, ListOffsetsTopicResponse,
-};
-use kafka_protocol::messages::{BrokerId, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{Isolation, Log};
+use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use thalweg_messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
+use thalweg_messages::{ListOffsetsRequest, ListOffsetsResponse};
 use thalweg_protocol::wire::{Reader, WireError};
 use thalweg_replication::DEBUGGING_REPLICA;
 use thalweg_runtime::{join_in_batches, scatter};
@@ -35,7 +33,7 @@ use crate::errors;
 pub(crate) const API: Api = Api {
     key: 2,
     name: "ListOffsets",
-    versions: (0, 10),
+    versions: (0, 11),
     flexible: 6,
     overlaps: false,
     handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
@@ -50,6 +48,7 @@ const EARLIEST: i64 = -2;
 const MAX_TIMESTAMP: i64 = -3;
 const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 /// What is asked about one partition.
 struct Query {
@@ -74,13 +73,14 @@ struct QueryResult {
 const NOWHERE: QueryResult = QueryResult { offset: -1, timestamp: -1, leader_epoch: -1 };
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let body = if request.version < OLDEST {
+    let mut body = if request.version < OLDEST {
         read_old(&request.checked_body(SHAPE)?)?
     } else {
         request.decode(SHAPE)?
     };
-    let (mut results, queries) =
-        plan(&services, &request.access(&services.authorizer), &body, request.version);
+    let repeated = remove_repeated(&mut body);
+    let access = request.access(&services.authorizer);
+    let (mut results, queries) = plan(&services, &access, &body, &repeated, request.version);
     let mut outcomes = scatter(&services, queries, run_queries).await.into_iter();
     for result in results.iter_mut().filter(|result| result.is_none()) {
         *result = Some(outcomes.next().flatten().unwrap_or(Err(ResponseError::NotLeaderOrFollower)));
@@ -98,17 +98,16 @@ const OLDEST: i16 = 1;
 /// If it ends early.
 pub(crate) fn read_old(body: &[u8]) -> Result<ListOffsetsRequest, WireError> {
     let mut reader = Reader::new(body, false);
-    let replica = reader.i32()?;
+    let replica_id = reader.i32()?;
     let topics = oldest::elements(&mut reader, |reader| {
-        let name = TopicName(StrBytes::from_string(reader.string()?.to_owned()));
+        let name = StrBytes::from_string(reader.string()?.to_owned());
         let partitions = oldest::elements(reader, |reader| {
-            let (index, timestamp, _offsets_max) = (reader.i32()?, reader.i64()?, reader.i32()?);
-            let requested = ListOffsetsPartition::default().with_partition_index(index);
-            Ok(requested.with_current_leader_epoch(-1).with_timestamp(timestamp))
+            let (partition_index, timestamp, _offsets_max) = (reader.i32()?, reader.i64()?, reader.i32()?);
+            Ok(ListOffsetsPartition { partition_index, current_leader_epoch: -1, timestamp })
         })?;
-        Ok(ListOffsetsTopic::default().with_name(name).with_partitions(partitions))
+        Ok(ListOffsetsTopic { name, partitions })
     })?;
-    Ok(ListOffsetsRequest::default().with_replica_id(BrokerId(replica)).with_topics(topics))
+    Ok(ListOffsetsRequest { replica_id, topics, ..Default::default() })
 }
 
 fn reply_old(request: &Request, response: &ListOffsetsResponse) -> Result<Reply, RequestError> {
@@ -129,6 +128,25 @@ fn reply_old(request: &Request, response: &ListOffsetsResponse) -> Result<Reply,
     })
 }
 
+/// Topic names and partition indexes.
+type Partitions = HashSet<(StrBytes, i32)>;
+
+/// Keeps the first entry of each partition, and returns the partitions that had more. They get one error each, as in Kafka.
+fn remove_repeated(body: &mut ListOffsetsRequest) -> Partitions {
+    let (mut seen, mut repeated) = (Partitions::new(), Partitions::new());
+    for ListOffsetsTopic { name, partitions } in &mut body.topics {
+        partitions.retain(|partition| {
+            let is_first = seen.insert((name.clone(), partition.partition_index));
+            if !is_first {
+                repeated.insert((name.clone(), partition.partition_index));
+            }
+            is_first
+        });
+    }
+    body.topics.retain(|topic| !topic.partitions.is_empty());
+    repeated
+}
+
 /// Result of one partition in the request's order; `None` waits for its shard.
 type Planned = Option<Result<QueryResult, ResponseError>>;
 
@@ -136,36 +154,34 @@ fn plan(
     services: &DataServices,
     access: &Access,
     body: &ListOffsetsRequest,
+    repeated: &Partitions,
     version: i16,
 ) -> (Vec<Planned>, Vec<(ShardId, Query)>) {
     let image = services.metadata.image();
     let (mut results, mut queries) = (Vec::new(), Vec::new());
-    let is_debugging = body.replica_id.0 == DEBUGGING_REPLICA;
-    let is_replica = services.replicas.is_replica_id(body.replica_id.0);
+    let is_debugging = body.replica_id == DEBUGGING_REPLICA;
+    let is_replica = services.replicas.is_replica_id(body.replica_id);
     let isolation = if is_replica { Isolation::Replica } else { isolation(body.isolation_level) };
-    let mut seen = HashSet::new();
     for topic in &body.topics {
         let is_allowed = access.allows_topic(Operation::Describe, &topic.name);
         for partition in &topic.partitions {
             let index = partition.partition_index;
-            let known = match is_allowed {
-                true => image.partition(&topic.name, index).ok_or(ResponseError::UnknownTopicOrPartition),
-                false => Err(ResponseError::TopicAuthorizationFailed),
-            };
-            let query = known.and_then(|id| {
-                if !seen.insert(id) {
-                    return Err(ResponseError::InvalidRequest);
-                }
-                check_timestamp(partition.timestamp, version.max(OLDEST))?;
-                let current_leader_epoch = partition.current_leader_epoch;
-                Ok(Query {
-                    partition: id,
-                    current_leader_epoch,
-                    timestamp: partition.timestamp,
-                    isolation,
-                    is_debugging,
-                    is_monotonic: !is_replica && version > 0,
+            let known = if !is_allowed {
+                Err(ResponseError::TopicAuthorizationFailed)
+            } else if repeated.contains(&(topic.name.clone(), index)) {
+                Err(ResponseError::InvalidRequest)
+            } else {
+                check_timestamp(partition.timestamp, version.max(OLDEST)).and_then(|()| {
+                    image.partition(&topic.name, index).ok_or(ResponseError::UnknownTopicOrPartition)
                 })
+            };
+            let query = known.map(|id| Query {
+                partition: id,
+                current_leader_epoch: partition.current_leader_epoch,
+                timestamp: partition.timestamp,
+                isolation,
+                is_debugging,
+                is_monotonic: !is_replica && version > 0,
             });
             results.push(match query {
                 Ok(query) => {
@@ -186,6 +202,7 @@ fn check_timestamp(timestamp: i64, version: i16) -> Result<(), ResponseError> {
         MAX_TIMESTAMP => 7,
         EARLIEST_LOCAL => 8,
         LATEST_TIERED => 9,
+        EARLIEST_PENDING_UPLOAD => 11,
         _ => return Err(ResponseError::UnsupportedVersion),
     };
     if version >= first { Ok(()) } else { Err(ResponseError::UnsupportedVersion) }
@@ -232,7 +249,7 @@ async fn run_query(services: Rc<DataServices>, query: Query) -> Result<QueryResu
             let leader_epoch = if offset == log.end() { log.leader_epoch() } else { log.epoch_of(offset) };
             Ok(QueryResult { offset, timestamp: -1, leader_epoch })
         }
-        LATEST_TIERED => Ok(NOWHERE),
+        LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(NOWHERE),
         timestamp => {
             let found = look_up(&log, timestamp, query.isolation).await?;
             match (0..log.visible_end(query.isolation)).contains(&found.offset) {
@@ -261,13 +278,11 @@ fn respond(body: ListOffsetsRequest, results: Vec<Planned>, version: i16) -> Lis
     let mut results = results.into_iter().flatten();
     let topics = body.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().zip(results.by_ref());
-        ListOffsetsTopicResponse::default().with_name(topic.name).with_partitions(
-            partitions
-                .map(|(requested, result)| respond_one(requested.partition_index, result, version))
-                .collect(),
-        )
+        let partitions =
+            partitions.map(|(requested, result)| respond_one(requested.partition_index, result, version));
+        ListOffsetsTopicResponse { partitions: partitions.collect(), name: topic.name }
     });
-    ListOffsetsResponse::default().with_topics(topics.collect())
+    ListOffsetsResponse { topics: topics.collect(), ..Default::default() }
 }
 
 fn respond_one(
@@ -280,13 +295,8 @@ fn respond_one(
         Err(ResponseError::OffsetNotAvailable) if version < 5 => ResponseError::LeaderNotAvailable.code(),
         Err(error) => error.code(),
     };
-    let outcome = result.unwrap_or(NOWHERE);
-    ListOffsetsPartitionResponse::default()
-        .with_partition_index(index)
-        .with_error_code(code)
-        .with_offset(outcome.offset)
-        .with_timestamp(outcome.timestamp)
-        .with_leader_epoch(if version >= 4 { outcome.leader_epoch } else { -1 })
+    let QueryResult { offset, timestamp, leader_epoch } = result.unwrap_or(NOWHERE);
+    ListOffsetsPartitionResponse { partition_index: index, error_code: code, timestamp, offset, leader_epoch }
 }
 
 #[cfg(test)]
@@ -297,8 +307,9 @@ mod tests {
     /// A leader epoch in a response below version 4 ended the connection of every client that asked so.
     #[test]
     fn every_version_can_be_encoded() {
-        let topic = ListOffsetsTopic::default().with_partitions(vec![ListOffsetsPartition::default(); 2]);
-        let body = ListOffsetsRequest::default().with_topics(vec![topic]);
+        let topic =
+            ListOffsetsTopic { name: "t".into(), partitions: vec![ListOffsetsPartition::default(); 2] };
+        let body = ListOffsetsRequest { topics: vec![topic], ..Default::default() };
         for version in OLDEST..=API.versions.1 {
             let outcome = QueryResult { offset: 7, timestamp: 8, leader_epoch: 9 };
             let results = vec![Some(Ok(outcome)), Some(Err(ResponseError::FencedLeaderEpoch))];
@@ -312,7 +323,9 @@ mod tests {
         assert_eq!(check_timestamp(MAX_TIMESTAMP, 7), Ok(()));
         assert_eq!(check_timestamp(MAX_TIMESTAMP, 6), Err(ResponseError::UnsupportedVersion));
         assert_eq!(check_timestamp(LATEST_TIERED, 8), Err(ResponseError::UnsupportedVersion));
-        assert_eq!(check_timestamp(-7, 10), Err(ResponseError::UnsupportedVersion));
+        assert_eq!(check_timestamp(EARLIEST_PENDING_UPLOAD, 10), Err(ResponseError::UnsupportedVersion));
+        assert_eq!(check_timestamp(EARLIEST_PENDING_UPLOAD, 11), Ok(()));
+        assert_eq!(check_timestamp(-7, 11), Err(ResponseError::UnsupportedVersion));
         assert_eq!(check_timestamp(0, 1), Ok(()));
     }
 }

@@ -1,9 +1,9 @@
 //! AlterReplicaLogDirs (key 34), versions 0 to 2: moves partitions to another log directory while they are in use.
 //!
 //! The response means that the move has started; DescribeLogDirs shows its progress. Naming a partition's current
-//! directory cancels a move. A path outside `log.dirs` returns LOG_DIR_NOT_FOUND, and an offline directory
-//! KAFKA_STORAGE_ERROR. A partition without a replica here returns REPLICA_NOT_AVAILABLE, which the reassignment tool
-//! retries until the new replica exists. Versions 0 and 1 have the same encoding.
+//! directory cancels a move. A path outside `log.dirs` returns LOG_DIR_NOT_FOUND, an offline directory
+//! KAFKA_STORAGE_ERROR, and a cordoned one INVALID_REPLICA_ASSIGNMENT. A partition without a replica here returns
+//! REPLICA_NOT_AVAILABLE, which the reassignment tool retries until the new replica exists. Versions 0 and 1 have the same encoding.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -82,8 +82,11 @@ fn checked(
 ) -> Result<(ShardId, Query), ResponseError> {
     let is_path = |dir: &&PathBuf| std::path::absolute(dir).is_ok_and(|dir| dir == path);
     let dir = services.config.log_dirs.iter().find(is_path).ok_or(ResponseError::LogDirNotFound)?;
-    let id =
-        services.metadata.image().partition(topic, index).ok_or(ResponseError::UnknownTopicOrPartition)?;
+    let image = services.metadata.image();
+    if image.config.is_cordoned(dir) {
+        return Err(ResponseError::InvalidReplicaAssignment);
+    }
+    let id = image.partition(topic, index).ok_or(ResponseError::UnknownTopicOrPartition)?;
     Ok((services.owning_shard(id), (id, dir.clone())))
 }
 

@@ -1,8 +1,8 @@
-//! DescribeLogDirs (key 35), versions 0 to 4: the partitions in each log directory, and their sizes.
+//! DescribeLogDirs (key 35), versions 0 to 5: the partitions in each log directory, and their sizes.
 //!
 //! Sizes count segments only, not data that is still in a journal. A partition that is being moved also appears in its
 //! new directory as a future replica, with its offset lag. An offline directory returns KAFKA_STORAGE_ERROR. Version 4
-//! adds the total and free space of the file system (KIP-827). Versions 0 and 1 have the same encoding.
+//! adds the total and free space of the file system (KIP-827), and version 5 whether a directory is cordoned (KIP-1066).
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
@@ -10,23 +10,21 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::TopicName;
-use kafka_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
-use kafka_protocol::messages::describe_log_dirs_response::{
-    DescribeLogDirsPartition, DescribeLogDirsResponse, DescribeLogDirsResult, DescribeLogDirsTopic,
-};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{METADATA_TOPIC_ID, ShardId};
+use thalweg_messages::describe_log_dirs_response::{
+    DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
+};
+use thalweg_messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, DataServices, Handler, Reply, Request, RequestError};
-use crate::errors;
 
 pub(crate) const API: Api = Api {
     key: 35,
     name: "DescribeLogDirs",
-    versions: (0, 4),
+    versions: (0, 5),
     flexible: 2,
     overlaps: false,
     handler: Handler::Data(|services, request| Box::pin(handle(services, request))),
@@ -49,8 +47,7 @@ struct Found {
 }
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
-    let version = request.version.max(1);
-    let requested: DescribeLogDirsRequest = request.decode_as(SHAPE, version)?;
+    let requested: DescribeLogDirsRequest = request.decode(SHAPE)?;
     let wanted: Wanted = requested.topics.map(|topics| {
         let mut wanted: HashMap<String, HashSet<i32>> = HashMap::new();
         for topic in topics {
@@ -67,9 +64,13 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         found.space = found.space.or(part.space);
         found.partitions.extend(part.partitions);
     }
-    let results = services.config.log_dirs.iter().map(|dir| result(dir, dirs.remove(dir)));
-    let response = DescribeLogDirsResponse::default().with_results(results.collect());
-    request.reply_as(&response, version, API.is_flexible(request.version))
+    let image = services.metadata.image();
+    let results = services
+        .config
+        .log_dirs
+        .iter()
+        .map(|dir| result(dir, dirs.remove(dir), image.config.is_cordoned(dir)));
+    request.reply(&DescribeLogDirsResponse { results: results.collect(), ..Default::default() })
 }
 
 async fn inspect_all(services: Rc<DataServices>, queries: Vec<Wanted>) -> Vec<Vec<(PathBuf, Found)>> {
@@ -92,56 +93,43 @@ fn inspect(services: &DataServices, wanted: &Wanted) -> Vec<(PathBuf, Found)> {
         if log.id().topic == METADATA_TOPIC_ID || !is_wanted(&name.topic, name.partition) {
             continue;
         }
-        let mut report = |dir: &Path, described: DescribeLogDirsPartition| {
+        let mut report = |dir: &Path, size_bytes: u64, offset_lag: i64, is_future_key: bool| {
+            let (partition_index, partition_size) = (name.partition, signed(size_bytes));
+            let described =
+                DescribeLogDirsPartition { partition_index, partition_size, offset_lag, is_future_key };
             if let Some(found) = dirs.get_mut(dir) {
-                found.partitions.push((name.topic.clone(), described.with_partition_index(name.partition)));
+                found.partitions.push((name.topic.clone(), described));
             }
         };
-        report(log.volume().dir(), described(log.size_bytes()));
+        report(log.volume().dir(), log.size_bytes(), 0, false);
         if let Some(future) = log.relocation() {
-            let lag = (log.end() - future.end()).max(0);
-            report(
-                future.dir(),
-                described(future.size_bytes()).with_offset_lag(lag).with_is_future_key(true),
-            );
+            report(future.dir(), future.size_bytes(), (log.end() - future.end()).max(0), true);
         }
     }
     dirs.into_iter().collect()
-}
-
-fn described(size_bytes: u64) -> DescribeLogDirsPartition {
-    DescribeLogDirsPartition::default()
-        .with_partition_size(signed(size_bytes))
-        .with_offset_lag(0)
-        .with_is_future_key(false)
 }
 
 fn signed(bytes: u64) -> i64 {
     i64::try_from(bytes).unwrap_or(i64::MAX)
 }
 
-fn result(dir: &Path, found: Option<Found>) -> DescribeLogDirsResult {
+fn result(dir: &Path, found: Option<Found>, is_cordoned: bool) -> DescribeLogDirsResult {
     let path = std::path::absolute(dir).unwrap_or_else(|_unknown| dir.to_path_buf());
-    let result = DescribeLogDirsResult::default()
-        .with_log_dir(StrBytes::from_string(path.display().to_string()))
-        .with_total_bytes(-1)
-        .with_usable_bytes(-1);
+    let log_dir = StrBytes::from_string(path.display().to_string());
     let Some(found) = found.filter(|found| !found.failed) else {
-        return result.with_error_code(ResponseError::KafkaStorageError.code());
+        let error_code = ResponseError::KafkaStorageError.code();
+        return DescribeLogDirsResult { error_code, log_dir, ..Default::default() };
     };
-    let result = match found.space {
-        Some((free, total)) => result.with_usable_bytes(signed(free)).with_total_bytes(signed(total)),
-        None => result,
-    };
+    let (usable_bytes, total_bytes) =
+        found.space.map_or((-1, -1), |(free, total)| (signed(free), signed(total)));
     let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
     for (topic, partition) in found.partitions {
         topics.entry(topic).or_default().push(partition);
     }
     let topics = topics.into_iter().map(|(name, mut partitions)| {
         partitions.sort_by_key(|partition| partition.partition_index);
-        DescribeLogDirsTopic::default()
-            .with_name(TopicName(StrBytes::from_string(name)))
-            .with_partitions(partitions)
+        DescribeLogDirsTopic { name: StrBytes::from_string(name), partitions }
     });
-    result.with_error_code(errors::NONE).with_topics(topics.collect())
+    let topics = topics.collect();
+    DescribeLogDirsResult { log_dir, topics, total_bytes, usable_bytes, is_cordoned, ..Default::default() }
 }
