@@ -1,7 +1,7 @@
 //! Metadata (key 3), versions 0 to 13: brokers, topics and partition leaders.
 //!
 //! A missing topic is created if the client (version 4 and above) and `auto.create.topics.enable` allow it. Kafka
-//! returns LEADER_NOT_AVAILABLE in that case and lets the client retry; Thalweg creates the topic first and includes it
+//! returns a retriable error in that case and lets the client retry; Thalweg creates the topic first and includes it
 //! in the response. Topics can be named by id from version 12. Each broker's address is that of the listener with the
 //! same name as the client's. A broker without that listener is omitted, and the partitions that it leads have an
 //! error.
@@ -51,6 +51,7 @@ const LISTENER_ERROR_FROM: i16 = 6;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let mut requested: MetadataRequest = request.decode(SHAPE)?;
+    forget_names_beside_ids(&mut requested, request.version);
     forget_repeated(&mut requested);
     let access = request.access(&services.authorizer);
     let topics = match wanted(&requested, request.version) {
@@ -80,6 +81,14 @@ pub(crate) fn cluster_operations(access: &Access) -> i32 {
     match access.allows_cluster(Operation::Describe) {
         true => access.operations(ResourceKind::Cluster, CLUSTER),
         false => 0,
+    }
+}
+
+/// An id takes precedence over a name. The Java client sends an empty name beside it, and not a null.
+fn forget_names_beside_ids(requested: &mut MetadataRequest, version: i16) {
+    let topics = requested.topics.iter_mut().flatten();
+    for topic in topics.filter(|topic| version >= TOPIC_IDS_FROM && !topic.topic_id.is_nil()) {
+        topic.name = None;
     }
 }
 
@@ -160,7 +169,16 @@ async fn listed_topics(
         };
         match found {
             Ok(found) => described(&image, found, access, request, requested),
-            Err(error) => refused(topic, error, request.version),
+            Err(error) => {
+                let is_visible = error != ResponseError::TopicAuthorizationFailed;
+                let name = topic
+                    .name
+                    .as_ref()
+                    .filter(|_| is_visible && requested.include_topic_authorized_operations);
+                let operations =
+                    name.map_or(NO_OPERATIONS, |name| access.operations(ResourceKind::Topic, name));
+                refused(topic, error, request.version).with_topic_authorized_operations(operations)
+            }
         }
     };
     topics.iter().map(result).collect()
@@ -315,6 +333,15 @@ mod tests {
             asking(Some(vec![named("a"), MetadataRequestTopic::default().with_topic_id(Uuid::from_u128(9))]));
         assert!(matches!(wanted(&by_id, 11), Wanted::Malformed([_, _])));
         assert!(matches!(wanted(&by_id, 12), Wanted::Listed([_, _])));
+    }
+
+    /// A Java consumer with a regular expression of KIP-848 knows its topics only by id.
+    #[test]
+    fn an_id_takes_precedence_over_the_empty_name_beside_it() {
+        let by_id = named("").with_topic_id(Uuid::from_u128(9));
+        let mut requested = asking(Some(vec![named("a"), by_id.clone()]));
+        forget_names_beside_ids(&mut requested, 12);
+        assert_eq!(requested.topics, Some(vec![named("a"), by_id.with_name(None)]));
     }
 
     #[test]

@@ -38,16 +38,19 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let named =
         requested.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
     let mut topics: Vec<DeleteTopicState> = requested.topics.into_iter().chain(named).collect();
-    if request.version < 6 {
-        // To name a topic twice is no mistake there.
-        let mut names = HashSet::new();
-        topics.retain(|topic| names.insert(topic.name.clone()));
-    }
+    let (mut seen, mut repeated) = (HashSet::new(), HashSet::new());
+    topics.retain(|topic| {
+        let key = (topic.name.clone(), topic.topic_id);
+        let is_first = seen.insert(key.clone());
+        // Clients of the older versions may rely on Kafka 3.2.0, which deletes a topic that is named twice.
+        repeated.extend((!is_first && request.version >= 6).then_some(key));
+        is_first
+    });
     let (mut wanted, mut refusals) = (Vec::new(), Vec::with_capacity(topics.len()));
-    let (access, mut seen) = (request.access(&services.authorizer), HashSet::new());
+    let access = request.access(&services.authorizer);
     for topic in &topics {
-        let first = seen.insert((topic.name.clone(), topic.topic_id));
-        let checked = checked(&services, topic, first, request.version).and_then(|topic| {
+        let is_repeated = repeated.contains(&(topic.name.clone(), topic.topic_id));
+        let checked = checked(&services, topic, is_repeated, request.version).and_then(|topic| {
             if !may_delete(&services, &access, &topic) {
                 return Err((ResponseError::TopicAuthorizationFailed, "Topic authorization failed."));
             }
@@ -108,7 +111,7 @@ const OLDEST: i16 = 1;
 fn checked(
     services: &AdminServices,
     topic: &DeleteTopicState,
-    first: bool,
+    is_repeated: bool,
     version: i16,
 ) -> Result<TopicRef, (ResponseError, &'static str)> {
     if !services.config.delete_topics {
@@ -116,16 +119,14 @@ fn checked(
             if version < 3 { ResponseError::InvalidRequest } else { ResponseError::TopicDeletionDisabled };
         return Err((error, "Topic deletion is disabled."));
     }
-    if !first {
-        return Err((ResponseError::InvalidRequest, "Found multiple entries for this topic."));
-    }
+    let invalid = |message| Err((ResponseError::InvalidRequest, message));
     match (&topic.name, topic.topic_id.is_nil()) {
+        (Some(_), false) => invalid("You may not specify both topic name and topic id."),
+        (None, true) => invalid("Neither topic name nor id were specified."),
+        (Some(_), true) if is_repeated => invalid("Duplicate topic name."),
+        (None, false) if is_repeated => invalid("Duplicate topic id."),
         (Some(name), true) => Ok(TopicRef::Name(name.to_string())),
         (None, false) => Ok(TopicRef::Id(topic.topic_id)),
-        _ => Err((
-            ResponseError::InvalidRequest,
-            "Topic name and topic ID can not both be specified, nor both be missing.",
-        )),
     }
 }
 

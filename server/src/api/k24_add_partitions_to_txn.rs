@@ -15,6 +15,7 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnTopicResult,
 };
 use thalweg_coordinator::transaction::{self, Producer};
+use thalweg_metadata::Topic;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
@@ -74,7 +75,9 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
         .with_producer_id(body.v3_and_below_producer_id)
         .with_producer_epoch(body.v3_and_below_producer_epoch)
         .with_topics(body.v3_and_below_topics);
-    let may_write = |topic: &str| access.allows_topic(Operation::Write, topic);
+    // Offsets join a transaction through AddOffsetsToTxn.
+    let may_write =
+        |topic: &str| !Topic::is_internal_name(topic) && access.allows_topic(Operation::Write, topic);
     let topics = add(&services, only, request.version, may_write).await;
     request.reply(&AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics))
 }

@@ -57,7 +57,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     });
     let response = AlterPartitionReassignmentsResponse::default()
         .with_allow_replication_factor_change(requested.allow_replication_factor_change)
-        .with_error_message(Some(StrBytes::from_static_str("")))
+        .with_error_message(None)
         .with_responses(topics.collect());
     request.reply(&response)
 }

@@ -46,9 +46,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         // The controller has moved to another broker.
         Some(Err(_)) => return request.reply(&not_controller()),
     };
-    let response = ListPartitionReassignmentsResponse::default()
-        .with_error_message(Some(StrBytes::from_static_str("")))
-        .with_topics(topics);
+    let response = ListPartitionReassignmentsResponse::default().with_error_message(None).with_topics(topics);
     request.reply(&response)
 }
 

@@ -1,7 +1,7 @@
 //! DescribeCluster (key 60), versions 0 to 2: the brokers that have the client's listener, and the controller.
 //!
 //! From version 1 on a client may ask for the controllers instead (KIP-919); there is no controller listener
-//! here, so that is UNSUPPORTED_ENDPOINT_TYPE.
+//! here, so that is MISMATCHED_ENDPOINT_TYPE.
 
 use std::rc::Rc;
 
@@ -37,8 +37,11 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         BROKERS => {
             cluster(&image, &request.access(&services.authorizer), &requested, &request.client.listener.name)
         }
-        CONTROLLERS => refused(ResponseError::UnsupportedEndpointType, "There is no controller listener."),
-        _ => refused(ResponseError::InvalidRequest, "Unknown endpoint type."),
+        CONTROLLERS => refused(
+            ResponseError::MismatchedEndpointType,
+            "The request was sent to an endpoint of type BROKER, but we wanted an endpoint of type CONTROLLER".to_owned(),
+        ),
+        other => refused(ResponseError::UnsupportedEndpointType, format!("Unsupported endpoint type {other}")),
     };
     request.reply(&response)
 }
@@ -69,10 +72,10 @@ fn cluster(
         .with_cluster_authorized_operations(operations)
 }
 
-fn refused(error: ResponseError, message: &'static str) -> DescribeClusterResponse {
+fn refused(error: ResponseError, message: String) -> DescribeClusterResponse {
     DescribeClusterResponse::default()
         .with_error_code(error.code())
-        .with_error_message(Some(StrBytes::from_static_str(message)))
+        .with_error_message(Some(StrBytes::from_string(message)))
         .with_controller_id(BrokerId(-1))
         .with_cluster_authorized_operations(NO_OPERATIONS)
 }

@@ -14,6 +14,7 @@ use kafka_protocol::messages::{DescribeProducersRequest, ProducerId};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::ProducerEntry;
+use thalweg_metadata::check_topic_name;
 use thalweg_runtime::scatter;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
@@ -52,6 +53,9 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
                 queries.extend(id.map(|id| (services.owning_shard(id), id)));
                 known.push(match id {
                     Some(_) => Ok(()),
+                    None if check_topic_name(&topic.name).is_err() => {
+                        Err(ResponseError::InvalidTopicException)
+                    }
                     None if is_allowed => Err(ResponseError::UnknownTopicOrPartition),
                     None => Err(ResponseError::TopicAuthorizationFailed),
                 });
@@ -93,6 +97,7 @@ fn partition(index: i32, outcome: QueryResult) -> PartitionResponse {
         Err(error) => {
             let message = match error {
                 ResponseError::TopicAuthorizationFailed => "Topic authorization failed.",
+                ResponseError::InvalidTopicException => "Topic name is invalid.",
                 _ => "This server does not host this topic-partition.",
             };
             response

@@ -78,7 +78,7 @@ impl Page<'_> {
         let is_allowed = self.access.allows_topic(Operation::Describe, name);
         let Some(topic) = self.image.topic(name).filter(|_| is_allowed) else {
             self.left -= 1;
-            self.topics.push(if is_allowed { missing(name) } else { refused(name) });
+            self.topics.push(if is_allowed { missing(name, self.access) } else { refused(name) });
             return true;
         };
         let end = topic.partitions.len().min(start.saturating_add(self.left));
@@ -102,12 +102,13 @@ fn cursor(name: &str, partition: usize) -> Cursor {
         .with_partition_index(i32::try_from(partition).unwrap_or(i32::MAX))
 }
 
-fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
+fn missing(name: &str, access: &Access) -> DescribeTopicPartitionsResponseTopic {
     let error = match check_topic_name(name) {
         Ok(()) => ResponseError::UnknownTopicOrPartition,
         Err(_illegal) => ResponseError::InvalidTopicException,
     };
     without_partitions(name, error)
+        .with_topic_authorized_operations(access.operations(ResourceKind::Topic, name))
 }
 
 fn refused(name: &str) -> DescribeTopicPartitionsResponseTopic {

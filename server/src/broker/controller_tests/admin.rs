@@ -94,8 +94,8 @@ fn creations() -> Vec<(Vec<CreatableTopic>, Vec<Expected>)> {
         (vec![topic("t", 6000, 1), topic("x", 6000, 1)], vec![refused(TopicAlreadyExists, ""), too_many()]),
         one(
             configured("x", "retention.ms", None),
-            InvalidRequest,
-            "Null value not supported for topic configs : retention.ms",
+            InvalidConfig,
+            "Null value not supported for topic configs: retention.ms",
         ),
         one(configured("x", "nope", Some("1")), InvalidConfig, "Unknown topic config name: nope"),
         one(configured("x", "retention.ms", Some("soon")), InvalidConfig, "Invalid value soon"),
@@ -236,7 +236,8 @@ fn delete_topics_is_validated_alike() {
                 vec![refused(InvalidRequest, ""); 2],
             ),
             (vec![by_id(id("t")), by_name("t")], vec![ACCEPTED, no_name]),
-            (vec![by_name("a.b"), by_name("a.b")], vec![ACCEPTED, refused(InvalidRequest, "Found multiple")]),
+            (vec![by_name("a.b"), by_name("a.b")], vec![refused(InvalidRequest, "Duplicate topic name.")]),
+            (vec![by_name("a.b")], vec![ACCEPTED]),
             (vec![by_name("t"), by_id(id("a.b"))], vec![no_name, no_id]),
         ];
         for (row, (topics, expected)) in rows.into_iter().enumerate() {
