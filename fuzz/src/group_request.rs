@@ -4,13 +4,14 @@
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Decodable;
+use thalweg_messages::{DeleteGroupsRequest, OffsetFetchRequest};
 use thalweg_server::api::k08_offset_commit::CommitRequest;
 use thalweg_server::api::shape::{self, Shape};
 use thalweg_server::api::*;
 
 pub fn run(data: &[u8]) {
     let [which, version, body @ ..] = data else { return };
-    let version = i16::from(*version % 10);
+    let version = i16::from(*version % 11);
     match which % 10 {
         0 => drop(CommitRequest::decode(body, version)),
         1 => decode::<OffsetFetchRequest>(&k09_offset_fetch::API, k09_offset_fetch::SHAPE, version, body),

@@ -24,6 +24,7 @@ targets! {
     dump_log,
     fetch_request,
     frame,
+    generated_message,
     group_record,
     group_request,
     index,

@@ -88,8 +88,23 @@ APIS: dict[int, tuple[str, int, bool, str]] = {
     65: ("DescribeTransactions", 0, True, "< txn >"),
     66: ("ListTransactions", 2, True, "< name > < i64=1 > i64=-1 name"),
     67: ("AllocateProducerIds", 0, True, "i32=0 i64=0"),
+    68: ("ConsumerGroupHeartbeat", 1, True, "name name i32=0 name name i32=1000 < topic > null null i8=1"),
+    69: ("ConsumerGroupDescribe", 1, True, "< group > i8=1"),
     74: ("ListConfigResources", 1, True, "< i8=2 >"),
     75: ("DescribeTopicPartitions", 0, True, "[ topic ] i32=2000 i8=-1"),
+    76: ("ShareGroupHeartbeat", 1, True, "txn name i32=0 name < topic >"),
+    77: ("ShareGroupDescribe", 1, True, "< group > i8=1"),
+    78: ("ShareFetch", 2, True, "txn 'AQEBAQEBAQEBAQEBAQEBAQ i32=0 i32=0 i32=0 i32=1000 i32=1 i32=1 i8=0 i8=0 "
+                                "[ uuid [ index i8=1 ] ] [ uuid < index > ]"),
+    79: ("ShareAcknowledge", 2, True, "txn 'AQEBAQEBAQEBAQEBAQEBAQ i32=1 i8=0 [ uuid [ index [ i64=0 i64=0 < i8=1 > ] ] ]"),
+    83: ("InitializeShareGroupState", 0, True, "txn [ uuid [ index i32=0 i64=0 ] ]"),
+    84: ("ReadShareGroupState", 0, True, "txn [ uuid [ index i32=0 ] ]"),
+    85: ("WriteShareGroupState", 1, True, "txn [ uuid [ index i32=0 i32=0 i64=0 i32=0 [ i64=0 i64=0 i8=2 i16=1 ] ] ]"),
+    86: ("DeleteShareGroupState", 0, True, "txn [ uuid [ index ] ]"),
+    87: ("ReadShareGroupStateSummary", 1, True, "txn [ uuid [ index i32=0 ] ]"),
+    90: ("DescribeShareGroupOffsets", 1, True, "[ txn [ topic < index > ] ]"),
+    91: ("AlterShareGroupOffsets", 0, True, "topic [ topic [ index i64=0 ] ]"),
+    92: ("DeleteShareGroupOffsets", 0, True, "topic [ topic ]"),
 }
 
 

@@ -69,13 +69,29 @@ pub(crate) mod k61_describe_producers;
 pub(crate) mod k65_describe_transactions;
 pub(crate) mod k66_list_transactions;
 pub(crate) mod k67_allocate_producer_ids;
+pub(crate) mod k68_consumer_group_heartbeat;
+pub(crate) mod k69_consumer_group_describe;
 pub(crate) mod k74_list_config_resources;
 pub(crate) mod k75_describe_topic_partitions;
+pub(crate) mod k76_share_group_heartbeat;
+pub(crate) mod k77_share_group_describe;
+pub(crate) mod k78_share_fetch;
+pub(crate) mod k79_share_acknowledge;
+pub(crate) mod k83_initialize_share_group_state;
+pub(crate) mod k84_read_share_group_state;
+pub(crate) mod k85_write_share_group_state;
+pub(crate) mod k86_delete_share_group_state;
+pub(crate) mod k87_read_share_group_state_summary;
+pub(crate) mod k90_describe_share_group_offsets;
+pub(crate) mod k91_alter_share_group_offsets;
+pub(crate) mod k92_delete_share_group_offsets;
+mod leader_hint;
 mod oldest;
 pub mod parse;
 mod request;
 mod services;
 pub mod shape;
+mod share_state;
 mod token;
 
 use std::future::Future;
@@ -87,7 +103,7 @@ pub use request::RequestError;
 pub(crate) use request::{Client, Frame, Reply, Request, encode_reply};
 pub(crate) use services::{
     AdminServices, AuthenticationServices, ConfigWriter, DataServices, GroupServices, InterBrokerServices,
-    TransactionServices,
+    ShareServices, TransactionServices,
 };
 
 /// What a handler returns: the response, or a reason to close this connection.
@@ -113,6 +129,7 @@ pub struct Api {
 pub(crate) enum Handler {
     Data(fn(Rc<DataServices>, Request) -> HandlerFuture),
     Group(fn(Rc<GroupServices>, Request) -> HandlerFuture),
+    Share(fn(Rc<ShareServices>, Request) -> HandlerFuture),
     Transaction(fn(Rc<TransactionServices>, Request) -> HandlerFuture),
     Admin(fn(Rc<AdminServices>, Request) -> HandlerFuture),
     Authentication(fn(Rc<AuthenticationServices>, Request) -> HandlerFuture),
@@ -192,8 +209,22 @@ pub static APIS: &[&Api] = &[
     &k65_describe_transactions::API,
     &k66_list_transactions::API,
     &k67_allocate_producer_ids::API,
+    &k68_consumer_group_heartbeat::API,
+    &k69_consumer_group_describe::API,
     &k74_list_config_resources::API,
     &k75_describe_topic_partitions::API,
+    &k76_share_group_heartbeat::API,
+    &k77_share_group_describe::API,
+    &k78_share_fetch::API,
+    &k79_share_acknowledge::API,
+    &k83_initialize_share_group_state::API,
+    &k84_read_share_group_state::API,
+    &k85_write_share_group_state::API,
+    &k86_delete_share_group_state::API,
+    &k87_read_share_group_state_summary::API,
+    &k90_describe_share_group_offsets::API,
+    &k91_alter_share_group_offsets::API,
+    &k92_delete_share_group_offsets::API,
 ];
 
 /// The API with this `key`, if it is supported.
@@ -211,8 +242,8 @@ mod tests {
 
     const DOCS: &str = include_str!("../../../docs/kafka.md");
 
-    /// A row of the table: API, what Kafka 3.2.0 answers, what is answered here.
-    type Row = (String, Option<(i16, i16)>, Option<(i16, i16)>);
+    /// A row of the table: API, what Kafka 3.2.0 and 4.4.0 answer, what is answered here.
+    type Row = (String, [Option<(i16, i16)>; 2], Option<(i16, i16)>);
 
     fn range(text: &str) -> Option<(i16, i16)> {
         let (first, last) = text.split_once('-').unwrap_or((text, text));
@@ -223,7 +254,7 @@ mod tests {
         let rows = DOCS.lines().filter_map(|line| {
             let cells: Vec<_> = line.split('|').map(str::trim).collect();
             let key = cells.get(1)?.parse().ok()?;
-            Some((key, (cells[2].to_owned(), range(cells[3]), range(cells[4]))))
+            Some((key, (cells[2].to_owned(), [range(cells[3]), range(cells[4])], range(cells[5]))))
         });
         rows.collect()
     }
@@ -237,8 +268,7 @@ mod tests {
             .collect();
         let dispatched = APIS.iter().map(|api| (api.key, (api.name.to_owned(), api.versions))).collect();
         assert_eq!(answered, dispatched);
-        let advertised: Vec<_> = k18_api_versions::table()
-            .api_keys
+        let advertised: Vec<_> = k18_api_versions::api_keys()
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
@@ -250,9 +280,11 @@ mod tests {
         let documented = documented();
         assert!(documented.len() > 50, "the table was not found");
         for (name, kafka, here) in documented.values() {
-            let Some((first, last)) = kafka else { continue };
-            let is_gap = here.is_none_or(|(ours_first, ours_last)| ours_first > *first || ours_last < *last);
-            let line = DOCS.lines().find(|line| line.starts_with(&format!("- **{name}** (")));
+            let is_gap = kafka.iter().flatten().any(|(first, last)| {
+                here.is_none_or(|(ours_first, ours_last)| ours_first > *first || ours_last < *last)
+            });
+            let line =
+                DOCS.lines().find(|line| line.starts_with("- **") && line.contains(&format!("**{name}** (")));
             assert_eq!(line.is_some(), is_gap, "{name}: {line:?}");
         }
     }

@@ -1,9 +1,14 @@
-//! Entry point for the fuzz target: parses any request that goes through `kafka-protocol` as its handler does, without
+//! Entry point for the fuzz target: parses any request that goes through a generated codec as its handler does, without
 //! a server.
 
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Decodable;
+use thalweg_messages::{
+    ApiVersionsRequest, DescribeLogDirsRequest, DescribeShareGroupOffsetsRequest, ListOffsetsRequest,
+    ReadShareGroupStateSummaryRequest, ShareAcknowledgeRequest, ShareFetchRequest, TxnOffsetCommitRequest,
+    WriteShareGroupStateRequest, WriteTxnMarkersRequest,
+};
 
 use super::{Api, RequestError, find, shape};
 
@@ -69,8 +74,22 @@ cold! {
     k65_describe_transactions => DescribeTransactionsRequest,
     k66_list_transactions => ListTransactionsRequest,
     k67_allocate_producer_ids => AllocateProducerIdsRequest,
+    k68_consumer_group_heartbeat => ConsumerGroupHeartbeatRequest,
+    k69_consumer_group_describe => ConsumerGroupDescribeRequest,
     k74_list_config_resources => ListConfigResourcesRequest,
     k75_describe_topic_partitions => DescribeTopicPartitionsRequest,
+    k76_share_group_heartbeat => ShareGroupHeartbeatRequest,
+    k77_share_group_describe => ShareGroupDescribeRequest,
+    k78_share_fetch => ShareFetchRequest,
+    k79_share_acknowledge => ShareAcknowledgeRequest,
+    k83_initialize_share_group_state => InitializeShareGroupStateRequest,
+    k84_read_share_group_state => ReadShareGroupStateRequest,
+    k85_write_share_group_state => WriteShareGroupStateRequest,
+    k86_delete_share_group_state => DeleteShareGroupStateRequest,
+    k87_read_share_group_state_summary => ReadShareGroupStateSummaryRequest,
+    k90_describe_share_group_offsets => DescribeShareGroupOffsetsRequest,
+    k91_alter_share_group_offsets => AlterShareGroupOffsetsRequest,
+    k92_delete_share_group_offsets => DeleteShareGroupOffsetsRequest,
 }
 
 /// Below the oldest version that the codec has, bodies are read by hand, or are that
@@ -87,10 +106,6 @@ fn decode<M: Decodable + kafka_protocol::protocol::Message>(
         }
         0 | 1 if api.key == super::k23_offset_for_leader_epoch::API.key => {
             super::k23_offset_for_leader_epoch::read_old(body)?;
-            return Ok(());
-        }
-        0 if api.key == super::k27_write_txn_markers::API.key => {
-            super::k27_write_txn_markers::read_old(body)?;
             return Ok(());
         }
         _ if version < M::VERSIONS.min => return Ok(()),

@@ -14,10 +14,11 @@ use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use kafka_protocol::messages::{
     AllocateProducerIdsResponse, AlterClientQuotasRequest, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, DescribeClientQuotasResponse, DescribeLogDirsResponse,
-    DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse, ListConfigResourcesResponse,
-    ListPartitionReassignmentsResponse, UpdateFeaturesResponse,
+    AlterPartitionReassignmentsResponse, DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse, ListConfigResourcesResponse, ListPartitionReassignmentsResponse,
+    UpdateFeaturesResponse,
 };
+use thalweg_messages::DescribeLogDirsResponse;
 use thalweg_protocol::control::{
     AlterPartitionResponse, ControlledShutdownResponse, LeaderAndIsrResponse, StopReplicaResponse,
     UpdateMetadataResponse,
@@ -55,10 +56,7 @@ static NEEDED: &[(&Api, Operation, Refuse)] = &[
         control::reply(request, &refused)
     }),
     (&k35_describe_log_dirs::API, Operation::Describe, |request| {
-        // Before, nothing says why there are no directories.
-        let error_code = if request.version >= DIRS_ERROR_FROM { CODE } else { 0 };
-        let refused = DescribeLogDirsResponse::default().with_error_code(error_code);
-        request.reply_as(&refused, request.version.max(1), request.api.is_flexible(request.version))
+        request.reply(&DescribeLogDirsResponse { error_code: CODE, ..Default::default() })
     }),
     (&k45_alter_partition_reassignments::API, Operation::Alter, refuse_reassignments),
     (&k46_list_partition_reassignments::API, Operation::Describe, |request| {
@@ -86,9 +84,6 @@ static NEEDED: &[(&Api, Operation, Refuse)] = &[
         request.reply(&ListConfigResourcesResponse::default().with_error_code(CODE))
     }),
 ];
-
-/// First version of DescribeLogDirs with an error for all of it.
-const DIRS_ERROR_FROM: i16 = 3;
 
 fn needed(request: &Request) -> Option<&'static (&'static Api, Operation, Refuse)> {
     NEEDED.iter().find(|(api, ..)| api.key == request.api.key)

@@ -18,7 +18,7 @@ use thalweg_protocol::wire::{Reader, WireError};
 
 use crate::api::{
     self, AdminServices, Api, AuthenticationServices, Client, DataServices, GroupServices, Handler,
-    HandlerFuture, InterBrokerServices, Request, TransactionServices, k18_api_versions,
+    HandlerFuture, InterBrokerServices, Request, ShareServices, TransactionServices, k18_api_versions,
     k36_sasl_authenticate,
 };
 use crate::authorizer::Authorizer;
@@ -29,6 +29,7 @@ use crate::quota::QuotaManager;
 pub(crate) struct Handlers {
     pub data: Rc<DataServices>,
     pub group: Rc<GroupServices>,
+    pub share: Rc<ShareServices>,
     pub transaction: Rc<TransactionServices>,
     pub admin: Rc<AdminServices>,
     pub authentication: Rc<AuthenticationServices>,
@@ -63,6 +64,7 @@ impl Dispatcher {
         match request.api.handler {
             Handler::Data(handle) => handle(Rc::clone(&handlers.data), request),
             Handler::Group(handle) => handle(Rc::clone(&handlers.group), request),
+            Handler::Share(handle) => handle(Rc::clone(&handlers.share), request),
             Handler::Transaction(handle) => handle(Rc::clone(&handlers.transaction), request),
             Handler::Admin(handle) => handle(Rc::clone(&handlers.admin), request),
             Handler::Authentication(handle) => handle(Rc::clone(&handlers.authentication), request),
@@ -208,8 +210,8 @@ mod tests {
         assert_eq!(api_of(&frame(0, 9)).unwrap().name, "Produce");
         let unknown = api_of(&frame(999, 0)).err().unwrap().to_string();
         assert!(unknown.contains("999") && unknown.contains("\"me\""), "{unknown}");
-        let known = api_of(&frame(68, 1)).err().unwrap().to_string();
-        assert!(known.starts_with("ConsumerGroupHeartbeat, API key 68 (version 1)"), "{known}");
+        let known = api_of(&frame(55, 1)).err().unwrap().to_string();
+        assert!(known.starts_with("DescribeQuorum, API key 55 (version 1)"), "{known}");
         let newer = api_of(&frame(2, 99)).err().unwrap().to_string();
         assert!(newer.contains("ListOffsets version 99"), "{newer}");
         assert!(api_of(&frame(0, -1)).is_err());
@@ -230,7 +232,7 @@ mod tests {
 
     #[test]
     fn api_versions_is_answered_in_any_version() {
-        for version in [-1, 0, 4, 5, i16::MAX] {
+        for version in [-1, 0, 5, 6, i16::MAX] {
             assert_eq!(api_of(&frame(18, version)).unwrap().name, "ApiVersions");
         }
     }

@@ -47,7 +47,7 @@ const PLACES: &[(i16, i16, Place)] = &[
 ];
 
 /// SaslHandshake and SaslAuthenticate, and what brokers ask of each other.
-const WITHOUT: [i16; 7] = [4, 5, 6, 7, 17, 27, 36];
+const WITHOUT: [i16; 12] = [4, 5, 6, 7, 17, 27, 36, 83, 84, 85, 86, 87];
 
 fn place(api: &Api, version: i16) -> Option<Place> {
     if WITHOUT.contains(&api.key) {
@@ -109,8 +109,14 @@ fn behind_table(piece: &[u8], body: usize, is_flexible: bool) -> Option<usize> {
 
 #[cfg(test)]
 mod tests {
-    use kafka_protocol::messages;
+    use kafka_protocol::messages::*;
     use kafka_protocol::protocol::{Message, VersionRange};
+
+    use thalweg_messages::{
+        ApiVersionsResponse, DeleteGroupsResponse, DescribeLogDirsResponse,
+        DescribeShareGroupOffsetsResponse, ListOffsetsResponse, OffsetCommitResponse, OffsetFetchResponse,
+        ShareAcknowledgeResponse, ShareFetchResponse, TxnOffsetCommitResponse,
+    };
 
     use super::*;
     use crate::api::{APIS, encode_reply};
@@ -128,11 +134,12 @@ mod tests {
             let mut compared = Vec::new();
             $({
                 let api = APIS.iter().find(|api| api.key == $key).unwrap();
-                let VersionRange { min, max } = <messages::$response as Message>::VERSIONS;
+                let VersionRange { min, max } = <$response as Message>::VERSIONS;
                 for version in min.max(api.versions.0)..=max.min(api.versions.1) {
                     let flexible = api.is_flexible(version) && api.key != 18;
                     let encode = |throttle_ms| {
-                        let answer = messages::$response::default().with_throttle_time_ms(throttle_ms);
+                        let mut answer = $response::default();
+                        answer.throttle_time_ms = throttle_ms;
                         encode_reply(7, flexible, &answer, version).unwrap()
                     };
                     let said = match place(api, version) {
@@ -165,8 +172,11 @@ mod tests {
             49 AlterClientQuotasResponse, 50 DescribeUserScramCredentialsResponse,
             51 AlterUserScramCredentialsResponse, 56 AlterPartitionResponse, 57 UpdateFeaturesResponse,
             60 DescribeClusterResponse, 61 DescribeProducersResponse, 65 DescribeTransactionsResponse,
-            66 ListTransactionsResponse, 67 AllocateProducerIdsResponse, 74 ListConfigResourcesResponse,
-            75 DescribeTopicPartitionsResponse,
+            66 ListTransactionsResponse, 67 AllocateProducerIdsResponse, 68 ConsumerGroupHeartbeatResponse,
+            69 ConsumerGroupDescribeResponse, 74 ListConfigResourcesResponse, 75 DescribeTopicPartitionsResponse,
+            76 ShareGroupHeartbeatResponse, 77 ShareGroupDescribeResponse, 78 ShareFetchResponse,
+            79 ShareAcknowledgeResponse, 90 DescribeShareGroupOffsetsResponse, 91 AlterShareGroupOffsetsResponse,
+            92 DeleteShareGroupOffsetsResponse,
         };
         compared.extend(WITHOUT);
         compared.sort_unstable();

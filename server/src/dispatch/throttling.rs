@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use super::Dispatcher;
 use super::throttle_time;
-use crate::api::{HandlerFuture, Reply, Request, RequestError, k00_produce, k01_fetch};
+use crate::api::{HandlerFuture, Reply, Request, RequestError, k00_produce, k01_fetch, k78_share_fetch};
 use crate::quota::{ClientQuotas, Kind, Usage};
 
 /// Inter-broker requests are never throttled: LeaderAndIsr, StopReplica, UpdateMetadata, ControlledShutdown, WriteTxnMarkers,
-/// AlterPartition, AllocateProducerIds.
-const EXEMPT: [i16; 7] = [4, 5, 6, 7, 27, 56, 67];
+/// AlterPartition, AllocateProducerIds, and those of the share coordinator.
+const EXEMPT: [i16; 12] = [4, 5, 6, 7, 27, 56, 67, 83, 84, 85, 86, 87];
 
 /// Starts a request's handler, and enforces the client's quotas if it has any.
 pub(super) fn handle(dispatcher: &Rc<Dispatcher>, request: Request) -> HandlerFuture {
@@ -48,7 +48,7 @@ async fn handle_metered(
     let reply = outcome?;
     let kind = match api.key {
         key if key == k00_produce::API.key => Kind::Produce,
-        key if key == k01_fetch::API.key => Kind::Fetch,
+        key if key == k01_fetch::API.key || key == k78_share_fetch::API.key => Kind::Fetch,
         _ => Kind::Mutation,
     };
     let usage = Usage { kind, request_bytes, cpu_time, has_response: !matches!(reply, Reply::Silent) };

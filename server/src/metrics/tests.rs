@@ -109,7 +109,7 @@ fn source() -> (Rig, Source) {
             expire_ms: None,
         };
         let nobody = Identity { generation: -1, ..Identity::default() };
-        commit(&shard.groups, text(GROUP), nobody, vec![(text("busy"), 0, offset)]).await.unwrap();
+        commit(&shard.groups, text(GROUP), nobody, vec![(text("busy"), 0, offset)], 9).await.unwrap();
         let produce = shard.metrics.counters.requests(k00_produce::API.key).unwrap();
         produce.answered.observe(Duration::from_millis(3));
         let at = AdvertisedListener {
