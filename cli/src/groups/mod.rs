@@ -72,11 +72,9 @@ fn perform(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result
 
 /// Whether a pattern is valid for a subscription that the coordinator resolves.
 fn validity(pattern: &str) -> String {
-    match regex_syntax::parse(pattern) {
-        Ok(_) => "valid".to_owned(),
-        Err(regex_syntax::Error::Parse(error)) => format!("invalid: {}", error.kind()),
-        Err(regex_syntax::Error::Translate(error)) => format!("invalid: {}", error.kind()),
-        Err(error) => format!("invalid: {error}"),
+    match thalweg_coordinator::check_subscription_regex(pattern) {
+        Ok(()) => "valid".to_owned(),
+        Err(why) => format!("invalid: {why}"),
     }
 }
 

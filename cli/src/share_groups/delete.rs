@@ -26,7 +26,8 @@ pub fn groups(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Res
         }
     }
     java::hash_map_order(&mut deleted, |group| group);
-    java::hash_map_order(&mut failed, |(group, _)| group);
+    // Kafka's map of failures is a copy, which Java sizes for its entries.
+    java::hash_order(&mut failed, 1, |(group, _)| java::string_hash(group));
     let deleted = java::join(deleted.iter().map(|group| format!("'{group}'")), ", ");
     print_outcome("share", &deleted, &failed, out)
 }

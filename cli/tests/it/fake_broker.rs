@@ -1,4 +1,4 @@
-//! A broker that answers what a test wants, on a thread per connection, and counts what it was asked.
+//! A broker that answers what a test wants, on a thread per connection, and keeps what it was asked.
 
 use std::collections::HashMap;
 use std::io::{Read, Write};
@@ -8,14 +8,15 @@ use std::thread;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
-use kafka_protocol::messages::{ApiKey, ApiVersionsResponse};
-use kafka_protocol::protocol::Encodable;
+use kafka_protocol::messages::{ApiKey, ApiVersionsResponse, RequestHeader};
+use kafka_protocol::protocol::{Decodable, Encodable, Request};
 
-type Counts = Arc<Mutex<HashMap<i16, usize>>>;
+/// The requests of each API, with their headers.
+type Requests = Arc<Mutex<HashMap<i16, Vec<Bytes>>>>;
 
 pub struct FakeBroker {
     port: u16,
-    counts: Counts,
+    requests: Requests,
 }
 
 /// A response's body.
@@ -29,15 +30,15 @@ impl FakeBroker {
     /// `answer` gets this broker's port, the API, and how often it was asked before. What it speaks beside
     /// ApiVersions, and in which version, is in [`SPOKEN`].
     pub fn start(answer: impl Fn(u16, ApiKey, usize) -> Bytes + Send + Sync + Clone + 'static) -> FakeBroker {
-        let counts = Counts::default();
-        let seen = counts.clone();
+        let requests = Requests::default();
+        let seen = requests.clone();
         let port = listen(move |port, mut stream| {
-            while let Some((key, correlation)) = request(&mut stream) {
+            while let Some((key, correlation, frame)) = request(&mut stream) {
                 let count = {
-                    let mut counts = seen.lock().unwrap();
-                    let count = counts.entry(key).or_default();
-                    *count += 1;
-                    *count - 1
+                    let mut seen = seen.lock().unwrap();
+                    let frames = seen.entry(key).or_default();
+                    frames.push(frame);
+                    frames.len() - 1
                 };
                 let api = ApiKey::try_from(key).unwrap();
                 let (flexible, body) = match api {
@@ -54,7 +55,7 @@ impl FakeBroker {
                 stream.write_all(&frame).unwrap();
             }
         });
-        FakeBroker { port, counts }
+        FakeBroker { port, requests }
     }
 
     /// Answers anything with these bytes.
@@ -63,7 +64,7 @@ impl FakeBroker {
             request(&mut stream);
             stream.write_all(bytes).unwrap();
         });
-        FakeBroker { port, counts: Counts::default() }
+        FakeBroker { port, requests: Requests::default() }
     }
 
     pub fn address(&self) -> String {
@@ -71,7 +72,21 @@ impl FakeBroker {
     }
 
     pub fn asked(&self, api: ApiKey) -> usize {
-        self.counts.lock().unwrap().get(&(api as i16)).copied().unwrap_or_default()
+        self.requests.lock().unwrap().get(&(api as i16)).map_or(0, Vec::len)
+    }
+
+    pub fn port(&self) -> u16 {
+        self.port
+    }
+
+    /// The requests of one API, in order.
+    pub fn requests<R: Request>(&self) -> Vec<R> {
+        let frames = self.requests.lock().unwrap().get(&R::KEY).cloned().unwrap_or_default();
+        let decoded = |mut frame: Bytes| {
+            let header = RequestHeader::decode(&mut frame, 2).unwrap();
+            R::decode(&mut frame, header.request_api_version).unwrap()
+        };
+        frames.into_iter().map(decoded).collect()
     }
 }
 
@@ -87,18 +102,18 @@ fn listen(serve: impl Fn(u16, TcpStream) + Send + Sync + Clone + 'static) -> u16
     port
 }
 
-/// The key and correlation id of the next request; `None` when the client is gone.
-fn request(stream: &mut TcpStream) -> Option<(i16, i32)> {
+/// The key, the correlation id and the bytes of the next request; `None` when the client is gone.
+fn request(stream: &mut TcpStream) -> Option<(i16, i32, Bytes)> {
     let mut length = [0; 4];
     stream.read_exact(&mut length).ok()?;
     let mut frame = vec![0; u32::from_be_bytes(length) as usize];
     stream.read_exact(&mut frame).ok()?;
     let key = i16::from_be_bytes([frame[0], frame[1]]);
-    Some((key, i32::from_be_bytes([frame[4], frame[5], frame[6], frame[7]])))
+    Some((key, i32::from_be_bytes([frame[4], frame[5], frame[6], frame[7]]), frame.into()))
 }
 
 /// All but ApiVersions with flexible headers.
-const SPOKEN: [(ApiKey, i16); 7] = [
+const SPOKEN: [(ApiKey, i16); 10] = [
     (ApiKey::ApiVersions, 3),
     (ApiKey::Metadata, 12),
     (ApiKey::CreateTopics, 7),
@@ -106,6 +121,9 @@ const SPOKEN: [(ApiKey, i16); 7] = [
     (ApiKey::DescribeProducers, 0),
     (ApiKey::DescribeTransactions, 0),
     (ApiKey::ListTransactions, 0),
+    (ApiKey::ShareGroupHeartbeat, 1),
+    (ApiKey::ShareFetch, 2),
+    (ApiKey::ShareAcknowledge, 2),
 ];
 
 fn versions() -> ApiVersionsResponse {

@@ -5,6 +5,8 @@
 mod fake_broker;
 mod hanging;
 mod output;
+#[cfg(feature = "librdkafka")]
+mod share;
 
 use std::time::Duration;
 
