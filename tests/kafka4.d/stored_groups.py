@@ -16,6 +16,7 @@ from single_broker import Settings, Single, run_java, running
 
 HERE = Path(__file__).resolve().parent
 OFFSETS, SHARE_STATE = "__consumer_offsets", "__share_group_state"
+METADATA_LOG = "__cluster_metadata-0"
 SETTINGS: Settings = {"offsets.topic.num.partitions": 1, "share.coordinator.state.topic.num.partitions": 1,
                       "share.coordinator.snapshot.update.records.per.snapshot": 3, "log.cleaner.backoff.ms": 100}
 # Every type that Kafka 4.4.0 writes for these groups: offsets, classic groups, consumer groups and share groups.
@@ -206,7 +207,7 @@ def through_the_parser(home: Path, kind: str) -> str:
 
 
 def through_the_broker(home: Path) -> None:
-    """A directory of Kafka goes to Thalweg and back, as docs/migrate.md says. Each adds groups, and compacts the log."""
+    """A directory of Kafka goes to Thalweg and back, twice. Each adds groups, and compacts the log."""
     kafka = Single(home / "kafka", "kafka", more=SETTINGS | {"metadata.log.dir": home / "kraft"})
     thalweg = Single(home / "thalweg", "thalweg", more=SETTINGS | {"log.dirs": kafka.data})
     try:
@@ -218,6 +219,11 @@ def through_the_broker(home: Path) -> None:
         state = state_of(kafka)
         for step, (old, new) in enumerate([(kafka, thalweg), (thalweg, kafka)] * 2):
             old.stop()
+            # Each has a metadata log of its own, and Kafka's is in another directory.
+            if old is thalweg:
+                (kafka.data / METADATA_LOG).rename(home / METADATA_LOG)
+            elif step:
+                (home / METADATA_LOG).rename(kafka.data / METADATA_LOG)
             new.serve()
             expect_same(state, state_of(new), f"after move {step + 1}, to {new.name}")
             if step == 0:

@@ -105,11 +105,13 @@ def test_closed_session_releases_records(s):
 
 
 def test_closed_connection_releases_records(s):
+    """b has a session already: without any, Kafka would forget the partition, and perhaps its delivery counts."""
     t, _ = queue(s, 3)
-    a = Session(s, "a", t)
+    a, b = Session(s, "a", t), Session(s, "b", t)
     a.fetch()
+    b.poll(Topics=[])
     a.channel.close()
-    Session(s, "b", t).fetch()
+    b.fetch()
     a.channel = s.connect()
     a.acknowledge((0, 2, ACCEPT))
 
