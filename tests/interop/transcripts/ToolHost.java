@@ -4,6 +4,8 @@ import java.io.IOException;
 import java.io.InputStream;
 import java.io.OutputStream;
 import java.io.PrintStream;
+import java.lang.reflect.InvocationHandler;
+import java.lang.reflect.Proxy;
 import java.net.URLDecoder;
 import java.nio.charset.StandardCharsets;
 import java.util.Arrays;
@@ -13,7 +15,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentLinkedQueue;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
-import org.apache.kafka.common.utils.Exit;
 
 /**
  * Runs Kafka's tools one after the other in one JVM, which costs a tenth of a JVM each.
@@ -77,15 +78,16 @@ public class ToolHost {
         Switch err = new Switch();
         System.setOut(new PrintStream(out, true, StandardCharsets.UTF_8));
         System.setErr(new PrintStream(err, true, StandardCharsets.UTF_8));
-        Exit.Procedure park = (code, message) -> {
-            ending.complete(code);
+        InvocationHandler park = (proxy, method, arguments) -> {
+            ending.complete((Integer) arguments[0]);
             while (true) {
                 LockSupport.park();
             }
         };
-        Exit.setExitProcedure(park);
-        Exit.setHaltProcedure(park);
-        Exit.setShutdownHookAdder((name, hook) -> hooks.add(new Thread(hook, name)));
+        intercept("setExitProcedure", "Procedure", park);
+        intercept("setHaltProcedure", "Procedure", park);
+        intercept("setShutdownHookAdder", "ShutdownHookAdder",
+            (proxy, method, arguments) -> hooks.add(new Thread((Runnable) arguments[1], (String) arguments[0])));
         Scanner requests = new Scanner(System.in, StandardCharsets.UTF_8);
         while (requests.hasNextLine()) {
             out.target = new ByteArrayOutputStream();
@@ -101,6 +103,18 @@ public class ToolHost {
             answers.flush();
         }
         Runtime.getRuntime().halt(0);
+    }
+
+    /** Calls a setter of Kafka's Exit class, whose package depends on the release. */
+    static void intercept(String setter, String parameter, InvocationHandler handler) throws ReflectiveOperationException {
+        Class<?> exit;
+        try {
+            exit = Class.forName("org.apache.kafka.common.utils.Exit");
+        } catch (ClassNotFoundException moved) {
+            exit = Class.forName("org.apache.kafka.common.utils.internals.Exit");
+        }
+        Class<?> type = Class.forName(exit.getName() + "$" + parameter);
+        exit.getMethod(setter, type).invoke(null, Proxy.newProxyInstance(type.getClassLoader(), new Class<?>[] {type}, handler));
     }
 
     static int run(String[] words) throws Exception {

@@ -37,6 +37,8 @@ def normalised(text, places):
         text = text.replace(what, name)
     text = UUID.sub("xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx", text)
     text = re.sub(r"(TopicId: |[Tt]opic id |topicId )[\w-]{22}\b", r"\1<topic-id>", text)
+    text = re.sub(r"(?<= )[\w+/-]{22}(?= +(?:instance-\w+ +)?/HOST)", "x" * 22, text)
+    text = re.sub(r'("(?:topicId|memberId)":")[\w+/-]{22}"', r'\1<id>"', text)
     text = re.sub(r"\b1[6-9]\d{11}\b", "<ms>", text)
     text = re.sub(r"\b20\d\d-\d\d-\d\d[ T]\d\d:\d\d:\d\d([.,:]\d{3})?", "<time>", text)
     text = re.sub(r"\b20\d\d-\d\d-\d\dT\d\d:\d\d\b", "<minute>", text)

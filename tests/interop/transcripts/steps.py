@@ -1,5 +1,7 @@
 """What a table does between its command lines: records, commits and group members, by kafka-python, and transactions."""
 
+import re
+import subprocess
 import threading
 import time
 
@@ -7,7 +9,7 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.structs import OffsetAndMetadata
 
 import transacting
-from broker import free_port
+from broker import free_port, program
 from node import ZooKeeper
 
 DEADLINE_S = 60
@@ -19,6 +21,7 @@ class Steps:
     def __init__(self, bootstrap, directory):
         self.bootstrap, self.directory = bootstrap, directory
         self.members, self.names, self.ensemble = {}, {}, None
+        self.running: dict[str, subprocess.Popen] = {}
 
     def run(self, verb, arguments):
         getattr(self, verb.replace("-", "_"))(*arguments)
@@ -40,13 +43,14 @@ class Steps:
         producer.close()
 
     def commit(self, group, *positions):
-        """Commits TOPIC:PARTITION=OFFSET for a group without members."""
+        """Commits TOPIC:PARTITION=OFFSET[@LEADER_EPOCH] for a group without members."""
         consumer = KafkaConsumer(bootstrap_servers=self.bootstrap, group_id=group, enable_auto_commit=False)
         parsed = {}
         for position in positions:
             place, _, offset = position.partition("=")
+            offset, _, epoch = offset.partition("@")
             topic, _, partition = place.rpartition(":")
-            parsed[TopicPartition(topic, int(partition))] = OffsetAndMetadata(int(offset), "", -1)
+            parsed[TopicPartition(topic, int(partition))] = OffsetAndMetadata(int(offset), "", int(epoch or -1))
         consumer.assign(list(parsed))
         consumer.commit(parsed)
         consumer.close(autocommit=False)
@@ -77,6 +81,32 @@ class Steps:
         stop.set()
         thread.join(DEADLINE_S)
 
+    def release(self, _version: str) -> None:
+        """Nothing to do here: see table.release."""
+
+    def command(self, words: tuple[str, ...]) -> list[str]:
+        """Our tool with these arguments, for this broker."""
+        return [str(program("thalweg")), *words, "--bootstrap-server", self.bootstrap]
+
+    def start(self, name: str, *words: str) -> None:
+        """Runs one of our tools in the background until `stop`, such as a member of a group that kafka-python cannot join."""
+        self.running[name] = subprocess.Popen(self.command(words), stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
+
+    def stop(self, name: str) -> None:
+        """Ends it with SIGTERM, after which it must have left its group."""
+        process = self.running.pop(name)
+        process.terminate()
+        if process.wait(DEADLINE_S) != 143:
+            raise SystemExit(f"{name} ended with {process.returncode}, not by the signal")
+
+    def until(self, pattern: str, *words: str) -> None:
+        """Repeats one of our tools until its output matches a regular expression."""
+        deadline = time.monotonic() + DEADLINE_S
+        while not re.search(pattern, said := subprocess.run(self.command(words), capture_output=True, text=True, check=False).stdout):
+            if time.monotonic() > deadline:
+                raise SystemExit(f"`{' '.join(words)}` does not match {pattern} after {DEADLINE_S} s:\n{said}")
+            time.sleep(0.05)
+
     def transact(self, name, ending, *places):
         """A transaction with a record in each TOPIC:PARTITION; ENDING is commit, abort or open."""
         transacting.transact(self.bootstrap, name, ending, places)
@@ -99,5 +129,8 @@ class Steps:
     def close(self):
         if self.ensemble:
             self.ensemble.discard()
+        for process in self.running.values():
+            process.kill()
+            process.wait()
         for client in list(self.members):
             self.leave(client)

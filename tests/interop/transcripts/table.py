@@ -1,16 +1,18 @@
 """A table of command lines: what to run, in which order, and where the tools may differ.
 
     # a comment
+    : release 4.4.0              the table compares with this release of Kafka instead of 3.2.0
     : produce t1 0 5             a step that is no tool, see steps.py
     % differs ours: REASON       about the next command line; COMBINATIONS are ours, thalweg, real/thalweg, ...
     % sorted: REASON             its lines come in no order that the tool promises
     % figures: REASON            its rates and times are measured: only their form is compared
+    % lines: PATTERN             only the lines of its output that match this regular expression are compared
     % stdin: TEXT                what it reads, with Python's escapes; nothing without it
     %% differs thalweg: REASON   the same about all command lines up to the next %%, which may stand alone
     % live                       also run with the real tool in the default check, against Thalweg
     topics @ --list              a command line; @ is --bootstrap-server of the broker, {dir} a directory, {broker} HOST:PORT,
                                  {log} its log directory, {wrote} files that Kafka wrote, {sasl} its SASL listener,
-                                 {hmac} the delegation token that was last printed
+                                 {hmac} the delegation token that was last printed, {fixtures} segments that Kafka 4.4.0 wrote
 """
 
 import shlex
@@ -38,6 +40,7 @@ class Case:
     live: bool = False
     figures: bool = False
     stdin: str = ""
+    lines: str = ""
 
     def variant(self, tool, broker):
         """The combination under which this output is recorded: the reference unless it differs on purpose."""
@@ -70,18 +73,27 @@ def read(path):
     return lines
 
 
+def release(lines: list) -> str:
+    """The release of Kafka whose tools and broker are the reference for a table."""
+    named = (line.arguments[0] for line in lines if isinstance(line, Step) and line.verb == "release")
+    return next(named, "3.2.0")
+
+
 def _attribute(attributes, text, where):
     name, _, reason = text.partition(":")
     word, *scopes = name.replace(",", " ").split()
     if word == "live":
         attributes["live"] = True
         return
+    if word == "lines":
+        attributes["lines"] = reason.strip()
+        return
     if word == "stdin":
         attributes["stdin"] = reason.strip().encode("latin-1", "backslashreplace").decode("unicode_escape")
         return
     if word not in ("differs", "sorted", "figures") or not reason.strip():
         raise SystemExit(f"{where}: an attribute is `differs SCOPES: REASON`, `sorted: REASON`, `figures: REASON`, "
-                         "`stdin: TEXT` or `live`")
+                         "`lines: PATTERN`, `stdin: TEXT` or `live`")
     if word != "differs":
         attributes[word] = True
         return

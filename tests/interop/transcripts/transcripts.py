@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Holds our tools against those of Apache Kafka 3.2.0, over tables of command lines.
+"""Holds our tools against those of Apache Kafka 3.2.0 and 4.4.0, over tables of command lines.
 
     run [TABLE...]            the recorded outputs of the real tools on real Kafka, replayed with ours on Thalweg, and the
                               lines marked `live` with the real tools on Thalweg as well
@@ -32,8 +32,7 @@ from broker import HarnessError, Server, free_port, program  # noqa: E402
 from real_tool import RealTools  # noqa: E402
 from steps import Steps  # noqa: E402
 
-KAFKA = "3.2.0"
-# Files that this release wrote.
+# Files that Kafka 3.2.0 wrote.
 WROTE = INTEROP.parent.parent / "engine" / "tests" / "fixtures" / "kafka-3.2.0"
 PORT = int(os.environ.get("TRANSCRIPTS_PORT", "29392"))
 TOOL_DEADLINE_S = 60
@@ -41,31 +40,36 @@ TOOL_DEADLINE_S = 60
 SLOW_S = 5
 # A row of kafka-delegation-tokens.sh: the id and the HMAC.
 TOKEN = re.compile(r"^([\w-]{22}) ([\w+/]{86}==) ", re.MULTILINE)
-REAL = RealTools(KAFKA, TOOL_DEADLINE_S)
+REAL = {release: RealTools(release, TOOL_DEADLINE_S) for release in ("3.2.0", "4.4.0")}
 # What both brokers are told, so that their answers can be compared.
 SETTINGS = {"group.initial.rebalance.delay.ms": "0", "offsets.topic.num.partitions": "4", "auto.create.topics.enable": "false"}
+# For tables of Kafka 4.4.0: members of the new groups get their partitions without delay.
+NEW_GROUP_SETTINGS = {"share.coordinator.state.topic.num.partitions": "1"} | {
+    f"group.{kind}.{key}": value for kind in ("consumer", "share")
+    for key, value in (("min.heartbeat.interval.ms", "100"), ("heartbeat.interval.ms", "100"), ("assignment.interval.ms", "0"))}
 
 
-def settings(bootstrap, sasl):
+def settings(bootstrap, sasl, release):
     """With the address `sasl`, the broker also has delegation tokens, and a listener for the users alice and bob."""
+    common = SETTINGS if release == "3.2.0" else SETTINGS | NEW_GROUP_SETTINGS
     if not sasl:
-        return SETTINGS
+        return common
     users = 'org.apache.kafka.common.security.plain.PlainLoginModule required user_alice="a" user_bob="b";'
-    return SETTINGS | {"listeners": f"PLAINTEXT://{bootstrap},SASL_PLAINTEXT://{sasl}", "sasl.enabled.mechanisms": "PLAIN",
-                       "listener.name.sasl_plaintext.plain.sasl.jaas.config": users, "delegation.token.secret.key": "key"}
+    return common | {"listeners": f"PLAINTEXT://{bootstrap},SASL_PLAINTEXT://{sasl}", "sasl.enabled.mechanisms": "PLAIN",
+                     "listener.name.sasl_plaintext.plain.sasl.jaas.config": users, "delegation.token.secret.key": "key"}
 
 
 class RealKafka:
     """One real broker at a time, on a port of ours, empty at every start."""
 
-    def __init__(self, sasl):
-        self.bootstrap, self.sasl = f"127.0.0.1:{PORT}", sasl
+    def __init__(self, sasl, release):
+        self.bootstrap, self.sasl, self.release = f"127.0.0.1:{PORT}", sasl, release
 
     def __enter__(self):
-        config = "\n".join(f"{key}={value}" for key, value in settings(self.bootstrap, self.sasl).items())
+        config = "\n".join(f"{key}={value}" for key, value in settings(self.bootstrap, self.sasl, self.release).items())
         self.control("wipe")
         self.control("start", KAFKA_CONFIG=config, KAFKA_HEAP="512m")
-        self.log_dir = subprocess.run([INTEROP / "kafka", "data", KAFKA, str(PORT)], check=True, capture_output=True,
+        self.log_dir = subprocess.run([INTEROP / "kafka", "data", self.release, str(PORT)], check=True, capture_output=True,
                                       text=True).stdout.strip()
         return self
 
@@ -73,21 +77,21 @@ class RealKafka:
         self.control("wipe")
 
     def control(self, command, **environment):
-        subprocess.run([INTEROP / "kafka", command, KAFKA, str(PORT)], check=True, env={**os.environ, **environment},
+        subprocess.run([INTEROP / "kafka", command, self.release, str(PORT)], check=True, env={**os.environ, **environment},
                        stdout=subprocess.DEVNULL)
 
 
 class Thalweg:
     """One server of ours, empty at every start."""
 
-    def __init__(self, sasl):
-        self.sasl = sasl
+    def __init__(self, sasl, release):
+        self.sasl, self.release = sasl, release
 
     def __enter__(self):
         self.home = tempfile.TemporaryDirectory(prefix="transcripts.")
         self.log_dir = str(Path(self.home.name) / "data")
         self.server = Server(self.log_dir, Path(self.home.name) / "log")
-        self.server.settings = settings(self.server.bootstrap, self.sasl)
+        self.server.settings = settings(self.server.bootstrap, self.sasl, self.release)
         self.server.start()
         self.bootstrap = self.server.bootstrap
         return self
@@ -100,11 +104,11 @@ class Thalweg:
 BROKERS = {"kafka": RealKafka, "thalweg": Thalweg}
 
 
-def say(tool, words, stdin):
+def say(tool, release, words, stdin):
     """(exit code, stdout, stderr)"""
     environment = {**os.environ, "TZ": "UTC"}
     if tool == "real":
-        return REAL.run(words, environment, stdin)
+        return REAL[release].run(words, environment, stdin)
     done = subprocess.run([program("thalweg"), *words], input=stdin, capture_output=True, text=True,
                           timeout=TOOL_DEADLINE_S, check=False, env=environment)
     return done.returncode, done.stdout, done.stderr
@@ -117,10 +121,13 @@ def execute(case, tool, broker, directory, names):
         line = line.replace(name, what)
     for name, what in (("{dir}", str(directory)), ("{broker}", broker.bootstrap), ("{log}", broker.log_dir), ("{wrote}", str(WROTE))):
         line = line.replace(name, what)
+    line = line.replace("{fixtures}", str(HERE / "fixtures"))
     words = []
     for word in shlex.split(line):
         words += ["--bootstrap-server", broker.bootstrap] if word == "@" else [word]
-    code, out, err = say(tool, words, case.stdin)
+    code, out, err = say(tool, broker.release, words, case.stdin)
+    if case.lines:
+        out = "".join(one for one in out.splitlines(keepends=True) if re.search(case.lines, one))
     if token := TOKEN.search(out):
         names |= {"{token-id}": token[1], "{hmac}": token[2]}
     host, _, port = broker.bootstrap.partition(":")
@@ -135,7 +142,7 @@ def transcript(lines, tool, broker_name, wanted=lambda case: True):
     results, seen = [], {}
     has_sasl = any(isinstance(line, table.Case) and "{sasl}" in line.line for line in lines)
     sasl = f"127.0.0.1:{free_port()}" if has_sasl else None
-    with BROKERS[broker_name](sasl) as broker, tempfile.TemporaryDirectory(prefix="transcript.") as directory:
+    with BROKERS[broker_name](sasl, table.release(lines)) as broker, tempfile.TemporaryDirectory(prefix="transcript.") as directory:
         steps = Steps(broker.bootstrap, Path(directory))
         if sasl:
             steps.names["{sasl}"] = sasl
@@ -253,6 +260,7 @@ if __name__ == "__main__":
         try:
             main()
         finally:
-            REAL.close()
+            for tools in REAL.values():
+                tools.close()
     except HarnessError as error:
         sys.exit(f"transcripts: {error}")
