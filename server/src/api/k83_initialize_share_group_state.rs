@@ -31,7 +31,8 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
     let topics =
         body.topics.iter().map(|topic| (topic.topic_id, topic.partitions.iter().map(operation).collect()));
     let served =
-        serve(&services, request.access(&services.authorizer), body.group_id.clone(), topics.collect()).await;
+        serve(&services, request.access(&services.authorizer), body.group_id.clone(), topics.collect())
+            .await?;
     let results = served.into_iter().map(|(topic_id, partitions)| {
         InitializeStateResult::default()
             .with_topic_id(topic_id)

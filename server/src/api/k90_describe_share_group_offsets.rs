@@ -22,7 +22,7 @@ use thalweg_messages::describe_share_group_offsets_response::{
 use thalweg_messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 use uuid::Uuid;
 
-use super::shape::{Shape, array, fixed, plain_array, string};
+use super::shape::{Shape, array, check_repeated_names, fixed, plain_array, string};
 use super::share_state::{error_fields, refusal_fields, standard_error};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
@@ -42,6 +42,7 @@ pub(crate) const SHAPE: &Shape = &[array(GROUP)];
 
 async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, RequestError> {
     let mut body: DescribeShareGroupOffsetsRequest = request.decode(SHAPE)?;
+    check_repeated_names(body.groups.iter().map(key_bytes).sum())?;
     // A small request could otherwise ask for all partitions of a large group any number of times.
     let mut seen = HashSet::new();
     body.groups.retain(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
@@ -50,6 +51,11 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
         groups.push(describe(&services, &access, requested).await);
     }
     request.reply(&DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
+}
+
+/// The group id is a part of the key of every partition.
+fn key_bytes(group: &RequestedGroup) -> usize {
+    group.group_id.len() * group.topics.iter().flatten().map(|topic| topic.partitions.len()).sum::<usize>()
 }
 
 async fn describe(services: &GroupServices, access: &Access, requested: RequestedGroup) -> Group {

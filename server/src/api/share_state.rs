@@ -9,7 +9,8 @@ use thalweg_coordinator::group::Refusal;
 use thalweg_coordinator::share_state::{Operation, Outcome, ShareKey, StateError};
 use uuid::Uuid;
 
-use super::TransactionServices;
+use super::shape::check_repeated_names;
+use super::{RequestError, TransactionServices};
 use crate::authorizer::{self, Access};
 use crate::errors;
 
@@ -25,17 +26,24 @@ pub(super) struct Served {
 }
 
 /// Runs the operations of a request. As in Kafka, one without a group id or with an empty topic gets an empty response.
+///
+/// # Errors
+/// If the request is too large: the group id is a part of the key of every partition.
 pub(super) async fn serve(
     services: &TransactionServices,
     access: Access,
     group: StrBytes,
     mut topics: ByTopic<(i32, Operation)>,
-) -> ByTopic<Served> {
+) -> Result<ByTopic<Served>, RequestError> {
+    check_repeated_names(group.len() * topics.iter().map(|(_, partitions)| partitions.len()).sum::<usize>())?;
     if !access.allows_cluster(authorizer::Operation::ClusterAction) {
-        return collect(&topics, std::iter::repeat(Err(ResponseError::ClusterAuthorizationFailed.into())));
+        return Ok(collect(
+            &topics,
+            std::iter::repeat(Err(ResponseError::ClusterAuthorizationFailed.into())),
+        ));
     }
     if group.is_empty() || topics.iter().any(|(_, partitions)| partitions.is_empty()) {
-        return Vec::new();
+        return Ok(Vec::new());
     }
     drop_repeated_reads(&mut topics);
     let operations = topics.iter().flat_map(|(topic, partitions)| {
@@ -44,7 +52,7 @@ pub(super) async fn serve(
         })
     });
     let results = services.share_state.serve(operations.collect()).await;
-    collect(&topics, results.into_iter())
+    Ok(collect(&topics, results.into_iter()))
 }
 
 /// A small request could otherwise ask for a large state any number of times.

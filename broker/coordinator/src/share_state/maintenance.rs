@@ -25,6 +25,8 @@ impl ShareCoordinator {
 
     /// Removes the state of deleted topics from this shard's partitions.
     pub(crate) async fn forget_deleted_topics(self: &Rc<Self>) {
+        // The state topic itself may be among them.
+        self.unload_stale().await;
         let deleted = self.deleted_topics().await;
         let tombstone = |states: &States, key: &ShareKey| {
             (deleted.contains(&key.topic) && states.contains(key)).then_some(StateRecord::Tombstone)
