@@ -1,6 +1,7 @@
 //! What a topic's configuration asks of a batch before it is placed: a key in every record (`cleanup.policy`
 //! with `compact`), a timestamp near the broker's (`message.timestamp.*.max.ms`), another codec
-//! (`compression.type`). Only for such topics are records looked at, and where the producer did not say the greatest
+//! (`compression.type`), records of limited size (`max.decompressed.message.bytes`).
+//! Only for such topics are records looked at, and where the producer did not say the greatest
 //! timestamp (Sarama before 1.45.1), which retention and lookups by time need. Other batches pass as they are, and so
 //! does everything that a follower copies.
 
@@ -19,6 +20,7 @@ use crate::error::{ProduceError, Rejection};
 pub(super) fn is_needed(options: &LogOptions, append_options: &AppendOptions, batch: &Bytes) -> bool {
     options.compact
         || options.compression.is_some()
+        || append_options.decompressed_record_bytes_max.is_some()
         || TimestampLimits::of(options, append_options).is_some()
         || BatchView::parse(batch).is_ok_and(|view| lacks_max_timestamp(options, &view))
 }
@@ -35,6 +37,17 @@ fn recompression(options: &LogOptions, append_options: &AppendOptions, codec: Co
 
 fn unreadable(what: String) -> Rejection {
     Rejection::Unreadable { what }
+}
+
+/// `record` begins with its length, a varint that Kafka does not count.
+fn check_record_size(record: &[u8], bytes_max: u32) -> Result<(), Rejection> {
+    let bytes = record.len().saturating_sub(record.iter().take_while(|byte| **byte >= 0x80).count() + 1);
+    if bytes <= bytes_max as usize {
+        return Ok(());
+    }
+    Err(unreadable(format!(
+        "Invalid record size: {bytes} exceeds the configured maximum record size of {bytes_max}."
+    )))
 }
 
 impl Log {
@@ -55,7 +68,8 @@ impl Log {
         let limits = TimestampLimits::of(&options, append_options);
         // Retention goes by the header's maximum, so the header must not carry a timestamp past the limits either.
         let corrects_max = limits.is_some() || lacks_max_timestamp(&options, &view);
-        if target.is_none() && !options.compact && !corrects_max {
+        let bytes_max = append_options.decompressed_record_bytes_max.filter(|_| codec != Codec::None);
+        if target.is_none() && !options.compact && !corrects_max && bytes_max.is_none() {
             return Ok(batch);
         }
         let _slot = self.volume().unpacking.acquire(1).await;
@@ -66,7 +80,7 @@ impl Log {
         };
         let body = unpacked.as_deref().unwrap_or(view.body());
         let check = RecordCheck::new(&self.name, options.compact, limits, io.wall_clock_ms());
-        let latest = self.check_records(&view, body, check).await?;
+        let latest = self.check_records(&view, body, bytes_max, check).await?;
         let max_timestamp = if corrects_max { latest } else { view.max_timestamp() };
         let Some(target) = target else {
             let corrected = || Bytes::from(repacked(&view, codec, max_timestamp, view.body()));
@@ -78,19 +92,24 @@ impl Log {
         Ok(stored)
     }
 
-    /// That the records in `body` are whole and pass `check`. Returns their greatest timestamp.
+    /// That the records in `body` are whole, have at most `bytes_max` each, and pass `check`. Returns their greatest timestamp.
     async fn check_records(
         &self,
         view: &BatchView<'_>,
         body: &[u8],
+        bytes_max: Option<u32>,
         mut check: RecordCheck<'_>,
     ) -> Result<i64, ProduceError> {
         let mut latest = NO_TIMESTAMP;
         let mut records = Records::new(body, view.count());
         let mut turned = 0;
         for index in 0.. {
+            let start = records.position();
             let Some(record) = records.next() else { break };
             let record = record.map_err(|error| unreadable(error.to_string()))?;
+            if let Some(bytes_max) = bytes_max {
+                check_record_size(&body[start..records.position()], bytes_max)?;
+            }
             // The sums wrap, as they do in a consumer.
             let timestamp_ms = view.base_timestamp().wrapping_add(record.timestamp_delta);
             let offset = view.base_offset().wrapping_add(record.offset_delta.into());

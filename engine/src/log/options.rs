@@ -134,6 +134,9 @@ pub struct AppendOptions {
     /// The batch was converted from message format 0 or 1. Then the broker has compressed it, so the level applies even if the
     /// batch has the topic's codec.
     pub is_converted: bool,
+    /// The largest record of a compressed batch, in bytes after decompression and without its length field
+    /// (`max.decompressed.message.bytes`). With None such a batch is not decompressed for that.
+    pub decompressed_record_bytes_max: Option<u32>,
 }
 
 impl AppendOptions {
@@ -143,6 +146,7 @@ impl AppendOptions {
         timestamp_after_max_ms: i64::MAX,
         levels: CompressionLevels::DEFAULT,
         is_converted: false,
+        decompressed_record_bytes_max: None,
     };
 }
 

@@ -1,6 +1,6 @@
 //! Creating a partition: which log directory it goes to, and its durable directory there.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -89,6 +89,11 @@ impl Storage {
         self.log(id).ok_or(StorageError::NoDirectory)
     }
 
+    /// Keeps new partitions out of these log directories, as long as another one works (`cordoned.log.dirs`).
+    pub fn set_cordoned_dirs(&self, dirs: &[PathBuf]) {
+        self.cordoned.replace(dirs.to_vec());
+    }
+
     /// The working directory with the fewest partitions of this shard, among those with room; the metadata
     /// log is always in the first. A full disk has some for what consumers need to work it off.
     fn place(&self, id: PartitionId) -> Result<Rc<Volume>, StorageError> {
@@ -97,7 +102,11 @@ impl Storage {
         }
         let (logs, begun) = (self.logs.borrow(), self.begun.borrow());
         let (before, from) = self.volumes.split_at(self.first_choice());
-        let working = || from.iter().chain(before).filter(|volume| volume.takes_new_logs());
+        let is_cordoned = |volume: &Volume| self.cordoned.borrow().iter().any(|dir| dir == volume.dir());
+        let has_choice = self.volumes.iter().any(|volume| volume.takes_new_logs() && !is_cordoned(volume));
+        let is_usable =
+            |volume: &&Rc<Volume>| volume.takes_new_logs() && !(has_choice && is_cordoned(volume));
+        let working = || from.iter().chain(before).filter(is_usable);
         let has_room = |volume: &&Rc<Volume>| volume.room.check_claim(Claim::Reserve, 0).is_ok();
         let count = |volume: &&Rc<Volume>| {
             let there = logs.values().filter(|log| Rc::ptr_eq(&log.volume(), volume)).count();

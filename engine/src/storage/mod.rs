@@ -83,6 +83,8 @@ pub struct Storage {
     /// Partitions whose creation has begun, and their directories: there may be a part of them there, which a
     /// start would find beside another.
     begun: RefCell<HashMap<PartitionId, (Rc<Volume>, PathBuf)>>,
+    /// Log directories that get a new partition only if no other one works.
+    cordoned: RefCell<Vec<PathBuf>>,
     removals: RefCell<removal::Removals>,
     /// One log is cleaned at a time.
     cleaning: Semaphore,
@@ -127,6 +129,7 @@ impl Storage {
             interrupted: RefCell::new(seed.relocations),
             removed: RefCell::new(seed.removed),
             retention_check_interval: seed.retention_check_interval,
+            cordoned: RefCell::default(),
             cleaner: RefCell::new(CleanerTerm::new(seed.cleaner)),
             closing: Cell::new(false),
             clean: Cell::new(false),

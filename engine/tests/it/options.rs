@@ -8,7 +8,9 @@ use bytes::Bytes;
 use thalweg_engine::error::{AppendError, ReadError, Rejection};
 use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_engine::log::{Appended, Durability, LogOptions, ReadRequest, TimestampType};
+use thalweg_engine::log::{
+    AppendOptions, Appended, Durability, LogOptions, Origin, ReadRequest, TimestampType,
+};
 use thalweg_protocol::batch::{
     BatchBuilder, BatchView, CRC_AT, Codec, MAX_TIMESTAMP_AT, TimestampType as StampedBy,
 };
@@ -395,4 +397,29 @@ fn the_greatest_timestamp_waits_for_its_record() {
         log.max_timestamp().await
     });
     assert_eq!(found.unwrap().unwrap().unwrap().offset, 1);
+}
+
+#[test]
+fn a_record_may_not_exceed_the_limit_after_decompression_unless_it_came_uncompressed() {
+    // 7 bytes around the value: attributes, two deltas, the lengths of key and value (2 bytes), and the number of headers.
+    let sent = BatchBuilder::new()
+        .record(NOW_MS, None, Some(b"small"))
+        .record(NOW_MS, None, Some(&[0; 993]))
+        .build();
+    let topic = Topic::new(LogOptions { compression: Some(Codec::Lz4), ..plain() });
+    let packed = topic.read(topic.try_append(sent.clone()).unwrap().base_offset).unwrap();
+    topic.set(plain());
+    let append = |batch: &[u8], bytes_max| {
+        let (log, batch, mut options) =
+            (topic.server.log(ID).unwrap(), Bytes::copy_from_slice(batch), AppendOptions::DEFAULT);
+        options.decompressed_record_bytes_max = Some(bytes_max);
+        let append = async move { log.append_with(Origin::Producer(None), batch, &options).await };
+        topic.server.run(ID, append).unwrap().map(drop).map_err(|failure| failure.error.to_string())
+    };
+    assert_eq!((append(&packed, 1000), append(&sent, 1)), (Ok(()), Ok(())));
+    let refusal = append(&packed, 999).unwrap_err();
+    assert!(
+        refusal.ends_with("Invalid record size: 1000 exceeds the configured maximum record size of 999."),
+        "{refusal}"
+    );
 }
