@@ -7,10 +7,12 @@ use std::collections::BTreeSet;
 
 use crate::broker::dynamic::is_dynamic;
 use crate::keys::all_keys;
+use crate::keys::coordinator_keys::UNSUPPORTED_COORDINATOR_KEYS;
+use crate::keys::group_keys::{self, GROUP_KEYS, HIDDEN_GROUP_KEYS};
 use crate::keys::key::{Key, Kind};
 use crate::keys::listener_keys::base_key;
 use crate::keys::topic_keys::{self, HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
-use crate::{BrokerConfig, TopicConfig};
+use crate::{BrokerConfig, GroupOverrides, TopicConfig};
 
 /// Where a value comes from (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +23,7 @@ pub enum ConfigSource {
     StaticBroker,
     Default,
     DynamicBrokerLogger,
+    Group,
 }
 
 impl ConfigSource {
@@ -33,6 +36,7 @@ impl ConfigSource {
             ConfigSource::StaticBroker => 4,
             ConfigSource::Default => 5,
             ConfigSource::DynamicBrokerLogger => 6,
+            ConfigSource::Group => 8,
         }
     }
 }
@@ -46,7 +50,7 @@ pub struct Synonym {
     pub source: ConfigSource,
 }
 
-/// One key of a broker or topic.
+/// One key of a broker, topic or group.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Described {
     pub name: String,
@@ -159,6 +163,7 @@ fn is_hidden(key: &Key) -> bool {
         || names.contains(&key.name)
         || crate::keys::security_keys::is_later(key.name)
         || topic_keys::is_later(key.name)
+        || UNSUPPORTED_COORDINATOR_KEYS.iter().any(|other| other.name == key.name)
 }
 
 fn describe_broker_key(config: &BrokerConfig, key: &Key, broker_id: i32) -> Described {
@@ -281,6 +286,37 @@ fn describe_topic_key(broker: &BrokerConfig, topic: &TopicConfig, key: &Key) -> 
     Described {
         name: key.name.to_owned(),
         value: unusable.cloned().or_else(|| topic.value(key)),
+        source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
+        read_only: false,
+        sensitive: false,
+        synonyms,
+        kind: key.kind.code(),
+        documentation: Some(key.doc),
+    }
+}
+
+/// Every group key, and the unknown keys that were set. As in Kafka, a value is shown as it was set, even if it is clamped.
+pub fn describe_group(broker: &BrokerConfig, group: &GroupOverrides) -> Vec<Described> {
+    let stored = group.stored();
+    let is_set = |key: &&Key| {
+        stored.contains_key(key.name) || key.synonym.is_some_and(|name| set_value(broker, name).is_some())
+    };
+    let keys = GROUP_KEYS.iter().chain(HIDDEN_GROUP_KEYS.iter().filter(is_set));
+    let unknown = stored.keys().filter(|name| group_keys::find(name).is_none());
+    let unknown = unknown.map(|name| hidden(name, [ConfigSource::Group]));
+    keys.map(|key| describe_group_key(broker, key, stored.get(key.name))).chain(unknown).collect()
+}
+
+fn describe_group_key(broker: &BrokerConfig, key: &Key, own: Option<&String>) -> Described {
+    let own = own.map(|text| synonym(key, canonical(key, text), ConfigSource::Group));
+    let inherited = match key.synonym {
+        Some(name) => broker_synonyms(broker, name),
+        None => Vec::from_iter(key.default.map(|text| synonym(key, text.to_owned(), ConfigSource::Default))),
+    };
+    let synonyms: Vec<_> = own.into_iter().chain(inherited).collect();
+    Described {
+        name: key.name.to_owned(),
+        value: synonyms.first().and_then(|synonym| synonym.value.clone()),
         source: synonyms.first().map_or(ConfigSource::Default, |synonym| synonym.source),
         read_only: false,
         sensitive: false,

@@ -1,4 +1,4 @@
-//! Broker and topic settings: which keys exist, how they are validated, and their typed values.
+//! Broker, topic and group settings: which keys exist, how they are validated, and their typed values.
 //!
 //! ```text
 //! file + variables + --override -> Properties -> checked against the key tables -> BrokerConfig (typed, immutable, in an Arc)
@@ -6,8 +6,8 @@
 //! what was set since    -> BrokerConfig::with_dynamic -> another BrokerConfig, in the metadata image
 //! ```
 //!
-//! Invariants: every key that is known is in exactly one row of a table (`keys/broker_keys.rs`,
-//! `keys/security_keys.rs`, `keys/unsupported_keys.rs`, `keys/topic_keys.rs`), which parsing, warnings and DescribeConfigs all read; a
+//! Invariants: every key that is known is in exactly one row of a table
+//! (`keys/*_keys.rs`), which parsing, warnings and DescribeConfigs all read; a
 //! [`BrokerConfig`] exists only if every value was valid. A configuration never changes: a dynamic change creates a new one.
 //! This crate decides nothing by the control plane. A control plane may add rows of its own ([`BrokerConfig::with_keys`]).
 
@@ -45,6 +45,7 @@ pub use authorizer::AuthorizerConfig;
 pub use broker::BrokerConfig;
 pub use broker::credentials::{broker_credentials, broker_token_renewal};
 pub use broker::dynamic::{DynamicConfig, InvalidDynamicConfig, is_dynamic};
+pub use broker::group_check::InvalidGroupConfig;
 pub use broker::listener_limits::ListenerLimits;
 pub use broker::resolve::{resolve, resolve_file};
 pub use broker::stored_listeners::{StoredListeners, StoredListenersError};
@@ -53,16 +54,21 @@ pub use connect_string::{ConnectString, InvalidConnectString};
 pub use delegation::DelegationConfig;
 pub use describe::{
     ConfigSource, Described, Synonym, describe_broker, describe_broker_with, describe_cluster_default,
-    describe_topic, describe_topic_with,
+    describe_group, describe_topic, describe_topic_with,
 };
 pub use environment::{ClusterIdVariable, Environment, Origins, VariableError};
 pub use error::ConfigError;
 pub use follower::FollowerConfig;
-pub use group::GroupConfig;
+pub use group::{
+    Bounded, ConsumerAssignor, ConsumerGroupConfig, ConsumerGroupSettings, GroupConfig, GroupOverrides,
+    GroupSettings, MembershipConfig, MigrationPolicy, ShareCoordinatorConfig, ShareGroupConfig,
+    ShareGroupSettings,
+};
 pub use keys::key::{Check, Key, Kind};
 pub use keys::listener_keys::{is_listener_setting, is_password, is_store_key, split_prefix};
+pub use keys::offset_reset::OffsetReset;
 pub use keys::value::{InvalidValue, Value};
-pub use keys::{broker_key, topic_key};
+pub use keys::{broker_key, group_key, topic_key};
 pub use listener::bearer::{KeySource, SignedRules, TokenRules, UnsecuredRules};
 pub use listener::own_address::is_own_address;
 pub use listener::principal::PrincipalMapping;

@@ -1,5 +1,7 @@
 //! Typed access to the values of broker keys, with their defaults.
 
+use std::time::Duration;
+
 use crate::keys::broker_keys;
 use crate::keys::value::{InvalidValue, Value};
 use crate::properties::Properties;
@@ -67,6 +69,10 @@ impl<'a> Reader<'a> {
     /// A number that the table bounds from below by 0 or more.
     pub(crate) fn unsigned(&self, name: &str) -> Result<u64, InvalidValue> {
         Ok(u64::try_from(self.number(name)?).unwrap_or(0))
+    }
+
+    pub(crate) fn millis(&self, name: &str) -> Result<Duration, InvalidValue> {
+        self.unsigned(name).map(Duration::from_millis)
     }
 
     pub(crate) fn size(&self, name: &str) -> Result<usize, InvalidValue> {

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::keys::all_keys;
+use crate::broker::dynamic::is_per_broker;
 use crate::keys::topic_keys::{HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
-use crate::keys::unsupported_keys::UNSUPPORTED_KEYS;
-use crate::{Check, Key, broker_key, is_dynamic, is_listener_setting, is_store_key, topic_key};
+use crate::keys::{all_keys, group_keys, unsupported_keys};
+use crate::{Check, Key, broker_key, group_key, is_dynamic, is_store_key, topic_key};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
 const REGENERATE: &str = "THALWEG_WRITE_DOCS=1 cargo test -p thalweg-config reference";
@@ -36,11 +36,12 @@ const SECTIONS: &[(&str, &[&str])] = &[
     ("Broker identity", &["broker.", "node.id", "reserved.broker."]),
     ("Listeners and connections", &["advertised.", "connections.max.idle", "controller.listener.", "dynamic.listener.", "fetch.", "inter.broker.", "listener", "max.connection", "max.incremental.", "security.inter.", "socket."]),
     ("Threads and memory", &["cache.", "coordinator.", "idle.", "io.", "num.io.", "num.shards", "queued."]),
-    ("Storage and durability", &["cold.", "durability", "journal.", "log.dir", "log.flush.", "metadata.log.", "write.behind."]),
-    ("Topic creation and defaults", &["auto.create.", "compression.", "default.replication.", "delete.topic.", "log.message.", "message.", "num.partitions"]),
+    ("Storage and durability", &["cold.", "cordoned.", "durability", "journal.", "log.dir", "log.flush.", "metadata.log.", "write.behind."]),
+    ("Topic creation and defaults", &["auto.create.", "compression.", "default.replication.", "delete.topic.", "log.message.", "max.decompressed.", "message.", "num.partitions"]),
     ("Segments and retention", &["log.cleanup.", "log.index.", "log.preallocate", "log.retention.", "log.roll.", "log.segment."]),
     ("Compaction", &["log.cleaner."]),
     ("Consumer groups", &["group.", "offset"]),
+    ("Share groups", &["errors.deadletterqueue.", "group.share.", "share."]),
     ("Producers and transactions", &["producer.", "transaction"]),
     ("Cluster and ZooKeeper", &["auto.leader.", "cluster.", "leader.imbalance.", "zookeeper."]),
     ("Replication", &["follower.", "leader.replication.", "min.insync.", "replica.", "unclean."]),
@@ -82,6 +83,15 @@ Set these with `kafka-topics.sh --create --config` or `kafka-configs.sh --entity
 A topic without its own value uses the broker setting in the column \"broker default\". An unknown topic setting is rejected.
 ";
 
+const GROUPS: &str = "\
+Set these with `kafka-configs.sh --entity-type groups --entity-name GROUP`, also before the group exists. They apply at once, and stay when the
+group is deleted. Those that start with `consumer.` are for `group.protocol=consumer`; the members of a classic group choose their own timeouts.
+
+A group without its own value uses the broker setting in the column \"broker default\". Its own value must lie within the broker's bounds, such as
+`group.share.min.session.timeout.ms` and `group.share.max.session.timeout.ms`, and is clamped if those change later. A session timeout must be
+greater than the heartbeat interval. An unknown group setting is rejected.
+";
+
 const RESTRICTED: &str = "\
 Thalweg cannot load Java classes and lacks a few of Kafka's security features. It refuses to start rather than ignore a setting that asks for one.
 ";
@@ -96,13 +106,14 @@ Two cases prevent startup:
 
 fn page() -> String {
     let (restricted, supported): (Vec<&Key>, Vec<&Key>) = all_keys()
-        .filter(|key| !UNSUPPORTED_KEYS.iter().any(|other| other.name == key.name))
+        .filter(|key| unsupported_keys::find(key.name).is_none())
         .partition(|key| RESTRICTIONS.iter().any(|start| key.doc.starts_with(start)));
     let mut sections: Vec<(&str, String)> =
         SECTIONS.iter().map(|(title, _)| (*title, broker_table(title, &supported))).collect();
     sections.push(("Topic settings", format!("{TOPICS}\n{}", topic_table())));
+    sections.push(("Group settings", format!("{GROUPS}\n{}", group_tables())));
     sections.push(("Restricted settings", format!("{RESTRICTED}\n{}", by_description(restricted))));
-    let unsupported = by_description(UNSUPPORTED_KEYS.iter().collect());
+    let unsupported = by_description(unsupported_keys::all().collect());
     sections.push(("Settings without effect", format!("{WITHOUT_EFFECT}\n{unsupported}")));
 
     let mut page = format!(
@@ -130,7 +141,15 @@ fn broker_table(title: &str, keys: &[&Key]) -> String {
 }
 
 fn topic_table() -> String {
-    let keys = TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).collect();
+    table_with_synonyms(TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).collect())
+}
+
+fn group_tables() -> String {
+    let (without_effect, keys) = group_keys::all().partition(|key| key.doc.starts_with("No effect"));
+    format!("{}\n{}", table_with_synonyms(keys), by_description(without_effect))
+}
+
+fn table_with_synonyms(keys: Vec<&Key>) -> String {
     table(keys, "broker default", |key| key.synonym.map(|name| format!("`{name}`")).unwrap_or_default())
 }
 
@@ -162,7 +181,7 @@ fn by_description(mut keys: Vec<&Key>) -> String {
 fn update_mode(name: &str) -> &'static str {
     if is_store_key(name) {
         "per-listener"
-    } else if is_listener_setting(name) {
+    } else if is_per_broker(name) {
         "per-broker"
     } else if is_dynamic(name) {
         "cluster-wide"
@@ -174,13 +193,13 @@ fn update_mode(name: &str) -> &'static str {
 fn type_of(key: &Key) -> String {
     let kind = key.kind.name().to_lowercase();
     match key.check {
-        Check::Any | Check::KafkaVersion | Check::ThrottledReplicas => kind,
+        Check::Any | Check::KafkaVersion | Check::ThrottledReplicas | Check::OffsetReset => kind,
         Check::Min(min) => format!("{kind}, at least {min}"),
         Check::Range(min, max) => format!("{kind}, {min} to {max}"),
         Check::MinusOneOrMin(min) => format!("{kind}, -1 or at least {min}"),
         Check::RangeOrMinusOne(min, max) => format!("{kind}, -1 or {min} to {max}"),
         Check::Fraction(min, max) => format!("{kind}, {min} to {max}"),
-        Check::OneOf(words) => format!("one of `{}`", words.join("`, `")),
+        Check::OneOf(words) | Check::OneOfAnyCase(words) => format!("one of `{}`", words.join("`, `")),
         Check::EachOneOf(words) => format!("list of `{}`", words.join("`, `")),
     }
 }
@@ -200,7 +219,8 @@ fn markdown(doc: &str) -> String {
     let format = |word: &str| {
         let text = word.trim_end_matches(['.', ',', ':', ';']);
         let name = text.split_once('=').map_or(text, |(name, _)| name);
-        let is_key = text.contains(['.', '=']) && (broker_key(name).is_some() || topic_key(name).is_some());
+        let is_key =
+            text.contains(['.', '=']) && broker_key(name).or(topic_key(name)).or(group_key(name)).is_some();
         let is_literal = text.contains(['*', '_', '=', '/', ':']) || text.matches('.').count() > 1;
         if (is_key || is_literal) && !text.contains(['(', ')']) {
             format!("`{text}`{}", &word[text.len()..])
@@ -224,7 +244,7 @@ fn the_page_matches_the_key_tables() {
 #[test]
 fn the_page_lists_every_key() {
     let page = page();
-    for key in all_keys().chain(TOPIC_KEYS).chain(HIDDEN_TOPIC_KEYS) {
+    for key in all_keys().chain(TOPIC_KEYS).chain(HIDDEN_TOPIC_KEYS).chain(group_keys::all()) {
         let quoted = format!("`{}`", key.name);
         let mut first_cells = page.lines().filter_map(|line| line.split('|').nth(1));
         assert!(first_cells.any(|cell| cell.contains(&quoted)), "{}", key.name);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thalweg_engine::log::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
 use thalweg_protocol::batch::Codec;
 
-use crate::keys::key::Key;
+use crate::keys::key::{Key, RECORD_BYTES_MAX};
 use crate::keys::topic_keys::{self, TOPIC_KEYS};
 use crate::keys::value::{InvalidValue, Value};
 use crate::throttle::ThrottledReplicas;
@@ -44,6 +44,8 @@ pub struct TopicConfig {
     pub throttled_followers: ThrottledReplicas,
     /// `message.downconversion.enable`: whether clients that read older record formats get theirs.
     pub converts_down: bool,
+    /// `errors.deadletterqueue.group.enable`: whether share groups may write their dead letters here.
+    pub accepts_dead_letters: bool,
     values: BTreeMap<&'static str, Value>,
     producer_id_expiration_ms: u64,
 }
@@ -158,6 +160,7 @@ impl TopicConfig {
             throttled_leaders: ThrottledReplicas::of(values.get("leader.replication.throttled.replicas")),
             throttled_followers: ThrottledReplicas::of(values.get("follower.replication.throttled.replicas")),
             converts_down: is_true(&values, "message.downconversion.enable"),
+            accepts_dead_letters: is_true(&values, "errors.deadletterqueue.group.enable"),
             values,
             producer_id_expiration_ms,
         };
@@ -218,6 +221,9 @@ impl TopicConfig {
         let mut options = AppendOptions::DEFAULT;
         options.timestamp_before_max_ms = self.number("message.timestamp.before.max.ms");
         options.timestamp_after_max_ms = self.number("message.timestamp.after.max.ms");
+        let bytes_max = u32::try_from(self.number("max.decompressed.message.bytes")).ok();
+        options.decompressed_record_bytes_max =
+            bytes_max.filter(|bytes| i64::from(*bytes) < RECORD_BYTES_MAX);
         options.levels = CompressionLevels {
             gzip: level("compression.gzip.level"),
             lz4: level("compression.lz4.level"),

@@ -1,5 +1,6 @@
 //! The data of the status page, as JSON. The page computes rates and quantiles by comparing two samples.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{Duration, SystemTime};
 
@@ -47,6 +48,7 @@ pub(super) fn write(view: &View<'_>) -> String {
         "known": view.image.topics().count(),
         "topics": topics(view),
         "groups": groups(view, &lags.lags),
+        "groups_without_offsets": groups_without_offsets(view),
         "unknown": lags.unknown,
         "group_topics": lags.pairs,
         "groups_left_out": view.sum(|sample| sample.groups.left_out as u64),
@@ -123,6 +125,7 @@ fn groups(view: &View<'_>, lags: &[lag::Lag<'_>]) -> Vec<Value> {
         Some(json!({
             "group": lag.group,
             "topic": lag.topic,
+            "type": group.kind.name(),
             "state": group.state,
             "members": group.members,
             "lag": lag.records,
@@ -130,6 +133,18 @@ fn groups(view: &View<'_>, lags: &[lag::Lag<'_>]) -> Vec<Value> {
         }))
     });
     groups.collect()
+}
+
+/// Share groups, and groups that have not committed yet. Those with the most members are listed if there are too many.
+fn groups_without_offsets(view: &View<'_>) -> Value {
+    let samples = view.current_samples().filter(|_| view.has_current_roles());
+    let mut groups: Vec<_> = samples.flat_map(|sample| &sample.groups.groups).collect();
+    groups.retain(|group| group.offsets.is_empty());
+    groups.sort_by_key(|group| (Reverse(group.members), &group.group));
+    let listed = groups.iter().take(view.image.config.metrics.topics_max).map(|group| {
+        json!({ "group": group.group, "type": group.kind.name(), "state": group.state, "members": group.members })
+    });
+    json!({ "count": groups.len(), "listed": listed.collect::<Vec<_>>() })
 }
 
 /// The settings that differ from their defaults. Secrets and unknown settings are listed without their values.
@@ -144,7 +159,10 @@ fn settings(view: &View<'_>) -> Vec<Value> {
             ConfigSource::StaticBroker => None,
             ConfigSource::DynamicBroker => Some("dynamic, this broker"),
             ConfigSource::DynamicDefaultBroker => Some("dynamic, cluster default"),
-            ConfigSource::Default | ConfigSource::Topic | ConfigSource::DynamicBrokerLogger => return None,
+            ConfigSource::Default
+            | ConfigSource::Topic
+            | ConfigSource::Group
+            | ConfigSource::DynamicBrokerLogger => return None,
         };
         let differs = key.sensitive || key.value != otherwise;
         differs.then(

@@ -2,7 +2,7 @@
 //!
 //! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
 //! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus the
-//! defaults of the topic keys that it lacks. Of listeners' settings only names and types are checked here, and nothing is read from
+//! keys of Kafka 4.4.0 for topics, groups and log directories. Of listeners' settings only names and types are checked here, and nothing is read from
 //! them: [`crate::StoredListeners`] resolves them.
 
 use std::collections::BTreeMap;
@@ -23,8 +23,18 @@ const DYNAMIC_KEYS: &[&str] = &[
     "compression.lz4.level",
     "compression.type",
     "compression.zstd.level",
+    "cordoned.log.dirs",
     "durability",
+    "errors.deadletterqueue.auto.create.topics.enable",
+    "errors.deadletterqueue.topic.name.prefix",
     "follower.replication.throttled.rate",
+    "group.consumer.assignment.interval.ms",
+    "group.consumer.assignor.offload.enable",
+    "group.coordinator.cached.buffer.max.bytes",
+    "group.share.assignment.interval.ms",
+    "group.share.assignor.offload.enable",
+    "group.streams.assignment.interval.ms",
+    "group.streams.assignor.offload.enable",
     "leader.replication.throttled.rate",
     "log.cleaner.backoff.ms",
     "log.cleaner.dedupe.buffer.size",
@@ -57,6 +67,7 @@ const DYNAMIC_KEYS: &[&str] = &[
     "max.connections",
     "max.connections.per.ip",
     "max.connections.per.ip.overrides",
+    "max.decompressed.message.bytes",
     "message.max.bytes",
     "min.insync.replicas",
     "num.io.threads",
@@ -64,6 +75,7 @@ const DYNAMIC_KEYS: &[&str] = &[
     "num.recovery.threads.per.data.dir",
     "num.replica.fetchers",
     "replica.alter.log.dirs.io.max.bytes.per.second",
+    "share.coordinator.cached.buffer.max.bytes",
     "unclean.leader.election.enable",
 ];
 
@@ -85,6 +97,11 @@ const POSITIVE_KEYS: &[&str] = &["max.connection.creation.rate", "max.connection
 /// Whether `name` can be changed while the server runs.
 pub fn is_dynamic(name: &str) -> bool {
     DYNAMIC_KEYS.binary_search(&name).is_ok() || is_listener_setting(name) || split_prefix(name).is_some()
+}
+
+/// Whether the dynamic key `name` can be set only for one broker.
+pub(crate) fn is_per_broker(name: &str) -> bool {
+    is_listener_setting(name) || name == super::cordon::KEY
 }
 
 /// What was set while the server ran, by key.
@@ -245,7 +262,7 @@ fn check_names_of(
     if let Some(names) = named(&is_store_key) {
         return Err(InvalidDynamicConfig::NoListenerPrefix(names));
     }
-    match named(&|name| is_cluster && is_listener_setting(name)) {
+    match named(&|name| is_cluster && is_per_broker(name)) {
         Some(names) => Err(InvalidDynamicConfig::PerBroker(names)),
         None => Ok(()),
     }

@@ -1,8 +1,10 @@
 //! [`BrokerConfig`]: how it is resolved from properties, validated as a whole, and changed by dynamic settings.
 
 mod control_plane_keys;
+mod cordon;
 pub(crate) mod credentials;
 pub(crate) mod dynamic;
+pub(crate) mod group_check;
 pub(crate) mod listener_limits;
 pub(crate) mod provided;
 pub(crate) mod resolve;
@@ -23,7 +25,7 @@ use self::listener_limits::ListenerLimits;
 use crate::{
     AuthorizerConfig, ClusterConfig, ConfigError, DelegationConfig, FollowerConfig, GroupConfig,
     InvalidTopicConfig, Key, Listener, MetricsConfig, PasswordEncoder, Properties, QuotaConfig,
-    ReplicationRates, TopicConfig, TransactionConfig,
+    ReplicationRates, ShareCoordinatorConfig, TopicConfig, TransactionConfig,
 };
 
 /// The broker's configuration, resolved and valid.
@@ -58,6 +60,8 @@ pub struct BrokerConfig {
     pub delegation: Option<Arc<DelegationConfig>>,
     /// `log.dirs`, or `log.dir`; at least one, none twice.
     pub log_dirs: Vec<PathBuf>,
+    /// `cordoned.log.dirs`: those of `log_dirs` that get no new partitions.
+    pub cordoned_log_dirs: Vec<PathBuf>,
     /// `num.shards`, or what follows from `num.io.threads` and the processors that are there; at least 1.
     pub shards: u16,
     /// `journal.bytes`: bound of one journal; a shard has up to two in each directory.
@@ -119,8 +123,9 @@ pub struct BrokerConfig {
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_sessions_max: usize,
 
-    /// Consumer groups and their offsets.
+    /// Groups of all kinds, and committed offsets.
     pub groups: GroupConfig,
+    pub share_coordinator: ShareCoordinatorConfig,
     pub metrics: MetricsConfig,
     pub quotas: QuotaConfig,
     pub transactions: TransactionConfig,

@@ -12,7 +12,7 @@ use thalweg_engine::io::DriverChoice;
 use thalweg_security::placeholder;
 
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
-use crate::broker::security_check;
+use crate::broker::{cordon, security_check};
 use crate::error::ConfigError;
 use crate::keys::broker_keys;
 use crate::keys::topic_keys::TOPIC_KEYS;
@@ -102,6 +102,7 @@ fn broker_config(
         resolved_hosts.insert(host.to_owned(), addresses.clone());
         Ok(addresses)
     })?;
+    let log_dirs = log_dirs(&reader)?;
     let config = BrokerConfig {
         broker_id,
         broker_id_generation,
@@ -117,7 +118,8 @@ fn broker_config(
         control_plane_keys: Vec::new(),
         authorizer: authorizer::resolve(&reader)?,
         delegation: delegation::resolve(&reader)?.map(Arc::new),
-        log_dirs: log_dirs(&reader)?,
+        cordoned_log_dirs: cordon::resolve(&reader, &log_dirs)?,
+        log_dirs,
         shards,
         journal_bytes: reader.unsigned("journal.bytes")?,
         write_behind_bytes: u64::try_from(reader.number("write.behind.bytes")?).ok(),
@@ -151,6 +153,7 @@ fn broker_config(
         fetch_bytes_max: reader.size("fetch.max.bytes")?,
         fetch_sessions_max: reader.size("max.incremental.fetch.session.cache.slots")?,
         groups: group::resolve(&reader)?,
+        share_coordinator: group::share::resolve_coordinator(&reader)?,
         metrics: metrics::resolve(&reader)?,
         quotas: quota::resolve(&reader)?,
         transactions: transaction::resolve(&reader)?,
@@ -200,6 +203,8 @@ pub(crate) fn reconfigured(
             .unwrap_or(u32::MAX),
         replication_rates: throttle::resolve(&reader)?,
         cleaner: cleaner(&reader, config.shards)?,
+        cordoned_log_dirs: cordon::resolve(&reader, &config.log_dirs)?,
+        groups: group::resolve(&reader)?,
         topic_defaults: Arc::new(topic_defaults(&reader)?),
         ..config.clone()
     })
@@ -444,6 +449,7 @@ fn warnings(config: &BrokerConfig) -> Vec<String> {
     };
     lines.extend(unsupported.into_iter().map(named));
     lines.extend(suspicious_values::warnings(properties));
+    lines.extend(group::consumer::warnings(properties));
     let selector = properties
         .get("replica.selector.class")
         .map(str::trim)

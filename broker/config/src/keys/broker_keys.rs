@@ -3,7 +3,8 @@
 //! Names, types, defaults and bounds are those of Apache Kafka 3.2.0's `KafkaConfig`, so that a file moves
 //! over unchanged; a few keys are Thalweg's own. A key belongs here only if something reads it.
 
-use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind};
+use crate::keys::coordinator_keys::COORDINATOR_KEYS;
+use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, RECORD_BYTES_MAX};
 
 /// By name.
 pub(crate) static BROKER_KEYS: &[Key] = &[
@@ -29,6 +30,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("controller.quota.window.num", Kind::Int, Some("11"), "The number of sample windows for controller_mutation_rate. Their total length determines the allowed burst.").check(Check::Min(1)),
     Key::new("controller.quota.window.size.seconds", Kind::Int, Some("1"), "The length of one sample window for controller_mutation_rate.").check(Check::Min(1)),
     Key::new("coordinator.memory.bytes", Kind::Long, Some("-1"), "Memory for group members, committed offsets and transactions, in total for all shards. Beyond it, new ones are rejected. -1 uses a quarter of the machine's memory or of the container's limit, and at least 128 MiB.").check(Check::MinusOneOrMin(1 << 20)),
+    Key::new("cordoned.log.dirs", Kind::List, Some(""), "The log directories that keep their partitions and get no new ones, or * for all. A broker whose directories are all cordoned is left out when new partitions are assigned."),
     Key::new("default.replication.factor", Kind::Int, Some("1"), "The replication factor of a topic that is created without one. A standalone broker supports only 1.").check(Check::Min(1)),
     Key::new("delegation.token.expiry.check.interval.ms", Kind::Long, Some("3600000"), "How often expired delegation tokens are removed.").check(Check::Min(1)),
     Key::new("delegation.token.expiry.time.ms", Kind::Long, Some("86400000"), "How long a delegation token is valid before it must be renewed.").check(Check::Min(1)),
@@ -40,10 +42,10 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("dynamic.listener.config.enable", Kind::Boolean, Some("true"), "Whether listeners, ssl.* and sasl.* settings that were stored with kafka-configs.sh are applied. Set it to false for one start to delete stored settings that prevent startup."),
     Key::new("fetch.max.bytes", Kind::Int, Some("57671680"), "The maximum size of a Fetch response.").check(Check::Min(1024)),
     Key::new("follower.replication.throttled.rate", Kind::Long, None, "In a cluster: the total rate in bytes per second at which the replicas in follower.replication.throttled.replicas fetch while they are out of sync.").check(Check::Min(0)),
-    Key::new("group.initial.rebalance.delay.ms", Kind::Int, Some("3000"), "How long the first rebalance of an empty group waits for more members. Each new member extends the wait, up to the rebalance timeout."),
-    Key::new("group.max.session.timeout.ms", Kind::Int, Some("1800000"), "The maximum session timeout that a group member may request."),
-    Key::new("group.max.size", Kind::Int, Some("2147483647"), "The maximum number of members in a group. Values above 100000 are treated as 100000.").check(Check::Min(1)),
-    Key::new("group.min.session.timeout.ms", Kind::Int, Some("6000"), "The minimum session timeout that a group member may request."),
+    Key::new("group.initial.rebalance.delay.ms", Kind::Int, Some("3000"), "How long the first rebalance of an empty classic group waits for more members. Each new member extends the wait, up to the rebalance timeout."),
+    Key::new("group.max.session.timeout.ms", Kind::Int, Some("1800000"), "The maximum session timeout that a member of a classic group may request."),
+    Key::new("group.max.size", Kind::Int, Some("2147483647"), "The maximum number of members in a classic group. Values above 100000 are treated as 100000.").check(Check::Min(1)),
+    Key::new("group.min.session.timeout.ms", Kind::Int, Some("6000"), "The minimum session timeout that a member of a classic group may request."),
     Key::new("idle.poll.us", Kind::Long, Some("200"), "The maximum time that an idle shard polls for work before its thread sleeps. It polls only while that pays off: waking a thread takes about as long as a disk write. Use 0 on cores that are shared with other processes.").check(Check::Range(0, 10_000)),
     Key::new("inter.broker.listener.name", Kind::String, None, "The listener for communication between brokers. It must be in advertised.listeners."),
     Key::new("io.driver", Kind::String, Some("auto"), "The kernel interface for network and disk I/O. uring: io_uring, which is faster; the broker does not start without it. epoll: epoll for sockets and threads for files. auto: uring, or epoll where io_uring is forbidden, missing or too old. Durability and the data format are the same with both.").check(Check::OneOf(&["auto", "uring", "epoll"])),
@@ -91,6 +93,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("max.connections", Kind::Int, Some("2147483647"), "The maximum number of open connections of the broker, or of one listener with the prefix listener.name.NAME. At the broker's limit the inter-broker listener still accepts connections, and the least recently used connection of another listener is closed.").check(Check::Min(0)),
     Key::new("max.connections.per.ip", Kind::Int, Some("2147483647"), "The maximum number of open connections from one IP address.").check(Check::Min(0)),
     Key::new("max.connections.per.ip.overrides", Kind::String, Some(""), "Overrides of max.connections.per.ip, as a comma-separated list of ADDRESS:LIMIT."),
+    Key::new("max.decompressed.message.bytes", Kind::Int, Some("2147483639"), "Default of the topic's max.decompressed.message.bytes.").check(Check::Range(1, RECORD_BYTES_MAX)),
     Key::new("max.incremental.fetch.session.cache.slots", Kind::Int, Some("1000"), "The maximum number of fetch sessions (KIP-227).").check(Check::Min(0)),
     Key::new("message.max.bytes", Kind::Int, Some("1048588"), "Default of max.message.bytes.").check(Check::Range(0, BATCH_BYTES_MAX)),
     Key::new("metadata.log.max.record.bytes.between.snapshots", Kind::Long, Some("20971520"), "The size of the records in the metadata log after which a new snapshot is written.").check(Check::Min(1)),
@@ -198,7 +201,12 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("zookeeper.ssl.truststore.type", Kind::String, None, "PEM, JKS or PKCS12, as for zookeeper.ssl.keystore.type."),
 ];
 
+/// Every key with an effect.
+pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
+    BROKER_KEYS.iter().chain(COORDINATOR_KEYS).chain(crate::keys::security_keys::all())
+}
+
 /// The row of `name`.
 pub(crate) fn find(name: &str) -> Option<&'static Key> {
-    BROKER_KEYS.iter().chain(crate::keys::security_keys::all()).find(|key| key.name == name)
+    all().find(|key| key.name == name)
 }

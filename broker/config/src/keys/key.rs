@@ -3,6 +3,9 @@
 /// Largest batch that the engine takes, bytes: more cannot be allowed.
 pub(crate) const BATCH_BYTES_MAX: i64 = thalweg_engine::bounds::BATCH_BYTES_MAX as i64;
 
+/// The default of `max.decompressed.message.bytes`, which stands for no limit: Java's largest array.
+pub(crate) const RECORD_BYTES_MAX: i64 = 2_147_483_639;
+
 /// A value's type, as DescribeConfigs names it (`DescribeConfigsResponse.ConfigType`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -65,15 +68,19 @@ pub enum Check {
     Fraction(f64, f64),
     /// One of these words.
     OneOf(&'static [&'static str]),
+    /// One of these words, in upper or lower case.
+    OneOfAnyCase(&'static [&'static str]),
     /// A list of these words.
     EachOneOf(&'static [&'static str]),
     /// A version of Kafka's, such as `3.2` or `2.8-IV1`.
     KafkaVersion,
     /// `*`, or `partition:broker` pairs.
     ThrottledReplicas,
+    /// `earliest`, `latest` or `by_duration:DURATION`.
+    OffsetReset,
 }
 
-/// A key of `server.properties` or of a topic.
+/// A key of `server.properties`, of a topic or of a group.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
     pub name: &'static str,
@@ -83,7 +90,7 @@ pub struct Key {
     pub check: Check,
     /// What it does, for people; DescribeConfigs returns it as documentation.
     pub doc: &'static str,
-    /// For a topic's key: the broker's key that holds its default.
+    /// For a topic's or a group's key: the broker's key that holds its default.
     pub synonym: Option<&'static str>,
 }
 

@@ -1,8 +1,11 @@
 //! The tables of keys: the name, type, default and description of every setting, and the parsing of its values.
 
 pub(crate) mod broker_keys;
+pub(crate) mod coordinator_keys;
+pub(crate) mod group_keys;
 pub(crate) mod key;
 pub(crate) mod listener_keys;
+pub(crate) mod offset_reset;
 pub(crate) mod security_keys;
 pub(crate) mod topic_keys;
 pub(crate) mod unsupported_keys;
@@ -15,6 +18,11 @@ pub fn topic_key(name: &str) -> Option<&'static Key> {
     topic_keys::find(name)
 }
 
+/// The row of a group's key.
+pub fn group_key(name: &str) -> Option<&'static Key> {
+    group_keys::find(name)
+}
+
 /// The row of a broker's key, whether it has an effect here or not.
 pub fn broker_key(name: &str) -> Option<&'static Key> {
     broker_keys::find(name).or_else(|| unsupported_keys::find(name))
@@ -22,5 +30,5 @@ pub fn broker_key(name: &str) -> Option<&'static Key> {
 
 /// Every key of a broker, supported or not.
 pub(crate) fn all_keys() -> impl Iterator<Item = &'static Key> {
-    broker_keys::BROKER_KEYS.iter().chain(security_keys::all()).chain(unsupported_keys::UNSUPPORTED_KEYS)
+    broker_keys::all().chain(unsupported_keys::all())
 }

@@ -4,7 +4,7 @@
 //! `durability` and the [`LATER_KEYS`]. Keys without an effect here say so; they are checked and kept all the same, so that
 //! tools which set them work.
 
-use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind};
+use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, RECORD_BYTES_MAX};
 
 /// By name.
 pub(crate) static TOPIC_KEYS: &[Key] = &[
@@ -15,13 +15,15 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("compression.zstd.level", Kind::Int, Some("3"), "The level at which the broker recompresses batches for compression.type=zstd. 0 stands for 3, and negative levels are faster.").check(Check::Range(-131_072, 22)).synonym("compression.zstd.level"),
     Key::new("delete.retention.ms", Kind::Long, Some("86400000"), "How long a tombstone is kept after compaction first sees it.").check(Check::Min(0)).synonym("log.cleaner.delete.retention.ms"),
     Key::new("durability", Kind::String, Some("disk"), "What an acknowledgement guarantees. disk: the records are on stable storage and survive a power loss. os: they are in the page cache and survive a crash of the process. memory: they can be lost until they are flushed, which happens within a bounded time.").check(Check::OneOf(&["disk", "os", "memory"])).synonym("durability"),
+    Key::new("errors.deadletterqueue.group.enable", Kind::Boolean, Some("false"), "Whether share groups may use this topic for their dead letters."),
     Key::new("file.delete.delay.ms", Kind::Long, Some("60000"), "How long the files of a deleted segment stay on disk.").check(Check::Min(0)).synonym("log.segment.delete.delay.ms"),
     Key::new("flush.messages", Kind::Long, Some("9223372036854775807"), "Any value below the default implies durability=disk: records are on stable storage before they are acknowledged.").check(Check::Min(0)).synonym("log.flush.interval.messages"),
     Key::new("flush.ms", Kind::Long, Some("9223372036854775807"), "Any value below the default implies durability=disk: records are on stable storage before they are acknowledged.").check(Check::Min(0)).synonym("log.flush.interval.ms"),
     Key::new("follower.replication.throttled.replicas", Kind::List, Some(""), "In a cluster: the followers that follower.replication.throttled.rate throttles while they are out of sync, as * or a list of PARTITION:BROKER.").check(Check::ThrottledReplicas),
     Key::new("index.interval.bytes", Kind::Int, Some("4096"), "Bytes of log between two entries of the offset index.").check(Check::Min(0)).synonym("log.index.interval.bytes"),
     Key::new("leader.replication.throttled.replicas", Kind::List, Some(""), "In a cluster: the leaders that throttle out-of-sync followers to leader.replication.throttled.rate, as * or a list of PARTITION:BROKER.").check(Check::ThrottledReplicas),
-    Key::new("max.compaction.lag.ms", Kind::Long, Some("9223372036854775807"), "The maximum time that a record stays ineligible for compaction. Its segment is rolled in time.").check(Check::Min(1)).synonym("log.cleaner.max.compaction.lag.ms"),
+    Key::new("max.compaction.lag.ms", Kind::Long, Some("9223372036854775807"), "The maximum time that a record stays ineligible for compaction. The first append after that time rolls its segment.").check(Check::Min(1)).synonym("log.cleaner.max.compaction.lag.ms"),
+    Key::new("max.decompressed.message.bytes", Kind::Int, Some("2147483639"), "The maximum size of one record in a compressed batch from a producer, after decompression. With any value below the default, the broker decompresses each such batch to check it.").check(Check::Range(1, RECORD_BYTES_MAX)).synonym("max.decompressed.message.bytes"),
     Key::new("max.message.bytes", Kind::Int, Some("1048588"), "The maximum size of a record batch, after compression.").check(Check::Range(0, BATCH_BYTES_MAX)).synonym("message.max.bytes"),
     Key::new("message.downconversion.enable", Kind::Boolean, Some("true"), "Whether records are down-converted for clients older than Kafka 0.11. If false, such clients get UNSUPPORTED_VERSION.").synonym("log.message.downconversion.enable"),
     Key::new("message.format.version", Kind::String, Some("3.0-IV1"), "No effect: records are stored in format 2.").check(Check::KafkaVersion).synonym("log.message.format.version"),
@@ -42,22 +44,33 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("unclean.leader.election.enable", Kind::Boolean, Some("false"), "In a cluster: whether an out-of-sync replica may become leader when no in-sync replica is available. This can lose records.").synonym("unclean.leader.election.enable"),
 ];
 
-/// Keys that Kafka 3.2.0 accepts and shows only where they are set (tiered storage that is not finished there).
+const TIERED: &str = "No effect: there is no tiered storage.";
+
+/// The keys of tiered storage. As in Kafka 3.2.0, they are shown only where they are set.
 pub(crate) static HIDDEN_TOPIC_KEYS: &[Key] = &[
-    Key::new("local.retention.bytes", Kind::Long, Some("-2"), "No effect: there is no tiered storage.")
-        .check(Check::Min(-2)),
-    Key::new("local.retention.ms", Kind::Long, Some("-2"), "No effect: there is no tiered storage.")
-        .check(Check::Min(-2)),
-    Key::new("remote.storage.enable", Kind::Boolean, Some("false"), "No effect: there is no tiered storage."),
+    Key::new("local.retention.bytes", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
+    Key::new("local.retention.ms", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
+    Key::new("remote.copy.lag.bytes", Kind::Long, Some("-1"), TIERED).check(Check::Min(-1)),
+    Key::new("remote.copy.lag.ms", Kind::Long, Some("0"), TIERED).check(Check::Min(-1)),
+    Key::new("remote.log.copy.disable", Kind::Boolean, Some("false"), TIERED),
+    Key::new("remote.log.delete.on.disable", Kind::Boolean, Some("false"), TIERED),
+    Key::new("remote.storage.enable", Kind::Boolean, Some("false"), TIERED),
 ];
 
-/// The rows of [`TOPIC_KEYS`] that Kafka added in 3.6 and 3.8, with the defaults of Kafka 3.9.
+/// The rows that Kafka added after 3.2.0. `message.timestamp.after.max.ms` has the default of Kafka 3.9, because the one hour of
+/// Kafka 4 would reject records of producers that work with 3.2.0.
 const LATER_KEYS: &[&str] = &[
     "compression.gzip.level",
     "compression.lz4.level",
     "compression.zstd.level",
+    "errors.deadletterqueue.group.enable",
+    "max.decompressed.message.bytes",
     "message.timestamp.after.max.ms",
     "message.timestamp.before.max.ms",
+    "remote.copy.lag.bytes",
+    "remote.copy.lag.ms",
+    "remote.log.copy.disable",
+    "remote.log.delete.on.disable",
 ];
 
 /// Whether Kafka 3.2.0 lacks this topic key, or this broker key that holds the default of one.

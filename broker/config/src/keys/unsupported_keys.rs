@@ -3,6 +3,7 @@
 //! They are parsed and validated as in Kafka, so an invalid value is still reported. Setting one logs a warning. When a feature is
 //! implemented, its keys move to the other table.
 
+use crate::keys::coordinator_keys::UNSUPPORTED_COORDINATOR_KEYS;
 use crate::keys::key::{Check, Key, Kind};
 
 const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not supported.";
@@ -22,16 +23,16 @@ const OFFSETS_CODEC: &str = "No effect: committed offsets are stored uncompresse
 const CLEANER: &str = "No effect: every shard cleans its own logs, through buffers of a fixed size.";
 const METRICS: &str = "No effect: there are no metrics reporters in this version.";
 const TIERED: &str = "No effect: there is no tiered storage.";
-const PURGATORY: &str =
+pub(super) const PURGATORY: &str =
     "No effect: a delayed request is removed when it completes, so there is nothing to purge.";
-const THREADS: &str = "No effect: the shards do this work (num.shards).";
+pub(super) const THREADS: &str = "No effect: the shards do this work (num.shards).";
 const REQUESTS: &str =
     "No effect: queued requests are limited by size (queued.max.request.bytes) and per connection.";
 const FORMAT: &str = "No effect: records are stored in format 2.";
 const CHECKPOINTS: &str = "No effect: checkpoints are written as journal space is needed.";
 
 /// By name. `doc` is the effect.
-pub(crate) static UNSUPPORTED_KEYS: &[Key] = &[
+static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("alter.log.dirs.replication.quota.window.num", Kind::Int, Some("11"), MOVES)
         .check(Check::Min(1)),
     Key::new("alter.log.dirs.replication.quota.window.size.seconds", Kind::Int, Some("1"), MOVES)
@@ -132,7 +133,11 @@ pub(crate) static UNSUPPORTED_KEYS: &[Key] = &[
     .check(Check::Min(1)),
 ];
 
+pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
+    UNSUPPORTED_KEYS.iter().chain(UNSUPPORTED_COORDINATOR_KEYS)
+}
+
 /// The row of `name`.
 pub(crate) fn find(name: &str) -> Option<&'static Key> {
-    UNSUPPORTED_KEYS.iter().find(|key| key.name == name)
+    all().find(|key| key.name == name)
 }

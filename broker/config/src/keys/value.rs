@@ -5,6 +5,7 @@
 use std::fmt;
 
 use crate::keys::key::{Check, Key, Kind};
+use crate::keys::offset_reset::OffsetReset;
 
 /// A value that its key takes.
 #[derive(Debug, Clone, PartialEq)]
@@ -113,6 +114,16 @@ impl Key {
             (Check::OneOf(words), Value::Text(text)) if !words.contains(&text.as_str()) => {
                 refuse(format!("String must be one of: {}", words.join(", ")))
             }
+            (Check::OneOfAnyCase(words), Value::Text(text))
+                if !words.iter().any(|word| word.eq_ignore_ascii_case(text)) =>
+            {
+                refuse(format!("String must be one of (case insensitive): {}", words.join(", ")))
+            }
+            (Check::OffsetReset, Value::Text(text)) if OffsetReset::parse(text).is_none() => refuse(format!(
+                "Invalid value `{text}` for configuration {}. The value must be either 'earliest', 'latest' or of the format \
+                 'by_duration:<PnDTnHnMn.nS>'.",
+                self.name
+            )),
             (Check::EachOneOf(words), Value::List(items)) => {
                 match items.iter().find(|item| !words.contains(&item.as_str())) {
                     Some(item) => Err((item.clone(), format!("String must be one of: {}", words.join(", ")))),

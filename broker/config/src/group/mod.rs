@@ -1,11 +1,24 @@
-//! Settings of consumer groups and of `__consumer_offsets`.
+//! Settings of groups and of `__consumer_offsets`: the broker's, and those of a single group.
+
+mod bounded;
+pub(crate) mod consumer;
+mod settings;
+pub(crate) mod share;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
-use crate::keys::value::InvalidValue;
+pub use bounded::{Bounded, MembershipConfig};
+pub use consumer::{ConsumerAssignor, ConsumerGroupConfig, MigrationPolicy};
+pub use settings::{ConsumerGroupSettings, GroupOverrides, GroupSettings, ShareGroupSettings};
+pub use share::{ShareCoordinatorConfig, ShareGroupConfig};
+
+use crate::error::ConfigError;
+use crate::properties::Properties;
 use crate::reader::Reader;
 
-/// See the module.
+/// The broker's settings. The first four are for groups with the classic protocol.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GroupConfig {
     /// `group.min.session.timeout.ms`.
@@ -28,21 +41,30 @@ pub struct GroupConfig {
     pub topic_replication_factor: i16,
     /// `offsets.topic.segment.bytes`.
     pub topic_segment_bytes: i32,
+    pub consumer: ConsumerGroupConfig,
+    pub share: ShareGroupConfig,
 }
 
-pub(crate) fn resolve(reader: &Reader<'_>) -> Result<GroupConfig, InvalidValue> {
-    let millis = |name| reader.unsigned(name).map(Duration::from_millis);
+pub(crate) fn resolve(reader: &Reader<'_>) -> Result<GroupConfig, ConfigError> {
     Ok(GroupConfig {
         session_timeout_min_ms: reader.int("group.min.session.timeout.ms")?,
         session_timeout_max_ms: reader.int("group.max.session.timeout.ms")?,
         size_max: reader.size("group.max.size")?,
-        initial_rebalance_delay: millis("group.initial.rebalance.delay.ms")?,
+        initial_rebalance_delay: reader.millis("group.initial.rebalance.delay.ms")?,
         offset_metadata_max: reader.size("offset.metadata.max.bytes")?,
         offsets_retention: Duration::from_secs(60 * reader.unsigned("offsets.retention.minutes")?),
-        retention_check_interval: millis("offsets.retention.check.interval.ms")?,
+        retention_check_interval: reader.millis("offsets.retention.check.interval.ms")?,
         topic_partitions: reader.int("offsets.topic.num.partitions")?,
         topic_replication_factor: i16::try_from(reader.number("offsets.topic.replication.factor")?)
             .unwrap_or(i16::MAX),
         topic_segment_bytes: reader.int("offsets.topic.segment.bytes")?,
+        consumer: consumer::resolve(reader)?,
+        share: share::resolve(reader)?,
     })
+}
+
+/// What `resolve` makes of an empty file.
+fn defaults<T>(resolve: fn(&Reader<'_>) -> Result<T, ConfigError>) -> T {
+    let resolved = resolve(&Reader::new(&Properties::default()));
+    resolved.unwrap_or_else(|error| unreachable!("the defaults are valid: {error}"))
 }
