@@ -9,7 +9,8 @@ use thalweg_runtime::{Shard, Sharded, on_all_shards};
 
 use crate::bounds::TOPICS_PER_TURN;
 
-/// Gives the logs of `topics` the options of their topics, and every shard's log cleaner its own.
+/// Gives the logs of `topics` the options of their topics, every shard's log cleaner its own, and every shard the
+/// cordoned log directories.
 pub async fn reconfigure_logs<S: Sharded>(
     service: &Rc<S>,
     metadata: &Arc<Metadata>,
@@ -19,6 +20,7 @@ pub async fn reconfigure_logs<S: Sharded>(
     let metadata = Arc::clone(metadata);
     on_all_shards(service, move |there: Rc<S>| {
         there.storage.set_cleaner_options(cleaner.clone());
+        there.storage.set_cordoned_dirs(&metadata.image().config.cordoned_log_dirs);
         let (metadata, topics) = (Arc::clone(&metadata), topics.clone());
         async move { reconfigure_here(&there, &metadata, &topics).await }
     })

@@ -2,6 +2,8 @@
 //!
 //! The order and wording of the checks follow `ZkAdminManager` of Kafka 3.2.0.
 
+mod group;
+
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
@@ -22,6 +24,8 @@ pub enum ConfigResource {
     Broker,
     /// Every broker's default.
     Cluster,
+    /// A group, which need not exist.
+    Group(String),
 }
 
 /// The operation on one key (KIP-339).
@@ -94,6 +98,7 @@ pub fn plan(alteration: &Alteration, image: &MetadataImage) -> Result<Vec<Metada
     match &alteration.resource {
         ConfigResource::Topic(name) => plan_topic(name, alteration, image),
         ConfigResource::Broker | ConfigResource::Cluster => plan_broker(alteration, image),
+        ConfigResource::Group(name) => group::plan(name, alteration, image),
     }
 }
 
@@ -119,13 +124,14 @@ pub fn settings_after(
         }
         ConfigResource::Broker => after.stored_settings(&after.broker.id.to_string()),
         ConfigResource::Cluster => after.stored_settings(""),
+        ConfigResource::Group(name) => after.stored_group_settings(name),
     })
 }
 
 /// Makes the edits of `alteration` on `stored`, if they are for brokers, without validating a value.
 pub fn edit_stored(stored: &mut DynamicConfig, alteration: &Alteration) {
     let settings = match alteration.resource {
-        ConfigResource::Topic(_) => return,
+        ConfigResource::Topic(_) | ConfigResource::Group(_) => return,
         ConfigResource::Broker => &mut stored.broker,
         ConfigResource::Cluster => &mut stored.cluster,
     };

@@ -21,3 +21,9 @@ pub(crate) const REMEMBERED_NAMES_MAX: usize = 100;
 pub(crate) const DELEGATION_TOKENS_MAX: usize = 10_000;
 
 pub(crate) const TOKEN_RENEWERS_MAX: usize = 100;
+
+/// Groups with settings of their own.
+pub(crate) const CONFIGURED_GROUPS_MAX: usize = 10_000;
+
+/// Bytes of the id of such a group, and of each of its values. The longest useful value is a topic's name.
+pub(crate) const GROUP_CONFIG_TEXT_BYTES_MAX: usize = 255;

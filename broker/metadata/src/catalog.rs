@@ -11,8 +11,10 @@ use crate::image::MetadataImage;
 /// The brokers and topics that exist.
 pub trait Catalog {
     fn config(&self) -> &BrokerConfig;
-    /// The ids of the brokers that can get replicas.
+    /// The ids of the registered brokers.
     fn live_brokers(&self) -> Vec<i32>;
+    /// Whether all log directories of a live broker are cordoned, so that it gets no new partitions.
+    fn is_cordoned(&self, broker: i32) -> bool;
     /// Whether a broker that is not live may register later.
     fn allows_offline_brokers(&self) -> bool;
     fn summary(&self, topic: &str) -> Option<TopicSummary>;
@@ -48,9 +50,24 @@ impl ReplicaLayout {
     }
 }
 
-/// Kafka's message for a replication factor that `brokers` cannot hold, if they cannot.
-pub(crate) fn check_replication_factor(replicas: usize, brokers: &[i32]) -> Result<(), String> {
-    match (replicas, brokers.len()) {
+/// Kafka's message for a manual assignment with a broker that takes no new partitions, if it has one.
+pub(crate) fn check_cordons(assignments: &[Vec<i32>], catalog: &impl Catalog) -> Result<(), String> {
+    assignments.iter().flatten().find(|id| catalog.is_cordoned(**id)).map_or(Ok(()), |id| {
+        Err(format!(
+            "The manual partition assignment includes broker {id}, but all its log directories are cordoned."
+        ))
+    })
+}
+
+/// Kafka's message for a replication factor that the live brokers cannot hold, if they cannot.
+pub(crate) fn check_replication_factor(replicas: usize, catalog: &impl Catalog) -> Result<(), String> {
+    let (cordoned, usable): (Vec<i32>, Vec<i32>) =
+        catalog.live_brokers().into_iter().partition(|id| catalog.is_cordoned(*id));
+    match (replicas, usable.len()) {
+        (_, live) if replicas > live && !cordoned.is_empty() => Err(format!(
+            "Replication factor: {replicas} larger than available brokers: {live}. Brokers {cordoned:?} have all their log \
+             directories cordoned (cordoned.log.dirs)."
+        )),
         (0, _) => Err("Replication factor must be larger than 0.".to_owned()),
         (_, live) if replicas > live => {
             Err(format!("Replication factor: {replicas} larger than available brokers: {live}."))
@@ -67,6 +84,10 @@ impl Catalog for MetadataImage {
 
     fn live_brokers(&self) -> Vec<i32> {
         vec![self.broker.id]
+    }
+
+    fn is_cordoned(&self, broker: i32) -> bool {
+        broker == self.broker.id && self.config.is_fully_cordoned()
     }
 
     fn allows_offline_brokers(&self) -> bool {

@@ -13,7 +13,7 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, Part
 use uuid::Uuid;
 
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, PARTITIONS_PER_CREATION_MAX};
-use crate::catalog::{Catalog, ReplicaLayout, check_replication_factor};
+use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replication_factor};
 use crate::error::ChangeError;
 use crate::image::MetadataImage;
 use crate::name::{METADATA_TOPIC, check_topic_name};
@@ -192,7 +192,7 @@ pub fn validate(
         );
     }
     let (overrides, brokers) = (overrides(spec)?, catalog.live_brokers());
-    let spread = spec.assignments.is_empty().then(|| spread(spec, catalog.config(), &brokers)).transpose()?;
+    let spread = spec.assignments.is_empty().then(|| spread(spec, catalog)).transpose()?;
     if partitions_asked(spec, catalog.config()) > PARTITIONS_PER_CREATION_MAX {
         return Err(too_many_partitions());
     }
@@ -200,6 +200,10 @@ pub fn validate(
     check_collision(&spec.name, names)?;
     let layout =
         spread.map_or_else(|| given(&spec.assignments, &brokers, catalog.allows_offline_brokers()), Ok)?;
+    if let ReplicaLayout::Given(replicas) = &layout {
+        check_cordons(replicas, catalog)
+            .map_err(|message| CreationError::new(CreationFault::Assignment, message))?;
+    }
     let config = catalog.config().topic_config(&overrides);
     let config = config.map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
     Ok(NewTopic { layout, overrides, config })
@@ -243,8 +247,8 @@ fn overrides(spec: &TopicSpec) -> Result<BTreeMap<String, String>, CreationError
     let nulls: Vec<_> =
         spec.configs.iter().filter(|(_, value)| value.is_none()).map(|(key, _)| key.as_str()).collect();
     if !nulls.is_empty() {
-        let message = format!("Null value not supported for topic configs : {}", nulls.join(","));
-        return refuse(CreationFault::Request, message);
+        let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
+        return refuse(CreationFault::Config, message);
     }
     if !spec.assignments.is_empty() && (spec.partitions != -1 || spec.replication_factor != -1) {
         return refuse(
@@ -264,7 +268,8 @@ fn overrides(spec: &TopicSpec) -> Result<BTreeMap<String, String>, CreationError
     Ok(spec.configs.iter().filter_map(|(key, value)| Some((key.clone(), value.clone()?))).collect())
 }
 
-fn spread(spec: &TopicSpec, config: &BrokerConfig, brokers: &[i32]) -> Result<ReplicaLayout, CreationError> {
+fn spread(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, CreationError> {
+    let config = catalog.config();
     let replicas = match spec.replication_factor {
         -1 => config.replication_factor_default,
         replicas => replicas,
@@ -273,7 +278,7 @@ fn spread(spec: &TopicSpec, config: &BrokerConfig, brokers: &[i32]) -> Result<Re
     if partitions == 0 {
         return refuse(CreationFault::Partitions, "Number of partitions must be larger than 0.");
     }
-    check_replication_factor(replicas, brokers)
+    check_replication_factor(replicas, catalog)
         .map_err(|message| CreationError::new(CreationFault::ReplicationFactor, message))?;
     Ok(ReplicaLayout::Spread { partitions, replicas })
 }
@@ -372,6 +377,16 @@ mod tests {
         assert_eq!(names.colliding("a.b"), ["a.b"]);
         assert!(names.colliding("a.c").is_empty() && names.colliding("plain").is_empty());
         assert!(names.colliding("ab").is_empty());
+    }
+
+    #[test]
+    fn a_standalone_broker_creates_no_topic_while_all_its_log_directories_are_cordoned() {
+        let create = |cordoned| {
+            let image = MetadataImage::sample(7, &[("log.dirs", "/a,/b"), ("cordoned.log.dirs", cordoned)]);
+            validate(&TopicSpec::with_defaults("t".to_owned()), &image, &MetricNames::default())
+        };
+        assert!(create("/a").is_ok());
+        assert!(create("*").is_err_and(|error| error.message.contains("cordoned.log.dirs")));
     }
 
     #[test]

@@ -81,6 +81,16 @@ impl Metadata {
         self.publish(image);
     }
 
+    /// Sets whether the cluster allows the image's features. The conditions of [`apply`](Self::apply) hold.
+    pub fn allow_features(&self, allows: bool) {
+        if self.image().allows_features != allows {
+            let mut image = (*self.snapshot()).clone();
+            image.allows_features = allows;
+            image.features_epoch += 1;
+            self.publish(image);
+        }
+    }
+
     /// Replaces the image. Only one writer may be between reading the image and publishing its successor, or a change is lost.
     pub fn publish(&self, image: MetadataImage) {
         let quotas = image.quotas.clone();

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::metadata_record::MetadataRecord;
 
-use crate::catalog::{Catalog, ReplicaLayout, check_replication_factor};
+use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replication_factor};
 use crate::creation;
 use crate::error::ChangeError;
 use crate::image::{MetadataImage, Topic};
@@ -103,11 +103,12 @@ pub fn validate(
     let layout = match &expansion.assignments {
         Some(given) => {
             check_assignments(given, there..asked, replicas, |id| brokers.contains(&id))
+                .and_then(|()| check_cordons(given, catalog))
                 .map_err(ExpansionError::Assignment)?;
             ReplicaLayout::Given(given.clone())
         }
         None => {
-            check_replication_factor(replicas, &brokers).map_err(ExpansionError::ReplicationFactor)?;
+            check_replication_factor(replicas, catalog).map_err(ExpansionError::ReplicationFactor)?;
             ReplicaLayout::Spread { partitions: more, replicas }
         }
     };

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use thalweg_config::{BrokerConfig, TopicConfig};
+use thalweg_config::{BrokerConfig, GroupOverrides, GroupSettings, TopicConfig};
 use thalweg_engine::id::PartitionId;
 use thalweg_net::Endpoint;
 use uuid::Uuid;
@@ -14,6 +14,8 @@ use uuid::Uuid;
 use crate::acl::Acls;
 use crate::broker::{Broker, BrokerInfo};
 use crate::delegation::Tokens;
+use crate::features::Features;
+use crate::groups::Groups;
 use crate::internal_topic::InternalTopic;
 use crate::partition::{Partition, Placements};
 use crate::pending_deletion::PendingDeletions;
@@ -82,6 +84,10 @@ pub struct MetadataImage {
     pub next_producer_id: i64,
     pub(crate) placements: Placements,
     pub pending_deletions: PendingDeletions,
+    pub(crate) groups: Groups,
+    /// Whether every broker that could coordinate groups can read the records of the newer kinds.
+    pub(crate) allows_features: bool,
+    pub(crate) features_epoch: i64,
     pub(crate) users: Users,
     pub(crate) quotas: Quotas,
     pub(crate) acls: Arc<Acls>,
@@ -104,6 +110,9 @@ impl MetadataImage {
             ids: HashMap::new(),
             next_producer_id: 0,
             pending_deletions: PendingDeletions::default(),
+            groups: Groups::default(),
+            allows_features: true,
+            features_epoch: 0,
             users: Users::default(),
             quotas: Quotas::default(),
             acls: Arc::default(),
@@ -138,6 +147,40 @@ impl MetadataImage {
             id if id == self.broker.id.to_string() => stored.broker,
             _ => BTreeMap::new(),
         }
+    }
+
+    /// The kinds of groups that both this broker's settings and its cluster allow now.
+    pub fn features(&self) -> Features {
+        let groups = &self.config.groups;
+        Features {
+            consumer_groups: self.allows_features && groups.consumer.enabled,
+            share_groups: self.allows_features && groups.share.enabled,
+        }
+    }
+
+    /// Rises with each change of the [`features`](Self::features) while this broker runs.
+    pub fn features_epoch(&self) -> i64 {
+        self.features_epoch
+    }
+
+    /// The effective settings of a group, whether it exists or not. It does not allocate.
+    pub fn group_settings(&self, group: &str) -> GroupSettings {
+        self.config.groups.settings(self.group_overrides(group).unwrap_or(&GroupOverrides::default()))
+    }
+
+    /// What was set for a group, if anything.
+    pub fn group_overrides(&self, group: &str) -> Option<&GroupOverrides> {
+        self.groups.get(group)
+    }
+
+    /// The same, as it was written.
+    pub fn stored_group_settings(&self, group: &str) -> BTreeMap<String, String> {
+        self.groups.get(group).map(|own| own.stored().clone()).unwrap_or_default()
+    }
+
+    /// The groups that have settings of their own, by id.
+    pub fn configured_groups(&self) -> impl ExactSizeIterator<Item = &str> {
+        self.groups.names()
     }
 
     /// A user's SCRAM credentials.

@@ -11,11 +11,15 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic that holds the state of every transactional id.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
+/// The topic that holds the state of every share partition.
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
 /// A topic that only the broker creates, when a client first looks for a coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InternalTopic {
     Offsets,
     Transactions,
+    ShareState,
 }
 
 impl InternalTopic {
@@ -24,6 +28,7 @@ impl InternalTopic {
         match name {
             OFFSETS_TOPIC => Some(InternalTopic::Offsets),
             TRANSACTIONS_TOPIC => Some(InternalTopic::Transactions),
+            SHARE_STATE_TOPIC => Some(InternalTopic::ShareState),
             _ => None,
         }
     }
@@ -32,6 +37,7 @@ impl InternalTopic {
         match self {
             InternalTopic::Offsets => OFFSETS_TOPIC,
             InternalTopic::Transactions => TRANSACTIONS_TOPIC,
+            InternalTopic::ShareState => SHARE_STATE_TOPIC,
         }
     }
 
@@ -40,31 +46,68 @@ impl InternalTopic {
         match self {
             InternalTopic::Offsets => config.groups.topic_partitions,
             InternalTopic::Transactions => config.transactions.topic_partitions,
+            InternalTopic::ShareState => config.share_coordinator.topic_partitions,
         }
     }
 
-    /// The settings that it is created with: compacted and durable, whatever the broker's defaults are.
-    pub fn settings(self, config: &BrokerConfig) -> [(&'static str, String); 4] {
-        let (compression, segment_bytes) = match self {
-            InternalTopic::Offsets => ("producer", config.groups.topic_segment_bytes.to_string()),
+    /// The settings that it is created with: durable, and safe from retention, whatever the broker's defaults are.
+    pub fn settings(self, config: &BrokerConfig) -> Vec<(&'static str, String)> {
+        let (policy, compression, segment_bytes) = match self {
+            InternalTopic::Offsets => ("compact", "producer", config.groups.topic_segment_bytes),
             InternalTopic::Transactions => {
-                ("uncompressed", config.transactions.topic_segment_bytes.to_string())
+                ("compact", "uncompressed", config.transactions.topic_segment_bytes)
             }
+            InternalTopic::ShareState => ("delete", "producer", config.share_coordinator.topic_segment_bytes),
         };
-        [
-            ("cleanup.policy", "compact".to_owned()),
+        let mut settings = vec![
+            ("cleanup.policy", policy.to_owned()),
             ("compression.type", compression.to_owned()),
             ("durability", "disk".to_owned()),
-            ("segment.bytes", segment_bytes),
-        ]
+            ("segment.bytes", segment_bytes.to_string()),
+        ];
+        if self == InternalTopic::ShareState {
+            settings.extend(["retention.bytes", "retention.ms"].map(|key| (key, "-1".to_owned())));
+        }
+        settings
     }
 }
 
 /// The options of the logs of `topic`, given those that its settings result in. A coordinator's records are acknowledged only on
 /// stable storage, whatever the settings say. They may also use the reserve of a full disk, so that consumers can go on.
+///
+/// Only the share coordinator knows which records of its topic still count: an update has the same key as the snapshot that it
+/// builds on. So neither compaction nor retention ever applies there.
 pub fn log_options(topic: &str, configured: &Arc<LogOptions>) -> Arc<LogOptions> {
-    if InternalTopic::named(topic).is_none() {
-        return Arc::clone(configured);
+    let Some(topic) = InternalTopic::named(topic) else { return Arc::clone(configured) };
+    let mut options =
+        LogOptions { durability: Durability::Disk, uses_reserve: true, ..(**configured).clone() };
+    if topic == InternalTopic::ShareState {
+        (options.compact, options.retention_ms, options.retention_bytes) = (false, None, None);
     }
-    Arc::new(LogOptions { durability: Durability::Disk, uses_reserve: true, ..(**configured).clone() })
+    Arc::new(options)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MetadataImage;
+
+    #[test]
+    fn no_setting_deletes_or_compacts_the_share_state() {
+        let file = [
+            ("log.cleanup.policy", "compact,delete"),
+            ("log.retention.bytes", "1"),
+            ("durability", "memory"),
+        ];
+        let config = MetadataImage::sample(1, &file).config;
+        let own = InternalTopic::ShareState
+            .settings(&config)
+            .into_iter()
+            .map(|(key, value)| (key.to_owned(), value));
+        let created = Arc::clone(&config.topic_config(&own.collect()).unwrap().log);
+        for log in [created, log_options(SHARE_STATE_TOPIC, &config.topic_defaults.log)] {
+            assert_eq!((log.compact, log.retention_ms, log.retention_bytes), (false, None, None));
+            assert_eq!(log.durability, Durability::Disk);
+        }
+    }
 }

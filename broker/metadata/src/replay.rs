@@ -19,6 +19,7 @@ use uuid::Uuid;
 use crate::acl::record as acl_record;
 use crate::broker::Broker;
 use crate::error::Contradiction;
+use crate::groups::GROUP_RESOURCE;
 use crate::image::{MetadataImage, Topic};
 use crate::partition::Partition;
 use crate::pending_deletion::gone_topic;
@@ -160,7 +161,7 @@ impl ImageBuilder {
                 self.image.tokens.remove(&token.token_id);
                 Ok(())
             }
-            // No feature of this version depends on them.
+            // The features follow from the settings and the cluster's brokers.
             MetadataRecord::FeatureLevel(_) => Ok(()),
         }
     }
@@ -306,6 +307,7 @@ impl ImageBuilder {
             ConfigRecord::TOPIC => self.topic_settings(&record.resource_name),
             ConfigRecord::BROKER => self.broker_settings(&record.resource_name),
             ConfigRecord::USER => return self.image.users.set(record),
+            GROUP_RESOURCE => return self.image.groups.set(record),
             _ => None,
         };
         match (settings, &record.value) {

@@ -29,7 +29,7 @@ pub fn records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let head = std::iter::once(MetadataRecord::from(ids)).chain(settings);
     let clients =
         image.users.records().chain(image.quotas.records()).chain(acl::record::records(&image.acls));
-    let clients = clients.chain(image.tokens.records());
+    let clients = clients.chain(image.tokens.records()).chain(image.groups.records());
     head.chain(clients).chain(image.pending_deletions.records()).chain(topics).collect()
 }
 

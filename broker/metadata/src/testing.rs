@@ -58,6 +58,13 @@ impl MetadataImage {
         self
     }
 
+    /// With these settings of `group`, which are not validated.
+    pub fn with_group_settings(self, group: &str, settings: &[(&str, &str)]) -> MetadataImage {
+        let record =
+            |(name, value): &(&str, &str)| crate::groups::record(group, name, Some((*value).to_owned()));
+        self.after(&settings.iter().map(record).collect::<Vec<_>>())
+    }
+
     /// The image after `records`.
     pub fn after(self, records: &[MetadataRecord]) -> MetadataImage {
         let mut builder = ImageBuilder::new(self);

@@ -10,6 +10,7 @@ use thalweg_metadata::{ChangeError, Contradiction, ImageBuilder, MetadataImage};
 use thalweg_protocol::batch::{BatchBuilder, BatchView, RecordError};
 
 use crate::bounds::METADATA_SNAPSHOT_BATCH_BYTES;
+use crate::group_setting;
 
 const WHOLE: &[u8] = b"snapshot";
 const FIRST: &[u8] = b"snapshot.first";
@@ -88,7 +89,7 @@ pub(crate) fn encode_snapshot(
 
 fn encode_record(record: &MetadataRecord, value: &mut Vec<u8>) -> Result<(), ChangeError> {
     value.clear();
-    record.encode(value).map_err(|error| ChangeError::Storage(error.to_string()))
+    group_setting::stored(record).encode(value).map_err(|error| ChangeError::Storage(error.to_string()))
 }
 
 /// The result of replaying batches.
@@ -140,7 +141,8 @@ impl Reader {
         };
         target.builder.now_ms = view.max_timestamp();
         for record in view.records()? {
-            target.builder.apply(&MetadataRecord::decode(record?.value.ok_or(BatchFault::NoValue)?)?)?;
+            let record = MetadataRecord::decode(record?.value.ok_or(BatchFault::NoValue)?)?;
+            target.builder.apply(&group_setting::restored(record))?;
             target.records += 1;
         }
         let is_complete = matches!(key, WHOLE | LAST);

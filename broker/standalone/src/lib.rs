@@ -19,6 +19,7 @@ mod clients;
 mod controller;
 mod election;
 mod factory;
+mod group_setting;
 mod initial_users;
 mod logs;
 mod plane;

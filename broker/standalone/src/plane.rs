@@ -153,11 +153,13 @@ impl ControlPlane for StandalonePlane {
                  replication factor 1"
             );
         }
+        let min_isr = (topic == InternalTopic::ShareState).then(|| ("min.insync.replicas", "1".to_owned()));
+        let settings = topic.settings(config).into_iter().chain(min_isr);
         TopicSpec {
             name: topic.name().to_owned(),
             partitions: topic.partitions(config),
             replication_factor: 1,
-            configs: topic.settings(config).map(|(key, value)| (key.to_owned(), Some(value))).into(),
+            configs: settings.map(|(key, value)| (key.to_owned(), Some(value))).collect(),
             ..TopicSpec::default()
         }
     }

@@ -12,7 +12,7 @@ pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const BROKER_LOGGER: i8 = 8;
 /// KIP-848.
-pub(super) const GROUP: i8 = 32;
+pub(super) const GROUP: i8 = thalweg_metadata::GROUP_RESOURCE;
 
 /// The error code and message for a rejected resource.
 pub(super) type Refusal = (ResponseError, String);
@@ -42,6 +42,10 @@ pub(super) fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResour
         TOPIC => Ok(ConfigResource::Topic(name.to_owned())),
         BROKER if name.is_empty() => Ok(ConfigResource::Cluster),
         BROKER => own_id(name, broker).map(|()| ConfigResource::Broker),
+        GROUP if name.is_empty() => {
+            Err((ResponseError::InvalidRequest, "Default group resources are not allowed.".to_owned()))
+        }
+        GROUP => Ok(ConfigResource::Group(name.to_owned())),
         other => Err((ResponseError::InvalidRequest, format!("Unknown resource type {other}"))),
     }
 }
@@ -84,6 +88,8 @@ mod tests {
         assert_eq!(said(BROKER, ""), Ok(ConfigResource::Cluster));
         assert_eq!(said(BROKER, "8"), Err("Unexpected broker id, expected 7, but received 8".into()));
         assert_eq!(said(BROKER, "x"), Err("Node id must be an integer, but it is: x".into()));
+        assert_eq!(said(GROUP, "g"), Ok(ConfigResource::Group("g".into())));
+        assert_eq!(said(GROUP, ""), Err("Default group resources are not allowed.".into()));
         assert_eq!(said(3, ""), Err("Unknown resource type 3".into()));
     }
 

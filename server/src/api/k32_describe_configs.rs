@@ -1,4 +1,4 @@
-//! DescribeConfigs (key 32), versions 0 to 4: the configuration of topics, of this broker and of its loggers.
+//! DescribeConfigs (key 32), versions 0 to 4: the configuration of topics, of groups, of this broker and of its loggers.
 //!
 //! Version 1 adds sources and synonyms (KIP-226), and version 3 types and documentation (KIP-569). An empty broker name
 //! selects the cluster-wide defaults. A duplicate resource appears once, with the union of the requested keys. An empty
@@ -14,7 +14,8 @@ use kafka_protocol::messages::describe_configs_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{
-    ConfigSource, Described, Synonym, describe_broker_with, describe_cluster_default, describe_topic_with,
+    ConfigSource, Described, GroupOverrides, Synonym, describe_broker_with, describe_cluster_default,
+    describe_group, describe_topic_with,
 };
 use thalweg_metadata::check_topic_name;
 
@@ -180,8 +181,16 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
                 Err(_not_a_number) => refuse(format!("Broker id must be an integer, but it is: {name}")),
             }
         }
-        // What Kafka 4 configures by group is of groups that do not exist here: nothing is set.
-        GROUP => Ok(Vec::new()),
+        GROUP if name.is_empty() => {
+            Err((ResponseError::InvalidRequest, "Group name must not be empty".to_owned()))
+        }
+        GROUP => {
+            let image = services.metadata.image();
+            Ok(describe_group(
+                &image.config,
+                image.group_overrides(name).unwrap_or(&GroupOverrides::default()),
+            ))
+        }
         other => Err((ResponseError::InvalidRequest, format!("Unsupported resource type: {other}"))),
     }
 }

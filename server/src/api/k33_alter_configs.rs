@@ -1,5 +1,5 @@
-//! AlterConfigs (key 33), versions 0 to 2: replaces all settings of a topic or of this broker. Omitted settings are
-//! unset.
+//! AlterConfigs (key 33), versions 0 to 2: replaces all settings of a topic, a group or this broker. Omitted
+//! settings are unset.
 //!
 //! Older clients use it. It has the same guarantees as its successor, IncrementalAlterConfigs.
 

@@ -1,5 +1,5 @@
-//! IncrementalAlterConfigs (key 44), versions 0 and 1: changes individual settings of topics and of this broker
-//! (KIP-339).
+//! IncrementalAlterConfigs (key 44), versions 0 and 1: changes individual settings of topics, groups and this
+//! broker (KIP-339).
 //!
 //! All valid resources of a request become durable together, and are applied on every shard before the response is
 //! sent. `docs/configuration.md` lists the dynamic broker settings. Logger levels apply immediately and are not

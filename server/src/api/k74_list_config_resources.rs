@@ -1,7 +1,7 @@
 //! ListConfigResources (key 74), versions 0 and 1: the resources that have a configuration (KIP-1142).
 //!
-//! These are topics, this broker and its loggers. Client metrics and groups have no configuration in Thalweg. Version 0
-//! lists only client metrics, so its result is empty.
+//! These are topics, groups with settings of their own, this broker and its loggers. Client metrics have no configuration
+//! in Thalweg. Version 0 lists only client metrics, so its result is empty.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use kafka_protocol::messages::list_config_resources_response::{ConfigResource, L
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::MetadataImage;
 
-use super::config_resource::{BROKER, BROKER_LOGGER, TOPIC};
+use super::config_resource::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use super::shape::{Shape, fixed, plain_array};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
@@ -28,7 +28,6 @@ const TYPE: super::shape::Field = fixed(1);
 pub(crate) const SHAPE: &Shape = &[plain_array(&TYPE).since(1)];
 
 const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: ListConfigResourcesRequest = request.decode(SHAPE)?;
@@ -42,6 +41,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     if !wanted.iter().all(|kind| all.contains(kind)) {
         return request.reply(&response.with_error_code(ResponseError::UnsupportedVersion.code()));
     }
+    services.control_plane.refresh_settings().await;
     let image = services.metadata.image();
     let kinds = all.into_iter().filter(|kind| wanted.contains(kind));
     let resources = kinds.flat_map(|kind| names(&image, kind).map(move |name| entry(kind, name)));
@@ -52,6 +52,7 @@ fn names(image: &MetadataImage, kind: i8) -> Box<dyn Iterator<Item = String> + '
     match kind {
         TOPIC => Box::new(image.topics().map(|topic| topic.name.clone())),
         BROKER | BROKER_LOGGER => Box::new(std::iter::once(image.broker.id.to_string())),
+        GROUP => Box::new(image.configured_groups().map(str::to_owned)),
         _ => Box::new(std::iter::empty()),
     }
 }

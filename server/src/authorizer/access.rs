@@ -167,7 +167,7 @@ mod tests {
         let access = Access(None);
         let logged = [ResourceKind::Topic, ResourceKind::Cluster, ResourceKind::Group]
             .map(|kind| access.operations(kind, "x"));
-        assert_eq!(logged, [3576, 8096, 328]);
+        assert_eq!(logged, [3576, 8096, 3400]);
         assert!(access.allows_cluster(Operation::ClusterAction) && access.allows_some_writing());
     }
 

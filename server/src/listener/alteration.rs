@@ -38,7 +38,7 @@ async fn alter_configs(
     let (mut results, mut others) = (Vec::new(), Vec::new());
     let mut stored = listeners.metadata.image().config.stored();
     for alteration in alterations {
-        if !matches!(alteration.resource, ConfigResource::Topic(_)) {
+        if matches!(alteration.resource, ConfigResource::Broker | ConfigResource::Cluster) {
             thalweg_metadata::edit_stored(&mut stored, &alteration);
             read_providers(listeners, &stored).await;
         }

@@ -112,7 +112,7 @@ impl ResourceKind {
             ResourceKind::Topic => {
                 &[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]
             }
-            ResourceKind::Group => &[Read, Delete, Describe],
+            ResourceKind::Group => &[Read, Delete, Describe, DescribeConfigs, AlterConfigs],
             ResourceKind::Cluster => {
                 &[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
             }

@@ -80,6 +80,11 @@ pub trait ControlPlane: Admin + InterBroker {
         })
     }
 
+    /// Reports that `__consumer_offsets` has records that Kafka 3.2.0 cannot read: those of consumer groups (KIP-848) or share
+    /// groups, or their tombstones. The group coordinator calls it when it writes or loads one. It does not wait, and further
+    /// calls cost next to nothing.
+    fn note_new_group_records(&self) {}
+
     /// Replaces the addresses that clients are given for this broker while it runs. On the controller shard.
     fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()>;
 }
