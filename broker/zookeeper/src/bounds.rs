@@ -98,3 +98,6 @@ pub(crate) const REASSIGNMENTS_WRITTEN_AT_ONCE: usize = 1000;
 
 /// Partitions of one change of the controller that get a line of their own in the log.
 pub(crate) const CHANGES_LOGGED_MAX: usize = 10;
+
+/// The wait after ZooKeeper could not tell which brokers support the newer kinds of groups.
+pub(crate) const GROUP_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);

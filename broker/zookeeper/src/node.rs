@@ -8,7 +8,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use thalweg_config::Protocol;
 use thalweg_engine::format::topic_id;
-use thalweg_metadata::AdvertisedListener;
+use thalweg_metadata::{AdvertisedListener, FeatureLevel, Features};
 use uuid::Uuid;
 
 use crate::error::ClusterError;
@@ -29,6 +29,12 @@ pub mod path {
     pub const ISR_CHANGES: &str = "/isr_change_notification";
     pub const LOG_DIR_EVENTS: &str = "/log_dir_event_notification";
     pub const FEATURE: &str = "/feature";
+    /// The parent of the nodes that Kafka does not have.
+    pub const THALWEG: &str = "/thalweg";
+    /// Which brokers can read the records of consumer groups (KIP-848) and share groups.
+    pub const GROUP_SUPPORT: &str = "/thalweg/group_support";
+    /// An empty node that exists once `__consumer_offsets` has such records.
+    pub const GROUP_RECORDS: &str = "/thalweg/group_records";
 
     /// Every broker creates these if they are missing.
     pub const PERSISTENT: [&str; 15] = [
@@ -126,8 +132,12 @@ pub struct BrokerNode {
     pub rack: Option<String>,
     #[serde(default)]
     pub listener_security_protocol_map: BTreeMap<String, String>,
+    /// `min_version` and `max_version` of each supported feature (KIP-584). Kafka 3.2.0 has none.
     #[serde(default)]
     pub features: BTreeMap<String, BTreeMap<String, i16>>,
+    /// All its log directories are cordoned. Kafka ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub thalweg_cordoned: bool,
 }
 
 fn unknown_port() -> i32 {
@@ -148,6 +158,10 @@ impl BrokerNode {
         };
         let protocol =
             |endpoint: &AdvertisedListener| (endpoint.listener.clone(), endpoint.protocol.name().to_owned());
+        let supported = |feature: FeatureLevel| {
+            let range = [("min_version".to_owned(), 1), ("max_version".to_owned(), feature.supported_max)];
+            (feature.name.to_owned(), range.into())
+        };
         BrokerNode {
             version: 5,
             host: plain.map(|endpoint| endpoint.host.clone()),
@@ -157,8 +171,15 @@ impl BrokerNode {
             endpoints: endpoints.iter().map(uri).collect(),
             rack,
             listener_security_protocol_map: endpoints.iter().map(protocol).collect(),
-            features: BTreeMap::new(),
+            features: Features::ALL.levels().map(supported).into(),
+            thalweg_cordoned: false,
         }
+    }
+
+    /// Whether the broker can read all records that this version writes for consumer groups (KIP-848) and share groups.
+    pub fn reads_group_records(&self) -> bool {
+        let max = |name| self.features.get(name)?.get("max_version").copied();
+        Features::ALL.levels().iter().all(|feature| max(feature.name) >= Some(feature.supported_max))
     }
 
     /// Its listeners; those that cannot be read are left out.
@@ -315,7 +336,11 @@ mod tests {
         let broker: BrokerNode = read("/b", text.as_bytes()).unwrap();
         let endpoint = plain("PLAINTEXT", "127.0.0.1", 9226);
         assert_eq!(broker.endpoints(), std::slice::from_ref(&endpoint));
-        assert_eq!(BrokerNode::new(&[endpoint], None, 1_766_260_000_000), broker);
+        let ours = BrokerNode::new(&[endpoint], None, 1_766_260_000_000);
+        assert!(ours.reads_group_records() && !broker.reads_group_records());
+        let features = r#"{"group.version":{"max_version":1,"min_version":1},"share.version":{"max_version":2,"min_version":1}}"#;
+        assert!(String::from_utf8(write(&ours)).unwrap().ends_with(&format!("\"features\":{features}}}")));
+        assert_eq!(BrokerNode { features: BTreeMap::new(), ..ours }, broker);
 
         let text = r#"{"removing_replicas":{},"partitions":{"0":[1,2],"1":[2,1]},"topic_id":"a4Ge7KMDR5CQgJP3Lxs6Rw","adding_replicas":{},"version":3}"#;
         let topic: TopicNode = read("/t", text.as_bytes()).unwrap();

@@ -15,6 +15,8 @@ pub struct Stat {
     pub created_ms: i64,
     /// Counts changes of its data.
     pub version: i32,
+    /// Counts creations and deletions of its children (`cversion`).
+    pub child_changes: i32,
     /// The session that owns an ephemeral node; 0 for a persistent one.
     pub owner: i64,
 }
@@ -39,10 +41,10 @@ pub(super) fn stat(from: &mut Reader<'_>) -> Result<Stat, ZkError> {
     let (czxid, mzxid) = (from.long()?, from.long()?);
     let (created_ms, _changed_ms) = (from.long()?, from.long()?);
     let version = from.int()?;
-    let _versions_of_children_and_acl = (from.int()?, from.int()?);
+    let (child_changes, _acl_version) = (from.int()?, from.int()?);
     let owner = from.long()?;
     let _sizes = (from.int()?, from.int()?, from.long()?);
-    Ok(Stat { czxid, mzxid, created_ms, version, owner })
+    Ok(Stat { czxid, mzxid, created_ms, version, child_changes, owner })
 }
 
 pub(super) fn created(from: &mut Reader<'_>, chroot: &str) -> Result<Created, ZkError> {

@@ -317,6 +317,23 @@ impl ZooKeeper {
         }
     }
 
+    /// Reads many nodes with pipelined requests. A connection loss is retried.
+    pub(crate) async fn get_all(
+        &self,
+        paths: &[String],
+        watch: bool,
+    ) -> Result<Vec<Option<(Vec<u8>, Stat)>>, ZkError> {
+        let requested: Vec<_> = paths.iter().map(|path| self.get(path, watch)).collect();
+        let mut found = Vec::with_capacity(paths.len());
+        for (path, response) in paths.iter().zip(requested) {
+            found.push(match response.await {
+                Err(ZkError::ConnectionLoss) => self.with_retries(|zk| zk.get(path, watch)).await?,
+                response => response?,
+            });
+        }
+        Ok(found)
+    }
+
     /// Creates the missing ones of these nodes and their ancestors, without data. The requests are pipelined.
     ///
     /// # Errors

@@ -466,8 +466,8 @@ fn event(zxid: i64, path: &str, change: Change) -> Bytes {
 }
 
 fn put_stat(stat: &Stat, to: &mut Writer) {
-    to.long(stat.czxid).long(stat.mzxid).long(stat.created_ms).long(0).int(stat.version).int(0).int(0);
-    to.long(stat.owner).int(0).int(0).long(0);
+    to.long(stat.czxid).long(stat.mzxid).long(stat.created_ms).long(0).int(stat.version);
+    to.int(stat.child_changes).int(0).long(stat.owner).int(0).int(0).long(0);
 }
 
 fn encode(reply: &OpReply, to: &mut Writer) {

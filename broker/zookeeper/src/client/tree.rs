@@ -115,9 +115,11 @@ impl Tree {
         }
         if let Some(above) = self.nodes.get_mut(parent(&path)) {
             above.created += 1;
+            above.stat.child_changes += 1;
         }
         let owner = if mode == CreateMode::Ephemeral { session } else { 0 };
-        let stat = Stat { czxid: self.zxid, mzxid: self.zxid, created_ms: self.now_ms, version: 0, owner };
+        let stat =
+            Stat { czxid: self.zxid, mzxid: self.zxid, created_ms: self.now_ms, owner, ..Stat::default() };
         self.nodes.insert(path.clone(), Node { data: data.to_vec(), stat, created: 0 });
         self.changes.push((path.clone(), Change::Created));
         self.changes.push((parent(&path).to_owned(), Change::Children));
@@ -131,6 +133,9 @@ impl Tree {
 
     fn remove(&mut self, path: &str) {
         self.nodes.remove(path);
+        if let Some(above) = self.nodes.get_mut(parent(path)) {
+            above.stat.child_changes += 1;
+        }
         self.changes.push((path.to_owned(), Change::Deleted));
         self.changes.push((parent(path).to_owned(), Change::Children));
     }

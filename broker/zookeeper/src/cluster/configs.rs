@@ -1,4 +1,4 @@
-//! The configurations of topics, brokers and clients in ZooKeeper, and their change notifications.
+//! The configurations of topics, brokers, clients and groups in ZooKeeper, and their change notifications.
 //!
 //! A change and its notification are one transaction. Every broker reads the notifications and removes old ones.
 
@@ -17,6 +17,10 @@ use crate::stale::Stale;
 
 const NOTIFICATIONS: NotificationLog =
     NotificationLog { folder: path::CONFIG_CHANGES, prefix: "config_change_" };
+
+/// The kind of entity that Kafka 3.2.0 lacks. As a changed entity, it stands for all groups: a group's node is deleted with its
+/// last setting, so a list of the nodes does not have every group that has changed.
+pub(crate) const GROUPS: &str = "groups";
 
 /// The settings of an entity, such as `topics/T`, `brokers/1` or `brokers/<default>`.
 pub type Settings = BTreeMap<String, String>;
@@ -84,8 +88,8 @@ impl ConfigNotifications {
     pub(super) async fn read(&self, zk: &ZooKeeper, io: &Io) -> Result<(), ClusterError> {
         let _lock = self.lock.acquire(1).await;
         let take = |path: &str, data: &[u8]| {
-            match node::read::<ConfigChangeNode>(path, data) {
-                Ok(change) => drop(self.changed.borrow_mut().insert(change.entity_path)),
+            match changed_entity(path, data) {
+                Ok(entity) => drop(self.changed.borrow_mut().insert(entity)),
                 Err(error) => tracing::warn!("Skipping an unreadable config change notification: {error}"),
             }
             self.news.notify_all();
@@ -152,6 +156,26 @@ pub(super) async fn read(zk: &ZooKeeper, entity: &str) -> Result<Settings, Clust
     parse(&path, &found.unwrap_or_default().0)
 }
 
+fn is_group(entity: &str) -> bool {
+    entity.split_once('/').is_some_and(|(kind, _)| kind == GROUPS)
+}
+
+/// The data of a notification. For a group it is the bare entity: Kafka 3.2.0 skips what is not JSON, but logs an error for JSON
+/// with an entity that it does not know.
+fn change_of(entity: &str) -> Vec<u8> {
+    if is_group(entity) {
+        return entity.into();
+    }
+    node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() })
+}
+
+fn changed_entity(path: &str, data: &[u8]) -> Result<String, ClusterError> {
+    match std::str::from_utf8(data) {
+        Ok(entity) if is_group(entity) => Ok(entity.to_owned()),
+        _ => Ok(node::read::<ConfigChangeNode>(path, data)?.entity_path),
+    }
+}
+
 async fn alter<E>(
     zk: &ZooKeeper,
     entity: &str,
@@ -159,15 +183,17 @@ async fn alter<E>(
 ) -> Result<(), SettingsError<E>> {
     let path = path::config(entity);
     let topic = entity.strip_prefix("topics/").map(path::topic);
-    let notification = NOTIFICATIONS
-        .notification(node::write(&ConfigChangeNode { version: 2, entity_path: entity.to_owned() }));
+    let notification = NOTIFICATIONS.notification(change_of(entity));
     loop {
         zk.with_retries(|zk| zk.sync()).await?;
         let found = zk.with_retries(|zk| zk.get(&path, false)).await?;
         let stored = parse(&path, found.as_ref().map_or(&[], |(data, _)| data));
         let Some(config) = edit(stored).map_err(SettingsError::Refused)? else { return Ok(()) };
+        let is_gone = config.is_empty() && is_group(entity);
         let data = node::write(&ConfigNode { version: 1, config });
         let write = match &found {
+            Some((_, stat)) if is_gone => Op::Delete { path: path.clone(), version: stat.version },
+            None if is_gone => return Ok(()),
             Some((_, stat)) => Op::set(&path, data, stat.version),
             None => Op::create(&path, data),
         };
@@ -225,7 +251,7 @@ pub(super) async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, 
 /// Every entity for which something is set.
 async fn all_entities(zk: &ZooKeeper) -> Result<Vec<String>, ZkError> {
     let mut kinds = ["brokers", "topics", "users", "clients", "ips"].map(str::to_owned).to_vec();
-    let mut all = Vec::new();
+    let mut all = vec![GROUPS.to_owned()];
     while let Some(kind) = kinds.pop() {
         for name in entities(zk, &kind).await? {
             if kind == "users" {

@@ -15,6 +15,7 @@ use thalweg_net::Connector;
 use super::acls::AclNotifications;
 use super::configs::ConfigNotifications;
 use super::contact::{Contact, Epochs};
+use super::features::FeatureWatch;
 use super::joining::{JoinOptions, await_vacancy};
 use super::session_store::SessionStore;
 use super::tokens::TokenNotifications;
@@ -38,6 +39,8 @@ pub struct Cluster {
     node: RefCell<Option<BrokerNode>>,
     /// The node in ZooKeeper may have older endpoints.
     is_node_outdated: Cell<bool>,
+    /// Goes into the registration whenever that is written.
+    is_cordoned: Cell<bool>,
     /// An update that came before the registration.
     early_node: RefCell<Option<BrokerNode>>,
     /// The session that created the registration, and its broker epoch.
@@ -53,6 +56,7 @@ pub struct Cluster {
     notifications: ConfigNotifications,
     pub(super) acls: AclNotifications,
     pub(super) tokens: TokenNotifications,
+    pub(super) features: FeatureWatch,
 }
 
 impl Cluster {
@@ -86,6 +90,7 @@ impl Cluster {
             session: Cell::new(credentials.id),
             node: RefCell::default(),
             is_node_outdated: Cell::new(false),
+            is_cordoned: Cell::new(false),
             early_node: RefCell::default(),
             registered: Cell::default(),
             registration: Stale::default(),
@@ -98,6 +103,7 @@ impl Cluster {
             notifications: ConfigNotifications::default(),
             acls: AclNotifications::default(),
             tokens: TokenNotifications::default(),
+            features: FeatureWatch::default(),
         });
         io.spawn("cluster events", Rc::clone(&cluster).handle_events()).detach();
         io.spawn("registration", Rc::clone(&cluster).keep_registered()).detach();
@@ -209,6 +215,14 @@ impl Cluster {
         }
     }
 
+    /// Tells controllers, in the background, whether all log directories of this broker are cordoned.
+    pub fn set_cordoned(&self, is_cordoned: bool) {
+        if self.is_cordoned.replace(is_cordoned) != is_cordoned && self.node.borrow().is_some() {
+            self.is_node_outdated.set(true);
+            self.registration.mark();
+        }
+    }
+
     /// Closes the session, which removes the registration.
     pub async fn leave(&self) {
         self.node.replace(None);
@@ -266,6 +280,7 @@ impl Cluster {
         self.notifications.stale.mark();
         self.acls.invalidate();
         self.tokens.invalidate();
+        self.features.stale.mark();
     }
 
     async fn handle_events(self: Rc<Self>) {
@@ -297,7 +312,10 @@ impl Cluster {
                 Event::Changed { path, .. } => match path.as_str() {
                     path::CONFIG_CHANGES => self.notifications.stale.mark(),
                     path::CONTROLLER => self.election.mark(),
-                    path => drop(self.candidate.active().inspect(|active| active.changed(path))),
+                    path => {
+                        self.features.changed(path);
+                        self.candidate.active().inspect(|active| active.changed(path));
+                    }
                 },
             }
         }
@@ -315,6 +333,7 @@ impl Cluster {
             let (session, node) = (self.session.get(), self.node.borrow().clone());
             let is_done = self.registered.get().is_some_and(|(by, _)| by == session);
             let Some(node) = node.filter(|_| session != 0) else { continue };
+            let node = BrokerNode { thalweg_cordoned: self.is_cordoned.get(), ..node };
             if is_done {
                 self.rewrite_node(&node).await;
                 continue;

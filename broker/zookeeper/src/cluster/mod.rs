@@ -1,7 +1,7 @@
 //! Membership in a cluster of Kafka 3.2 with ZooKeeper. On the controller shard.
 //!
 //! ```text
-//! Cluster: session -> registration, the controller's id, settings, ACLs, tokens
+//! Cluster: session -> registration, the controller's id, settings, ACLs, tokens, features
 //!                     candidate -> active controller, on one broker at a time
 //! ```
 //!
@@ -16,6 +16,7 @@ mod catalog;
 mod config_session;
 mod configs;
 mod contact;
+mod features;
 mod joining;
 mod membership;
 mod notification;
@@ -27,8 +28,9 @@ mod tokens;
 pub(crate) use acls::ChangedAcls;
 pub use config_session::{ConfigSession, ConfigSessionError};
 pub use configs::Settings;
-pub(crate) use configs::SettingsError;
+pub(crate) use configs::{GROUPS, SettingsError};
 pub(crate) use contact::{Contact, Epochs};
+pub(crate) use features::GroupSupport;
 pub(crate) use joining::JoinOptions;
 pub use membership::Cluster;
 pub(crate) use session_store::FILE_NAME as SESSION_FILE;

@@ -1,5 +1,7 @@
 //! Membership on a simulated network, with a ZooKeeper that loses connections and sessions.
 
+mod features;
+
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -314,7 +316,7 @@ fn a_change_whose_notice_was_removed_during_a_lost_session_is_found() {
         server.sessions().into_iter().for_each(|session| server.end_session(session));
         server.change(&[Op::create("/k/config/topics/t", "")]);
         cluster.some_changed_settings().await;
-        assert_eq!(cluster.next_changed_settings().as_deref(), Some("topics/t"));
+        assert!(std::iter::from_fn(|| cluster.next_changed_settings()).eq([GROUPS, "topics/t"]));
     });
 }
 
@@ -464,5 +466,49 @@ fn nodes_are_protected_for_who_is_known() {
         ] {
             assert_eq!(access.get(path), Some(&expected), "{path}");
         }
+    });
+}
+
+#[test]
+fn a_groups_settings_reach_other_brokers_by_a_notification_that_kafka_skips_and_leave_no_node_behind() {
+    let rig = Rig::new(1);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let writer = Cluster::join(&io, &config(), member(Some(1), None, None)).await.unwrap();
+        let reader = Cluster::join(&io, &config(), member(Some(2), None, None)).await.unwrap();
+        for value in [Some("earliest".to_owned()), None] {
+            reader.read_changed_settings().await.unwrap();
+            while reader.next_changed_settings().is_some() {}
+            let key = "share.auto.offset.reset";
+            writer.edit_settings("groups/g", &[(key.to_owned(), value.clone())]).await.unwrap();
+            reader.some_changed_settings().await;
+            assert_eq!(reader.next_changed_settings().as_deref(), Some("groups/g"));
+            assert_eq!(reader.settings("groups/g").await.unwrap().remove(key), value);
+        }
+        let tree = server.tree.borrow();
+        assert!(tree.children("/k/config/groups").is_empty());
+        let (notification, _) = tree.get("/k/config/changes/config_change_0000000000").unwrap();
+        assert!(serde_json::from_slice::<serde_json::Value>(notification).is_err());
+    });
+}
+
+#[test]
+fn a_cordon_is_in_the_registration_from_the_start_and_leaves_it_without_a_new_broker_epoch() {
+    let rig = Rig::new(1);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let cluster = Cluster::join(&io, &config(), member(Some(3), None, None)).await.unwrap();
+        let registered = || {
+            let tree = server.tree.borrow();
+            let (data, stat) = tree.get("/k/brokers/ids/3").unwrap();
+            (node::read::<BrokerNode>("", data).unwrap().thalweg_cordoned, stat.czxid)
+        };
+        cluster.set_cordoned(true);
+        cluster.register(broker()).await;
+        let epoch = cluster.broker_epoch().unwrap();
+        assert_eq!(registered(), (true, epoch));
+        cluster.set_cordoned(false);
+        io.sleep(Duration::from_secs(5)).await;
+        assert_eq!(registered(), (false, epoch));
     });
 }

@@ -45,6 +45,8 @@ struct PendingReads {
     deletions: Cell<bool>,
     /// Brokers that have lost a log directory.
     failures: Cell<bool>,
+    /// Whether `__consumer_offsets` has records that not every broker can read.
+    group_records: Cell<bool>,
     /// Whether this broker still is the controller.
     election: Cell<bool>,
     /// The two nodes in which tools ask for reassignments and preferred elections.
@@ -56,7 +58,7 @@ struct PendingReads {
 
 impl PendingReads {
     fn mark_all(&self) {
-        let nodes = [&self.election, &self.reassignment_plan, &self.election_plan];
+        let nodes = [&self.election, &self.reassignment_plan, &self.election_plan, &self.group_records];
         let folders = [&self.brokers, &self.topics, &self.deletions, &self.failures];
         nodes.into_iter().chain(folders).for_each(|flag| flag.set(true));
     }
@@ -127,6 +129,7 @@ impl ActiveController {
             path::CONTROLLER | path::CONTROLLER_EPOCH => self.unread.election.set(true),
             path::REASSIGN_PARTITIONS => self.unread.reassignment_plan.set(true),
             path::PREFERRED_ELECTION => self.unread.election_plan.set(true),
+            path::GROUP_RECORDS => self.unread.group_records.set(true),
             _ if path.starts_with(path::BROKERS) => self.unread.brokers.set(true),
             _ => match path.strip_prefix(path::TOPICS).and_then(|rest| rest.split('/').nth(1)) {
                 Some(topic) => drop(self.unread.changed.borrow_mut().insert(topic.to_owned())),
@@ -246,6 +249,9 @@ impl ActiveController {
         }
         if self.unread.brokers.replace(false) {
             self.read_brokers().await?;
+        }
+        if self.unread.group_records.replace(false) {
+            self.read_group_records_mark().await?;
         }
         if self.unread.topics.replace(false) || !self.unread.changed.borrow().is_empty() {
             self.read_topics().await?;

@@ -23,6 +23,10 @@ impl Catalog for ClusterCatalog<'_> {
         self.state.brokers().keys().copied().collect()
     }
 
+    fn is_cordoned(&self, broker: i32) -> bool {
+        self.state.brokers().get(&broker).is_some_and(|broker| broker.node.thalweg_cordoned)
+    }
+
     fn allows_offline_brokers(&self) -> bool {
         true
     }
@@ -56,8 +60,8 @@ impl ClusterCatalog<'_> {
             ReplicaLayout::Given(replicas) => return replicas,
             ReplicaLayout::Spread { partitions, replicas } => (partitions, replicas),
         };
-        let brokers: Vec<Place<'_>> =
-            self.state.brokers().iter().map(|(id, broker)| (*id, broker.node.rack.as_deref())).collect();
+        let usable = self.state.brokers().iter().filter(|(id, _)| !self.is_cordoned(**id));
+        let brokers: Vec<Place<'_>> = usable.map(|(id, broker)| (*id, broker.node.rack.as_deref())).collect();
         let random = || usize::try_from(random() % brokers.len().max(1) as u64).unwrap_or(0);
         let origin = match self.state.topic(topic) {
             None => Origin { broker: random(), shift: random(), partition: 0 },
@@ -71,5 +75,37 @@ impl ClusterCatalog<'_> {
         };
         let placed = place(&brokers, partitions, replicas, origin);
         placed.unwrap_or_else(|| unreachable!("validation has checked the replication factor"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use kafka_protocol::error::ResponseError;
+    use thalweg_metadata::{MetadataImage, MetricNames, TopicSpec, validate_creation};
+
+    use super::*;
+    use crate::node::BrokerNode;
+
+    #[test]
+    fn a_fully_cordoned_broker_gets_no_new_partition() {
+        let mut state = State::new(1, 1, "PLAINTEXT".to_owned());
+        let broker =
+            |id| (id, (1, BrokerNode { thalweg_cordoned: id == 2, ..BrokerNode::new(&[], None, 0) }));
+        state.set_brokers((1..=3).map(broker).collect());
+        let catalog = ClusterCatalog { state: &state, config: &MetadataImage::sample(1, &[]).config };
+        let create = |partitions, replication_factor, assignments| {
+            let spec = TopicSpec {
+                name: "t".into(),
+                partitions,
+                replication_factor,
+                assignments,
+                ..TopicSpec::default()
+            };
+            let topic = validate_creation(&spec, &catalog, &MetricNames::default());
+            topic.map(|topic| catalog.assign("t", topic.layout, || 0)).map_err(|error| error.code())
+        };
+        assert_eq!(create(2, 2, vec![]), Ok(vec![vec![1, 3], vec![3, 1]]));
+        assert_eq!(create(1, 3, vec![]), Err(ResponseError::InvalidReplicationFactor));
+        assert_eq!(create(-1, -1, vec![(0, vec![1, 2])]), Err(ResponseError::InvalidReplicaAssignment));
     }
 }

@@ -12,7 +12,8 @@
 //! Different from Kafka 3.2.0: the leader epoch rises whenever a replica's broker registers again, so that no epoch has two
 //! histories and no request speaks for an earlier incarnation (KAFKA-14139); a replica that is stopping or gone does not get back
 //! into the ISR on a late request (KIP-841); when the last members of an ISR go together, all of them stay in it; and nobody
-//! leaves an ISR in favor of a leader that has not confirmed that it still has the log (KIP-966).
+//! leaves an ISR in favor of a leader that has not confirmed that it still has the log (KIP-966). Once
+//! `__consumer_offsets` has records of the newer kinds of groups, only brokers that can read them lead it.
 //!
 //! Records are lost only in an unclean election, which an operator has to request or `unclean.leader.election.enable` has to allow.
 

@@ -81,6 +81,8 @@ pub(super) struct Partition {
     pub failed: BTreeSet<i32>,
     /// Brokers that have told this controller, since they registered, that they have the log.
     pub confirmed: BTreeSet<i32>,
+    /// It may have records of consumer groups (KIP-848) or share groups.
+    pub has_group_records: bool,
 }
 
 impl Partition {
@@ -92,6 +94,12 @@ impl Partition {
     /// Whether a broker's replica is online, and the broker is not in controlled shutdown.
     pub(super) fn is_available(&self, id: i32, brokers: &Brokers) -> bool {
         brokers.get(&id).is_some_and(|broker| !broker.stopping) && !self.failed.contains(&id)
+    }
+
+    /// Whether a broker could read the partition as its leader. Kafka 3.2.0 fails at the first record of a newer group, and then
+    /// serves the partition without committed offsets. No leader is better than that.
+    fn can_read(&self, id: i32, brokers: &Brokers) -> bool {
+        !self.has_group_records || brokers.get(&id).is_some_and(|broker| broker.node.reads_group_records())
     }
 
     /// Whether a broker's replica is online.
@@ -123,7 +131,8 @@ impl Partition {
     fn first(&self, brokers: &Brokers, controller_epoch: i32) -> Option<Leadership> {
         let replicas = self.assigned.replicas.iter().copied();
         let isr: Vec<i32> = replicas.filter(|id| self.is_available(*id, brokers)).collect();
-        let (leader, as_of) = (*isr.first().filter(|_| !self.is_unreadable)?, latest_registration(brokers));
+        let leader = *isr.iter().find(|id| self.can_read(**id, brokers)).filter(|_| !self.is_unreadable)?;
+        let as_of = latest_registration(brokers);
         Some(Leadership { leader, leader_epoch: 0, isr, recovery: 0, controller_epoch, version: 0, as_of })
     }
 
@@ -132,7 +141,8 @@ impl Partition {
         let restarted = |id: &i32| self.has_restarted(*id, brokers);
         let eligible = self.eligible(now, brokers);
         let mut candidates = std::iter::once(&now.leader).chain(&self.assigned.replicas);
-        let Some(&leader) = candidates.find(|id| eligible.contains(id)) else {
+        let Some(&leader) = candidates.find(|id| eligible.contains(id) && self.can_read(**id, brokers))
+        else {
             // Any of them has all that was acknowledged, so the first to return leads.
             return Some((-1, now.isr.clone()));
         };
@@ -172,7 +182,7 @@ impl Partition {
         let (now, first) = (self.leadership.as_ref()?, *self.assigned.replicas.first()?);
         let may_lead =
             now.isr.contains(&first) && self.is_available(first, brokers) && !self.needs_fencing(brokers);
-        (may_lead && now.leader != first && now.leader != -1)
+        (may_lead && self.can_read(first, brokers) && now.leader != first && now.leader != -1)
             .then(|| Leadership { leader: first, ..now.next(brokers, controller_epoch) })
     }
 
@@ -185,8 +195,9 @@ impl Partition {
         }
         // A broker that has lost its log reports a storage error only while the ISR has other members.
         let is_running = |id: &&i32| brokers.get(id).is_some_and(|broker| !broker.stopping);
-        let without_log = || now.isr.iter().find(is_running).filter(|_| now.isr.len() > 1);
-        let leader = *self.assigned.replicas.iter().find(available).or_else(without_log)?;
+        let can_read = |id: &&i32| self.can_read(**id, brokers);
+        let without_log = || now.isr.iter().filter(can_read).find(is_running).filter(|_| now.isr.len() > 1);
+        let leader = *self.assigned.replicas.iter().filter(can_read).find(available).or_else(without_log)?;
         Some(Leadership { leader, isr: vec![leader], recovery: 1, ..now.next(brokers, controller_epoch) })
     }
 
@@ -203,7 +214,11 @@ impl Partition {
         let can_lead = |id: &&i32| {
             isr.contains(id) && self.is_available(**id, brokers) && !self.has_restarted(**id, brokers)
         };
-        let leader = if stays { now.leader } else { *members.iter().find(can_lead)? };
+        let leader = if stays {
+            now.leader
+        } else {
+            *members.iter().filter(|id| self.can_read(**id, brokers)).find(can_lead)?
+        };
         let next = now.next(brokers, controller_epoch);
         // A restart that no election has handled yet must stay visible.
         let as_of = if self.needs_fencing(brokers) { now.as_of } else { next.as_of };

@@ -11,6 +11,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use thalweg_metadata::OFFSETS_TOPIC;
 use uuid::Uuid;
 
 use super::super::node::BrokerNode;
@@ -57,6 +58,8 @@ pub(super) struct State {
     unsettled: BTreeSet<Name>,
     /// Partitions that are being reassigned.
     reassigning: BTreeSet<Name>,
+    /// `__consumer_offsets` has records of consumer groups (KIP-848) or share groups.
+    has_group_records: bool,
     /// All topics have been read. Until then no request is sent to any broker.
     is_loaded: bool,
 }
@@ -73,6 +76,7 @@ impl State {
             outboxes: BTreeMap::new(),
             unsettled: BTreeSet::new(),
             reassigning: BTreeSet::new(),
+            has_group_records: false,
             is_loaded: false,
         }
     }
@@ -189,6 +193,7 @@ impl State {
         let (mut new, mut moved) = (Vec::new(), Vec::new());
         for (index, found) in partitions {
             let known = topic.partitions.entry(index).or_default();
+            known.has_group_records = self.has_group_records && *name == *OFFSETS_TOPIC;
             let before = std::mem::replace(&mut known.assigned, found.assigned);
             if known.leadership.is_none() {
                 (known.leadership, known.is_unreadable) = (found.leadership, found.is_unreadable);
@@ -206,6 +211,18 @@ impl State {
             self.unsettled.insert(name);
         }
         moved.iter().for_each(|(name, before)| self.queue_reassignment(name, before, None));
+    }
+
+    /// Sets whether only brokers that can read the records of the newer groups may lead `__consumer_offsets`.
+    pub(super) fn set_group_records(&mut self, has_records: bool) {
+        if std::mem::replace(&mut self.has_group_records, has_records) == has_records {
+            return;
+        }
+        let Some(topic) = self.topics.get_mut(OFFSETS_TOPIC) else { return };
+        for (index, partition) in &mut topic.partitions {
+            partition.has_group_records = has_records;
+            self.unsettled.insert((Rc::from(OFFSETS_TOPIC), *index));
+        }
     }
 
     /// The nodes of the topic are gone.

@@ -7,12 +7,16 @@ use crate::bounds::{COORDINATOR_REPLICAS, COORDINATOR_REPLICAS_IN_SYNC};
 
 /// The replication factor is the configured one. Otherwise it is three, or the number of `brokers` if that is smaller.
 pub(super) fn spec(topic: InternalTopic, config: &BrokerConfig, brokers: usize) -> TopicSpec {
-    let configured = |key: &str| config.properties.get(key).and_then(|text| text.parse::<i16>().ok());
+    let configured = |key: &str| config.properties.get(key).and_then(|text| text.trim().parse::<i16>().ok());
     let (factor_key, min_isr_key) = match topic {
         InternalTopic::Offsets => ("offsets.topic.replication.factor", None),
         InternalTopic::Transactions => {
             ("transaction.state.log.replication.factor", Some("transaction.state.log.min.isr"))
         }
+        InternalTopic::ShareState => (
+            "share.coordinator.state.topic.replication.factor",
+            Some("share.coordinator.state.topic.min.isr"),
+        ),
     };
     let replication_factor = configured(factor_key)
         .unwrap_or_else(|| i16::try_from(brokers.clamp(1, COORDINATOR_REPLICAS)).unwrap_or(1));
@@ -29,5 +33,28 @@ pub(super) fn spec(topic: InternalTopic, config: &BrokerConfig, brokers: usize) 
         replication_factor,
         configs: settings.map(|(key, value)| (key.to_owned(), Some(value))).collect(),
         ..TopicSpec::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thalweg_metadata::MetadataImage;
+
+    use super::*;
+
+    #[test]
+    fn the_share_state_is_replicated_as_configured_or_as_far_as_the_brokers_allow() {
+        let created = |file: &[(&str, &str)], brokers| {
+            let spec = spec(InternalTopic::ShareState, &MetadataImage::sample(1, file).config, brokers);
+            let min_isr = spec.configs.into_iter().find(|(key, _)| key == "min.insync.replicas");
+            (spec.partitions, spec.replication_factor, min_isr.unwrap().1.unwrap())
+        };
+        assert_eq!(created(&[], 5), (50, 3, "2".to_owned()));
+        assert_eq!(created(&[], 2), (50, 2, "1".to_owned()));
+        let file = [
+            ("share.coordinator.state.topic.replication.factor", "4 "),
+            ("share.coordinator.state.topic.min.isr", "3"),
+        ];
+        assert_eq!(created(&file, 5), (50, 4, "3".to_owned()));
     }
 }

@@ -4,6 +4,7 @@ use std::cell::OnceCell;
 use std::ops::Deref;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::{BrokerConfig, ConnectString};
@@ -28,11 +29,19 @@ pub(crate) struct Ensemble {
     /// Why this broker is a cluster member, for the log.
     pub(super) reason: String,
     pub(super) epochs: ControllerEpochs,
+    /// ZooKeeper says, or is about to, that `__consumer_offsets` has records of the newer kinds of groups.
+    pub(super) has_group_records: AtomicBool,
 }
 
 impl Ensemble {
     pub(crate) fn new(servers: ConnectString, store: SessionStore, reason: String) -> Ensemble {
-        Ensemble { servers, store, reason, epochs: ControllerEpochs::default() }
+        Ensemble {
+            servers,
+            store,
+            reason,
+            epochs: ControllerEpochs::default(),
+            has_group_records: AtomicBool::new(false),
+        }
     }
 
     /// # Errors

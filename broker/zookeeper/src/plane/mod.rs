@@ -5,6 +5,7 @@
 
 mod acls;
 mod alter_partition;
+mod features;
 mod fencing;
 mod interface;
 mod internal_topic;

@@ -1,7 +1,7 @@
 //! A cluster member from its start to its controlled shutdown. On the controller shard.
 //!
 //! ```text
-//! join -> meta.properties -> settings -> services -> ACLs -> listeners -> registration -> (serving) -> controlled shutdown -> leave
+//! join -> meta.properties -> settings -> features -> services -> ACLs -> listeners -> registration -> (serving) -> controlled shutdown -> leave
 //! ```
 
 use std::collections::BTreeSet;
@@ -11,7 +11,7 @@ use thalweg_lifecycle::{FatalError, Host};
 use thalweg_runtime::on_all_shards;
 
 use super::member::ClusterMember;
-use super::{acls, alter_partition, readiness, settings, to_controller, tokens};
+use super::{acls, alter_partition, features, readiness, settings, to_controller, tokens};
 use crate::cluster::Cluster;
 use crate::node::BrokerNode;
 
@@ -38,6 +38,8 @@ async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -
     let replicas = member.replicas().map_err(FatalError::new)?;
     // Before retention and compaction start, and before any topic inherits from the broker's settings.
     let Some(()) = stop.unless_requested(settings::load(member)).await.transpose()? else { return Ok(()) };
+    cluster.set_cordoned(member.metadata.image().config.is_fully_cordoned());
+    let Some(()) = stop.unless_requested(features::start(member)).await else { return Ok(()) };
     let partitions = describe_logs(member).await;
     host.start_services().await;
     io.spawn("in-sync replicas", alter_partition::run(Rc::clone(member))).detach();

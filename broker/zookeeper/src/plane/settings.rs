@@ -4,6 +4,7 @@
 //! for, and a topic whose settings are unreadable or gone keeps every record.
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,7 +15,7 @@ use thalweg_lifecycle::reconfigure_logs;
 use thalweg_metadata::quota::is_quota;
 use thalweg_metadata::{
     self as metadata, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigResource,
-    MetadataDelta, MetadataImage,
+    GROUP_RESOURCE, MetadataDelta, MetadataImage,
 };
 use thalweg_runtime::{detached_call_on, join_in_batches};
 use uuid::Uuid;
@@ -23,7 +24,7 @@ use super::member::ClusterMember;
 use super::quotas;
 use crate::bounds::REFRESH_MAX;
 use crate::client::ZkError;
-use crate::cluster::{Cluster, Settings, SettingsError};
+use crate::cluster::{Cluster, GROUPS, Settings, SettingsError};
 use crate::error::ClusterError;
 use crate::sanitizer::{plain, sanitized};
 
@@ -40,6 +41,7 @@ enum Entity<'a> {
     /// By id; empty for all of them.
     Broker(&'a str),
     User(Cow<'a, str>),
+    Group(Cow<'a, str>),
 }
 
 impl Entity<'_> {
@@ -49,6 +51,7 @@ impl Entity<'_> {
             ("brokers", "<default>") => Some(Entity::Broker("")),
             ("brokers", id) => Some(Entity::Broker(id)),
             ("users", name) if name != "<default>" && !name.contains('/') => Some(Entity::User(plain(name)?)),
+            (GROUPS, name) => Some(Entity::Group(plain(name)?)),
             _ => None,
         }
     }
@@ -61,6 +64,7 @@ impl Entity<'_> {
             }),
             Entity::Broker(id) => image.stored_settings(id),
             Entity::User(name) => image.user_settings(name).cloned().unwrap_or_default(),
+            Entity::Group(name) => image.stored_group_settings(name),
         }
     }
 
@@ -70,6 +74,7 @@ impl Entity<'_> {
             Entity::Topic(name) => (ConfigRecord::TOPIC, *name),
             Entity::Broker(id) => (ConfigRecord::BROKER, *id),
             Entity::User(name) => (ConfigRecord::USER, &**name),
+            Entity::Group(name) => (GROUP_RESOURCE, &**name),
         };
         let record = |name: &String, value: Option<&String>| {
             let (resource_name, name) = (resource_name.to_owned(), name.clone());
@@ -81,6 +86,24 @@ impl Entity<'_> {
         let new = wanted.iter().filter(|(name, value)| is_setting(name) && known.get(*name) != Some(value));
         gone.chain(new.map(|(name, value)| record(name, Some(value)))).collect()
     }
+}
+
+/// ZooKeeper does not allow `.` and `..` as names of nodes.
+fn group_entity(group: &str) -> String {
+    match group {
+        "." | ".." => format!("{GROUPS}/{}", group.replace('.', "%2E")),
+        _ => format!("{GROUPS}/{}", sanitized(group)),
+    }
+}
+
+/// Reads the settings of all groups, also of those whose nodes have been deleted.
+async fn reload_groups(member: &Rc<ClusterMember>) -> Result<(), ClusterError> {
+    let Some(cluster) = member.cluster.get() else { return Ok(()) };
+    let mut entities: BTreeSet<String> =
+        member.metadata.image().configured_groups().map(group_entity).collect();
+    entities.extend(cluster.entities(GROUPS).await?.iter().map(|name| format!("{GROUPS}/{name}")));
+    join_in_batches(entities.iter().map(|entity| reload(member, entity)), READ_AT_ONCE).await;
+    Ok(())
 }
 
 /// Reads an entity's settings, applies them on all shards, and tells the controller.
@@ -97,7 +120,7 @@ async fn try_reload(member: &Rc<ClusterMember>, entity: &str) -> Result<(), Clus
     let topic = match Entity::parse(entity) {
         Some(Entity::Topic(name)) => Some(name),
         Some(Entity::Broker(_)) => None,
-        Some(Entity::User(_)) | None => return applied,
+        Some(Entity::User(_) | Entity::Group(_)) | None => return applied,
     };
     if let Some(cluster) = member.cluster.get() {
         cluster.settings_changed(topic, member.metadata.image().config.topic_defaults.may_lose);
@@ -166,6 +189,8 @@ async fn broker_settings(
 pub(super) async fn reconfigure(member: &Rc<ClusterMember>, change: &MetadataDelta) {
     if change.is_broker_configured {
         member.host().inspect(|host| host.broker_settings_changed());
+        let is_cordoned = member.metadata.image().config.is_fully_cordoned();
+        member.cluster.get().inspect(|cluster| cluster.set_cordoned(is_cordoned));
     }
     let image = member.metadata.snapshot();
     let topics = change.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned()).collect();
@@ -198,6 +223,7 @@ async fn alter_one(
         ConfigResource::Topic(name) => (format!("topics/{name}"), Entity::Topic(name)),
         ConfigResource::Broker => (format!("brokers/{id}"), Entity::Broker(&id)),
         ConfigResource::Cluster => ("brokers/<default>".to_owned(), Entity::Broker("")),
+        ConfigResource::Group(name) => (group_entity(name), Entity::Group(Cow::Borrowed(name))),
     };
     if matches!(of, Entity::Topic(name) if member.metadata.image().topic(name).is_none()) {
         // Its name may not even be a valid path.
@@ -248,8 +274,8 @@ pub(super) async fn set_users(
     Ok(())
 }
 
-/// Applies this broker's settings and all credentials and quotas. Before the listeners open, or clients and other brokers could
-/// not authenticate.
+/// Applies this broker's settings, those of groups, and all credentials and quotas. Before the listeners open, or clients and other
+/// brokers could not authenticate.
 ///
 /// # Errors
 /// When the brokers' settings cannot be read. Topics inherit from them, so the file's values must not take their place.
@@ -261,6 +287,7 @@ pub(super) async fn load(member: &Rc<ClusterMember>) -> Result<(), ClusterError>
     for entity in ["brokers/<default>", &own] {
         try_reload(member, entity).await?;
     }
+    reload_groups(member).await?;
     match quotas::paths(&cluster).await {
         Ok(paths) => {
             for path in paths {
@@ -287,7 +314,13 @@ pub(super) async fn follow(member: Rc<ClusterMember>) {
 async fn reload_changed(member: &Rc<ClusterMember>, cluster: &Cluster) {
     let _lock = member.settings_lock.acquire(1).await;
     while let Some(entity) = cluster.next_changed_settings() {
-        reload(member, &entity).await;
+        if entity != GROUPS {
+            reload(member, &entity).await;
+        } else if let Err(error) = reload_groups(member).await {
+            tracing::warn!(
+                "Cannot list the groups with settings: {error}. The previous settings still apply."
+            );
+        }
     }
 }
 
@@ -369,5 +402,16 @@ mod tests {
             assert_eq!(plain(&sanitized(name)).as_deref(), Some(name));
         }
         assert_eq!((plain("%4"), plain("%zz"), plain("%ff")), (None, None, None));
+    }
+
+    #[test]
+    fn every_group_id_has_a_valid_path_that_reads_back() {
+        assert_eq!(group_entity(".."), "groups/%2E%2E");
+        for id in ["g.1", ".", "..", "a/b", "<default>", "%2E", "é *\0"] {
+            assert!(
+                matches!(Entity::parse(&group_entity(id)), Some(Entity::Group(read)) if read == id),
+                "{id}"
+            );
+        }
     }
 }

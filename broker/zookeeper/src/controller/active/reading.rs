@@ -13,7 +13,7 @@ use super::super::fence::WriteError;
 use super::super::outbox::Name;
 use super::super::partition::{Leadership, Partition};
 use super::{ActiveController, Failure};
-use crate::client::{Op, Stat, ZkError, ZooKeeper};
+use crate::client::{Op, Stat, ZkError};
 
 /// Whether an out-of-sync replica may be elected when no in-sync one is available.
 const UNCLEAN: &str = "unclean.leader.election.enable";
@@ -24,7 +24,7 @@ impl ActiveController {
         let ids: Vec<i32> = names.iter().filter_map(|name| name.parse().ok()).collect();
         let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();
         let mut found = BTreeMap::new();
-        for ((id, path), there) in ids.into_iter().zip(&paths).zip(get_all(&self.zk, &paths, true).await?) {
+        for ((id, path), there) in ids.into_iter().zip(&paths).zip(self.zk.get_all(&paths, true).await?) {
             // An empty node is being registered. Its watch fires when it gets its data.
             let Some((data, stat)) = there.filter(|(data, _)| !data.is_empty()) else { continue };
             match node::read::<BrokerNode>(path, &data) {
@@ -40,6 +40,12 @@ impl ActiveController {
             tracing::info!("[Controller id={}] Live brokers changed from {known:?} to {live:?}", self.id);
         }
         self.state.borrow_mut().set_brokers(found);
+        Ok(())
+    }
+
+    pub(super) async fn read_group_records_mark(&self) -> Result<(), Failure> {
+        let mark = self.zk.with_retries(|zk| zk.exists(path::GROUP_RECORDS, true)).await?;
+        self.state.borrow_mut().set_group_records(mark.is_some());
         Ok(())
     }
 
@@ -62,7 +68,7 @@ impl ActiveController {
         let wanted: Vec<String> =
             names.into_iter().filter(|name| !known.contains(name) || changed.contains(name)).collect();
         let paths: Vec<String> = wanted.iter().map(|name| path::topic(name)).collect();
-        for ((name, path), there) in wanted.iter().zip(&paths).zip(get_all(&self.zk, &paths, true).await?) {
+        for ((name, path), there) in wanted.iter().zip(&paths).zip(self.zk.get_all(&paths, true).await?) {
             let Some((data, stat)) = there else { continue };
             match node::read::<TopicNode>(path, &data) {
                 Ok(topic) => self.read_topic(name, topic, stat.version).await?,
@@ -75,7 +81,7 @@ impl ActiveController {
     async fn read_topic(&self, name: &str, topic: TopicNode, version: i32) -> Result<(), Failure> {
         let indexes: Vec<i32> = topic.partitions.keys().filter_map(|index| index.parse().ok()).collect();
         let paths: Vec<String> = indexes.iter().map(|index| path::state(name, *index)).collect();
-        let states = get_all(&self.zk, &paths, false).await?;
+        let states = self.zk.get_all(&paths, false).await?;
         let mut partitions = BTreeMap::new();
         for ((index, path), found) in indexes.into_iter().zip(&paths).zip(states) {
             let stored = self.parse_state(path, found).await?;
@@ -166,7 +172,7 @@ impl ActiveController {
         let paths: Vec<String> =
             names.iter().map(|name| format!("{}/{name}", path::LOG_DIR_EVENTS)).collect();
         let mut brokers = BTreeSet::new();
-        for (path, there) in paths.iter().zip(get_all(&self.zk, &paths, false).await?) {
+        for (path, there) in paths.iter().zip(self.zk.get_all(&paths, false).await?) {
             match there.map(|(data, _)| node::read::<LogDirEventNode>(path, &data)).transpose() {
                 Ok(event) => brokers.extend(event.map(|event| event.broker)),
                 Err(error) => tracing::error!("Skipping a log directory event: {error}"),
@@ -186,7 +192,7 @@ impl ActiveController {
     pub(super) async fn read_unclean_settings(&self) -> Result<(), Failure> {
         let topics: Vec<_> = self.state.borrow().unknown_unclean_settings().into_iter().collect();
         let paths: Vec<String> = topics.iter().map(|topic| path::topic_config(topic)).collect();
-        for ((topic, path), there) in topics.iter().zip(&paths).zip(get_all(&self.zk, &paths, false).await?) {
+        for ((topic, path), there) in topics.iter().zip(&paths).zip(self.zk.get_all(&paths, false).await?) {
             let data = there.map(|(data, _)| data).filter(|data| !data.is_empty());
             let own = data.and_then(|data| match node::read::<ConfigNode>(path, &data) {
                 Ok(node) => node.config.get(UNCLEAN).map(|value| value.trim().eq_ignore_ascii_case("true")),
@@ -201,21 +207,4 @@ impl ActiveController {
         }
         Ok(())
     }
-}
-
-/// Reads many nodes with pipelined requests.
-async fn get_all(
-    zk: &ZooKeeper,
-    paths: &[String],
-    watch: bool,
-) -> Result<Vec<Option<(Vec<u8>, Stat)>>, ZkError> {
-    let requested: Vec<_> = paths.iter().map(|path| zk.get(path, watch)).collect();
-    let mut found = Vec::with_capacity(paths.len());
-    for (path, response) in paths.iter().zip(requested) {
-        found.push(match response.await {
-            Err(ZkError::ConnectionLoss) => zk.with_retries(|zk| zk.get(path, watch)).await?,
-            response => response?,
-        });
-    }
-    Ok(found)
 }

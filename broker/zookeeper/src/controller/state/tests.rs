@@ -2,6 +2,7 @@
 
 mod deletion;
 mod election;
+mod group_records;
 mod isr;
 mod messages;
 mod reassignment;

@@ -1,0 +1,155 @@
+//! Finds out whether a broker that cannot read the records of consumer groups (KIP-848) and share groups could lead the topics
+//! that have them. Every broker does so for itself, because the active controller may be such a broker.
+//!
+//! Any live broker could: it may get replicas at any time. A stopped one could if it has a replica.
+
+mod ledger;
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+
+use ledger::{Ledger, Registration, Registrations};
+use thalweg_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+
+use super::membership::Cluster;
+use crate::client::{Op, ZkError};
+use crate::error::ClusterError;
+use crate::node::{self, BrokerNode, TopicNode, path};
+use crate::stale::Stale;
+
+const TOPICS: [&str; 2] = [OFFSETS_TOPIC, SHARE_STATE_TOPIC];
+
+/// What stands in the way of the newer kinds of groups.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct GroupSupport {
+    /// Live brokers that cannot read their records.
+    pub incapable: Vec<i32>,
+    /// Stopped brokers with a replica of the internal topics, which are not known to be able to.
+    pub unknown: Vec<i32>,
+    /// Such records have been written to `__consumer_offsets`.
+    pub has_records: bool,
+}
+
+impl GroupSupport {
+    pub(crate) fn is_complete(&self) -> bool {
+        self.incapable.is_empty() && self.unknown.is_empty()
+    }
+}
+
+/// When [`Cluster::group_support`] has to run again.
+#[derive(Default)]
+pub(super) struct FeatureWatch {
+    pub(super) stale: Stale,
+    /// This broker has met such records, and ZooKeeper may not say so yet.
+    has_unreported_records: Cell<bool>,
+}
+
+impl FeatureWatch {
+    /// Handles a watch event, which the active controller may need too.
+    pub(super) fn changed(&self, changed: &str) {
+        if [path::BROKERS, path::GROUP_RECORDS].contains(&changed)
+            || TOPICS.iter().any(|topic| path::topic(topic) == changed)
+        {
+            self.stale.mark();
+        }
+    }
+}
+
+impl Cluster {
+    /// Waits until [`group_support`](Self::group_support) may have another result, or something to write.
+    pub(crate) async fn group_support_changed(&self) {
+        self.features.stale.marked().await;
+    }
+
+    /// Has the next [`group_support`](Self::group_support) store that `__consumer_offsets` has records of the newer groups.
+    pub(crate) fn note_group_records(&self) {
+        self.features.has_unreported_records.set(true);
+        self.features.stale.mark();
+    }
+
+    /// Reads the brokers and the replicas of the internal topics, watches them, and brings the ledger up to date.
+    ///
+    /// # Errors
+    /// [`ClusterError`]; a connection loss is retried. A node that cannot be parsed is left untouched.
+    pub(crate) async fn group_support(&self) -> Result<GroupSupport, ClusterError> {
+        if self.features.has_unreported_records.get() {
+            self.zk.ensure(&[path::GROUP_RECORDS]).await?;
+            self.features.has_unreported_records.set(false);
+        }
+        let has_records = self.zk.with_retries(|zk| zk.exists(path::GROUP_RECORDS, true)).await?.is_some();
+        let ledger = self.update_ledger().await?;
+        let (incapable, unknown) = ledger.incapable(&self.internal_replicas().await?, self.id());
+        let has_records = has_records || self.features.has_unreported_records.get();
+        Ok(GroupSupport { incapable, unknown, has_records })
+    }
+
+    async fn update_ledger(&self) -> Result<Ledger, ClusterError> {
+        loop {
+            // First, so that the registrations are at least as new as those that it was written for.
+            let stored = self.read_ledger().await?;
+            let Some(now) = self.read_registrations().await? else { continue };
+            let (before, version) = stored.unzip();
+            let ledger = before.clone().unwrap_or_default().updated(&now);
+            let write = match version {
+                _ if before.as_ref() == Some(&ledger) => return Ok(ledger),
+                Some(version) => Op::set(path::GROUP_SUPPORT, node::write(&ledger), version),
+                None => Op::create(path::GROUP_SUPPORT, node::write(&ledger)),
+            };
+            match self.zk.multi(&[write]).await.map_err(|failure| failure.error) {
+                Ok(_) => return Ok(ledger),
+                Err(ZkError::NoNode) => self.zk.ensure(&[path::THALWEG]).await?,
+                Err(
+                    ZkError::BadVersion
+                    | ZkError::NodeExists
+                    | ZkError::ConnectionLoss
+                    | ZkError::SessionExpired,
+                ) => {}
+                Err(error) => return Err(error.into()),
+            }
+        }
+    }
+
+    /// With the version of its node.
+    async fn read_ledger(&self) -> Result<Option<(Ledger, i32)>, ClusterError> {
+        let found = self.zk.with_retries(|zk| zk.get(path::GROUP_SUPPORT, false)).await?;
+        let Some((data, stat)) = found else { return Ok(None) };
+        let ledger: Ledger = node::read(path::GROUP_SUPPORT, &data)?;
+        if ledger.version != ledger::VERSION {
+            let what = format!("version {} is not supported", ledger.version);
+            return Err(ClusterError::Malformed { path: path::GROUP_SUPPORT.to_owned(), what });
+        }
+        Ok(Some((ledger, stat.version)))
+    }
+
+    /// None if a broker came or went meanwhile.
+    async fn read_registrations(&self) -> Result<Option<Registrations>, ZkError> {
+        let changes = async || {
+            let stat = self.zk.with_retries(|zk| zk.exists(path::BROKERS, false)).await?;
+            Ok::<_, ZkError>(stat.ok_or(ZkError::NoNode)?.child_changes)
+        };
+        let mut found = Registrations { changes: changes().await?, ..Registrations::default() };
+        let names = self.zk.with_retries(|zk| zk.children(path::BROKERS, true)).await?;
+        let ids: Vec<i32> = names.iter().filter_map(|name| name.parse().ok()).collect();
+        let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();
+        for ((id, path), there) in ids.into_iter().zip(&paths).zip(self.zk.get_all(&paths, false).await?) {
+            let Some((data, stat)) = there else { return Ok(None) };
+            let is_capable =
+                node::read::<BrokerNode>(path, &data).is_ok_and(|node| node.reads_group_records());
+            found.brokers.insert(id, Registration { epoch: stat.czxid, is_capable });
+        }
+        Ok((changes().await? == found.changes).then_some(found))
+    }
+
+    /// The brokers with a replica of the internal topics, or one on its way.
+    async fn internal_replicas(&self) -> Result<BTreeSet<i32>, ClusterError> {
+        let mut replicas = BTreeSet::new();
+        for path in TOPICS.map(path::topic) {
+            // Unlike a read, this also watches a node that does not exist.
+            self.zk.with_retries(|zk| zk.exists(&path, true)).await?;
+            if let Some((data, _)) = self.zk.with_retries(|zk| zk.get(&path, false)).await? {
+                replicas.extend(node::read::<TopicNode>(&path, &data)?.partitions.into_values().flatten());
+            }
+        }
+        Ok(replicas)
+    }
+}

@@ -1,0 +1,162 @@
+//! When a cluster allows the newer kinds of groups. Broker 1 observes; brokers 1 to 3 have the replicas of the offsets.
+
+use thalweg_engine::reactor::Io;
+use thalweg_metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+
+use super::*;
+use crate::node::TopicNode;
+
+const THALWEG: bool = true;
+const KAFKA: bool = false;
+
+struct Brokers {
+    io: Io,
+    server: Rc<SimulatedZooKeeper>,
+    observer: Rc<Cluster>,
+}
+
+impl Brokers {
+    async fn join(io: &Io) -> Rc<Cluster> {
+        let config = ClusterConfig { may_control: false, ..config() };
+        Cluster::join(io, &config, member(Some(1), None, None)).await.unwrap()
+    }
+
+    fn start(&self, id: i32, is_capable: bool) {
+        let mut node = broker();
+        node.features.retain(|_, _| is_capable);
+        self.server.change(&[Op::create(format!("/k{}", path::broker(id)), node::write(&node))]);
+    }
+
+    fn stop(&self, id: i32) {
+        self.server.change(&[Op::delete(format!("/k{}", path::broker(id)))]);
+    }
+
+    fn create(&self, topic: &str, replicas: &[i32]) {
+        let node = TopicNode::new(uuid::Uuid::from_u128(200), &[replicas.to_vec()]);
+        self.server.change(&[Op::create(format!("/k{}", path::topic(topic)), node::write(&node))]);
+    }
+
+    /// The live and the stopped brokers in the way, once a watch has fired.
+    async fn obstacles(&self) -> [Vec<i32>; 2] {
+        self.observer.group_support_changed().await;
+        let support = self.observer.group_support().await.unwrap();
+        [support.incapable, support.unknown]
+    }
+
+    /// Stops all, lets `meanwhile` happen unobserved, and starts broker 1 up to its registration.
+    async fn restart_all(&mut self, meanwhile: impl FnOnce(&Brokers)) {
+        self.observer.leave().await;
+        (2..=3).for_each(|id| self.stop(id));
+        meanwhile(self);
+        self.observer = Brokers::join(&self.io).await;
+    }
+}
+
+const NONE: [Vec<i32>; 2] = [Vec::new(), Vec::new()];
+
+/// Runs `test` on three capable brokers.
+fn with_three(test: impl AsyncFnOnce(Brokers) + 'static) {
+    let rig = Rig::new(1);
+    let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
+    rig.run(async move {
+        let brokers = Brokers { observer: Brokers::join(&io).await, io, server };
+        brokers.observer.register(broker()).await;
+        (2..=3).for_each(|id| brokers.start(id, THALWEG));
+        brokers.create(OFFSETS_TOPIC, &[1, 2, 3]);
+        assert_eq!(brokers.obstacles().await, NONE);
+        test(brokers).await;
+    });
+}
+
+#[test]
+fn kafka_switches_the_features_off_while_it_runs_even_without_a_replica() {
+    with_three(async |brokers| {
+        brokers.start(4, KAFKA);
+        assert_eq!(brokers.obstacles().await, [vec![4], vec![]]);
+        brokers.stop(4);
+        assert_eq!(brokers.obstacles().await, NONE);
+    });
+}
+
+#[test]
+fn a_stopped_capable_broker_does_not_switch_them_off_whoever_comes_and_goes_in_sight() {
+    with_three(async |brokers| {
+        brokers.stop(3);
+        assert_eq!(brokers.obstacles().await, NONE);
+        brokers.start(4, KAFKA);
+        assert_eq!(brokers.obstacles().await, [vec![4], vec![]]);
+        brokers.stop(4);
+        assert_eq!(brokers.obstacles().await, NONE);
+    });
+}
+
+#[test]
+fn a_broker_that_is_kafka_again_keeps_them_off_while_it_is_stopped_until_it_is_upgraded() {
+    with_three(async |brokers| {
+        brokers.stop(3);
+        brokers.start(3, KAFKA);
+        assert_eq!(brokers.obstacles().await, [vec![3], vec![]]);
+        brokers.stop(3);
+        assert_eq!(brokers.obstacles().await, [vec![], vec![3]]);
+        brokers.start(3, THALWEG);
+        assert_eq!(brokers.obstacles().await, NONE);
+    });
+}
+
+#[test]
+fn a_broker_that_was_never_seen_counts_only_with_a_replica_of_an_internal_topic() {
+    with_three(async |brokers| {
+        brokers.create("orders", &[8]);
+        brokers.create(SHARE_STATE_TOPIC, &[1, 9]);
+        assert_eq!(brokers.obstacles().await, [vec![], vec![9]]);
+        let moved = node::write(&TopicNode::new(uuid::Uuid::from_u128(200), &[vec![1, 2]]));
+        brokers.server.change(&[Op::set(format!("/k{}", path::topic(SHARE_STATE_TOPIC)), moved, -1)]);
+        assert_eq!(brokers.obstacles().await, NONE);
+    });
+}
+
+#[test]
+fn after_a_restart_of_all_the_first_broker_has_them_on_before_it_registers() {
+    with_three(async |mut brokers| {
+        brokers.restart_all(|_| {}).await;
+        assert_eq!(brokers.obstacles().await, NONE);
+    });
+}
+
+#[test]
+fn kafka_that_ran_while_nobody_looked_makes_every_stopped_broker_suspect() {
+    with_three(async |mut brokers| {
+        let kafka_runs = |brokers: &Brokers| {
+            brokers.start(3, KAFKA);
+            brokers.stop(3);
+        };
+        brokers.restart_all(kafka_runs).await;
+        assert_eq!(brokers.obstacles().await, [vec![], vec![2, 3]]);
+        brokers.start(2, THALWEG);
+        assert_eq!(brokers.obstacles().await, [vec![], vec![3]]);
+    });
+}
+
+#[test]
+fn the_records_are_marked_only_once_a_coordinator_has_met_one() {
+    with_three(async |brokers| {
+        let is_marked = || brokers.server.tree.borrow().get("/k/thalweg/group_records").is_some();
+        assert!(!brokers.observer.group_support().await.unwrap().has_records && !is_marked());
+        brokers.observer.note_group_records();
+        brokers.obstacles().await;
+        assert!(brokers.observer.group_support().await.unwrap().has_records && is_marked());
+        brokers.server.change(&[Op::delete("/k/thalweg/group_records")]);
+        brokers.obstacles().await;
+        assert!(!is_marked());
+    });
+}
+
+#[test]
+fn a_ledger_of_another_format_is_refused_and_left_untouched() {
+    with_three(async |brokers| {
+        let newer = br#"{"version":2,"capable":[],"registered":{},"changes":0}"#;
+        brokers.server.change(&[Op::set("/k/thalweg/group_support", &newer[..], -1)]);
+        assert!(matches!(brokers.observer.group_support().await, Err(ClusterError::Malformed { .. })));
+        assert_eq!(brokers.server.tree.borrow().get("/k/thalweg/group_support").unwrap().0, newer);
+    });
+}
