@@ -64,7 +64,8 @@ impl ShareFetch {
     /// fetches wait is left to them.
     pub async fn probe(&mut self, defers: bool) {
         let is_first = !std::mem::replace(&mut self.has_probed, true);
-        let probe = Probe { session: Arc::clone(&self.session), is_first, defers, waiter: self.waiter() };
+        let (session, bytes_min) = (Arc::clone(&self.session), self.limits.bytes_min);
+        let probe = Probe { session, is_first, bytes_min, defers, waiter: self.waiter() };
         let mut open: Vec<_> =
             self.partitions.iter_mut().filter(|(_, status)| matches!(status, Status::Probed(_))).collect();
         let probes =

@@ -40,6 +40,7 @@ impl Delivery {
 pub(super) struct Probe {
     pub session: Arc<Session>,
     pub is_first: bool,
+    pub bytes_min: usize,
     /// The fetch cannot be answered yet anyway, so it leaves the records to those that wait.
     pub defers: bool,
     /// Set if the fetch is to be woken.
@@ -75,13 +76,17 @@ impl SharePartitions {
         let partition = self.open(&probe.session, id, probe.is_first)?;
         let rules @ (_, isolation) = self.rules(&partition.group);
         let offer = partition.offer(&rules);
+        let bytes = offer.and_then(|offer| partition.log.readable_bytes(offer.offset, isolation));
         if let Some(fetch) = probe.waiter {
             self.add_waiter(&partition, fetch, offer, isolation);
+            if bytes.is_some_and(|bytes| bytes < probe.bytes_min) {
+                self.wake_next(&partition);
+            }
         }
         Ok(match offer {
             Some(_) if probe.defers && !partition.waiters.borrow().is_empty() => Probed::Blocked,
-            Some(offer) => Probed::Readable {
-                bytes: partition.log.readable_bytes(offer.offset, isolation),
+            Some(_) => Probed::Readable {
+                bytes,
                 batch_bytes_max: partition.log.options().message_bytes_max as usize,
             },
             None if partition.next_offset(&rules.0).is_some() => Probed::Empty,

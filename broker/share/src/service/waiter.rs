@@ -34,6 +34,8 @@ pub(super) struct Waiter {
     fetch: FetchId,
     /// An offer that had too few bytes for it.
     declined: Option<Offer>,
+    /// It is on its way, and keeps its claim until it has acquired, probed again or ended.
+    is_woken: bool,
 }
 
 /// The waiting fetches that began on this shard.
@@ -89,8 +91,8 @@ impl SharePartitions {
     ) {
         let mut waiters = partition.waiters.borrow_mut();
         match waiters.iter_mut().find(|waiter| waiter.fetch == fetch) {
-            Some(waiter) => waiter.declined = declined,
-            None => waiters.push_back(Waiter { fetch, declined }),
+            Some(waiter) => (waiter.declined, waiter.is_woken) = (declined, false),
+            None => waiters.push_back(Waiter { fetch, declined, is_woken: false }),
         }
         if partition.watched.replace(Some(isolation)) != Some(isolation) {
             let seen = partition.log.visible_end(isolation);
@@ -107,8 +109,8 @@ impl SharePartitions {
             return;
         }
         let Some(offer) = partition.offer(&self.rules(&partition.group)) else { return };
-        let first = waiters.iter().position(|waiter| waiter.declined != Some(offer));
-        if let Some(waiter) = first.and_then(|at| waiters.remove(at)) {
+        if let Some(waiter) = waiters.iter_mut().find(|one| !one.is_woken && one.declined != Some(offer)) {
+            waiter.is_woken = true;
             self.wake(waiter.fetch);
         }
     }
