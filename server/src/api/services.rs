@@ -8,11 +8,12 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_coordinator::{GroupCoordinator, TransactionCoordinator};
+use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
 use thalweg_engine::reactor::Io;
 use thalweg_metadata::{Alteration, AlterationError, ChangeError, ControlPlane, Metadata, Pending};
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::Shard;
+use thalweg_share::SharePartitions;
 
 use super::k01_fetch::{FetchSessions, FetchWatches};
 use crate::authorizer::Authorizer;
@@ -55,7 +56,16 @@ pub(crate) struct GroupServices {
     pub(crate) groups: Rc<GroupCoordinator>,
 }
 
-/// For transactions and producer ids, and for FindCoordinator, which serves both coordinators.
+/// For the fetches and acknowledgements of share groups.
+pub(crate) struct ShareServices {
+    pub(crate) config: Arc<BrokerConfig>,
+    pub(crate) metadata: Arc<Metadata>,
+    pub(crate) authorizer: Authorizer,
+    pub(crate) partitions: Rc<SharePartitions>,
+    pub(crate) response_memory: Rc<ResponseMemory>,
+}
+
+/// For transactions and producer ids, and for FindCoordinator and the requests of other brokers to the share coordinator.
 pub(crate) struct TransactionServices {
     pub(crate) io: Io,
     pub(crate) config: Arc<BrokerConfig>,
@@ -63,6 +73,7 @@ pub(crate) struct TransactionServices {
     pub(crate) authorizer: Authorizer,
     pub(crate) transactions: Rc<TransactionCoordinator>,
     pub(crate) groups: Rc<GroupCoordinator>,
+    pub(crate) share_state: Rc<ShareCoordinator>,
     /// Allocates the ids of idempotent producers.
     pub(crate) control_plane: Rc<dyn ControlPlane>,
 }

@@ -46,7 +46,9 @@ impl Host for ServerHost {
         Box::pin(async {
             on_all_shards(&self.services, |there| async move {
                 there.storage.set_cleaner_options(there.metadata.snapshot().config.cleaner.clone());
+                there.storage.set_cordoned_dirs(&there.metadata.image().config.cordoned_log_dirs);
                 there.storage.maintain();
+                there.share_state.start();
                 there.groups.start();
                 there.transactions.start();
                 there.replicas.start();

@@ -27,6 +27,8 @@ pub(crate) mod rig;
 mod selection_tests;
 mod serve;
 mod services;
+#[cfg(test)]
+mod share_tests;
 mod signal;
 #[cfg(test)]
 mod tests;

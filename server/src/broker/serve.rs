@@ -26,6 +26,7 @@ use thalweg_metadata::{BrokerInfo, CONTROLLER_SHARD, Metadata, MetadataImage};
 use thalweg_replication::Membership;
 use thalweg_runtime::budget::MemoryBudget;
 use thalweg_runtime::{Shard, on_all_shards};
+use thalweg_share::ShareSessions;
 
 use super::host::{self, ReadyLines};
 use super::services::{ShardServices, Shared};
@@ -130,6 +131,7 @@ pub struct Broker {
     meters: Arc<Meters>,
     /// Computed by the first shard that starts.
     budget: OnceLock<Arc<MemoryBudget>>,
+    share_sessions: Arc<ShareSessions>,
     /// What the process may allocate, bytes. None in a simulation, whose driver knows it.
     memory_limit: Option<u64>,
     ready_lines: ReadyLines,
@@ -165,6 +167,7 @@ impl Broker {
             metrics: ShardMetrics::of_shards(config.shards),
             meters: Arc::default(),
             budget: OnceLock::new(),
+            share_sessions: Arc::default(),
             memory_limit: None,
             ready_lines: ReadyLines::Own,
             driver: None,
@@ -223,8 +226,9 @@ impl Broker {
             Arc::new(MemoryBudget::new(memory_bytes, config.coordinator_memory_bytes))
         });
         let control_plane = self.control_plane.build(shard, &self.context, budget);
+        let (budget, share_sessions) = (Arc::clone(budget), Arc::clone(&self.share_sessions));
         let shared =
-            Shared { config, metadata, membership, connector, metrics, meters, budget: Arc::clone(budget) };
+            Shared { config, metadata, membership, connector, metrics, meters, budget, share_sessions };
         ShardServices::new(shard, control_plane, shared)
     }
 
@@ -280,7 +284,11 @@ fn engine_options(config: &BrokerConfig, dirs: &[PathBuf]) -> EngineOptions {
 /// waits for one that is gone.
 async fn end(shard: &Rc<ShardServices>) -> Result<(), ServeError> {
     let started = shard.io.now();
-    on_all_shards(shard, |there| async move { there.connections.shutdown().await }).await;
+    on_all_shards(shard, |there| async move {
+        there.share_partitions.stop();
+        there.connections.shutdown().await;
+    })
+    .await;
     let closed = on_all_shards(shard, |there| async move {
         there.storage.shutdown().await.map_err(|error| format!("shard {}: {error}", there.id.0))
     })

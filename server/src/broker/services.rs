@@ -1,7 +1,7 @@
 //! Builds the services of one shard, each from exactly the services that it depends on.
 //!
 //! ```text
-//! listeners -> connections -> dispatcher -> handlers' services -> coordinators -> replicas -> control plane
+//! listeners -> connections -> dispatcher -> handlers' services -> share partitions -> coordinators -> replicas -> control plane
 //! ```
 //! Invariants: only startup and shutdown see [`ShardServices`]; strong references follow the arrows, so they form no cycle; nothing
 //! is shared between shards except what is in an `Arc`.
@@ -12,7 +12,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
-use thalweg_coordinator::{GroupCoordinator, TransactionCoordinator};
+use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
 use thalweg_engine::reactor::sync::Latch;
 use thalweg_lifecycle::Lifecycle;
 use thalweg_metadata::{ControlPlane, Metadata};
@@ -20,10 +20,11 @@ use thalweg_net::Connector;
 use thalweg_replication::{Membership, ReplicaManager};
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
+use thalweg_share::{SharePartitions, ShareSessions};
 
 use crate::api::k01_fetch::{FetchSessions, FetchWatches};
 use crate::api::{
-    AdminServices, AuthenticationServices, DataServices, GroupServices, InterBrokerServices,
+    AdminServices, AuthenticationServices, DataServices, GroupServices, InterBrokerServices, ShareServices,
     TransactionServices,
 };
 use crate::authorizer::Authorizer;
@@ -45,6 +46,7 @@ pub(crate) struct Shared {
     pub metrics: Arc<ShardMetrics>,
     pub meters: Arc<Meters>,
     pub budget: Arc<MemoryBudget>,
+    pub share_sessions: Arc<ShareSessions>,
 }
 
 /// Owns the services of one shard, and lets the startup code start and stop them.
@@ -65,6 +67,8 @@ pub struct ShardServices {
     pub(crate) replicas: Rc<ReplicaManager>,
     pub(crate) groups: Rc<GroupCoordinator>,
     pub(crate) transactions: Rc<TransactionCoordinator>,
+    pub(crate) share_state: Rc<ShareCoordinator>,
+    pub(crate) share_partitions: Rc<SharePartitions>,
     pub(crate) connections: Rc<Connections>,
     pub(crate) listeners: Rc<Listeners>,
     pub(crate) sampler: Rc<Sampler>,
@@ -87,7 +91,8 @@ impl ShardServices {
         let handlers = backend.handlers(shard, &shared);
         let admin = Rc::clone(&handlers.admin);
         let connections = connections(shard, &shared, handlers);
-        let Backend { control_plane, replicas, groups, transactions } = backend;
+        let Backend { control_plane, replicas, groups, transactions, share_state, share_partitions } =
+            backend;
         let Shared { config, metadata, connector, metrics, .. } = shared;
         let dependencies = listener::Dependencies {
             config: Arc::clone(&config),
@@ -104,6 +109,7 @@ impl ShardServices {
             metrics: Arc::clone(&metrics),
             connections: Rc::clone(&connections),
             groups: Rc::clone(&groups),
+            share_partitions: Rc::clone(&share_partitions),
             replicas: Rc::clone(&replicas),
             surveyor: Surveyor {
                 io: shard.io.clone(),
@@ -130,6 +136,8 @@ impl ShardServices {
             replicas,
             groups,
             transactions,
+            share_state,
+            share_partitions,
             connections,
             listeners,
             sampler,
@@ -144,6 +152,8 @@ struct Backend {
     replicas: Rc<ReplicaManager>,
     groups: Rc<GroupCoordinator>,
     transactions: Rc<TransactionCoordinator>,
+    share_state: Rc<ShareCoordinator>,
+    share_partitions: Rc<SharePartitions>,
 }
 
 impl Backend {
@@ -166,14 +176,26 @@ impl Backend {
             control_plane: Rc::clone(&control_plane),
             budget: Arc::clone(&shared.budget),
         };
-        let groups = GroupCoordinator::new(dependencies.clone());
+        let share_state = ShareCoordinator::new(dependencies.clone(), Arc::clone(&shared.connector));
+        let groups = GroupCoordinator::new(dependencies.clone(), Rc::clone(&share_state));
         let transactions =
             TransactionCoordinator::new(dependencies, Rc::clone(&groups), Arc::clone(&shared.connector));
-        Backend { control_plane, replicas, groups, transactions }
+        let dependencies = thalweg_share::Dependencies {
+            config: Arc::clone(&shared.config),
+            metadata: Arc::clone(&shared.metadata),
+            connector: Arc::clone(&shared.connector),
+            sessions: Arc::clone(&shared.share_sessions),
+            replicas: Rc::clone(&replicas),
+            control_plane: Rc::clone(&control_plane),
+            share_state: Rc::clone(&share_state),
+        };
+        let share_partitions = SharePartitions::new(shard, dependencies);
+        Backend { control_plane, replicas, groups, transactions, share_state, share_partitions }
     }
 
     fn handlers(&self, shard: &Rc<Shard>, shared: &Shared) -> Handlers {
         let (config, metadata) = (|| Arc::clone(&shared.config), || Arc::clone(&shared.metadata));
+        let response_memory = Rc::default();
         Handlers {
             data: shard.register(DataServices {
                 shard: Rc::clone(shard),
@@ -185,7 +207,7 @@ impl Backend {
                 conversions: Conversions::default(),
                 fetch_sessions: Rc::new(FetchSessions::new(&shared.config, shard.shards, &shared.budget)),
                 fetch_watches: FetchWatches::default(),
-                response_memory: Rc::default(),
+                response_memory: Rc::clone(&response_memory),
                 counters: Arc::clone(&shared.metrics.counters),
             }),
             group: Rc::new(GroupServices {
@@ -195,6 +217,13 @@ impl Backend {
                 authorizer: authorizer(shared),
                 groups: Rc::clone(&self.groups),
             }),
+            share: Rc::new(ShareServices {
+                config: config(),
+                metadata: metadata(),
+                authorizer: authorizer(shared),
+                partitions: Rc::clone(&self.share_partitions),
+                response_memory,
+            }),
             transaction: Rc::new(TransactionServices {
                 io: shard.io.clone(),
                 config: config(),
@@ -202,6 +231,7 @@ impl Backend {
                 authorizer: authorizer(shared),
                 transactions: Rc::clone(&self.transactions),
                 groups: Rc::clone(&self.groups),
+                share_state: Rc::clone(&self.share_state),
                 control_plane: Rc::clone(&self.control_plane),
             }),
             admin: Rc::new(AdminServices {
@@ -245,6 +275,7 @@ fn connections(shard: &Rc<Shard>, shared: &Shared, handlers: Handlers) -> Rc<Con
         metadata: Arc::clone(metadata),
         counters: counters(),
         fetch_sessions: Rc::clone(&handlers.data.fetch_sessions),
+        share_partitions: Rc::clone(&handlers.share.partitions),
         response_memory: Rc::clone(&handlers.data.response_memory),
         dispatcher: Dispatcher::new(shard.io.clone(), authorizer(shared), quotas, handlers),
     };

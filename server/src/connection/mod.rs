@@ -40,6 +40,7 @@ use serve::{End, Outcome};
 use thalweg_metadata::Metadata;
 use thalweg_net::LogLimiter;
 use thalweg_runtime::{BlockingWorker, Shard};
+use thalweg_share::SharePartitions;
 
 use crate::api::k01_fetch::FetchSessions;
 use crate::api::{Client, ShardAffinity};
@@ -64,6 +65,7 @@ pub(crate) struct Connections {
     dispatcher: Rc<Dispatcher>,
     counters: Arc<Counters>,
     fetch_sessions: Rc<FetchSessions>,
+    share_partitions: Rc<SharePartitions>,
     /// Computes the TLS handshakes of this shard's clients.
     handshakes: BlockingWorker,
     last_connection_id: Cell<u64>,
@@ -91,6 +93,21 @@ struct Served {
     task: Task<()>,
 }
 
+/// Ends the share sessions of a connection when dropped, however the connection ends.
+struct ShareSessionGuard {
+    /// None once the connection has moved to another shard.
+    share_partitions: Option<Rc<SharePartitions>>,
+    connection_id: u64,
+}
+
+impl Drop for ShareSessionGuard {
+    fn drop(&mut self) {
+        if let Some(share_partitions) = &self.share_partitions {
+            share_partitions.disconnect(self.connection_id);
+        }
+    }
+}
+
 /// A connection on its way to its shard: from the acceptor, or from another where it was served until now.
 struct Arrival {
     socket: SocketId,
@@ -108,6 +125,7 @@ pub(crate) struct Dependencies {
     pub dispatcher: Dispatcher,
     pub counters: Arc<Counters>,
     pub fetch_sessions: Rc<FetchSessions>,
+    pub share_partitions: Rc<SharePartitions>,
     pub response_memory: Rc<ResponseMemory>,
 }
 
@@ -121,8 +139,15 @@ impl Deref for Connections {
 
 impl Connections {
     pub(crate) fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<Connections> {
-        let Dependencies { config, metadata, dispatcher, counters, fetch_sessions, response_memory } =
-            dependencies;
+        let Dependencies {
+            config,
+            metadata,
+            dispatcher,
+            counters,
+            fetch_sessions,
+            share_partitions,
+            response_memory,
+        } = dependencies;
         let (shards, sockets_max) = (shard.shards, shard.storage.connections_max());
         let configured = config.queued_request_bytes_max.and_then(|bytes| usize::try_from(bytes).ok());
         let budget_bytes = configured.map_or(SHARD_REQUEST_BYTES, |bytes| bytes / usize::from(shards).max(1));
@@ -133,6 +158,7 @@ impl Connections {
             dispatcher: Rc::new(dispatcher),
             counters,
             fetch_sessions,
+            share_partitions,
             handshakes: BlockingWorker::new("TLS handshake"),
             last_connection_id: Cell::new(0),
             budget: RequestBudget::new(budget_bytes),
@@ -227,6 +253,8 @@ impl Connections {
 fn adopt(connections: &Rc<Connections>, arrival: Arrival) {
     let Arrival { socket, peer, listener, connection_id, ticket, carried } = arrival;
     let socket = connections.io.adopt(socket);
+    let share_partitions = Some(Rc::clone(&connections.share_partitions));
+    let guard = ShareSessionGuard { share_partitions, connection_id };
     if connections.closing.is_set() || listener.is_removed() {
         return;
     }
@@ -249,7 +277,7 @@ fn adopt(connections: &Rc<Connections>, arrival: Arrival) {
     let (key, here, member) = (entry.key(), Rc::clone(connections), connections.open.enter());
     let task = connections.io.spawn("connection", async move {
         let _member = member;
-        run_connection(&here, socket, client, input, ticket).await;
+        run_connection(&here, socket, client, input, ticket, guard).await;
         if let Some(served) = here.served.borrow_mut().try_remove(key) {
             served.task.detach();
         }
@@ -264,6 +292,7 @@ async fn run_connection(
     client: Rc<Client>,
     input: PendingInput,
     ticket: Ticket,
+    mut guard: ShareSessionGuard,
 ) {
     let transport = match open_transport(connections, socket, &client.listener).await {
         Ok(transport) => transport,
@@ -277,12 +306,14 @@ async fn run_connection(
     }
     match serve::serve(Rc::clone(connections), &transport, Rc::clone(&client), input).await {
         Outcome::Ended(end) => {
+            drop(guard);
             // A client that does not listen is not waited for.
             let _closed = connections.io.timeout(TLS_CLOSE_TIMEOUT, transport.close()).await;
             log_end(connections, &end, &client);
         }
         Outcome::Moves(to, input) => {
             if let Some(socket) = transport.into_plain() {
+                guard.share_partitions = None;
                 relocation::depart(connections, to, socket, &client, input, ticket);
             }
         }

@@ -14,9 +14,10 @@ use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
+use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
     ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListPartitionReassignmentsResponse, MetadataResponse, RequestHeader,
+    ListPartitionReassignmentsResponse, MetadataResponse, ProduceRequest, ProduceResponse, RequestHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine::io::ListenOptions;
@@ -163,6 +164,9 @@ pub(super) struct MockLeader {
     pub offset_requests: RefCell<Vec<ListOffsetsRequest>>,
     /// The brokers in its Metadata responses.
     pub live_brokers: RefCell<Vec<i32>>,
+    /// Its answer to Produce, whose records it does not keep.
+    pub produce_error: Cell<Option<ResponseError>>,
+    pub last_produce: RefCell<Option<ProduceRequest>>,
 }
 
 impl MockLeader {
@@ -178,6 +182,12 @@ impl MockLeader {
                 response.encode(&mut body, version).unwrap();
                 mock.last_fetch.replace(Some((version, request)));
                 delay = if is_empty { Duration::from_millis(100) } else { delay };
+            } else if header.request_api_key == ApiKey::Produce as i16 {
+                mock.last_produce.replace(Some(ProduceRequest::decode(&mut request, version).unwrap()));
+                let code = mock.produce_error.get().map_or(0, |error| error.code());
+                let partition = PartitionProduceResponse::default().with_error_code(code);
+                let topic = TopicProduceResponse::default().with_partition_responses(vec![partition]);
+                ProduceResponse::default().with_responses(vec![topic]).encode(&mut body, version).unwrap();
             } else if header.request_api_key == ApiKey::Metadata as i16 {
                 let broker = |id: &i32| MetadataResponseBroker::default().with_node_id((*id).into());
                 let brokers = mock.live_brokers.borrow().iter().map(broker).collect();

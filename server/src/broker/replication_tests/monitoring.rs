@@ -54,7 +54,7 @@ impl Fixture {
         let offset = CommittedOffset { offset, leader_epoch: -1, metadata, commit_ms: 0, expire_ms: None };
         let nobody = Identity { generation: -1, ..Identity::default() };
         let offsets = vec![(StrBytes::from_static_str(TOPIC.0), index, offset)];
-        group::commit(&self.shard.groups, StrBytes::from_static_str("g"), nobody, offsets).await.unwrap();
+        group::commit(&self.shard.groups, StrBytes::from_static_str("g"), nobody, offsets, 9).await.unwrap();
     }
 
     async fn lag(&self) -> Reported {

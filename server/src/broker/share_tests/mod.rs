@@ -1,0 +1,8 @@
+//! Share partitions in a whole standalone broker with two shards, on a simulated disk and network. The test plays the clients.
+
+mod dead_letters;
+mod durability;
+mod fetch;
+pub(super) mod member;
+mod rig;
+mod session;
