@@ -51,7 +51,7 @@ impl ConsumerGroup {
         is_requested.then(|| self.subscriptions.regexes.keys().cloned().collect())
     }
 
-    /// Stores the topic names that each expression matches. An empty list of results means that resolving has failed.
+    /// Stores the topic names that each expression matches. An empty list of results means that resolving has failed, and writes nothing.
     pub(crate) fn resolve_regexes(
         &mut self,
         results: Vec<(StrBytes, Vec<StrBytes>)>,
@@ -59,7 +59,7 @@ impl ConsumerGroup {
         out: &mut Output,
     ) {
         // Without a request, the results are for a group of the same name that has been deleted.
-        let Some(version) = self.refresh.in_flight.take() else { return };
+        let Some(version) = self.refresh.in_flight.take().filter(|_| !results.is_empty()) else { return };
         let (mut changed, mut stored, mut room) = (false, false, cx.room);
         for (regex, names) in results {
             if self.subscriptions.regexes.count(&regex) == 0 {

@@ -204,6 +204,26 @@ fn the_assignor_that_most_members_name_is_used() {
     assert_eq!(f.group.describe(&f.env.cx()).assignor.as_str(), "uniform");
 }
 
+/// In Kafka each heartbeat of the member that loses the tie raises the epoch.
+#[test]
+fn a_tie_between_assignors_goes_to_the_default_and_stays_settled() {
+    let mut f = Fixture::new();
+    f.ok(Heartbeat { assignor: Some(own("range")), ..join("a", &["missing"]) });
+    f.ok(Heartbeat { assignor: Some(own("uniform")), ..join("b", &["missing"]) });
+    assert_eq!([f.ok(beat("a", 2)).0, f.ok(beat("b", 3)).0, f.ok(beat("a", 3)).0], [3; 3]);
+    assert_eq!(f.group.describe(&f.env.cx()).assignor.as_str(), "uniform");
+}
+
+/// Kafka may take such a group for one with equal subscriptions, and then assigns nothing to anybody.
+#[test]
+fn a_member_without_topics_does_not_empty_the_next_target() {
+    let mut f = Fixture::with_a();
+    f.ok(join("b", &["t"]));
+    f.ok(beat("b", -1));
+    assert_eq!(f.ok(join("c", &[])), (4, Some(vec![])));
+    assert_eq!(f.ok(f.owning("a", 2, &[0, 1, 2, 3])), (4, None));
+}
+
 #[test]
 fn a_silent_member_is_removed_when_its_session_ends() {
     let mut f = Fixture::with_a();

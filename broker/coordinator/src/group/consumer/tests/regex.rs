@@ -72,7 +72,9 @@ fn one_resolution_runs_at_a_time_and_a_failed_one_is_repeated() {
     assert_eq!(f.group.take_regex_request(), Some(names(&["t.*"])));
     f.ok(beat("a", 1));
     assert!(!f.resolve());
+    f.group.metadata_hash += 1;
     f.event(|group, cx, out| group.resolve_regexes(Vec::new(), cx, out));
+    assert_eq!(f.written, NOTHING, "not even the epoch that an outdated hash would raise");
     f.ok(beat("a", 1));
     assert!(f.resolve());
 }
