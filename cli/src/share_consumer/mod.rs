@@ -35,6 +35,9 @@ const LOGGER: &str = "org.apache.kafka.clients.consumer.KafkaShareConsumer";
 /// The shortest wait before a failed request is retried, whatever `retry.backoff.ms` is.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 
+/// How often a failure that repeats is logged.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
 /// A topic id and a partition index.
 type Partition = (Uuid, i32);
 
@@ -49,8 +52,8 @@ pub struct ShareConsumer {
     leaders: BTreeMap<Address, Vec<Partition>>,
     metadata_due: Instant,
     sessions: BTreeMap<Address, Session>,
-    /// A failure that repeats is logged once.
-    last_warning: String,
+    /// The warnings that were logged within [`WARNING_INTERVAL`], and when.
+    warned: BTreeMap<String, Instant>,
 }
 
 impl ShareConsumer {
@@ -69,7 +72,7 @@ impl ShareConsumer {
             leaders: BTreeMap::new(),
             metadata_due: Instant::now(),
             sessions: BTreeMap::new(),
-            last_warning: String::new(),
+            warned: BTreeMap::new(),
         })
     }
 
@@ -207,10 +210,11 @@ impl ShareConsumer {
         if !is_transient {
             return Err(error);
         }
-        let warning = format!("{error} Retrying.");
-        if !is_routine(&error) && warning != self.last_warning {
+        let warning = format!("{}. Retrying.", error.to_string().trim_end_matches('.'));
+        self.warned.retain(|_, logged| logged.elapsed() < WARNING_INTERVAL);
+        if !is_routine(&error) && !self.warned.contains_key(&warning) {
             warn(&self.config, &warning);
-            self.last_warning = warning;
+            self.warned.insert(warning, Instant::now());
         }
         Ok(())
     }
