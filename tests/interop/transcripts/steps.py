@@ -101,8 +101,8 @@ class Steps:
 
     def until(self, pattern: str, *words: str) -> None:
         """Repeats one of our tools until its output matches a regular expression."""
-        deadline = time.monotonic() + DEADLINE_S
-        while not re.search(pattern, said := subprocess.run(self.command(words), capture_output=True, text=True, check=False).stdout):
+        command, deadline = self.command(words), time.monotonic() + DEADLINE_S
+        while not re.search(pattern, said := subprocess.run(command, capture_output=True, text=True, check=False).stdout):
             if time.monotonic() > deadline:
                 raise SystemExit(f"`{' '.join(words)}` does not match {pattern} after {DEADLINE_S} s:\n{said}")
             time.sleep(0.05)
