@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use super::exposition::{Exposition, Kind};
 use super::replicas::Replicas;
 use super::view::View;
-use super::{lag, process, topics};
+use super::{groups, process, topics};
 use crate::counters::Counters;
 use crate::security::Encryption;
 
@@ -22,8 +22,7 @@ pub(super) fn write(view: &View<'_>) -> String {
     connections(&mut out, view);
     logs(&mut out, view);
     topics_by_name(&mut out, view);
-    groups(&mut out, view);
-    group_lag(&mut out, view);
+    groups::write(&mut out, view);
     directories(&mut out, view);
     shards(&mut out, view);
     replicas(&mut out, view);
@@ -215,48 +214,6 @@ fn topics_by_name(out: &mut Exposition, view: &View<'_>) {
     each(Kind::Counter, "thalweg_topic_fetched_bytes_total", "Record bytes fetched from a topic.", |topic| {
         topic.traffic.read_bytes
     });
-}
-
-fn groups(out: &mut Exposition, view: &View<'_>) {
-    let mut states = BTreeMap::new();
-    let samples = view.current_samples().filter(|_| view.has_current_roles());
-    for (state, count) in samples.flat_map(|sample| &sample.groups.states) {
-        *states.entry(*state).or_default() += count;
-    }
-    let mut family = out.family(Kind::Gauge, "thalweg_groups", "Groups that this broker coordinates.");
-    states.iter().for_each(|(state, count): (&&str, &usize)| family.sample(&[("state", state)], count));
-}
-
-fn group_lag(out: &mut Exposition, view: &View<'_>) {
-    let lags = lag::of_groups(view, view.image.config.metrics.topics_max);
-    let mut family = out.family(
-        Kind::Gauge,
-        "thalweg_group_lag_records",
-        "Consumer lag: records between a group's committed offsets and the end of a topic.",
-    );
-    // A partial sum would look like a group that catches up.
-    for lag in lags.lags.iter().filter(|lag| lag.unknown == 0) {
-        family.sample(&[("group", lag.group), ("topic", lag.topic)], lag.records);
-    }
-    let mut family = out.family(
-        Kind::Gauge,
-        "thalweg_group_lag_unknown_partitions",
-        "Partitions on which a group's lag is unknown. Reported in place of the lag of that group and topic.",
-    );
-    for lag in lags.lags.iter().filter(|lag| lag.unknown > 0) {
-        family.sample(&[("group", lag.group), ("topic", lag.topic)], lag.unknown);
-    }
-    out.gauge(
-        "thalweg_group_offsets_without_lag",
-        "Committed offsets whose lag is unknown, for example because their partition's leader does not respond.",
-        lags.unknown,
-    );
-    let left_out = view.sum(|sample| sample.groups.left_out as u64);
-    out.gauge(
-        "thalweg_groups_without_lag",
-        "Groups left out of the lag because there are too many.",
-        left_out,
-    );
 }
 
 fn directories(out: &mut Exposition, view: &View<'_>) {

@@ -14,6 +14,7 @@ mod cluster;
 mod demand;
 mod exposition;
 mod families;
+mod groups;
 mod health;
 mod host;
 mod http;

@@ -18,6 +18,7 @@ use thalweg_engine::volume::Volume;
 use thalweg_metadata::Metadata;
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::{Shard, first_of};
+use thalweg_share::{SharePartitions, ShareStatistics};
 use uuid::Uuid;
 
 use super::ShardMetrics;
@@ -43,6 +44,9 @@ pub(super) struct Sample {
     pub partitions: Vec<Partition>,
     pub traffic: TrafficSums,
     pub groups: Positions,
+    pub share: ShareStatistics,
+    /// Of the whole broker.
+    pub share_sessions: usize,
     pub survey: Findings,
 }
 
@@ -81,6 +85,7 @@ pub(crate) struct Sampler {
     pub metrics: Arc<ShardMetrics>,
     pub connections: Rc<Connections>,
     pub groups: Rc<GroupCoordinator>,
+    pub share_partitions: Rc<SharePartitions>,
     pub replicas: Rc<ReplicaManager>,
     pub surveyor: Surveyor,
 }
@@ -129,6 +134,8 @@ pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
         partitions,
         traffic: traffic.clone(),
         groups,
+        share: sampler.share_partitions.statistics(),
+        share_sessions: sampler.share_partitions.sessions().count(),
         survey: sampler.surveyor.findings(),
     }
 }

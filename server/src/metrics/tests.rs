@@ -151,6 +151,7 @@ fn what_is_scraped_is_well_formed_and_says_what_happened() {
     }
     let of = |name, labels| value(&families, name, labels);
     assert_eq!(of("thalweg_group_lag_records", &[("group", GROUP), ("topic", "busy")]), Some(2.0));
+    assert_eq!(of("thalweg_groups_by_type", &[("type", "classic"), ("state", "Empty")]), Some(1.0));
     assert_eq!(of("thalweg_topic_appended_records_total", &[("topic", "busy")]), Some(3.0));
     assert_eq!(of("thalweg_topic_appended_records_total", &[("topic", "idle")]), Some(0.0));
     assert_eq!(of("thalweg_requests_total", &[("api", "Produce"), ("outcome", "answered")]), Some(1.0));
