@@ -151,6 +151,25 @@ fn a_deleted_group_takes_its_state_along_and_its_name_starts_afresh() {
     assert_eq!(rig.share_batches(0), Ok(Vec::new()));
 }
 
+/// The way back to Kafka 3.2.0 disables share groups first, and then deletes them.
+#[test]
+fn a_group_can_be_deleted_while_share_groups_are_disabled() {
+    let world = world();
+    let rig = joined(&world);
+    rig.accept(1).unwrap();
+    rig.stop();
+    let rig = Rig::with_topic(&world, &[SHARE_SETTINGS[0], ("group.share.enable", "false")]);
+    rig.run(async |shard| shard.share_state.start());
+    let delete_group = || rig.run(async |shard| delete(&shard.groups, vec![text("g")]).await.remove(0));
+    assert_eq!(delete_group(), Err(GroupError::NonEmpty));
+    rig.wait(Duration::from_secs(50));
+    assert_eq!((delete_group(), delete_group()), (Ok(()), Err(GroupError::NotFound)));
+    rig.stop();
+    let rig = start(&world);
+    assert_eq!(rig.share_batches(0), Err(ResponseError::InvalidRequest));
+    assert_eq!(rig.share_beat(0).map(|response| response.member_epoch), Ok(2));
+}
+
 #[test]
 fn the_state_of_a_deleted_topic_is_removed_from_both_coordinators() {
     let rig = joined(&world());

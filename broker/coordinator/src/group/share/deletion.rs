@@ -121,11 +121,43 @@ pub(in crate::group) async fn delete_state(
     slot: &Rc<Slot>,
 ) -> Result<(), GroupError> {
     let group = Locked::acquire(groups, partition.id, &slot.name).await;
+    if !groups.metadata.image().features().share_groups {
+        return delete_while_disabled(groups, partition, slot, &group).await;
+    }
     let topics =
         group.step(false, ShareGroup::begin_group_deletion).await.map_err(|refusal| refusal.error)?;
     let failures = delete(&group, &topics).await.map_err(|refusal| refusal.error)?;
     // A retry skips a topic that has been deleted meanwhile.
     if failures.is_empty() { Ok(()) } else { Err(GroupError::NotAvailable) }
+}
+
+/// While share groups are disabled, a group may write only tombstones, so its ledger cannot store the intent. After a failure the
+/// group stays as it is, and the deletion has to be repeated.
+async fn delete_while_disabled(
+    groups: &Rc<GroupCoordinator>,
+    partition: &Rc<GroupPartition>,
+    slot: &Rc<Slot>,
+    group: &Locked,
+) -> Result<(), GroupError> {
+    let ids: Vec<Uuid> = match &*slot.group.borrow() {
+        Group::Share(share) if share.member_count() > 0 => return Err(GroupError::NonEmpty),
+        Group::Share(share) => share.topics_with_state().into_keys().collect(),
+        _ => return Err(GroupError::NotFound),
+    };
+    let image = groups.metadata.snapshot();
+    let topics = ids.iter().filter_map(|id| image.topic_by_id(*id));
+    let partitions =
+        topics.flat_map(|topic| (0..).take(topic.partitions.len()).map(|index| (topic.id, index)));
+    let results = group.call(partitions.map(|partition| (partition, Operation::Delete))).await;
+    if results.iter().any(Result::is_err) {
+        return Err(GroupError::NotAvailable);
+    }
+    if groups.metadata.image().features().share_groups {
+        // A member may have joined meanwhile, and needs new state.
+        return group.forget_topics(&ids).await.map_err(|refusal| refusal.error);
+    }
+    groups.dissolve(partition, slot);
+    Ok(())
 }
 
 /// Deletes the state of all partitions of `topics`, and updates the ledger. Returns an error for each topic that has failed.
@@ -136,12 +168,18 @@ async fn delete(group: &Locked, topics: &[TopicInfo]) -> Result<BTreeMap<Uuid, S
         all().zip(results).filter_map(|((id, _), result)| Some((id, result.err()?))).collect();
     let deleted: Vec<Uuid> =
         topics.iter().map(|topic| topic.id).filter(|id| !failures.contains_key(id)).collect();
-    let completed = group.step(false, |group, context, out| {
-        group.forget_topics(&deleted, context, out);
-        Ok(())
-    });
-    completed.await?;
+    group.forget_topics(&deleted).await?;
     Ok(failures)
+}
+
+impl Locked {
+    async fn forget_topics(&self, ids: &[Uuid]) -> Result<(), Refusal> {
+        let forgotten = self.step(false, |group, context, out| {
+            group.forget_topics(ids, context, out);
+            Ok(())
+        });
+        forgotten.await
+    }
 }
 
 /// Removes deleted topics from the share groups and from the share coordinator of this shard.

@@ -113,6 +113,16 @@ impl ShareGroup {
         }
     }
 
+    /// As [`tick`](Self::tick), while share groups are disabled: it writes only tombstones. The next heartbeat raises the epoch.
+    pub(crate) fn tick_disabled(&mut self, context: &Context<'_>, out: &mut Output) {
+        for (id, _) in self.members.extract_if(.., |_, member| member.deadline <= context.clock.now) {
+            out.notice(format!("Member {} is removed because share groups are disabled", id.as_str()));
+            Writer::new(context.name, out).remove_member(&id);
+        }
+        self.collect_subscriptions();
+        self.changed();
+    }
+
     fn check_member(&self, request: &Heartbeat, context: &Context<'_>) -> Result<(), Refusal> {
         let members_max = context.settings.members_max;
         match (self.members.get(&request.member_id), request.member_epoch) {
