@@ -70,8 +70,8 @@ impl Window {
         let mut last = from;
         for range in self.ranges.overlapping(Span { first: from, last: i64::MAX }) {
             if range.is_available() {
-                let rounded = range.batch.filter(|_| !demand.is_exact);
-                last = rounded.map_or(range.span.take(left).last, |batch| batch.last);
+                // Also for an exact demand: any record of the batch may make the delivery shrink.
+                last = range.batch.map_or(range.span.take(left).last, |batch| batch.last);
                 left -= range.span.len();
             }
             if left <= 0 {

@@ -267,6 +267,16 @@ fn a_shrunk_delivery_has_no_other_records() {
     assert_eq!(queue.fetch("a", 500), [(5, 6, 4)]);
 }
 
+/// A read for an exact demand ended within an in-flight batch, and so missed the record that should have shrunk the delivery.
+#[test]
+fn a_read_covers_the_whole_batch_of_a_record_that_is_available_again() {
+    let mut queue = Queue::new(3);
+    queue.fetch("a", 30);
+    queue.say("a", 0, 29, Release);
+    let demand = Demand { records_max: 1, is_exact: true, batch_size: 1 };
+    assert_eq!(queue.window.last_offset_needed(0, demand, &RULES), 29);
+}
+
 #[test]
 fn with_a_limit_of_two_nothing_shrinks() {
     let mut queue = Queue::loaded(1, 0, &[stored(0, 9, 0, 1)]);
