@@ -47,6 +47,14 @@ pub enum Canary {
     IsrShrinksBeforeCommit,
     /// The high watermark does not wait for the leader's own commit.
     HighWatermarkPassesLeader,
+    /// A controller's request is applied although later ones have overtaken it.
+    LateRequestApplied,
+    /// A member of a consumer group gets a partition that its previous owner has not revoked.
+    PartitionAssignedBeforeRevoked,
+    /// A share acknowledgement is answered before it is stored.
+    AcknowledgedBeforeStored,
+    /// A share partition's new leader starts behind the records that were in flight.
+    InFlightRecordsSkipped,
 }
 
 thread_local! {

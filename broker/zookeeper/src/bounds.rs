@@ -101,3 +101,7 @@ pub(crate) const CHANGES_LOGGED_MAX: usize = 10;
 
 /// The wait after ZooKeeper could not tell which brokers support the newer kinds of groups.
 pub(crate) const GROUP_SUPPORT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Deleted topics that a broker remembers, so that a late request of the controller does not bring them back. Beyond it, the oldest
+/// are forgotten.
+pub(crate) const DELETED_TOPICS_KEPT: usize = 20_000;

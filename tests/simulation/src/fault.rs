@@ -14,9 +14,9 @@ use crate::cluster::Cluster;
 use crate::machine::Host;
 use crate::missed_restart;
 
-/// Fetch, LeaderAndIsr and AlterPartition: their epochs make a duplicate harmless. Kafka's other requests between
-/// brokers have no such protection.
-const DUPLICATED_APIS: [i16; 3] = [1, 4, 56];
+/// Fetch, LeaderAndIsr, StopReplica, UpdateMetadata and AlterPartition: a broker recognises a late duplicate. Kafka's other
+/// requests between brokers have no such protection.
+const DUPLICATED_APIS: [i16; 5] = [1, 4, 5, 6, 56];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {

@@ -11,7 +11,7 @@ use super::configs::{self, Settings};
 use super::membership::Cluster;
 use crate::client::ZkError;
 use crate::error::ClusterError;
-use crate::node::{self, TopicNode, path};
+use crate::node::{self, StateNode, TopicNode, path};
 
 impl Cluster {
     /// The settings of the topic with this name and id. None: it was deleted, or the name belongs to another topic now.
@@ -58,6 +58,44 @@ impl Cluster {
         let Some((topic, _)) = topic.filter(|_| !is_deleted) else { return Ok(BTreeSet::new()) };
         let topic = node::read::<TopicNode>(&topic_path, &topic)?;
         Ok(topic.partitions.keys().filter_map(|index| index.parse().ok()).collect())
+    }
+
+    /// The leader epoch of a partition of the topic with this name and id. None: it has none, or the topic is gone or being deleted.
+    ///
+    /// # Errors
+    /// As [`topic_settings`](Self::topic_settings).
+    pub(crate) async fn leader_epoch(
+        &self,
+        name: &str,
+        id: Uuid,
+        index: i32,
+    ) -> Result<Option<i32>, ClusterError> {
+        let (state_path, mark_path, topic_path) =
+            (path::state(name, index), path::delete_topic(name), path::topic(name));
+        // The topic's node is read last: if it still has this id, the others were this topic's.
+        let read = self.zk.with_retries(|zk| {
+            let (synced, state) = (zk.sync(), zk.get(&state_path, false));
+            let (mark, topic) = (zk.exists(&mark_path, false), zk.get(&topic_path, false));
+            async move {
+                synced.await?;
+                Ok((state.await?, mark.await?, topic.await?))
+            }
+        });
+        let (Some((state, _)), None, Some((topic, _))) = read.await? else { return Ok(None) };
+        if node::read::<TopicNode>(&topic_path, &topic)?.id() != Some(id) {
+            return Ok(None);
+        }
+        Ok(Some(node::read::<StateNode>(&state_path, &state)?.leader_epoch))
+    }
+
+    /// Whether a broker has a registration.
+    ///
+    /// # Errors
+    /// As [`topic_names`](Self::topic_names).
+    pub(crate) async fn is_registered(&self, broker: i32) -> Result<bool, ZkError> {
+        let path = path::broker(broker);
+        self.zk.with_retries(|zk| zk.sync()).await?;
+        Ok(self.zk.with_retries(|zk| zk.exists(&path, false)).await?.is_some())
     }
 
     /// The names of all topics that are not being deleted.

@@ -23,9 +23,15 @@ use super::member::ClusterMember;
 /// Resolves when this broker has taken all roles of the request.
 pub(super) async fn handle(
     member: Rc<ClusterMember>,
-    request: LeaderAndIsrRequest,
+    mut request: LeaderAndIsrRequest,
 ) -> Result<Vec<LeaderAndIsrTopicErrors>, ResponseError> {
     let options = log_options(&member, &request).await?;
+    // A late request would create a log that nobody deletes. Its controller does not wait for the response any more.
+    for topic in &mut request.topics {
+        if member.ensemble.announced().is_deleted(request.controller_epoch, &topic.name, topic.id) {
+            topic.partitions.clear();
+        }
+    }
     let changes = role_changes(&request, &options);
     let mut outcomes = member.replicas()?.apply_all(changes).await.into_iter();
     let topics = request.topics.iter().map(|topic| {

@@ -3,8 +3,8 @@
 use std::cell::OnceCell;
 use std::ops::Deref;
 use std::rc::{Rc, Weak};
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::{BrokerConfig, ConnectString};
@@ -18,6 +18,7 @@ use thalweg_security::client::zookeeper_login;
 
 use super::alter_partition::ProposalQueue;
 use super::fencing::ControllerEpochs;
+use super::late::Announced;
 use super::to_controller::ProducerIds;
 use crate::cluster::{Cluster, JoinOptions, SessionStore};
 use crate::error::ClusterError;
@@ -29,6 +30,7 @@ pub(crate) struct Ensemble {
     /// Why this broker is a cluster member, for the log.
     pub(super) reason: String,
     pub(super) epochs: ControllerEpochs,
+    announced: Mutex<Announced>,
     /// ZooKeeper says, or is about to, that `__consumer_offsets` has records of the newer kinds of groups.
     pub(super) has_group_records: AtomicBool,
 }
@@ -40,8 +42,13 @@ impl Ensemble {
             store,
             reason,
             epochs: ControllerEpochs::default(),
+            announced: Mutex::default(),
             has_group_records: AtomicBool::new(false),
         }
+    }
+
+    pub(super) fn announced(&self) -> MutexGuard<'_, Announced> {
+        self.announced.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// # Errors

@@ -9,6 +9,7 @@ mod features;
 mod fencing;
 mod interface;
 mod internal_topic;
+mod late;
 mod leader_and_isr;
 mod member;
 mod quotas;

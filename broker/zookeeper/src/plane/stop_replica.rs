@@ -1,13 +1,16 @@
 //! Applies StopReplica: stops replicas, and deletes their logs if the request says so.
 
+use std::collections::HashMap;
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_engine::id::TopicPartition;
+use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_protocol::control::{StopReplicaPartitionError, StopReplicaRequest};
 use thalweg_replication::RoleChange;
+use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
 
 use super::fencing;
+use super::late::DELETED;
 use super::member::ClusterMember;
 
 /// Resolves when all replicas of the request are stopped.
@@ -20,7 +23,8 @@ pub(super) async fn handle(
     let mut partitions = Vec::new();
     let mut stops = Vec::new();
     let named = request.topics.iter().map(|topic| topic.name.clone()).collect();
-    let stored = replicas.stored_partitions(named).await;
+    let mut stored = replicas.stored_partitions(named).await;
+    spare_recreated(&member, &request, &mut stored).await?;
     for topic in &request.topics {
         for partition in &topic.partitions {
             let id = stored
@@ -48,4 +52,46 @@ pub(super) async fn handle(
         place
     });
     Ok(partitions.collect())
+}
+
+/// StopReplica has no topic ids, so a late request may mean an earlier topic of the same name. Takes the replicas that it cannot
+/// mean out of `stored`: ZooKeeper says that their topic is not being deleted, or has not reached the request's leader epoch.
+async fn spare_recreated(
+    member: &Rc<ClusterMember>,
+    request: &StopReplicaRequest,
+    stored: &mut HashMap<TopicPartition, PartitionId>,
+) -> Result<(), ResponseError> {
+    for topic in &request.topics {
+        for partition in &topic.partitions {
+            let name = TopicPartition { topic: topic.name.clone(), partition: partition.index };
+            let Some(id) = stored.get(&name).copied() else { continue };
+            if !member.ensemble.announced().is_recreated(request.controller_epoch, &topic.name, id.topic) {
+                continue;
+            }
+            let current = leader_epoch(member, topic.name.clone(), id).await?;
+            if current
+                .is_some_and(|current| partition.leader_epoch == DELETED || partition.leader_epoch > current)
+            {
+                stored.remove(&name);
+            }
+        }
+    }
+    // ZooKeeper may have taken long.
+    member.ensemble.epochs.check(request.controller_epoch)
+}
+
+async fn leader_epoch(
+    member: &Rc<ClusterMember>,
+    topic: String,
+    id: PartitionId,
+) -> Result<Option<i32>, ResponseError> {
+    let read = detached_call_on(member, CONTROLLER_SHARD, move |there| async move {
+        let epoch = there.cluster.get()?.leader_epoch(&topic, id.topic, id.index).await;
+        epoch
+            .inspect_err(|error| {
+                tracing::warn!("Cannot check a StopReplica request for topic {topic}: {error}")
+            })
+            .ok()
+    });
+    read.await.ok().flatten().ok_or(ResponseError::BrokerNotAvailable)
 }

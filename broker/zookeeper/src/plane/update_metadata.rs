@@ -17,11 +17,9 @@ use thalweg_runtime::detached_call_on;
 use uuid::Uuid;
 
 use super::fencing;
+use super::late::is_deletion;
 use super::member::ClusterMember;
 use crate::cluster::Epochs;
-
-/// In place of a leader: the topic is being deleted.
-const DELETED: i32 = -2;
 
 /// Resolves when every shard sees the new image.
 pub(super) async fn handle(
@@ -32,12 +30,13 @@ pub(super) async fn handle(
     update(&member, request).await
 }
 
-async fn update(member: &Rc<ClusterMember>, request: UpdateMetadataRequest) -> Result<(), ResponseError> {
+async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) -> Result<(), ResponseError> {
     let updated = detached_call_on(member, CONTROLLER_SHARD, |there| async move {
         // Requests are applied in the order of their arrival.
         let _lock = there.metadata_lock.acquire(1).await;
         // A request from another shard may have come first, from a later controller.
         there.ensemble.epochs.check(request.controller_epoch)?;
+        there.ensemble.announced().remove_outdated(&mut request);
         check_growth(&there, &request)?;
         // A topic has its settings from the moment that it is visible.
         let new = new_topics(&there.metadata.image(), &request);
@@ -55,6 +54,10 @@ async fn update(member: &Rc<ClusterMember>, request: UpdateMetadataRequest) -> R
             );
             ResponseError::InvalidRequest
         })?;
+        let gone = there.ensemble.announced().note(&request);
+        if !gone.is_empty() {
+            there.io.spawn("live brokers", restore_registered(Rc::clone(&there), gone)).detach();
+        }
         let epochs = Epochs { controller: request.controller_epoch, broker: request.broker_epoch };
         if let Some(cluster) = there.cluster.get() {
             cluster.note_metadata(epochs);
@@ -116,6 +119,21 @@ async fn forget_deleted(member: Rc<ClusterMember>, absent: Vec<Arc<Topic>>) {
     }
 }
 
+/// The list of live brokers has no epoch, so only ZooKeeper can say whether the request that lacks `gone` was a late one.
+async fn restore_registered(member: Rc<ClusterMember>, gone: Vec<UpdateMetadataBroker>) {
+    let Some(cluster) = member.cluster.get() else { return };
+    for broker in gone {
+        if !cluster.is_registered(broker.id).await.unwrap_or(false) {
+            continue;
+        }
+        let _lock = member.metadata_lock.acquire(1).await;
+        let is_missing = !member.metadata.image().brokers().contains_key(&broker.id);
+        if is_missing && member.metadata.apply(&[registration(&broker).into()]).is_ok() {
+            member.ensemble.announced().note_live(broker);
+        }
+    }
+}
+
 /// The part of an update that the response does not wait for.
 async fn follow_up(member: &Rc<ClusterMember>, change: MetadataDelta) {
     // A topic that had no id and has been given one is the same topic.
@@ -143,8 +161,7 @@ async fn follow_up(member: &Rc<ClusterMember>, change: MetadataDelta) {
 
 fn new_topics(image: &MetadataImage, request: &UpdateMetadataRequest) -> Vec<(String, Uuid)> {
     let is_new = |topic: &&UpdateMetadataTopic| {
-        image.topic(&topic.name).is_none_or(|known| known.id != topic.id)
-            && topic.partitions.iter().all(|partition| partition.leader != DELETED)
+        image.topic(&topic.name).is_none_or(|known| known.id != topic.id) && !is_deletion(topic)
     };
     request.topics.iter().filter(is_new).map(|topic| (topic.name.clone(), topic.id)).collect()
 }
@@ -187,7 +204,7 @@ fn registration(broker: &UpdateMetadataBroker) -> RegisterBrokerRecord {
 
 fn update_topic(image: &MetadataImage, topic: &UpdateMetadataTopic, records: &mut Vec<MetadataRecord>) {
     let known = image.topic(&topic.name);
-    if topic.partitions.iter().any(|partition| partition.leader == DELETED) {
+    if is_deletion(topic) {
         records.extend(known.map(|known| RemoveTopicRecord { topic_id: known.id }.into()));
         return;
     }

@@ -252,8 +252,10 @@ impl Network {
         self.fingerprint = (self.fingerprint ^ self.now.0 ^ count as u64).wrapping_mul(0x0100_0000_01B3);
         if endpoint.is_client && endpoint.host.is_broker() {
             self.broker_requests += 1;
-            self.recent_requests.truncate(RECENT_REQUESTS_MAX - 1);
-            self.recent_requests.push_front((peer_host, data.clone()));
+            if peer_host.is_broker() {
+                self.recent_requests.truncate(RECENT_REQUESTS_MAX - 1);
+                self.recent_requests.push_front((peer_host, data.clone()));
+            }
         }
         if self.endpoints.contains_key(&peer) {
             self.transmit(peer, Segment::Data(data));
@@ -375,6 +377,24 @@ impl Network {
         }
     }
 
+    /// Delays what `from` sends on the connections that it has opened to `to`.
+    pub fn stall_requests(&mut self, from: Host, to: Host, time: Duration) {
+        let accepted = self
+            .endpoints
+            .values_mut()
+            .filter(|end| !end.is_client && (end.peer_host, end.host) == (from, to));
+        accepted.for_each(|end| end.stalled_until = self.now.after(time));
+    }
+
+    /// Resets those connections at the end of `from`. What it has sent still arrives.
+    pub fn reset_senders(&mut self, from: Host, to: Host) {
+        for socket in self.sockets_of(from) {
+            if self.endpoints[&socket].is_client && self.endpoints[&socket].peer_host == to {
+                self.transmit(socket, Segment::Reset);
+            }
+        }
+    }
+
     /// Resets some of the host's connections at both ends.
     pub fn reset_some(&mut self, host: Host) {
         for socket in self.sockets_of(host) {
@@ -387,7 +407,7 @@ impl Network {
 
     /// The last frames that brokers sent to other brokers, newest first, with their receivers.
     pub fn recent_requests(&self) -> Vec<(Host, Bytes)> {
-        self.recent_requests.iter().filter(|(to, _)| to.is_broker()).cloned().collect()
+        self.recent_requests.iter().cloned().collect()
     }
 }
 

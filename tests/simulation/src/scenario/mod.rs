@@ -4,6 +4,7 @@
 
 mod disk;
 mod early;
+mod late;
 mod replication;
 
 use std::future::Future;
@@ -65,6 +66,11 @@ scenarios! {
     early::the_isr_shrinks_to_the_leader_only_after_its_commit => Some(Canary::IsrShrinksBeforeCommit),
     early::consumers_wait_for_the_leaders_own_commit => Some(Canary::HighWatermarkPassesLeader),
     early::a_follower_truncates_what_a_reelected_leader_has_lost => None,
+    late::late_metadata_does_not_bring_back_a_deleted_topic => Some(Canary::LateRequestApplied),
+    late::a_late_role_creates_no_log_of_a_deleted_topic => Some(Canary::LateRequestApplied),
+    late::late_metadata_does_not_delete_a_recreated_topic => Some(Canary::LateRequestApplied),
+    late::a_late_stop_does_not_delete_the_log_of_a_recreated_topic => Some(Canary::LateRequestApplied),
+    late::late_metadata_restores_no_old_leader_and_hides_no_broker => Some(Canary::LateRequestApplied),
 }
 
 pub fn find(name: &str) -> Result<&'static Scenario, String> {
