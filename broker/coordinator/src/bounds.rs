@@ -37,7 +37,7 @@ pub(crate) const GROUP_MEMBERS_MAX: usize = 100_000;
 /// The memory of all members of one group.
 pub(crate) const GROUP_MEMBER_BYTES_MAX: usize = 64 << 20;
 
-/// A group with more subscribed topics is treated as subscribed to all.
+/// The topics that a member of a consumer group may name. A classic group with more is treated as subscribed to all.
 pub(crate) const SUBSCRIBED_TOPICS_MAX: usize = 100_000;
 
 /// The ids and names in a heartbeat of a consumer group. A string in a record's key has a 16-bit length.
@@ -83,7 +83,7 @@ pub(crate) const LOGGED_BYTES_MAX: usize = 120;
 /// The length of a log line about a consumer group or a share group.
 pub(crate) const NOTICE_BYTES_MAX: usize = 500;
 
-/// How often a share group with an expired session checks whether share groups are enabled again.
+/// How often a consumer group with a missed deadline checks whether its feature is enabled again.
 pub(crate) const DISABLED_GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long a partition waits after a failed write before it loads again. The next write may fail for the same reason.

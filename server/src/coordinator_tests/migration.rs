@@ -156,7 +156,7 @@ fn a_disabled_kind_writes_only_tombstones_and_its_consumers_can_return_to_the_cl
     rig.commit_as("g", member.identity(), 0).unwrap();
     rig.join_share("s").unwrap();
     rig.wait(Duration::from_secs(5));
-    let (written, shared) = (rig.records("g").len(), rig.records("s"));
+    let (written, shared) = (rig.records("g").len(), rig.records("s").len());
     rig.stop();
 
     let rig = Rig::with_topic(&world, &CLASSIC_ONLY);
@@ -169,8 +169,22 @@ fn a_disabled_kind_writes_only_tombstones_and_its_consumers_can_return_to_the_cl
     rig.wait(SESSION_OVER);
     rig.rebalance_classic(StrBytes::new());
     assert!(rig.records("g")[written..].iter().all(|record| key_type(record) == 2 || record.1.is_none()));
-    assert_eq!(
-        (rig.records("s"), rig.records("new"), rig.fetch("g").unwrap().len()),
-        (shared, Vec::new(), 1)
-    );
+    let removed = rig.records("s").split_off(shared);
+    assert!(!removed.is_empty() && removed.iter().all(|(_, value)| value.is_none()));
+    assert_eq!((rig.records("new"), rig.fetch("g").unwrap().len()), (Vec::new(), 1));
+}
+
+/// Another member may still be consuming, so nobody else may get its partitions.
+#[test]
+fn a_deadline_that_passes_while_the_feature_is_off_does_not_end_the_sessions_of_other_members() {
+    let rig = Rig::with_topic(&SimWorld::new(SimOptions::new(1)), &[]);
+    let [mut alive, _silent] = ["a", "b"].map(|id| Consumer::joined(&rig, "g", id));
+    rig.wait(Duration::from_secs(40));
+    alive.beat(&rig).unwrap();
+    rig.run(async |shard| shard.metadata.allow_features(false));
+    rig.wait(Duration::from_secs(10));
+    assert_eq!(rig.join_classic(StrBytes::new()).error, Some(GroupError::NotAvailable));
+    rig.run(async |shard| shard.metadata.allow_features(true));
+    (0..3).for_each(|_| rig.settle(&mut [&mut alive]));
+    assert_eq!((alive.partitions(), rig.describe("g").unwrap().members.len()), (vec![0, 1, 2, 3], 1));
 }

@@ -1,7 +1,8 @@
 //! Applies events to consumer groups and share groups, stores the records that they emit, and holds responses back until then.
 //!
-//! Invariant: nothing that a client learns about such a group can be undone by a crash or a failover. Its memory runs ahead of
-//! the log, so a response waits for all the group's records so far, and a write that fails reloads the whole partition.
+//! Invariant: no crash or failover undoes an epoch, an assignment or a commit that a client has been granted. The group's memory runs
+//! ahead of the log, so such a response waits for all its records so far, and a write that fails reloads the whole partition.
+//! ListGroups, metrics, a classic member's Heartbeat and refusals to delete grant nothing, and may show what is not stored yet.
 
 use std::rc::Rc;
 
@@ -221,16 +222,13 @@ impl GroupCoordinator {
         let features = self.metadata.image().features();
         match slot.kind() {
             Kind::Classic => drop(self.apply(partition, slot, classic::Group::tick)),
-            Kind::Consumer if !features.consumer_groups => {
-                tracing::warn!(
-                    group = slot.name,
-                    "Removing all members of a consumer group, because group.version is disabled. Its offsets stay, and \
-                     consumers can join it with group.protocol=classic."
-                );
-                self.dissolve(partition, slot);
-            }
+            Kind::Consumer if !features.consumer_groups => self.tick_disabled(partition, slot),
             Kind::Share if !features.share_groups => {
-                self.state.timers.set(slot, Some(self.io.now().after(DISABLED_GROUP_CHECK_INTERVAL)));
+                self.change(partition, slot, |group, environment, out| {
+                    if let Group::Share(group) = group {
+                        group.tick_disabled(&environment.share(), out);
+                    }
+                });
             }
             Kind::Consumer | Kind::Share => {
                 self.change(partition, slot, |group, environment, out| match group {
@@ -240,6 +238,24 @@ impl GroupCoordinator {
                 })
             }
         }
+    }
+
+    /// Dissolves a consumer group once its last session has ended. Until then a member may be consuming, and the feature may return.
+    fn tick_disabled(self: &Rc<Self>, partition: &Rc<GroupPartition>, slot: &Rc<Slot>) {
+        let now = self.io.now();
+        let last_end = match &*slot.group.borrow() {
+            Group::Consumer(group) => group.last_session_end(),
+            Group::Classic(_) | Group::Share(_) => None,
+        };
+        if let Some(end) = last_end.filter(|end| *end > now) {
+            return self.state.timers.set(slot, Some(end.min(now.after(DISABLED_GROUP_CHECK_INTERVAL))));
+        }
+        tracing::warn!(
+            group = slot.name,
+            "Removing all members of a consumer group, because group.version is disabled. Its offsets stay, and consumers can \
+             join it with group.protocol=classic."
+        );
+        self.dissolve(partition, slot);
     }
 }
 

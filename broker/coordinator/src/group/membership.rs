@@ -33,7 +33,7 @@ fn apply_consumer<R>(
         Group::Consumer(group) if environment.features().consumer_groups => {
             Ok(event(group, &environment.consumer(), out))
         }
-        // The client retries until the first session has expired, which makes the group a classic one.
+        // The client retries until the last session has expired, which makes the group a classic one.
         Group::Consumer(group) if group.member_count() > 0 => Err(GroupError::NotAvailable),
         _ => Err(GroupError::UnknownMember),
     })

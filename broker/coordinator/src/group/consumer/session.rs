@@ -56,6 +56,11 @@ impl ConsumerGroup {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
+    /// From then on no member may rely on its partitions, unless it sends another request.
+    pub(crate) fn last_session_end(&self) -> Option<Monotonic> {
+        self.members.values().filter_map(|member| member.deadlines.session).max()
+    }
+
     /// Removes the members that have missed a deadline. An early call is harmless.
     pub(crate) fn tick(&mut self, cx: &Context, out: &mut Output) {
         let passed = self.deadlines.iter().take_while(|(at, _)| *at <= cx.clock.now);
