@@ -40,6 +40,10 @@ impl ConsumerGroup {
         }
         self.update_epoch(change.needs_epoch, cx, out);
         self.update_target(&sender.id, cx, out)?;
+        // A join is not refused for an earlier result: the limit may have been raised since.
+        if request.member_epoch != JOIN_EPOCH {
+            self.check_regex_result(&sender.id)?;
+        }
         let changed =
             self.reconcile(&sender.id, change.subscription, Reported(request.owned.as_deref()), cx, out);
         let (id, member) = self.member(&sender.id, cx.name)?;

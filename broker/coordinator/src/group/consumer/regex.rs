@@ -1,6 +1,8 @@
 //! Subscriptions by regular expression. The group decides when they are resolved, and the coordinator matches them against the
 //! topics that the requesting client may describe.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::io::Monotonic;
 
@@ -23,6 +25,8 @@ pub(super) struct Refresh {
     in_flight: Option<u64>,
     /// When the last result came, and the version of the metadata that it is valid for.
     last: Option<(Monotonic, u64)>,
+    /// Why the last result of each of these expressions was not stored.
+    refused: BTreeMap<StrBytes, Refusal>,
 }
 
 impl ConsumerGroup {
@@ -61,6 +65,7 @@ impl ConsumerGroup {
         // Without a request, the results are for a group of the same name that has been deleted.
         let Some(version) = self.refresh.in_flight.take().filter(|_| !results.is_empty()) else { return };
         let (mut changed, mut stored, mut room) = (false, false, cx.room);
+        self.refresh.refused.clear();
         for (regex, names) in results {
             if self.subscriptions.regexes.count(&regex) == 0 {
                 continue;
@@ -77,7 +82,8 @@ impl ConsumerGroup {
                     (changed, stored, room) = (changed || differs, true, room - growth);
                 }
                 Err(refusal) => {
-                    out.notice(format!("Failed to resolve a regular expression. {}", reason(&refusal)))
+                    out.notice(format!("Failed to resolve a regular expression. {}", reason(&refusal)));
+                    self.refresh.refused.insert(regex, refusal);
                 }
             }
         }
@@ -98,8 +104,23 @@ impl ConsumerGroup {
         self.check_growth(growth, cx).map(|()| growth)
     }
 
+    /// # Errors
+    /// The topics that the member's expression matches exceed a limit, and it has nothing else to consume.
+    pub(super) fn check_regex_result(&self, id: &StrBytes) -> Result<(), Refusal> {
+        let Some(member) = self.members.get(id) else { return Ok(()) };
+        let is_idle = || {
+            self.subscriptions.names_of(&member.profile).next().is_none()
+                && member.current.owned().next().is_none()
+        };
+        match self.refresh.refused.get(&member.profile.regex) {
+            Some(refusal) if is_idle() => Err(refusal.clone()),
+            _ => Ok(()),
+        }
+    }
+
     /// Deletes the resolutions that no member subscribes to any more.
     pub(super) fn delete_unused_regexes(&mut self, cx: &Context, out: &mut Output) {
+        self.refresh.refused.retain(|regex, _| self.subscriptions.regexes.count(regex) > 0);
         let resolved = self.subscriptions.resolved().keys();
         let unused: Vec<_> =
             resolved.filter(|regex| self.subscriptions.regexes.count(*regex) == 0).cloned().collect();

@@ -108,11 +108,27 @@ fn an_invalid_expression_changes_nothing() {
 }
 
 #[test]
-fn a_result_that_exceeds_a_batch_is_logged_and_not_stored() {
+fn a_result_that_exceeds_a_batch_is_an_error_for_its_subscriber_until_it_fits() {
     let mut f = Fixture::new();
     f.ok(with_regex("t.*", join("a", &[])));
     f.env.settings.record_set_bytes_max = 100;
     assert!(f.resolve() && f.written.is_empty() && f.notices[0].contains("max.message.bytes"));
-    f.ok(beat("a", 1));
-    assert!(!f.resolve());
+    let (error, message) = f.refused(beat("a", 1));
+    assert!(error == GroupError::Internal && message.contains("max.message.bytes") && !f.resolve());
+    f.env.settings.record_set_bytes_max = 1 << 20;
+    f.env.now = f.env.now.after(Duration::from_secs(11));
+    f.ok(with_regex("t.*", join("a", &[])));
+    assert!(f.resolve());
+    assert_eq!(f.ok(beat("a", 1)), (2, Some(vec![0, 1, 2, 3])));
+}
+
+#[test]
+fn a_subscriber_keeps_its_topics_if_a_later_result_exceeds_a_batch() {
+    let mut f = Fixture::with_regex();
+    f.env.topics.set("t2", 1);
+    f.env.settings.record_set_bytes_max = 100;
+    f.pass_ms(10_001);
+    f.ok(beat("a", 2));
+    assert!(f.resolve() && f.notices[0].contains("max.message.bytes"));
+    assert_eq!(f.ok(beat("a", 2)), (2, None));
 }
