@@ -36,6 +36,7 @@ targets! {
     recovery,
     reset_plan,
     snapshot,
+    subscription,
     transaction_record,
     wire,
 }

@@ -2,10 +2,13 @@
 
 use std::rc::Rc;
 
-use super::classic;
+use uuid::Uuid;
+
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
 use super::slot::Group;
+use super::topics::{TopicInfo, Topics};
+use super::{classic, consumer};
 pub use crate::bounds::{GROUPS_RESPONSE_BYTES_MAX, LOAD_BACKOFF_MAX};
 use crate::offset::{Commit, Offsets};
 use crate::runtime::LoadState;
@@ -55,4 +58,29 @@ pub fn insert_group(
 
 fn partition(groups: &Rc<GroupCoordinator>, group: &str) -> Result<Rc<GroupPartition>, GroupError> {
     Ok(groups.partition(groups.locate_group(group)?)?)
+}
+
+/// Runs the decoders of what classic members embed in their requests to a consumer group.
+///
+/// # Panics
+/// If a decoder is faulty.
+pub fn check_embedded_protocol(bytes: &[u8]) {
+    consumer::check_embedded(bytes, &OneTopic);
+}
+
+/// Metadata in which every name stands for the same large topic.
+struct OneTopic;
+
+impl Topics for OneTopic {
+    fn get(&self, _name: &str) -> Option<TopicInfo> {
+        Some(TopicInfo { id: Uuid::max(), partitions: i32::MAX })
+    }
+
+    fn by_id(&self, _id: Uuid) -> Option<(&str, TopicInfo)> {
+        self.get("t").map(|topic| ("t", topic))
+    }
+
+    fn version(&self) -> u64 {
+        1
+    }
 }

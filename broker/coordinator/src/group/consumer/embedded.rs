@@ -13,7 +13,8 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::coordinator::consumer;
 use thalweg_protocol::wire::Reader;
 
-use super::member::Partition;
+use super::member::{Partition, by_topic};
+use crate::bounds::SUBSCRIBED_TOPICS_MAX;
 use crate::group::assignor::Assignment;
 use crate::group::machine::own;
 use crate::group::topics::Topics;
@@ -55,11 +56,12 @@ fn existing(topics: &dyn Topics, name: &str, index: i32) -> Option<Partition> {
     topics.get(name).filter(|topic| (0..topic.partitions).contains(&index)).map(|topic| (topic.id, index))
 }
 
-/// None if the bytes are malformed.
+/// None if the bytes are malformed or name too many topics. A name of two bytes takes many times that in memory.
 pub(super) fn decode_subscription(bytes: &[u8], topics: &dyn Topics) -> Option<Subscription> {
     let version = version(bytes)?;
     let mut reader = Reader::at(bytes, 2, false);
-    let names = (0..reader.count().ok()?).map(|_| reader.string().ok().map(own)).collect::<Option<_>>()?;
+    let count = reader.count().ok().filter(|count| *count <= SUBSCRIBED_TOPICS_MAX)?;
+    let names = (0..count).map(|_| reader.string().ok().map(own)).collect::<Option<_>>()?;
     reader.nullable_bytes().ok()?;
     let mut owned = BTreeSet::new();
     for _ in 0..if version >= 1 { reader.count().ok()? } else { 0 } {
@@ -102,4 +104,15 @@ pub(super) fn encode_assignment(assignment: &Assignment, subscription: &[u8], to
     let no_user_data = -1;
     out.put_i32(no_user_data);
     Bytes::from(out)
+}
+
+/// For the fuzz target: decodes `bytes` as both kinds, and asserts that an assignment is read the same after it is written again.
+pub(crate) fn check_embedded(bytes: &[u8], topics: &dyn Topics) {
+    if let Some(subscription) = decode_subscription(bytes, topics) {
+        assert!(2 * subscription.topics.len() + 4 * subscription.owned.len() <= bytes.len());
+    }
+    if let Ok(partitions) = decode_assignment(bytes, topics) {
+        let written = encode_assignment(&by_topic(partitions.iter().copied()), bytes, topics);
+        assert_eq!(decode_assignment(&written, topics), Ok(partitions));
+    }
 }

@@ -22,6 +22,7 @@ use crate::group::machine::Output;
 use crate::group::record::{GroupMetadata, MemberMetadata};
 
 const MALFORMED: &str = "the embedded consumer protocol is malformed";
+const TOO_LARGE: &str = "its records exceed max.message.bytes of __consumer_offsets";
 const CUSTOM_ASSIGNOR: &str = "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
                                default assignor before re-attempting the upgrade";
 
@@ -76,7 +77,7 @@ impl ConsumerGroup {
         let (mut group, mut staged) = (ConsumerGroup::new(), Output::default());
         staged.records.push_tombstone(|key| Key::Group { group: cx.name }.encode(key));
         if !classic.metadata.members.is_empty() {
-            check_upgrade(&classic.metadata, cx)?;
+            check_upgrade(classic, cx)?;
             group.take_over(classic, cx, &mut staged)?;
         }
         let response = group.heartbeat(request, cx, &mut staged)?;
@@ -105,7 +106,7 @@ impl ConsumerGroup {
             self.write(Record::Current(id, Some(current)), cx, out);
         }
         if out.records.batch_bytes() > cx.settings.record_set_bytes_max {
-            return Err(refusal("its records exceed max.message.bytes of __consumer_offsets", cx));
+            return Err(refusal(TOO_LARGE, cx));
         }
         self.needs_epoch = self.has_incomplete_target(cx.topics);
         self.start_sessions(cx);
@@ -208,13 +209,20 @@ impl ConsumerGroup {
     }
 }
 
-fn check_upgrade(classic: &GroupMetadata, cx: &Context) -> Result<(), Refusal> {
+/// The size is checked before anything is decoded, because decoded subscriptions take many times their bytes.
+fn check_upgrade(
+    ClassicState { metadata: classic, protocols }: &ClassicState,
+    cx: &Context,
+) -> Result<(), Refusal> {
+    let embedded_bytes: usize = protocols.iter().flatten().map(|(_, data)| data.len()).sum();
     let reason = if !cx.settings.migration_policy.allows_upgrade() {
         "online upgrade is disabled"
     } else if classic.protocol_type.as_str() != CONSUMER {
         "the group does not use the consumer embedded protocol"
     } else if classic.members.len() > cx.settings.members_max {
         "the group size exceeds the consumer group maximum size"
+    } else if embedded_bytes > cx.settings.record_set_bytes_max {
+        TOO_LARGE
     } else {
         return Ok(());
     };

@@ -36,6 +36,7 @@ mod testing;
 mod tests;
 
 pub use describe::{Described, DescribedMember, DescribedTopic};
+pub(crate) use embedded::check_embedded;
 pub(crate) use migration::{ClassicState, Downgrade};
 pub(crate) use offset_rules::CommitKind;
 pub(crate) use replay::Replay;

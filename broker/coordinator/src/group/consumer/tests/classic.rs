@@ -4,6 +4,7 @@ use bytes::Bytes;
 use thalweg_config::MigrationPolicy;
 
 use super::*;
+use crate::bounds::SUBSCRIBED_TOPICS_MAX;
 use crate::group::classic::{self, Join, Joined, Phase, Sync};
 use crate::group::consumer::embedded::{decode_assignment, decode_subscription, encode_assignment};
 use crate::group::record::{GroupMetadata, MemberMetadata};
@@ -306,4 +307,25 @@ fn every_version_of_a_subscription_is_read_and_every_truncation_is_refused() {
             }
         }
     }
+}
+
+#[test]
+fn a_classic_subscription_with_too_many_names_is_refused() {
+    let mut f = Fixture::with_a();
+    let errors = [SUBSCRIBED_TOPICS_MAX + 1, SUBSCRIBED_TOPICS_MAX].map(|count| {
+        let count_bytes = u32::try_from(count).unwrap().to_be_bytes();
+        let empty_names = [&[0, 0], &count_bytes[..], &vec![0; 2 * count], &[0xff; 4]].concat();
+        f.join(classic_join("c", empty_names.into())).error
+    });
+    assert_eq!(errors, [Some(GroupError::InconsistentProtocol), None]);
+}
+
+#[test]
+fn an_upgrade_that_cannot_fit_a_batch_is_refused_before_a_subscription_is_decoded() {
+    let mut f = Fixture::new();
+    let mut classic = f.classic(None, &[]);
+    let malformed = Bytes::from(vec![0xff; f.env.settings.record_set_bytes_max + 1]);
+    classic.metadata.members[0].subscription = malformed.clone();
+    classic.protocols[0][0].1 = malformed;
+    assert!(f.upgrade(&classic).unwrap_err().message.unwrap().contains("max.message.bytes"));
 }
