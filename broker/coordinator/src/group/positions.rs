@@ -11,9 +11,7 @@ use crate::bounds::{GROUP_POSITIONS_MAX, GROUPS_PER_YIELD};
 /// See the module.
 #[derive(Debug, Default)]
 pub struct Positions {
-    /// The number of groups in each state, by Kafka's name for it.
-    pub states: BTreeMap<&'static str, usize>,
-    /// The same for each kind of group.
+    /// The number of groups of each kind in each state, by Kafka's name for it.
     pub kinds: BTreeMap<(Kind, &'static str), usize>,
     /// For each kind, the generations or group epochs that have begun since the start.
     pub rebalances: BTreeMap<Kind, u64>,
@@ -52,7 +50,6 @@ impl Positions {
         let (group, offsets) = (slot.group.borrow(), slot.offsets.borrow());
         let (kind, state) = (group.kind(), group.state_name());
         *self.kinds.entry((kind, state)).or_default() += 1;
-        *self.states.entry(state).or_default() += 1;
         let Some(left) = room.checked_sub(1 + offsets.len()) else {
             self.left_out += 1;
             return;
