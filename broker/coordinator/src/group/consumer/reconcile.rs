@@ -4,6 +4,7 @@
 //! and gets each partition of the target once no other member owns it.
 
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::canary::Canary;
 use uuid::Uuid;
 
 use super::Context;
@@ -93,7 +94,8 @@ impl ConsumerGroup {
         let mut state = MemberState::Stable;
         for partition in wanted.iter().filter(|partition| !current.assigned.contains_key(partition)) {
             // What the member itself has just revoked is free for it.
-            if self.index.owned.count(partition) == 0 || current.revoking.contains_key(partition) {
+            let is_free = self.index.owned.count(partition) == 0 || current.revoking.contains_key(partition);
+            if is_free || Canary::PartitionAssignedBeforeRevoked.is_active() {
                 assigned.insert(*partition, self.assignment_epoch);
             } else {
                 state = MemberState::Unreleased;
