@@ -143,6 +143,14 @@ pub struct RunOptions {
     #[arg(long, default_value = "1MiB", value_parser = units::bytes)]
     pub partition_fetch_bytes: u64,
 
+    /// Consumers join this share group (KIP-932), and accept every record that they acquire
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["replay", "partition_fetch_bytes"])]
+    pub share_group: Option<String>,
+    /// Records that one ShareFetch asks for; the broker rounds up to whole batches
+    #[arg(long, value_name = "RECORDS", default_value_t = 500, requires = "share_group",
+          value_parser = clap::value_parser!(i32).range(1..))]
+    pub share_max_records: i32,
+
     /// Verify that each acknowledged record comes back once, in order, byte for byte
     #[arg(long)]
     pub verify: bool,
@@ -325,6 +333,18 @@ impl RunOptions {
             ),
             (self.abort_every > 0 && self.transaction == 0, "--abort-every needs --transaction".into()),
             (self.transaction > 0 && self.producers == 0, "--transaction needs --producers above 0".into()),
+            (
+                self.share_group.is_some() && self.consumers == 0,
+                "--share-group needs --consumers above 0".into(),
+            ),
+            (
+                self.share_group.is_some() && self.transaction > 0,
+                "--share-group cannot be used with --transaction".into(),
+            ),
+            (
+                self.share_group.as_ref().is_some_and(|name| name.trim().is_empty() || name.len() > 240),
+                "--share-group must have 1 to 240 characters".into(),
+            ),
             (self.duration.is_zero(), "--duration must be above 0".into()),
             (
                 self.replay && (self.from != From::Earliest || self.consumers == 0 || self.verify),

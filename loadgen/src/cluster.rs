@@ -162,7 +162,7 @@ impl<'a> Cluster<'a> {
         &self.access
     }
 
-    fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, ClusterError> {
+    pub(crate) fn resolve(&self, address: &str) -> Result<Vec<SocketAddr>, ClusterError> {
         let found = resolve(address)?;
         self.access.name(address, &found);
         Ok(found)
@@ -196,7 +196,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Before another try.
-    fn pause(&self, time: Duration) -> Result<(), ClusterError> {
+    pub(crate) fn pause(&self, time: Duration) -> Result<(), ClusterError> {
         match self.interrupts {
             Some(interrupts) if interrupts.wait(time).unwrap_or(true) => Err(ClusterError::Interrupted),
             Some(_) => Ok(()),
@@ -225,7 +225,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Makes a request that any broker can answer. If the first fails, tries every other one that the run has heard of.
-    fn ask_any<T>(
+    pub(crate) fn ask_any<T>(
         &mut self,
         mut ask: impl FnMut(&mut Self, SocketAddr) -> Result<T, ClusterError>,
     ) -> Result<T, ClusterError> {
@@ -243,7 +243,7 @@ impl<'a> Cluster<'a> {
 
     /// Sends one request and decodes its answer. A connection that failed is forgotten,
     /// so the next call reconnects.
-    fn call<T>(
+    pub(crate) fn call<T>(
         &mut self,
         address: SocketAddr,
         api: Api,
@@ -558,6 +558,6 @@ impl<'a> Cluster<'a> {
     }
 }
 
-fn refused(what: String, code: i16, message: &str) -> ClusterError {
+pub(crate) fn refused(what: String, code: i16, message: &str) -> ClusterError {
     ClusterError::Refused { what, code, message: message.to_string() }
 }

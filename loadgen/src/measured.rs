@@ -98,7 +98,9 @@ impl Measured {
     pub fn has_failed(&self) -> bool {
         let s = &self.stats;
         let is_unanswered = s.sent_records > 0 && s.acked_records == 0;
-        let is_refused = !s.produce_errors.is_empty() || !s.fetch_errors.is_empty();
+        let is_refused = !s.produce_errors.is_empty()
+            || !s.fetch_errors.is_empty()
+            || s.share.as_ref().is_some_and(|share| share.has_failed);
         let is_unproved = self.audit.as_ref().is_some_and(|audit| !audit.is_clean());
         // With a rate this says that somebody cannot keep up with it, as records do that were due and never sent.
         let is_unread = s.unread_consumers > 0 && !self.is_open_loop;
@@ -167,6 +169,9 @@ impl Measured {
                     .iter()
                     .map(|(code, n)| format!("{api} failed {n} times: {} ({code})", error::name(*code))),
             );
+        }
+        for (code, n) in s.share.iter().flat_map(|share| &share.acknowledge_errors) {
+            out.push(format!("the acknowledgement of {n} records failed: {} ({code})", error::name(*code)));
         }
         out.extend(self.errors.iter().cloned());
         out

@@ -10,6 +10,7 @@ use crate::buckets::LiveHistogram;
 use crate::clock::Clock;
 use crate::cluster::Placed;
 use crate::compress::Codec;
+use crate::consumer::share_group::ShareGroup;
 use crate::driver::Driver;
 use crate::leaders::Leaders;
 use crate::ledger::LedgerWriter;
@@ -143,6 +144,8 @@ pub struct Plan {
     pub leaders: Leaders,
     /// Offset each consumer begins at, by partition index.
     pub begin: Vec<i64>,
+    /// The group that the consumers are members of, if they do not divide the partitions themselves.
+    pub share_group: Option<Arc<ShareGroup>>,
     pub producer_ids: Vec<ProducerId>,
     /// One per producer when there are transactions.
     pub transactional: Vec<Transactional>,

@@ -12,6 +12,7 @@ use hdrhistogram::serialization::{Serializer, V2DeflateSerializer, V2Serializer}
 use serde_json::{Value, json};
 
 use crate::audit::Audit;
+use crate::consumer::share_group::ShareStats;
 use crate::host::Host;
 use crate::measured::Measured;
 use crate::stats::{Latency, median, range};
@@ -54,13 +55,16 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
     if s.consumed_records > 0 {
         let per_second = 1.0 / m.window_seconds.max(1e-9);
         row(
-            "consumed",
+            if s.share.is_some() { "accepted" } else { "consumed" },
             format!(
                 "{:.0} records/s, {:.1} MB/s (batch bytes)",
                 s.window_consumed_records as f64 * per_second,
                 s.window_consumed_bytes as f64 * per_second / 1e6
             ),
         );
+    }
+    if let Some(share) = &s.share {
+        row("share group", share.describe());
     }
     for (_, name, latency) in m.latencies().into_iter().filter(|l| !l.2.histogram().is_empty()) {
         let cells: Vec<String> = PERCENTILES
@@ -91,7 +95,7 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
         row("resent", format!("{} batches, with their original sequence numbers", s.resent_batches));
     }
     if let Some(audit) = &m.audit {
-        row("verified", verdict(audit));
+        row("verified", if s.share.is_some() { share_verdict(audit) } else { verdict(audit) });
         audit.examples.iter().for_each(|e| row("", e.clone()));
     }
     m.warnings().into_iter().for_each(|w| row("warning", w));
@@ -121,6 +125,13 @@ pub fn verdict(a: &Audit) -> String {
         a.aborted_present,
         a.split_transactions
     )
+}
+
+fn share_verdict(a: &Audit) -> String {
+    if !a.is_clean() {
+        return verdict(a);
+    }
+    format!("ok: {} acknowledged records accepted, intact, and not delivered again afterwards", a.found)
 }
 
 fn latency_json(latency: &Latency) -> Value {
@@ -170,6 +181,7 @@ pub fn measured_json(m: &Measured) -> Value {
         "pauses": m.pauses.json(),
         "produce_errors": s.produce_errors,
         "fetch_errors": s.fetch_errors,
+        "share_group": s.share.as_ref().map(ShareStats::json),
         "own_cpu_us_per_record": m.us_per_record(m.own_cpu_ns),
         "own_cpu_seconds": m.own_cpu_ns as f64 / 1e9,
         "server_cpu_us_per_record": m.server_cpu_ns.map(|c| m.us_per_record(c)),

@@ -109,11 +109,13 @@ pub struct Router {
 
 impl Router {
     pub fn new(plan: Arc<Plan>, stats: Rc<RefCell<Stats>>, client: &'static str, partitions: &[u32]) -> Self {
-        let leaders = RefCell::new(partitions.iter().map(|i| plan.placed[*i as usize].leader).collect());
+        let known = plan.leaders.of(partitions).into_iter().zip(partitions);
+        let leaders =
+            RefCell::new(known.map(|(known, i)| known.unwrap_or(plan.placed[*i as usize].leader)).collect());
         Self { plan, stats, client, partitions: partitions.to_vec(), leaders, stop: Cell::new(None) }
     }
 
-    /// The first route, to the leaders that the run starts with.
+    /// The first route, to the leaders that were known when the lane began.
     pub async fn connect(&self) -> io::Result<Route> {
         let leaders = self.leaders.borrow().clone();
         self.open(&leaders).await.map_err(|(_, error)| error)

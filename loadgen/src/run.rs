@@ -13,6 +13,7 @@ use crate::audit::{Audit, Seen, audit};
 use crate::cli::RunOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed, by_leader};
+use crate::consumer::share_group::{self, Membership, ShareGroup};
 use crate::host::{self, Reading};
 use crate::leaders::Leaders;
 use crate::ledger::{Acked, LedgerError, LedgerWriter, RunEntry, Transacted};
@@ -34,6 +35,8 @@ const LEADER_PATIENCE: Duration = Duration::from_secs(90);
 const START_PATIENCE: Duration = Duration::from_secs(3);
 /// During a measurement, a leader that takes longer to report its offsets may have been replaced.
 const HUNG_LEADER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Between two checks of whether a share group has accepted everything.
+const SHARE_DRAIN_INTERVAL: Duration = Duration::from_millis(100);
 /// Between "all connected" and the first due record.
 const HEAD_START_NS: u64 = 20_000_000;
 
@@ -152,6 +155,7 @@ fn config(o: &RunOptions, access: &Access, partitions: usize) -> serde_json::Val
         "idempotent": o.idempotent, "from": o.from, "replay": o.replay, "replication_factor": o.replication_factor,
         "fetch_max_bytes": o.fetch_max_bytes, "partition_fetch_bytes": o.partition_fetch_bytes, "ledger": o.ledger.is_some(),
         "transaction": o.transaction, "abort_every": o.abort_every,
+        "share_group": o.share_group, "share_max_records": o.share_group.as_ref().map(|_| o.share_max_records),
         "security_protocol": access.protocol().name(), "sasl_mechanism": access.mechanism(),
     })
 }
@@ -169,6 +173,9 @@ fn prepare_topics(
         needed.extend([wire::FIND_COORDINATOR, wire::ADD_PARTITIONS_TO_TXN, wire::END_TXN]);
     }
     cluster.check_versions(&needed)?;
+    if o.share_group.is_some() {
+        share_group::check_support(cluster)?;
+    }
     if o.create_topics {
         let new = |name| NewTopic {
             name,
@@ -215,9 +222,13 @@ impl Repeat<'_> {
         cluster: &mut Cluster<'_>,
         observer: &mut Observer<'_>,
     ) -> Result<Measured, RunError> {
-        let jobs = divide(self.traffic, self.placed, self.options.threads as usize, self.cpus());
+        let join = |name| Membership::join(name, self.options, self.placed, cluster);
+        let mut membership = self.options.share_group.as_deref().map(join).transpose()?;
+        let group = membership.as_ref().map(|membership| membership.group.clone());
+        let jobs =
+            divide(self.traffic, group.is_some(), self.placed, self.options.threads as usize, self.cpus());
         let lanes = jobs.iter().map(|j| j.producers.len()).sum();
-        let plan = Arc::new(self.plan(begin, cluster, lanes, jobs.len())?);
+        let plan = Arc::new(self.plan(begin, group, cluster, lanes, jobs.len())?);
         let gates = Arc::new((Barrier::new(jobs.len() + 1), Barrier::new(jobs.len() + 1)));
         let mut workers = Vec::new();
         for (number, jobs) in jobs.into_iter().enumerate() {
@@ -239,6 +250,7 @@ impl Repeat<'_> {
         (measured.interrupted, measured.started) = (interrupted, started);
         measured.pauses = pauses(&plan, window, &measured.stats);
         measured.keep_over_time(over_time);
+        measured.errors.extend(membership.as_mut().and_then(Membership::leave));
         if self.options.verify {
             measured.audit = Some(self.prove(&plan, outcomes)?);
         }
@@ -252,6 +264,7 @@ impl Repeat<'_> {
     fn plan(
         &self,
         begin: Vec<i64>,
+        share_group: Option<Arc<ShareGroup>>,
         cluster: &mut Cluster<'_>,
         lanes: usize,
         workers: usize,
@@ -283,6 +296,7 @@ impl Repeat<'_> {
             placed: self.placed.to_vec(),
             leaders: Leaders::start(cluster, self.topics, self.placed)?,
             begin,
+            share_group,
             producer_ids,
             transactional,
             window: OnceLock::new(),
@@ -315,6 +329,7 @@ impl Repeat<'_> {
         workers: &[JoinHandle<io::Result<Outcome>>],
         observer: &mut Observer<'_>,
     ) -> Result<(), RunError> {
+        let mut next_check = Instant::now();
         while !workers.iter().all(JoinHandle::is_finished) {
             let done = plan.producers_left.load(Ordering::Acquire) == 0;
             let both = self.traffic.producers > 0 && self.traffic.consumers > 0;
@@ -327,6 +342,12 @@ impl Repeat<'_> {
             }
             if observer.wait(Duration::from_millis(5))? && plan.targets.get().is_none() {
                 plan.targets.get_or_init(|| vec![0; plan.placed.len()]);
+            }
+            if let (Some(group), Some(ends)) = (&plan.share_group, plan.targets.get())
+                && Instant::now() >= next_check
+            {
+                group.check_drained(cluster, &plan.begin, ends);
+                next_check = Instant::now() + SHARE_DRAIN_INTERVAL;
             }
             observer.look(plan)?;
         }
@@ -406,7 +427,11 @@ impl Repeat<'_> {
                 verify::read_back(log, verify::READ_TIMEOUT, &self.options.bootstrap_server, &plan.access)?;
         }
         let abandoning = self.traffic.may_abandon_batches(plan.leaders.has_peers()).then_some(plan.run);
-        Ok(audit(&acked, &transacted, abandoning.as_slice(), seen))
+        let judge = |seen| audit(&acked, &transacted, abandoning.as_slice(), seen);
+        let Some(group) = &plan.share_group else { return Ok(judge(seen)) };
+        let acceptances = group.acceptances();
+        acceptances.keep_accepted(&mut seen);
+        Ok(acceptances.add_repeats(judge(seen)))
     }
 }
 
@@ -438,8 +463,14 @@ pub fn collect(workers: Vec<JoinHandle<io::Result<Outcome>>>) -> Result<Vec<Outc
 }
 
 /// Spreads producers and consumers over the workers, one lane for each broker that
-/// leads any of their partitions.
-fn divide(traffic: &Traffic, placed: &[Placed], threads: usize, cpus: &[usize]) -> Vec<Jobs> {
+/// leads any of their partitions. A member of a share group is one lane.
+fn divide(
+    traffic: &Traffic,
+    is_share_group: bool,
+    placed: &[Placed],
+    threads: usize,
+    cpus: &[usize],
+) -> Vec<Jobs> {
     let by_leader = by_leader(placed);
     let of = (traffic.producers * by_leader.len()) as u32;
     let mut producers = Vec::new();
@@ -452,19 +483,20 @@ fn divide(traffic: &Traffic, placed: &[Placed], threads: usize, cpus: &[usize]) 
             });
         }
     }
-    let mut consumers = Vec::new();
-    for partitions in by_leader.values() {
+    let (mut consumers, members) = (Vec::new(), if is_share_group { traffic.consumers } else { 0 });
+    for partitions in by_leader.values().filter(|_| !is_share_group) {
         // A consumer without a partition would have nothing to do.
         for c in 0..traffic.consumers.min(partitions.len()) {
             consumers.push(partitions.iter().copied().skip(c).step_by(traffic.consumers).collect::<Vec<_>>());
         }
     }
-    let mut jobs = vec![Jobs::default(); threads.min((producers.len() + consumers.len()).max(1))];
+    let mut jobs = vec![Jobs::default(); threads.min((producers.len() + consumers.len() + members).max(1))];
     let count = jobs.len();
     for (i, job) in jobs.iter_mut().enumerate() {
         job.cpu = (!cpus.is_empty()).then(|| cpus[i % cpus.len()]);
     }
     producers.into_iter().enumerate().for_each(|(i, p)| jobs[i % count].producers.push(p));
     consumers.into_iter().enumerate().for_each(|(i, c)| jobs[count - 1 - i % count].consumers.push(c));
+    (0..members).for_each(|i| jobs[count - 1 - i % count].members.push(i));
     jobs
 }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use hdrhistogram::Histogram;
 
+use crate::consumer::share_group::ShareStats;
 use crate::pause::Stop;
 
 /// Longest latency told apart, one hour in microseconds; a longer one counts as this.
@@ -100,6 +101,8 @@ pub struct Stats {
     /// Records refused, by Kafka error code.
     pub produce_errors: BTreeMap<i16, u64>,
     pub fetch_errors: BTreeMap<i16, u64>,
+    /// With a share group, whose consumers count a record as consumed when the broker confirms its acceptance.
+    pub share: Option<ShareStats>,
 }
 
 impl Stats {
@@ -128,10 +131,13 @@ impl Stats {
         self.window_consumed_bytes += o.window_consumed_bytes;
         add_all(&mut self.produce_errors, &o.produce_errors);
         add_all(&mut self.fetch_errors, &o.fetch_errors);
+        if let Some(share) = &o.share {
+            self.share.get_or_insert_default().merge(share);
+        }
     }
 }
 
-fn add_all(into: &mut BTreeMap<i16, u64>, from: &BTreeMap<i16, u64>) {
+pub(crate) fn add_all(into: &mut BTreeMap<i16, u64>, from: &BTreeMap<i16, u64>) {
     for (code, n) in from {
         *into.entry(*code).or_default() += n;
     }

@@ -91,6 +91,7 @@ pub fn read_back(
         leaders: Leaders::start(&cluster, topics, &placed)?,
         placed,
         begin,
+        share_group: None,
         producer_ids: Vec::new(),
         transactional: Vec::new(),
         window: OnceLock::new(),

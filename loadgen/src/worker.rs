@@ -12,6 +12,7 @@ use std::time::Duration;
 use nix::time::ClockId;
 
 use crate::audit::Seen;
+use crate::consumer::share_group::Member;
 use crate::consumer::{Consumer, Share};
 use crate::ledger::{Acked, Transacted};
 use crate::plan::{Plan, Window};
@@ -34,6 +35,8 @@ pub struct ProducerJob {
 pub struct Jobs {
     pub producers: Vec<ProducerJob>,
     pub consumers: Vec<Vec<u32>>,
+    /// Numbers of members of the share group.
+    pub members: Vec<usize>,
     pub cpu: Option<usize>,
 }
 
@@ -95,6 +98,12 @@ struct Cells {
 struct Lanes {
     producers: Vec<(Producer, Route)>,
     consumers: Vec<(Consumer, Route)>,
+    members: Vec<Member>,
+}
+
+enum Reader {
+    Assigned(Box<Consumer>, Route),
+    Member(Member),
 }
 
 async fn work(plan: Arc<Plan>, number: usize, jobs: Jobs, gates: &(Barrier, Barrier)) -> io::Result<Outcome> {
@@ -133,7 +142,7 @@ async fn work(plan: Arc<Plan>, number: usize, jobs: Jobs, gates: &(Barrier, Barr
 }
 
 async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -> io::Result<Lanes> {
-    let mut lanes = Lanes { producers: Vec::new(), consumers: Vec::new() };
+    let mut lanes = Lanes { producers: Vec::new(), consumers: Vec::new(), members: Vec::new() };
     for job in &jobs.producers {
         let producer = Producer::new(Assignment {
             plan: plan.clone(),
@@ -149,14 +158,18 @@ async fn open_all(plan: &Arc<Plan>, number: usize, jobs: &Jobs, cells: &Cells) -
         let route = producer.connect().await?;
         lanes.producers.push((producer, route));
     }
+    let share = |partitions| Share {
+        plan: plan.clone(),
+        partitions,
+        worker: number,
+        stats: cells.stats.clone(),
+        seen: cells.seen.clone(),
+    };
+    if let Some(group) = &plan.share_group {
+        lanes.members.extend(jobs.members.iter().map(|n| Member::new(share(Vec::new()), group.clone(), *n)));
+    }
     for partitions in &jobs.consumers {
-        let consumer = Consumer::new(Share {
-            plan: plan.clone(),
-            partitions: partitions.clone(),
-            worker: number,
-            stats: cells.stats.clone(),
-            seen: cells.seen.clone(),
-        });
+        let consumer = Consumer::new(share(partitions.clone()));
         let route = consumer.connect().await?;
         lanes.consumers.push((consumer, route));
     }
@@ -183,12 +196,17 @@ async fn run_lanes(
             plan.producers_left.fetch_sub(1, Ordering::AcqRel);
         }));
     }
-    let reading = Rc::new(Cell::new(lanes.consumers.len()));
-    for (consumer, route) in lanes.consumers {
+    let reading = Rc::new(Cell::new(lanes.consumers.len() + lanes.members.len()));
+    let consumers =
+        lanes.consumers.into_iter().map(|(consumer, route)| Reader::Assigned(Box::new(consumer), route));
+    for reader in consumers.chain(lanes.members.into_iter().map(Reader::Member)) {
         let (plan, errors, reading) = (plan.clone(), cells.errors.clone(), reading.clone());
         tasks.push(tokio::task::spawn_local(async move {
             if let Some(window) = plan.window.get() {
-                let result = consumer.run(route, window).await;
+                let result = match reader {
+                    Reader::Assigned(consumer, route) => consumer.run(route, window).await,
+                    Reader::Member(member) => member.run(window).await,
+                };
                 finish(&plan, window, &errors, "consumer", result);
             }
             reading.set(reading.get() - 1);

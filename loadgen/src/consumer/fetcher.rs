@@ -7,13 +7,11 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::io;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::Share;
 use crate::connection::{Connection, Frames};
-use crate::log_reader::{BatchError, BatchView, Checks, batches};
-use crate::payload::{self, ProofError};
+use crate::log_reader::{BatchView, batches};
 use crate::plan::Window;
 use crate::route::{Cause, Route, Router};
 use crate::wire::request::{self, FetchHead};
@@ -204,7 +202,7 @@ impl<'a> Fetcher<'a> {
     fn note_error(&self, code: i16) {
         self.route.suspect();
         *self.share.stats.borrow_mut().fetch_errors.entry(code).or_default() += 1;
-        self.share.progress().errors.fetch_add(1, Ordering::Relaxed);
+        self.share.count_error();
     }
 
     fn take_partition(&mut self, f: &Fetched<'_>, now: u64, window: &Window) -> bool {
@@ -236,21 +234,21 @@ impl<'a> Fetcher<'a> {
     }
 
     fn take_records(&mut self, at: usize, fetched: &Fetched<'_>, now: u64, window: &Window) {
-        let checks = if self.share.plan.traffic.proved { Checks::Crc } else { Checks::None };
         let (mut count, before) = (0u64, self.positions[at].offset);
         let mut aborted = Aborted::new(&fetched.aborted);
-        for batch in batches(fetched.records, checks) {
+        for batch in batches(fetched.records, self.share.checks()) {
             match batch {
                 Ok(batch) if aborted.has(&batch) => {
                     self.positions[at].offset = self.positions[at].offset.max(batch.next_offset());
                 }
                 Ok(batch) if batch.next_offset() <= self.positions[at].offset => {}
                 Ok(batch) => {
-                    count += self.take_batch(at, &batch, now, window);
+                    let Position { index, offset, .. } = self.positions[at];
+                    count += self.share.take_batch(index, &batch, &(offset..i64::MAX), now, window);
                     self.positions[at].offset = batch.next_offset();
                 }
                 Err(e) => {
-                    self.corrupt(&e);
+                    self.share.corrupt(&e);
                     // Nothing after it can be found; a consumer that stopped here would never end.
                     self.positions[at].offset += 1;
                 }
@@ -260,126 +258,6 @@ impl<'a> Fetcher<'a> {
             return;
         }
         self.positions[at].is_stale = true;
-        let bytes = fetched.records.len() as u64;
-        let live = self.share.progress();
-        live.consumed_records.fetch_add(count, Ordering::Relaxed);
-        live.consumed_bytes.fetch_add(bytes, Ordering::Relaxed);
-        let mut stats = self.share.stats.borrow_mut();
-        stats.consumed_records += count;
-        stats.consumed_bytes += bytes;
-        if window.contains(now) {
-            stats.window_consumed_records += count;
-            stats.window_consumed_bytes += bytes;
-        }
-    }
-
-    fn corrupt(&self, error: &BatchError) {
-        let mut seen = self.share.seen.borrow_mut();
-        seen.corrupt += 1;
-        seen.example(|| error.to_string());
-    }
-
-    /// Returns the records of the batch that lie at or after the position asked for.
-    fn take_batch(&self, at: usize, batch: &BatchView<'_>, now: u64, window: &Window) -> u64 {
-        if batch.is_control() {
-            return 0;
-        }
-        let skip = (self.positions[at].offset - batch.base_offset).max(0) as u64;
-        if self.share.plan.traffic.proved {
-            self.prove(at, batch, skip, now, window);
-        } else if let Err(e) = self.time(batch, skip, now, window) {
-            self.corrupt(&e);
-        }
-        (batch.count.max(0) as u64).saturating_sub(skip)
-    }
-
-    /// End-to-end latency of a batch whose first record carries the times of all.
-    fn time(&self, batch: &BatchView<'_>, skip: u64, now: u64, window: &Window) -> Result<(), BatchError> {
-        let records = batch.unpack()?;
-        let Some(first) = records.iter().next().transpose()? else { return Ok(()) };
-        let Some(timed) = payload::read_timed(first.value) else { return Ok(()) };
-        // A replay reads a record again and again: its age then says nothing.
-        if timed.run != self.share.plan.run || self.share.plan.traffic.replay {
-            return Ok(());
-        }
-        let start = self.share.plan.clock.from_unix_us(timed.first_unix_us);
-        let mut stats = self.share.stats.borrow_mut();
-        let live = &self.share.progress().end_to_end;
-        if timed.step_ns == 0 {
-            if start >= 0 && window.contains(start as u64) {
-                let count = (batch.count.max(0) as u64).saturating_sub(skip);
-                stats.end_to_end.record(now.saturating_sub(start as u64), count);
-                live.add(now.saturating_sub(start as u64), count);
-            }
-            return Ok(());
-        }
-        for i in skip..batch.count.max(0) as u64 {
-            let intended = start.saturating_add((u64::from(timed.step_ns) * i) as i64);
-            if intended >= 0 && window.contains(intended as u64) {
-                stats.end_to_end.record(now.saturating_sub(intended as u64), 1);
-                live.add(now.saturating_sub(intended as u64), 1);
-            }
-        }
-        Ok(())
-    }
-
-    /// Checks every byte of every record, and notes which ones came.
-    fn prove(&self, at: usize, batch: &BatchView<'_>, skip: u64, now: u64, window: &Window) {
-        let mut seen = self.share.seen.borrow_mut();
-        let index = self.positions[at].index;
-        let placed = &self.share.plan.placed[index as usize];
-        let place = |offset: i64| {
-            format!("{}-{} offset {offset}", self.share.plan.topics[placed.topic], placed.partition)
-        };
-        if !batch.is_intact {
-            seen.corrupt += batch.count.max(1) as u64;
-            seen.example(|| format!("{}: batch CRC does not match", place(batch.base_offset)));
-            return;
-        }
-        let records = match batch.unpack() {
-            Ok(records) => records,
-            Err(e) => {
-                seen.corrupt += batch.count.max(1) as u64;
-                return seen.example(|| e.to_string());
-            }
-        };
-        for (i, record) in records.iter().enumerate() {
-            let offset = batch.base_offset + i as i64;
-            if (i as u64) < skip {
-                continue;
-            }
-            match record.map(|r| payload::read_proved(r.value)) {
-                Ok(Ok(p)) if self.is_elsewhere(&p, index) => {
-                    seen.misplaced += 1;
-                    seen.example(|| format!("{}: belongs to partition index {}", place(offset), p.partition));
-                }
-                Ok(Ok(p)) => {
-                    seen.note(&p, index, offset);
-                    self.time_proved(&p, now, window);
-                }
-                Ok(Err(ProofError::Foreign)) => seen.foreign += 1,
-                Ok(Err(e)) => {
-                    seen.corrupt += 1;
-                    seen.example(|| format!("{}: {e:?}", place(offset)));
-                }
-                Err(e) => {
-                    seen.corrupt += 1;
-                    seen.example(|| format!("{}: {e}", place(offset)));
-                }
-            }
-        }
-    }
-
-    /// Partition indices only compare within one run.
-    fn is_elsewhere(&self, p: &payload::Proved, index: u32) -> bool {
-        p.run == self.share.plan.run && p.partition != index
-    }
-
-    fn time_proved(&self, p: &payload::Proved, now: u64, window: &Window) {
-        let intended = self.share.plan.clock.from_unix_us(p.unix_us);
-        if p.run == self.share.plan.run && intended >= 0 && window.contains(intended as u64) {
-            self.share.stats.borrow_mut().end_to_end.record(now.saturating_sub(intended as u64), 1);
-            self.share.progress().end_to_end.add(now.saturating_sub(intended as u64), 1);
-        }
+        self.share.count_consumed(count, fetched.records.len() as u64, now, window);
     }
 }

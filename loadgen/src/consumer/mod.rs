@@ -2,6 +2,8 @@
 //! that leads any of them. After a leader change it continues at the offsets that it had reached.
 
 mod fetcher;
+mod records;
+pub mod share_group;
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::{Shared, locked};
+use super::{Shared, locked, share};
 use crate::wire::decode::Decoder;
 use crate::wire::{self, WireError, error};
 
@@ -42,7 +42,7 @@ pub fn produce(frame: &[u8]) -> Result<Produce<'_>, WireError> {
 }
 
 /// A response frame under construction.
-struct Reply(Vec<u8>);
+pub(super) struct Reply(pub Vec<u8>);
 
 impl Reply {
     fn new(correlation: i32) -> Self {
@@ -93,15 +93,16 @@ pub fn produced(p: &Produce<'_>, outcome: Result<i64, i16>) -> Vec<u8> {
 pub fn answer(shared: &Shared, broker: usize, frame: &[u8]) -> Result<Vec<u8>, WireError> {
     let mut d = Decoder::new(frame);
     let key = d.i16("api key")?;
-    d.i16("api version")?;
+    let version = d.i16("api version")?;
     let mut r = Reply::new(d.i32("correlation id")?);
     d.nullable_string("client id")?;
     match key {
         1 => fetch(shared, broker, &mut d, &mut r)?,
         2 => list_offsets(shared, broker, &mut d, &mut r)?,
-        3 => metadata(shared, &mut d, &mut r)?,
+        3 if version == wire::METADATA.version => metadata(shared, &mut d, &mut r)?,
+        3 | 76 | 78 | 79 | 90 => share::answer(shared, key, &mut d, &mut r)?,
         10 => find_coordinator(shared, &mut r),
-        18 => api_versions(&mut r),
+        18 => api_versions(shared, &mut r),
         19 => create_topics(shared, &mut d, &mut r)?,
         20 => delete_topics(shared, &mut d, &mut r)?,
         22 => {
@@ -124,8 +125,8 @@ pub fn answer(shared: &Shared, broker: usize, frame: &[u8]) -> Result<Vec<u8>, W
     Ok(r.finish())
 }
 
-fn api_versions(r: &mut Reply) {
-    let apis = [
+fn api_versions(shared: &Shared, r: &mut Reply) {
+    let mut apis = vec![
         wire::PRODUCE,
         wire::FETCH,
         wire::LIST_OFFSETS,
@@ -138,12 +139,14 @@ fn api_versions(r: &mut Reply) {
         wire::ADD_PARTITIONS_TO_TXN,
         wire::END_TXN,
     ];
+    let has_share_groups = shared.script.share.is_some();
+    apis.extend(share::APIS.into_iter().filter(|_| has_share_groups));
     r.i16(0);
     r.i32(apis.len() as i32);
     for api in apis {
         r.i16(api.key);
         r.i16(api.version);
-        r.i16(api.version);
+        r.i16(if has_share_groups && api == wire::METADATA { wire::METADATA_WITH_IDS } else { api }.version);
     }
 }
 

@@ -7,6 +7,7 @@
 
 mod answer;
 mod log;
+mod share;
 mod topology;
 
 use std::collections::HashMap;
@@ -24,6 +25,7 @@ use nix::sys::socket::{MsgFlags, recv};
 use crate::wire::error;
 use log::Log;
 pub use log::{Fault, FaultKind};
+pub use share::ShareScript;
 pub use topology::Change;
 use topology::{State, Topology};
 
@@ -63,6 +65,8 @@ pub struct Script {
     pub late: Option<u64>,
     /// An error code, and how many Fetch requests get it at first.
     pub fetch_refusals: (i16, u64),
+    /// Offer a share group. Needs `store`, one partition, and batches below 16 KiB.
+    pub share: Option<ShareScript>,
 }
 
 /// A running broker; dropping the handle stops it accepting.
@@ -80,6 +84,7 @@ struct Shared {
     addresses: Vec<SocketAddr>,
     topology: Mutex<Topology>,
     logs: Mutex<HashMap<(String, i32), SharedLog>>,
+    queue: Mutex<share::Queue>,
     started: Instant,
     first_produce: OnceLock<Instant>,
     produced: AtomicU64,
@@ -110,6 +115,7 @@ impl FakeBroker {
             script,
             addresses,
             logs: Mutex::default(),
+            queue: Mutex::default(),
             started: Instant::now(),
             first_produce: OnceLock::new(),
             produced: AtomicU64::new(0),

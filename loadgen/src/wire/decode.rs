@@ -60,12 +60,17 @@ impl<'a> Decoder<'a> {
 
     /// A zigzag varint of at most 64 bits (record fields).
     pub fn varint(&mut self, field: &'static str) -> Result<i64, WireError> {
+        let raw = self.unsigned_varint(field)?;
+        Ok(((raw >> 1) as i64) ^ -((raw & 1) as i64))
+    }
+
+    fn unsigned_varint(&mut self, field: &'static str) -> Result<u64, WireError> {
         let mut raw = 0u64;
         for shift in (0..70).step_by(7) {
             let byte = self.take(1, field)?[0];
             raw |= u64::from(byte & 0x7f).checked_shl(shift).unwrap_or(0);
             if byte & 0x80 == 0 {
-                return Ok(((raw >> 1) as i64) ^ -((raw & 1) as i64));
+                return Ok(raw);
             }
         }
         Err(WireError::Invalid { field, value: -1 })
@@ -104,6 +109,57 @@ impl<'a> Decoder<'a> {
         }
         let n = usize::try_from(n).map_err(|_e| WireError::Invalid { field, value: n.into() })?;
         self.take(n, field)
+    }
+}
+
+/// The flexible encoding (KIP-482). Null reads as empty.
+impl<'a> Decoder<'a> {
+    pub fn uuid(&mut self, field: &'static str) -> Result<[u8; 16], WireError> {
+        self.array(field)
+    }
+
+    fn bounded(&self, n: u64, field: &'static str) -> Result<usize, WireError> {
+        usize::try_from(n).ok().filter(|n| *n <= self.bytes.len()).ok_or(WireError::Truncated(field))
+    }
+
+    fn compact_count(&mut self, field: &'static str) -> Result<usize, WireError> {
+        let n = self.unsigned_varint(field)?;
+        self.bounded(n.saturating_sub(1), field)
+    }
+
+    pub fn compact_bytes(&mut self, field: &'static str) -> Result<&'a [u8], WireError> {
+        let n = self.compact_count(field)?;
+        self.take(n, field)
+    }
+
+    pub fn compact_string(&mut self, field: &'static str) -> Result<&'a str, WireError> {
+        std::str::from_utf8(self.compact_bytes(field)?).map_err(|_e| WireError::Utf8(field))
+    }
+
+    pub fn i32s(&mut self, field: &'static str) -> Result<Vec<i32>, WireError> {
+        (0..self.compact_count(field)?).map(|_| self.i32(field)).collect()
+    }
+
+    /// An array of structures; `read` reads the fields of one, without its tagged fields.
+    pub fn structs<T>(
+        &mut self,
+        field: &'static str,
+        mut read: impl FnMut(&mut Self) -> Result<T, WireError>,
+    ) -> Result<Vec<T>, WireError> {
+        (0..self.compact_count(field)?)
+            .map(|_| read(self).and_then(|one| self.tags().map(|()| one)))
+            .collect()
+    }
+
+    /// Skips tagged fields.
+    pub fn tags(&mut self) -> Result<(), WireError> {
+        const FIELD: &str = "tagged fields";
+        for _ in 0..self.unsigned_varint(FIELD)? {
+            self.unsigned_varint(FIELD)?;
+            let size = self.unsigned_varint(FIELD)?;
+            self.take(self.bounded(size, FIELD)?, FIELD)?;
+        }
+        Ok(())
     }
 }
 

@@ -66,3 +66,54 @@ impl Encoder {
         self.finish_with_tail(0)
     }
 }
+
+/// The flexible encoding (KIP-482). No tagged field is ever written.
+impl Encoder {
+    /// Starts a request with header v2.
+    pub fn flexible_request(api: Api, correlation: i32) -> Self {
+        let mut e = Self::request(api, correlation);
+        e.no_tags();
+        e
+    }
+
+    fn no_tags(&mut self) {
+        self.bytes.push(0);
+    }
+
+    pub fn uuid(&mut self, id: &[u8; 16]) {
+        self.bytes.extend_from_slice(id);
+    }
+
+    pub fn compact_count(&mut self, n: usize) {
+        let mut rest = n + 1;
+        while rest >= 0x80 {
+            self.bytes.push(rest as u8 | 0x80);
+            rest >>= 7;
+        }
+        self.bytes.push(rest as u8);
+    }
+
+    /// A null string or array.
+    pub fn compact_null(&mut self) {
+        self.bytes.push(0);
+    }
+
+    pub fn compact_string(&mut self, s: &str) {
+        self.compact_count(s.len());
+        self.bytes.extend_from_slice(s.as_bytes());
+    }
+
+    /// An array of structures; `write` writes the fields of one.
+    pub fn structs<T>(&mut self, all: &[T], mut write: impl FnMut(&mut Self, &T)) {
+        self.compact_count(all.len());
+        for one in all {
+            write(self, one);
+            self.no_tags();
+        }
+    }
+
+    pub fn finish_flexible(mut self) -> Vec<u8> {
+        self.no_tags();
+        self.finish()
+    }
+}

@@ -2,13 +2,14 @@
 //!
 //! Written apart from the server's codec on purpose, so that no misreading of the protocol hides on both
 //! sides. Every request uses the newest version *without* flexible (tagged) encoding, which Apache Kafka 3.2
-//! and 4.1 both still serve. Nothing here does I/O, and nothing allocates by a length field.
+//! and 4.1 both still serve; only [`share`] groups need newer ones. Nothing here does I/O, and nothing allocates by a length field.
 
 pub mod decode;
 pub mod encode;
 pub mod error;
 pub mod request;
 pub mod response;
+pub mod share;
 
 /// What a peer sent does not parse, with the field it broke at.
 #[derive(Debug, thiserror::Error, PartialEq, Eq)]
@@ -41,6 +42,12 @@ pub const FIND_COORDINATOR: Api = Api { name: "FindCoordinator", key: 10, versio
 pub const ADD_PARTITIONS_TO_TXN: Api = Api { name: "AddPartitionsToTxn", key: 24, version: 0 };
 pub const END_TXN: Api = Api { name: "EndTxn", key: 26, version: 1 };
 pub const INIT_PRODUCER_ID: Api = Api { name: "InitProducerId", key: 22, version: 1 };
+pub const INCREMENTAL_ALTER_CONFIGS: Api = Api { name: "IncrementalAlterConfigs", key: 44, version: 0 };
+pub const METADATA_WITH_IDS: Api = Api { name: "Metadata", key: 3, version: 12 };
+pub const SHARE_GROUP_HEARTBEAT: Api = Api { name: "ShareGroupHeartbeat", key: 76, version: 1 };
+pub const SHARE_FETCH: Api = Api { name: "ShareFetch", key: 78, version: 2 };
+pub const SHARE_ACKNOWLEDGE: Api = Api { name: "ShareAcknowledge", key: 79, version: 2 };
+pub const DESCRIBE_SHARE_GROUP_OFFSETS: Api = Api { name: "DescribeShareGroupOffsets", key: 90, version: 1 };
 
 #[cfg(test)]
 mod tests {

@@ -10,6 +10,7 @@ mod pauses;
 mod preparation;
 mod proof;
 mod rate;
+mod share_group;
 mod stored;
 mod sweep;
 mod timing;

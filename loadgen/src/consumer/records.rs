@@ -1,0 +1,155 @@
+//! What every kind of consumer does with the records that it receives: it counts, times and verifies them.
+
+use std::ops::Range;
+use std::sync::atomic::Ordering;
+
+use super::Share;
+use crate::log_reader::{BatchError, BatchView, Checks};
+use crate::payload::{self, ProofError};
+use crate::plan::Window;
+
+impl Share {
+    pub(super) fn checks(&self) -> Checks {
+        if self.plan.traffic.proved { Checks::Crc } else { Checks::None }
+    }
+
+    pub(super) fn count_error(&self) {
+        self.progress().errors.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn count_consumed(&self, count: u64, bytes: u64, now: u64, window: &Window) {
+        let live = self.progress();
+        live.consumed_records.fetch_add(count, Ordering::Relaxed);
+        live.consumed_bytes.fetch_add(bytes, Ordering::Relaxed);
+        let mut stats = self.stats.borrow_mut();
+        stats.consumed_records += count;
+        stats.consumed_bytes += bytes;
+        if window.contains(now) {
+            stats.window_consumed_records += count;
+            stats.window_consumed_bytes += bytes;
+        }
+    }
+
+    pub(super) fn corrupt(&self, error: &BatchError) {
+        let mut seen = self.seen.borrow_mut();
+        seen.corrupt += 1;
+        seen.example(|| error.to_string());
+    }
+
+    /// Returns the records of the batch that lie within `offsets`.
+    pub(super) fn take_batch(
+        &self,
+        index: u32,
+        batch: &BatchView<'_>,
+        offsets: &Range<i64>,
+        now: u64,
+        window: &Window,
+    ) -> u64 {
+        if batch.is_control() {
+            return 0;
+        }
+        let position =
+            |offset: i64| offset.saturating_sub(batch.base_offset).clamp(0, batch.count.max(0).into()) as u64;
+        let wanted = position(offsets.start)..position(offsets.end);
+        if self.plan.traffic.proved {
+            self.prove(index, batch, &wanted, now, window);
+        } else if let Err(e) = self.time(batch, &wanted, now, window) {
+            self.corrupt(&e);
+        }
+        wanted.end - wanted.start
+    }
+
+    /// End-to-end latency of a batch whose first record carries the times of all.
+    fn time(
+        &self,
+        batch: &BatchView<'_>,
+        wanted: &Range<u64>,
+        now: u64,
+        window: &Window,
+    ) -> Result<(), BatchError> {
+        let records = batch.unpack()?;
+        let Some(first) = records.iter().next().transpose()? else { return Ok(()) };
+        let Some(timed) = payload::read_timed(first.value) else { return Ok(()) };
+        // A replay reads a record again and again: its age then says nothing.
+        if timed.run != self.plan.run || self.plan.traffic.replay {
+            return Ok(());
+        }
+        let start = self.plan.clock.from_unix_us(timed.first_unix_us);
+        let mut stats = self.stats.borrow_mut();
+        let live = &self.progress().end_to_end;
+        if timed.step_ns == 0 {
+            if start >= 0 && window.contains(start as u64) {
+                let count = wanted.end - wanted.start;
+                stats.end_to_end.record(now.saturating_sub(start as u64), count);
+                live.add(now.saturating_sub(start as u64), count);
+            }
+            return Ok(());
+        }
+        for i in wanted.clone() {
+            let intended = start.saturating_add((u64::from(timed.step_ns) * i) as i64);
+            if intended >= 0 && window.contains(intended as u64) {
+                stats.end_to_end.record(now.saturating_sub(intended as u64), 1);
+                live.add(now.saturating_sub(intended as u64), 1);
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks every byte of every record, and notes which ones came.
+    fn prove(&self, index: u32, batch: &BatchView<'_>, wanted: &Range<u64>, now: u64, window: &Window) {
+        let mut seen = self.seen.borrow_mut();
+        let placed = &self.plan.placed[index as usize];
+        let place =
+            |offset: i64| format!("{}-{} offset {offset}", self.plan.topics[placed.topic], placed.partition);
+        if !batch.is_intact {
+            seen.corrupt += batch.count.max(1) as u64;
+            seen.example(|| format!("{}: batch CRC does not match", place(batch.base_offset)));
+            return;
+        }
+        let records = match batch.unpack() {
+            Ok(records) => records,
+            Err(e) => {
+                seen.corrupt += batch.count.max(1) as u64;
+                return seen.example(|| e.to_string());
+            }
+        };
+        for (i, record) in records.iter().enumerate() {
+            let offset = batch.base_offset + i as i64;
+            if !wanted.contains(&(i as u64)) {
+                continue;
+            }
+            match record.map(|r| payload::read_proved(r.value)) {
+                Ok(Ok(p)) if self.is_elsewhere(&p, index) => {
+                    seen.misplaced += 1;
+                    seen.example(|| format!("{}: belongs to partition index {}", place(offset), p.partition));
+                }
+                Ok(Ok(p)) => {
+                    seen.note(&p, index, offset);
+                    self.time_proved(&p, now, window);
+                }
+                Ok(Err(ProofError::Foreign)) => seen.foreign += 1,
+                Ok(Err(e)) => {
+                    seen.corrupt += 1;
+                    seen.example(|| format!("{}: {e:?}", place(offset)));
+                }
+                Err(e) => {
+                    seen.corrupt += 1;
+                    seen.example(|| format!("{}: {e}", place(offset)));
+                }
+            }
+        }
+    }
+
+    /// Partition indices only compare within one run.
+    fn is_elsewhere(&self, p: &payload::Proved, index: u32) -> bool {
+        p.run == self.plan.run && p.partition != index
+    }
+
+    fn time_proved(&self, p: &payload::Proved, now: u64, window: &Window) {
+        let intended = self.plan.clock.from_unix_us(p.unix_us);
+        if p.run == self.plan.run && intended >= 0 && window.contains(intended as u64) {
+            self.stats.borrow_mut().end_to_end.record(now.saturating_sub(intended as u64), 1);
+            self.progress().end_to_end.add(now.saturating_sub(intended as u64), 1);
+        }
+    }
+}

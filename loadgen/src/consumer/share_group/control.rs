@@ -1,0 +1,109 @@
+//! The share group's requests on the blocking control connection.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use crate::cluster::{Cluster, ClusterError, refused};
+use crate::wire::share::{self, Acceptance, FetchLimits, GroupOffset, Heartbeat, Sender, Status, TopicId};
+use crate::wire::{self, error, response};
+
+const OFFSETS_TIMEOUT: Duration = Duration::from_secs(2);
+/// The wait gives a leader the time to load its share partitions.
+const FIRST_FETCH: FetchLimits = FetchLimits { max_wait_ms: 500, max_bytes: 1, max_records: 1 };
+
+pub(super) fn unsupported(detail: &ClusterError) -> ClusterError {
+    ClusterError::Topic(format!(
+        "--share-group needs a broker with share groups enabled, such as Thalweg or Kafka 4.2 and later: {detail}"
+    ))
+}
+
+/// Refuses a broker that lacks an API of share groups.
+pub fn check_support(cluster: &mut Cluster<'_>) -> Result<(), ClusterError> {
+    let needed = [
+        wire::SHARE_GROUP_HEARTBEAT,
+        wire::SHARE_FETCH,
+        wire::SHARE_ACKNOWLEDGE,
+        wire::DESCRIBE_SHARE_GROUP_OFFSETS,
+        wire::METADATA_WITH_IDS,
+    ];
+    cluster
+        .check_versions(&needed)
+        .map_err(|e| if matches!(e, ClusterError::Version { .. }) { unsupported(&e) } else { e })
+}
+
+pub(super) fn checked(what: &str, status: &Status) -> Result<(), ClusterError> {
+    if status.code == error::NONE { Ok(()) } else { Err(refused(what.into(), status.code, &status.message)) }
+}
+
+impl Cluster<'_> {
+    /// In the order of `topics`.
+    pub(super) fn topic_ids(&mut self, topics: &[String]) -> Result<Vec<TopicId>, ClusterError> {
+        let found = self.ask_any(|cluster, address| {
+            cluster.call(address, wire::METADATA_WITH_IDS, |c| share::metadata(c, topics), share::topic_ids)
+        })?;
+        let id_of = |topic: &String| {
+            let id = found.iter().find(|(name, id)| name == topic && *id != TopicId::default());
+            id.map(|(_, id)| *id)
+                .ok_or_else(|| refused(format!("topic {topic}"), error::UNKNOWN_TOPIC_ID, ""))
+        };
+        topics.iter().map(id_of).collect()
+    }
+
+    pub(super) fn set_group_config(
+        &mut self,
+        group: &str,
+        key: &str,
+        value: &str,
+    ) -> Result<(), ClusterError> {
+        let status = self.ask_any(|cluster, address| {
+            let encode = |c| share::set_group_config(c, group, key, value);
+            cluster.call(address, wire::INCREMENTAL_ALTER_CONFIGS, encode, share::altered_config)
+        })?;
+        checked(&format!("set {key} of group {group}"), &status)
+    }
+
+    pub(super) fn group_coordinator(&mut self, group: &str) -> Result<SocketAddr, ClusterError> {
+        let (code, host, port) = self.ask_any(|cluster, address| {
+            let encode = |c| share::find_group_coordinator(c, group);
+            cluster.call(address, wire::FIND_COORDINATOR, encode, response::find_coordinator)
+        })?;
+        checked("FindCoordinator", &Status { code, ..Status::default() })?;
+        Ok(self.resolve(&format!("{host}:{port}"))?[0])
+    }
+
+    pub(super) fn share_heartbeat(
+        &mut self,
+        coordinator: SocketAddr,
+        sender: Sender<'_>,
+        topics: &[String],
+    ) -> Result<Heartbeat, ClusterError> {
+        let encode = |c| share::heartbeat(c, sender, topics);
+        self.call(coordinator, wire::SHARE_GROUP_HEARTBEAT, encode, share::heartbeat_response)
+    }
+
+    pub(super) fn share_group_offsets(&mut self, group: &str) -> Result<Vec<GroupOffset>, ClusterError> {
+        self.within(OFFSETS_TIMEOUT, |cluster| {
+            let coordinator = cluster.group_coordinator(group)?;
+            let encode = |c| share::describe_offsets(c, group);
+            cluster.call(coordinator, wire::DESCRIBE_SHARE_GROUP_OFFSETS, encode, share::described_offsets)
+        })
+    }
+
+    /// Opens a share session and closes it, which releases whatever it acquired.
+    pub(super) fn share_fetch_once(
+        &mut self,
+        leader: SocketAddr,
+        sender: Sender<'_>,
+        partitions: &[Acceptance<'_>],
+    ) -> Result<(), ClusterError> {
+        let encode = |c| share::fetch(c, sender, FIRST_FETCH, partitions);
+        let (status, code) = self.call(leader, wire::SHARE_FETCH, encode, |d| {
+            let response = share::fetch_response(d)?;
+            Ok((response.status, response.partitions.iter().map(|p| p.fetch_error).find(|code| *code != 0)))
+        })?;
+        checked("ShareFetch", &status)?;
+        let close = |c| share::acknowledge(c, Sender { epoch: share::FINAL_EPOCH, ..sender }, &[]);
+        self.call(leader, wire::SHARE_ACKNOWLEDGE, close, |d| share::acknowledge_response(d).map(drop))?;
+        checked("ShareFetch", &Status { code: code.unwrap_or(error::NONE), ..Status::default() })
+    }
+}
