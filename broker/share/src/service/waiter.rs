@@ -4,7 +4,7 @@
 //! wakes the next if something is left.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
 use thalweg_engine::id::ShardId;
@@ -32,7 +32,7 @@ pub(super) struct Offer {
 
 pub(super) struct Waiter {
     fetch: FetchId,
-    /// An offer that had too few bytes for it.
+    /// The current offer, if it has seen it: the offer had too few bytes, or another fetch is taking it.
     declined: Option<Offer>,
     /// It is on its way, and keeps its claim until it has acquired, probed again or ended.
     is_woken: bool,
@@ -80,6 +80,14 @@ impl SharePartition {
     }
 }
 
+/// Chooses the waiter to wake. An offer that has gone and comes back, because its records were released, is new to all of them.
+fn claim(waiters: &mut VecDeque<Waiter>, offer: Option<Offer>) -> Option<FetchId> {
+    waiters.iter_mut().filter(|one| one.declined != offer).for_each(|one| one.declined = None);
+    let waiter = offer.and(waiters.iter_mut().find(|one| !one.is_woken && one.declined.is_none()))?;
+    waiter.is_woken = true;
+    Some(waiter.fetch)
+}
+
 impl SharePartitions {
     /// Has `fetch` woken when there is another offer than `declined`. It keeps its place if it waits already.
     pub(super) fn add_waiter(
@@ -108,10 +116,8 @@ impl SharePartitions {
         if waiters.is_empty() {
             return;
         }
-        let Some(offer) = partition.offer(&self.rules(&partition.group)) else { return };
-        if let Some(waiter) = waiters.iter_mut().find(|one| !one.is_woken && one.declined != Some(offer)) {
-            waiter.is_woken = true;
-            self.wake(waiter.fetch);
+        if let Some(fetch) = claim(&mut waiters, partition.offer(&self.rules(&partition.group))) {
+            self.wake(fetch);
         }
     }
 
@@ -148,5 +154,18 @@ impl SharePartitions {
                 partition.watched.set(None);
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_fetch_that_lost_records_to_another_is_woken_when_they_are_released() {
+        let (fetch, offer) = (FetchId { origin: ShardId(0), number: 1 }, Some(Offer { offset: 0, end: 10 }));
+        let mut waiters = VecDeque::from([Waiter { fetch, declined: offer, is_woken: false }]);
+        let woken = [offer, None, offer, offer].map(|offer| claim(&mut waiters, offer));
+        assert_eq!(woken, [None, None, Some(fetch), None]);
     }
 }
