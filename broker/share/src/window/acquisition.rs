@@ -100,7 +100,8 @@ impl Window {
         self.next_expiry = Some(earlier(self.next_expiry, lock.expires));
         let mut acquisition = Acquisition { lock, demand, rules, log, left, acquired: Vec::new() };
         self.acquire_in(read, &mut acquisition);
-        let acquired = self.without_aborted(acquisition.acquired, log);
+        let mut acquired = self.without_aborted(acquisition.acquired, log);
+        acquired.retain(|acquired| !self.archive_if_empty(acquired.span(), log));
         // Otherwise the start offset moves when an update is stored, which a long run of aborted records never causes.
         if acquired.is_empty() && self.end - self.start >= rules.locks_max {
             self.advance();
@@ -198,6 +199,16 @@ impl Window {
             acquisition.acquired.push(Acquired::new(taken, 1));
         }
         self.end = self.end.max(rounded.last + 1);
+    }
+
+    /// Archives `span` if compaction has left no batch in it. A response without records would not tell the member that it holds them.
+    fn archive_if_empty(&mut self, span: Span, log: &[LogBatch]) -> bool {
+        let next = log.get(log.partition_point(|batch| batch.span.last < span.first));
+        let is_empty = next.is_none_or(|batch| batch.span.first > span.last);
+        if is_empty {
+            self.ranges.isolate(span).for_each(Range::archive);
+        }
+        is_empty
     }
 
     /// Archives the aborted records among `acquired`, and returns the others.

@@ -353,6 +353,14 @@ fn aborted_batches_are_archived_instead_of_delivered() {
 }
 
 #[test]
+fn a_gap_behind_an_aborted_batch_is_not_locked() {
+    let mut queue = Queue::new(0);
+    queue.log = vec![LogBatch { is_aborted: true, ..batch(0, 9) }, batch(1000, 1009)];
+    assert_eq!((queue.fetch("a", 500), queue.window.has_locks()), (vec![], false));
+    assert_eq!(queue.fetch("a", 500), [(1000, 1009, 1)]);
+}
+
+#[test]
 fn aborted_records_beyond_the_limit_of_locks_neither_stall_the_queue_nor_pile_up() {
     let mut queue = Queue::new(51);
     queue.log[..50].iter_mut().for_each(|batch| batch.is_aborted = true);
