@@ -4,6 +4,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
+use thalweg_engine::canary::Canary;
 use thalweg_engine::id::PartitionId;
 use thalweg_runtime::{by_shard, detached_call_on, join_independent, on_all_shards};
 
@@ -79,6 +80,7 @@ impl SharePartitions {
             let mut results = Vec::with_capacity(applied.len());
             for (applied, (_, acknowledgements)) in applied.into_iter().zip(partitions) {
                 let result = match applied {
+                    Ok(Some(_)) if Canary::AcknowledgedBeforeStored.is_active() => Ok(()),
                     Ok(Some(stored)) => {
                         stored.await.unwrap_or(Err(ResponseError::NotLeaderOrFollower.into()))
                     }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::OffsetReset;
-use thalweg_coordinator::share_state::StateUpdate;
+use thalweg_coordinator::share_state::{StateError, StateUpdate};
+use thalweg_engine::canary::Canary;
 use thalweg_engine::id::PartitionId;
 
 use super::SharePartitions;
@@ -75,10 +76,11 @@ impl SharePartitions {
     }
 
     async fn load(&self, partition: &SharePartition) -> Result<Window, Failure> {
-        let stored = self.share_state.read(&partition.key, partition.leader_epoch).await?;
+        let stored = self.share_state.read(&partition.key, partition.leader_epoch).await.map_err(explain)?;
         partition.state_epoch.set(stored.state_epoch);
         partition.stored_start.set(stored.start_offset);
         let start = match stored.start_offset {
+            0.. if Canary::InFlightRecordsSkipped.is_active() => partition.log.high_watermark(),
             0.. => stored.start_offset,
             _ => self.choose_start(partition).await?,
         };
@@ -92,6 +94,7 @@ impl SharePartitions {
         match loaded {
             Ok(_) if partition.closed.is_set() => {}
             Ok(window) => {
+                self.warn_if_beyond_log(partition, window.end_offset());
                 partition.window.replace(Some(window));
                 self.activate(partition);
                 self.write_dead_letters(partition);
@@ -102,6 +105,17 @@ impl SharePartitions {
                 self.warn("share_partition_load_failed", partition, problem);
                 self.close(partition, Some(failure));
             }
+        }
+    }
+
+    fn warn_if_beyond_log(&self, partition: &SharePartition, end: i64) {
+        let log_end = partition.log.end();
+        if end > log_end {
+            let problem = format_args!(
+                "The share group has state up to offset {end}, but the log ends at {log_end}. New records below that offset may \
+                 not be delivered. If the log was truncated, reset the group's offsets with kafka-share-groups.sh --reset-offsets."
+            );
+            self.warn("share_state_beyond_log", partition, problem);
         }
     }
 
@@ -148,4 +162,14 @@ impl SharePartitions {
         partition.phase.replace(Phase::Active);
         self.wake_all(partition);
     }
+}
+
+/// The share coordinator refuses a read as invalid only if it has no state. Members fetch only what has state, unless it was lost.
+fn explain(mut error: StateError) -> StateError {
+    if error.error == ResponseError::InvalidRequest {
+        error.message = "The group has no state for it, so the client has fetched a partition that is not assigned to it. If it \
+                         is assigned, stop the group's members and reset its offsets."
+            .into();
+    }
+    error
 }

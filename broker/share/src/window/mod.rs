@@ -102,6 +102,11 @@ impl Window {
         self.start
     }
 
+    /// The offset of the first record that was never in flight.
+    pub(crate) fn end_offset(&self) -> i64 {
+        self.end
+    }
+
     /// The records that count against the limit of locks: all from the first unfinished one on. An acceptance that is being
     /// stored counts as finished here, because delivering later records is safe whatever becomes of it.
     pub(crate) fn in_flight(&self) -> i64 {
