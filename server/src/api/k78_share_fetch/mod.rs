@@ -25,7 +25,7 @@ use thalweg_share::{
 };
 
 use super::k79_share_acknowledge::{Acknowledged, Batch, TOPIC, acknowledge, check_member, check_partition};
-use super::shape::{Shape, array, fixed, plain_array, string};
+use super::shape::{Shape, array, check_repeated_names, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, ShareServices};
 use crate::authorizer::Access;
 use crate::bounds::{FETCH_RESPONSE_BYTES_MAX, FETCH_RESPONSE_BYTES_MIN, SHARD_UNSENT_BYTES};
@@ -69,7 +69,11 @@ async fn handle(services: Rc<ShareServices>, request: Request) -> Result<Reply, 
     let access = request.access(&services.authorizer);
     let handling = Handling { services: &services, request: &request, fetch: &fetch, access, deadline };
     match handling.enter_session() {
-        Ok((session, partitions)) => handling.serve(&session, partitions).await,
+        Ok((session, partitions)) => {
+            // The group id is a part of the key of every partition.
+            check_repeated_names(fetch.group_id.as_deref().map_or(0, str::len) * partitions.len())?;
+            handling.serve(&session, partitions).await
+        }
         Err(error) => {
             // Clients retry at once.
             if error == ResponseError::ShareSessionLimitReached {

@@ -118,6 +118,19 @@ fn mistaken_requests_get_kafkas_errors() {
 }
 
 #[test]
+fn a_long_group_id_is_not_copied_for_thousands_of_partitions() {
+    run(async |rig| {
+        let mut member = rig.member("a").await;
+        member.partitions = (0..2000).collect();
+        let mut request = member.request(1, None);
+        request.group_id = Some(StrBytes::from_string("g".repeat(30_000)));
+        assert!(member.peer.client_request::<ShareFetchResponse>(78, 2, &request).await.is_err());
+        rig.pause(1).await;
+        assert_eq!(rig.shards[0].share_partitions.sessions().count(), 0);
+    });
+}
+
+#[test]
 fn a_group_without_share_state_gets_an_error_until_it_has_one() {
     run(async |rig| {
         rig.produce(1).await;
