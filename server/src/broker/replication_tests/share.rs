@@ -71,6 +71,26 @@ fn a_replaced_leader_cannot_acknowledge() {
 }
 
 #[test]
+fn an_acknowledgement_is_refused_below_min_insync_replicas() {
+    run(async |fixture| {
+        let mut member = start(&fixture).await;
+        let require = async |replicas: &str| {
+            let (name, value) = ("min.insync.replicas".to_owned(), Some(replicas.to_owned()));
+            let edits = vec![ConfigEdit { name, kind: EditKind::Set, value }];
+            let resource = ConfigResource::Topic(SHARE_STATE_TOPIC.to_owned());
+            let alteration = Alteration { resource, edits, replaces: false };
+            fixture.shard.control_plane.alter_configs(vec![alteration], false).await.remove(0).unwrap();
+            fixture.pause(1).await;
+        };
+        require("2").await;
+        assert_eq!(member.acknowledge(0, 2, ACCEPT).await, Some(ResponseError::CoordinatorNotAvailable));
+        assert_eq!(fixture.shard.share_state.read(&key(), 0).await.unwrap().batches, []);
+        require("1").await;
+        assert_eq!(member.acknowledge(0, 2, ACCEPT).await, None);
+    });
+}
+
+#[test]
 fn share_requests_are_refused_while_the_feature_is_off() {
     run(async |fixture| {
         let mut member = start(&fixture).await;

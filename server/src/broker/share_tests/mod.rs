@@ -4,5 +4,6 @@ mod dead_letters;
 mod durability;
 mod fetch;
 pub(super) mod member;
+mod monitoring;
 mod rig;
 mod session;
