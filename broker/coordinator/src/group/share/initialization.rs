@@ -35,6 +35,22 @@ pub(super) struct Initialization {
     pub offsets: StartOffsets,
 }
 
+impl Initialization {
+    /// Extends each failure to the other partitions of its topic. The ledger does not record those as initialized either, so the
+    /// next heartbeat may replace their start offsets.
+    pub(super) fn failures_by_topic(&self, mut failures: Failures) -> Failures {
+        for (id, offsets) in &self.offsets {
+            let Some(error) = offsets.keys().find_map(|index| failures.get(&(*id, *index))).cloned() else {
+                continue;
+            };
+            for index in offsets.keys() {
+                failures.entry((*id, *index)).or_insert_with(|| error.clone());
+            }
+        }
+        failures
+    }
+}
+
 impl ShareGroup {
     /// Whether a subscribed partition needs an initialization.
     pub(super) fn lacks_state(&self, context: &Context<'_>) -> bool {
@@ -201,7 +217,7 @@ async fn initialize(group: &Locked, begun: &Initialization) -> Result<Failures, 
         |(partition, start_offset)| (partition, Operation::Initialize { state_epoch, start_offset });
     let results = group.call(all().map(operation)).await;
     let failures = all().zip(results).filter_map(|((partition, _), result)| Some((partition, result.err()?)));
-    let failures: Failures = failures.collect();
+    let failures = begun.failures_by_topic(failures.collect());
     let completed = group.step(false, |group, context, out| {
         group.complete_initialization(begun, &failures, context, out);
         Ok(())

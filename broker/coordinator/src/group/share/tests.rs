@@ -377,6 +377,34 @@ fn altered_offsets_create_the_group_and_survive_the_first_join() {
 }
 
 #[test]
+fn an_altered_offset_that_the_first_join_will_replace_is_reported_as_failed() {
+    let mut fixture = Fixture::new();
+    let (topic, other) = (fixture.topics.set("t", 2), fixture.topics.set("other", 1));
+    let mut wanted = offsets(topic, &[(0, 7), (1, 7)]);
+    wanted.extend(offsets(other, &[(0, 7)]));
+    let begun =
+        fixture.apply(|group, context, out| group.begin_alteration(wanted, context, out)).expect("empty");
+    let failures = Failures::from([((topic, 1), ResponseError::CoordinatorNotAvailable.into())]);
+    let failures = begun.failures_by_topic(failures);
+    assert_eq!(Vec::from_iter(failures.keys().copied()), [(topic, 0), (topic, 1)]);
+    fixture.complete(&begun, &failures);
+    fixture.join("a", &["t", "other"]);
+    assert_eq!(fixture.initialize().offsets, offsets(topic, &[(0, -1), (1, -1)]));
+}
+
+#[test]
+fn while_share_groups_are_disabled_members_expire_with_tombstones_only() {
+    let (mut fixture, topic) = Fixture::stable(1);
+    fixture.apply(ShareGroup::tick_disabled);
+    assert_eq!((fixture.group.state_name(), fixture.log.len()), ("Stable", 0));
+    fixture.clock.now = fixture.clock.now.after(fixture.settings.session_timeout);
+    fixture.apply(ShareGroup::tick_disabled);
+    let values = Vec::from_iter(fixture.log.iter().map(|(_, value)| value.clone()));
+    assert_eq!((fixture.group.state_name(), values), ("Empty", vec![None; 3]));
+    assert_eq!(told(fixture.join("b", &["t"])), (4, Some(vec![(topic, vec![0])])));
+}
+
+#[test]
 fn an_interrupted_deletion_can_be_repeated_and_a_new_member_initializes_again() {
     let (mut fixture, topic) = Fixture::stable(1);
     fixture.topics.set("other", 1);
