@@ -121,7 +121,7 @@ impl Cluster {
         Ok(Some((ledger, stat.version)))
     }
 
-    /// None if a broker came or went meanwhile.
+    /// None if a broker came or went meanwhile, or the session has expired.
     async fn read_registrations(&self) -> Result<Option<Registrations>, ZkError> {
         let changes = async || {
             let stat = self.zk.with_retries(|zk| zk.exists(path::BROKERS, false)).await?;
@@ -131,7 +131,12 @@ impl Cluster {
         let names = self.zk.with_retries(|zk| zk.children(path::BROKERS, true)).await?;
         let ids: Vec<i32> = names.iter().filter_map(|name| name.parse().ok()).collect();
         let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();
-        for ((id, path), there) in ids.into_iter().zip(&paths).zip(self.zk.get_all(&paths, false).await?) {
+        let nodes = match self.zk.get_all(&paths, false).await {
+            // An error would disable the features, and that ends their clients.
+            Err(ZkError::SessionExpired) => return Ok(None),
+            nodes => nodes?,
+        };
+        for ((id, path), there) in ids.into_iter().zip(&paths).zip(nodes) {
             let Some((data, stat)) = there else { return Ok(None) };
             let is_capable =
                 node::read::<BrokerNode>(path, &data).is_ok_and(|node| node.reads_group_records());
