@@ -26,6 +26,9 @@ pub struct Plan {
     pub pause_factor: u64,
     /// Broker settings over the common ones.
     pub settings: Vec<(&'static str, String)>,
+    /// Whether the workload has members of a consumer group (KIP-848).
+    pub has_consumer_group: bool,
+    pub has_share_group: bool,
 }
 
 /// Timeouts are short so that little virtual time holds many failovers. Default retention is short so that a log which
@@ -42,6 +45,26 @@ const COMMON_SETTINGS: &[(&str, &str)] = &[
     ("transaction.state.log.num.partitions", "2"),
     ("transaction.state.log.segment.bytes", "8192"),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1000"),
+    ("group.consumer.session.timeout.ms", "3000"),
+    ("group.consumer.min.session.timeout.ms", "3000"),
+    ("group.consumer.heartbeat.interval.ms", "500"),
+    ("group.consumer.min.heartbeat.interval.ms", "500"),
+    ("group.consumer.assignment.interval.ms", "200"),
+    ("group.share.session.timeout.ms", "3000"),
+    ("group.share.min.session.timeout.ms", "3000"),
+    ("group.share.heartbeat.interval.ms", "500"),
+    ("group.share.min.heartbeat.interval.ms", "500"),
+    ("group.share.assignment.interval.ms", "200"),
+    ("group.share.initialize.retry.interval.ms", "2000"),
+    ("group.share.record.lock.duration.ms", "2000"),
+    ("group.share.min.record.lock.duration.ms", "2000"),
+    ("group.share.max.delivery.count.limit", "25"),
+    ("share.coordinator.state.topic.num.partitions", "2"),
+    ("share.coordinator.state.topic.replication.factor", "3"),
+    ("share.coordinator.state.topic.segment.bytes", "4096"),
+    ("share.coordinator.state.topic.prune.interval.ms", "1500"),
+    ("share.coordinator.cold.partition.snapshot.interval.ms", "4000"),
+    ("share.coordinator.snapshot.update.records.per.snapshot", "5"),
     ("log.retention.ms", "1000"),
     ("log.retention.check.interval.ms", "700"),
     ("log.cleaner.backoff.ms", "3000"),
@@ -72,6 +95,8 @@ impl Plan {
             ]
             .map(|(key, value)| (key, value.to_owned()))
             .to_vec(),
+            has_consumer_group: false,
+            has_share_group: false,
         }
     }
 
@@ -98,6 +123,8 @@ impl Plan {
                 ("replica.fetch.max.bytes", prng.pick(&["1", "1000", "1048576"]).to_owned()),
                 ("log.segment.bytes", prng.pick(&["2000", "10000", "1000000"]).to_owned()),
             ],
+            has_consumer_group: prng.chance(0.4),
+            has_share_group: prng.chance(0.4),
         }
     }
 

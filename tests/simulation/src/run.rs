@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use crate::cluster::Cluster;
 use crate::plan::Plan;
-use crate::workload::Workload;
+use crate::workload::{ConsumerGroup, KEPT, ShareGroup, Workload};
 use crate::{check, fault};
 
 /// Runs the seed, and returns a summary that is the same in every run of it.
@@ -22,16 +22,27 @@ async fn simulate(cluster: Rc<Cluster>) -> String {
     check::settle(&cluster).await;
     let workload = Workload::prepare(&cluster).await;
     let _watch = cluster.io.spawn("invariants", check::watch_replicas(Rc::clone(&cluster)));
+    let plan = &cluster.plan;
+    let sharers = if plan.has_share_group { Some(ShareGroup::start(&cluster, KEPT).await) } else { None };
+    let members =
+        if plan.has_consumer_group { Some(ConsumerGroup::start(&cluster, KEPT).await) } else { None };
     let clients = workload.start();
     fault::inject(&cluster).await;
     workload.stop();
     for client in clients {
         client.await;
     }
+    let mut groups = String::new();
+    if let Some(members) = members {
+        groups += &(members.finish().await + ", ");
+    }
+    if let Some(sharers) = sharers {
+        groups += &(sharers.finish().await + ", ");
+    }
     check::audit(&cluster).await;
     let history = cluster.history.borrow();
     format!(
-        "{} records committed, {} transactions, a follower ahead of its leader in {} samples and {} crashes, {} s of virtual time, fingerprint {:016x}",
+        "{} records committed, {} transactions, {groups}a follower ahead of its leader in {} samples and {} crashes, {} s of virtual time, fingerprint {:016x}",
         history.partitions.values().map(|promises| promises.committed.len()).sum::<usize>(),
         history.transactions.len(),
         cluster.early.sampled.get(),

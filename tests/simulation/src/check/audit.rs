@@ -6,7 +6,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 
 use super::RECOVERY_TIME_MAX;
-use crate::client::{Acks, Client, Isolation, Reply, Route, check};
+use crate::client::{Acks, Client, Isolation, Reply, Resource, Route, check};
 use crate::cluster::Cluster;
 use crate::history::{Fate, Outcome, Partition, RecordId};
 use crate::workload::{eventually, producer};
@@ -174,7 +174,7 @@ async fn settings(client: &mut Client) {
         let Some(stored) = cluster.observer.topic_setting(&topic, key) else { continue };
         for broker in cluster.brokers() {
             let applied = eventually(client, "DescribeConfigs", async |client| {
-                client.setting(broker, &topic, key).await
+                client.setting(broker, Resource::Topic(&topic), key).await
             })
             .await;
             assert!(

@@ -17,7 +17,21 @@ use kafka_protocol::messages::{
 use super::{BROKER_TIMEOUT_MS, Client, Reply, check, text, topic_name};
 use crate::history::Partition;
 
-const TOPIC_RESOURCE: i8 = 2;
+/// What has settings.
+#[derive(Clone, Copy)]
+pub enum Resource<'a> {
+    Topic(&'a str),
+    Group(&'a str),
+}
+
+impl<'a> Resource<'a> {
+    fn type_and_name(self) -> (i8, &'a str) {
+        match self {
+            Resource::Topic(name) => (2, name),
+            Resource::Group(name) => (32, name),
+        }
+    }
+}
 
 impl Client {
     fn controller(&self) -> Reply<i32> {
@@ -57,20 +71,27 @@ impl Client {
         check(self.call(self.controller()?, 5, &request).await?.responses[0].error_code)
     }
 
-    pub async fn alter_setting(&mut self, broker: i32, topic: &str, key: &str, value: &str) -> Reply<()> {
+    pub async fn alter_setting(
+        &mut self,
+        broker: i32,
+        of: Resource<'_>,
+        key: &str,
+        value: &str,
+    ) -> Reply<()> {
+        let (kind, name) = of.type_and_name();
         let setting = AlterableConfig::default().with_name(text(key)).with_value(Some(text(value)));
-        let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(text(topic));
+        let resource =
+            AlterConfigsResource::default().with_resource_type(kind).with_resource_name(text(name));
         let request = IncrementalAlterConfigsRequest::default()
             .with_resources(vec![resource.with_configs(vec![setting])]);
         check(self.call(broker, 1, &request).await?.responses[0].error_code)
     }
 
-    pub async fn setting(&mut self, broker: i32, topic: &str, key: &str) -> Reply<Option<String>> {
+    pub async fn setting(&mut self, broker: i32, of: Resource<'_>, key: &str) -> Reply<Option<String>> {
+        let (kind, name) = of.type_and_name();
         let resource = DescribeConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
-            .with_resource_name(text(topic))
+            .with_resource_type(kind)
+            .with_resource_name(text(name))
             .with_configuration_keys(Some(vec![text(key)]));
         let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
         let result = self.call(broker, 4, &request).await?.results.remove(0);

@@ -1,4 +1,4 @@
-//! Requests to group and transaction coordinators. Each looks its coordinator up first, at a random broker.
+//! Requests to group and transaction coordinators. Those that name no broker look it up first, at a random one.
 
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::offset_commit_request::{
@@ -10,7 +10,7 @@ use kafka_protocol::messages::{
     OffsetCommitRequest, OffsetFetchRequest, ProducerId, TransactionalId,
 };
 
-use super::{Client, Producer, Reply, check, text, topic_name};
+use super::{Client, Identity, Producer, Reply, check, text, topic_name};
 use crate::history::Partition;
 
 const TRANSACTION_TIMEOUT_MS: i32 = 5_000;
@@ -22,6 +22,10 @@ impl Client {
         let request = FindCoordinatorRequest::default().with_key_type(kind).with_key(text(key));
         let response = self.call(self.cluster.any_broker(), 3, &request).await?;
         check(response.error_code).map(|()| response.node_id.0)
+    }
+
+    pub async fn group_coordinator(&mut self, group: &str) -> Reply<i32> {
+        self.coordinator(GROUP, group).await
     }
 
     pub async fn init_producer(&mut self, transactional_id: Option<&str>) -> Reply<Producer> {
@@ -63,24 +67,50 @@ impl Client {
     }
 
     pub async fn commit_offset(&mut self, group: &str, partition: &Partition, offset: i64) -> Reply<()> {
+        let broker = self.coordinator(GROUP, group).await?;
+        self.commit_offset_at(broker, group, None, partition, offset).await
+    }
+
+    pub async fn commit_offset_at(
+        &mut self,
+        broker: i32,
+        group: &str,
+        member: Option<&Identity>,
+        partition: &Partition,
+        offset: i64,
+    ) -> Reply<()> {
         let committed = OffsetCommitRequestPartition::default().with_partition_index(partition.partition);
         let topic = OffsetCommitRequestTopic::default()
             .with_name(topic_name(&partition.topic))
             .with_partitions(vec![committed.with_committed_offset(offset)]);
-        let request =
-            OffsetCommitRequest::default().with_group_id(GroupId(text(group))).with_topics(vec![topic]);
-        let broker = self.coordinator(GROUP, group).await?;
-        check(self.call(broker, 8, &request).await?.topics[0].partitions[0].error_code)
+        let request = OffsetCommitRequest::default()
+            .with_group_id(GroupId(text(group)))
+            .with_topics(vec![topic])
+            .with_member_id(text(member.map_or("", |member| &member.id)))
+            .with_generation_id_or_member_epoch(member.map_or(-1, |member| member.epoch));
+        check(
+            self.call(broker, if member.is_some() { 9 } else { 8 }, &request).await?.topics[0].partitions[0]
+                .error_code,
+        )
     }
 
     /// -1 if the group has committed nothing.
     pub async fn committed_offset(&mut self, group: &str, partition: &Partition) -> Reply<i64> {
+        let broker = self.coordinator(GROUP, group).await?;
+        self.committed_offset_at(broker, group, partition).await
+    }
+
+    pub async fn committed_offset_at(
+        &mut self,
+        broker: i32,
+        group: &str,
+        partition: &Partition,
+    ) -> Reply<i64> {
         let topic = OffsetFetchRequestTopic::default()
             .with_name(topic_name(&partition.topic))
             .with_partition_indexes(vec![partition.partition]);
         let request =
             OffsetFetchRequest::default().with_group_id(GroupId(text(group))).with_topics(Some(vec![topic]));
-        let broker = self.coordinator(GROUP, group).await?;
         let response = self.call(broker, 7, &request).await?;
         check(response.error_code)?;
         let found = &response.topics[0].partitions[0];

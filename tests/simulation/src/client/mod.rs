@@ -5,7 +5,9 @@
 mod admin;
 mod controller;
 mod coordinator;
+mod group;
 mod records;
+mod share;
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -14,11 +16,16 @@ use std::time::Duration;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader, TopicName};
+use kafka_protocol::messages::{
+    ApiVersionsRequest, MetadataRequest, MetadataResponse, RequestHeader, ResponseHeader, TopicName,
+};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 use thalweg_engine::reactor::Socket;
 
+pub use admin::Resource;
+pub use group::{Identity, JOIN_EPOCH, LEAVE_EPOCH, Topic};
 pub use records::{Acks, Batch, Isolation, Producer, Sequence};
+pub use share::{ShareSession, Shared, Verdict, Verdicts};
 
 use crate::cluster::Cluster;
 use crate::history::Partition;
@@ -83,6 +90,14 @@ impl Client {
         Ok(response)
     }
 
+    /// Opens a connection, unless there is one. A NETWORK_EXCEPTION of the next request then means that it was sent.
+    pub async fn connect(&mut self, broker: i32) -> Reply<()> {
+        if self.connections.contains_key(&broker) {
+            return Ok(());
+        }
+        self.call(broker, 0, &ApiVersionsRequest::default()).await.map(drop)
+    }
+
     pub async fn metadata(&mut self, broker: i32, topic: &str) -> Reply<MetadataResponse> {
         let topics = vec![MetadataRequestTopic::default().with_name(Some(topic_name(topic)))];
         let request =
@@ -108,6 +123,10 @@ impl Client {
         let route = Route { broker: found.leader_id.0, epoch: found.leader_epoch };
         self.leaders.insert(partition.clone(), route);
         Ok(route)
+    }
+
+    pub fn forget_leaders(&mut self) {
+        self.leaders.clear();
     }
 
     /// Forgets the leader after an error.

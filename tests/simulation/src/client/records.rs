@@ -170,6 +170,11 @@ impl Client {
     }
 }
 
+/// The records of these batches, without transaction markers.
+pub(super) fn all_of(batches: Bytes) -> Vec<(i64, RecordId)> {
+    decode(PartitionData::default().with_records(Some(batches)), 0, Isolation::Uncommitted).records
+}
+
 /// Leaves out aborted records as Kafka's consumer does: from a listed transaction's first offset up to its abort marker.
 fn decode(data: PartitionData, offset: i64, isolation: Isolation) -> Read {
     let batches = data.records.unwrap_or_default();

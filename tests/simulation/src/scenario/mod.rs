@@ -4,6 +4,7 @@
 
 mod disk;
 mod early;
+mod group;
 mod late;
 mod replication;
 
@@ -71,6 +72,9 @@ scenarios! {
     late::late_metadata_does_not_delete_a_recreated_topic => Some(Canary::LateRequestApplied),
     late::a_late_stop_does_not_delete_the_log_of_a_recreated_topic => Some(Canary::LateRequestApplied),
     late::late_metadata_restores_no_old_leader_and_hides_no_broker => Some(Canary::LateRequestApplied),
+    group::a_partition_moves_to_a_member_only_after_its_revocation => Some(Canary::PartitionAssignedBeforeRevoked),
+    group::an_acknowledged_acceptance_outlasts_its_leader => Some(Canary::AcknowledgedBeforeStored),
+    group::a_new_leader_delivers_what_its_predecessor_has_left => Some(Canary::InFlightRecordsSkipped),
 }
 
 pub fn find(name: &str) -> Result<&'static Scenario, String> {

@@ -5,7 +5,7 @@ use thalweg_zookeeper::testing::Op;
 
 use super::Stage;
 use crate::check;
-use crate::client::{Acks, Batch, Isolation, Route};
+use crate::client::{Acks, Batch, Isolation, Resource, Route};
 use crate::history::{Fate, Outcome, Partition};
 use crate::machine::Host;
 use crate::workload::{eventually, producer};
@@ -94,7 +94,7 @@ pub async fn settings_altered_at_different_brokers_are_all_kept(mut stage: Stage
         (100_000_000..100_000_030).zip([(1, "segment.ms"), (2, "delete.retention.ms")].iter().cycle())
     {
         let value = i32::to_string(&number);
-        stage.client.alter_setting(*broker, "t", key, &value).await.expect("an alteration");
+        stage.client.alter_setting(*broker, Resource::Topic("t"), key, &value).await.expect("an alteration");
         stage.cluster.history.borrow_mut().settings.entry(("t".to_owned(), key)).or_default().0 = Some(value);
         check::settings(&stage.cluster);
     }

@@ -6,7 +6,7 @@ use thalweg_zookeeper::testing::Op;
 
 use super::{KEPT, Workload, random_replicas};
 use crate::check;
-use crate::client::Client;
+use crate::client::{Client, Resource};
 
 /// Settings that change nothing at the values that they are given here.
 const HARMLESS_KEYS: [&str; 3] = ["delete.retention.ms", "max.message.bytes", "segment.ms"];
@@ -40,7 +40,7 @@ pub async fn alter_settings(workload: Rc<Workload>) {
         for key in HARMLESS_KEYS {
             number += 1;
             let value = number.to_string();
-            let reply = client.alter_setting(cluster.any_broker(), KEPT, key, &value).await;
+            let reply = client.alter_setting(cluster.any_broker(), Resource::Topic(KEPT), key, &value).await;
             let mut history = cluster.history.borrow_mut();
             let (acknowledged, unknown) = history.settings.entry((KEPT.to_owned(), key)).or_default();
             match reply {

@@ -2,13 +2,18 @@
 
 mod admin;
 mod consumer;
+mod consumer_group;
 pub mod producer;
+mod share_group;
 mod transaction;
 
 use std::cell::Cell;
 use std::rc::Rc;
 
 use thalweg_engine::reactor::Task;
+
+pub use consumer_group::ConsumerGroup;
+pub use share_group::ShareGroup;
 
 use crate::client::{Acks, Client, Isolation, Reply};
 use crate::cluster::Cluster;

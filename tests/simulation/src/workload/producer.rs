@@ -45,7 +45,7 @@ pub async fn write(client: &mut Client, partition: &Partition, acks: Acks) -> Re
 }
 
 /// Says later whether `broker` has been the partition's leader, and has known it, since this call.
-fn watch_leader(cluster: &Rc<Cluster>, broker: i32, partition: &Partition) -> impl Fn() -> bool + use<> {
+pub fn watch_leader(cluster: &Rc<Cluster>, broker: i32, partition: &Partition) -> impl Fn() -> bool + use<> {
     // A broker that has not heard of an earlier epoch yet may still follow in that one.
     let known_epoch = cluster.log(broker, partition).map_or(-1, |log| log.leader_epoch());
     let (cluster, partition) = (Rc::clone(cluster), partition.clone());
