@@ -176,12 +176,13 @@ class Kafka(Server):
     def __init__(self, home: Path, cpus: str, version: str, keys: Path) -> None:
         super().__init__(home, cpus)
         self.kafka, self.keys = brokers.Kafka(home, cpus, version), keys
+        self.settings = dict(SETTINGS)
         run = home / "kafka" / f"{version}-{self.kafka.port}"
         self.bootstrap, self.log_dirs, self.logs = self.kafka.bootstrap, [run / "data"], [run / "kafka.log"]
 
     def start(self) -> None:
         settings = {"zookeeper.session.timeout.ms": SESSION_MS} if self.kafka.version.startswith("3.") else self.kraft_settings()
-        self.kafka.environment["KAFKA_CONFIG"] = "\n".join(f"{key}={value}" for key, value in (SETTINGS | settings).items())
+        self.kafka.environment["KAFKA_CONFIG"] = "\n".join(f"{key}={value}" for key, value in (self.settings | settings).items())
         self.undo.callback(self.kafka.stop)
         self.kafka.start()
         self.pids = [self.kafka.pid]
