@@ -196,6 +196,13 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
     let differs = asked.filter(|key| is_said_by_both(a, b, key) && a.config[**key] != b.config[**key]);
     let mut unlike: Vec<String> =
         differs.map(|key| format!("{key} is {} in A and {} in B", a.config[*key], b.config[*key])).collect();
+    if a.config["share_max_records"] != b.config["share_max_records"] {
+        let consumers = |point: &Point| match point.config["share_max_records"].as_i64() {
+            Some(records) => format!("a share group with {records} records per fetch"),
+            None => "no share group".to_string(),
+        };
+        unlike.push(format!("A has {} and B has {}", consumers(a), consumers(b)));
+    }
     if searched && a.searches[0]["p99_us_max"] != b.searches[0]["p99_us_max"] {
         let bound = |point: &Point| {
             let us = point.searches[0]["p99_us_max"].as_f64();
@@ -370,6 +377,14 @@ mod tests {
         let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[point("b", 4, "h", &[1.0])]);
         let text = refused.err().unwrap();
         assert!(text.contains("partitions is 1 in A and 4 in B"), "{text}");
+    }
+
+    #[test]
+    fn a_share_group_is_part_of_the_workload() {
+        let mut shared = point("b", 1, "h", &[1.0]);
+        shared.config["share_max_records"] = json!(500);
+        let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[shared]).err().unwrap();
+        assert!(refused.contains("A has no share group and B has a share group"), "{refused}");
     }
 
     #[test]
