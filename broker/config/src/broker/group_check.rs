@@ -58,7 +58,13 @@ impl BrokerConfig {
         let key = format!("{kind}.{name}");
         let Some(value) = number(values.get(key.as_str())) else { return Ok(()) };
         let bound = |which: &str| self.file_number(&format!("group.{kind}.{which}.{name}"));
-        match bound("min").zip(bound("max")) {
+        let widened = match key.as_str() {
+            "share.delivery.count.limit" => Some(self.groups.share.delivery_count_limit),
+            "share.partition.max.record.locks" => Some(self.groups.share.record_locks_max),
+            _ => None,
+        };
+        let widened = widened.map(|bounds| (i64::from(bounds.min), i64::from(bounds.max)));
+        match widened.or_else(|| bound("min").zip(bound("max"))) {
             Some((min, max)) if !(min..=max).contains(&value) => {
                 Err(InvalidGroupConfig::Range { key, min, max })
             }

@@ -23,6 +23,23 @@ impl Bounded {
         Ok(Bounded { default: reader.int(&default)?, min: reader.int(&min)?, max: reader.int(&max)? })
     }
 
+    /// As [`resolve`](Self::resolve), for a setting that has no bounds in Kafka 4.0 and 4.1. Their files must start, so a bound
+    /// that is not set widens to include a default that is.
+    pub(super) fn resolve_widening(
+        reader: &Reader<'_>,
+        kind: &str,
+        name: &str,
+    ) -> Result<Bounded, ConfigError> {
+        let [key, min, max] = ["", "min.", "max."].map(|bound| format!("group.{kind}.{bound}{name}"));
+        for (order, bound) in [(Order::AtLeast, &min), (Order::AtMost, &max)] {
+            if reader.is_set(bound) {
+                require(reader, &key, order, bound)?;
+            }
+        }
+        let default = reader.int(&key)?;
+        Ok(Bounded { default, min: reader.int(&min)?.min(default), max: reader.int(&max)?.max(default) })
+    }
+
     /// The value of a group. Its own is clamped, because the bounds may have changed since it was set.
     pub(super) fn of(self, own: Option<i32>) -> u32 {
         own.map_or(self.default, |own| own.clamp(self.min, self.max)).unsigned_abs()

@@ -69,8 +69,8 @@ pub(super) fn resolve(reader: &Reader<'_>) -> Result<ShareGroupConfig, ConfigErr
             .unwrap_or_default(),
         membership: MembershipConfig::resolve(reader, "share")?,
         lock_duration_ms: Bounded::resolve(reader, "share", "record.lock.duration.ms")?,
-        delivery_count_limit: Bounded::resolve(reader, "share", "delivery.count.limit")?,
-        record_locks_max: Bounded::resolve(reader, "share", "partition.max.record.locks")?,
+        delivery_count_limit: Bounded::resolve_widening(reader, "share", "delivery.count.limit")?,
+        record_locks_max: Bounded::resolve_widening(reader, "share", "partition.max.record.locks")?,
     })
 }
 

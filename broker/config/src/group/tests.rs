@@ -108,6 +108,17 @@ fn a_groups_refusals_are_those_of_kafka() {
 }
 
 #[test]
+fn a_bound_that_kafka_4_0_lacks_widens_to_the_configured_default_unless_it_is_set() {
+    let (file, key) =
+        ([("group.share.partition.max.record.locks", "9000")], "share.partition.max.record.locks");
+    assert_eq!(settings(&file, &[]).share.record_locks_max, 9000);
+    assert_eq!(settings(&file, &[(key, "8000")]).share.record_locks_max, 8000);
+    assert_eq!(broker(&file).check_group(&map(&[(key, "9000")])), Ok(()));
+    let refusal = broker(&file).check_group(&map(&[(key, "9001")])).unwrap_err();
+    assert_eq!(refusal.to_string(), format!("{key} must be in the range 100 to 9000 inclusive."));
+}
+
+#[test]
 fn broker_settings_that_contradict_each_other_stop_the_start_and_are_both_named() {
     let cases: &[(Pairs<'_>, &str)] = &[
         (
@@ -122,7 +133,13 @@ fn broker_settings_that_contradict_each_other_stop_the_start_and_are_both_named(
             &[("group.consumer.min.assignment.interval.ms", "20000")],
             "group.consumer.max.assignment.interval.ms must be greater",
         ),
-        (&[("group.share.partition.max.record.locks", "5000")], "group.share.max.partition.max.record.locks"),
+        (
+            &[
+                ("group.share.partition.max.record.locks", "5000"),
+                ("group.share.max.partition.max.record.locks", "4000"),
+            ],
+            "group.share.max.partition.max.record.locks",
+        ),
         (&[("group.share.max.share.sessions", "199")], "greater than or equal to group.share.max.size"),
         (
             &[("group.share.min.session.timeout.ms", "1"), ("group.share.session.timeout.ms", "5000")],

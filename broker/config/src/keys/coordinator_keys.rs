@@ -40,7 +40,7 @@ pub(crate) static COORDINATOR_KEYS: &[Key] = &[
     int("group.share.max.assignment.interval.ms", "15000", Check::Min(0), "The maximum of share.assignment.interval.ms."),
     int("group.share.max.delivery.count.limit", "10", Check::Range(5, 25), "The maximum of share.delivery.count.limit."),
     int("group.share.max.heartbeat.interval.ms", "15000", Check::Min(1), "The maximum of share.heartbeat.interval.ms."),
-    int("group.share.max.partition.max.record.locks", "4000", Check::Range(2000, 10_000), "The maximum of share.partition.max.record.locks."),
+    int("group.share.max.partition.max.record.locks", "4000", Check::Range(2000, 10_000), "The maximum of share.partition.max.record.locks. If it is not set, it is at least group.share.partition.max.record.locks."),
     int("group.share.max.record.lock.duration.ms", "60000", Check::Range(30_000, 3_600_000), "The maximum of share.record.lock.duration.ms."),
     int("group.share.max.session.timeout.ms", "60000", Check::Min(1), "The maximum of share.session.timeout.ms."),
     int("group.share.max.share.sessions", "2000", Check::Min(1), "The maximum number of share sessions on this broker. It must be at least group.share.max.size."),
