@@ -11,10 +11,21 @@ pub struct StateBatch {
     pub delivery_count: i16,
 }
 
+/// Which of two overlapping ranges wins.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Precedence {
+    /// The higher delivery count, and then the higher state. This is Kafka's rule, so it defines what a stored update means.
+    Count,
+    /// An acknowledged or archived range, and otherwise as `Count`. A write that has timed out may arrive after its share partition
+    /// was reloaded, and have a higher delivery count than a later acceptance.
+    Finished,
+}
+
 impl StateBatch {
     /// Where ranges overlap, the higher rank wins.
-    fn rank(&self) -> (i16, i8) {
-        (self.delivery_count, self.delivery_state)
+    fn rank(&self, precedence: Precedence) -> (bool, i16, i8) {
+        let is_finished = matches!(self.delivery_state, 2 | 4);
+        (is_finished && precedence == Precedence::Finished, self.delivery_count, self.delivery_state)
     }
 
     pub(super) fn is_valid(&self) -> bool {
@@ -24,21 +35,35 @@ impl StateBatch {
 
 /// Combines [valid](StateBatch::is_valid) ranges, in any order, into ascending and disjoint ones from `start_offset` on.
 pub(super) fn combine(stored: &[StateBatch], added: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
+    combine_by(Precedence::Count, stored, added, start_offset)
+}
+
+/// As [`combine`], with a choice of the precedence.
+pub(super) fn combine_by(
+    precedence: Precedence,
+    stored: &[StateBatch],
+    added: &[StateBatch],
+    start_offset: i64,
+) -> Vec<StateBatch> {
+    let sort = |batches: &[StateBatch]| {
+        let (front, back) = batches.split_at(batches.len() / 2);
+        combine_by(precedence, front, back, start_offset)
+    };
     let is_sorted =
         |batches: &[StateBatch]| batches.windows(2).all(|pair| pair[0].last_offset < pair[1].first_offset);
     match (is_sorted(stored), is_sorted(added)) {
-        (true, true) => overlay(stored, added, start_offset),
-        _ => overlay(&sort(stored, start_offset), &sort(added, start_offset), start_offset),
+        (true, true) => overlay(precedence, stored, added, start_offset),
+        _ => overlay(precedence, &sort(stored), &sort(added), start_offset),
     }
 }
 
-fn sort(batches: &[StateBatch], start_offset: i64) -> Vec<StateBatch> {
-    let (front, back) = batches.split_at(batches.len() / 2);
-    combine(front, back, start_offset)
-}
-
 /// Merges two lists, each of which is ascending and disjoint.
-fn overlay(mut left: &[StateBatch], mut right: &[StateBatch], mut offset: i64) -> Vec<StateBatch> {
+fn overlay(
+    precedence: Precedence,
+    mut left: &[StateBatch],
+    mut right: &[StateBatch],
+    mut offset: i64,
+) -> Vec<StateBatch> {
     let mut merged = Vec::with_capacity(left.len() + right.len());
     loop {
         (left, right) = (skip_below(left, offset), skip_below(right, offset));
@@ -50,7 +75,7 @@ fn overlay(mut left: &[StateBatch], mut right: &[StateBatch], mut offset: i64) -
         };
         let Some(end) = heads().map(boundary).min() else { return merged };
         if let Some(winner) =
-            heads().filter(|head| head.first_offset <= offset).max_by_key(|head| head.rank())
+            heads().filter(|head| head.first_offset <= offset).max_by_key(|head| head.rank(precedence))
         {
             append(&mut merged, StateBatch { first_offset: offset, last_offset: end - 1, ..*winner });
         }
@@ -64,7 +89,10 @@ fn skip_below(batches: &[StateBatch], offset: i64) -> &[StateBatch] {
 
 fn append(merged: &mut Vec<StateBatch>, next: StateBatch) {
     match merged.last_mut() {
-        Some(last) if last.last_offset + 1 == next.first_offset && last.rank() == next.rank() => {
+        Some(last)
+            if last.last_offset + 1 == next.first_offset
+                && last.rank(Precedence::Count) == next.rank(Precedence::Count) =>
+        {
             last.last_offset = next.last_offset;
         }
         _ => merged.push(next),

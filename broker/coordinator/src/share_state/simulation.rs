@@ -37,7 +37,9 @@ impl Model {
         }
         for (offset, written) in update.batches.iter().flat_map(expand) {
             let known = self.offsets.entry(offset).or_insert(written);
-            *known = written.max(*known);
+            *known = std::cmp::max_by_key(written, *known, |&(count, state)| {
+                (matches!(state, 2 | 4), count, state)
+            });
         }
         self.offsets = self.offsets.split_off(&self.start_offset);
     }

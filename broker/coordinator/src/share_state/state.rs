@@ -8,7 +8,7 @@ use std::collections::HashMap;
 use kafka_protocol::error::ResponseError;
 use uuid::Uuid;
 
-use super::batch::combine;
+use super::batch::{Precedence, combine, combine_by};
 use super::error::StateError;
 use super::key::ShareKey;
 use super::operation::{Operation, Outcome, StateUpdate, Summary, UNSET};
@@ -159,6 +159,16 @@ fn initialize(
     }))
 }
 
+fn next_snapshot(state: Snapshot, context: Context) -> StateRecord {
+    let snapshot_epoch = state.snapshot_epoch.wrapping_add(1);
+    StateRecord::Snapshot(Snapshot {
+        snapshot_epoch,
+        created_ms: context.now_ms,
+        written_ms: context.now_ms,
+        ..state
+    })
+}
+
 impl State {
     fn read(
         &self,
@@ -178,19 +188,20 @@ impl State {
         self.check_state_epoch(update.state_epoch)?;
         let stored = (self.current.start_offset, self.current.delivery_complete_count);
         let (start_offset, delivery_complete_count) = update.progress().max(stored);
-        let batches = combine(&[], &update.batches, start_offset);
-        // Each end of a range begins at most one combined range.
-        if 2 * (self.current.batches.len() + batches.len()) > STATE_BATCHES_MAX
-            && combine(&self.current.batches, &batches, start_offset).len() > STATE_BATCHES_MAX
-        {
+        let batches = combine_by(Precedence::Finished, &[], &update.batches, start_offset);
+        let combined = combine_by(Precedence::Finished, &self.current.batches, &batches, start_offset);
+        if combined.len() > STATE_BATCHES_MAX {
             return Err(StateError::invalid(format!(
                 "A share partition cannot have more than {STATE_BATCHES_MAX} state batches."
             )));
         }
-        Ok(self.record(
-            Update { start_offset, delivery_complete_count, batches, ..self.empty_update() },
-            context,
-        ))
+        let update = Update { start_offset, delivery_complete_count, batches, ..self.empty_update() };
+        let replayed = self.updated(&update);
+        if replayed.batches == combined {
+            return Ok(self.record(update, context));
+        }
+        // The update would make a finished record unfinished again. A snapshot means the same to Kafka and to this broker.
+        Ok(next_snapshot(Snapshot { batches: combined, ..replayed }, context))
     }
 
     fn check_leader_epoch(&self, epoch: i32) -> Result<(), StateError> {
@@ -213,12 +224,7 @@ impl State {
         if self.updates_since_snapshot < context.updates_per_snapshot {
             return StateRecord::Update(update);
         }
-        StateRecord::Snapshot(Snapshot {
-            snapshot_epoch: self.current.snapshot_epoch.wrapping_add(1),
-            created_ms: context.now_ms,
-            written_ms: context.now_ms,
-            ..self.updated(&update)
-        })
+        next_snapshot(self.updated(&update), context)
     }
 
     fn apply_update(&mut self, update: &Update) {

@@ -187,6 +187,22 @@ fn a_late_write_moves_neither_the_start_offset_nor_the_count_back() {
 }
 
 #[test]
+fn a_late_write_with_a_higher_delivery_count_does_not_undo_an_acceptance() {
+    let (late, accepted) = (batch(0, 9, AVAILABLE, 2), batch(0, 4, ACKNOWLEDGED, 1));
+    for writes in [[late, accepted], [accepted, late]] {
+        let mut fixture = Fixture::initialized();
+        writes.iter().for_each(|one| fixture.write(update(0, &[*one])));
+        let read = fixture.run(Operation::Read { leader_epoch: 0 }).expect("read");
+        assert_eq!(read.batches, [accepted, batch(5, 9, AVAILABLE, 2)]);
+        assert_eq!(
+            fixture.kinds(),
+            [Kind::Snapshot, Kind::Update, Kind::Snapshot],
+            "Kafka would replay an update differently"
+        );
+    }
+}
+
+#[test]
 fn a_snapshot_follows_the_configured_number_of_updates() {
     let mut fixture = Fixture::initialized();
     fixture.context.updates_per_snapshot = 2;
