@@ -1,6 +1,6 @@
 //! Writes a dead letter (KIP-1191) for each record that is archiving, and then archives the record.
 //!
-//! A failure is retried for as long as the share partition lives, also if only an operator can fix it: the records stay archiving,
+//! A failure is retried for until the stored state is deleted or reset, also if only an operator can fix it: the records stay archiving,
 //! and count against the limit of locks. A letter is written twice if the leader changes before its record is archived.
 
 use std::collections::BTreeMap;
@@ -66,6 +66,7 @@ impl SharePartitions {
                     self.warn("dead_letter_failed", partition, problem);
                     self.io.sleep(backoff).await;
                     backoff = (backoff * 2).min(DEAD_LETTER_BACKOFF_MAX);
+                    self.fence_if_replaced(partition).await;
                 }
             }
         }

@@ -68,7 +68,7 @@ impl SharePartitions {
 }
 
 /// Whether another leader has taken over, or the state was reset or deleted.
-fn fences(error: &StateError) -> bool {
+pub(super) fn fences(error: &StateError) -> bool {
     use ResponseError::*;
     matches!(
         error.error,

@@ -106,7 +106,18 @@ impl Window {
             locks.for_each(|lock| lock.expires = expires);
             self.next_expiry = Some(earlier(self.next_expiry, expires));
         }
-        Ok(self.update(changes.pending, true))
+        let must_store = !changes.pending.is_empty() || self.accepts_unstored(acknowledgements);
+        Ok(must_store.then(|| self.update_with(changes.pending, true)))
+    }
+
+    /// Whether a record is accepted that only the start offset in memory has passed. Its archiving may have failed to be stored, so
+    /// the start offset must be stored before the acceptance is confirmed.
+    fn accepts_unstored(&self, acknowledgements: &[Acknowledgement]) -> bool {
+        let unstored = Span { first: self.stored_start, last: self.start - 1 };
+        let mut runs = acknowledgements.iter().flat_map(Acknowledgement::runs);
+        runs.any(|(span, kind)| {
+            kind == AcknowledgeType::Accept && span.first.max(unstored.first) <= span.last.min(unstored.last)
+        })
     }
 
     /// Releases all that `member` holds, at the end of its session.

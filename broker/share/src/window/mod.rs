@@ -10,7 +10,7 @@
 //! - The ranges cover the offsets from the start offset to the end without a gap. All before are finished, all after are new.
 //! - What a member's request changes is *pending* until its update is stored, and reverts if that fails. A pending record is not
 //!   delivered, and the start offset does not pass it.
-//! - Updates may be stored in any order: per offset the share coordinator keeps the highest delivery count and state.
+//! - Updates may be stored in any order: per offset the share coordinator keeps a finished state, or else the highest delivery count.
 
 mod acknowledgement;
 mod acquisition;
@@ -18,7 +18,7 @@ mod range;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 use std::time::Duration;
 
@@ -69,6 +69,8 @@ pub(crate) struct InvalidState(StateBatch);
 #[derive(Debug, Clone)]
 pub(crate) struct Window {
     start: i64,
+    /// No reload starts earlier. What has finished between here and `start` may not be stored.
+    stored_start: i64,
     /// The offset after the last range.
     end: i64,
     ranges: Ranges,
@@ -81,8 +83,14 @@ pub(crate) struct Window {
 impl Window {
     /// Restores what the share coordinator has stored.
     pub(crate) fn load(start: i64, batches: &[StateBatch], rules: &Rules) -> Result<Window, InvalidState> {
-        let mut window =
-            Window { start, end: start, ranges: Ranges::default(), next_expiry: None, exhausted: 0 };
+        let mut window = Window {
+            start,
+            stored_start: start,
+            end: start,
+            ranges: Ranges::default(),
+            next_expiry: None,
+            exhausted: 0,
+        };
         for batch in batches.iter().filter(|batch| batch.last_offset >= start) {
             let span = Span { first: batch.first_offset.max(start), last: batch.last_offset };
             let is_in_order = window.end <= span.first && span.first <= span.last && span.last < i64::MAX;
@@ -97,7 +105,6 @@ impl Window {
         Ok(window)
     }
 
-    #[cfg(test)]
     pub(crate) fn start_offset(&self) -> i64 {
         self.start
     }
@@ -144,6 +151,9 @@ impl Window {
 
     /// Takes the outcome of storing `update`.
     pub(crate) fn complete(&mut self, update: &Update, is_stored: bool) {
+        if is_stored {
+            self.stored_start = self.stored_start.max(update.start_offset);
+        }
         if update.is_revocable {
             self.settle(&update.batches, is_stored);
         }
@@ -223,12 +233,13 @@ impl Window {
     }
 
     fn update(&self, batches: Vec<StateBatch>, is_revocable: bool) -> Option<Update> {
-        if batches.is_empty() {
-            return None;
-        }
+        (!batches.is_empty()).then(|| self.update_with(batches, is_revocable))
+    }
+
+    fn update_with(&self, batches: Vec<StateBatch>, is_revocable: bool) -> Update {
         let finished = self.ranges.iter().filter(|range| range.state.is_terminal());
         let finished = i32::try_from(finished.map(|range| range.span.len()).sum::<i64>()).unwrap_or(i32::MAX);
-        Some(Update { start_offset: self.start, finished, batches, is_revocable })
+        Update { start_offset: self.start, finished, batches, is_revocable }
     }
 }
 

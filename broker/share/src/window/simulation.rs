@@ -30,7 +30,7 @@ struct Offset {
     /// It was rejected, or has had its last delivery.
     may_be_discarded: bool,
     has_dead_letter: bool,
-    /// Delivery count and state. The higher pair wins.
+    /// Delivery count and state. A finished state wins, and then the higher pair.
     stored: Option<(i16, i8)>,
 }
 
@@ -207,7 +207,8 @@ impl World {
         self.stored_start = self.stored_start.max(update.start_offset);
         for batch in &update.batches {
             for offset in &mut self.offsets[each(batch.first_offset, batch.last_offset)] {
-                offset.stored = offset.stored.max(Some((batch.delivery_count, batch.delivery_state)));
+                let both = offset.stored.into_iter().chain([(batch.delivery_count, batch.delivery_state)]);
+                offset.stored = both.max_by_key(|&(count, state)| (matches!(state, 2 | 4), count, state));
             }
         }
     }

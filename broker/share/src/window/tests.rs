@@ -7,7 +7,7 @@ use super::*;
 use crate::bounds::RANGES_MAX;
 use crate::failure::Failure;
 
-pub(super) const RULES: Rules = Rules {
+pub(crate) const RULES: Rules = Rules {
     lock_duration: Duration::from_secs(30),
     deliveries_max: 5,
     locks_max: 100,
@@ -231,6 +231,21 @@ fn anybody_may_acknowledge_what_lies_before_the_start_offset() {
     assert_eq!(queue.begin("b", &[(0, 14, &[Release])]), Ok(None));
     assert_eq!(queue.fetch("a", 1), [(15, 19, 1)]);
     assert_eq!(queue.say("a", 0, 19, Accept).batches, [stored(15, 19, 2, 1)]);
+}
+
+#[test]
+fn a_late_acceptance_after_an_archiving_that_was_not_stored_waits_for_the_start_offset() {
+    let mut queue = Queue::loaded(1, 0, &[stored(0, 0, 0, 4)]);
+    assert_eq!(queue.fetch("a", 1), [(0, 0, 5)]);
+    let archiving = queue.window.expire(queue.now.after(RULES.lock_duration), &RULES).unwrap();
+    queue.window.complete(&archiving, false);
+    for is_stored in [false, true] {
+        let update =
+            queue.begin("a", &[(0, 0, &[Accept])]).unwrap().expect("a reload would deliver it again");
+        assert_eq!((update.start_offset, update.batches.len()), (1, 0));
+        queue.window.complete(&update, is_stored);
+    }
+    assert_eq!(queue.begin("a", &[(0, 0, &[Accept])]), Ok(None));
 }
 
 #[test]
