@@ -2,9 +2,11 @@
 
 import argparse
 import json
+import os
 import time
 import uuid
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -108,11 +110,17 @@ class Bench:
             group.stack.callback(producer.discard)
             time.sleep(START_S)
             began, cpu_before = time.monotonic(), self.server.cpu_seconds()
-            group.settle(TIMEOUT_S)
+            at_idle_priority(lambda: group.settle(TIMEOUT_S))
             seconds, cpu_seconds = time.monotonic() - began, self.server.cpu_seconds() - cpu_before
             result = interrupted(producer, self.result)
             group.leave()
         return seconds, cpu_seconds, result
+
+
+def at_idle_priority(work: Callable[[], None]) -> None:
+    """The members share the producer's core, and must not add to its latency there. A thread cannot regain its priority."""
+    with ThreadPoolExecutor(1, initializer=os.sched_setscheduler, initargs=(0, os.SCHED_IDLE, os.sched_param(0))) as pool:
+        pool.submit(work).result()
 
 
 def interrupted(load: Load, result: Path) -> dict[str, Any]:
