@@ -69,9 +69,13 @@ impl<T: Arbitrary> Arbitrary for Option<T> {
 }
 
 fn seeds() -> std::ops::Range<u64> {
-    let number = |name, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let first = number("THALWEG_FIRST_SEED", 0);
-    first..first + number("THALWEG_SEEDS", 20)
+    const DEFAULT: u64 = 20;
+    let first = std::env::var("THALWEG_FIRST_SEED").map_or(0, |text| text.parse().unwrap());
+    let count = std::env::var("THALWEG_SEEDS").map_or(DEFAULT, |text| match text.strip_suffix('x') {
+        Some(times) => DEFAULT * times.parse::<u64>().unwrap(),
+        None => text.parse().unwrap(),
+    });
+    first..first + count
 }
 
 pub(crate) fn round_trip<S: Schema + Arbitrary + Debug + PartialEq>() {
