@@ -53,6 +53,7 @@ enum Message {
         to: i32,
         epoch: i32,
         offset: i64,
+        last_epoch: i32,
         records: Vec<Record>,
         high_watermark: i64,
         diverging: Option<EpochEnd>,
@@ -230,6 +231,7 @@ impl World {
             to: from,
             epoch,
             offset: asked,
+            last_epoch,
             records,
             high_watermark,
             diverging,
@@ -287,11 +289,12 @@ impl World {
                     broker.show(now);
                 }
             }
-            Message::Answer { to, epoch, offset: asked, records, high_watermark, diverging } => {
+            Message::Answer { to, epoch, offset: asked, last_epoch, records, high_watermark, diverging } => {
                 let broker = self.brokers.get_mut(&to).unwrap();
                 let follows = matches!(&broker.role, Some(Role::Follows { epoch: now, .. }) if *now == epoch);
                 // There is one connection, so only the response to the latest request counts.
-                if !follows || asked != offset(broker.committed) || broker.committed != broker.log.len() {
+                let position = (offset(broker.committed), broker.epochs.latest().unwrap_or(-1));
+                if !follows || (asked, last_epoch) != position || broker.committed != broker.log.len() {
                     return;
                 }
                 if let Some(theirs) = diverging {
@@ -436,6 +439,12 @@ fn what_was_seen_stays_whoever_leads() {
     let runs = seeds.run(|seed| live(seed, false));
     assert_coverage("records seen", 4.0, runs.iter().map(|(records, _)| *records));
     assert_coverage("leader epochs", 0.7, runs.iter().map(|(_, epochs)| *epochs as usize));
+}
+
+/// A follower truncates, and fetches up to the same offset again. The response to a repeat of its first fetch arrives only then.
+#[test]
+fn a_late_diverging_response_does_not_truncate_again() {
+    live(505_774, false);
 }
 
 #[test]
