@@ -279,7 +279,7 @@ impl Member<'_> {
             self.assigned.clear();
         } else {
             assert!(
-                error.is_retriable(),
+                super::may_fail_heartbeat(&self.client.cluster, error),
                 "the heartbeat of {:?} fails with {error:?}, which ends a consumer",
                 self.identity
             );

@@ -10,6 +10,7 @@ mod transaction;
 use std::cell::Cell;
 use std::rc::Rc;
 
+use kafka_protocol::error::ResponseError;
 use thalweg_engine::reactor::Task;
 
 pub use consumer_group::ConsumerGroup;
@@ -17,6 +18,7 @@ pub use share_group::ShareGroup;
 
 use crate::client::{Acks, Client, Isolation, Reply};
 use crate::cluster::Cluster;
+use crate::fault::Fault;
 use crate::history::{Partition, Promises};
 
 /// Keeps its records for ever.
@@ -131,6 +133,13 @@ pub async fn create_topic(
     let mut history = cluster.history.borrow_mut();
     history.partitions.extend(partitions.clone().map(|partition| (partition, Promises::default())));
     partitions.collect()
+}
+
+/// Whether a member of a consumer group or share group may get this error. If all brokers lose power before any has noted the latest
+/// registration, the first one back disables these groups until the others have started.
+fn may_fail_heartbeat(cluster: &Cluster, error: ResponseError) -> bool {
+    let may_be_disabled = cluster.plan.faults.contains(&Fault::PowerLossEverywhere);
+    error.is_retriable() || may_be_disabled && error == ResponseError::UnsupportedVersion
 }
 
 /// Repeats a request that has to succeed in a cluster without faults.
