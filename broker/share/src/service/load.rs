@@ -49,7 +49,7 @@ impl SharePartitions {
         id: PartitionId,
         previous: Option<Rc<SharePartition>>,
     ) -> Result<Rc<SharePartition>, Failure> {
-        let log = self.replicas.leader_log(id)?;
+        let log = self.leader_log(id)?;
         let partition =
             Rc::new(SharePartition::new(&session.group, log, session.generation, self.io.recent()));
         if previous.is_none() && self.partitions.borrow().len() >= SHARD_PARTITIONS_MAX {

@@ -5,8 +5,10 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::share_state::ShareKey;
+use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::{Isolation, Log};
 use thalweg_engine::reactor::sync::{Latch, Semaphore, WaitGroup};
@@ -111,9 +113,19 @@ impl SharePartition {
 }
 
 impl SharePartitions {
+    /// The log of a partition that this broker leads. A replica that was reassigned away while its broker had no session keeps
+    /// its old role, and a ShareFetch has no leader epoch that would show that. The metadata does.
+    pub(super) fn leader_log(&self, id: PartitionId) -> Result<Rc<Log>, ResponseError> {
+        let (log, image) = (self.replicas.leader_log(id)?, self.metadata.image());
+        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        let is_replaced = state
+            .is_some_and(|state| state.leader != image.broker.id && state.leader_epoch > log.leader_epoch());
+        if is_replaced { Err(ResponseError::NotLeaderOrFollower) } else { Ok(log) }
+    }
+
     /// Fences `partition` unless this broker has led it without interruption since it was loaded. Returns whether it has.
     pub(super) fn check_leadership(self: &Rc<Self>, partition: &SharePartition) -> bool {
-        let log = self.replicas.leader_log(partition.log.id());
+        let log = self.leader_log(partition.log.id());
         let is_same_log = log.is_ok_and(|log| Rc::ptr_eq(&log, &partition.log));
         // Between two consecutive epochs there is none in which another broker could have led.
         let epoch = partition.log.leader_epoch();
