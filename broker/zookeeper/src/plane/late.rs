@@ -16,7 +16,7 @@ use crate::bounds::DELETED_TOPICS_KEPT;
 /// In place of a leader or a leader epoch: the topic is being deleted.
 pub(super) const DELETED: i32 = -2;
 
-/// What one controller has said in UpdateMetadata requests. The next controller starts anew: it may have found a deletion
+/// What one controller has said in UpdateMetadata requests. The next controller starts over: it may have found a deletion
 /// cancelled, or ZooKeeper restored from a backup.
 #[derive(Default)]
 pub(super) struct Announced {
