@@ -50,6 +50,7 @@ macro_rules! structure {
             }
 
             #[cfg(test)]
+            #[allow(unused_mut, unused_variables, reason = "some structures have no fields")]
             impl $crate::tests::Arbitrary for $name {
                 fn arbitrary(random: &mut $crate::tests::Random, version: i16) -> Self {
                     let mut value = Self::default();
@@ -156,6 +157,63 @@ macro_rules! record_key {
 
 macro_rules! record_value {
     ($($arguments:tt)*) => { record!($($arguments)*, is_key false); };
+}
+
+macro_rules! metadata {
+    ($name:ident, $key:literal, $first:literal..=$last:literal, $flexible:expr) => {
+        schema!($name, $first..=$last, $flexible);
+
+        impl $name {
+            /// The record's type in its frame.
+            pub const KEY: u32 = $key;
+        }
+    };
+}
+
+macro_rules! metadata_table {
+    ($($variant:ident($body:ident) $type_name:literal;)*) => {
+        /// A record of the metadata log.
+        #[derive(Debug, Clone, PartialEq, Eq)]
+        pub enum Record {
+            $($variant($body),)*
+        }
+
+        $(impl From<$body> for Record {
+            fn from(body: $body) -> Record {
+                Record::$variant(body)
+            }
+        })*
+
+        impl Record {
+            /// The record of this type with its defaults.
+            pub(super) fn of_key(key: u32) -> Option<Record> {
+                match key {
+                    $($body::KEY => Some($body::default().into()),)*
+                    _ => None,
+                }
+            }
+
+            pub(super) fn parts(&self) -> (super::RecordType, &dyn $crate::value::Value) {
+                match self {
+                    $(Record::$variant(body) => {
+                        let last_version = <$body as $crate::Schema>::LAST_VERSION;
+                        (super::RecordType { key: $body::KEY, name: $type_name, last_version }, body)
+                    })*
+                }
+            }
+
+            pub(super) fn body_mut(&mut self) -> &mut dyn $crate::value::Value {
+                match self {
+                    $(Record::$variant(body) => body,)*
+                }
+            }
+        }
+
+        #[test]
+        fn every_record_survives_a_round_trip() {
+            $($crate::tests::round_trip::<$body>();)*
+        }
+    };
 }
 
 macro_rules! api_table {

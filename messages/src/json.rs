@@ -28,6 +28,18 @@ pub(crate) fn string(text: &str, out: &mut String) {
     out.push('"');
 }
 
+/// As Java's `Double.toString`. JSON has no form for infinity and NaN, so those are quoted.
+pub(crate) fn float(value: f64, out: &mut String) {
+    if !value.is_finite() {
+        return string(&value.to_string().replace("inf", "Infinity"), out);
+    }
+    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) {
+        return out.push_str(&format!("{value:?}"));
+    }
+    let text = format!("{value:E}");
+    out.push_str(&if text.contains('.') { text } else { text.replace('E', ".0E") });
+}
+
 pub(crate) fn uuid(id: Uuid, out: &mut String) {
     string(&URL_SAFE_NO_PAD.encode(id.as_bytes()), out);
 }

@@ -1,4 +1,4 @@
-//! The Kafka messages and coordinator records that the `kafka-protocol` crate lacks.
+//! The Kafka messages, coordinator records and metadata records that the `kafka-protocol` crate lacks.
 //!
 //! `scripts/generate-messages` writes `generated/` from Kafka's schemas: one table of fields for each structure. The
 //! rest of this crate interprets those tables. Requests and responses implement the traits of `kafka-protocol`, so
@@ -15,6 +15,7 @@ mod api;
 pub mod error_code;
 mod json;
 mod message;
+pub mod metadata;
 mod output;
 pub mod record;
 mod structure;
@@ -25,10 +26,13 @@ mod value;
 pub use api::*;
 pub use kafka_protocol::protocol::StrBytes;
 pub use message::{ApiCodec, CodecError, Schema};
+pub use value::Float64;
 
 /// What generated files name.
 mod prelude {
     pub(crate) use bytes::Bytes;
     pub(crate) use kafka_protocol::protocol::StrBytes;
     pub(crate) use uuid::Uuid;
+
+    pub(crate) use crate::Float64;
 }

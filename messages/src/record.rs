@@ -1,6 +1,6 @@
-//! Keys and values of the records in `__consumer_offsets` and `__share_group_state`.
+//! Keys and values of the records in `__consumer_offsets`, `__share_group_state` and `__transaction_state`.
 //!
-//! A key begins with its 16-bit record type, and a value with its 16-bit version. The two topics number their types
+//! A key begins with its 16-bit record type, and a value with its 16-bit version. The topics number their types
 //! independently.
 
 use bytes::Bytes;
@@ -24,8 +24,16 @@ pub trait Record: Schema {
     /// # Errors
     /// A string is longer than 32,767 bytes. Nothing is appended then.
     fn try_write(&self, out: &mut Vec<u8>) -> Result<(), CodecError> {
-        let encoded = message::encode(self, Self::LAST_VERSION)?;
-        let prefix = if Self::IS_KEY { Self::TYPE } else { Self::LAST_VERSION };
+        self.try_write_in(Self::LAST_VERSION, out)
+    }
+
+    /// As [`try_write`](Self::try_write), in the given version. Fields that it lacks are left out.
+    ///
+    /// # Errors
+    /// The version is unknown, or a string is too long.
+    fn try_write_in(&self, version: i16, out: &mut Vec<u8>) -> Result<(), CodecError> {
+        let encoded = message::encode(self, version)?;
+        let prefix = if Self::IS_KEY { Self::TYPE } else { version };
         out.extend_from_slice(&prefix.to_be_bytes());
         encoded.for_each_slice(&mut |slice| out.extend_from_slice(slice));
         Ok(())
@@ -84,7 +92,7 @@ impl RecordCodec {
         RecordCodec { record_type: K::TYPE, key_json: to_json::<K>, value_json: to_json::<V> }
     }
 
-    /// Looks a type up in [`CONSUMER_OFFSETS`] or [`SHARE_GROUP_STATE`].
+    /// Looks a type up in a table such as [`CONSUMER_OFFSETS`].
     pub fn find(table: &[RecordCodec], record_type: i16) -> Option<&RecordCodec> {
         table.iter().find(|codec| codec.record_type == record_type)
     }

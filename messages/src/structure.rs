@@ -62,6 +62,7 @@ pub(crate) fn write(
             }
         }
     }
+    tagged.sort_unstable_by_key(|(tag, _)| *tag);
     output.writer().tag_count(tagged.len() as u32);
     tagged.into_iter().try_for_each(|(tag, value)| write_tag(tag, value, output))
 }

@@ -49,6 +49,8 @@ arbitrary! {
     bool: |random| random.pick(&[false, true]);
     i8: |random| random.next() as i8;
     i16: |random| random.next() as i16;
+    u16: |random| random.next() as u16;
+    Float64: |random| Float64(f64::from_bits(random.next()));
     i32: |random| i64::arbitrary(random, 0) as i32;
     i64: |random| { let any = random.next() as i64; random.pick(&[0, -1, any, !any]) };
     Uuid: |random| Uuid::from_u64_pair(random.next(), random.next());
@@ -129,7 +131,8 @@ fn kafka_protocol_writes_the_same_bytes_in_the_versions_that_it_has() {
         DeleteGroupsRequest DeleteGroupsResponse ShareFetchRequest ShareFetchResponse ShareAcknowledgeRequest
         ShareAcknowledgeResponse WriteShareGroupStateRequest WriteShareGroupStateResponse
         ReadShareGroupStateSummaryRequest ReadShareGroupStateSummaryResponse DescribeShareGroupOffsetsRequest
-        DescribeShareGroupOffsetsResponse
+        DescribeShareGroupOffsetsResponse BrokerHeartbeatRequest BrokerHeartbeatResponse AddRaftVoterRequest
+        AddRaftVoterResponse
     }
 }
 

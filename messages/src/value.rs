@@ -75,6 +75,48 @@ macro_rules! plain_values {
 
 plain_values!(bool i8 i16 i32 i64);
 
+impl Value for u16 {
+    fn encode_value(&self, output: &mut Output) -> Result<(), CodecError> {
+        self.cast_signed().encode_value(output)
+    }
+
+    fn decode_value(&mut self, input: &mut Input<'_>) -> Result<(), CodecError> {
+        *self = input.reader.i16()?.cast_unsigned();
+        Ok(())
+    }
+
+    fn json(&self, _: i16, out: &mut String) {
+        out.push_str(&self.to_string());
+    }
+}
+
+/// A floating-point field. It is compared by its bits, so that structures can be `Eq`.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Float64(pub f64);
+
+impl PartialEq for Float64 {
+    fn eq(&self, other: &Float64) -> bool {
+        self.0.to_bits() == other.0.to_bits()
+    }
+}
+
+impl Eq for Float64 {}
+
+impl Value for Float64 {
+    fn encode_value(&self, output: &mut Output) -> Result<(), CodecError> {
+        self.0.to_bits().cast_signed().encode_value(output)
+    }
+
+    fn decode_value(&mut self, input: &mut Input<'_>) -> Result<(), CodecError> {
+        self.0 = f64::from_bits(input.reader.i64()?.cast_unsigned());
+        Ok(())
+    }
+
+    fn json(&self, _: i16, out: &mut String) {
+        json::float(self.0, out);
+    }
+}
+
 impl Value for Uuid {
     fn encode_value(&self, output: &mut Output) -> Result<(), CodecError> {
         output.writer().uuid(*self);
