@@ -55,6 +55,12 @@ pub enum Canary {
     AcknowledgedBeforeStored,
     /// A share partition's new leader starts behind the records that were in flight.
     InFlightRecordsSkipped,
+    /// The high watermark advances while the ISR is below `min.insync.replicas`, so an eligible leader replica lacks records.
+    HighWatermarkIgnoresMinIsr,
+    /// A replica joins the ISR on a fetch of its broker's previous incarnation.
+    StaleBrokerEpochJoinsIsr,
+    /// A leader stops waiting for a proposed ISR member although the proposal may have succeeded.
+    UnclearProposalForgotten,
 }
 
 thread_local! {

@@ -11,6 +11,10 @@ pub(crate) const CATCH_UP_BYTES: i32 = 1 << 20;
 /// How long a throttled partition is left out of fetch requests.
 pub(crate) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);
 
+/// Under KRaft controllers, the first backoff of a new follower whose leader has not read the same metadata record yet. It doubles
+/// up to `replica.fetch.backoff.ms`.
+pub(crate) const NEW_FOLLOWER_BACKOFF: Duration = Duration::from_millis(25);
+
 /// A replica fetcher reconnects after it was idle for longer, because the leader may have closed the connection
 /// (`connections.max.idle.ms`).
 pub(crate) const FETCHER_IDLE_MAX: Duration = Duration::from_secs(30);

@@ -9,6 +9,9 @@
 //!    If none is alive, the replica stays stopped without an error until the controller removes them, which raises the epoch.
 //! 2. The only member of an ISR does not refuse, because nobody could replace it. So a leader that may be the only member replicates
 //!    nothing early, and it proposes such an ISR only after it has committed what followers could fetch.
+//!
+//! A KRaft controller shrinks the ISR within an epoch, which defeats rule 2. There a restarted broker refuses every epoch that began
+//! before its registration, whatever the ISR, and the refusal raises the epoch (`replica_manager/metadata_role.rs`).
 
 use std::cell::Cell;
 
@@ -69,7 +72,13 @@ mod tests {
     }
 
     fn proposal(isr: &[i32]) -> IsrProposal {
-        IsrProposal { leader_epoch: 4, partition_epoch: 7, isr: isr.to_vec() }
+        IsrProposal {
+            topic_id: uuid::Uuid::nil(),
+            leader_epoch: 4,
+            partition_epoch: 7,
+            isr: isr.to_vec(),
+            broker_epochs: Vec::new(),
+        }
     }
 
     #[test]

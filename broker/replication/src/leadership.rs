@@ -2,6 +2,10 @@
 //!
 //! This is a pure state machine without I/O or a clock. Its rules are those of Kafka 3.2.0 (`Partition.scala`, `Replica.scala`). A
 //! follower has an offset once it fetches from a later one; the leader has what its log has committed.
+//!
+//! KRaft adds three rules, each of which applies only once its method is called: [`update`](Leadership::update) changes the ISR within
+//! a leader epoch, [`set_min_isr`](Leadership::set_min_isr) holds the high watermark, and [`identify`](Leadership::identify) ties a
+//! follower's progress to its broker's registration.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +13,7 @@ use std::time::Duration;
 use thalweg_engine::canary::Canary;
 use thalweg_engine::io::Monotonic;
 use thalweg_metadata::IsrProposal;
+use uuid::Uuid;
 
 /// A partition's leader, ISR and replicas, as the controller has decided them.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +24,21 @@ pub struct Assignment {
     pub partition_epoch: i32,
     pub isr: Vec<i32>,
     pub replicas: Vec<i32>,
+}
+
+/// What the metadata says of a follower's broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Registration {
+    pub epoch: i64,
+    /// It is neither fenced nor shutting down.
+    pub is_active: bool,
+}
+
+impl Registration {
+    /// Whether a follower that has fetched with `broker_epoch` may join the ISR. As in Kafka, -1 is not compared.
+    fn admits(self, broker_epoch: i64) -> bool {
+        self.is_active && [-1, self.epoch].contains(&broker_epoch)
+    }
 }
 
 #[derive(Debug, Clone, Copy)]
@@ -33,11 +53,23 @@ struct Progress {
     last_fetch: Option<(Monotonic, i64)>,
     /// It has fetched since the last ISR proposal. Only such a fetch admits it to the ISR.
     has_fetched: bool,
+    /// The broker epoch of its last fetch, or -1.
+    broker_epoch: i64,
+    /// As far as this broker knows, the controller would admit it to the ISR.
+    is_eligible: bool,
 }
 
 impl Progress {
     fn unknown(caught_up: Option<Monotonic>) -> Progress {
-        Progress { start: 0, end: -1, caught_up, last_fetch: None, has_fetched: false }
+        Progress {
+            start: 0,
+            end: -1,
+            caught_up,
+            last_fetch: None,
+            has_fetched: false,
+            broker_epoch: -1,
+            is_eligible: true,
+        }
     }
 }
 
@@ -45,6 +77,7 @@ impl Progress {
 #[derive(Debug)]
 pub(crate) struct Leadership {
     broker_id: i32,
+    topic_id: Uuid,
     /// The log end offset when this epoch began. A follower behind it may lack acknowledged records.
     epoch_start: i64,
     /// The first of the leader epochs in which this broker has led without interruption.
@@ -55,6 +88,8 @@ pub(crate) struct Leadership {
     followers: BTreeMap<i32, Progress>,
     /// The ISR of the proposal that is in flight.
     proposed_isr: Option<Vec<i32>>,
+    /// The high watermark stands still while the confirmed ISR is smaller.
+    min_isr: usize,
     lag_max: Duration,
 }
 
@@ -62,6 +97,7 @@ impl Leadership {
     /// Begins the leadership of `broker_id`, whose log ends at `end`.
     pub(crate) fn begin(
         broker_id: i32,
+        topic_id: Uuid,
         assignment: Assignment,
         end: i64,
         now: Monotonic,
@@ -76,12 +112,14 @@ impl Leadership {
         let first_epoch = assignment.leader_epoch;
         Leadership {
             broker_id,
+            topic_id,
             epoch_start: end,
             first_epoch,
             start_required: 0,
             assignment,
             followers,
             proposed_isr: None,
+            min_isr: 0,
             lag_max,
         }
     }
@@ -93,9 +131,10 @@ impl Leadership {
     /// The leader stays, in a new epoch. Its log ends at `end`. What followers reported before is void: any of them may have
     /// restarted with less, or followed a leader that this broker never heard of.
     pub(crate) fn reassign(&mut self, assignment: Assignment, end: i64, now: Monotonic) {
-        let next = Leadership::begin(self.broker_id, assignment, end, now, self.lag_max);
+        let next = Leadership::begin(self.broker_id, self.topic_id, assignment, end, now, self.lag_max);
         let before = std::mem::replace(self, next);
         (self.first_epoch, self.start_required) = (before.first_epoch, before.start_required);
+        self.min_isr = before.min_isr;
         if Canary::StaleProgressJoinsIsr.is_active() {
             for (id, progress) in &mut self.followers {
                 before
@@ -106,9 +145,63 @@ impl Leadership {
         }
     }
 
+    /// Takes a state of the same leader epoch. The followers' progress stays valid (KAFKA-13790). A later partition epoch settles the
+    /// proposal in flight, which has either led to this state or can no longer succeed; any other state is ignored.
+    pub(crate) fn update(&mut self, assignment: Assignment) {
+        if assignment.partition_epoch <= self.assignment.partition_epoch {
+            return;
+        }
+        self.followers.retain(|id, _| assignment.replicas.contains(id));
+        for id in assignment.replicas.iter().filter(|id| **id != self.broker_id) {
+            let progress = self.followers.entry(*id).or_insert(Progress::unknown(None));
+            if self.assignment.isr.contains(id) && !assignment.isr.contains(id) {
+                // The controller knows better than its last fetch: it neither holds the high watermark nor rejoins on that.
+                (progress.caught_up, progress.last_fetch, progress.has_fetched) = (None, None, false);
+            }
+        }
+        (self.assignment, self.proposed_isr) = (assignment, None);
+    }
+
+    /// Sets the effective `min.insync.replicas`. Below it the controller keeps the replicas that have left the ISR electable
+    /// (KIP-966), so the high watermark must not pass them.
+    pub(crate) fn set_min_isr(&mut self, min_isr: usize) {
+        self.min_isr = min_isr;
+    }
+
+    fn is_under_min_isr(&self) -> bool {
+        self.assignment.isr.len() < self.min_isr && !Canary::HighWatermarkIgnoresMinIsr.is_active()
+    }
+
+    /// Notes the broker epoch of a follower's fetch, before the fetch is recorded. `registration` is what the metadata says of its
+    /// broker. Returns false if the fetch comes from an earlier incarnation, which may have had another disk (KIP-903).
+    pub(crate) fn identify(
+        &mut self,
+        follower: i32,
+        broker_epoch: i64,
+        registration: Option<Registration>,
+    ) -> bool {
+        let Some(progress) = self.followers.get_mut(&follower) else { return false };
+        let broker_epoch = if Canary::StaleBrokerEpochJoinsIsr.is_active() { -1 } else { broker_epoch };
+        let latest = progress.broker_epoch.max(registration.map_or(-1, |registered| registered.epoch));
+        if (0..latest).contains(&broker_epoch) {
+            return false;
+        }
+        progress.broker_epoch = broker_epoch;
+        progress.is_eligible = registration.is_some_and(|registered| registered.admits(broker_epoch));
+        true
+    }
+
+    /// Brokers have registered, were fenced or unfenced, or have begun to shut down.
+    pub(crate) fn update_registrations(&mut self, registration: impl Fn(i32) -> Option<Registration>) {
+        for (id, progress) in &mut self.followers {
+            progress.is_eligible =
+                registration(*id).is_some_and(|registered| registered.admits(progress.broker_epoch));
+        }
+    }
+
     /// Whether the high watermark depends on any follower.
     pub(crate) fn waits_for_followers(&self, now: Monotonic) -> bool {
-        self.awaited(now).next().is_some()
+        self.is_under_min_isr() || self.awaited(now).next().is_some()
     }
 
     /// The followers that hold the high watermark back. One that keeps pace does so before it is in the ISR: under load it would
@@ -117,7 +210,7 @@ impl Leadership {
         let keeps_pace =
             move |progress: &Progress| progress.caught_up.is_some_and(|at| now.since(at) <= self.lag_max);
         let counts = move |(id, progress): &(&i32, &Progress)| {
-            self.maximal_isr().any(|one| one == **id) || keeps_pace(progress)
+            self.maximal_isr().any(|one| one == **id) || progress.is_eligible && keeps_pace(progress)
         };
         self.followers.iter().filter(counts).map(|(_, progress)| progress)
     }
@@ -191,8 +284,11 @@ impl Leadership {
     }
 
     /// The offset below which every awaited follower has the records of a log that ends at `end`. The high watermark also waits for
-    /// the leader's own commit.
+    /// the leader's own commit. -1 while it must stand still.
     pub(crate) fn high_watermark(&self, end: i64, now: Monotonic) -> i64 {
+        if self.is_under_min_isr() {
+            return -1;
+        }
         self.awaited(now).map(|progress| progress.end).fold(end, i64::min)
     }
 
@@ -201,6 +297,7 @@ impl Leadership {
         let is_caught_up = |progress: &Progress| {
             let is_fresh = progress.has_fetched || Canary::StaleProgressJoinsIsr.is_active();
             is_fresh
+                && progress.is_eligible
                 && progress.end >= high_watermark.max(self.epoch_start)
                 && progress.start >= self.start_required
         };
@@ -224,9 +321,18 @@ impl Leadership {
         (self.proposed_isr.is_none() && left.len() < self.assignment.isr.len()).then(|| self.proposal(left))
     }
 
-    fn proposal(&self, isr: Vec<i32>) -> IsrProposal {
+    /// The leader's own broker epoch is left at -1, since the request carries it.
+    pub(crate) fn proposal(&self, isr: Vec<i32>) -> IsrProposal {
         let Assignment { leader_epoch, partition_epoch, .. } = self.assignment;
-        IsrProposal { leader_epoch, partition_epoch, isr }
+        let broker_epoch = |id| self.followers.get(id).map_or(-1, |progress| progress.broker_epoch);
+        let broker_epochs = isr.iter().map(broker_epoch).collect();
+        IsrProposal { topic_id: self.topic_id, leader_epoch, partition_epoch, isr, broker_epochs }
+    }
+
+    /// Whether the state on which `proposal` is based is still the latest one known.
+    pub(crate) fn is_based_on(&self, proposal: &IsrProposal) -> bool {
+        let Assignment { leader_epoch, partition_epoch, .. } = self.assignment;
+        (leader_epoch, partition_epoch) == (proposal.leader_epoch, proposal.partition_epoch)
     }
 
     /// Notes that this proposal is being sent to the controller.
@@ -254,144 +360,4 @@ impl Leadership {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LAG_MAX: Duration = Duration::from_secs(30);
-
-    fn at(seconds: u64) -> Monotonic {
-        Monotonic(0).after(Duration::from_secs(seconds))
-    }
-
-    fn leads(isr: &[i32], end: i64) -> Leadership {
-        let assignment = Assignment {
-            leader: 1,
-            leader_epoch: 4,
-            partition_epoch: 7,
-            isr: isr.to_vec(),
-            replicas: vec![1, 2, 3],
-        };
-        Leadership::begin(1, assignment, end, at(0), LAG_MAX)
-    }
-
-    #[test]
-    fn consumers_see_what_every_in_sync_replica_has() {
-        let mut leader = leads(&[1, 2], 10);
-        assert_eq!(leader.high_watermark(10, at(0)), -1, "nothing is known of 2");
-        assert!(leader.record_fetch(2, 8, 10, at(1)));
-        assert_eq!(leader.high_watermark(12, at(1)), 8);
-        assert!(leader.record_fetch(2, 12, 12, at(2)));
-        assert_eq!(leader.high_watermark(15, at(2)), 12, "3 is not in sync, and holds up nobody");
-        assert!(!leader.record_fetch(9, 12, 12, at(2)), "no replica");
-    }
-
-    #[test]
-    fn a_follower_behind_the_epoch_start_does_not_join() {
-        let mut leader = leads(&[1], 10);
-        leader.record_fetch(3, 5, 10, at(1));
-        assert_eq!(leader.isr_expansion(5), None, "the epoch began at 10");
-        leader.record_fetch(3, 10, 12, at(2));
-        let joined = leader.isr_expansion(10).unwrap();
-        assert_eq!((joined.isr.as_slice(), joined.partition_epoch), (&[1, 3][..], 7));
-        leader.begin_proposal(&joined);
-        assert_eq!(leader.high_watermark(12, at(2)), 10, "it counts from the moment of asking");
-        assert_eq!(leader.isr_expansion(10), None, "one proposal at a time");
-        leader.end_proposal(Some((joined.isr, 8)));
-        assert_eq!(leader.assignment().isr, [1, 3]);
-    }
-
-    #[test]
-    fn a_lagging_follower_leaves_and_counts_until_that_is_confirmed() {
-        let mut leader = leads(&[1, 2], 10);
-        leader.record_fetch(2, 10, 10, at(1));
-        assert_eq!(leader.isr_shrink(20, at(31)), None, "it had everything 30 s ago");
-        assert_eq!(leader.isr_shrink(10, at(99)), None, "there was nothing to fetch since");
-        let left = leader.isr_shrink(20, at(32)).unwrap();
-        assert_eq!(left.isr, [1]);
-        leader.begin_proposal(&left);
-        assert_eq!(leader.high_watermark(20, at(32)), 10);
-        leader.end_proposal(None);
-        assert_eq!(leader.assignment().isr, [1, 2], "a refusal changes nothing");
-        leader.begin_proposal(&left);
-        leader.end_proposal(Some((left.isr, 8)));
-        assert_eq!(leader.high_watermark(20, at(32)), 20);
-        assert!(!leader.waits_for_followers(at(32)));
-    }
-
-    #[test]
-    fn consumers_are_sent_to_a_replica_near_them_that_has_what_they_read() {
-        let mut leader = leads(&[1, 2, 3], 10);
-        assert_eq!(leader.preferred_read_replica(&[2, 3], 5), None, "nothing is known of them");
-        leader.record_fetch(2, 10, 10, at(1));
-        leader.record_fetch(3, 8, 10, at(1));
-        assert_eq!(leader.preferred_read_replica(&[2, 3], 5), Some(2), "who has most");
-        assert_eq!(leader.preferred_read_replica(&[3], 8), Some(3));
-        assert_eq!(leader.preferred_read_replica(&[3], 9), None, "3 does not have it yet");
-        assert_eq!(leader.preferred_read_replica(&[1, 2], 5), None, "the leader is there itself");
-        leader.record_log_start(2, 6);
-        assert_eq!(leader.preferred_read_replica(&[2], 5), None, "2 has deleted it");
-        leader.end_proposal(Some((vec![1, 2], 8)));
-        assert_eq!(leader.preferred_read_replica(&[3], 5), None, "3 is not in sync");
-    }
-
-    #[test]
-    fn a_follower_that_the_controller_has_removed_is_not_awaited() {
-        let mut leader = leads(&[1, 2, 3], 10);
-        leader.record_fetch(2, 10, 10, at(1));
-        leader.record_fetch(3, 10, 10, at(1));
-        assert_eq!(leader.high_watermark(12, at(2)), 10);
-        let assignment = Assignment { leader_epoch: 5, isr: vec![1, 2], ..leader.assignment().clone() };
-        leader.reassign(assignment, 12, at(2));
-        leader.record_fetch(2, 12, 12, at(2));
-        assert_eq!(leader.high_watermark(12, at(2)), 12, "3 had everything a second ago, and died");
-    }
-
-    /// A broker came back with an empty disk, and joined the ISR on what it had fetched before.
-    #[test]
-    fn progress_from_an_earlier_epoch_admits_nobody() {
-        let mut leader = leads(&[1, 2], 10);
-        leader.record_fetch(2, 10, 10, at(1));
-        leader.reassign(
-            Assignment { leader_epoch: 5, isr: vec![1], ..leader.assignment().clone() },
-            10,
-            at(2),
-        );
-        assert_eq!(leader.isr_expansion(10), None);
-        leader.record_fetch(2, 0, 10, at(3));
-        assert_eq!(leader.isr_expansion(10), None);
-        leader.record_fetch(2, 10, 10, at(4));
-        assert_eq!(leader.isr_expansion(10).unwrap().isr, [1, 2]);
-    }
-
-    #[test]
-    fn a_refused_follower_is_proposed_again_only_after_another_fetch() {
-        let mut leader = leads(&[1], 10);
-        leader.record_fetch(2, 10, 10, at(1));
-        leader.begin_proposal(&leader.isr_expansion(10).unwrap());
-        leader.end_proposal(Some((vec![1], 7)));
-        assert_eq!(leader.isr_expansion(10), None);
-        leader.record_fetch(2, 10, 10, at(2));
-        assert!(leader.isr_expansion(10).is_some());
-    }
-
-    #[test]
-    fn a_follower_that_still_has_deleted_records_does_not_join() {
-        let mut leader = leads(&[1], 10);
-        leader.require_start(4);
-        leader.record_fetch(2, 10, 10, at(1));
-        assert_eq!(leader.isr_expansion(10), None);
-        assert!(!leader.has_deleted_below(4, |_| true) && leader.has_deleted_below(4, |_| false));
-        leader.record_log_start(2, 4);
-        assert!(leader.isr_expansion(10).is_some() && leader.has_deleted_below(4, |_| true));
-    }
-
-    #[test]
-    fn a_follower_that_keeps_pace_without_ever_reaching_the_end_is_in_sync() {
-        let mut leader = leads(&[1, 2], 0);
-        for second in 1..100 {
-            let end = i64::try_from(second).unwrap() * 10;
-            leader.record_fetch(2, end - 10, end, at(second));
-        }
-        assert_eq!(leader.isr_shrink(1_000, at(100)), None);
-    }
-}
+mod tests;

@@ -14,6 +14,8 @@
 //!   reported in its current epoch.
 //! - A leader never assigns an offset twice in one epoch, although followers fetch batches before it has committed them (`early`).
 //! - Short of an unclean election, an ISR member never replaces a lost log with an empty one while another replica may have records.
+//! - Under KRaft controllers the high watermark stands still while the ISR is below `min.insync.replicas`, so that every eligible
+//!   leader replica (KIP-966) has all records below it.
 //!
 //! Leader elections are not here: the control plane holds them.
 
@@ -26,15 +28,17 @@ mod early;
 mod fetcher;
 mod leadership;
 mod membership;
+mod proposal;
 mod replica;
 mod replica_manager;
 #[cfg(test)]
 mod simulation;
+mod standing;
 mod throttle;
 
 pub use leadership::Assignment;
-pub use membership::Membership;
+pub use membership::{Membership, RoleSource};
 pub use replica_manager::{
-    Awaited, DEBUGGING_REPLICA, Dependencies, ReplicaManager, RoleAssignment, RoleChange, Until,
+    Arrival, Awaited, DEBUGGING_REPLICA, Dependencies, ReplicaManager, RoleAssignment, RoleChange, Until,
     check_leader_epoch,
 };

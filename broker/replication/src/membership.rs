@@ -1,14 +1,27 @@
 //! The replication state of a cluster member that all of its shards share.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use crate::throttle::Throttle;
+
+/// How the controller tells a broker its roles. The rules of replication differ with it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RoleSource {
+    /// LeaderAndIsr and StopReplica, as with ZooKeeper. Each change that the controller makes raises the leader epoch, and a replica
+    /// refuses a role in the response.
+    Requests,
+    /// KRaft's metadata log. The ISR and the replicas change within a leader epoch, the high watermark needs the minimum ISR, and
+    /// followers are identified by their broker epochs. A replica refuses a role by reporting its directory as lost.
+    MetadataLog,
+}
 
 /// See the module.
 #[derive(Debug)]
 pub struct Membership {
     lag_max: Duration,
+    source: RoleSource,
+    broker_epoch: AtomicI64,
     /// Limits what this broker sends to followers.
     pub(crate) leader_throttle: Throttle,
     /// Limits what this broker fetches from leaders.
@@ -19,7 +32,35 @@ pub struct Membership {
 impl Membership {
     pub fn new(lag_max: Duration) -> Membership {
         let (leader_throttle, follower_throttle) = Default::default();
-        Membership { lag_max, leader_throttle, follower_throttle, is_stopping: AtomicBool::new(false) }
+        Membership {
+            lag_max,
+            source: RoleSource::Requests,
+            broker_epoch: AtomicI64::new(-1),
+            leader_throttle,
+            follower_throttle,
+            is_stopping: AtomicBool::new(false),
+        }
+    }
+
+    /// The default is [`RoleSource::Requests`].
+    #[must_use]
+    pub fn with_source(self, source: RoleSource) -> Membership {
+        Membership { source, ..self }
+    }
+
+    #[inline]
+    pub(crate) fn follows_metadata_log(&self) -> bool {
+        self.source == RoleSource::MetadataLog
+    }
+
+    /// Sets the epoch of this broker's registration, which its fetches carry (KIP-903). Before the first role.
+    pub fn set_broker_epoch(&self, epoch: i64) {
+        self.broker_epoch.store(epoch, Ordering::Release);
+    }
+
+    /// -1 until it is set.
+    pub fn broker_epoch(&self) -> i64 {
+        self.broker_epoch.load(Ordering::Acquire)
     }
 
     /// Controlled shutdown has begun: the broker follows no new leader.

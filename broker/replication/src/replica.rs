@@ -31,6 +31,8 @@ pub(crate) struct Replica {
     pub is_stopped: Cell<bool>,
     /// The replica has just begun to follow, so batches that are not committed yet may come from another leader.
     pub is_new_follower: Cell<bool>,
+    /// How often the fetcher has backed off since the replica began to follow.
+    pub backoffs: Cell<u32>,
     /// The last append of fetched records failed, and the failure has been logged.
     pub is_append_failing: Cell<bool>,
     /// A checkpoint with a higher log start offset is in progress.
@@ -56,6 +58,7 @@ impl Replica {
             unverified_from: Cell::new(None),
             is_stopped: Cell::new(false),
             is_new_follower: Cell::new(false),
+            backoffs: Cell::new(0),
             is_append_failing: Cell::new(false),
             is_persisting_start: Cell::new(false),
             early: EarlyReplication::new(log.last_epoch()),
@@ -77,7 +80,8 @@ impl Replica {
         match &mut *role {
             Role::Leader(leadership) => leadership.reassign(assignment, end, now),
             Role::Follower { .. } => {
-                *role = Role::Leader(Leadership::begin(broker_id, assignment, end, now, lag_max));
+                *role =
+                    Role::Leader(Leadership::begin(broker_id, self.id.topic, assignment, end, now, lag_max));
             }
         }
         if let Role::Leader(leadership) = &mut *role {
@@ -92,6 +96,7 @@ impl Replica {
         let is_unverified = self.log.last_epoch() < 0 && high_watermark < self.log.end();
         self.unverified_from.set(is_unverified.then_some(high_watermark));
         self.is_new_follower.set(true);
+        self.backoffs.set(0);
         *self.role.borrow_mut() = Role::Follower { leader, leader_epoch };
     }
 
@@ -126,6 +131,14 @@ impl Replica {
         }
     }
 
+    /// Changes the leader's state. None on a follower.
+    pub(crate) fn as_leader_mut<R>(&self, change: impl FnOnce(&mut Leadership) -> R) -> Option<R> {
+        match &mut *self.role.borrow_mut() {
+            Role::Leader(leadership) => Some(change(leadership)),
+            Role::Follower { .. } => None,
+        }
+    }
+
     pub(crate) fn leader_epoch(&self) -> i32 {
         match &*self.role.borrow() {
             Role::Leader(leadership) => leadership.assignment().leader_epoch,
@@ -140,7 +153,7 @@ impl Replica {
     }
 
     /// The epoch in which the replica follows `leader`, if it does.
-    fn epoch_under(&self, leader: i32) -> Option<i32> {
+    pub(crate) fn epoch_under(&self, leader: i32) -> Option<i32> {
         match &*self.role.borrow() {
             Role::Follower { leader: followed, leader_epoch } if *followed == leader => Some(*leader_epoch),
             _ => None,

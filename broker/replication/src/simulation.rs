@@ -2,7 +2,10 @@
 //! what was durable, the controller repeats requests, and leaders do not know that they have been replaced.
 //!
 //! `Leadership` and `truncation_offset` are the real code. Logs, the network and the controller are models: the controller does
-//! only what a conditional write in ZooKeeper allows.
+//! only what a conditional write in ZooKeeper allows. `kraft` runs the same brokers under a KRaft controller.
+
+mod kraft;
+mod quorum;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,6 +30,7 @@ struct Record {
 #[derive(Default)]
 struct Broker {
     runs: bool,
+    broker_epoch: i64,
     log: Vec<Record>,
     /// How much of it survives a crash.
     committed: usize,
@@ -44,6 +48,7 @@ enum Message {
     Order(i32, Assignment),
     Fetch {
         from: i32,
+        broker_epoch: i64,
         to: i32,
         epoch: i32,
         offset: i64,
@@ -197,7 +202,9 @@ impl World {
         broker.epochs.note(order.leader_epoch, end);
         match &mut broker.role {
             Some(Role::Leads(leadership)) => leadership.reassign(order, end, now),
-            role => *role = Some(Role::Leads(Leadership::begin(id, order, end, now, LAG_MAX))),
+            role => {
+                *role = Some(Role::Leads(Leadership::begin(id, uuid::Uuid::nil(), order, end, now, LAG_MAX)))
+            }
         }
         broker.show(now);
     }
@@ -258,7 +265,15 @@ impl World {
         if leader >= 0 && broker.runs {
             let last_epoch = broker.epochs.latest().unwrap_or(-1);
             let offset = offset(broker.committed);
-            self.messages.push(Message::Fetch { from: id, to: leader, epoch, offset, last_epoch });
+            let broker_epoch = broker.broker_epoch;
+            self.messages.push(Message::Fetch {
+                from: id,
+                broker_epoch,
+                to: leader,
+                epoch,
+                offset,
+                last_epoch,
+            });
         }
     }
 
@@ -275,7 +290,7 @@ impl World {
         }
         match message {
             Message::Order(to, order) => self.take_on(to, order),
-            Message::Fetch { from, to, epoch, offset, last_epoch } => {
+            Message::Fetch { from, to, epoch, offset, last_epoch, .. } => {
                 self.serve((from, to), epoch, offset, last_epoch)
             }
             Message::Alter { from, alteration } => self.alter(from, &alteration),

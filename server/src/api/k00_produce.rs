@@ -279,7 +279,7 @@ fn plan(
             let is_converted = request.version < FORMAT_2_FROM && is_old(&records);
             let records = converted.next().unwrap_or(Ok(records));
             let checked = match known {
-                Ok(known) => check(request, produce, known, partition.index, records, isr_size_max),
+                Ok(known) => check(request, produce, &image, known, partition.index, records, isr_size_max),
                 Err(unknown) => Err(unknown.into()),
             };
             results.push(match checked {
@@ -318,12 +318,13 @@ fn find_topic<'i>(
 fn check(
     request: &Request,
     produce: &ProduceRequest,
+    image: &MetadataImage,
     topic: &Topic,
     index: i32,
     records: Result<Bytes, Refusal>,
     isr_size_max: usize,
 ) -> Result<Append, Refusal> {
-    let Some(id) = topic.partition(index) else {
+    let Some((id, state)) = topic.partition(index).zip(topic.state(index)) else {
         return Err(ResponseError::UnknownTopicOrPartition.into());
     };
     if !(-1..=1).contains(&produce.acks()) {
@@ -332,8 +333,8 @@ fn check(
     if topic.is_internal() && request.client_id != ADMIN_CLIENT_ID {
         return Err(ResponseError::InvalidTopicException.into());
     }
-    let in_sync_min = usize::try_from(topic.config.min_insync_replicas).unwrap_or(1);
-    let in_sync_min = (produce.acks() == -1).then_some(in_sync_min);
+    let in_sync_min =
+        (produce.acks() == -1).then(|| usize::try_from(image.min_isr(topic, state)).unwrap_or(1));
     if let Some(minimum) = in_sync_min.filter(|minimum| *minimum > isr_size_max) {
         return Err(AppendFailure::TooFewInSync { minimum, in_sync: isr_size_max }.into());
     }

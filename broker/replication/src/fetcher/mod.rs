@@ -18,6 +18,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thalweg_config::BrokerConfig;
 use thalweg_engine::reactor::Io;
@@ -26,6 +27,7 @@ use thalweg_net::Connector;
 use thalweg_net::Endpoint;
 
 use self::schedule::{Class, Schedule};
+use crate::bounds::NEW_FOLLOWER_BACKOFF;
 use crate::membership::Membership;
 use crate::replica::{Replica, ReplicaTable};
 use crate::throttle::Throttle;
@@ -88,6 +90,21 @@ impl Fetchers {
 impl Context {
     fn broker_id(&self) -> i32 {
         self.metadata.image().broker.id
+    }
+
+    fn follows_metadata_log(&self) -> bool {
+        self.membership.as_ref().is_some_and(|membership| membership.follows_metadata_log())
+    }
+
+    /// How long a replica stays out of requests after an error. Brokers read the metadata log independently, so a new follower is
+    /// often ahead of its leader by a moment, and `acks=all` waits for it.
+    fn next_backoff(&self, replica: &Replica) -> Duration {
+        let backoff = self.config.follower.pause;
+        if !self.follows_metadata_log() {
+            return backoff;
+        }
+        let before = replica.backoffs.replace(replica.backoffs.get().saturating_add(1));
+        backoff.min(NEW_FOLLOWER_BACKOFF.saturating_mul(2_u32.saturating_pow(before)))
     }
 
     /// Whether `follower.replication.throttled.rate` keeps this replica from fetching now.

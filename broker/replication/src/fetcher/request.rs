@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::{BrokerId, FetchRequest, ListOffsetsRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
@@ -13,7 +13,9 @@ use crate::bounds::CATCH_UP_BYTES;
 use crate::replica::Replica;
 
 /// API key and version, as in Kafka 3.2.0. This version names topics by id.
-pub(super) const FETCH: (i16, i16) = (1, 13);
+const FETCH: (i16, i16) = (1, 13);
+/// The first version with the follower's broker epoch (KIP-903). Every broker under a KRaft controller of 3.9 or later has it.
+const FETCH_WITH_BROKER_EPOCH: (i16, i16) = (1, 15);
 pub(crate) const LIST_OFFSETS: (i16, i16) = (2, 7);
 /// Asks ListOffsets for the log end offset.
 pub(crate) const LATEST_TIMESTAMP: i64 = -1;
@@ -45,7 +47,24 @@ fn position(replica: &Replica) -> (i64, i32) {
     (replica.unverified_from.get().map_or(end, |from| from.min(end)), replica.log.last_epoch())
 }
 
-pub(super) fn fetch(context: &Context, fetches: &[PartitionFetch], class: Class) -> FetchRequest {
+/// The request, with its API key and version.
+pub(super) fn fetch(
+    context: &Context,
+    fetches: &[PartitionFetch],
+    class: Class,
+) -> ((i16, i16), FetchRequest) {
+    let (request, id) = (anonymous_fetch(context, fetches, class), BrokerId(context.broker_id()));
+    match context.membership.as_ref().filter(|membership| membership.follows_metadata_log()) {
+        Some(membership) => {
+            let state =
+                ReplicaState::default().with_replica_id(id).with_replica_epoch(membership.broker_epoch());
+            (FETCH_WITH_BROKER_EPOCH, request.with_replica_state(state))
+        }
+        None => (FETCH, request.with_replica_id(id)),
+    }
+}
+
+fn anonymous_fetch(context: &Context, fetches: &[PartitionFetch], class: Class) -> FetchRequest {
     let config = &context.config.follower;
     let (partition_bytes_max, bytes_max) = match class {
         Class::Lagging => {
@@ -72,7 +91,6 @@ pub(super) fn fetch(context: &Context, fetches: &[PartitionFetch], class: Class)
         }
     }
     FetchRequest::default()
-        .with_replica_id(BrokerId(context.broker_id()))
         .with_max_wait_ms(i32::try_from(config.wait_max.as_millis()).unwrap_or(i32::MAX))
         .with_min_bytes(config.bytes_min)
         .with_max_bytes(bytes_max)

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::io;
 use std::rc::Rc;
+use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::FetchResponse;
@@ -14,7 +15,7 @@ use thalweg_net::Peer;
 use thalweg_runtime::join_all;
 
 use super::pace::Pace;
-use super::request::{self, FETCH, PartitionFetch};
+use super::request::{self, PartitionFetch};
 use super::response::{self, Next};
 use super::schedule::Class;
 use super::{Context, Fetcher, out_of_range};
@@ -42,7 +43,7 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
                     }
                 }
                 // A delayed partition may be due by then.
-                _ => drop(io.timeout(backoff.min(THROTTLED_BACKOFF), changed).await),
+                _ => drop(io.timeout(idle_pause(&context, &delayed), changed).await),
             }
             continue;
         }
@@ -53,7 +54,8 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
                 fetcher.report_success();
                 for (fetch, next) in fetches.iter().zip(nexts) {
                     if matches!(next, Next::BackOff) {
-                        delayed.insert(fetch.replica.id, io.now().after(backoff));
+                        delayed
+                            .insert(fetch.replica.id, io.now().after(context.next_backoff(&fetch.replica)));
                     }
                 }
                 if let Some(ends_before) = ends_before {
@@ -73,6 +75,13 @@ pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class
             }
         }
     }
+}
+
+/// How long a connection without due partitions waits before it looks again.
+fn idle_pause(context: &Context, delayed: &Delayed) -> Duration {
+    let pause = context.config.follower.pause.min(THROTTLED_BACKOFF);
+    let first_due = delayed.values().min().filter(|_| context.follows_metadata_log());
+    first_due.map_or(pause, |due| pause.min(due.since(context.io.now())))
 }
 
 /// The partitions of `class` that are neither throttled nor backing off.
@@ -113,8 +122,8 @@ async fn fetch(
         Some(peer) => peer,
         None => peer.insert(connect(context, fetcher).await?),
     };
-    let request = request::fetch(context, fetches, class);
-    let response: FetchResponse = peer.client_request(FETCH.0, FETCH.1, &request).await?;
+    let ((key, version), request) = request::fetch(context, fetches, class);
+    let response: FetchResponse = peer.client_request(key, version, &request).await?;
     if let Some(error) = ResponseError::try_from_code(response.error_code) {
         return Err(io::Error::other(format!("the leader responded with {error}")));
     }

@@ -92,10 +92,14 @@ impl ReplicaManager {
         if in_sync >= minimum { Ok(()) } else { Err((in_sync, minimum)) }
     }
 
-    fn min_isr(&self, partition: PartitionId) -> usize {
+    pub(super) fn min_isr(&self, partition: PartitionId) -> usize {
         let image = self.metadata.image();
         let topic = image.topic_by_id(partition.topic).filter(|_| self.replicates());
-        topic.map_or(1, |topic| usize::try_from(topic.config.min_insync_replicas).unwrap_or(1))
+        let minimum = topic.map_or(1, |topic| match topic.state(partition.index) {
+            Some(state) => image.min_isr(topic, state),
+            None => topic.config.min_insync_replicas,
+        });
+        usize::try_from(minimum).unwrap_or(1)
     }
 
     async fn wait_here(

@@ -1,12 +1,13 @@
 //! Makes the controller send LeaderAndIsr again when a log directory has failed, or when a replica would respond to it differently
-//! than it did (see `eligibility`). It uses Kafka's notification of a failed log directory.
+//! than it did (see `eligibility`). It uses Kafka's notification of a failed log directory. Under KRaft controllers the
+//! broker takes its roles from the metadata again by itself, and reports which replicas are offline.
 
 use std::rc::Rc;
 
 use thalweg_engine::error::IoFailure;
 use thalweg_runtime::on_all_shards;
 
-use super::{ReplicaManager, eligibility};
+use super::{ReplicaManager, eligibility, metadata_role};
 use crate::bounds::DISK_CHECK_INTERVAL;
 
 impl ReplicaManager {
@@ -27,7 +28,14 @@ impl ReplicaManager {
             if let Some(failure) = of_last.flat_map(|(_, failures)| failures).next() {
                 return failure;
             }
-            let changes = on_all_shards(self, |there| async move { eligibility::has_changed(&there) }).await;
+            let changes = on_all_shards(self, |there| async move {
+                if there.follows_metadata_log() {
+                    metadata_role::retry(&there).await
+                } else {
+                    eligibility::has_changed(&there)
+                }
+            });
+            let changes = changes.await;
             is_due |= count > reported || changes.contains(&true);
             if is_due {
                 match self.control_plane.report_offline_replicas().await {

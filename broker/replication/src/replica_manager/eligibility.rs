@@ -2,7 +2,7 @@
 //!
 //! A replica that is not fit responds to LeaderAndIsr with KAFKA_STORAGE_ERROR. The controller, Kafka's or ours, then removes it
 //! from the ISR and elects another leader. When the response would be different, `disk_watch` makes the controller send the request
-//! again.
+//! again. A KRaft controller does the same for a replica whose directory is reported as lost (`metadata_role`).
 
 use std::fmt;
 use std::rc::Rc;
@@ -15,11 +15,12 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::volume::Volume;
 
 use super::lost_log::Remedy;
-use super::{ReplicaManager, RoleAssignment};
+use super::{ReplicaManager, RoleAssignment, metadata_role};
 use crate::bounds::LOG_CREATION_BACKOFF;
 use crate::early::EarlyReplication;
 use crate::leadership::Assignment;
 use crate::replica::Replica;
+use crate::standing::Standing;
 
 /// Why a replica does not take its role.
 pub(super) enum Obstacle {
@@ -27,9 +28,11 @@ pub(super) enum Obstacle {
     Damaged(String),
     /// Applies to a leader while another ISR member is alive, and to a truncation that waits for disk space.
     DiskFull,
-    /// It is in the ISR and has no log.
+    /// The controller may elect it, and it has no log or has not rebuilt all of it yet.
     LogLost,
     NotCreated(String),
+    /// The topic has `remote.storage.enable`.
+    Tiered,
     /// It is to lead in the epoch in which it led before its restart. `can_hand_over`: another ISR member is alive.
     EpochUsed {
         epoch: i32,
@@ -42,9 +45,13 @@ pub(super) struct Offline {
     pub name: TopicPartition,
     pub assignment: Assignment,
     /// The response to the controller was an error.
-    is_refused: bool,
+    pub is_refused: bool,
+    /// A KRaft controller learns of that from the heartbeat.
+    pub has_directory_failed: bool,
+    /// The replica has never had a log that it could have lost.
+    pub is_new: bool,
     /// The earliest time at which the controller is asked to send the role again.
-    retry_at: Monotonic,
+    pub retry_at: Monotonic,
     /// For a lost log.
     pub remedy: Remedy,
 }
@@ -59,11 +66,21 @@ pub(super) fn obstacle(
     let image = replicas.metadata.image();
     let broker_id = image.broker.id;
     let (is_replicated, is_in_isr) = (assignment.replicas.len() > 1, assignment.isr.contains(&broker_id));
-    let Some(log) = replicas.storage.log(id) else {
-        let is_lost = is_replicated && is_in_isr && !may_be_empty && remedy(replicas, id) != Remedy::Create;
-        let is_known_lost = is_lost && !may_be_on_offline_directory(replicas, id);
-        return (is_known_lost && !Canary::EmptyReplicaLeads.is_active()).then_some(Obstacle::LogLost);
-    };
+    let follows_log = replicas.follows_metadata_log();
+    if follows_log && metadata_role::is_tiered(&image, id) {
+        return Some(Obstacle::Tiered);
+    }
+    let standing = Standing::of(&image, id);
+    let is_lost = lacks_records(replicas, id)
+        && is_replicated
+        && (is_in_isr || standing.is_reserve && !standing.may_rebuild)
+        && !may_be_empty
+        && remedy(replicas, id) != Remedy::Create
+        && !may_be_on_offline_directory(replicas, id);
+    if is_lost && !Canary::EmptyReplicaLeads.is_active() {
+        return Some(Obstacle::LogLost);
+    }
+    let log = replicas.storage.log(id)?;
     if let Some(failure) = log.volume().failure() {
         return Some(Obstacle::DirectoryFailed(failure.to_string()));
     }
@@ -76,10 +93,13 @@ pub(super) fn obstacle(
     let can_hand_over = assignment.leader == broker_id && assignment.isr.iter().any(is_successor);
     let replica = replicas.table.get(id);
     let needs_new_epoch = match &replica {
+        _ if follows_log => is_replicated && replicas.restrictions.is_spent(id, assignment.leader_epoch),
         Some(replica) => replica.early.needs_new_epoch(assignment),
         None => EarlyReplication::new(log.last_epoch()).needs_new_epoch(assignment),
     };
     if assignment.leader == broker_id && needs_new_epoch && !may_be_empty {
+        // A KRaft controller elects this replica again if there is no other.
+        let can_hand_over = can_hand_over || follows_log;
         return Some(Obstacle::EpochUsed { epoch: assignment.leader_epoch, can_hand_over });
     }
     let is_truncating = replica.is_some_and(|replica| replica.lock.available() == 0);
@@ -88,18 +108,26 @@ pub(super) fn obstacle(
     }
     // The last member of the ISR serves what it can read.
     let damage = replicas.damage.borrow().get(&id).cloned();
-    if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr) {
+    if let Some(damage) = damage.filter(|_| can_hand_over || !is_in_isr && !standing.is_last_reserve) {
         return Some(Obstacle::Damaged(damage));
     }
     (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active()).then_some(Obstacle::DiskFull)
 }
 
-/// Whether a log that is not open may exist all the same.
-pub(super) fn may_be_on_offline_directory(replicas: &ReplicaManager, id: PartitionId) -> bool {
-    replicas.storage.log(id).is_none() && replicas.storage.volumes().len() < replicas.config.log_dirs.len()
+/// Whether the replica has no log, or one that it has not finished rebuilding.
+pub(super) fn lacks_records(replicas: &ReplicaManager, id: PartitionId) -> bool {
+    replicas.storage.log(id).is_none() || replicas.restrictions.is_rebuilding(id)
 }
 
-fn remedy(replicas: &ReplicaManager, id: PartitionId) -> Remedy {
+/// Whether a log that is not open may exist all the same.
+pub(super) fn may_be_on_offline_directory(replicas: &ReplicaManager, id: PartitionId) -> bool {
+    replicas.storage.log(id).is_none()
+        && replicas.storage.volumes().len() < replicas.config.log_dirs.len()
+        && !(replicas.follows_metadata_log()
+            && metadata_role::is_directory_online(&replicas.metadata.image(), id))
+}
+
+pub(super) fn remedy(replicas: &ReplicaManager, id: PartitionId) -> Remedy {
     replicas.offline.borrow().get(&id).map_or(Remedy::Wait, |offline| offline.remedy)
 }
 
@@ -129,6 +157,8 @@ pub(super) fn take_offline(
         name: role.name.clone(),
         assignment: role.assignment.clone(),
         is_refused,
+        has_directory_failed: matches!(obstacle, Obstacle::DirectoryFailed(_)),
+        is_new: role.is_new,
         remedy,
     };
     let before = replicas.offline.borrow_mut().insert(role.id, offline);
@@ -161,6 +191,21 @@ pub(super) fn latest_assignment(
     })
 }
 
+/// The leaders of this shard whose disks are full or whose logs are damaged, and that should make way for another replica.
+pub(super) fn unfit_leaders(replicas: &ReplicaManager) -> Vec<PartitionId> {
+    let has_room = |volume: &Rc<Volume>| volume.room.check().is_ok();
+    // This avoids checking thousands of healthy leaders every second.
+    if replicas.damage.borrow().is_empty() && replicas.storage.volumes().iter().all(has_room) {
+        return Vec::new();
+    }
+    let is_unfit = |replica: &Rc<Replica>| {
+        let found =
+            replica.as_leader(|leadership| obstacle(replicas, replica.id, leadership.assignment(), false));
+        found.flatten().is_some()
+    };
+    replicas.table.leaders().into_iter().filter(is_unfit).map(|replica| replica.id).collect()
+}
+
 /// Whether a replica of this shard would now respond differently to LeaderAndIsr than the controller may have heard.
 pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
     let broker_id = replicas.metadata.image().broker.id;
@@ -180,18 +225,9 @@ pub(super) fn has_changed(replicas: &ReplicaManager) -> bool {
         let is_due = replicas.io.now() >= offline.retry_at;
         is_due && (would_refuse != offline.is_refused || offline.remedy == Remedy::Create && can_create)
     };
-    let is_unfit = |replica: &Rc<Replica>| {
-        replica
-            .as_leader(|leadership| obstacle(replicas, replica.id, leadership.assignment(), false))
-            .flatten()
-            .is_some()
-    };
-    // This avoids checking thousands of healthy leaders every second.
-    let may_be_unfit =
-        !replicas.damage.borrow().is_empty() || !replicas.storage.volumes().iter().all(has_room);
     replicas.has_eligibility_changed.take()
         || replicas.offline.borrow().iter().any(is_different)
-        || may_be_unfit && replicas.table.any(is_unfit)
+        || !unfit_leaders(replicas).is_empty()
 }
 
 impl fmt::Display for Obstacle {
@@ -208,7 +244,7 @@ impl fmt::Display for Obstacle {
             }
             Obstacle::LogLost => write!(
                 f,
-                "it is in the ISR but has no log, for example after a disk replacement. It rejoins as a follower once another replica is elected"
+                "the controller may elect it, but its log is missing or incomplete, for example after a disk replacement. It rejoins as a follower once another replica is elected"
             ),
             Obstacle::EpochUsed { epoch, .. } => write!(
                 f,
@@ -216,6 +252,10 @@ impl fmt::Display for Obstacle {
                  It rejoins once the controller has elected a leader in a new epoch"
             ),
             Obstacle::NotCreated(cause) => write!(f, "its log cannot be created: {cause}"),
+            Obstacle::Tiered => write!(
+                f,
+                "its topic has remote.storage.enable=true, and Thalweg has no tiered storage. Reassign the partition to Kafka brokers"
+            ),
         }
     }
 }

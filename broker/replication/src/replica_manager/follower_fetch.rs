@@ -6,7 +6,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::PartitionId;
 
-use super::{ReplicaManager, isr};
+use super::{ReplicaManager, isr, metadata_role};
 use crate::replica::Role;
 use crate::throttle::Throttle;
 
@@ -17,20 +17,27 @@ impl ReplicaManager {
             .unwrap_or(false)
     }
 
-    /// Records a follower's fetch. `held` runs from its log start offset to its fetch offset.
+    /// Records a follower's fetch. `held` runs from its log start offset to its fetch offset. `broker_epoch` is -1 if the
+    /// request has none.
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER if this broker does not lead the partition, or `follower` is not one of its replicas.
+    /// NOT_LEADER_OR_FOLLOWER if this broker does not lead the partition, `follower` is not one of its replicas, or the
+    /// follower's broker has registered again since it sent the request.
     pub fn record_follower_fetch(
         self: &Rc<Self>,
         id: PartitionId,
         follower: i32,
+        broker_epoch: i64,
         held: Range<i64>,
     ) -> Result<(), ResponseError> {
         let replica = self.table.get(id).ok_or(ResponseError::NotLeaderOrFollower)?;
         {
             let mut role = replica.role.borrow_mut();
             let Role::Leader(leadership) = &mut *role else { return Err(ResponseError::NotLeaderOrFollower) };
+            let registration = || metadata_role::registration(&self.metadata.image(), follower);
+            if self.follows_metadata_log() && !leadership.identify(follower, broker_epoch, registration()) {
+                return Err(ResponseError::NotLeaderOrFollower);
+            }
             if !leadership.record_fetch(follower, held.end, replica.log.committed(), self.io.recent()) {
                 return Err(ResponseError::NotLeaderOrFollower);
             }

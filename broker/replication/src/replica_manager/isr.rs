@@ -1,4 +1,7 @@
 //! Expands and shrinks the ISR. A leader proposes the change, and the controller confirms it (AlterPartition).
+//!
+//! With ZooKeeper the confirmation is the response. Under KRaft controllers it is the record in the metadata log, because only the log
+//! orders a change of the ISR after a change of `min.insync.replicas`, on which the eligible leader replicas depend.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,6 +13,7 @@ use thalweg_metadata::{IsrOutcome, IsrProposal};
 use super::{ReplicaManager, eligibility};
 use crate::bounds::{ISR_CHECKS_PER_LAG, PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF};
 use crate::leadership::Leadership;
+use crate::proposal::Step;
 use crate::replica::{Replica, Role};
 
 /// Proposes to add the followers that have caught up.
@@ -67,12 +71,7 @@ pub(super) fn propose(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>, prop
     replicas.io.spawn("ISR proposal", task).detach();
 }
 
-/// Repeats a proposal until its result is known or the leader epoch has ended.
 async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, proposal: IsrProposal) {
-    let assignment = || {
-        let current = replica.as_leader(|leadership| leadership.assignment().clone());
-        current.filter(|current| current.leader_epoch == proposal.leader_epoch)
-    };
     // The only member of the ISR may keep its epoch after a restart, so followers must not have more than it does.
     if proposal.isr.len() == 1
         && !Canary::IsrShrinksBeforeCommit.is_active()
@@ -80,6 +79,54 @@ async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, p
     {
         return;
     }
+    if replicas.follows_metadata_log() {
+        repeat_until_recorded(replicas, replica, proposal).await;
+    } else {
+        repeat_until_confirmed(replicas, replica, proposal).await;
+    }
+}
+
+/// Repeats a proposal until the controller has written or refused it, or the metadata log has a later state. Only a refusal ends it
+/// here: in all other cases the proposed members go on counting until the log tells.
+async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, proposal: IsrProposal) {
+    let is_open = || replica.as_leader(|leadership| leadership.is_based_on(&proposal)) == Some(true);
+    while is_open() {
+        let outcome = replicas.control_plane.alter_isr(replica.name.clone(), proposal.clone()).await;
+        match Step::after(&outcome, &proposal) {
+            Step::AwaitRecord => return,
+            Step::Repeat(backoff) => replicas.io.sleep(backoff).await,
+            Step::Withdraw => {
+                // The metadata may not show yet why the controller has refused.
+                replicas.io.sleep(PROPOSAL_BACKOFF).await;
+                if is_open() {
+                    replica.as_leader_mut(|leadership| leadership.end_proposal(None));
+                    settle(&replicas, &replica);
+                }
+                return;
+            }
+        }
+    }
+}
+
+/// Acts on a new state of the leader: wakes the waiting requests, advances the high watermark, and proposes who may join.
+pub(super) fn settle(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
+    replica.changed.notify_all();
+    replica.update_high_watermark(replicas.io.recent());
+    maybe_expand(replicas, replica);
+}
+
+pub(super) fn log_expansion(replica: &Replica, before: &[i32], isr: &[i32]) {
+    if isr.len() > before.len() {
+        tracing::info!("ISR updated to {isr:?} for {}: expanded from {before:?}", replica.name);
+    }
+}
+
+/// Repeats a proposal until its result is known or the leader epoch has ended.
+async fn repeat_until_confirmed(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, proposal: IsrProposal) {
+    let assignment = || {
+        let current = replica.as_leader(|leadership| leadership.assignment().clone());
+        current.filter(|current| current.leader_epoch == proposal.leader_epoch)
+    };
     let confirmed = loop {
         match replicas.control_plane.alter_isr(replica.name.clone(), proposal.clone()).await {
             IsrOutcome::Current(isr, partition_epoch) => break Some((isr, partition_epoch)),
@@ -103,12 +150,7 @@ async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, p
     let Some(before) = assignment() else { return };
     if let Role::Leader(leadership) = &mut *replica.role.borrow_mut() {
         leadership.end_proposal(confirmed);
-        let isr = &leadership.assignment().isr;
-        if isr.len() > before.isr.len() {
-            tracing::info!("ISR updated to {isr:?} for {}: expanded from {:?}", replica.name, before.isr);
-        }
+        log_expansion(&replica, &before.isr, &leadership.assignment().isr);
     }
-    replica.changed.notify_all();
-    replica.update_high_watermark(replicas.io.recent());
-    maybe_expand(&replicas, &replica);
+    settle(&replicas, &replica);
 }

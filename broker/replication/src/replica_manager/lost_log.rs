@@ -9,6 +9,9 @@
 //!   election only when some broker starts or stops, or on request, so the log tells the operator when to ask.
 //!
 //! While a replica does not respond, the partition stays offline: that replica may be the one with the records.
+//!
+//! Under KRaft controllers the same applies to an eligible leader replica or last known leader, and to a log that is only partly
+//! rebuilt. `unclean.leader.election.enable` ends the wait for replicas that do not respond.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -26,11 +29,13 @@ use super::{DEBUGGING_REPLICA, ReplicaManager, eligibility};
 use crate::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION_ROUNDS};
 use crate::fetcher::{LATEST_TIMESTAMP, LIST_OFFSETS};
 use crate::leadership::Assignment;
+use crate::standing::Standing;
 
 /// What a replica without its log does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Remedy {
     Wait,
+    /// No other replica has more: it goes on with its own log, or an empty one.
     Create,
     /// It accepts leadership in name only.
     HandOver,
@@ -47,7 +52,7 @@ pub(super) fn start(replicas: &Rc<ReplicaManager>) {
     let (io, replicas) = (&replicas.io, Rc::clone(replicas));
     let recover = async move {
         let (mut reported, mut unelected) = (BTreeSet::new(), BTreeMap::new());
-        while replicas.offline.borrow().keys().any(|id| replicas.storage.log(*id).is_none()) {
+        while replicas.offline.borrow().keys().any(|id| eligibility::lacks_records(&replicas, *id)) {
             replicas.io.sleep(DISK_CHECK_INTERVAL).await;
             survey(&replicas, &mut reported, &mut unelected).await;
         }
@@ -78,23 +83,19 @@ async fn survey(
     }
     let mut handovers = Vec::new();
     for (id, name, now) in lost {
-        let of_others = now.replicas.iter().filter(|id| **id != broker_id);
-        let found: Result<Vec<_>, i32> =
-            of_others.map(|id| ends.get(&(name.clone(), *id)).map(|end| (*id, *end)).ok_or(*id)).collect();
-        let remedy = match found.map(|ends| most_complete(&ends, &now)) {
+        let complete = known_complete(replicas, id, &now);
+        let found = all_ends(replicas, id, &now, |broker| ends.get(&(name.clone(), broker)).copied());
+        let remedy = match found.map(|ends| most_complete(&ends, &complete, now.leader_epoch)) {
             Ok(None) => Remedy::Create,
-            Ok(Some(best)) if now.isr.contains(&best) => Remedy::Wait,
+            Ok(Some(best)) if best == broker_id => Remedy::Create,
+            Ok(Some(best)) if complete.contains(&best) => Remedy::Wait,
             Ok(Some(best)) => {
                 if now.leader == broker_id {
                     tracing::warn!(
                         "No ISR member of partition {name} has its log. Leadership moves to broker {best}, which has the most complete log. \
                          Acknowledged records may be lost."
                     );
-                    let (leader_epoch, partition_epoch) = (now.leader_epoch, now.partition_epoch);
-                    handovers.push((
-                        name,
-                        IsrProposal { leader_epoch, partition_epoch, isr: vec![broker_id, best] },
-                    ));
+                    handovers.push((name, handover(replicas, id, &now, best)));
                 } else {
                     let rounds = rounds_before.get(&id).map_or(1, |rounds| rounds.saturating_add(1));
                     unelected.insert(id, rounds);
@@ -110,9 +111,13 @@ async fn survey(
             }
             Err(unreachable) => {
                 if reported.insert(id) {
+                    let remedy = match replicas.follows_metadata_log() {
+                        true => "set unclean.leader.election.enable=true for the topic",
+                        false => "run an unclean leader election",
+                    };
                     tracing::warn!(
                         "Partition {name} is offline: this broker has lost its log, and broker {unreachable}, which may have the records, \
-                         does not respond. Start that broker. If its data is lost too, run an unclean leader election."
+                         does not respond. Start that broker. If its data is lost too, {remedy}."
                     );
                 }
                 Remedy::Wait
@@ -126,14 +131,51 @@ async fn survey(
     join_all(proposals.collect()).await;
 }
 
+/// The other replicas that have all acknowledged records, as far as the controller knows.
+fn known_complete(replicas: &ReplicaManager, id: PartitionId, now: &Assignment) -> Vec<i32> {
+    let image = replicas.metadata.image();
+    let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+    let elr = state.iter().flat_map(|state| &state.placement.elr);
+    now.isr.iter().chain(elr).copied().filter(|id| *id != image.broker.id).collect()
+}
+
+/// The log end of each replica, this broker's included if it has a log. The error is a broker that must be waited for.
+fn all_ends(
+    replicas: &ReplicaManager,
+    id: PartitionId,
+    now: &Assignment,
+    end_of: impl Fn(i32) -> Option<LogEnd>,
+) -> Result<Vec<(i32, LogEnd)>, i32> {
+    let image = replicas.metadata.image();
+    let may_lose = replicas.follows_metadata_log()
+        && image.topic_by_id(id.topic).is_some_and(|topic| topic.config.may_lose);
+    let others = now.replicas.iter().filter(|broker| **broker != image.broker.id);
+    let ends = others.map(|broker| end_of(*broker).map(|end| (*broker, end)).ok_or(*broker));
+    let own = replicas.storage.log(id).map(|log| Ok((image.broker.id, (log.last_epoch(), log.end()))));
+    ends.filter(|end| end.is_ok() || !may_lose).chain(own).collect()
+}
+
+/// The proposal that adds `best` to the ISR, so that the controller can elect it.
+fn handover(replicas: &ReplicaManager, id: PartitionId, now: &Assignment, best: i32) -> IsrProposal {
+    let image = replicas.metadata.image();
+    IsrProposal {
+        topic_id: id.topic,
+        leader_epoch: now.leader_epoch,
+        partition_epoch: now.partition_epoch,
+        isr: vec![image.broker.id, best],
+        broker_epochs: vec![-1, image.live_broker(best).map_or(-1, |broker| broker.epoch)],
+    }
+}
+
 /// The lost logs that no other broker leads. For all others there is nothing to do but wait.
 fn leaderless(replicas: &ReplicaManager, broker_id: i32) -> Vec<(PartitionId, TopicPartition, Assignment)> {
     let mut lost = Vec::new();
-    for (id, offline) in
-        replicas.offline.borrow_mut().iter_mut().filter(|(id, _)| replicas.storage.log(**id).is_none())
-    {
+    let mut offline = replicas.offline.borrow_mut();
+    for (id, offline) in offline.iter_mut().filter(|(id, _)| eligibility::lacks_records(replicas, **id)) {
+        let is_reserve = Standing::of(&replicas.metadata.image(), *id).is_reserve;
+        let is_electable = |now: &Assignment| is_reserve || now.isr.contains(&broker_id);
         let now = eligibility::latest_assignment(replicas, *id, &offline.assignment);
-        match now.filter(|now| now.isr.contains(&broker_id) && [-1, broker_id].contains(&now.leader)) {
+        match now.filter(|now| is_electable(now) && [-1, broker_id].contains(&now.leader)) {
             Some(now) => lost.push((*id, offline.name.clone(), now)),
             None => offline.remedy = Remedy::Wait,
         }
@@ -141,14 +183,14 @@ fn leaderless(replicas: &ReplicaManager, broker_id: i32) -> Vec<(PartitionId, To
     lost
 }
 
-/// The replica that is to lead, a member of the ISR if one has records. None: all logs are empty.
-fn most_complete(ends: &[(i32, LogEnd)], now: &Assignment) -> Option<i32> {
+/// The replica that is to lead, one of `complete` if such a replica has records. None: all logs are empty.
+fn most_complete(ends: &[(i32, LogEnd)], complete: &[i32], leader_epoch: i32) -> Option<i32> {
     // Kafka responds with the partition's current epoch, which says nothing about its log.
-    let has_epochs = ends.iter().all(|(_, (epoch, _))| *epoch < now.leader_epoch);
+    let has_epochs = ends.iter().all(|(_, (epoch, _))| *epoch < leader_epoch);
     // Retention takes the last epoch with the last record, and deletes only what was committed.
     let committed = ends.iter().filter(|(_, (epoch, _))| *epoch < 0).map(|(_, (_, end))| *end).max();
     let rank = |(id, (epoch, end)): &&(i32, LogEnd)| {
-        (now.isr.contains(id), Some(*end) >= committed, has_epochs.then_some(*epoch), *end)
+        (complete.contains(id), Some(*end) >= committed, has_epochs.then_some(*epoch), *end)
     };
     ends.iter().filter(|(_, (_, end))| *end > 0).max_by_key(rank).map(|(id, _)| *id)
 }
@@ -196,30 +238,16 @@ mod tests {
 
     #[test]
     fn the_isr_counts_before_the_epoch_and_the_epoch_before_the_length() {
-        let now = |isr: &[i32]| Assignment {
-            leader: -1,
-            leader_epoch: 9,
-            partition_epoch: 0,
-            isr: isr.to_vec(),
-            replicas: vec![1, 2, 3],
-        };
-        assert_eq!(most_complete(&[(2, (-1, 0)), (3, (-1, 0))], &now(&[1])), None);
-        assert_eq!(most_complete(&[(2, (4, 10)), (3, (4, 12))], &now(&[1])), Some(3));
-        assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 12))], &now(&[1])), Some(2));
-        assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 8))], &now(&[1, 3])), Some(3));
-        assert_eq!(most_complete(&[(2, (9, 10)), (3, (4, 12))], &now(&[1])), Some(3), "2 is a Kafka broker");
+        assert_eq!(most_complete(&[(2, (-1, 0)), (3, (-1, 0))], &[], 9), None);
+        assert_eq!(most_complete(&[(2, (4, 10)), (3, (4, 12))], &[], 9), Some(3));
+        assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 12))], &[], 9), Some(2));
+        assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 8))], &[3], 9), Some(3));
+        assert_eq!(most_complete(&[(2, (9, 10)), (3, (4, 12))], &[], 9), Some(3), "2 is a Kafka broker");
     }
 
     #[test]
     fn a_log_that_retention_has_emptied_counts_before_a_shorter_one() {
-        let now = Assignment {
-            leader: -1,
-            leader_epoch: 9,
-            partition_epoch: 0,
-            isr: vec![1],
-            replicas: vec![1, 2, 3],
-        };
-        assert_eq!(most_complete(&[(2, (6, 7)), (3, (-1, 10))], &now), Some(3));
-        assert_eq!(most_complete(&[(2, (6, 12)), (3, (-1, 10))], &now), Some(2));
+        assert_eq!(most_complete(&[(2, (6, 7)), (3, (-1, 10))], &[], 9), Some(3));
+        assert_eq!(most_complete(&[(2, (6, 12)), (3, (-1, 10))], &[], 9), Some(2));
     }
 }

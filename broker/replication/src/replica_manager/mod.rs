@@ -7,6 +7,7 @@ mod follower_fetch;
 mod isr;
 mod lookup;
 mod lost_log;
+mod metadata_role;
 mod role;
 mod subscription;
 
@@ -23,6 +24,7 @@ use thalweg_net::Connector;
 use thalweg_runtime::Shard;
 
 use self::eligibility::Offline;
+use self::metadata_role::Restrictions;
 use self::role::{RoleLocks, Tombstones};
 use self::subscription::Subscriptions;
 use crate::fetcher::{self, Fetchers};
@@ -31,6 +33,7 @@ use crate::replica::ReplicaTable;
 
 pub use acknowledgement::{Awaited, Until};
 pub use lookup::check_leader_epoch;
+pub use metadata_role::Arrival;
 pub use role::{RoleAssignment, RoleChange};
 
 /// The replica id with which ListOffsets asks any replica, leader or not, about its own log.
@@ -66,6 +69,7 @@ pub struct ReplicaManager {
     /// Replicas whose logs may be in a directory that was offline at startup, and would come back with it.
     unreachable: RefCell<ByPartition<TopicPartition>>,
     offline: RefCell<ByPartition<Offline>>,
+    restrictions: Restrictions,
     /// A replica has gone offline or come back. The response that said so may have gone to a request that timed out.
     has_eligibility_changed: Cell<bool>,
     /// The task that recovers lost logs is running.
@@ -112,6 +116,7 @@ impl ReplicaManager {
             undeleted: RefCell::default(),
             unreachable: RefCell::default(),
             offline: RefCell::default(),
+            restrictions: Restrictions::default(),
             has_eligibility_changed: Cell::new(false),
             is_recovering: Cell::new(false),
             damage: RefCell::default(),
@@ -135,6 +140,12 @@ impl ReplicaManager {
     #[inline]
     fn replicates(&self) -> bool {
         self.membership.is_some()
+    }
+
+    /// See [`RoleSource::MetadataLog`](crate::RoleSource::MetadataLog).
+    #[inline]
+    fn follows_metadata_log(&self) -> bool {
+        self.membership.as_ref().is_some_and(|membership| membership.follows_metadata_log())
     }
 
     fn broker_id(&self) -> i32 {

@@ -1,4 +1,5 @@
-//! Applies the controller's role changes (LeaderAndIsr and StopReplica), each on the partition's owning shard.
+//! Applies the controller's role changes, each on the partition's owning shard. They come as LeaderAndIsr and StopReplica, or
+//! from the metadata log (`metadata_role`).
 
 use std::cell::RefCell;
 use std::collections::{HashMap, HashSet};
@@ -10,15 +11,16 @@ use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::log::LogOptions;
 use thalweg_engine::reactor::sync::Notify;
-use thalweg_metadata::{IsrProposal, log_options};
+use thalweg_metadata::log_options;
 use thalweg_net::Endpoint;
 use thalweg_runtime::{join_in_batches, on_all_shards, scatter};
 
 use super::eligibility::{self, Obstacle};
-use super::{ReplicaManager, isr, lost_log};
+use super::{Arrival, ReplicaManager, isr, lost_log, metadata_role};
 use crate::bounds::ROLE_CHANGES_MAX;
 use crate::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
-use crate::leadership::Assignment;
+use crate::leadership::{Assignment, Leadership};
+use crate::membership::Membership;
 use crate::replica::{NO_LEADER, Replica};
 
 /// Stands in place of StopReplica's leader epoch when the topic is being deleted.
@@ -31,9 +33,14 @@ pub enum RoleChange {
     Assign(RoleAssignment),
     /// Stop the replica, and delete its log if `deletes`. A negative `leader_epoch` is not checked.
     Stop { id: PartitionId, leader_epoch: i32, deletes: bool },
+    /// Take the role and the state that the current image has for this broker.
+    Update { id: PartitionId, arrival: Arrival },
+    /// Stop leading if the current image has another leader in a later epoch. A controller sends no LeaderAndIsr to a broker that it
+    /// has removed from the replicas, and StopReplica only while that broker is registered.
+    Resign { id: PartitionId },
 }
 
-/// One partition of a LeaderAndIsr request.
+/// One partition of a LeaderAndIsr request, or of an image.
 #[derive(Debug, Clone)]
 pub struct RoleAssignment {
     pub id: PartitionId,
@@ -53,7 +60,7 @@ impl RoleChange {
     fn partition(&self) -> PartitionId {
         match self {
             RoleChange::Assign(role) => role.id,
-            RoleChange::Stop { id, .. } => *id,
+            RoleChange::Stop { id, .. } | RoleChange::Update { id, .. } | RoleChange::Resign { id } => *id,
         }
     }
 }
@@ -67,6 +74,12 @@ impl ReplicaManager {
         match change {
             RoleChange::Assign(role) => self.assign(role).await,
             RoleChange::Stop { id, leader_epoch, deletes } => self.stop(id, leader_epoch, deletes).await,
+            RoleChange::Update { id, arrival } => metadata_role::update(self, id, arrival).await,
+            RoleChange::Resign { id } => {
+                let _role_lock = self.role_locks.lock(id).await;
+                self.resign_if_replaced(id).await;
+                Ok(())
+            }
         }
     }
 
@@ -108,12 +121,21 @@ impl ReplicaManager {
     }
 
     async fn assign(self: &Rc<Self>, role: RoleAssignment) -> Result<(), ResponseError> {
+        let id = role.id;
+        let _role_lock = self.role_locks.lock(id).await;
+        self.take_role(role).await?;
+        // The request may have been overtaken by the metadata of a later election.
+        self.resign_if_replaced(id).await;
+        Ok(())
+    }
+
+    /// Under the partition's role lock.
+    pub(super) async fn take_role(self: &Rc<Self>, role: RoleAssignment) -> Result<(), ResponseError> {
         let Some(membership) = &self.membership else { return Err(ResponseError::NotController) };
         // The name becomes that of a directory.
         if role.name.topic.contains(['/', '\0']) {
             return Err(ResponseError::InvalidTopicException);
         }
-        let _role_lock = self.role_locks.lock(role.id).await;
         let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
         let known = self.table.get(role.id);
         let known_epoch = known.as_ref().map(|replica| replica.leader_epoch());
@@ -126,18 +148,25 @@ impl ReplicaManager {
         if !role.assignment.replicas.contains(&broker_id) {
             return Err(ResponseError::UnknownTopicOrPartition);
         }
-        let may_be_empty = role.is_new || role.is_unclean && leader == broker_id;
+        // A KRaft controller also elects the last known leader uncleanly, which no operator has agreed to.
+        let is_loss_accepted = role.is_unclean && leader == broker_id && !membership.follows_metadata_log();
+        let may_be_empty = role.is_new || is_loss_accepted;
+        let is_same_epoch = known_epoch == Some(leader_epoch) && offline_epoch.is_none();
         // A truncation holds the lock until its checkpoint is written, which a full disk delays indefinitely.
         let log_lock = loop {
             if let Some(obstacle) = eligibility::obstacle(self, role.id, &role.assignment, may_be_empty) {
                 return self.refuse(&role, &obstacle).await;
             }
             let Some(replica) = &known else { break None };
+            if is_same_epoch && membership.follows_metadata_log() {
+                metadata_role::update_within_epoch(self, replica, role.assignment);
+                return Ok(());
+            }
             if let Ok(lock) = self.io.timeout(DISK_CHECK_INTERVAL, replica.lock.acquire(1)).await {
                 break Some(lock);
             }
         };
-        if known_epoch == Some(leader_epoch) && offline_epoch.is_none() {
+        if is_same_epoch {
             // The controller repeats partitions that have not changed.
             return Err(ResponseError::StaleControllerEpoch);
         }
@@ -148,17 +177,29 @@ impl ReplicaManager {
         if self.offline.borrow_mut().remove(&role.id).is_some() {
             self.has_eligibility_changed.set(true);
         }
-        let now = self.io.now();
+        self.begin_epoch(membership, &replica, role);
+        drop(log_lock);
+        self.subscriptions.notify(&replica).await;
+        Ok(())
+    }
+
+    fn begin_epoch(self: &Rc<Self>, membership: &Membership, replica: &Rc<Replica>, role: RoleAssignment) {
+        let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
+        let (broker_id, now) = (self.broker_id(), self.io.now());
         replica.is_stopped.set(false);
         replica.log.begin_epoch(leader_epoch, leader == broker_id);
         if leader == broker_id {
-            let Assignment { partition_epoch, isr, .. } = role.assignment.clone();
             replica.become_leader(broker_id, role.assignment, now, membership.lag_max());
-            if role.is_unclean {
+            metadata_role::apply_min_isr(self, replica);
+            let unchanged =
+                |leadership: &Leadership| leadership.proposal(leadership.assignment().isr.clone());
+            if role.is_unclean
+                && let Some(proposal) = replica.as_leader(unchanged)
+            {
                 // Clears the recovery state (KIP-704), which would otherwise excuse a later loss of the log.
-                isr::propose(self, &replica, IsrProposal { leader_epoch, partition_epoch, isr });
+                isr::propose(self, replica, proposal);
             }
-        } else if membership.is_stopping() {
+        } else if membership.is_stopping() && !metadata_role::is_still_awaited(self, &role.assignment) {
             // A fetch in the new epoch would bring it back into the ISR, which Kafka 3.2.0's controller allows (KAFKA-14140).
             replica.become_follower(NO_LEADER, leader_epoch);
         } else {
@@ -167,9 +208,22 @@ impl ReplicaManager {
         }
         replica.changed.notify_all();
         replica.update_high_watermark(now);
-        drop(log_lock);
-        self.subscriptions.notify(&replica).await;
-        Ok(())
+    }
+
+    /// Without this, a replaced leader would acknowledge records that nobody replicates, and its consumers would wait forever.
+    async fn resign_if_replaced(&self, id: PartitionId) {
+        let Some(replica) = self.table.get(id).filter(|replica| replica.is_leader()) else { return };
+        let is_replaced = {
+            let image = self.metadata.image();
+            let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+            state.is_some_and(|state| {
+                state.leader != image.broker.id && state.leader_epoch > replica.leader_epoch()
+            })
+        };
+        if is_replaced {
+            replica.stop(replica.leader_epoch());
+            self.subscriptions.notify(&replica).await;
+        }
     }
 
     async fn refuse(
@@ -178,6 +232,10 @@ impl ReplicaManager {
         obstacle: &Obstacle,
     ) -> Result<(), ResponseError> {
         if let Some(replica) = self.table.get(role.id) {
+            if replica.is_leader() && self.follows_metadata_log() {
+                // Its proposal in flight is forgotten with the role.
+                self.restrictions.spend_epoch(role.id, replica.leader_epoch());
+            }
             replica.stop(role.assignment.leader_epoch);
             self.subscriptions.notify(&replica).await;
         }
@@ -190,12 +248,13 @@ impl ReplicaManager {
     /// Opens the replica on the existing log, or on a new one.
     async fn create(&self, role: &RoleAssignment) -> Result<Rc<Replica>, ResponseError> {
         if !role.is_new && eligibility::may_be_on_offline_directory(self, role.id) {
-            tracing::error!(
-                "The replica of {} on this broker is offline: its log may be in an offline log directory. Restore the directory, \
-                 or remove it from log.dirs.",
-                role.name
-            );
-            self.unreachable.borrow_mut().insert(role.id, role.name.clone());
+            if self.unreachable.borrow_mut().insert(role.id, role.name.clone()).is_none() {
+                tracing::error!(
+                    "The replica of {} on this broker is offline: its log may be in an offline log directory. Restore the directory, \
+                     or remove it from log.dirs.",
+                    role.name
+                );
+            }
             return Err(ResponseError::KafkaStorageError);
         }
         let options = log_options(&role.name.topic, &role.log_options);
@@ -228,14 +287,17 @@ impl ReplicaManager {
             return Ok(());
         }
         self.table.remove(id);
-        // Every role with an epoch below the request's was sent before it.
-        let superseded =
-            if leader_epoch == TOPIC_DELETED { i32::MAX } else { leader_epoch.saturating_sub(1) };
-        self.deleted.borrow_mut().insert(
-            id,
-            superseded.max(current.max(refused).unwrap_or(-1)),
-            self.io.now(),
-        );
+        if self.follows_metadata_log() {
+            self.restrictions.forget(id);
+            // If its directory comes back, the log is a stray.
+            self.unreachable.borrow_mut().remove(&id);
+        } else {
+            // Every role with an epoch below the request's was sent before it.
+            let superseded =
+                if leader_epoch == TOPIC_DELETED { i32::MAX } else { leader_epoch.saturating_sub(1) };
+            let last_epoch = superseded.max(current.max(refused).unwrap_or(-1));
+            self.deleted.borrow_mut().insert(id, last_epoch, self.io.now());
+        }
         let outcome = self.delete(id).await;
         match &outcome {
             Ok(()) => drop(self.undeleted.borrow_mut().remove(&id)),
@@ -250,7 +312,7 @@ impl ReplicaManager {
     }
 
     /// Succeeds only if no log is left, because one would block the next topic of that name.
-    async fn delete(&self, id: PartitionId) -> Result<(), String> {
+    pub(super) async fn delete(&self, id: PartitionId) -> Result<(), String> {
         self.offline.borrow_mut().remove(&id);
         self.damage.borrow_mut().remove(&id);
         if self.unreachable.borrow().contains_key(&id) {
@@ -291,10 +353,10 @@ pub(super) struct RoleLocks {
     unlocked: Notify,
 }
 
-struct RoleLock<'a>(&'a RoleLocks, PartitionId);
+pub(super) struct RoleLock<'a>(&'a RoleLocks, PartitionId);
 
 impl RoleLocks {
-    async fn lock(&self, id: PartitionId) -> RoleLock<'_> {
+    pub(super) async fn lock(&self, id: PartitionId) -> RoleLock<'_> {
         loop {
             let unlocked = self.unlocked.notified();
             if self.locked.borrow_mut().insert(id) {

@@ -9,10 +9,12 @@ use thalweg_engine::format::metadata_record::{
     BrokerEndpoint, MetadataRecord, PartitionRecord, RegisterBrokerRecord, RemoveTopicRecord, TopicRecord,
     UnregisterBrokerRecord,
 };
+use thalweg_engine::id::PartitionId;
 use thalweg_metadata::{CONTROLLER_SHARD, MetadataDelta, MetadataImage, Topic};
 use thalweg_protocol::control::{
     UpdateMetadataBroker, UpdateMetadataPartition, UpdateMetadataRequest, UpdateMetadataTopic,
 };
+use thalweg_replication::RoleChange;
 use thalweg_runtime::detached_call_on;
 use uuid::Uuid;
 
@@ -74,10 +76,29 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
             there.io.spawn("deleted topics", forget_deleted(Rc::clone(&there), absent)).detach();
         }
         let here = Rc::clone(&there);
+        let resignations = resignations(&there.metadata.image(), &change);
+        if !resignations.is_empty()
+            && let Ok(replicas) = there.replicas()
+        {
+            there
+                .io
+                .spawn("replaced leaders", async move { replicas.apply_all(resignations).await })
+                .detach();
+        }
         there.io.spawn("configurations", async move { follow_up(&here, change).await }).detach();
         Ok(())
     });
     updated.await.unwrap_or(Err(ResponseError::BrokerNotAvailable))
+}
+
+/// For each partition that another broker has come to lead. Usually LeaderAndIsr has ended this broker's leadership already.
+fn resignations(image: &MetadataImage, change: &MetadataDelta) -> Vec<RoleChange> {
+    let elected = change.partitions.iter().filter(|(_, what)| what.has_leader).map(|(id, _)| *id);
+    let is_elsewhere = |id: &PartitionId| {
+        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        state.is_some_and(|state| state.leader != image.broker.id)
+    };
+    elected.filter(is_elsewhere).map(|id| RoleChange::Resign { id }).collect()
 }
 
 /// Every partition below the highest index of a topic gets a record, so a small request can add many.

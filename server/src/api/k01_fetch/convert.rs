@@ -55,7 +55,13 @@ async fn convert_one(
     let format = i8::from(version >= FORMAT_1_FROM);
     let bytes_max = entry.bytes_max.min(left);
     let mut onward = entry.clone();
-    let reader = Reader { isolation: Isolation::Uncommitted, follower: None, from_any: false, near: None };
+    let reader = Reader {
+        isolation: Isolation::Uncommitted,
+        follower: None,
+        broker_epoch: -1,
+        from_any: false,
+        near: None,
+    };
     loop {
         let batches = std::mem::take(&mut found.records);
         let converted =

@@ -13,7 +13,8 @@
 //!
 //! Other replicas see all that survives here, and say by their offsets what they have. Consumers
 //! that know of it (version 11) may read from any replica, and the leader sends those with a rack to one that is there.
-//! From version 16, NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH name the partition's leader (KIP-951).
+//! From version 16, NOT_LEADER_OR_FOLLOWER and FENCED_LEADER_EPOCH name the partition's leader (KIP-951). The directory id of
+//! version 17 and the high watermark of version 18 concern only the metadata log, and are ignored as by Kafka's brokers.
 
 mod convert;
 mod entry;
@@ -176,7 +177,13 @@ fn reader(services: &DataServices, request: &Request, fetch: &FetchRequest) -> R
     let follower = Some(fetch.replica.replica_id).filter(|id| *id >= 0);
     let isolation = if follower.is_some() { Isolation::Replica } else { isolation(fetch.isolation_level) };
     let from_any = follower.is_none() && request.version >= ANY_REPLICA_FROM;
-    Reader { isolation, follower, from_any, near: near(services, fetch.rack_id()) }
+    Reader {
+        isolation,
+        follower,
+        broker_epoch: fetch.replica.replica_epoch,
+        from_any,
+        near: near(services, fetch.rack_id()),
+    }
 }
 
 /// The brokers in a consumer's rack, if leaders are to send it there.

@@ -87,6 +87,8 @@ pub(super) struct Reader {
     pub isolation: Isolation,
     /// The broker that asks for its own copy, if it is one.
     pub follower: Option<i32>,
+    /// Of that broker (KIP-903); -1 below version 15.
+    pub broker_epoch: i64,
     /// A consumer that may be told to read from a follower, and does (KIP-392).
     pub from_any: bool,
     /// The brokers where it is, if it is to read from one of those.
@@ -136,7 +138,7 @@ async fn probe_here(services: Rc<DataServices>, probes: Vec<Probe>) -> Vec<Resul
 }
 
 fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseError> {
-    let Reader { isolation, follower, from_any, near } = &probe.reader;
+    let Reader { isolation, follower, broker_epoch, from_any, near } = &probe.reader;
     let refusal = |error| services.replicas.role_error(probe.partition, probe.current_leader_epoch, error);
     let log = services.replicas.readable_log(probe.partition, *from_any).map_err(refusal)?;
     if let Some(corruption) = log.corruption() {
@@ -161,6 +163,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         services.replicas.record_follower_fetch(
             probe.partition,
             follower,
+            *broker_epoch,
             probe.log_start..probe.fetch_offset,
         )?;
         readable = readable && !services.replicas.is_follower_throttled(probe.partition, follower);

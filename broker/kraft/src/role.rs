@@ -1,0 +1,82 @@
+//! Turns images into this broker's roles. On the controller shard, after the image is published.
+//!
+//! This module decides which replicas an image concerns, and in which order. Each replica then reads its state from the published
+//! image on its owning shard. A role that cannot be taken is logged, reported and tried again there, so nothing fails here.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use thalweg_engine::id::PartitionId;
+use thalweg_metadata::{MetadataDelta, MetadataImage, Topic};
+use thalweg_replication::{Arrival, ReplicaManager, RoleChange};
+
+/// Takes on all replicas of the first image that has this broker's registration. It deletes nothing: other logs are strays.
+pub(crate) async fn apply_first(replicas: &Rc<ReplicaManager>, image: &MetadataImage) {
+    let ids = image.topics().flat_map(|topic| hosted(topic, image.broker.id));
+    update(replicas, ids, Arrival::AtStart).await;
+}
+
+/// Applies the step from `before` to `image`, which may span any number of records, or a snapshot.
+pub(crate) async fn apply(
+    replicas: &Rc<ReplicaManager>,
+    before: &MetadataImage,
+    image: &MetadataImage,
+    delta: &MetadataDelta,
+) {
+    let Plan { changed, removed, added } = Plan::new(before, image, delta);
+    // Elections come first, because clients wait for them and they need no disk.
+    update(replicas, changed, Arrival::Changed).await;
+    let brokers: BTreeSet<i32> = delta.registered.union(&delta.unregistered).copied().collect();
+    if !brokers.is_empty() {
+        replicas.update_brokers(brokers).await;
+    }
+    // A topic that was created again needs the directories of its predecessor out of the way.
+    let stops = removed.into_iter().map(|id| RoleChange::Stop { id, leader_epoch: -1, deletes: true });
+    replicas.apply_all(stops.collect()).await;
+    update(replicas, added, Arrival::Added).await;
+}
+
+async fn update(replicas: &Rc<ReplicaManager>, ids: impl IntoIterator<Item = PartitionId>, arrival: Arrival) {
+    replicas.apply_all(ids.into_iter().map(|id| RoleChange::Update { id, arrival }).collect()).await;
+}
+
+/// This broker's replicas that differ between two images.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Plan {
+    changed: Vec<PartitionId>,
+    removed: Vec<PartitionId>,
+    added: Vec<PartitionId>,
+}
+
+impl Plan {
+    fn new(before: &MetadataImage, image: &MetadataImage, delta: &MetadataDelta) -> Plan {
+        let broker_id = image.broker.id;
+        // A topic's configuration has the minimum ISR, and says whether it is tiered.
+        let whole_topics =
+            delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
+        // The last state of a deleted topic may lack a replica that was removed in the same step.
+        let deleted_topics = delta.removed.keys().filter_map(|id| before.topic_by_id(*id));
+        let of_topics = whole_topics.chain(deleted_topics).flat_map(|topic| hosted(topic, broker_id));
+        let concerned: BTreeSet<PartitionId> = of_topics.chain(delta.partitions.keys().copied()).collect();
+        let mut plan = Plan::default();
+        for id in concerned {
+            match (is_hosted(before, id, broker_id), is_hosted(image, id, broker_id)) {
+                (true, true) => plan.changed.push(id),
+                (true, false) => plan.removed.push(id),
+                (false, true) => plan.added.push(id),
+                (false, false) => (),
+            }
+        }
+        plan
+    }
+}
+
+fn hosted(topic: &Topic, broker_id: i32) -> impl Iterator<Item = PartitionId> + '_ {
+    let partitions = topic.partition_ids().zip(&topic.partitions);
+    partitions.filter(move |(_, state)| state.placement.replicas.contains(&broker_id)).map(|(id, _)| id)
+}
+
+fn is_hosted(image: &MetadataImage, id: PartitionId, broker_id: i32) -> bool {
+    let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+    state.is_some_and(|state| state.placement.replicas.contains(&broker_id))
+}

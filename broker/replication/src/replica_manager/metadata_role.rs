@@ -1,0 +1,255 @@
+//! Roles under KRaft controllers, which a broker reads from its current image.
+//!
+//! There is no response in which a replica could refuse its role (`eligibility`). Instead the control plane assigns the replicas in
+//! [`offline_replicas`](ReplicaManager::offline_replicas) to the directory "lost" (KIP-858). The controller then removes the broker
+//! from the partition's ISR, elects another leader in a new epoch, and does not elect this replica until it has a directory again.
+
+use std::cell::RefCell;
+use std::collections::{BTreeSet, HashSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use thalweg_engine::canary::Canary;
+use thalweg_engine::id::{ByPartition, PartitionId, TopicPartition};
+use thalweg_metadata::{MetadataImage, directory};
+use thalweg_net::Endpoint;
+use thalweg_runtime::{join_in_batches, on_all_shards};
+use uuid::Uuid;
+
+use super::lost_log::Remedy;
+use super::{ReplicaManager, RoleAssignment, eligibility, isr};
+use crate::bounds::ROLE_CHANGES_MAX;
+use crate::leadership::{Assignment, Registration};
+use crate::replica::{NO_LEADER, Replica};
+use crate::standing::Standing;
+
+/// Why a broker looks at a partition of the image.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Arrival {
+    /// It is in the first image after the broker's registration, so an earlier process may have had its log and its leadership.
+    AtStart,
+    /// The previous image gave this broker no replica of it.
+    Added,
+    /// Its state or its topic's configuration has changed.
+    Changed,
+}
+
+/// What keeps replicas of one shard from leading, beyond the state of their logs and disks.
+#[derive(Default)]
+pub(super) struct Restrictions {
+    /// For each partition, a leader epoch in which this broker must not lead any more.
+    spent_epochs: RefCell<ByPartition<i32>>,
+    /// Replicas that the controller credits with records which their logs may lack. They stay marked lost until they are in the ISR.
+    rebuilding: RefCell<HashSet<PartitionId>>,
+}
+
+impl Restrictions {
+    pub(super) fn spend_epoch(&self, id: PartitionId, leader_epoch: i32) {
+        self.spent_epochs.borrow_mut().insert(id, leader_epoch);
+    }
+
+    pub(super) fn is_spent(&self, id: PartitionId, leader_epoch: i32) -> bool {
+        self.spent_epochs.borrow().get(&id) == Some(&leader_epoch)
+    }
+
+    pub(super) fn is_rebuilding(&self, id: PartitionId) -> bool {
+        self.rebuilding.borrow().contains(&id)
+    }
+
+    pub(super) fn forget(&self, id: PartitionId) {
+        self.spent_epochs.borrow_mut().remove(&id);
+        self.rebuilding.borrow_mut().remove(&id);
+    }
+}
+
+impl ReplicaManager {
+    /// The replicas of all shards that the controller must not elect. It lacks those of a failed log directory, which is reported whole.
+    pub async fn offline_replicas(self: &Rc<Self>) -> HashSet<PartitionId> {
+        let found = on_all_shards(self, |there| async move { offline_here(&there) }).await;
+        found.into_iter().flatten().collect()
+    }
+
+    /// Applies on all shards that these brokers have registered, were fenced, unfenced or unregistered, or have begun to shut down.
+    pub async fn update_brokers(self: &Rc<Self>, brokers: BTreeSet<i32>) {
+        let brokers = Arc::new(brokers);
+        on_all_shards(self, move |there| {
+            update_brokers_here(&there, &brokers);
+            async {}
+        })
+        .await;
+    }
+}
+
+fn offline_here(replicas: &ReplicaManager) -> Vec<PartitionId> {
+    let (image, offline) = (replicas.metadata.image(), replicas.offline.borrow());
+    let refused = offline.iter().filter(|(_, offline)| offline.is_refused && !offline.has_directory_failed);
+    // One that has not taken its role may have to be elected in order to hand the partition over.
+    let rebuilding = replicas.restrictions.rebuilding.borrow();
+    let rebuilding = rebuilding.iter().filter(|id| !offline.contains_key(id));
+    // The controller takes a directory that a migration has left unknown for an online one.
+    let unreachable = replicas.unreachable.borrow();
+    let unknown =
+        unreachable.keys().filter(|id| assigned_directory(&image, **id) == Some(directory::MIGRATING));
+    refused.map(|(id, _)| id).chain(rebuilding).chain(unknown).copied().collect()
+}
+
+fn update_brokers_here(replicas: &Rc<ReplicaManager>, brokers: &BTreeSet<i32>) {
+    let image = replicas.metadata.snapshot();
+    for replica in replicas.table.leaders() {
+        replica.as_leader_mut(|leadership| leadership.update_registrations(|id| registration(&image, id)));
+        isr::settle(replicas, &replica);
+    }
+    for &leader in brokers {
+        if let Some(endpoint) = endpoint(replicas, &image, leader)
+            && replicas.table.any(|replica| replica.epoch_under(leader).is_some())
+        {
+            replicas.fetchers.follow(leader, endpoint);
+        }
+    }
+}
+
+/// Brings one replica in line with the current image. It does nothing if the image gives this broker no replica.
+pub(super) async fn update(
+    replicas: &Rc<ReplicaManager>,
+    id: PartitionId,
+    arrival: Arrival,
+) -> Result<(), ResponseError> {
+    let _role_lock = replicas.role_locks.lock(id).await;
+    let Some(role) = current_role(replicas, id, arrival) else { return Ok(()) };
+    let Assignment { leader, leader_epoch, .. } = role.assignment;
+    // A controller of Kafka 3.9 may keep the leader over a new registration (KAFKA-18106). Followers may have batches of that epoch
+    // which the crash has taken from this log: they fetch before the commit, and `durability=os` commits to the page cache.
+    if arrival == Arrival::AtStart
+        && leader == replicas.broker_id()
+        && !Canary::RestartedLeaderKeepsEpoch.is_active()
+    {
+        replicas.restrictions.spend_epoch(id, leader_epoch);
+    }
+    track_rebuilding(replicas, &role);
+    replicas.take_role(role).await
+}
+
+fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: Arrival) -> Option<RoleAssignment> {
+    let image = replicas.metadata.image();
+    let topic = image.topic_by_id(id.topic)?;
+    let state = topic.state(id.index).filter(|state| state.placement.replicas.contains(&image.broker.id))?;
+    let is_still_new = replicas.storage.log(id).is_none()
+        && replicas.offline.borrow().get(&id).is_some_and(|offline| offline.is_new);
+    Some(RoleAssignment {
+        id,
+        name: TopicPartition { topic: topic.name.clone(), partition: id.index },
+        assignment: Assignment {
+            leader: state.leader,
+            leader_epoch: state.leader_epoch,
+            partition_epoch: state.partition_epoch,
+            isr: state.placement.isr.clone(),
+            replicas: state.placement.replicas.clone(),
+        },
+        is_new: arrival == Arrival::Added || is_still_new,
+        is_unclean: state.is_recovering,
+        leader_endpoint: endpoint(replicas, &image, state.leader),
+        log_options: Arc::clone(&topic.config.log),
+    })
+}
+
+/// The mark "lost" on an eligible leader replica outlasts a restart, so a log that was being rebuilt is recognized by it.
+fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment) {
+    let (id, standing) = (role.id, Standing::of(&replicas.metadata.image(), role.id));
+    let is_in_isr = role.assignment.isr.contains(&replicas.broker_id());
+    // A replica that is marked lost gets into the ISR only by catching up.
+    let has_caught_up =
+        is_in_isr && standing.is_marked_lost && role.assignment.leader != replicas.broker_id();
+    let is_done = has_caught_up
+        || !is_in_isr && !standing.is_reserve
+        || eligibility::remedy(replicas, id) == Remedy::Create;
+    let begins =
+        standing.is_marked_lost && standing.is_reserve && !role.is_new && replicas.table.get(id).is_none();
+    let mut rebuilding = replicas.restrictions.rebuilding.borrow_mut();
+    let has_changed = if is_done { rebuilding.remove(&id) } else { begins && rebuilding.insert(id) };
+    if has_changed {
+        replicas.has_eligibility_changed.set(true);
+    }
+}
+
+/// Takes a state with the replica's leader epoch. No epoch begins in the log, and no coordinator loads again (KAFKA-15468).
+pub(super) fn update_within_epoch(
+    replicas: &Rc<ReplicaManager>,
+    replica: &Rc<Replica>,
+    assignment: Assignment,
+) {
+    if replica.is_leader() {
+        replica.as_leader_mut(|leadership| {
+            isr::log_expansion(replica, &leadership.assignment().isr, &assignment.isr);
+            leadership.update(assignment);
+        });
+        apply_min_isr(replicas, replica);
+        isr::settle(replicas, replica);
+    } else if replicas.membership().is_some_and(|membership| membership.is_stopping())
+        && !is_still_awaited(replicas, &assignment)
+    {
+        replica.become_follower(NO_LEADER, assignment.leader_epoch);
+    }
+}
+
+/// Whether a broker that is shutting down goes on following, because `acks=all` waits for it until the controller removes it.
+pub(super) fn is_still_awaited(replicas: &ReplicaManager, assignment: &Assignment) -> bool {
+    replicas.follows_metadata_log() && assignment.isr.contains(&replicas.broker_id())
+}
+
+/// Gives a leader the minimum ISR of the current image. With ZooKeeper the high watermark does not depend on it.
+pub(super) fn apply_min_isr(replicas: &ReplicaManager, replica: &Replica) {
+    if replicas.follows_metadata_log() {
+        replica.as_leader_mut(|leadership| leadership.set_min_isr(replicas.min_isr(replica.id)));
+    }
+}
+
+/// Tries the refused roles and the failed deletions of this shard again, and makes unfit leaders refuse theirs. Returns whether the
+/// offline replicas have changed since the last call.
+pub(super) async fn retry(replicas: &Rc<ReplicaManager>) -> bool {
+    let undeleted: BTreeSet<PartitionId> = replicas.undeleted.borrow().iter().copied().collect();
+    for id in undeleted {
+        let _role_lock = replicas.role_locks.lock(id).await;
+        if current_role(replicas, id, Arrival::Changed).is_some() || replicas.delete(id).await.is_ok() {
+            replicas.undeleted.borrow_mut().remove(&id);
+        }
+    }
+    let (mut due, now) = (eligibility::unfit_leaders(replicas), replicas.io.now());
+    due.extend(
+        replicas.offline.borrow().iter().filter(|(_, offline)| now >= offline.retry_at).map(|(id, _)| *id),
+    );
+    due.sort_unstable();
+    join_in_batches(due.into_iter().map(|id| update(replicas, id, Arrival::Changed)), ROLE_CHANGES_MAX).await;
+    replicas.has_eligibility_changed.take()
+}
+
+pub(super) fn registration(image: &MetadataImage, broker: i32) -> Option<Registration> {
+    let broker = image.brokers().get(&broker)?;
+    Some(Registration { epoch: broker.epoch, is_active: !broker.is_fenced && !broker.is_stopping })
+}
+
+/// The inter-broker address of a registered broker. The record that unfences a leader may follow that of its election.
+fn endpoint(replicas: &ReplicaManager, image: &MetadataImage, broker: i32) -> Option<Endpoint> {
+    let listener = replicas.config.listeners.get(replicas.config.inter_broker_listener)?;
+    image.brokers().get(&broker)?.endpoints.get(&listener.name).cloned()
+}
+
+pub(super) fn is_tiered(image: &MetadataImage, id: PartitionId) -> bool {
+    let enables = |(key, value): (&str, &str)| {
+        key == "remote.storage.enable" && value.trim().eq_ignore_ascii_case("true")
+    };
+    image.topic_by_id(id.topic).is_some_and(|topic| topic.config.stored().any(enables))
+}
+
+/// Whether the record rules out that this broker's log is in a directory that is offline (KAFKA-16234).
+pub(super) fn is_directory_online(image: &MetadataImage, id: PartitionId) -> bool {
+    let registered = image.brokers().get(&image.broker.id);
+    assigned_directory(image, id).is_some_and(|assigned| {
+        assigned == directory::UNASSIGNED
+            || registered.is_some_and(|broker| broker.directories.contains(&assigned))
+    })
+}
+
+fn assigned_directory(image: &MetadataImage, id: PartitionId) -> Option<Uuid> {
+    image.topic_by_id(id.topic)?.state(id.index)?.placement.directory_of(image.broker.id)
+}

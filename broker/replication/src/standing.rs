@@ -1,0 +1,33 @@
+//! Whether a KRaft controller may elect this broker's replica although it is not in the ISR (KIP-966). Pure.
+
+use thalweg_engine::id::PartitionId;
+use thalweg_metadata::{MetadataImage, Partition, directory};
+
+/// See the module. With ZooKeeper all fields are false.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct Standing {
+    /// It is an eligible leader replica or the last known leader: the controller elects it when the ISR is empty.
+    pub is_reserve: bool,
+    /// It is a reserve, and neither the ISR nor the eligible leader replicas have another broker.
+    pub is_last_reserve: bool,
+    /// Its directory is recorded as lost, which keeps the controller from electing it.
+    pub is_marked_lost: bool,
+    /// It is marked lost and another broker leads, so it can copy that leader's log without being elected halfway.
+    pub may_rebuild: bool,
+}
+
+impl Standing {
+    pub(crate) fn of(image: &MetadataImage, id: PartitionId) -> Standing {
+        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        state.map(|state| Standing::in_partition(state, image.broker.id)).unwrap_or_default()
+    }
+
+    fn in_partition(state: &Partition, broker_id: i32) -> Standing {
+        let placement = &state.placement;
+        let is_reserve = placement.elr.contains(&broker_id) || placement.last_known_elr.contains(&broker_id);
+        let is_alone = placement.isr.iter().chain(&placement.elr).all(|id| *id == broker_id);
+        let is_marked_lost = placement.directory_of(broker_id) == Some(directory::LOST);
+        let may_rebuild = is_marked_lost && state.has_leader() && state.leader != broker_id;
+        Standing { is_reserve, is_last_reserve: is_reserve && is_alone, is_marked_lost, may_rebuild }
+    }
+}
