@@ -8,13 +8,6 @@ pub(crate) const CONTROLLED_SHUTDOWN_ATTEMPTS: u32 = 4;
 
 pub(crate) const CONTROLLED_SHUTDOWN_BACKOFF: Duration = Duration::from_millis(500);
 
-/// Replicas of the topics that coordinators keep their state in (Kafka's default).
-pub(crate) const COORDINATOR_REPLICAS: usize = 3;
-
-/// The default `transaction.state.log.min.isr` if there are more replicas than that, as in Kafka. Otherwise it is 1, or any
-/// broker failure would stop all transactions.
-pub(crate) const COORDINATOR_REPLICAS_IN_SYNC: i16 = 2;
-
 /// How long a broker waits for producer ids or an automatically created topic, on behalf of a client.
 pub(crate) const CLIENT_WAIT_MAX: Duration = Duration::from_secs(5);
 

@@ -20,9 +20,6 @@ use crate::config_check::{self, MODE};
 use crate::error::ClusterError;
 use crate::factory::ZooKeeperFactory;
 
-/// What a KRaft node keeps in that directory from its first start on.
-const QUORUM_STATE: &str = "quorum-state";
-
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The ZooKeeper control plane, for the list of control planes.
@@ -77,12 +74,6 @@ enum ModeError {
     )]
     Member(PathBuf),
     #[error(
-        "{} is the metadata log of a Kafka node in KRaft mode, which is not supported. Nothing has been changed. To serve the \
-         records as a standalone broker, without topic settings and ACLs, move that directory out of log.dirs and keep it",
-        _0.display()
-    )]
-    KRaft(PathBuf),
-    #[error(
         "no ZooKeeper listens at zookeeper.connect after {} ms (zookeeper.connection.timeout.ms), and authorizer.class.name is \
          set: a standalone broker would not have the ACLs that are in ZooKeeper. Start ZooKeeper, or set cluster.mode=standalone to \
          start standalone without ACLs", _0.as_millis()
@@ -95,7 +86,6 @@ impl ModeError {
     fn event(&self) -> Option<&'static str> {
         match self {
             Self::Member(_) => Some("zookeeper_connect_missing"),
-            Self::KRaft(_) => Some("kraft_directory"),
             Self::Authorizer(_) => Some("acls_unavailable"),
             _ => None,
         }
@@ -122,10 +112,6 @@ impl Mode {
         comes_up: impl FnOnce(&ConnectString, Duration) -> bool,
     ) -> Result<Mode, ModeError> {
         let standalone = |why: &str| Ok(Mode::Standalone(why.to_owned()));
-        let mut logs = dirs.iter().map(|dir| dir.join(METADATA_LOG));
-        if let Some(log) = logs.find(|log| log.join(QUORUM_STATE).exists()) {
-            return Err(ModeError::KRaft(log));
-        }
         if config_check::is_ruled_out(config) {
             return standalone(&format!("cluster.mode={}", config.cluster.mode));
         }
@@ -244,15 +230,6 @@ mod tests {
         assert!(mode(&[], &[SESSION_FILE], false).starts_with("refused: Member"));
         assert!(mode(&[ALONE], &[SESSION_FILE], false).starts_with("standalone: "));
         assert!(mode(&[], &[SESSION_FILE, EMBEDDED], false).starts_with("standalone: "));
-    }
-
-    #[test]
-    fn the_directory_of_a_kraft_node_is_refused_in_every_mode() {
-        for settings in [&[][..], &[ALONE], &[LOCAL]] {
-            assert!(
-                mode(settings, &["__cluster_metadata-0/quorum-state"], true).starts_with("refused: KRaft")
-            );
-        }
     }
 
     #[test]

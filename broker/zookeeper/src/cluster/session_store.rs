@@ -7,12 +7,13 @@
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use thalweg_engine::reactor::Io;
+use thalweg_lifecycle::Origin;
 use thalweg_runtime::run_blocking;
 
 use crate::bounds::SESSION_STORE_MAX;
@@ -32,22 +33,6 @@ struct Stored {
     /// Missing in the files of earlier versions.
     #[serde(default)]
     origin: Option<Origin>,
-}
-
-/// The directory that a file was written in. No copy has the same, not even a snapshot of the disk on another machine.
-#[derive(PartialEq, Eq, Serialize, Deserialize)]
-struct Origin {
-    boot_id: String,
-    device: u64,
-    inode: u64,
-}
-
-impl Origin {
-    fn of(file: &Path) -> Option<Origin> {
-        let dir = std::fs::metadata(file.parent()?).ok()?;
-        let boot_id = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-        Some(Origin { boot_id: boot_id.trim().to_owned(), device: dir.dev(), inode: dir.ino() })
-    }
 }
 
 /// Where the session's credentials are stored.
@@ -112,12 +97,12 @@ impl SessionStore {
 
 fn read(path: &Path) -> Option<Credentials> {
     let stored: Stored = serde_json::from_slice(&std::fs::read(path).ok()?).ok()?;
-    (stored.origin? == Origin::of(path)?)
+    (stored.origin? == Origin::of(path.parent()?)?)
         .then_some(Credentials { id: stored.session, password: stored.password })
 }
 
 fn replace(path: &Path, Credentials { id, password }: Credentials) -> io::Result<()> {
-    let stored = Stored { version: 1, session: id, password, origin: Origin::of(path) };
+    let stored = Stored { version: 1, session: id, password, origin: path.parent().and_then(Origin::of) };
     let beside = path.with_extension("session.tmp");
     match std::fs::remove_file(&beside) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -156,7 +141,7 @@ mod tests {
         std::fs::copy(&original, &copy).unwrap();
         assert_eq!((read(&original).is_some(), read(&copy)), (true, None));
         let text = std::fs::read_to_string(&original).unwrap();
-        let of_another_machine = text.replace(&Origin::of(&original).unwrap().boot_id, "other");
+        let of_another_machine = text.replace(r#""boot_id":""#, r#""boot_id":"other"#);
         for text in [&of_another_machine, r#"{"version":1,"session":1,"password":[7]}"#] {
             std::fs::write(&original, text).unwrap();
             assert_eq!(read(&original), None, "{text}");

@@ -28,8 +28,8 @@ use uuid::Uuid;
 
 use super::member::{ClusterMember, Ensemble};
 use super::{
-    acls, alter_partition, features, internal_topic, leader_and_isr, quotas, request, run, settings,
-    stop_replica, to_controller, tokens, update_metadata,
+    acls, alter_partition, features, leader_and_isr, quotas, request, run, settings, stop_replica,
+    to_controller, tokens, update_metadata,
 };
 use crate::bounds::DELETION_CHECK_MAX;
 use crate::cluster::Cluster;
@@ -134,7 +134,7 @@ impl ControlPlane for ZooKeeperPlane {
 
     fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec {
         let member = &self.0;
-        internal_topic::spec(topic, &member.config, member.metadata.image().brokers().len())
+        topic.replicated_spec(&member.config, member.metadata.image().brokers().len())
     }
 
     fn note_new_group_records(&self) {

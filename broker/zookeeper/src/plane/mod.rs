@@ -8,7 +8,6 @@ mod alter_partition;
 mod features;
 mod fencing;
 mod interface;
-mod internal_topic;
 mod late;
 mod leader_and_isr;
 mod member;
@@ -24,3 +23,5 @@ mod update_metadata;
 
 pub(crate) use interface::ZooKeeperPlane;
 pub(crate) use member::Ensemble;
+pub(crate) use quotas::entity_of as quota_entity;
+pub(crate) use tokens::record as token_record;

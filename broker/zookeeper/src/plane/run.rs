@@ -4,11 +4,9 @@
 //! join -> meta.properties -> settings -> features -> services -> ACLs -> listeners -> registration -> (serving) -> controlled shutdown -> leave
 //! ```
 
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use thalweg_lifecycle::{FatalError, Host};
-use thalweg_runtime::on_all_shards;
+use thalweg_lifecycle::{FatalError, Host, describe_logs};
 
 use super::member::ClusterMember;
 use super::{acls, alter_partition, features, readiness, settings, to_controller, tokens};
@@ -69,30 +67,4 @@ async fn serve(member: &Rc<ClusterMember>, cluster: &Cluster, host: &dyn Host) -
              partitions. Replace the disk and restart with the same broker.id: the other replicas fill an empty directory"
         )))
     })
-}
-
-/// The logs that recovery has found, for the `started` line. The cluster's topics are not known before the registration.
-async fn describe_logs(member: &Rc<ClusterMember>) -> String {
-    let topics = on_all_shards(member, |there| async move {
-        there.storage.logs().iter().map(|log| log.name().topic.clone()).collect::<Vec<_>>()
-    });
-    describe(&topics.await.concat())
-}
-
-/// `logs`: the topic of each log.
-fn describe(logs: &[String]) -> String {
-    format!("{} topics with {} partitions on this broker", BTreeSet::from_iter(logs).len(), logs.len())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_started_line_counts_the_local_logs_and_their_topics() {
-        assert_eq!(
-            describe(&["a", "b", "a"].map(str::to_owned)),
-            "2 topics with 3 partitions on this broker"
-        );
-    }
 }
