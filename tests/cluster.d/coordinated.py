@@ -1,7 +1,7 @@
 """Clients that use a coordinator and verify the cluster's guarantees. Requires confluent-kafka.
 
     coordinated.py work BOOTSTRAP TOPIC PARTITIONS
-    coordinated.py transact BOOTSTRAP TOPIC PARTITIONS LEDGER
+    coordinated.py transact BOOTSTRAP TOPIC PARTITIONS LEDGER [PAUSE_S]
     coordinated.py read BOOTSTRAP TOPIC PARTITIONS LEDGER
 
 `work`: two members of a group share a topic and commit after each batch. No record may be skipped, and committed offsets never
@@ -183,11 +183,11 @@ class Transactor:
             return "unknown" if is_ending else "aborted"
 
 
-def transact(bootstrap: str, topic: str, partitions: int, ledger: Path) -> str:
+def transact(bootstrap: str, topic: str, partitions: int, ledger: Path, pause_s: float = 0) -> str:
     ended, transactor = end_by_signal(), Transactor(bootstrap, topic, partitions)
     number, longest, last, outcomes = 0, 0.0, 0, []
     with ledger.open("w", buffering=1, encoding="ascii") as out:
-        while not ended.is_set():
+        while not ended.wait(pause_s):
             number += 1
             began = time.monotonic()
             outcomes.append(transactor.run(number))
@@ -241,8 +241,8 @@ def main() -> None:
     match sys.argv[1:]:
         case ["work", bootstrap, topic, partitions]:
             print(work(bootstrap, topic, int(partitions)))
-        case ["transact", bootstrap, topic, partitions, ledger]:
-            print(transact(bootstrap, topic, int(partitions), Path(ledger)))
+        case ["transact", bootstrap, topic, partitions, ledger, *pause]:
+            print(transact(bootstrap, topic, int(partitions), Path(ledger), *map(float, pause)))
         case ["read", bootstrap, topic, partitions, ledger]:
             print(read(bootstrap, topic, int(partitions), Path(ledger)))
         case _:

@@ -32,11 +32,11 @@ AS_SHIPPED = ("-server", "-XX:+UseG1GC", "-XX:MaxGCPauseMillis=20", "-XX:Initiat
 
 
 @cache
-def java(heap: str, how: tuple[str, ...] = QUICK_START) -> list[str]:
+def java(heap: str, how: tuple[str, ...] = QUICK_START, version: str = "3.2.0") -> list[str]:
     """How a class of Kafka or ZooKeeper is run."""
-    (jars,) = installed('"$(kafka_jars 3.2.0)"')
+    (jars,) = installed(f'"$(kafka_jars {version})"')
     if not Path(jars).is_dir():
-        raise HarnessError("the jars of Kafka 3.2.0 are missing; run scripts/install-clients kafka 3.2.0")
+        raise HarnessError(f"the jars of Kafka {version} are missing; run scripts/install-clients kafka {version}")
     return ["java", f"-Xms{heap}", f"-Xmx{heap}", *how, "-Djava.awt.headless=true",
             f"-Dlog4j.configuration=file:{ROOT}/config/log4j.properties", "-cp", f"{jars}/*"]
 
@@ -112,6 +112,9 @@ class Node:
     def stop(self) -> None:
         """A clean shutdown, after which it is not expected to run."""
         self.ask_to_stop()
+        self.await_clean_stop()
+
+    def await_clean_stop(self) -> None:
         self.await_stop()
         assert self.process is not None
         # A JVM ends with the code of the signal.
@@ -174,7 +177,8 @@ class Broker(Node):
         self.disks = [home / f"data-{number}-{disk}" for disk in range(disks)]
         self.metrics_address = str(settings.get("metrics.listener", f"{place.host}:{free_port()}"))
         # Each in a rack of its own: consumers that name one read from the replica there.
-        own = {"broker.id": number, "listeners": f"PLAINTEXT://{place.host}:{port}", "log.dirs": ",".join(map(str, self.disks)),
+        own = {"node.id" if "process.roles" in settings else "broker.id": number,
+               "listeners": f"PLAINTEXT://{place.host}:{port}", "log.dirs": ",".join(map(str, self.disks)),
                "broker.rack": f"rack-{number}", "metrics.listener": self.metrics_address,
                "replica.selector.class": "org.apache.kafka.common.replica.RackAwareReplicaSelector"}
         config = str(write_properties(home / f"broker-{number}.properties", {**own, **settings}))

@@ -1,7 +1,8 @@
 """Kills brokers under load, and checks what share groups and consumer groups promise.
 
 - Every produced record is delivered until a consumer accepts it.
-- No ShareFetch that is sent after the response to an acceptance acquires that record.
+- No ShareFetch that is sent after the response to an acceptance acquires that record, except from an earlier leader that
+  does not know yet that it has been replaced.
 - A member of either kind of group is never removed, keeps its partitions, and finds the offsets that it has committed.
 
 The clients speak the protocol by hand, since a library hides when a request was sent and rejoins without a word.
@@ -41,7 +42,8 @@ class Workload:
         self.produced: set[RecordId] = set()
         self.released: set[RecordId] = set()
         self.accept_sent: set[RecordId] = set()
-        self.accepted_at: dict[RecordId, float] = {}
+        # When an acceptance was acknowledged, and in which leader epoch.
+        self.accepted_at: dict[RecordId, tuple[float, int]] = {}
         # Successful steps of each client.
         self.steps: Counter[str] = Counter()
         self.clients: dict[str, Future[None]] = {}
@@ -61,10 +63,11 @@ class Workload:
         while not self.end.is_set():
             decisions, sent_at = {record: self.decide(record) for record in held}, time.monotonic()
             found = self.exchange(name, router, partition, epoch, decisions)
-            held = self.delivered(partition, found or {}, sent_at)
+            leader_epoch = router.leader_epochs.get(("leader", TOPIC, partition), -1)
+            held = self.delivered(partition, found or {}, sent_at, leader_epoch)
             if found and succeeded(found) and not any(values_of("AcknowledgeErrorCode", found)):
                 self.accepted_at.update(
-                    (record, time.monotonic()) for record, decision in decisions.items() if decision == ACCEPT
+                    (record, (time.monotonic(), leader_epoch)) for record, decision in decisions.items() if decision == ACCEPT
                 )
                 self.steps[f"acknowledgements of partition {partition}"] += bool(decisions)
                 epoch += 1
@@ -92,9 +95,10 @@ class Workload:
         self.accept_sent.add(record)
         return ACCEPT
 
-    def delivered(self, partition: int, response: Message, sent_at: float) -> list[RecordId]:
+    def delivered(self, partition: int, response: Message, sent_at: float, leader_epoch: int) -> list[RecordId]:
         records = sorted((partition, offset) for first, last, _ in acquired(response) for offset in range(first, last + 1))
-        again = [record for record in records if self.accepted_at.get(record, sent_at) < sent_at]
+        accepted = {record: self.accepted_at[record] for record in records if record in self.accepted_at}
+        again = [record for record, (at, epoch) in accepted.items() if at < sent_at and epoch <= leader_epoch]
         expect(not again, f"records were delivered again after their acceptance was acknowledged: {again[:10]}")
         return records
 

@@ -35,6 +35,8 @@ class Router:
     def __init__(self, addresses: list[str]) -> None:
         self.addresses = addresses
         self.channels: dict[Target, Channel] = {}
+        # The leader epoch in which each partition's leader was looked up.
+        self.leader_epochs: dict[Target, int] = {}
 
     def call(self, target: Target, api: str, version: int, **request: Any) -> Message | None:
         """One attempt; None if no response came. After any error the next attempt looks the broker up again."""
@@ -61,16 +63,10 @@ class Router:
         else:
             found = self.metadata(*target[1:2]) or {}
             nodes = found.get("Brokers", [])
-            wanted = (
-                {found.get("ControllerId")}
-                if target == CONTROLLER
-                else {
-                    each["LeaderId"]
-                    for listed in values_of("Partitions", found)
-                    for each in listed
-                    if each["PartitionIndex"] == target[2]
-                }
-            )
+            wanted = {found.get("ControllerId")} if target == CONTROLLER else set()
+            for each in (each for listed in values_of("Partitions", found) for each in listed):
+                if each["PartitionIndex"] == target[2]:
+                    wanted, self.leader_epochs[target] = {each["LeaderId"]}, each["LeaderEpoch"]
         for node in nodes:
             if node["NodeId"] in wanted:
                 return f"{node['Host']}:{node['Port']}"
