@@ -54,7 +54,7 @@ pub use connect_string::{ConnectString, InvalidConnectString};
 pub use delegation::DelegationConfig;
 pub use describe::{
     ConfigSource, Described, Synonym, describe_broker, describe_broker_with, describe_cluster_default,
-    describe_group, describe_topic, describe_topic_with,
+    describe_group, describe_subscription, describe_topic, describe_topic_with, reveal_unknown,
 };
 pub use environment::{ClusterIdVariable, Environment, Origins, VariableError};
 pub use error::ConfigError;
@@ -65,11 +65,13 @@ pub use group::{
     ShareGroupSettings,
 };
 pub use keys::key::{Check, Key, Kind};
+pub use keys::kraft_keys::KRAFT_KEYS;
 pub use keys::listener_keys::{is_listener_setting, is_password, is_store_key, split_prefix};
 pub use keys::offset_reset::OffsetReset;
 pub use keys::value::{InvalidValue, Value};
 pub use keys::{broker_key, group_key, topic_key};
 pub use listener::bearer::{KeySource, SignedRules, TokenRules, UnsecuredRules};
+pub use listener::controller_listener::ControllerListener;
 pub use listener::own_address::is_own_address;
 pub use listener::principal::PrincipalMapping;
 pub use listener::security::{ClientCertificate, SaslSettings, TlsSettings};

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use crate::broker::dynamic::is_per_broker;
 use crate::keys::topic_keys::{HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use crate::keys::{all_keys, group_keys, unsupported_keys};
-use crate::{Check, Key, broker_key, group_key, is_dynamic, is_store_key, topic_key};
+use crate::{Check, KRAFT_KEYS, Key, broker_key, group_key, is_dynamic, is_store_key, topic_key};
 
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/configuration.md");
 const REGENERATE: &str = "THALWEG_WRITE_DOCS=1 cargo test -p thalweg-config reference";
@@ -34,7 +34,7 @@ const OWN_KEYS: &[&str] = &[
 #[rustfmt::skip]
 const SECTIONS: &[(&str, &[&str])] = &[
     ("Broker identity", &["broker.", "node.id", "reserved.broker."]),
-    ("Listeners and connections", &["advertised.", "connections.max.idle", "controller.listener.", "dynamic.listener.", "fetch.", "inter.broker.", "listener", "max.connection", "max.incremental.", "security.inter.", "socket."]),
+    ("Listeners and connections", &["advertised.", "connections.max.idle", "dynamic.listener.", "fetch.", "inter.broker.", "listener", "max.connection", "max.incremental.", "security.inter.", "socket."]),
     ("Threads and memory", &["cache.", "coordinator.", "idle.", "io.", "num.io.", "num.shards", "queued."]),
     ("Storage and durability", &["cold.", "cordoned.", "durability", "journal.", "log.dir", "log.flush.", "metadata.log.", "write.behind."]),
     ("Topic creation and defaults", &["auto.create.", "compression.", "default.replication.", "delete.topic.", "log.message.", "max.decompressed.", "message.", "num.partitions"]),
@@ -78,6 +78,10 @@ In the file, most TLS and SASL settings also take that prefix, with the listener
 Values can come from [config providers](security.md#secrets-outside-the-properties-file).
 ";
 
+const KRAFT: &str = "\
+These apply to a [broker under KRaft controllers](kraft.md). A standalone broker or one in a ZooKeeper cluster ignores them with a warning.
+";
+
 const TOPICS: &str = "\
 Set these with `kafka-topics.sh --create --config` or `kafka-configs.sh --entity-type topics`. All of them can change at run time.
 A topic without its own value uses the broker setting in the column \"broker default\". An unknown topic setting is rejected.
@@ -98,22 +102,21 @@ Thalweg cannot load Java classes and lacks a few of Kafka's security features. I
 
 const WITHOUT_EFFECT: &str = "\
 These Kafka broker settings are validated and accepted, so an existing file works. The broker logs a warning for those that are set.
-Two cases prevent startup:
-
-- `process.roles` and `controller.quorum.*` describe a KRaft cluster of several nodes, and `cluster.mode` is not `standalone`.
-- In a cluster, `control.plane.listener.name` names a listener with TLS or SASL that the inter-broker listener lacks.
+A broker in a ZooKeeper cluster does not start if `control.plane.listener.name` names a listener with TLS or SASL that the inter-broker listener lacks.
 ";
 
 fn page() -> String {
     let (restricted, supported): (Vec<&Key>, Vec<&Key>) = all_keys()
-        .filter(|key| unsupported_keys::find(key.name).is_none())
+        .filter(|key| unsupported_keys::find(key.name).is_none() && !is_kraft_key(key))
         .partition(|key| RESTRICTIONS.iter().any(|start| key.doc.starts_with(start)));
     let mut sections: Vec<(&str, String)> =
         SECTIONS.iter().map(|(title, _)| (*title, broker_table(title, &supported))).collect();
+    let kraft = table(KRAFT_KEYS.iter().collect(), "dynamic", |key| update_mode(key.name).to_owned());
+    sections.push(("KRaft cluster", format!("{KRAFT}\n{kraft}")));
     sections.push(("Topic settings", format!("{TOPICS}\n{}", topic_table())));
     sections.push(("Group settings", format!("{GROUPS}\n{}", group_tables())));
     sections.push(("Restricted settings", format!("{RESTRICTED}\n{}", by_description(restricted))));
-    let unsupported = by_description(unsupported_keys::all().collect());
+    let unsupported = by_description(unsupported_keys::all().filter(|key| !is_kraft_key(key)).collect());
     sections.push(("Settings without effect", format!("{WITHOUT_EFFECT}\n{unsupported}")));
 
     let mut page = format!(
@@ -127,6 +130,10 @@ fn page() -> String {
         page += &format!("\n## {title}\n\n{body}");
     }
     page
+}
+
+fn is_kraft_key(key: &Key) -> bool {
+    KRAFT_KEYS.iter().any(|other| other.name == key.name)
 }
 
 fn section_of(name: &str) -> &'static str {
@@ -244,7 +251,9 @@ fn the_page_matches_the_key_tables() {
 #[test]
 fn the_page_lists_every_key() {
     let page = page();
-    for key in all_keys().chain(TOPIC_KEYS).chain(HIDDEN_TOPIC_KEYS).chain(group_keys::all()) {
+    for key in
+        all_keys().chain(KRAFT_KEYS).chain(TOPIC_KEYS).chain(HIDDEN_TOPIC_KEYS).chain(group_keys::all())
+    {
         let quoted = format!("`{}`", key.name);
         let mut first_cells = page.lines().filter_map(|line| line.split('|').nth(1));
         assert!(first_cells.any(|cell| cell.contains(&quoted)), "{}", key.name);

@@ -7,8 +7,8 @@ use crate::keys::coordinator_keys::UNSUPPORTED_COORDINATOR_KEYS;
 use crate::keys::key::{Check, Key, Kind};
 
 const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not supported.";
-const QUORUM: &str =
-    "No effect: there is no KRaft controller quorum; the metadata is in ZooKeeper or in log.dirs.";
+const QUORUM: &str = "No effect: this node is no KRaft controller, and keeps no copy of a quorum's log.";
+const KRAFT_BROKER: &str = "No effect: this broker is not in a KRaft cluster.";
 const BETWEEN_BROKERS: &str =
     "No effect: brokers communicate through the inter-broker listener, with fixed timeouts.";
 const FOLLOWERS: &str = "No effect: each shard runs its own replica fetchers, with Kafka's default limits.";
@@ -38,8 +38,8 @@ static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("alter.log.dirs.replication.quota.window.size.seconds", Kind::Int, Some("1"), MOVES)
         .check(Check::Min(1)),
     Key::new("background.threads", Kind::Int, Some("10"), THREADS).check(Check::Min(1)),
-    Key::new("broker.heartbeat.interval.ms", Kind::Int, Some("2000"), QUORUM),
-    Key::new("broker.session.timeout.ms", Kind::Int, Some("9000"), QUORUM),
+    Key::new("broker.heartbeat.interval.ms", Kind::Int, Some("2000"), KRAFT_BROKER),
+    Key::new("broker.session.timeout.ms", Kind::Int, Some("9000"), KRAFT_BROKER),
     Key::new("control.plane.listener.name", Kind::String, None, BETWEEN_BROKERS),
     Key::new("controlled.shutdown.enable", Kind::Boolean, Some("true"), CONTROLLED_SHUTDOWN),
     Key::new("controlled.shutdown.max.retries", Kind::Int, Some("3"), CONTROLLED_SHUTDOWN),
@@ -47,15 +47,15 @@ static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("controller.quorum.append.linger.ms", Kind::Int, Some("25"), QUORUM),
     Key::new("controller.quorum.election.backoff.max.ms", Kind::Int, Some("1000"), QUORUM),
     Key::new("controller.quorum.election.timeout.ms", Kind::Int, Some("1000"), QUORUM),
-    Key::new("controller.quorum.fetch.timeout.ms", Kind::Int, Some("2000"), QUORUM),
-    Key::new("controller.quorum.request.timeout.ms", Kind::Int, Some("2000"), QUORUM),
-    Key::new("controller.quorum.retry.backoff.ms", Kind::Int, Some("20"), QUORUM),
-    Key::new("controller.quorum.voters", Kind::List, Some(""), QUORUM),
+    Key::new("controller.quorum.fetch.timeout.ms", Kind::Int, Some("2000"), KRAFT_BROKER),
+    Key::new("controller.quorum.request.timeout.ms", Kind::Int, Some("2000"), KRAFT_BROKER),
+    Key::new("controller.quorum.retry.backoff.ms", Kind::Int, Some("20"), KRAFT_BROKER),
+    Key::new("controller.quorum.voters", Kind::List, Some(""), KRAFT_BROKER),
     Key::new("controller.socket.timeout.ms", Kind::Int, Some("30000"), BETWEEN_BROKERS),
     Key::new("delete.records.purgatory.purge.interval.requests", Kind::Int, Some("1"), PURGATORY),
     Key::new("early.start.listeners", Kind::List, None, QUORUM),
     Key::new("fetch.purgatory.purge.interval.requests", Kind::Int, Some("1000"), PURGATORY),
-    Key::new("initial.broker.registration.timeout.ms", Kind::Int, Some("60000"), QUORUM),
+    Key::new("initial.broker.registration.timeout.ms", Kind::Int, Some("60000"), KRAFT_BROKER),
     Key::new("inter.broker.protocol.version", Kind::String, Some("3.2-IV0"), VERSIONS)
         .check(Check::KafkaVersion),
     Key::new("kafka.metrics.polling.interval.secs", Kind::Int, Some("10"), METRICS).check(Check::Min(1)),
@@ -85,7 +85,7 @@ static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("offsets.commit.timeout.ms", Kind::Int, Some("5000"), COMMITS).check(Check::Min(1)),
     Key::new("offsets.load.buffer.size", Kind::Int, Some("5242880"), LOADING).check(Check::Min(1)),
     Key::new("offsets.topic.compression.codec", Kind::Int, Some("0"), OFFSETS_CODEC),
-    Key::new("process.roles", Kind::List, Some(""), QUORUM)
+    Key::new("process.roles", Kind::List, Some(""), KRAFT_BROKER)
         .check(Check::EachOneOf(&["broker", "controller"])),
     Key::new("producer.purgatory.purge.interval.requests", Kind::Int, Some("1000"), PURGATORY),
     Key::new("queued.max.requests", Kind::Int, Some("500"), REQUESTS).check(Check::Min(1)),
@@ -121,7 +121,7 @@ static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("sasl.kerberos.service.name", Kind::String, None, KERBEROS),
     Key::new("sasl.kerberos.ticket.renew.jitter", Kind::Double, Some("0.05"), KERBEROS),
     Key::new("sasl.kerberos.ticket.renew.window.factor", Kind::Double, Some("0.8"), KERBEROS),
-    Key::new("sasl.mechanism.controller.protocol", Kind::String, Some("GSSAPI"), QUORUM),
+    Key::new("sasl.mechanism.controller.protocol", Kind::String, Some("GSSAPI"), KRAFT_BROKER),
     Key::new("socket.connection.setup.timeout.max.ms", Kind::Long, Some("30000"), BETWEEN_BROKERS),
     Key::new("socket.connection.setup.timeout.ms", Kind::Long, Some("10000"), BETWEEN_BROKERS),
     Key::new(

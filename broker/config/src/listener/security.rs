@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use thalweg_security::client::{Credentials, checks_names};
+use thalweg_security::client::{Credentials, TlsOptions, checks_names};
 use thalweg_security::jaas;
 use thalweg_security::java_options::JavaOptions;
 use thalweg_security::keystore::{Store, StoreKind, StoreSource};
@@ -137,15 +137,35 @@ impl<'a> OfListener<'a> {
         Ok(Some(Store { kind, source, password, key_password }))
     }
 
-    fn tls(&self, listener: &str, protocol: Protocol) -> Result<TlsSettings, ConfigError> {
+    /// The settings that both sides of a connection have.
+    pub(crate) fn tls_options(&self, listener: &str) -> Result<TlsOptions, ConfigError> {
         let keystore = self.store("keystore", &["ssl.keystore.key", "ssl.keystore.certificate.chain"])?;
+        let truststore = self.store("truststore", &["ssl.truststore.certificates"])?;
+        let versions = items(&self.text("ssl.enabled.protocols")?.unwrap_or_default());
+        let speaks = |version: &str| versions.is_empty() || versions.iter().any(|enabled| enabled == version);
+        let versions = (speaks("TLSv1.2"), speaks("TLSv1.3"));
+        if versions == (false, false) {
+            return Err(conflict("ssl.enabled.protocols must include TLSv1.2 or TLSv1.3".to_owned()));
+        }
+        let cipher_suites = CipherSuites::parse(&self.text("ssl.cipher.suites")?.unwrap_or_default());
+        let versions = cipher_suites
+            .versions(versions)
+            .map_err(|why| conflict(format!("listener {listener}: ssl.cipher.suites: {why}")))?;
+        const NAMES: &str = "ssl.endpoint.identification.algorithm";
+        let checks_names = checks_names(self.own(NAMES).or(self.reader.raw(NAMES)))
+            .map_err(|error| conflict(error.to_string()))?;
+        Ok(TlsOptions { keystore, truststore, versions, cipher_suites, checks_names })
+    }
+
+    fn tls(&self, listener: &str, protocol: Protocol) -> Result<TlsSettings, ConfigError> {
+        let TlsOptions { keystore, truststore, versions, cipher_suites, checks_names } =
+            self.tls_options(listener)?;
         let keystore = keystore.ok_or_else(|| {
             conflict(format!(
                 "listener {listener} uses TLS but has no private key: set ssl.keystore.location, or ssl.keystore.key and \
                  ssl.keystore.certificate.chain with ssl.keystore.type=PEM"
             ))
         })?;
-        let truststore = self.store("truststore", &["ssl.truststore.certificates"])?;
         // As in Kafka, a SASL listener requests client certificates only if that is set with its own prefix.
         let asks = match protocol.has_sasl() {
             true => self.own("ssl.client.auth").map(str::to_owned),
@@ -167,22 +187,9 @@ impl<'a> OfListener<'a> {
                  ssl.truststore.location"
             )));
         }
-        let versions = items(&self.text("ssl.enabled.protocols")?.unwrap_or_default());
-        let speaks = |version: &str| versions.is_empty() || versions.iter().any(|enabled| enabled == version);
-        let versions = (speaks("TLSv1.2"), speaks("TLSv1.3"));
-        if versions == (false, false) {
-            return Err(conflict("ssl.enabled.protocols must include TLSv1.2 or TLSv1.3".to_owned()));
-        }
-        let cipher_suites = CipherSuites::parse(&self.text("ssl.cipher.suites")?.unwrap_or_default());
-        let versions = cipher_suites
-            .versions(versions)
-            .map_err(|why| conflict(format!("listener {listener}: ssl.cipher.suites: {why}")))?;
         let rules = self.text("ssl.principal.mapping.rules")?.unwrap_or_default();
         let principals = PrincipalMapping::parse(&rules)
             .map_err(|error| conflict(format!("ssl.principal.mapping.rules: {error}")))?;
-        const NAMES: &str = "ssl.endpoint.identification.algorithm";
-        let checks_names = checks_names(self.own(NAMES).or(self.reader.raw(NAMES)))
-            .map_err(|error| conflict(error.to_string()))?;
         Ok(TlsSettings {
             keystore,
             truststore,
@@ -240,15 +247,7 @@ impl<'a> OfListener<'a> {
     pub(crate) fn credentials(&self, listener: &Listener) -> Result<Credentials, ConfigError> {
         const KEY: &str = "sasl.mechanism.inter.broker.protocol";
         let asked = self.reader.text(KEY)?.unwrap_or_default();
-        let Some(mechanism) = Mechanism::parse(&asked) else {
-            let known = Mechanism::ALL.map(Mechanism::name).join(", ");
-            let default = if asked == "GSSAPI" { ", which is Kafka's default," } else { "" };
-            return Err(conflict(format!(
-                "{KEY}={asked}{default} is not supported: inter-broker authentication requires one of {known}; set it, since \
-                 listener {} uses SASL",
-                listener.name
-            )));
-        };
+        let mechanism = client_mechanism(KEY, &asked, &listener.name, "inter-broker")?;
         if !listener.sasl.as_ref().is_some_and(|sasl| sasl.mechanisms.contains(&mechanism)) {
             return Err(conflict(format!(
                 "{KEY} must be included in sasl.enabled.mechanisms when SASL is used for inter-broker communication: listener {} \
@@ -256,21 +255,48 @@ impl<'a> OfListener<'a> {
                 listener.name
             )));
         }
+        self.client_credentials(&listener.name, mechanism, "inter-broker")
+    }
+
+    /// What this broker logs in with. `purpose` names the kind of connection in an error.
+    pub(crate) fn client_credentials(
+        &self,
+        listener: &str,
+        mechanism: Mechanism,
+        purpose: &str,
+    ) -> Result<Credentials, ConfigError> {
         if mechanism == Mechanism::OAuthBearer {
-            return self.token_credentials(&listener.name);
+            return self.token_credentials(listener, purpose);
         }
-        let modules = self.login_modules(&listener.name, mechanism)?;
+        let modules = self.login_modules(listener, mechanism)?;
         let has_password =
             |module: &&jaas::Module| [jaas::PLAIN, jaas::SCRAM, jaas::DIGEST].contains(&&*module.class);
         Credentials::of(mechanism, &jaas::options(modules.iter().filter(has_password))).ok_or_else(|| {
             conflict(format!(
-                "this broker has no username and password for inter-broker authentication: add username=\"...\" password=\"...\" to \
+                "this broker has no username and password for {purpose} authentication: add username=\"...\" password=\"...\" to \
                  the login module in {}{}.sasl.jaas.config",
                 self.prefix,
-                asked.to_lowercase()
+                mechanism.name().to_lowercase()
             ))
         })
     }
+}
+
+/// The mechanism that `key` asks for.
+pub(crate) fn client_mechanism(
+    key: &str,
+    asked: &str,
+    listener: &str,
+    purpose: &str,
+) -> Result<Mechanism, ConfigError> {
+    Mechanism::parse(asked).ok_or_else(|| {
+        let known = Mechanism::ALL.map(Mechanism::name).join(", ");
+        let default = if asked == "GSSAPI" { ", which is Kafka's default," } else { "" };
+        conflict(format!(
+            "{key}={asked}{default} is not supported: {purpose} authentication requires one of {known}; set it, since \
+             listener {listener} uses SASL"
+        ))
+    })
 }
 
 pub(crate) fn conflict(what: String) -> ConfigError {

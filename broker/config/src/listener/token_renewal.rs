@@ -29,7 +29,11 @@ pub struct TokenRenewal {
 
 impl OfListener<'_> {
     /// Where the tokens come from, by the login module and the settings of this listener.
-    pub(crate) fn token_credentials(&self, listener: &str) -> Result<Credentials, ConfigError> {
+    pub(crate) fn token_credentials(
+        &self,
+        listener: &str,
+        purpose: &str,
+    ) -> Result<Credentials, ConfigError> {
         let mut properties = BTreeMap::new();
         for key in TokenSource::KEYS {
             properties.extend(self.of_mechanism(ME, key)?.map(|value| (key.to_owned(), value)));
@@ -37,7 +41,7 @@ impl OfListener<'_> {
         let options = self.bearer_options(listener)?.unwrap_or_default();
         let source = TokenSource::new(&properties, &options).map_err(|why| {
             conflict(format!(
-                "this broker cannot obtain tokens for inter-broker authentication: {why} (as listener.name.{}.oauthbearer.*)",
+                "this broker cannot obtain tokens for {purpose} authentication: {why} (as listener.name.{}.oauthbearer.*)",
                 listener.to_lowercase()
             ))
         })?;

@@ -109,12 +109,17 @@ pub(crate) fn check_listener(properties: &Properties, listener: &str) -> Result<
 /// A line for each security setting that is valid and does less than it appears to.
 pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let properties = &config.properties;
-    let is_of = |name: &str, listener: &Listener| {
-        name.to_lowercase().starts_with(&format!("{LISTENER}{}.", listener.name.to_lowercase()))
+    let is_of = |name: &str, listener: &str| {
+        name.to_lowercase().starts_with(&format!("{LISTENER}{}.", listener.to_lowercase()))
     };
-    let orphans = properties.iter().map(|(name, _)| name).filter(|name| {
-        name.starts_with(LISTENER) && !config.listeners.iter().any(|listener| is_of(name, listener))
-    });
+    // A control plane that reads the key takes care of those listeners.
+    let has_controllers = config.control_plane_key(controller_listener::KEY).is_some();
+    let controller = controller_listener::first_name(properties).filter(|_| has_controllers);
+    let in_use = || config.listeners.iter().map(|listener| &listener.name).chain(&controller);
+    let orphans = properties
+        .iter()
+        .map(|(name, _)| name)
+        .filter(|name| name.starts_with(LISTENER) && !in_use().any(|listener| is_of(name, listener)));
     let orphans =
         orphans.map(|name| format!("{}: no effect: no such listener is opened", name.escape_debug()));
     let of_listeners = config.listeners.iter().flat_map(|listener| listener_warnings(properties, listener));
@@ -122,9 +127,7 @@ pub(crate) fn warnings(config: &BrokerConfig) -> Vec<String> {
     let policy = (has_tls && JavaOptions::of_process().property("java.security.properties").is_some()).then(|| {
         "-Djava.security.properties in KAFKA_OPTS: no effect. Restrict TLS with ssl.enabled.protocols and ssl.cipher.suites".to_owned()
     });
-    // A control plane that reads the key takes care of those listeners.
-    let closed = controller_listener::warning(properties)
-        .filter(|_| config.control_plane_key(controller_listener::KEY).is_none());
+    let closed = controller_listener::warning(properties).filter(|_| !has_controllers);
     orphans.chain(policy).chain(of_listeners).chain(closed).collect()
 }
 
