@@ -1,18 +1,21 @@
 //! The security of connections that this broker opens to other brokers: TLS and SASL as on the inter-broker listener.
 //!
-//! The listener's keystore provides this broker's client certificate, and its truststore verifies the other brokers.
+//! The listener's keystore provides this broker's client certificate, and its truststore verifies the other brokers. A second
+//! connector has the settings of the KRaft controllers' listener.
 
 use std::io;
 use std::sync::Arc;
 
 use arc_swap::ArcSwapOption;
 use rustls::ClientConfig;
-use thalweg_config::{BrokerConfig, ConfigError, TokenRenewal, broker_credentials, broker_token_renewal};
+use thalweg_config::{
+    BrokerConfig, ConfigError, ControllerListener, TokenRenewal, broker_credentials, broker_token_renewal,
+};
 use thalweg_engine::reactor::Socket;
-use thalweg_security::client::{Cause, Credentials, Login, Refusal, TokenSource};
+use thalweg_security::client::{Cause, Credentials, Login, Refusal, TlsOptions, TokenSource};
 
 use crate::token::LoginToken;
-use crate::transport::{Reloadable, TlsError, Transport, client_config, connect_tls};
+use crate::transport::{Reloadable, TlsError, Transport, client_config, client_options, connect_tls};
 
 /// Why the inter-broker security settings cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -25,16 +28,30 @@ pub enum ConnectorError {
     Thread(#[from] io::Error),
 }
 
-/// Opens inter-broker connections. There is one per broker.
+/// The kind of node that a connector reaches, as messages name it.
+#[derive(Clone, Copy)]
+pub(crate) struct Target {
+    pub name: &'static str,
+    /// The setting with the SASL mechanism.
+    pub mechanism_key: &'static str,
+}
+
+pub(crate) const BROKER: Target =
+    Target { name: "broker", mechanism_key: "sasl.mechanism.inter.broker.protocol" };
+pub(crate) const CONTROLLER: Target =
+    Target { name: "controller", mechanism_key: "sasl.mechanism.controller.protocol" };
+
+/// Opens connections to other brokers, or to controllers. A broker has one for each.
 pub struct Connector {
     listener: String,
+    pub(crate) target: Target,
     /// None until the stored settings are known.
     security: ArcSwapOption<ClientSecurity>,
 }
 
 #[derive(Default)]
 struct ClientSecurity {
-    tls: Option<Reloadable<ClientConfig>>,
+    tls: Option<Reloadable<ClientConfig, TlsOptions>>,
     sasl: Option<SaslCredentials>,
 }
 
@@ -52,7 +69,10 @@ impl Connector {
     pub fn new(config: &BrokerConfig, previous: Option<&Connector>) -> Result<Connector, ConnectorError> {
         let listener = &config.listeners[config.inter_broker_listener];
         let what = "connections to other brokers".to_owned();
-        let tls = listener.tls.clone().map(|settings| Reloadable::new(what, settings, client_config));
+        let tls = listener
+            .tls
+            .as_ref()
+            .map(|settings| Reloadable::new(what, client_options(settings), client_config));
         let tls = tls.transpose()?;
         let previous = previous.and_then(|connector| connector.security.load_full());
         let sasl = match broker_credentials(config)? {
@@ -68,20 +88,40 @@ impl Connector {
             Some(credentials) => Some(SaslCredentials::Password(Box::new(credentials))),
         };
         let security = ArcSwapOption::from_pointee(ClientSecurity { tls, sasl });
-        Ok(Connector { listener: listener.name.clone(), security })
+        Ok(Connector { listener: listener.name.clone(), target: BROKER, security })
+    }
+
+    /// For connections to KRaft controllers. It reads the key stores.
+    ///
+    /// # Errors
+    /// If they cannot be used.
+    pub fn to_controllers(listener: ControllerListener) -> Result<Connector, ConnectorError> {
+        let ControllerListener { name, tls, credentials, token_renewal } = listener;
+        let what = "connections to controllers".to_owned();
+        let tls = tls.map(|options| Reloadable::new(what, options, client_config)).transpose()?;
+        let sasl = match (credentials, token_renewal) {
+            (Some(Credentials { tokens: Some(source), .. }), Some(renewal)) => {
+                let token = LoginToken::open(&name, source.clone(), renewal)?;
+                Some(SaslCredentials::Token(token, Box::new((source, renewal))))
+            }
+            (credentials, _) => credentials.map(Box::new).map(SaslCredentials::Password),
+        };
+        let security = ArcSwapOption::from_pointee(ClientSecurity { tls, sasl });
+        Ok(Connector { listener: name, target: CONTROLLER, security })
     }
 
     /// For a listener without TLS and SASL.
     pub fn plain(listener: &str) -> Connector {
         Connector {
             listener: listener.to_owned(),
+            target: BROKER,
             security: ArcSwapOption::from_pointee(ClientSecurity::default()),
         }
     }
 
     /// One that opens no connection before it has [adopted](Self::adopt) settings.
     pub fn pending(listener: &str) -> Connector {
-        Connector { listener: listener.to_owned(), security: ArcSwapOption::empty() }
+        Connector { listener: listener.to_owned(), target: BROKER, security: ArcSwapOption::empty() }
     }
 
     /// Opens new connections as `other` does.
@@ -95,7 +135,11 @@ impl Connector {
             .ok_or_else(|| io::Error::other("this broker's listeners have not started yet"))
     }
 
-    /// The name of the inter-broker listener.
+    pub fn has_tls(&self) -> bool {
+        self.security.load().as_ref().is_some_and(|security| security.tls.is_some())
+    }
+
+    /// The name of the listener that it connects to.
     pub fn listener(&self) -> &str {
         &self.listener
     }

@@ -1,4 +1,4 @@
-//! A connection to another broker, with one request in flight at a time and the security of the inter-broker listener.
+//! A connection to another broker or a controller, with one request in flight at a time and the security of a [`Connector`].
 
 mod receiver;
 
@@ -18,7 +18,7 @@ use thalweg_security::client::{Refusal, Step};
 use self::receiver::Receiver;
 use crate::LogLimiter;
 use crate::bounds::{LOGIN_BYTES_MAX, PEER_FRAME_BYTES_MAX};
-use crate::connector::Connector;
+use crate::connector::{Connector, Target};
 use crate::endpoint::Endpoint;
 use crate::lookup::look_up;
 use crate::transport::Transport;
@@ -69,7 +69,12 @@ impl Peer {
             Ok(peer)
         };
         let connected = io.timeout(timeout, connected).await.map_err(|_elapsed| timed_out())?;
-        connected.map_err(|error| explained(io, at, error))
+        connected.map_err(|error| explained(io, connector.target, at, error))
+    }
+
+    /// Sets the timeout of later requests.
+    pub fn set_timeout(&mut self, timeout: Duration) {
+        self.timeout = timeout;
     }
 
     /// Authenticates with SASL, if the listener requires it.
@@ -130,7 +135,7 @@ impl Peer {
         if self.reauthenticate_at.is_some_and(|end| self.io.now() >= end) {
             let (io, timeout) = (self.io.clone(), self.timeout);
             let again = io.timeout(timeout, self.log_in()).await.map_err(|_elapsed| timed_out())?;
-            again.map_err(|error| explained(&io, &self.at, error))?;
+            again.map_err(|error| explained(&io, self.connector.target, &self.at, error))?;
         }
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let mut frame = BytesMut::with_capacity(body.len() + self.client_id.len() + 16);
@@ -150,7 +155,8 @@ impl Peer {
             self.receive(PEER_FRAME_BYTES_MAX).await
         };
         let response = io.timeout(timeout, exchanged).await.map_err(|_elapsed| timed_out())?;
-        let response = response.map_err(|error| explained(&self.io, &self.at, error))?;
+        let response =
+            response.map_err(|error| explained(&self.io, self.connector.target, &self.at, error))?;
         let mut reader = Reader::new(&response, true);
         let correlation_id = reader.i32().map_err(|error| invalid(&error))?;
         if api_key != API_VERSIONS {
@@ -183,22 +189,22 @@ async fn connect_socket(io: &Io, at: &Endpoint) -> io::Result<Socket> {
 }
 
 /// Explains a TLS or SASL failure in terms of broker settings, and logs it. Callers retry, so the line is rate-limited.
-fn explained(io: &Io, at: &Endpoint, error: io::Error) -> io::Error {
+fn explained(io: &Io, target: Target, at: &Endpoint, error: io::Error) -> io::Error {
     let refusal = match Refusal::within(Refusal::explained(error)) {
         Ok(refusal) => refusal,
         Err(other) => return other,
     };
-    let why = with_brokers_settings(&refusal.message);
+    let why = with_brokers_settings(&refusal.message, target);
     if LOG_LIMITER.due(format!("{}:{}", at.host, at.port), io.now()).is_some() {
-        tracing::warn!("Connection to the broker at {}:{} failed: {why}", at.host, at.port);
+        tracing::warn!("Connection to the {} at {}:{} failed: {why}", target.name, at.host, at.port);
     }
     io::Error::new(io::ErrorKind::PermissionDenied, why)
 }
 
 /// Clients have other names for some settings.
-fn with_brokers_settings(message: &str) -> String {
+fn with_brokers_settings(message: &str, target: Target) -> String {
     message
-        .replace("sasl.mechanism", "sasl.mechanism.inter.broker.protocol")
+        .replace("sasl.mechanism", target.mechanism_key)
         .replace("security.protocol", "listener.security.protocol.map")
 }
 
@@ -213,12 +219,14 @@ fn invalid(what: &impl ToString) -> io::Error {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::connector::{BROKER, CONTROLLER};
 
     #[test]
     fn a_refusal_names_the_settings_of_brokers() {
-        let told = with_brokers_settings("not enabled (see sasl.mechanism); set security.protocol");
+        let told = with_brokers_settings("not enabled (see sasl.mechanism); set security.protocol", BROKER);
         let expected =
             "not enabled (see sasl.mechanism.inter.broker.protocol); set listener.security.protocol.map";
         assert_eq!(told, expected);
+        assert_eq!(with_brokers_settings("sasl.mechanism", CONTROLLER), "sasl.mechanism.controller.protocol");
     }
 }

@@ -1,4 +1,4 @@
-//! The client side of TLS, for connections to other brokers and to ZooKeeper.
+//! The client side of TLS, for connections to other brokers, to controllers and to ZooKeeper.
 
 use std::io;
 use std::sync::Arc;
@@ -13,14 +13,18 @@ use thalweg_security::client::{Cause, Refusal, TlsOptions};
 use super::handshake::{self, HandshakeError};
 use super::{TlsError, TlsStream, Transport};
 
-pub(crate) fn client_config(settings: &TlsSettings) -> Result<ClientConfig, TlsError> {
-    let options = TlsOptions {
+/// The client side of a listener's settings.
+pub(crate) fn client_options(settings: &TlsSettings) -> TlsOptions {
+    TlsOptions {
         keystore: Some(settings.keystore.clone()),
         truststore: settings.truststore.clone(),
         versions: settings.versions,
         cipher_suites: settings.cipher_suites.clone(),
         checks_names: settings.checks_names,
-    };
+    }
+}
+
+pub(crate) fn client_config(options: &TlsOptions) -> Result<ClientConfig, TlsError> {
     options.config().map_err(|error| TlsError::Config(error.to_string()))
 }
 

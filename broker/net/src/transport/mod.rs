@@ -19,8 +19,8 @@ use thalweg_engine::io::KernelTls;
 use thalweg_engine::reactor::Socket;
 
 pub use acceptor::{Acceptor, TlsError};
-pub(crate) use client::client_config;
 pub use client::connect_tls;
+pub(crate) use client::{client_config, client_options};
 use handshake::Established;
 use kernel::KernelStream;
 pub(crate) use renewal::Reloadable;

@@ -6,16 +6,35 @@ use std::time::SystemTime;
 
 use arc_swap::ArcSwap;
 use thalweg_config::{Store, StoreSource, TlsSettings};
+use thalweg_security::client::TlsOptions;
 use thalweg_security::keystore;
 
 use super::TlsError;
 
+/// The TLS settings of either side of a connection.
+pub(crate) trait Stores {
+    /// The keystore and the truststore.
+    fn stores(&self) -> [Option<&Store>; 2];
+}
+
+impl Stores for TlsSettings {
+    fn stores(&self) -> [Option<&Store>; 2] {
+        [Some(&self.keystore), self.truststore.as_ref()]
+    }
+}
+
+impl Stores for TlsOptions {
+    fn stores(&self) -> [Option<&Store>; 2] {
+        [self.keystore.as_ref(), self.truststore.as_ref()]
+    }
+}
+
 /// A value that is built from TLS settings and reloaded with their files.
-pub(crate) struct Reloadable<T> {
+pub(crate) struct Reloadable<T, S = TlsSettings> {
     /// Names its user in log lines.
     what: String,
-    pub settings: TlsSettings,
-    make: fn(&TlsSettings) -> Result<T, TlsError>,
+    pub settings: S,
+    make: fn(&S) -> Result<T, TlsError>,
     current: ArcSwap<T>,
     /// The keystore's own, as it was then: the file may have been overwritten since.
     certificate: ArcSwap<Vec<u8>>,
@@ -23,14 +42,14 @@ pub(crate) struct Reloadable<T> {
     written: Mutex<Vec<Option<SystemTime>>>,
 }
 
-impl<T> Reloadable<T> {
+impl<T, S: Stores> Reloadable<T, S> {
     /// # Errors
     /// Why it cannot be made, beginning with `what`.
     pub(crate) fn new(
         what: String,
-        settings: TlsSettings,
-        make: fn(&TlsSettings) -> Result<T, TlsError>,
-    ) -> Result<Reloadable<T>, TlsError> {
+        settings: S,
+        make: fn(&S) -> Result<T, TlsError>,
+    ) -> Result<Reloadable<T, S>, TlsError> {
         let written = Mutex::new(written(&settings));
         let made = make(&settings).map_err(|error| TlsError::Config(format!("{what}: {error}")))?;
         let certificate = ArcSwap::new(certificate(&settings));
@@ -68,17 +87,18 @@ impl<T> Reloadable<T> {
 }
 
 /// Empty if it cannot be read.
-fn certificate(settings: &TlsSettings) -> Arc<Vec<u8>> {
-    let identity = keystore::identity(&settings.keystore).ok();
+fn certificate(settings: &impl Stores) -> Arc<Vec<u8>> {
+    let [keystore, _] = settings.stores();
+    let identity = keystore.and_then(|store| keystore::identity(store).ok());
     Arc::new(identity.and_then(|identity| Some(identity.chain.first()?.to_vec())).unwrap_or_default())
 }
 
-fn written(settings: &TlsSettings) -> Vec<Option<SystemTime>> {
+fn written(settings: &impl Stores) -> Vec<Option<SystemTime>> {
     let path = |store: &Store| match &store.source {
         StoreSource::File(path) => Some(path.clone()),
         StoreSource::Text(_) => None,
     };
-    let stores = std::iter::once(&settings.keystore).chain(&settings.truststore);
+    let stores = settings.stores().into_iter().flatten();
     let written = |path: PathBuf| std::fs::metadata(path).and_then(|file| file.modified()).ok();
     stores.filter_map(path).map(written).collect()
 }

@@ -6,7 +6,7 @@ use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 use thalweg_config::TlsSettings;
 
-use super::client::client_config;
+use super::client::{client_config, client_options};
 use super::renewal::Reloadable;
 
 /// Flights of each side after which a handshake has ended, one way or the other.
@@ -19,9 +19,11 @@ impl TrialClient {
     /// None if the settings do not serve for a client.
     pub fn new(settings: &TlsSettings) -> Option<TrialClient> {
         let settings = TlsSettings { checks_names: false, ..settings.clone() };
-        Reloadable::new("validation of inter-broker stores".to_owned(), settings, client_config)
-            .ok()
-            .map(TrialClient)
+        Reloadable::new("validation of inter-broker stores".to_owned(), settings, |settings| {
+            client_config(&client_options(settings))
+        })
+        .ok()
+        .map(TrialClient)
     }
 
     /// Reloads files that were written since.
