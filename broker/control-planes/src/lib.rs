@@ -5,4 +5,9 @@
 use thalweg_lifecycle::Selector;
 
 /// The control planes, in the order in which they are offered a broker.
-pub const CONTROL_PLANES: &[Selector] = &[thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
+pub const CONTROL_PLANES: &[Selector] = &[
+    thalweg_kraft::SELECTOR,
+    thalweg_kraft::DIRECTORY_GUARD,
+    thalweg_zookeeper::SELECTOR,
+    thalweg_standalone::SELECTOR,
+];

@@ -5,9 +5,10 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_config::BrokerConfig;
+use thalweg_engine::handover::Handover;
 use thalweg_metadata::{ControlPlane, Metadata, Pending};
 use thalweg_net::Connector;
-use thalweg_replication::ReplicaManager;
+use thalweg_replication::{ReplicaManager, RoleSource};
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 
@@ -31,6 +32,16 @@ pub trait ControlPlaneFactory: Send + Sync {
     /// Whether partitions may have replicas on other brokers. Then the broker connects to them, and a log has no role until the
     /// control plane gives it one.
     fn replicates(&self) -> bool;
+
+    /// How the broker learns its roles, if it [`replicates`](Self::replicates).
+    fn role_source(&self) -> RoleSource {
+        RoleSource::Requests
+    }
+
+    /// With which kind of Kafka broker the log directories may be exchanged.
+    fn handover(&self) -> Handover {
+        Handover::Plain
+    }
 
     /// Whether dynamic listener settings may be stored for this broker, which could replace those of the file that fail. Blocks.
     ///

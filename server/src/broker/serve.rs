@@ -16,6 +16,7 @@ use nix::sys::resource::{Resource, getrlimit};
 use thalweg_config::{BrokerConfig, StoredListeners};
 use thalweg_engine::bounds::DIRECT_BYTES_MIN;
 use thalweg_engine::error::StartError;
+use thalweg_engine::handover::Handover;
 use thalweg_engine::io::SelectedDriver;
 use thalweg_engine::runtime::{self, EngineOptions};
 use thalweg_engine::volume::SharedSyncs;
@@ -112,7 +113,8 @@ fn select_driver(config: &BrokerConfig) -> Result<SelectedDriver, StartError> {
 pub(super) fn run(broker: Arc<Broker>) -> Result<(), ServeError> {
     let shared = Arc::clone(&broker);
     let Some(driver) = &broker.driver else { unreachable!("`check` has selected the driver") };
-    runtime::run_on(driver, broker.engine_options(), Shard::new, Shard::attach, move |shard: Rc<Shard>| {
+    let (options, handover) = (broker.engine_options(), broker.handover());
+    runtime::run_with(driver, options, handover, Shard::new, Shard::attach, move |shard: Rc<Shard>| {
         // The services are registered before the reactor runs, and so before the first call from another shard.
         let (broker, services) = (Arc::clone(&shared), shared.shard(&shard));
         async move { broker.run(services).await }
@@ -151,7 +153,9 @@ impl Broker {
         let inter_broker = &config.listeners[config.inter_broker_listener].name;
         let (membership, connector) = match control_plane.replicates() {
             true => {
-                (Some(Arc::new(Membership::new(config.replica_lag_max))), Connector::pending(inter_broker))
+                let membership =
+                    Membership::new(config.replica_lag_max).with_source(control_plane.role_source());
+                (Some(Arc::new(membership)), Connector::pending(inter_broker))
             }
             false => (None, Connector::plain(inter_broker)),
         };
@@ -188,6 +192,11 @@ impl Broker {
     pub fn engine_options(&self) -> EngineOptions {
         let in_cluster = self.control_plane.replicates();
         EngineOptions { in_cluster, ..engine_options(&self.context.config, &self.context.identity.dirs) }
+    }
+
+    /// With which kind of Kafka broker the log directories may be exchanged.
+    pub fn handover(&self) -> Handover {
+        self.control_plane.handover()
     }
 
     /// Loads the listeners of the file. A failure refuses the start here unless stored settings may replace what has failed: the

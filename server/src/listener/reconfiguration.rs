@@ -186,6 +186,8 @@ fn activate(old: &[Arc<ActiveListener>], setup: &Setup) -> Vec<Arc<ActiveListene
 async fn advertise(listeners: &Listeners, started: &Started, is_running: bool) {
     match is_running {
         true => listeners.control_plane.advertise(started.endpoints()).await,
+        // The registration in the controllers' log is not this broker's to replace.
+        false if listeners.control_plane.forwarding().is_some() => {}
         false => listeners.metadata.advertise(&started.endpoints()),
     }
 }

@@ -1,0 +1,36 @@
+//! Limits of the connections to controllers, the registration and the shutdown.
+
+use std::time::Duration;
+
+/// The longest delay between two attempts to reach the active controller, unless `controller.quorum.retry.backoff.ms` is longer.
+pub(crate) const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(250);
+
+/// The least timeout for connecting to a controller, whatever `controller.quorum.request.timeout.ms` says.
+pub(crate) const CONNECT_TIMEOUT_MIN: Duration = Duration::from_millis(100);
+
+/// The least time between two heartbeats, however often the broker's state changes.
+pub(crate) const HEARTBEAT_GAP_MIN: Duration = Duration::from_millis(10);
+
+/// How often a broker asks whether its predecessor's session has expired, or whether it may shut down.
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
+/// The delay after a refusal that only an operator can resolve.
+pub(crate) const REFUSAL_BACKOFF: Duration = Duration::from_secs(1);
+
+/// The longest controlled shutdown while the controller responds, as in Kafka.
+pub(crate) const CONTROLLED_SHUTDOWN_MAX: Duration = Duration::from_secs(300);
+
+/// The longest wait for each of the last steps of a shutdown: the final metadata, and the session file.
+pub(crate) const SHUTDOWN_STEP_MAX: Duration = Duration::from_secs(2);
+
+/// The longest wait for reading the session file, and its largest size.
+pub(crate) const SESSION_READ_MAX: Duration = Duration::from_secs(2);
+pub(crate) const SESSION_BYTES_MAX: u64 = 4 << 10;
+
+/// How long a client's InitProducerId waits for a block of producer ids.
+pub(crate) const PRODUCER_ID_WAIT_MAX: Duration = Duration::from_secs(10);
+
+/// How long a coordinator waits for the proof that a topic is deleted.
+pub(crate) const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
+
+const _: () = assert!(HEARTBEAT_GAP_MIN.as_millis() < POLL_INTERVAL.as_millis());

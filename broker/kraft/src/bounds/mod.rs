@@ -1,0 +1,6 @@
+//! The limits of this control plane, by the part that they bound.
+
+pub(crate) mod directory;
+pub(crate) mod forward;
+pub(crate) mod lifecycle;
+pub(crate) mod observer;

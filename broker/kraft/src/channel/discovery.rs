@@ -1,0 +1,54 @@
+//! Asks a controller which one is active. A Fetch in epoch 0 is always answered with the current leader and never with records, and
+//! unlike DescribeCluster it needs no other permission than a broker has anyway.
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
+use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
+use kafka_protocol::protocol::StrBytes;
+use thalweg_net::Endpoint;
+use uuid::Uuid;
+
+use super::connection::{Api, Connection};
+use super::error::ChannelError;
+use crate::bounds::lifecycle::CONNECT_TIMEOUT_MIN;
+use crate::quorum::{Leader, Quorum};
+
+const FETCH: Api = Api { name: "Fetch", key: ApiKey::Fetch as i16, min: 17, max: 17 };
+const METADATA_TOPIC: Uuid = Uuid::from_u128(1);
+
+/// The leader that the controller behind `connection` knows. The quorum learns of it too.
+pub(crate) async fn ask_for_leader(
+    quorum: &Quorum,
+    connection: &mut Connection,
+) -> Result<Leader, ChannelError> {
+    let timeout = quorum.access.config.request_timeout.max(CONNECT_TIMEOUT_MIN);
+    let response: FetchResponse =
+        connection.call(FETCH, timeout, |_| request(&quorum.access.cluster_id)).await?;
+    match ResponseError::try_from_code(response.error_code) {
+        Some(ResponseError::InconsistentClusterId) => {
+            Err(ChannelError::OtherCluster(connection.at().clone()))
+        }
+        Some(ResponseError::ClusterAuthorizationFailed) => {
+            Err(ChannelError::Unauthorized(connection.at().clone()))
+        }
+        _ => leader_in(quorum, &response).ok_or(ChannelError::NoLeader),
+    }
+}
+
+fn request(cluster_id: &str) -> FetchRequest {
+    let partition = FetchPartition::default().with_current_leader_epoch(0).with_last_fetched_epoch(0);
+    let topic = FetchTopic::default().with_topic_id(METADATA_TOPIC).with_partitions(vec![partition]);
+    FetchRequest::default()
+        .with_cluster_id(Some(StrBytes::from_string(cluster_id.to_owned())))
+        .with_topics(vec![topic])
+}
+
+fn leader_in(quorum: &Quorum, response: &FetchResponse) -> Option<Leader> {
+    let current = &response.responses.first()?.partitions.first()?.current_leader;
+    let (id, epoch) = (current.leader_id.0, current.leader_epoch);
+    let node = response.node_endpoints.iter().find(|node| node.node_id.0 == id);
+    let named = node
+        .and_then(|node| Some(Endpoint { host: node.host.to_string(), port: node.port.try_into().ok()? }));
+    quorum.observe(epoch, Some(id), named.clone());
+    Some(Leader { id, epoch, at: named.or_else(|| quorum.voter(id))? })
+}

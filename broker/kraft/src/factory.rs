@@ -1,0 +1,111 @@
+//! This control plane before the shards run: the checks that only read, and the state that all shards share.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_config::{BrokerConfig, ControllerListener};
+use thalweg_engine::handover::Handover;
+use thalweg_engine::reactor::sync::Latch;
+use thalweg_engine::recovery::preview;
+use thalweg_lifecycle::{
+    BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Origin, with_reactor,
+};
+use thalweg_net::Connector;
+use thalweg_replication::RoleSource;
+use thalweg_runtime::budget::MemoryBudget;
+use thalweg_runtime::{Shard, first_of, join_all};
+
+use crate::channel::{ChannelError, Connection, ask_for_leader};
+use crate::config::KraftConfig;
+use crate::features;
+use crate::member::{Incarnation, Member};
+use crate::plane::Kraft;
+use crate::quorum::{Access, Quorum};
+
+/// See the module.
+pub(crate) struct KraftFactory {
+    access: Arc<Access>,
+    incarnation: Arc<Incarnation>,
+    /// That of the first log directory.
+    origin: Option<Origin>,
+}
+
+impl KraftFactory {
+    /// It reads the key stores of the controller listener.
+    pub(crate) fn new(config: &BrokerConfig, identity: &Identity) -> Result<KraftFactory, FatalError> {
+        KraftFactory::with_origin(config, identity, identity.dirs.first().and_then(|dir| Origin::of(dir)))
+    }
+
+    pub(crate) fn with_origin(
+        config: &BrokerConfig,
+        identity: &Identity,
+        origin: Option<Origin>,
+    ) -> Result<KraftFactory, FatalError> {
+        let refused =
+            |error: &dyn std::error::Error| FatalError::new(config.properties.redact(&error.to_string()));
+        let listener = ControllerListener::resolve(&config.properties).map_err(|error| refused(&error))?;
+        let kraft = KraftConfig::resolve(config).map_err(|error| refused(&error))?;
+        let connector = Connector::to_controllers(listener).map_err(|error| refused(&error))?;
+        let access = Access::new(kraft, connector, &identity.cluster_id, identity.broker_id);
+        Ok(KraftFactory { access: Arc::new(access), incarnation: Arc::default(), origin })
+    }
+}
+
+impl ControlPlaneFactory for KraftFactory {
+    fn replicates(&self) -> bool {
+        true
+    }
+
+    fn role_source(&self) -> RoleSource {
+        RoleSource::MetadataLog
+    }
+
+    fn handover(&self) -> Handover {
+        Handover::KRaft
+    }
+
+    /// They are in the metadata log, which is read after recovery. So the listeners of the file have to be usable.
+    fn may_have_listener_settings(&self, _context: &BrokerContext) -> Result<bool, FatalError> {
+        Ok(false)
+    }
+
+    /// Refuses another cluster, or unsupported feature levels, while the directories are untouched. It does not wait for a
+    /// controller that is down: the registration checks both again.
+    fn preflight(&self, context: &BrokerContext) -> Result<(), FatalError> {
+        with_reactor(context.config.io_driver, async |io| {
+            preview::check_no_duplicates(io, &context.identity.dirs).await?;
+            let quorum = Quorum::new(io, &self.access);
+            context.stop.unless_requested(check_cluster(&quorum)).await.unwrap_or(Ok(()))
+        })
+    }
+
+    fn build(
+        &self,
+        shard: &Rc<Shard>,
+        context: &Arc<BrokerContext>,
+        _budget: &Arc<MemoryBudget>,
+    ) -> Rc<dyn Lifecycle> {
+        let member = Member::new(shard, context, &self.access, &self.incarnation);
+        Rc::new(Kraft::new(member, self.origin.clone()))
+    }
+}
+
+/// Asks all configured controllers at once, and goes by the first that answers.
+async fn check_cluster(quorum: &Quorum) -> Result<(), FatalError> {
+    let (refusal, is_answered) = (Cell::new(None), Latch::new());
+    let ask = async |at| {
+        let Ok(mut connection) = Connection::open(quorum, &at, "preflight").await else { return };
+        refusal.set(match ask_for_leader(quorum, &mut connection).await {
+            Err(error @ ChannelError::OtherCluster(_)) => Some(error.to_string()),
+            Ok(_) => features::incompatibility(connection.versions()),
+            Err(_) => return,
+        });
+        is_answered.set();
+    };
+    let all = join_all(quorum.access.config.addresses().into_iter().map(&ask).collect());
+    first_of(is_answered.wait(), async { drop(all.await) }).await;
+    let Some(why) = refusal.take() else { return Ok(()) };
+    let message = format!("unable to register broker {}: {why}", quorum.access.broker_id);
+    Err(FatalError::new(message).with_event(Some("registration_refused")))
+}

@@ -1,0 +1,260 @@
+use thalweg_config::Protocol;
+
+use super::*;
+use crate::config::tests::resolved;
+
+const EPOCH: i64 = 80;
+const FENCED: Result<Verdict, Fault> = Ok(Verdict { is_fenced: true, may_shut_down: false });
+const UNFENCED: Result<Verdict, Fault> = Ok(Verdict { is_fenced: false, may_shut_down: false });
+const SHUT_DOWN: Result<Verdict, Fault> = Ok(Verdict { is_fenced: true, may_shut_down: true });
+const DUPLICATE: Fault = Fault::Refused(ResponseError::DuplicateBrokerRegistration);
+const INTERVAL: Duration = Duration::from_secs(2);
+
+fn offer(port: u16) -> Offer {
+    let listener =
+        AdvertisedListener { listener: "A".into(), protocol: Protocol::Plaintext, host: "a".into(), port };
+    Offer { listeners: vec![listener], features: Vec::new() }
+}
+
+/// A machine with Kafka's default timeouts, and its clock.
+struct Broker {
+    machine: Machine,
+    facts: Facts,
+    now: Monotonic,
+}
+
+impl Broker {
+    fn new() -> Broker {
+        Broker { machine: Machine::new(&resolved(&[]).unwrap()), facts: Facts::default(), now: Monotonic(1) }
+    }
+
+    fn registered() -> Broker {
+        let mut broker = Broker::new();
+        broker.register(Ok((EPOCH, offer(1))));
+        broker
+    }
+
+    fn running() -> Broker {
+        let mut broker = Broker::registered();
+        broker.facts.offer = Some(offer(1));
+        broker.beat(UNFENCED);
+        broker
+    }
+
+    /// The next step other than a wait, and how long that has taken.
+    fn step(&mut self) -> (Step, Duration) {
+        let began = self.now;
+        loop {
+            match self.machine.next(self.now, &self.facts) {
+                Step::Wait(until) if until > self.now => self.now = until,
+                Step::Wait(_) => panic!("a busy loop"),
+                step => return (step, self.now.since(began)),
+            }
+        }
+    }
+
+    fn register(&mut self, outcome: Result<(i64, Offer), Fault>) -> Duration {
+        let (step, waited) = self.step();
+        assert_eq!(step, Step::Register);
+        self.machine.on_registration(self.now, outcome);
+        waited
+    }
+
+    fn beat(&mut self, outcome: Result<Verdict, Fault>) -> (Heartbeat, Duration) {
+        let (step, waited) = self.step();
+        let Step::Heartbeat(sent) = step else { panic!("{step:?}") };
+        self.machine.on_heartbeat(self.now, sent.clone(), outcome);
+        (sent, waited)
+    }
+
+    /// Answers each heartbeat with `outcome`. Returns the end, and how long it has taken.
+    fn end_after(&mut self, outcome: Result<Verdict, Fault>) -> (Ending, Duration) {
+        let began = self.now;
+        while self.now.since(began) < Duration::from_secs(1000) {
+            match self.step().0 {
+                Step::Heartbeat(sent) => self.machine.on_heartbeat(self.now, sent, outcome),
+                Step::End(ending) => return (ending, self.now.since(began)),
+                step => panic!("{step:?}"),
+            }
+        }
+        panic!("it does not end");
+    }
+}
+
+#[test]
+fn a_broker_asks_to_stay_fenced_until_it_is_prepared_and_then_at_once_to_be_unfenced() {
+    let mut broker = Broker::registered();
+    let beats = [(); 10].map(|()| broker.beat(FENCED));
+    assert!(beats.iter().all(|(sent, _)| sent.wants_fence && sent.epoch == EPOCH));
+    assert_eq!((beats[0].1, beats[9].1), (Duration::ZERO, INTERVAL));
+    broker.facts.offer = Some(offer(1));
+    let (sent, waited) = broker.beat(UNFENCED);
+    assert!(!sent.wants_fence && waited <= HEARTBEAT_GAP_MIN && !broker.machine.is_fenced());
+}
+
+#[test]
+fn a_new_offset_is_reported_at_once_only_if_somebody_waits_for_it() {
+    let mut broker = Broker::running();
+    broker.facts.offset = 5;
+    assert_eq!(broker.beat(UNFENCED).1, INTERVAL);
+    (broker.facts.offset, broker.facts.is_awaited) = (6, true);
+    assert_eq!(broker.beat(FENCED).1, HEARTBEAT_GAP_MIN, "for another broker's controlled shutdown");
+    (broker.facts.offset, broker.facts.is_awaited) = (7, false);
+    let (sent, waited) = broker.beat(UNFENCED);
+    assert_eq!((sent.offset, waited), (7, HEARTBEAT_GAP_MIN), "to be unfenced");
+}
+
+#[test]
+fn a_broker_that_reaches_no_controller_goes_on_and_is_unfenced_in_the_same_epoch() {
+    let mut broker = Broker::running();
+    broker.beat(Err(Fault::Unreachable));
+    assert!((0..1000).all(|_| broker.beat(Err(Fault::Unreachable)).1 == POLL_INTERVAL));
+    assert!(broker.machine.is_cut_off(broker.now));
+    let (sent, _) = broker.beat(UNFENCED);
+    assert!(sent.epoch == EPOCH && !sent.wants_fence && !broker.machine.is_cut_off(broker.now));
+}
+
+#[test]
+fn a_refusal_that_may_pass_is_retried_and_any_other_ends_the_start() {
+    let mut broker = Broker::new();
+    for fault in [Fault::Unreachable, DUPLICATE, Fault::Refused(ResponseError::ClusterAuthorizationFailed)] {
+        (0..100).for_each(|_| assert!(broker.register(Err(fault)) <= REFUSAL_BACKOFF));
+    }
+    let refused =
+        [ResponseError::InconsistentClusterId, ResponseError::InvalidRegistration].map(Fault::Refused);
+    for fault in refused.into_iter().chain([Fault::Incompatible]) {
+        let mut broker = Broker::new();
+        broker.register(Err(fault));
+        assert_eq!(broker.step().0, Step::End(Ending::Refused));
+    }
+}
+
+#[test]
+fn the_session_of_a_crashed_run_is_ended_once_because_each_heartbeat_renews_it() {
+    for outcome in [SHUT_DOWN, Err(Fault::Refused(ResponseError::StaleBrokerEpoch))] {
+        let mut broker = Broker::new();
+        broker.machine.set_crashed_epoch(Some(7));
+        for outcome in [Err(Fault::Unreachable), outcome] {
+            broker.register(Err(DUPLICATE));
+            let (Step::EndSession(sent), Duration::ZERO) = broker.step() else { panic!() };
+            assert!(sent.epoch == 7 && sent.wants_fence && sent.wants_shutdown);
+            broker.machine.on_session_end(outcome);
+        }
+        assert_eq!([(); 2].map(|()| broker.register(Err(DUPLICATE))), [Duration::ZERO, POLL_INTERVAL]);
+    }
+}
+
+#[test]
+fn a_session_that_has_expired_is_left_alone() {
+    let mut broker = Broker::new();
+    broker.machine.set_crashed_epoch(Some(7));
+    broker.register(Err(Fault::Unreachable));
+    broker.register(Ok((EPOCH, offer(1))));
+    assert_eq!(broker.beat(FENCED).0.epoch, EPOCH);
+}
+
+#[test]
+fn a_broker_whose_registration_is_gone_ends() {
+    let gone = [ResponseError::StaleBrokerEpoch, ResponseError::BrokerIdNotRegistered];
+    for outcome in gone.map(|error| Err(Fault::Refused(error))).into_iter().chain([SHUT_DOWN]) {
+        assert_eq!(Broker::running().end_after(outcome), (Ending::Replaced, INTERVAL));
+    }
+}
+
+#[test]
+fn a_controlled_shutdown_is_requested_at_once_and_polled_until_it_is_granted() {
+    let mut broker = Broker::running();
+    broker.facts.is_stopping = true;
+    let (sent, waited) = broker.beat(UNFENCED);
+    assert!(sent.wants_shutdown && !sent.wants_fence && waited <= HEARTBEAT_GAP_MIN);
+    assert_eq!(broker.end_after(SHUT_DOWN), (Ending::Granted, POLL_INTERVAL));
+}
+
+#[test]
+fn a_controlled_shutdown_ends_without_a_controller_and_without_its_leave() {
+    for (outcome, seconds) in [(Err(Fault::Unreachable), 9), (UNFENCED, 300)] {
+        let mut broker = Broker::running();
+        broker.facts.is_stopping = true;
+        let (ending, took) = broker.end_after(outcome);
+        assert_eq!((ending, took.as_secs()), (Ending::Abandoned, seconds));
+    }
+}
+
+#[test]
+fn a_stop_needs_the_controller_only_once_the_broker_has_asked_to_be_unfenced() {
+    for mut broker in [Broker::new(), Broker::registered()] {
+        (broker.facts.is_stopping, broker.facts.offer) = (true, Some(offer(1)));
+        assert_eq!(broker.step(), (Step::End(Ending::NeverLed), Duration::ZERO));
+    }
+    let mut broker = Broker::registered();
+    broker.facts.offer = Some(offer(1));
+    broker.beat(Err(Fault::Unreachable));
+    broker.facts.is_stopping = true;
+    assert!(broker.beat(SHUT_DOWN).0.wants_shutdown, "the lost response may have unfenced it");
+}
+
+#[test]
+fn a_failed_directory_is_named_at_once_and_in_every_later_heartbeat() {
+    let mut broker = Broker::running();
+    broker.facts.failed_dirs = vec![Uuid::from_u128(500)];
+    assert_eq!(broker.beat(UNFENCED).1, HEARTBEAT_GAP_MIN);
+    // Once it is reported, an unreachable controller is no reason to end.
+    assert!(
+        (0..1000).all(|_| broker.beat(Err(Fault::Unreachable)).0.failed_dirs == broker.facts.failed_dirs)
+    );
+}
+
+#[test]
+fn a_failed_directory_that_cannot_be_reported_ends_the_broker() {
+    let mut broker = Broker::running();
+    broker.facts.failed_dirs = vec![Uuid::from_u128(500)];
+    let (ending, took) = broker.end_after(Err(Fault::Unreachable));
+    assert_eq!((ending, took.as_secs()), (Ending::FailureUnreported, 30));
+}
+
+#[test]
+fn cordoned_directories_are_reported_at_once() {
+    let mut broker = Broker::running();
+    for dirs in [vec![], vec![Uuid::from_u128(500)], vec![]] {
+        broker.facts.cordoned_dirs = Some(dirs.clone());
+        let (sent, waited) = broker.beat(UNFENCED);
+        assert_eq!((sent.cordoned_dirs, waited), (Some(dirs), HEARTBEAT_GAP_MIN));
+    }
+}
+
+#[test]
+fn a_broker_is_not_unfenced_with_addresses_that_it_does_not_listen_on() {
+    let mut broker = Broker::registered();
+    broker.facts.offer = Some(offer(2));
+    assert!(broker.beat(FENCED).0.wants_fence);
+    broker.register(Ok((EPOCH, offer(2))));
+    assert!(!broker.beat(UNFENCED).0.wants_fence);
+}
+
+#[test]
+fn heartbeats_go_on_while_an_amendment_is_refused() {
+    let mut broker = Broker::running();
+    broker.facts.offer = Some(offer(2));
+    broker.register(Err(Fault::Refused(ResponseError::InvalidRegistration)));
+    assert_eq!(broker.register(Err(Fault::Incompatible)), REFUSAL_BACKOFF);
+    assert!(!broker.beat(UNFENCED).0.wants_fence);
+    broker.register(Ok((EPOCH, offer(2))));
+    assert_eq!([(); 2].map(|()| broker.beat(UNFENCED).1), [Duration::ZERO, INTERVAL]);
+}
+
+#[test]
+fn a_failed_directory_is_reported_before_an_amendment_omits_it() {
+    let mut broker = Broker::running();
+    (broker.facts.offer, broker.facts.failed_dirs) = (Some(offer(2)), vec![Uuid::from_u128(500)]);
+    broker.beat(Err(Fault::Unreachable));
+    broker.beat(UNFENCED);
+    broker.register(Ok((EPOCH, offer(2))));
+}
+
+#[test]
+fn an_amendment_that_gets_another_epoch_ends_the_broker() {
+    let mut broker = Broker::running();
+    broker.facts.offer = Some(offer(2));
+    broker.register(Ok((EPOCH + 1, offer(2))));
+    assert_eq!(broker.step().0, Step::End(Ending::Replaced));
+}

@@ -1,0 +1,109 @@
+//! Makes each image take effect on this broker: its settings, its logs' options, its roles and the offsets of deleted topics.
+//!
+//! On the controller shard, one image at a time. Invariant: no log is touched before the image has this incarnation's registration.
+//! An earlier image may come from a controller that is cut off, and lack topics that exist.
+
+use std::cell::Cell;
+use std::collections::HashSet;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
+use thalweg_lifecycle::{Host, reconfigure_logs};
+use thalweg_metadata::{MetadataDelta, MetadataImage, feature};
+use thalweg_replication::ReplicaManager;
+
+use crate::member::Member;
+use crate::{forward, role, stray};
+
+/// See the module.
+pub(crate) struct Publisher {
+    member: Rc<Member>,
+    /// Whether the first image has taken effect, so that later ones are applied as differences.
+    is_active: Cell<bool>,
+    /// Held while an image takes effect.
+    lock: Semaphore,
+}
+
+impl Publisher {
+    pub(crate) fn new(member: &Rc<Member>) -> Publisher {
+        Publisher { member: Rc::clone(member), is_active: Cell::new(false), lock: Semaphore::new(1) }
+    }
+
+    /// Replaces the image, and returns when its roles are in effect.
+    pub(crate) async fn publish(&self, image: MetadataImage, delta: MetadataDelta) {
+        let _lock = self.lock.acquire(1).await;
+        let member = &self.member;
+        let before = member.metadata.snapshot();
+        member.metadata.publish(image);
+        if let Some((host, replicas)) = member.host().zip(member.replicas()).filter(|_| self.is_active.get())
+        {
+            self.apply(&host, &replicas, &before, &delta).await;
+        }
+        member.notify_published();
+    }
+
+    /// Applies all of the current image, which has this incarnation's registration, and starts the broker's services.
+    pub(crate) async fn activate(&self, host: &dyn Host, replicas: &Rc<ReplicaManager>) {
+        let _lock = self.lock.acquire(1).await;
+        let (member, image) = (&self.member, self.member.metadata.snapshot());
+        warn_of_streams_groups(&image);
+        stray::set_aside(member, &image).await;
+        // Before retention and compaction start, so that no log is cleaned by the broker's defaults.
+        let topics = image.topics().map(Arc::clone).collect();
+        reconfigure_logs(member, &member.metadata, topics, image.config.cleaner.clone()).await;
+        host.start_services().await;
+        role::apply_first(replicas, &image).await;
+        self.is_active.set(true);
+        member.notify_published();
+    }
+
+    /// Waits for the image that is taking effect. No other one follows while the result is held.
+    pub(crate) async fn pause(&self) -> OwnedPermit {
+        self.lock.acquire(1).await
+    }
+
+    async fn apply(
+        &self,
+        host: &Rc<dyn Host>,
+        replicas: &Rc<ReplicaManager>,
+        before: &MetadataImage,
+        delta: &MetadataDelta,
+    ) {
+        let (member, image) = (&self.member, self.member.metadata.snapshot());
+        if delta.is_broker_configured {
+            host.broker_settings_changed();
+        }
+        if delta.is_broker_configured || !delta.configured.is_empty() {
+            let topics = delta.configured.iter().filter_map(|id| image.topic_by_id(*id).cloned()).collect();
+            reconfigure_logs(member, &member.metadata, topics, image.config.cleaner.clone()).await;
+        }
+        forward::warn_of_lowered_durability(before, &image, delta);
+        self.delete_offsets(host, delta);
+        role::apply(replicas, before, &image, delta).await;
+    }
+
+    /// Not awaited: the tombstones wait for replicas, and so perhaps for an ISR change in a later image.
+    fn delete_offsets(&self, host: &Rc<dyn Host>, delta: &MetadataDelta) {
+        let topics: HashSet<String> = delta.removed.values().map(|topic| topic.name.clone()).collect();
+        if !topics.is_empty() {
+            let host = Rc::clone(host);
+            self.member
+                .io
+                .spawn("offsets of deleted topics", async move { host.topics_deleted(topics).await })
+                .detach();
+        }
+    }
+}
+
+fn warn_of_streams_groups(image: &MetadataImage) {
+    let level = image.feature_level(feature::STREAMS);
+    if level > 0 {
+        tracing::warn!(
+            event = "streams_groups_not_served",
+            "The cluster has streams.version={level}, but this broker does not serve streams groups (group.protocol=streams). \
+             Their records and offsets are kept. Kafka Streams with the classic protocol works. If no application uses streams \
+             groups, run kafka-features.sh downgrade --feature streams.version=0"
+        );
+    }
+}
