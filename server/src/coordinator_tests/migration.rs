@@ -148,6 +148,45 @@ fn a_share_group_and_a_consumer_group_cannot_have_one_name() {
     assert_eq!((delete_group(), Consumer::new("g", "a").beat(&rig)), (Ok(()), Ok(())));
 }
 
+/// A broker that has loaded the group `g` with one offset and with streams records of these key types.
+fn with_streams_group(world: &SimWorld, key_types: &[u8]) -> Rig {
+    let rig = Rig::with_topic(world, &[]);
+    rig.commit_as("g", nobody(), 0).unwrap();
+    let record = |key_type: &u8| {
+        let member: &[u8] = if [19, 21, 22].contains(key_type) { b"\0\x01m" } else { b"" };
+        ([&[0, *key_type, 0, 1, b'g'], member].concat(), Some(b"\0\0streams".to_vec()))
+    };
+    rig.append("g", &Vec::from_iter(key_types.iter().map(record)));
+    rig.stop();
+    Rig::with_topic(world, &[])
+}
+
+#[test]
+fn a_streams_group_with_members_is_not_joined_deleted_or_reset() {
+    let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &[19, 23, 17, 21, 20, 22]);
+    let written = rig.records("g");
+    assert_eq!(rig.join_classic(StrBytes::new()).error, Some(GroupError::InconsistentProtocol));
+    assert_eq!(rig.commit_as("g", nobody(), 0), Err(GroupError::UnknownMember));
+    let deleted = rig.run(async |shard| {
+        let offsets = delete_offsets(&shard.groups, text("g"), vec![(text(TOPIC), 0)]).await;
+        (offsets, delete(&shard.groups, vec![text("g")]).await, positions(&shard.groups).await.unsupported)
+    });
+    assert_eq!(deleted, (Err(GroupError::NonEmpty), vec![Err(GroupError::NonEmpty)], 1));
+    assert_eq!((rig.records("g"), rig.fetch("g").unwrap().len()), (written, 1));
+}
+
+/// Kafka fails to load the partition if the tombstone of type 17 precedes that of type 20, or if either follows the classic record.
+#[test]
+fn a_classic_join_removes_an_empty_streams_group_first_and_in_kafkas_order() {
+    let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &[23, 17, 20]);
+    let before = rig.records("g").len();
+    rig.rebalance_classic(StrBytes::new());
+    let written = Vec::from_iter(rig.records("g")[before..].iter().map(|it| (key_type(it), it.1.is_some())));
+    assert_eq!(written[..4], [(20, false), (17, false), (23, false), (2, true)]);
+    assert_eq!(rig.run(async |shard| positions(&shard.groups).await.unsupported), 0);
+    assert_eq!(rig.fetch("g").unwrap().len(), 1);
+}
+
 #[test]
 fn a_disabled_kind_writes_only_tombstones_and_its_consumers_can_return_to_the_classic_protocol() {
     let world = SimWorld::new(SimOptions::new(1));

@@ -30,6 +30,8 @@ fn states(out: &mut Exposition, view: &View<'_>) {
     kinds
         .into_iter()
         .for_each(|((kind, state), count)| family.sample(&[("type", kind), ("state", state)], count));
+    let help = "Groups that this broker stores but cannot serve, such as streams groups.";
+    out.gauge("thalweg_groups_unsupported", help, view.sum(|sample| sample.groups.unsupported as u64));
 }
 
 fn rebalances(out: &mut Exposition, view: &View<'_>) {

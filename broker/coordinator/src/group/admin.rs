@@ -18,7 +18,7 @@ use super::error::{GroupError, Refusal};
 use super::heartbeat::{not_a_consumer_group, not_found};
 use super::slot::{Group, Kind, Slot};
 use super::write::{Stored, wait_for};
-use super::{consumer, removal, share};
+use super::{consumer, removal, share, unsupported};
 use crate::bounds::{GROUPS_PER_YIELD, GROUPS_RESPONSE_BYTES_MAX};
 use crate::runtime::LoadState;
 
@@ -173,6 +173,9 @@ async fn delete_local(
     for (id, group, ()) in requests {
         let submit = || {
             let partition = groups.partition(id)?;
+            if unsupported::owner(&partition, &group).is_some() {
+                return Err(GroupError::NonEmpty);
+            }
             let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
             (slot.kind() != Kind::Share).then(|| submit_deletion(&groups, &partition, &slot)).transpose()
         };

@@ -14,6 +14,7 @@ use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::GroupError;
 use super::removal;
 use super::slot::{Group, Kind, Slot};
+use super::unsupported::{self, Unsupported};
 use super::write::{self, Effect, Stored, wait_for};
 use crate::offset::{Commit, CommittedOffset};
 use crate::runtime::RecordSet;
@@ -81,6 +82,11 @@ pub(super) fn check_sender(
     kind: CommitKind,
     offsets: &[Commit],
 ) -> Result<(), GroupError> {
+    let is_anonymous =
+        matches!(kind, CommitKind::Transactional) && member.generation < 0 && member.member_id.is_empty();
+    if !is_anonymous && unsupported::owner(partition, &slot.name) == Some(Unsupported::InUse) {
+        return Err(GroupError::UnknownMember);
+    }
     if slot.kind() == Kind::Classic {
         return groups.apply(partition, slot, |group, clock, _| match kind {
             CommitKind::Plain { .. } => group.check_commit(clock, member),
@@ -228,6 +234,9 @@ pub async fn delete_offsets(
     }
     let deleted = groups.with_partition(groups.locate_group(&group)?, move |owner, partition| async move {
         let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
+        if unsupported::owner(&partition, &group) == Some(Unsupported::InUse) {
+            return Err(GroupError::NonEmpty);
+        }
         let mut results = check_deletions(&slot.group.borrow(), &requested)?;
         let mut seen = HashSet::new();
         let existing: Vec<_> = requested

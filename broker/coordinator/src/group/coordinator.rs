@@ -2,7 +2,7 @@
 //! classic groups return. It makes no decisions about membership.
 
 use std::cell::{Cell, RefCell};
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 
 use thalweg_engine::id::PartitionId;
@@ -22,6 +22,7 @@ use super::response::{Response, Waiters, respond};
 use super::slot::{Group, Kind, Slot, empty_group_bytes};
 use super::topics::ImageVersions;
 use super::transactional::PendingOffsets;
+use super::unsupported::Unsupported;
 use super::write::{self, Effect};
 use crate::ShareCoordinator;
 use crate::bounds::{
@@ -59,13 +60,13 @@ pub struct PartitionState {
     /// Topics that were deleted while the partition was loading.
     pub(super) deleted_topics: RefCell<HashSet<String>>,
     pub(super) pending: PendingOffsets,
-    pub(super) unknown_groups: RefCell<HashSet<String>>,
+    pub(super) unsupported: RefCell<BTreeMap<String, Unsupported>>,
 }
 
 impl PartitionState {
     /// Whether the log has records about the group that this broker does not understand, such as those of a streams group.
     pub(super) fn has_unknown_records(&self, group: &str) -> bool {
-        self.unknown_groups.borrow().contains(group)
+        self.unsupported.borrow().contains_key(group)
     }
 }
 
@@ -83,7 +84,7 @@ impl StateMachine for Groups {
     fn partition_state(groups: &GroupCoordinator) -> PartitionState {
         PartitionState {
             deleted_topics: RefCell::default(),
-            unknown_groups: RefCell::default(),
+            unsupported: RefCell::default(),
             pending: PendingOffsets::new(&groups.budget),
         }
     }

@@ -19,7 +19,7 @@ use super::expiry;
 use super::machine::Output;
 use super::record::{decode_group, decode_offset};
 use super::stored::StoredGroup;
-use super::write;
+use super::{unsupported, write};
 use crate::bounds::GROUPS_PER_YIELD;
 use crate::offset::CommittedOffset;
 
@@ -75,6 +75,7 @@ pub(super) async fn install(
     }
     partition.state.pending.catch_up(groups);
     partition.state.deleted_topics.take();
+    unsupported::warn(partition);
     format!("{installed} groups from {} records, {} skipped", replay.records, replay.skipped)
 }
 
@@ -85,13 +86,8 @@ fn install_group(
     name: &str,
     stored: StoredGroup,
 ) -> bool {
-    if stored.has_unknown_records() {
-        tracing::warn!(
-            group = name,
-            "The group has records of an unsupported type, such as those of a streams group. They stay in __consumer_offsets, \
-             and its offsets do not expire."
-        );
-        partition.state.unknown_groups.borrow_mut().insert(name.to_owned());
+    if let Some(unsupported) = stored.unsupported() {
+        partition.state.unsupported.borrow_mut().insert(name.to_owned(), unsupported);
     }
     let (environment, mut repair) =
         (groups.environment(partition, name, Claimant::Established), Output::default());

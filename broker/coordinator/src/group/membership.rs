@@ -16,6 +16,7 @@ use super::error::GroupError;
 use super::machine::{Context, Output};
 use super::response::{Response, respond, respond_when_settled, submit_and_wait};
 use super::slot::{Group, Kind, Slot};
+use super::unsupported::{self, Unsupported};
 
 /// A group that only stores offsets may have an empty id; one with members may not.
 fn locate(groups: &GroupCoordinator, group: &str) -> Result<PartitionId, GroupError> {
@@ -77,12 +78,23 @@ fn join_local(
     join: Join,
 ) -> Result<(), GroupError> {
     let partition = groups.partition(id)?;
+    let unsupported = unsupported::owner(&partition, group);
+    match unsupported {
+        Some(Unsupported::InUse) => return Err(GroupError::InconsistentProtocol),
+        Some(Unsupported::EmptyStreams) if !join.member_id.is_empty() => {
+            return Err(GroupError::UnknownMember);
+        }
+        Some(Unsupported::EmptyStreams) | None => (),
+    }
     let slot = match partition.slot(group) {
         Some(slot) => slot,
         // The member id comes from a group that no longer exists.
         None if !join.member_id.is_empty() => return Err(GroupError::UnknownMember),
         None => groups.get_or_create(&partition, group)?,
     };
+    if unsupported.is_some() {
+        unsupported::remove_empty_streams_group(groups, &partition, &slot);
+    }
     let has_members = slot.group.borrow().member_count() > 0;
     let joined = match slot.kind() {
         Kind::Classic => return join_classic(groups, &partition, &slot, ticket, join),

@@ -36,6 +36,7 @@ mod stored;
 pub mod testing;
 mod topics;
 mod transactional;
+mod unsupported;
 mod write;
 
 pub use admin::{Listed, delete, describe, describe_consumer_groups, fetch_several, list};

@@ -18,6 +18,8 @@ pub struct Positions {
     pub groups: Vec<Position>,
     /// The number of groups omitted from `groups` because of the size limit.
     pub left_out: usize,
+    /// The number of groups that are stored but not served, such as streams groups.
+    pub unsupported: usize,
 }
 
 /// One group.
@@ -37,6 +39,7 @@ pub async fn positions(groups: &GroupCoordinator) -> Positions {
     let mut found = Positions { rebalances: rebalances.into(), ..Positions::default() };
     let mut room = GROUP_POSITIONS_MAX;
     for partition in groups.ready_partitions() {
+        found.unsupported += partition.state.unsupported.borrow().len();
         for some in partition.all_slots().chunks(GROUPS_PER_YIELD) {
             some.iter().for_each(|slot| found.add(slot, &mut room));
             groups.io.yield_now().await;

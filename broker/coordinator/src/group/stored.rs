@@ -3,8 +3,6 @@
 //! After compaction any record may be the first of its group, so each kind of group collects its own records. Records that this
 //! broker does not understand, such as those of streams groups, stay in the log untouched.
 
-use std::collections::HashSet;
-
 use thalweg_protocol::coordinator::group::Key;
 
 use super::classic::{self, Limits};
@@ -12,6 +10,7 @@ use super::event::Environment;
 use super::machine::Output;
 use super::record::GroupMetadata;
 use super::slot::Group;
+use super::unsupported::{Unsupported, UnsupportedKeys};
 use super::{consumer, share};
 use crate::offset::Offsets;
 
@@ -31,8 +30,7 @@ pub(super) struct StoredGroup {
 struct NewerRecords {
     consumer: consumer::Replay,
     share: share::Replay,
-    /// The keys whose last value is not understood.
-    unknown: HashSet<Vec<u8>>,
+    unsupported: UnsupportedKeys,
     /// The record of a classic group came after them all. A broker that skips them has written it.
     is_superseded: bool,
 }
@@ -61,9 +59,9 @@ impl StoredGroup {
             _ => None,
         };
         if applied == Some(Ok(())) || value.is_none() {
-            newer.unknown.remove(key);
+            newer.unsupported.remove(key);
         } else {
-            newer.unknown.insert(key.to_vec());
+            newer.unsupported.insert(key);
         }
         applied.unwrap_or(Ok(()))
     }
@@ -72,8 +70,8 @@ impl StoredGroup {
         self.newer.is_some()
     }
 
-    pub(super) fn has_unknown_records(&self) -> bool {
-        self.newer.as_ref().is_some_and(|newer| !newer.unknown.is_empty())
+    pub(super) fn unsupported(&self) -> Option<Unsupported> {
+        self.newer.as_ref()?.unsupported.summary()
     }
 
     /// The group and its offsets; None if only tombstones are left. `repair` gets the records that leave one kind of group in the log.
