@@ -8,8 +8,8 @@
 //!        version 1 (Kafka 3.5 and later): the same in flexible encoding, tags: 0 previous id int64, 1 next id int64,
 //!          2 transaction version int16
 //! ```
-//! The encoder writes version 0, which Kafka 3.2.0 reads. Kafka ignores bytes after the last field, so Thalweg appends the
-//! [`Extension`] there: previous id int64 | next id int64 | last epoch int16 | transaction version int8.
+//! Kafka 3.2.0 reads only version 0. It ignores bytes after the last field, so Thalweg appends the [`Extension`] there: previous id
+//! int64 | next id int64 | last epoch int16 | transaction version int8. In version 1 the last epoch has a tag of Thalweg's own.
 //! Source: `TransactionLogKey.json` and `TransactionLogValue.json` in Kafka's `core/src/main/resources/common/message`.
 
 use bytes::BufMut;
@@ -20,6 +20,12 @@ use crate::wire::{Reader, WireError};
 const KEY: i16 = 0;
 const VALUE: i16 = 0;
 const FLEXIBLE_VALUE: i16 = 1;
+
+const PREVIOUS_ID_TAG: u32 = 0;
+const NEXT_ID_TAG: u32 = 1;
+const TRANSACTION_VERSION_TAG: u32 = 2;
+/// Far above Kafka's tags. Kafka skips a tag that it does not know.
+const LAST_EPOCH_TAG: u32 = 10_000;
 
 /// The size of the [`Extension`] after a value of version 0.
 pub const EXTENSION_BYTES: usize = 19;
@@ -120,7 +126,8 @@ impl<'a> TransactionValue<'a> {
     pub fn decode_extended(bytes: &'a [u8]) -> Result<(TransactionValue<'a>, Extension), RecordError> {
         let mut fields = Reader::new(bytes, false);
         let (value, version) = TransactionValue::read(&mut fields)?;
-        Ok((value, Extension::read(&mut fields, version)?))
+        let extension = Extension::read(&mut fields, version, &value)?;
+        Ok((value, extension))
     }
 
     /// The value and its version.
@@ -173,6 +180,45 @@ impl<'a> TransactionValue<'a> {
         out.put_i8(if extension.bumps_epoch { 2 } else { 0 });
     }
 
+    /// Like [`encode`](Self::encode) in version 1, from which Kafka reads the extension too.
+    pub fn encode_flexible(&self, extension: Extension, out: &mut Vec<u8>) {
+        out.put_i16(FLEXIBLE_VALUE);
+        out.put_i64(self.producer_id);
+        out.put_i16(self.producer_epoch);
+        out.put_i32(self.timeout_ms);
+        out.put_i8(self.status as i8);
+        if self.status == Status::Empty {
+            put_varint(out, 0);
+        } else {
+            self.put_compact_partitions(out);
+        }
+        out.put_i64(self.updated_ms);
+        out.put_i64(self.started_ms);
+        extension.put_tags(out);
+    }
+
+    fn put_compact_partitions(&self, out: &mut Vec<u8>) {
+        let topics = || self.partitions.chunk_by(|one, next| one.0 == next.0);
+        put_varint(out, topics().count() + 1);
+        for partitions in topics() {
+            put_varint(out, partitions[0].0.len() + 1);
+            out.put_slice(partitions[0].0.as_bytes());
+            put_varint(out, partitions.len() + 1);
+            partitions.iter().for_each(|(_, index)| out.put_i32(*index));
+            put_varint(out, 0);
+        }
+    }
+
+    /// The epoch that the producer had before the EndTxn that raised it. Kafka does not store it, but recognizes a retry by it.
+    fn epoch_before_end(&self, previous_id: i64) -> i16 {
+        match (self.status, self.producer_epoch) {
+            (Status::Empty | Status::Ongoing, _) => -1,
+            // The epochs of the previous id were exhausted.
+            (_, 0) if previous_id >= 0 => i16::MAX - 1,
+            (_, epoch) => epoch.max(0) - 1,
+        }
+    }
+
     fn put_partitions(&self, out: &mut Vec<u8>) {
         let topics = || self.partitions.chunk_by(|one, next| one.0 == next.0);
         put_length(out, topics().count());
@@ -185,7 +231,11 @@ impl<'a> TransactionValue<'a> {
 }
 
 impl Extension {
-    fn read(fields: &mut Reader<'_>, version: i16) -> Result<Extension, WireError> {
+    fn read(
+        fields: &mut Reader<'_>,
+        version: i16,
+        value: &TransactionValue<'_>,
+    ) -> Result<Extension, WireError> {
         if version < FLEXIBLE_VALUE && fields.left() >= EXTENSION_BYTES {
             return Ok(Extension {
                 previous_id: fields.i64()?,
@@ -195,18 +245,49 @@ impl Extension {
             });
         }
         let mut extension = Extension { previous_id: -1, next_id: -1, last_epoch: -1, bumps_epoch: false };
+        let mut last_epoch = None;
         // A tagged field that is too short counts as absent.
         fields.tags(|tag, field| {
             match tag {
-                0 => extension.previous_id = field.i64().unwrap_or(-1),
-                1 => extension.next_id = field.i64().unwrap_or(-1),
-                2 => extension.bumps_epoch = field.i16().is_ok_and(|version| version >= 2),
+                PREVIOUS_ID_TAG => extension.previous_id = field.i64().unwrap_or(-1),
+                NEXT_ID_TAG => extension.next_id = field.i64().unwrap_or(-1),
+                TRANSACTION_VERSION_TAG => {
+                    extension.bumps_epoch = field.i16().is_ok_and(|version| version >= 2)
+                }
+                LAST_EPOCH_TAG => last_epoch = field.i16().ok(),
                 _ => (),
             }
             Ok(())
         })?;
+        let implied = || extension.bumps_epoch.then(|| value.epoch_before_end(extension.previous_id));
+        extension.last_epoch = last_epoch.or_else(implied).unwrap_or(-1);
         Ok(extension)
     }
+
+    fn put_tags(self, out: &mut Vec<u8>) {
+        let version: i16 = if self.bumps_epoch { 2 } else { 0 };
+        let tags: [(u32, &[u8]); 4] = [
+            (PREVIOUS_ID_TAG, &self.previous_id.to_be_bytes()),
+            (NEXT_ID_TAG, &self.next_id.to_be_bytes()),
+            (TRANSACTION_VERSION_TAG, &version.to_be_bytes()),
+            (LAST_EPOCH_TAG, &self.last_epoch.to_be_bytes()),
+        ];
+        put_varint(out, tags.len());
+        for (tag, field) in tags {
+            put_varint(out, tag as usize);
+            put_varint(out, field.len());
+            out.put_slice(field);
+        }
+    }
+}
+
+/// An unsigned varint.
+fn put_varint(out: &mut Vec<u8>, mut value: usize) {
+    while value >= 0x80 {
+        out.put_u8(value as u8 | 0x80);
+        value >>= 7;
+    }
+    out.put_u8(value as u8);
 }
 
 #[cfg(test)]

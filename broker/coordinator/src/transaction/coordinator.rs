@@ -284,8 +284,9 @@ impl TransactionCoordinator {
     ) -> Stored {
         let mut records = RecordSet::default();
         let key = |out: &mut Vec<u8>| encode_key(out, id);
+        let is_flexible = self.metadata.image().feature_level(thalweg_metadata::feature::TRANSACTION) >= 1;
         match state {
-            Some(state) => records.push(key, |out| record::encode_value(out, state)),
+            Some(state) => records.push(key, |out| record::encode_value(out, state, is_flexible)),
             None => records.push_tombstone(key),
         }
         let (done, stored) = oneshot();

@@ -21,8 +21,8 @@ fn status(phase: Phase) -> Status {
     }
 }
 
-/// Appends the value of a transactional id's record to `out`.
-pub fn encode_value(out: &mut Vec<u8>, transaction: &Transaction) {
+/// Appends the value of a transactional id's record to `out`. `is_flexible` selects version 1, which Kafka 3.2.0 cannot read.
+pub fn encode_value(out: &mut Vec<u8>, transaction: &Transaction, is_flexible: bool) {
     let value = TransactionValue {
         producer_id: transaction.producer.id,
         producer_epoch: transaction.producer.epoch,
@@ -38,7 +38,7 @@ pub fn encode_value(out: &mut Vec<u8>, transaction: &Transaction) {
         last_epoch: transaction.last_epoch,
         bumps_epoch: transaction.bumps_epoch,
     };
-    value.encode(extension, out);
+    if is_flexible { value.encode_flexible(extension, out) } else { value.encode(extension, out) }
 }
 
 /// # Errors
@@ -69,7 +69,7 @@ pub fn decode_value(bytes: &[u8]) -> Result<Transaction, RecordError> {
 #[cfg(test)]
 pub(super) fn encoded(transaction: &Transaction) -> Vec<u8> {
     let mut bytes = Vec::new();
-    encode_value(&mut bytes, transaction);
+    encode_value(&mut bytes, transaction, false);
     bytes
 }
 
@@ -78,6 +78,7 @@ mod tests {
     use bytes::BufMut;
     use thalweg_protocol::coordinator::transaction::{EXTENSION_BYTES, decode_key, encode_key};
 
+    use super::super::state::{End, TransactionError};
     use super::*;
 
     fn transaction() -> Transaction {
@@ -107,6 +108,9 @@ mod tests {
                 stored.partitions.clear();
             }
             assert_eq!(decode_value(&encoded(&stored)).unwrap(), stored);
+            let mut flexible = Vec::new();
+            encode_value(&mut flexible, &stored, true);
+            assert_eq!((&flexible[..2], decode_value(&flexible).unwrap()), (&[0, 1][..], stored));
         }
     }
 
@@ -130,6 +134,30 @@ mod tests {
         let without =
             Transaction { previous_id: -1, next_id: -1, last_epoch: -1, bumps_epoch: false, ..stored };
         assert_eq!(plain, without);
+    }
+
+    /// A completed commit of transaction version 2 as Kafka 4 stores it, without the epoch that the producer had.
+    fn completed_by_kafka(producer: Producer, previous_id: i64) -> Transaction {
+        let mut value = vec![0, 1];
+        value.put_i64(producer.id);
+        value.put_i16(producer.epoch);
+        value.put_i32(60_000);
+        value.put_slice(&[4, 1]);
+        value.put_slice(&[0; 16]);
+        value.put_slice(&[2, 0, 8]);
+        value.put_i64(previous_id);
+        value.put_slice(&[2, 2, 0, 2]);
+        decode_value(&value).unwrap()
+    }
+
+    #[test]
+    fn a_commit_that_kafka_has_stored_can_be_retried_here() {
+        let retry = |stored: &Transaction, id, epoch| stored.end(Producer { id, epoch }, true, true, None, 0);
+        let stored = completed_by_kafka(Producer { id: 9, epoch: 3 }, -1);
+        assert_eq!(retry(&stored, 9, 2), Ok(End::Done));
+        assert_eq!(retry(&stored, 9, 1), Err(TransactionError::Fenced));
+        let renewed = completed_by_kafka(Producer { id: 10, epoch: 0 }, 9);
+        assert_eq!(retry(&renewed, 9, i16::MAX - 1), Ok(End::Done));
     }
 
     #[test]
