@@ -170,6 +170,23 @@ macro_rules! metadata {
     };
 }
 
+macro_rules! data {
+    ($name:ident, $first:literal..=$last:literal, $flexible:expr) => {
+        schema!($name, $first..=$last, $flexible);
+
+        impl $name {
+            /// Decodes the value of a control record, whose first field is its version.
+            ///
+            /// # Errors
+            /// The value is malformed, or its version is unknown.
+            pub fn read(value: &[u8]) -> Result<$name, $crate::CodecError> {
+                let version = $crate::record::prefix(value)?;
+                Ok($crate::message::decode(&bytes::Bytes::copy_from_slice(value), version)?.0)
+            }
+        }
+    };
+}
+
 macro_rules! metadata_table {
     ($($variant:ident($body:ident) $type_name:literal;)*) => {
         /// A record of the metadata log.

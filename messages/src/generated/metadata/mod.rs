@@ -11,6 +11,7 @@ pub mod delegation_token_record;
 pub mod end_transaction_record;
 pub mod feature_level_record;
 pub mod fence_broker_record;
+pub mod kraft_version_record;
 pub mod no_op_record;
 pub mod partition_change_record;
 pub mod partition_record;
@@ -26,6 +27,7 @@ pub mod unfence_broker_record;
 pub mod unregister_broker_record;
 pub mod unregister_controller_record;
 pub mod user_scram_credential_record;
+pub mod voters_record;
 pub mod zk_migration_state_record;
 
 pub use abort_transaction_record::AbortTransactionRecord;
@@ -39,6 +41,7 @@ pub use delegation_token_record::DelegationTokenRecord;
 pub use end_transaction_record::EndTransactionRecord;
 pub use feature_level_record::FeatureLevelRecord;
 pub use fence_broker_record::FenceBrokerRecord;
+pub use kraft_version_record::KRaftVersionRecord;
 pub use no_op_record::NoOpRecord;
 pub use partition_change_record::PartitionChangeRecord;
 pub use partition_record::PartitionRecord;
@@ -54,6 +57,7 @@ pub use unfence_broker_record::UnfenceBrokerRecord;
 pub use unregister_broker_record::UnregisterBrokerRecord;
 pub use unregister_controller_record::UnregisterControllerRecord;
 pub use user_scram_credential_record::UserScramCredentialRecord;
+pub use voters_record::VotersRecord;
 pub use zk_migration_state_record::ZkMigrationStateRecord;
 
 metadata_table! {
