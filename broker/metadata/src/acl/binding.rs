@@ -72,6 +72,7 @@ named! {
         IdempotentWrite = 12,
         CreateTokens = 13,
         DescribeTokens = 14,
+        TwoPhaseCommit = 15,
     }
 }
 
@@ -136,7 +137,7 @@ pub struct Resource {
 pub struct Entry {
     /// `User:alice`
     pub principal: String,
-    /// An address as Java prints it, or [`WILDCARD`].
+    /// An address as Java prints it, a range such as `10.0.0.0/8`, or [`WILDCARD`].
     pub host: String,
     pub operation: Operation,
     pub permission: Permission,

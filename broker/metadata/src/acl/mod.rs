@@ -3,6 +3,7 @@
 mod binding;
 mod cache;
 mod filter;
+mod range;
 pub(crate) mod record;
 mod set;
 

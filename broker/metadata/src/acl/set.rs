@@ -1,7 +1,7 @@
 //! The set of all ACLs, and authorization against it, as Kafka 3.2.0's `AclAuthorizer` does it. No I/O.
 //!
 //! A matching DENY takes precedence over every ALLOW. Allowing Read, Write, Delete or Alter implies Describe, and allowing
-//! AlterConfigs implies DescribeConfigs. A DENY implies nothing.
+//! AlterConfigs implies DescribeConfigs. A DENY implies nothing. A host may be a range of addresses (KIP-1276).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Bound;
@@ -14,6 +14,7 @@ use super::binding::{
 };
 use super::cache::AllowCache;
 use super::filter::{Filter, FilterIndex};
+use super::range;
 
 /// An ACL with the id that records name it by.
 type Known = (Uuid, Arc<Binding>);
@@ -80,6 +81,11 @@ impl Acls {
             }
         }
         true
+    }
+
+    /// An empty set with a higher version, so that no connection keeps a right that it has cached.
+    pub(crate) fn emptied(&self) -> Acls {
+        Acls { version: self.version + 1, ..Acls::default() }
     }
 
     /// Increases with each change.
@@ -223,7 +229,7 @@ fn common_bytes(one: &str, other: &str) -> usize {
 impl Entry {
     fn is_about(&self, who: &Requester) -> bool {
         (self.principal == who.principal || self.principal == EVERYBODY)
-            && (self.host == who.host || self.host == WILDCARD)
+            && (self.host == who.host || self.host == WILDCARD || range::contains(&self.host, &who.host))
     }
 
     fn covers(&self, operation: Operation) -> bool {

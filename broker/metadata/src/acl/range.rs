@@ -1,0 +1,83 @@
+//! Ranges of addresses in CIDR notation, as the host of an ACL (KIP-1276).
+//!
+//! A DENY must hold in every spelling that a controller accepts, and Java accepts more than Rust's parsers do: leading zeros,
+//! brackets and a zone.
+
+use std::net::{Ipv4Addr, Ipv6Addr};
+
+/// Whether `pattern` is a range with `address` in it. A range of one IP version holds no address of the other.
+pub(super) fn contains(pattern: &str, address: &str) -> bool {
+    let Some((network, prefix)) = pattern.split_once('/') else { return false };
+    let (Some((network, width)), Some((address, address_width))) = (bits(network), bits(address)) else {
+        return false;
+    };
+    let host_bits = prefix.parse::<i32>().ok().and_then(|prefix| width.checked_sub(prefix.try_into().ok()?));
+    width == address_width
+        && host_bits.is_some_and(|count| (network ^ address).checked_shr(count).unwrap_or(0) == 0)
+}
+
+/// An address as a number, and its width in bits.
+fn bits(text: &str) -> Option<(u128, u32)> {
+    if !text.contains(':') {
+        return Some((
+            without_leading_zeros(text).parse::<Ipv4Addr>().ok()?.to_bits().into(),
+            Ipv4Addr::BITS,
+        ));
+    }
+    let bare = text.trim_start_matches('[').split(['%', ']']).next()?;
+    Some((without_leading_zeros(bare).parse::<Ipv6Addr>().ok()?.to_bits(), Ipv6Addr::BITS))
+}
+
+fn without_leading_zeros(mut text: &str) -> String {
+    let mut plain = String::with_capacity(text.len());
+    while !text.is_empty() {
+        let (group, rest) = text.split_at(text.find(['.', ':']).map_or(text.len(), |end| end + 1));
+        let digits = group.trim_start_matches('0');
+        if digits.len() < group.len() && !digits.starts_with(|next: char| next.is_ascii_hexdigit()) {
+            plain.push('0');
+        }
+        plain.push_str(digits);
+        text = rest;
+    }
+    plain
+}
+
+#[cfg(test)]
+mod tests {
+    use super::contains;
+
+    /// The verdicts are those of Kafka 4.4.0.
+    const CASES: &[(&str, &str, bool)] = &[
+        ("127.0.0.0/8", "127.255.255.255", true),
+        ("127.0.0.0/8", "127.0.0.0", true),
+        ("127.0.0.0/8", "128.0.0.0", false),
+        ("10.1.2.3/24", "10.1.2.200", true),
+        ("10.1.2.3/32", "10.1.2.3", true),
+        ("10.1.2.3/32", "10.1.2.2", false),
+        ("10.1.2.2/31", "10.1.2.3", true),
+        ("0.0.0.0/0", "203.0.113.9", true),
+        ("010.001.000.000/016", "11.1.0.1", false),
+        ("010.001.000.000/08", "10.9.0.1", true),
+        ("10.0.0.0/33", "10.0.0.0", false),
+        ("10.0.0.0/", "10.0.0.1", false),
+        ("10.0.0/8", "10.0.0.1", false),
+        ("10.0.0.1", "10.0.0.1", false),
+        ("0.0.0.0/0", "0:0:0:0:0:0:0:1", false),
+        ("::/0", "10.0.0.1", false),
+        ("::/0", "2001:db8:0:0:0:0:0:1", true),
+        ("::1/128", "0:0:0:0:0:0:0:1", true),
+        ("2001:DB8::/32", "2001:db8:ffff:0:0:0:0:1", true),
+        ("2001:db8::/33", "2001:db8:8000:0:0:0:0:1", false),
+        ("[2001:db8::]/32", "2001:db8:0:0:0:0:0:1", true),
+        ("fe80::%1/+10", "fe80:0:0:0:0:0:0:1", true),
+        ("02001:0db8:0000::/32", "2001:db8:0:0:0:0:0:1", true),
+        ("2001:db8::/129", "2001:db8:0:0:0:0:0:0", false),
+    ];
+
+    #[test]
+    fn a_range_holds_the_addresses_that_it_holds_in_kafka() {
+        for (pattern, address, expected) in CASES {
+            assert_eq!(contains(pattern, address), *expected, "{address} in {pattern}");
+        }
+    }
+}
