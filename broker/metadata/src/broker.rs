@@ -7,6 +7,8 @@ use thalweg_engine::format::metadata_record::{BrokerEndpoint, RegisterBrokerReco
 use thalweg_net::Endpoint;
 use uuid::Uuid;
 
+use crate::directory;
+
 /// A listener of a broker, with the address that clients are given for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AdvertisedListener {
@@ -59,6 +61,25 @@ pub struct Broker {
     pub rack: Option<String>,
     /// A fenced broker leads no partition and is hidden from clients.
     pub is_fenced: bool,
+    /// Names the process that has registered. Nil without KRaft controllers.
+    pub incarnation_id: Uuid,
+    /// It is in a controlled shutdown, and may not join an ISR (KIP-841).
+    pub is_stopping: bool,
+    /// The ids of its online log directories (KIP-858). Empty if it has named none.
+    pub directories: Vec<Uuid>,
+    /// Those of them that take no new partitions (KIP-1066), once it has reported any list.
+    pub cordoned_directories: Option<Vec<Uuid>>,
+}
+
+impl Broker {
+    /// Whether a replica that is assigned to `directory` is online, as far as the directory is concerned.
+    pub fn has_online_directory(&self, directory: Uuid) -> bool {
+        match directory {
+            directory::MIGRATING | directory::UNASSIGNED => true,
+            directory::LOST => false,
+            _ => self.directories.is_empty() || self.directories.contains(&directory),
+        }
+    }
 }
 
 impl From<&RegisterBrokerRecord> for Broker {
@@ -72,6 +93,10 @@ impl From<&RegisterBrokerRecord> for Broker {
             endpoints: record.end_points.iter().map(endpoint).collect(),
             rack: record.rack.clone(),
             is_fenced: record.fenced,
+            incarnation_id: record.incarnation_id,
+            is_stopping: record.in_controlled_shutdown,
+            directories: record.log_dirs.clone(),
+            cordoned_directories: None,
         }
     }
 }

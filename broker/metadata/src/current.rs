@@ -8,9 +8,10 @@ use thalweg_engine::format::metadata_record::MetadataRecord;
 use thalweg_net::Endpoint;
 
 use crate::broker::AdvertisedListener;
+use crate::delta::MetadataDelta;
 use crate::error::Contradiction;
 use crate::image::MetadataImage;
-use crate::replay::{ImageBuilder, MetadataDelta};
+use crate::replay::ImageBuilder;
 
 /// The current image, shared by all shards.
 pub struct Metadata {

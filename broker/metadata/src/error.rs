@@ -11,6 +11,9 @@ pub enum ChangeError {
     Storage(String),
     #[error("the server is shutting down")]
     Closing,
+    /// The change is for the controller to make, and that is another process.
+    #[error("This is not the correct controller for this cluster.")]
+    NotController,
     /// The client has exceeded its controller mutation quota.
     #[error("The throttling quota has been exceeded.")]
     Throttled,
@@ -24,7 +27,7 @@ impl ChangeError {
     pub fn code(&self) -> ResponseError {
         match self {
             ChangeError::Storage(_) | ChangeError::Contradiction(_) => ResponseError::KafkaStorageError,
-            ChangeError::Closing => ResponseError::NotController,
+            ChangeError::Closing | ChangeError::NotController => ResponseError::NotController,
             ChangeError::Throttled => ResponseError::ThrottlingQuotaExceeded,
         }
     }
@@ -43,6 +46,41 @@ pub enum Contradiction {
     NoPartition { name: String, index: i32 },
     #[error("broker {id} is not registered")]
     NoBroker { id: i32 },
+    #[error("broker {id} is registered with epoch {registered}, not {epoch}")]
+    BrokerEpoch { id: i32, epoch: i64, registered: i64 },
+    #[error("topic {name} does not exist")]
+    NoTopicNamed { name: String },
+    #[error("the field {field} has a value that this version does not know")]
+    UnknownValue { field: &'static str },
     #[error("the next producer id decreases from {from} to {to}")]
     ProducerIds { from: i64, to: i64 },
+}
+
+/// Why there is no response from the controller.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ForwardError {
+    /// The request may or may not have been carried out.
+    #[error("The active controller did not respond in time: {0}")]
+    TimedOut(String),
+    #[error("Too many requests on this broker are waiting for the active controller. Retry later.")]
+    Busy,
+    #[error("The broker is shutting down.")]
+    Closing,
+    #[error("The active controller does not support this version of the request.")]
+    UnsupportedVersion,
+    #[error("The broker failed to forward the request to the active controller: {0}")]
+    Failed(String),
+}
+
+impl ForwardError {
+    /// Kafka's code.
+    pub fn code(&self) -> ResponseError {
+        match self {
+            ForwardError::TimedOut(_) | ForwardError::Busy | ForwardError::Closing => {
+                ResponseError::RequestTimedOut
+            }
+            ForwardError::UnsupportedVersion => ResponseError::UnsupportedVersion,
+            ForwardError::Failed(_) => ResponseError::UnknownServerError,
+        }
+    }
 }

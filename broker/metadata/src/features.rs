@@ -1,5 +1,16 @@
 //! The features that a broker offers only while every broker that could coordinate groups can read their records.
 
+/// The names of the features whose levels KRaft controllers finalize (KIP-584).
+pub mod feature {
+    pub const METADATA: &str = "metadata.version";
+    pub const KRAFT: &str = "kraft.version";
+    pub const TRANSACTION: &str = "transaction.version";
+    pub const ELR: &str = "eligible.leader.replicas.version";
+    pub const GROUP: &str = "group.version";
+    pub const SHARE: &str = "share.version";
+    pub const STREAMS: &str = "streams.version";
+}
+
 /// Which of the newer kinds of groups clients may use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Features {
@@ -28,7 +39,7 @@ impl Features {
             supported_max,
             finalized: if is_on { supported_max } else { 0 },
         };
-        [level("group.version", 1, self.consumer_groups), level("share.version", 2, self.share_groups)]
+        [level(feature::GROUP, 1, self.consumer_groups), level(feature::SHARE, 2, self.share_groups)]
     }
 }
 

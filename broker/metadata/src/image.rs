@@ -14,11 +14,12 @@ use uuid::Uuid;
 use crate::acl::Acls;
 use crate::broker::{Broker, BrokerInfo};
 use crate::delegation::Tokens;
-use crate::features::Features;
+use crate::features::{Features, feature};
 use crate::groups::Groups;
 use crate::internal_topic::InternalTopic;
 use crate::partition::{Partition, Placements};
 use crate::pending_deletion::PendingDeletions;
+use crate::quorum_state::QuorumState;
 use crate::quota::Quotas;
 use crate::users::Users;
 
@@ -92,6 +93,8 @@ pub struct MetadataImage {
     pub(crate) quotas: Quotas,
     pub(crate) acls: Arc<Acls>,
     pub(crate) tokens: Tokens,
+    /// None unless the metadata comes from KRaft controllers.
+    pub(crate) quorum: Option<QuorumState>,
     /// Topic names whose directories in log.dirs are not served.
     pub withheld: Arc<BTreeSet<String>>,
 }
@@ -117,7 +120,17 @@ impl MetadataImage {
             quotas: Quotas::default(),
             acls: Arc::default(),
             tokens: Tokens::default(),
+            quorum: None,
             withheld: Arc::default(),
+        }
+    }
+
+    /// An empty image of the same broker, for the records of KRaft controllers. It may replace this one.
+    pub fn for_quorum(&self) -> MetadataImage {
+        MetadataImage {
+            quorum: Some(QuorumState::default()),
+            acls: Arc::new(self.acls.emptied()),
+            ..MetadataImage::new(self.broker.clone(), Arc::clone(&self.file))
         }
     }
 
@@ -139,26 +152,30 @@ impl MetadataImage {
         self.topics.values()
     }
 
-    /// The dynamic settings of this broker, or with an empty `id` the cluster's defaults. Other brokers' are not known.
+    /// The dynamic settings of a broker, or with an empty `id` the cluster's defaults. Those of other brokers are known only under
+    /// KRaft controllers.
     pub fn stored_settings(&self, id: &str) -> BTreeMap<String, String> {
         let stored = self.config.stored();
         match id {
             "" => stored.cluster,
             id if id == self.broker.id.to_string() => stored.broker,
-            _ => BTreeMap::new(),
+            id => self.quorum.as_ref().and_then(|quorum| quorum.brokers.get(id)).cloned().unwrap_or_default(),
         }
     }
 
     /// The kinds of groups that both this broker's settings and its cluster allow now.
     pub fn features(&self) -> Features {
         let groups = &self.config.groups;
+        let is_allowed =
+            |name| self.allows_features && (self.quorum.is_none() || self.feature_level(name) > 0);
         Features {
-            consumer_groups: self.allows_features && groups.consumer.enabled,
-            share_groups: self.allows_features && groups.share.enabled,
+            consumer_groups: groups.consumer.enabled && is_allowed(feature::GROUP),
+            share_groups: groups.share.enabled && is_allowed(feature::SHARE),
         }
     }
 
-    /// Rises with each change of the [`features`](Self::features) while this broker runs.
+    /// Rises with each change of the [`features`](Self::features) while this broker runs. Under KRaft controllers it is an
+    /// offset of the metadata log at which the levels held, so clients can compare it between brokers.
     pub fn features_epoch(&self) -> i64 {
         self.features_epoch
     }
@@ -243,8 +260,11 @@ impl MetadataImage {
     /// Replicas of `partition` whose broker is not live, or has lost their log directory.
     pub fn offline_replicas<'a>(&'a self, partition: &'a Partition) -> impl Iterator<Item = i32> + 'a {
         let placement = &partition.placement;
-        let is_offline = move |id: &i32| placement.lost.contains(id) || self.live_broker(*id).is_none();
-        placement.replicas.iter().copied().filter(is_offline)
+        let is_online = move |id: i32| {
+            let replica = self.live_broker(id).zip(placement.directory_of(id));
+            replica.is_some_and(|(broker, directory)| broker.has_online_directory(directory))
+        };
+        placement.replicas.iter().copied().filter(move |id| !is_online(*id))
     }
 
     pub(crate) fn insert(&mut self, topic: Arc<Topic>) {

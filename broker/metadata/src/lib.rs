@@ -21,6 +21,8 @@ pub mod creation;
 mod current;
 pub mod delegation;
 mod deletion;
+mod delta;
+pub mod directory;
 mod error;
 pub mod expansion;
 mod features;
@@ -30,6 +32,7 @@ mod internal_topic;
 mod name;
 mod partition;
 pub mod pending_deletion;
+mod quorum_state;
 pub mod quota;
 mod replay;
 pub mod snapshot;
@@ -42,9 +45,11 @@ pub use alteration::{
 };
 pub use broker::{AdvertisedListener, Broker, BrokerInfo};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary};
+pub use control_plane::durability_key;
 pub use control_plane::{
-    Admin, ControlPlane, Election, ElectionResult, InterBroker, IsrOutcome, IsrProposal, LookupError,
-    PartitionName, Pending, Reassignment, ReassignmentError, ReassignmentTarget, TokenUpdate, UserSetting,
+    Admin, Caller, ControlPlane, Election, ElectionResult, FeatureRange, Forwarding, InterBroker, IsrOutcome,
+    IsrProposal, LookupError, PartitionName, Pending, Reassignment, ReassignmentError, ReassignmentTarget,
+    SubscriptionChange, TokenUpdate, UserSetting,
 };
 pub use creation::{
     Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,
@@ -53,16 +58,17 @@ pub use creation::{
 pub use current::Metadata;
 pub use delegation::Tokens;
 pub use deletion::{DeletionError, TopicRef, validate as validate_deletion};
-pub use error::{ChangeError, Contradiction};
+pub use delta::{MetadataDelta, PartitionDelta};
+pub use error::{ChangeError, Contradiction, ForwardError};
 pub use expansion::{Expansion, ExpansionError, validate as validate_expansion};
-pub use features::{FeatureLevel, Features};
+pub use features::{FeatureLevel, Features, feature};
 pub use groups::GROUP_RESOURCE;
 pub use image::{MetadataImage, Topic};
 pub use internal_topic::{InternalTopic, OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC, log_options};
 pub use name::{METADATA_LOG, METADATA_TOPIC, check_topic_name};
 pub use partition::{Partition, Placement};
 pub use quota::{QuotaChange, Quotas, quota_record};
-pub use replay::{ImageBuilder, MetadataDelta, PartitionDelta};
+pub use replay::ImageBuilder;
 pub use thalweg_net::Endpoint;
 pub use thalweg_runtime::CONTROLLER_SHARD;
 pub use users::record as user_record;

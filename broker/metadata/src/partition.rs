@@ -9,6 +9,10 @@ use thalweg_engine::format::metadata_record::{PartitionChangeRecord, PartitionRe
 use uuid::Uuid;
 
 use crate::bounds::PLACEMENTS_MAX;
+use crate::directory;
+
+/// The leader recovery state after an unclean election (KIP-704).
+const RECOVERING: i8 = 1;
 
 /// One partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,6 +23,8 @@ pub struct Partition {
     pub leader_epoch: i32,
     /// Increases with every change of the partition.
     pub partition_epoch: i32,
+    /// The leader was elected uncleanly and has not reported its recovery yet (KIP-704).
+    pub is_recovering: bool,
     pub placement: Arc<Placement>,
 }
 
@@ -35,10 +41,43 @@ pub struct Placement {
     pub removing: Vec<i32>,
     /// Those whose log directory has failed.
     pub lost: Vec<i32>,
+    /// The eligible leader replicas: out of sync, but with every committed record (KIP-966).
+    pub elr: Vec<i32>,
+    /// The last leader of a partition that has no electable replica left.
+    pub last_known_elr: Vec<i32>,
+    /// The log directory of each replica (KIP-858). Empty if none is known.
+    pub directories: Vec<Uuid>,
 }
 
 impl Placement {
-    /// Whether only the ISR is different.
+    /// The directory that the replica on `broker` is assigned to. None if there is no such replica.
+    pub fn directory_of(&self, broker: i32) -> Option<Uuid> {
+        let place = self.replicas.iter().position(|id| *id == broker)?;
+        Some(self.directories.get(place).copied().unwrap_or(directory::MIGRATING))
+    }
+
+    pub(crate) fn has_elr(&self) -> bool {
+        !self.elr.is_empty() || !self.last_known_elr.is_empty()
+    }
+
+    fn changed(&self, record: &PartitionChangeRecord) -> Placement {
+        let list = |new: &Option<Vec<i32>>, old: &Vec<i32>| new.as_ref().unwrap_or(old).clone();
+        let replicas = list(&record.replicas, &self.replicas);
+        let kept = || replicas.iter().map(|id| self.directory_of(*id).unwrap_or_default()).collect();
+        let directories = named(record.directories.clone().unwrap_or_else(kept));
+        Placement {
+            isr: list(&record.isr, &self.isr),
+            adding: list(&record.adding_replicas, &self.adding),
+            removing: list(&record.removing_replicas, &self.removing),
+            lost: lost(&replicas, &directories),
+            elr: list(&record.eligible_leader_replicas, &self.elr),
+            last_known_elr: list(&record.last_known_elr, &self.last_known_elr),
+            replicas,
+            directories,
+        }
+    }
+
+    /// Whether the same brokers have the partition, and the same of them come, go or have failed.
     pub(crate) fn has_same_replicas(&self, other: &Placement) -> bool {
         (&self.replicas, &self.adding, &self.removing, &self.lost)
             == (&other.replicas, &other.adding, &other.removing, &other.lost)
@@ -57,43 +96,41 @@ impl Partition {
             adding: record.adding_replicas.clone(),
             removing: record.removing_replicas.clone(),
             lost: lost(&record.replicas, &record.directories),
+            elr: record.eligible_leader_replicas.clone().unwrap_or_default(),
+            last_known_elr: record.last_known_elr.clone().unwrap_or_default(),
+            directories: named(record.directories.clone()),
         };
         Partition {
             leader: record.leader,
             leader_epoch: record.leader_epoch,
             partition_epoch: record.partition_epoch,
+            is_recovering: record.leader_recovery_state == RECOVERING,
             placement: placements.share(placement),
         }
     }
 
     pub(crate) fn changed(&self, record: &PartitionChangeRecord, placements: &mut Placements) -> Partition {
-        let before = &*self.placement;
-        let list = |new: &Option<Vec<i32>>, old: &Vec<i32>| new.as_ref().unwrap_or(old).clone();
-        let replicas = list(&record.replicas, &before.replicas);
-        let lost = match &record.directories {
-            Some(directories) => lost(&replicas, directories),
-            None => before.lost.iter().copied().filter(|id| replicas.contains(id)).collect(),
-        };
-        let placement = Placement {
-            replicas,
-            isr: list(&record.isr, &before.isr),
-            adding: list(&record.adding_replicas, &before.adding),
-            removing: list(&record.removing_replicas, &before.removing),
-            lost,
-        };
         Partition {
             leader: record.leader.unwrap_or(self.leader),
             leader_epoch: self.leader_epoch.saturating_add(record.leader.is_some().into()),
             partition_epoch: self.partition_epoch.saturating_add(1),
-            placement: placements.share(placement),
+            is_recovering: record
+                .leader_recovery_state
+                .map_or(self.is_recovering, |state| state == RECOVERING),
+            placement: placements.share(self.placement.changed(record)),
         }
     }
 }
 
 /// `directories` has that of each replica, or nothing.
 fn lost(replicas: &[i32], directories: &[Uuid]) -> Vec<i32> {
-    let is_lost = |(_, directory): &(&i32, &Uuid)| **directory == PartitionRecord::LOST;
+    let is_lost = |(_, directory): &(&i32, &Uuid)| **directory == directory::LOST;
     replicas.iter().zip(directories).filter(is_lost).map(|(id, _)| *id).collect()
+}
+
+/// The directories, or none if they say nothing. A snapshot may spell out what the log has left out.
+fn named(directories: Vec<Uuid>) -> Vec<Uuid> {
+    if directories.iter().all(|id| *id == directory::MIGRATING) { Vec::new() } else { directories }
 }
 
 /// Placements that partitions may share.

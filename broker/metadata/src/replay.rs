@@ -6,76 +6,23 @@
 //! Configurations are resolved late, because that is the most expensive step: a topic's when a record of another topic comes,
 //! and what all topics inherit from the broker at the end, or [in batches](ImageBuilder::resolve).
 
-use std::collections::{BTreeMap, BTreeSet};
+mod quorum;
+mod settings;
+
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use thalweg_config::DynamicConfig;
-use thalweg_engine::format::metadata_record::{
-    ConfigRecord, MetadataRecord, PartitionChangeRecord, PartitionRecord, RegisterBrokerRecord,
-};
+use thalweg_engine::format::metadata_record::{MetadataRecord, PartitionChangeRecord, PartitionRecord};
 use thalweg_engine::id::PartitionId;
 use uuid::Uuid;
 
 use crate::acl::record as acl_record;
 use crate::broker::Broker;
+use crate::delta::{MetadataDelta, PartitionDelta};
 use crate::error::Contradiction;
-use crate::groups::GROUP_RESOURCE;
 use crate::image::{MetadataImage, Topic};
 use crate::partition::Partition;
-use crate::pending_deletion::gone_topic;
-
-/// The difference between two images.
-#[derive(Debug, Clone, Default)]
-pub struct MetadataDelta {
-    /// New topics. Their partitions and settings are not listed separately.
-    pub created: BTreeSet<Uuid>,
-    /// Deleted topics, in their last state.
-    pub removed: BTreeMap<Uuid, Arc<Topic>>,
-    /// Partitions of the other topics.
-    pub partitions: BTreeMap<PartitionId, PartitionDelta>,
-    /// Topics whose effective configuration has changed.
-    pub configured: BTreeSet<Uuid>,
-    /// Whether this broker's settings have changed.
-    pub is_broker_configured: bool,
-    /// Brokers whose registration is new or has changed.
-    pub registered: BTreeSet<i32>,
-    /// Brokers that are gone.
-    pub unregistered: BTreeSet<i32>,
-    /// Whether producer ids were handed out.
-    pub has_producer_ids: bool,
-}
-
-/// What has changed in a partition.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct PartitionDelta {
-    /// All of it.
-    pub is_added: bool,
-    /// Its leader, or only the leader's epoch.
-    pub has_leader: bool,
-    pub has_isr: bool,
-    /// Its replicas, or which of them come, go or have failed.
-    pub has_replicas: bool,
-}
-
-impl PartitionDelta {
-    fn between(before: Option<&Partition>, after: &Partition) -> PartitionDelta {
-        let Some(before) = before else { return PartitionDelta { is_added: true, ..Default::default() } };
-        let (old, new) = (&before.placement, &after.placement);
-        PartitionDelta {
-            is_added: false,
-            has_leader: (before.leader, before.leader_epoch) != (after.leader, after.leader_epoch),
-            has_isr: old.isr != new.isr,
-            has_replicas: !old.has_same_replicas(new),
-        }
-    }
-
-    fn add(&mut self, later: PartitionDelta) {
-        self.is_added |= later.is_added;
-        self.has_leader |= later.has_leader;
-        self.has_isr |= later.has_isr;
-        self.has_replicas |= later.has_replicas;
-    }
-}
 
 /// An image that records are being applied to.
 pub struct ImageBuilder {
@@ -83,12 +30,16 @@ pub struct ImageBuilder {
     change: MetadataDelta,
     /// When the records that are applied next were written, by the wall clock, ms.
     pub now_ms: i64,
-    /// The topic of the last record. The image still has its previous state.
+    /// Their offset in the log of the KRaft controllers.
+    pub offset: i64,
+    /// The topic of the last record. It is taken out of the image, so that only its first change copies its partitions.
     open: Option<OpenTopic>,
     /// All dynamic broker settings, if the image does not have some of them yet.
     dynamic: Option<DynamicConfig>,
     /// Topics that have not inherited the broker's changed settings yet.
     stale: Vec<Uuid>,
+    /// Partitions that a KRaft controller has written before one with a lower index.
+    early: BTreeMap<PartitionId, PartitionRecord>,
 }
 
 struct OpenTopic {
@@ -103,9 +54,11 @@ impl ImageBuilder {
             image,
             change: MetadataDelta::default(),
             now_ms: 0,
+            offset: 0,
             open: None,
             dynamic: None,
             stale: Vec::new(),
+            early: BTreeMap::new(),
         }
     }
 
@@ -134,7 +87,7 @@ impl ImageBuilder {
             MetadataRecord::RemoveTopic(topic) => self.remove(topic.topic_id),
             MetadataRecord::ProducerIds(ids) => self.set_producer_ids(ids.next_producer_id),
             MetadataRecord::RegisterBroker(broker) => {
-                self.register(broker);
+                self.register(Broker::from(broker));
                 Ok(())
             }
             MetadataRecord::UnregisterBroker(broker) => self.unregister(broker.broker_id),
@@ -186,7 +139,7 @@ impl ImageBuilder {
         self.close();
         for id in self.stale.split_off(self.stale.len().saturating_sub(count)) {
             let Some(topic) = self.image.topic_by_id(id) else { continue };
-            let config = self.image.config.stored_topic_config(topic.config.stored(), |_, _| {});
+            let config = settings::resolve(&self.image.config, topic.config.stored());
             if *config != *topic.config {
                 let topic = Topic { config, ..(**topic).clone() };
                 self.image.insert(Arc::new(topic));
@@ -198,10 +151,16 @@ impl ImageBuilder {
 
     /// The image after all records, and the delta.
     pub fn finish(mut self) -> (MetadataImage, MetadataDelta) {
+        let delta = self.take_delta();
+        (self.image, delta)
+    }
+
+    /// Completes the [`image`](Self::image), and returns what has changed since the last call.
+    pub fn take_delta(&mut self) -> MetadataDelta {
         self.resolve(usize::MAX);
         let MetadataDelta { created, configured, .. } = &mut self.change;
         configured.retain(|id| !created.contains(id) && self.image.topic_by_id(*id).is_some());
-        (self.image, self.change)
+        std::mem::take(&mut self.change)
     }
 
     fn create(&mut self, name: &str, id: Uuid) -> Result<(), Contradiction> {
@@ -214,7 +173,7 @@ impl ImageBuilder {
             name: name.to_owned(),
             id,
             partitions: Vec::new(),
-            config: Arc::clone(&self.image.config.topic_defaults),
+            config: settings::resolve(&self.image.config, []),
             created_ms: self.now_ms,
         };
         self.open = Some(OpenTopic { topic, settings: None });
@@ -272,8 +231,7 @@ impl ImageBuilder {
         Ok(())
     }
 
-    fn register(&mut self, record: &RegisterBrokerRecord) {
-        let broker = Broker::from(record);
+    fn register(&mut self, broker: Broker) {
         let id = broker.id;
         if self.image.brokers.get(&id).is_none_or(|before| **before != broker) {
             self.image.brokers.insert(id, Arc::new(broker));
@@ -299,44 +257,11 @@ impl ImageBuilder {
         Ok(())
     }
 
-    fn set_config(&mut self, record: &ConfigRecord) {
-        if let Some(topic) = gone_topic(record) {
-            return self.image.pending_deletions.remove(topic);
+    fn topic_id(&self, name: &str) -> Option<Uuid> {
+        match &self.open {
+            Some(open) if open.topic.name == name => Some(open.topic.id),
+            _ => self.image.topic(name).map(|topic| topic.id),
         }
-        let settings = match record.resource_type {
-            ConfigRecord::TOPIC => self.topic_settings(&record.resource_name),
-            ConfigRecord::BROKER => self.broker_settings(&record.resource_name),
-            ConfigRecord::USER => return self.image.users.set(record),
-            GROUP_RESOURCE => return self.image.groups.set(record),
-            _ => None,
-        };
-        match (settings, &record.value) {
-            (Some(settings), Some(value)) => drop(settings.insert(record.name.clone(), value.clone())),
-            (Some(settings), None) => drop(settings.remove(&record.name)),
-            (None, _) => {}
-        }
-    }
-
-    /// None for a topic that is not there: Kafka leaves configs of removed topics behind.
-    fn topic_settings(&mut self, name: &str) -> Option<&mut BTreeMap<String, String>> {
-        let id = match &self.open {
-            Some(open) if open.topic.name == name => open.topic.id,
-            _ => self.image.topic(name)?.id,
-        };
-        let OpenTopic { topic, settings } = self.open(id).ok()?;
-        Some(settings.get_or_insert_with(|| {
-            topic.config.stored().map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
-        }))
-    }
-
-    /// None for another broker, whose settings are not kept here.
-    fn broker_settings(&mut self, name: &str) -> Option<&mut BTreeMap<String, String>> {
-        let is_cluster = name.is_empty();
-        if !is_cluster && name != self.image.broker.id.to_string() {
-            return None;
-        }
-        let config = &self.image.config;
-        Some(self.dynamic.get_or_insert_with(|| config.stored()).scope(is_cluster))
     }
 
     /// The topic `id`, to be changed.
@@ -346,8 +271,8 @@ impl ImageBuilder {
             other => {
                 self.open = other;
                 self.close_topic();
-                let topic = self.image.topic_by_id(id).ok_or(Contradiction::NoTopic { id })?;
-                OpenTopic { topic: (**topic).clone(), settings: None }
+                let topic = self.image.remove(id).ok_or(Contradiction::NoTopic { id })?;
+                OpenTopic { topic: Arc::unwrap_or_clone(topic), settings: None }
             }
         };
         Ok(self.open.insert(open))
@@ -357,7 +282,7 @@ impl ImageBuilder {
         let Some(OpenTopic { mut topic, settings }) = self.open.take() else { return };
         if let Some(settings) = settings {
             let settings = settings.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-            let config = self.image.config.stored_topic_config(settings, |_, _| {});
+            let config = settings::resolve(&self.image.config, settings);
             if *config != *topic.config {
                 self.change.configured.insert(topic.id);
             }
@@ -378,152 +303,4 @@ impl ImageBuilder {
 }
 
 #[cfg(test)]
-mod tests {
-    use thalweg_engine::format::metadata_record::{
-        ProducerIdsRecord, RemoveTopicRecord, TopicRecord, UnregisterBrokerRecord,
-    };
-
-    use super::*;
-    use crate::creation::{TopicSpec, plan};
-    use crate::{BrokerInfo, Endpoint, Placement};
-
-    fn created(name: &str, id: u128, settings: &[(&str, &str)]) -> Vec<MetadataRecord> {
-        let image = MetadataImage::sample(1, &[("num.partitions", "2")]);
-        let configs =
-            settings.iter().map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned()))).collect();
-        let spec = TopicSpec { configs, ..TopicSpec::with_defaults(name.to_owned()) };
-        plan(&spec, Uuid::from_u128(id), &image, &Default::default()).unwrap()
-    }
-
-    fn fold(
-        image: MetadataImage,
-        records: &[MetadataRecord],
-    ) -> Result<(MetadataImage, MetadataDelta), Contradiction> {
-        let mut fold = ImageBuilder::new(image);
-        fold.apply_all(records)?;
-        Ok(fold.finish())
-    }
-
-    fn folded(records: &[MetadataRecord]) -> Result<MetadataImage, Contradiction> {
-        fold(MetadataImage::sample(1, &[]), records).map(|(image, _)| image)
-    }
-
-    fn removal(id: u128) -> MetadataRecord {
-        RemoveTopicRecord { topic_id: Uuid::from_u128(id) }.into()
-    }
-
-    fn setting(resource_type: i8, resource_name: &str, name: &str, value: Option<&str>) -> MetadataRecord {
-        let (resource_name, name, value) = (resource_name.into(), name.into(), value.map(str::to_owned));
-        ConfigRecord { resource_type, resource_name, name, value }.into()
-    }
-
-    #[test]
-    fn a_topic_that_is_removed_and_created_again_is_another_one() {
-        let all = [created("t", 200, &[("retention.ms", "5")]), vec![removal(200)], created("t", 201, &[])];
-        let image = folded(&all.concat()).unwrap();
-        assert_eq!(image.topics().count(), 1);
-        let topic = image.topic_by_id(Uuid::from_u128(201)).unwrap();
-        assert!(topic.config.overrides.is_empty() && topic.partitions.len() == 2);
-        assert!(image.pending_deletions.has(Uuid::from_u128(200), None));
-    }
-
-    #[test]
-    fn a_topics_settings_are_its_own_and_over_those_of_its_broker() {
-        let retention = |image: &MetadataImage, topic| image.topic(topic).unwrap().config.log.retention_ms;
-        let both = [created("a", 200, &[("retention.ms", "5")]), created("b", 201, &[])].concat();
-        let image = folded(&both).unwrap();
-        let broker = |name, value| setting(ConfigRecord::BROKER, name, "log.retention.ms", value);
-        let (image, change) = fold(image, &[broker("", Some("6")), broker("1", Some("7"))]).unwrap();
-        assert_eq!((retention(&image, "a"), retention(&image, "b")), (Some(5), Some(7)));
-        assert_eq!(change.configured, BTreeSet::from([Uuid::from_u128(201)]));
-        let (image, _) = fold(image, &[broker("1", None), broker("2", Some("8"))]).unwrap();
-        assert_eq!((retention(&image, "a"), retention(&image, "b")), (Some(5), Some(6)));
-        let unset = setting(ConfigRecord::TOPIC, "a", "retention.ms", None);
-        let (image, change) = fold(image, &[unset, broker("", None)]).unwrap();
-        assert_eq!(retention(&image, "a"), image.file.topic_defaults.log.retention_ms);
-        assert_eq!(change.configured.len(), 2);
-    }
-
-    #[test]
-    fn a_change_names_what_was_there_and_is_different() {
-        let image = folded(&[created("a", 200, &[]), created("b", 201, &[])].concat()).unwrap();
-        let again = |topic, index, leader| {
-            let all = created("x", topic, &[]);
-            let MetadataRecord::Partition(record) = &all[1] else { panic!("{all:?}") };
-            PartitionRecord { partition_id: index, leader, ..record.clone() }.into()
-        };
-        let records = [
-            vec![again(200, 0, 1), again(200, 1, -1), again(200, 2, 1), again(201, 0, -1), removal(201)],
-            created("c", 202, &[("retention.ms", "5")]),
-            created("d", 203, &[]),
-            vec![removal(203)],
-        ];
-        let (image, change) = fold(image, &records.concat()).unwrap();
-        let ids = |ids: &[u128]| ids.iter().copied().map(Uuid::from_u128).collect::<Vec<_>>();
-        assert!(change.created.iter().eq(&ids(&[202])) && change.removed.keys().eq(&ids(&[201])));
-        assert!(change.configured.is_empty());
-        let added = PartitionDelta { is_added: true, ..PartitionDelta::default() };
-        let led = PartitionDelta { has_leader: true, ..PartitionDelta::default() };
-        assert!(change.partitions.iter().map(|(id, change)| (id.index, *change)).eq([(1, led), (2, added)]));
-        assert_eq!(image.topic("a").unwrap().partitions.len(), 3);
-    }
-
-    #[test]
-    fn a_partition_moves_as_its_records_say_and_shares_its_lists() {
-        let topic = Uuid::from_u128(200);
-        let change = |index| PartitionChangeRecord::of(topic, index);
-        let moving = PartitionChangeRecord {
-            replicas: Some(vec![1, 2]),
-            adding_replicas: Some(vec![2]),
-            directories: Some(vec![PartitionRecord::LOST, Uuid::nil()]),
-            ..change(0)
-        };
-        let led = PartitionChangeRecord { leader: Some(2), isr: Some(vec![2]), ..change(0) };
-        let image = folded(&created("a", 200, &[])).unwrap();
-        let before = image.topic("a").unwrap().partitions.clone();
-        assert!(Arc::ptr_eq(&before[0].placement, &before[1].placement));
-        let (image, change) = fold(image, &[moving.into(), led.into()]).unwrap();
-        let after = &image.topic("a").unwrap().partitions[0];
-        assert_eq!((after.leader, after.leader_epoch, after.partition_epoch), (2, 1, 2));
-        let Placement { replicas, isr, adding, removing, lost } = &*after.placement;
-        assert_eq!((&replicas[..], &isr[..], &adding[..]), (&[1, 2][..], &[2][..], &[2][..]));
-        assert!(removing.is_empty() && *lost == [1]);
-        let all = PartitionDelta { is_added: false, has_leader: true, has_isr: true, has_replicas: true };
-        assert!(change.partitions.into_values().eq([all]));
-    }
-
-    #[test]
-    fn brokers_come_and_go() {
-        let broker = |id, rack: Option<&str>| -> MetadataRecord {
-            let rack = rack.map(str::to_owned);
-            let info = BrokerInfo { id, cluster_id: String::new(), rack };
-            info.registration(vec![("A".into(), Endpoint { host: "h".into(), port: 9 })]).into()
-        };
-        let gone = |broker_id| UnregisterBrokerRecord { broker_id, broker_epoch: 0 }.into();
-        let image = folded(&[broker(1, None), broker(2, None), broker(3, None)]).unwrap();
-        assert_eq!(image.brokers()[&2].endpoints["A"].port, 9);
-        let (image, change) = fold(image, &[broker(1, None), broker(2, Some("r")), gone(3)]).unwrap();
-        assert!(change.registered.iter().eq(&[2]) && change.unregistered.iter().eq(&[3]));
-        assert!(image.brokers().keys().eq(&[1, 2]));
-        assert!(matches!(fold(image, &[gone(3)]), Err(Contradiction::NoBroker { id: 3 })));
-    }
-
-    #[test]
-    fn contradictions_are_errors() {
-        let twice = [created("t", 200, &[]), created("t", 201, &[])].concat();
-        assert!(matches!(folded(&twice), Err(Contradiction::TopicTwice { .. })));
-        assert!(matches!(folded(&[removal(9)]), Err(Contradiction::NoTopic { .. })));
-        let mut gap = created("t", 200, &[]);
-        gap.remove(1);
-        assert!(matches!(folded(&gap), Err(Contradiction::PartitionOrder { index: 1, count: 0, .. })));
-        let beyond =
-            [created("t", 200, &[]), vec![PartitionChangeRecord::of(Uuid::from_u128(200), 2).into()]];
-        assert!(matches!(folded(&beyond.concat()), Err(Contradiction::NoPartition { index: 2, .. })));
-        let ids = |next_producer_id| {
-            MetadataRecord::from(ProducerIdsRecord { broker_id: 1, broker_epoch: 0, next_producer_id })
-        };
-        assert!(matches!(folded(&[ids(2000), ids(1000)]), Err(Contradiction::ProducerIds { .. })));
-        let lone = MetadataRecord::from(TopicRecord { name: "u".into(), topic_id: Uuid::from_u128(300) });
-        assert!(folded(&[lone]).unwrap().topic("u").unwrap().partitions.is_empty());
-    }
-}
+mod tests;

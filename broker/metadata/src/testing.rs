@@ -65,6 +65,15 @@ impl MetadataImage {
         self.after(&settings.iter().map(record).collect::<Vec<_>>())
     }
 
+    /// The image after these records of a KRaft controller. Begin with [`for_quorum`](Self::for_quorum).
+    pub fn after_quorum(self, records: &[thalweg_messages::metadata::Record]) -> MetadataImage {
+        let mut builder = ImageBuilder::new(self);
+        for record in records {
+            builder.apply_quorum(record).unwrap();
+        }
+        builder.finish().0
+    }
+
     /// The image after `records`.
     pub fn after(self, records: &[MetadataRecord]) -> MetadataImage {
         let mut builder = ImageBuilder::new(self);

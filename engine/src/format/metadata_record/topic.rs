@@ -84,7 +84,7 @@ pub struct PartitionRecord {
 
 impl PartitionRecord {
     /// Among `directories`: one that has failed (`DirectoryId.LOST`).
-    pub const LOST: Uuid = Uuid::from_u128(1);
+    pub const LOST: Uuid = Uuid::from_u128(2);
 }
 
 impl Body for PartitionRecord {

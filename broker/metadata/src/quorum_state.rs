@@ -1,0 +1,73 @@
+//! What the image holds only under KRaft controllers, and the rules that follow from it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use uuid::Uuid;
+
+use crate::features::feature;
+use crate::image::{MetadataImage, Topic};
+use crate::partition::Partition;
+
+/// The settings of resources of one type, by the resource's name.
+pub(crate) type SettingsByName = BTreeMap<String, BTreeMap<String, String>>;
+
+/// The transaction protocol without KRaft controllers: KIP-890 in full.
+const TRANSACTION_VERSION: i16 = 2;
+
+/// The level of `share.version` that brings dead-letter topics (KIP-1191).
+const DEAD_LETTER_VERSION: i16 = 2;
+
+/// Copying it costs nothing.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct QuorumState {
+    /// The finalized features. None has level 0.
+    pub(crate) levels: Arc<BTreeMap<String, i16>>,
+    /// The dynamic settings of the other brokers.
+    pub(crate) brokers: Arc<SettingsByName>,
+    pub(crate) client_metrics: Arc<SettingsByName>,
+    /// Settings for names that no topic has. As in Kafka, the next topic of that name gets them.
+    pub(crate) future_topics: Arc<SettingsByName>,
+    pub(crate) durability_keys: Arc<BTreeMap<Uuid, String>>,
+}
+
+impl MetadataImage {
+    /// The levels that KRaft controllers have finalized, by feature. None under the other control planes.
+    pub fn feature_levels(&self) -> Option<&BTreeMap<String, i16>> {
+        self.quorum.as_ref().map(|quorum| &*quorum.levels)
+    }
+
+    /// One of the [`feature_levels`](Self::feature_levels), or 0.
+    pub fn feature_level(&self, name: &str) -> i16 {
+        self.feature_levels().and_then(|levels| levels.get(name)).copied().unwrap_or(0)
+    }
+
+    /// The level of `transaction.version` that clients are told.
+    pub fn transaction_version(&self) -> i16 {
+        if self.quorum.is_some() { self.feature_level(feature::TRANSACTION) } else { TRANSACTION_VERSION }
+    }
+
+    /// Whether share groups may use dead-letter topics.
+    pub fn allows_dead_letters(&self) -> bool {
+        self.quorum.is_none() || self.feature_level(feature::SHARE) >= DEAD_LETTER_VERSION
+    }
+
+    /// The fewest in-sync replicas with which a partition takes `acks=all`. KRaft never asks for more than it has replicas.
+    pub fn min_isr(&self, topic: &Topic, partition: &Partition) -> i32 {
+        let replicas =
+            i32::try_from(partition.placement.replicas.len()).ok().filter(|_| self.quorum.is_some());
+        topic.config.min_insync_replicas.min(replicas.unwrap_or(i32::MAX))
+    }
+
+    /// The settings of the subscriptions to client metrics (KIP-714), by name. They have no effect on this broker.
+    pub fn client_metrics(&self) -> &BTreeMap<String, BTreeMap<String, String>> {
+        static NONE: SettingsByName = BTreeMap::new();
+        self.quorum.as_ref().map_or(&NONE, |quorum| &quorum.client_metrics)
+    }
+
+    /// The values of the [durability keys](crate::durability_key) by topic id, also of topics that are gone.
+    pub fn durability_keys(&self) -> &BTreeMap<Uuid, String> {
+        static NONE: BTreeMap<Uuid, String> = BTreeMap::new();
+        self.quorum.as_ref().map_or(&NONE, |quorum| &quorum.durability_keys)
+    }
+}

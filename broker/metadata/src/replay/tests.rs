@@ -1,0 +1,155 @@
+use std::collections::BTreeSet;
+
+use thalweg_engine::format::metadata_record::{
+    ConfigRecord, ProducerIdsRecord, RemoveTopicRecord, TopicRecord, UnregisterBrokerRecord,
+};
+
+use super::*;
+use crate::creation::{TopicSpec, plan};
+use crate::{BrokerInfo, Endpoint, Placement};
+
+fn created(name: &str, id: u128, settings: &[(&str, &str)]) -> Vec<MetadataRecord> {
+    let image = MetadataImage::sample(1, &[("num.partitions", "2")]);
+    let configs =
+        settings.iter().map(|(key, value)| ((*key).to_owned(), Some((*value).to_owned()))).collect();
+    let spec = TopicSpec { configs, ..TopicSpec::with_defaults(name.to_owned()) };
+    plan(&spec, Uuid::from_u128(id), &image, &Default::default()).unwrap()
+}
+
+fn fold(
+    image: MetadataImage,
+    records: &[MetadataRecord],
+) -> Result<(MetadataImage, MetadataDelta), Contradiction> {
+    let mut fold = ImageBuilder::new(image);
+    fold.apply_all(records)?;
+    Ok(fold.finish())
+}
+
+fn folded(records: &[MetadataRecord]) -> Result<MetadataImage, Contradiction> {
+    fold(MetadataImage::sample(1, &[]), records).map(|(image, _)| image)
+}
+
+fn removal(id: u128) -> MetadataRecord {
+    RemoveTopicRecord { topic_id: Uuid::from_u128(id) }.into()
+}
+
+fn setting(resource_type: i8, resource_name: &str, name: &str, value: Option<&str>) -> MetadataRecord {
+    let (resource_name, name, value) = (resource_name.into(), name.into(), value.map(str::to_owned));
+    ConfigRecord { resource_type, resource_name, name, value }.into()
+}
+
+#[test]
+fn a_topic_that_is_removed_and_created_again_is_another_one() {
+    let all = [created("t", 200, &[("retention.ms", "5")]), vec![removal(200)], created("t", 201, &[])];
+    let image = folded(&all.concat()).unwrap();
+    assert_eq!(image.topics().count(), 1);
+    let topic = image.topic_by_id(Uuid::from_u128(201)).unwrap();
+    assert!(topic.config.overrides.is_empty() && topic.partitions.len() == 2);
+    assert!(image.pending_deletions.has(Uuid::from_u128(200), None));
+}
+
+#[test]
+fn a_topics_settings_are_its_own_and_over_those_of_its_broker() {
+    let retention = |image: &MetadataImage, topic| image.topic(topic).unwrap().config.log.retention_ms;
+    let both = [created("a", 200, &[("retention.ms", "5")]), created("b", 201, &[])].concat();
+    let image = folded(&both).unwrap();
+    let broker = |name, value| setting(ConfigRecord::BROKER, name, "log.retention.ms", value);
+    let (image, change) = fold(image, &[broker("", Some("6")), broker("1", Some("7"))]).unwrap();
+    assert_eq!((retention(&image, "a"), retention(&image, "b")), (Some(5), Some(7)));
+    assert_eq!(change.configured, BTreeSet::from([Uuid::from_u128(201)]));
+    let (image, _) = fold(image, &[broker("1", None), broker("2", Some("8"))]).unwrap();
+    assert_eq!((retention(&image, "a"), retention(&image, "b")), (Some(5), Some(6)));
+    let unset = setting(ConfigRecord::TOPIC, "a", "retention.ms", None);
+    let (image, change) = fold(image, &[unset, broker("", None)]).unwrap();
+    assert_eq!(retention(&image, "a"), image.file.topic_defaults.log.retention_ms);
+    assert_eq!(change.configured.len(), 2);
+}
+
+#[test]
+fn a_change_names_what_was_there_and_is_different() {
+    let image = folded(&[created("a", 200, &[]), created("b", 201, &[])].concat()).unwrap();
+    let again = |topic, index, leader| {
+        let all = created("x", topic, &[]);
+        let MetadataRecord::Partition(record) = &all[1] else { panic!("{all:?}") };
+        PartitionRecord { partition_id: index, leader, ..record.clone() }.into()
+    };
+    let records = [
+        vec![again(200, 0, 1), again(200, 1, -1), again(200, 2, 1), again(201, 0, -1), removal(201)],
+        created("c", 202, &[("retention.ms", "5")]),
+        created("d", 203, &[]),
+        vec![removal(203)],
+    ];
+    let (image, change) = fold(image, &records.concat()).unwrap();
+    let ids = |ids: &[u128]| ids.iter().copied().map(Uuid::from_u128).collect::<Vec<_>>();
+    assert!(change.created.iter().eq(&ids(&[202])) && change.removed.keys().eq(&ids(&[201])));
+    assert!(change.configured.is_empty());
+    let added = PartitionDelta { is_added: true, ..PartitionDelta::default() };
+    let led = PartitionDelta { has_leader: true, ..PartitionDelta::default() };
+    assert!(change.partitions.iter().map(|(id, change)| (id.index, *change)).eq([(1, led), (2, added)]));
+    assert_eq!(image.topic("a").unwrap().partitions.len(), 3);
+}
+
+#[test]
+fn a_partition_moves_as_its_records_say_and_shares_its_lists() {
+    let topic = Uuid::from_u128(200);
+    let change = |index| PartitionChangeRecord::of(topic, index);
+    let moving = PartitionChangeRecord {
+        replicas: Some(vec![1, 2]),
+        adding_replicas: Some(vec![2]),
+        directories: Some(vec![PartitionRecord::LOST, Uuid::nil()]),
+        ..change(0)
+    };
+    let led = PartitionChangeRecord { leader: Some(2), isr: Some(vec![2]), ..change(0) };
+    let image = folded(&created("a", 200, &[])).unwrap();
+    let before = image.topic("a").unwrap().partitions.clone();
+    assert!(Arc::ptr_eq(&before[0].placement, &before[1].placement));
+    let (image, change) = fold(image, &[moving.into(), led.into()]).unwrap();
+    let after = &image.topic("a").unwrap().partitions[0];
+    assert_eq!((after.leader, after.leader_epoch, after.partition_epoch), (2, 1, 2));
+    let Placement { replicas, isr, adding, removing, lost, .. } = &*after.placement;
+    assert_eq!((&replicas[..], &isr[..], &adding[..]), (&[1, 2][..], &[2][..], &[2][..]));
+    assert!(removing.is_empty() && *lost == [1]);
+    let all = PartitionDelta {
+        is_added: false,
+        has_leader: true,
+        has_isr: true,
+        has_replicas: true,
+        has_directories: true,
+        has_epoch: true,
+    };
+    assert!(change.partitions.into_values().eq([all]));
+}
+
+#[test]
+fn brokers_come_and_go() {
+    let broker = |id, rack: Option<&str>| -> MetadataRecord {
+        let rack = rack.map(str::to_owned);
+        let info = BrokerInfo { id, cluster_id: String::new(), rack };
+        info.registration(vec![("A".into(), Endpoint { host: "h".into(), port: 9 })]).into()
+    };
+    let gone = |broker_id| UnregisterBrokerRecord { broker_id, broker_epoch: 0 }.into();
+    let image = folded(&[broker(1, None), broker(2, None), broker(3, None)]).unwrap();
+    assert_eq!(image.brokers()[&2].endpoints["A"].port, 9);
+    let (image, change) = fold(image, &[broker(1, None), broker(2, Some("r")), gone(3)]).unwrap();
+    assert!(change.registered.iter().eq(&[2]) && change.unregistered.iter().eq(&[3]));
+    assert!(image.brokers().keys().eq(&[1, 2]));
+    assert!(matches!(fold(image, &[gone(3)]), Err(Contradiction::NoBroker { id: 3 })));
+}
+
+#[test]
+fn contradictions_are_errors() {
+    let twice = [created("t", 200, &[]), created("t", 201, &[])].concat();
+    assert!(matches!(folded(&twice), Err(Contradiction::TopicTwice { .. })));
+    assert!(matches!(folded(&[removal(9)]), Err(Contradiction::NoTopic { .. })));
+    let mut gap = created("t", 200, &[]);
+    gap.remove(1);
+    assert!(matches!(folded(&gap), Err(Contradiction::PartitionOrder { index: 1, count: 0, .. })));
+    let beyond = [created("t", 200, &[]), vec![PartitionChangeRecord::of(Uuid::from_u128(200), 2).into()]];
+    assert!(matches!(folded(&beyond.concat()), Err(Contradiction::NoPartition { index: 2, .. })));
+    let ids = |next_producer_id| {
+        MetadataRecord::from(ProducerIdsRecord { broker_id: 1, broker_epoch: 0, next_producer_id })
+    };
+    assert!(matches!(folded(&[ids(2000), ids(1000)]), Err(Contradiction::ProducerIds { .. })));
+    let lone = MetadataRecord::from(TopicRecord { name: "u".into(), topic_id: Uuid::from_u128(300) });
+    assert!(folded(&[lone]).unwrap().topic("u").unwrap().partitions.is_empty());
+}
