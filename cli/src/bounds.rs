@@ -10,6 +10,22 @@ pub const CONNECT_MS_MAX: u64 = 10_000;
 /// How long `kafka-configs.sh --zookeeper` may take, as long as Kafka's tool waits for a connection.
 pub const ZOOKEEPER_MS_MAX: u64 = 30_000;
 
+/// How long `migrate-to-kraft` may take to read all of ZooKeeper.
+pub const EXPORT_MS_MAX: u64 = 600_000;
+
+/// Bytes after which a batch of bootstrap records ends. Kafka reads batches of up to 8 MiB.
+pub const BOOTSTRAP_BATCH_BYTES: usize = 512 << 10;
+
+/// Bytes of the metadata log that are fetched at once, and that are read in all.
+pub const METADATA_FETCH_BYTES: i32 = 8 << 20;
+pub const METADATA_BYTES_MAX: usize = 1 << 30;
+
+/// Topics whose settings `doctor` asks for in one request.
+pub const DESCRIBED_TOPICS_MAX: usize = 200;
+
+/// Names in one finding. The others are counted.
+pub const NAMES_SHOWN_MAX: usize = 10;
+
 /// Brokers whose bytes differ by less than this are balanced, whatever `--tolerance` says.
 pub const BALANCE_TOLERANCE_BYTES_MIN: u64 = 64 << 20;
 
@@ -36,9 +52,6 @@ pub const INDEX_BYTES_MAX: u64 = i32::MAX as u64;
 
 /// Bytes of a producer snapshot: a million producers take 46 MB.
 pub const SNAPSHOT_BYTES_MAX: u64 = 1 << 30;
-
-/// How deep structures nest in metadata records, by their schemas.
-pub const METADATA_NESTING_MAX: usize = 4;
 
 /// Bytes of the file that the performance producer takes its records from.
 pub const PAYLOAD_FILE_BYTES_MAX: u64 = 1 << 30;

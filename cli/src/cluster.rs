@@ -1,4 +1,4 @@
-//! `kafka-cluster.sh`: the cluster's id and endpoints, and the removal of a broker's KRaft registration.
+//! `kafka-cluster.sh`: the cluster's id and endpoints, and the removal of a node's KRaft registration.
 
 use std::io::{self, Write};
 
@@ -40,6 +40,16 @@ pub const COMMANDS: Commands = Commands {
             spec: Spec { options: &[SERVER, CONTROLLER, COMMAND_CONFIG, CONFIG, ID], abbreviations: true },
         },
         Command {
+            name: "unregister-controller",
+            summary: "Remove a controller's registration from a KRaft cluster.",
+            program: Program {
+                name: "kafka-cluster unregister-controller",
+                required: &["id"],
+                ..Program::PLAIN
+            },
+            spec: Spec { options: &[SERVER, CONTROLLER, COMMAND_CONFIG, CONFIG, ID], abbreviations: true },
+        },
+        Command {
             name: "list-endpoints",
             summary: "List the brokers, or the controllers of a KRaft cluster.",
             program: Program { name: "kafka-cluster list-endpoints", ..Program::PLAIN },
@@ -56,7 +66,7 @@ const CONTROLLER: Opt =
     text("bootstrap-controller", "HOST:PORT", "(-C) KRaft controllers to connect to instead.");
 const COMMAND_CONFIG: Opt = text("command-config", "FILE", "(-c) A client properties file.");
 const CONFIG: Opt = text("config", "FILE", "The older name of --command-config.");
-const ID: Opt = integer("id", "ID", "(-i) The broker's id.");
+const ID: Opt = integer("id", "ID", "(-i) The node's id.");
 const FENCED: Opt = flag("include-fenced-brokers", "Also list the fenced brokers of a KRaft cluster.");
 
 const SHORT_NAMES: [(&str, Opt); 4] =
@@ -80,6 +90,11 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
             Ok(writeln!(out, "Cluster ID: {}", client.describe_cluster(false)?.cluster_id)?)
         }
         Some("unregister") => unregister(&mut client, options.number("id")?.unwrap_or(-1), out),
+        Some("unregister-controller") => {
+            let id = options.number("id")?.unwrap_or(-1);
+            cluster::unregister_controller(&mut client, id)?;
+            Ok(writeln!(out, "Controller {id} is no longer registered.")?)
+        }
         Some("list-endpoints") => list_endpoints(&mut client, options, out),
         other => unreachable!("the parser has accepted the command {other:?}"),
     }

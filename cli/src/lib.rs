@@ -33,12 +33,15 @@ pub mod console_producer;
 pub mod console_share_consumer;
 #[cfg(feature = "librdkafka")]
 pub mod consumer_perf;
+pub mod controller_config;
 pub mod coordinator_record;
 pub mod delegation_tokens;
 pub mod delete_records;
 pub mod doctor;
 pub mod dump_log;
 pub mod failure;
+pub mod features;
+pub mod finding;
 pub mod get_offsets;
 pub mod group_list;
 pub mod groups;
@@ -46,6 +49,9 @@ pub mod java;
 pub mod json_file;
 pub mod leader_election;
 pub mod log_dirs;
+pub mod metadata_quorum;
+pub mod metadata_version;
+pub mod migration;
 pub mod options;
 #[cfg(feature = "librdkafka")]
 pub mod producer_perf;

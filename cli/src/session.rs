@@ -4,7 +4,31 @@ use std::path::Path;
 
 use crate::client::{Client, Settings};
 use crate::failure::Failure;
-use crate::options::Parsed;
+use crate::options::{Opt, Parsed, text};
+
+/// The options of the tools that talk to brokers or to KRaft controllers.
+pub const BOOTSTRAP_SERVER: Opt =
+    text("bootstrap-server", "HOST:PORT", "The brokers to connect to, comma-separated.");
+pub const BOOTSTRAP_CONTROLLER: Opt =
+    text("bootstrap-controller", "HOST:PORT", "KRaft controllers to connect to instead.");
+pub const COMMAND_CONFIG: Opt = text("command-config", "FILE", "A client properties file.");
+
+/// A client for those options.
+///
+/// # Errors
+/// Unless exactly one of the two lists is given, and is valid.
+pub fn connect_to_either(options: &Parsed, settings: Settings) -> Result<Client, Failure> {
+    match (options.value("bootstrap-server")?, options.value("bootstrap-controller")?) {
+        (Some(brokers), None) => Ok(Client::new(brokers, settings)?),
+        (None, Some(controllers)) => Ok(Client::for_controllers(controllers, settings)?),
+        (Some(_), Some(_)) => {
+            Err(Failure::message("You cannot specify both --bootstrap-controller and --bootstrap-server."))
+        }
+        (None, None) => {
+            Err(Failure::message("You must specify either --bootstrap-controller or --bootstrap-server."))
+        }
+    }
+}
 
 /// A client for the options that all tools share.
 ///

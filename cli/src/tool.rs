@@ -10,8 +10,8 @@ use crate::options::commands::Commands;
 use crate::options::{Parsed, Spec, usage};
 use crate::{
     acls, api_versions, balance, cluster, configs, delegation_tokens, delete_records, doctor, dump_log,
-    get_offsets, group_list, groups, leader_election, log_dirs, reassign_partitions, share_groups, storage,
-    topics, transactions,
+    features, get_offsets, group_list, groups, leader_election, log_dirs, metadata_quorum, migration,
+    reassign_partitions, share_groups, storage, topics, transactions,
 };
 #[cfg(feature = "librdkafka")]
 use crate::{
@@ -31,7 +31,7 @@ pub struct Tool {
     pub run: fn(&Parsed, &mut dyn Write) -> Result<(), Failure>,
 }
 
-/// Every tool, Kafka's and one of ours; `thalweg help` and the shell completion are made from this table.
+/// Every tool, Kafka's and ours; `thalweg help` and the shell completion are made from this table.
 pub const TOOLS: &[Tool] = &[
     topics::TOOL,
     group_list::TOOL,
@@ -46,11 +46,14 @@ pub const TOOLS: &[Tool] = &[
     leader_election::TOOL,
     delegation_tokens::TOOL,
     cluster::TOOL,
+    features::TOOL,
+    metadata_quorum::TOOL,
     transactions::TOOL,
     api_versions::TOOL,
     dump_log::TOOL,
     storage::TOOL,
     doctor::TOOL,
+    migration::TOOL,
     balance::REBALANCE,
     balance::DECOMMISSION,
     #[cfg(feature = "librdkafka")]
@@ -82,8 +85,20 @@ const ARGPARSE: &[(&str, &Program)] = &[
 /// The same for the tools with commands.
 const WITH_COMMANDS: &[(&str, &Commands)] = &[
     (cluster::TOOL.name, &cluster::COMMANDS),
+    (features::TOOL.name, &features::COMMANDS),
+    (metadata_quorum::TOOL.name, &metadata_quorum::COMMANDS),
     (storage::TOOL.name, &storage::COMMANDS),
     (transactions::TOOL.name, &transactions::COMMANDS),
+];
+
+type Parser = fn(&[String]) -> Result<Outcome, Failure>;
+
+/// Those of them that follow Kafka 4, where options have short names and the help exits with 0.
+const WITH_PARSERS: &[(&str, Parser)] = &[
+    (cluster::TOOL.name, cluster::parse),
+    (features::TOOL.name, features::parse),
+    (metadata_quorum::TOOL.name, metadata_quorum::parse),
+    (storage::TOOL.name, storage::parse),
 ];
 
 /// The names of a tool's commands, of which most tools have none.
@@ -138,11 +153,8 @@ pub fn start(tool: &Tool, arguments: &[String], out: &mut dyn Write) -> Result<(
     if let Some((_, program)) = ARGPARSE.iter().find(|(name, _)| *name == tool.name) {
         return follow(tool, program.parse(tool.spec, tool.summary, arguments)?, out);
     }
-    if tool.name == storage::TOOL.name {
-        return follow(tool, storage::parse(arguments)?, out);
-    }
-    if tool.name == cluster::TOOL.name {
-        return follow(tool, cluster::parse(arguments)?, out);
+    if let Some((_, parse)) = WITH_PARSERS.iter().find(|(name, _)| *name == tool.name) {
+        return follow(tool, parse(arguments)?, out);
     }
     if let Some((_, commands)) = WITH_COMMANDS.iter().find(|(name, _)| *name == tool.name) {
         return follow(tool, commands.parse(tool.spec, tool.summary, arguments)?, out);

@@ -1,6 +1,7 @@
-//! The registration of brokers in a KRaft cluster.
+//! The registration of brokers and controllers in a KRaft cluster.
 
 use kafka_protocol::messages::{BrokerId, UnregisterBrokerRequest};
+use thalweg_messages::UnregisterControllerRequest;
 
 use super::settled;
 use crate::client::{Client, ClientError, Target};
@@ -14,5 +15,18 @@ pub fn unregister(client: &mut Client, broker: i32) -> Result<(), ClientError> {
     client.call_checked(&Target::Controller, request, |response| {
         settled(response.error_code, response.error_message.as_deref())
     })?;
+    Ok(())
+}
+
+/// Removes a controller's registration.
+///
+/// # Errors
+/// [`ClientError::Unsupported`] from a cluster older than Kafka 4.4, or the controller's refusal.
+pub fn unregister_controller(client: &mut Client, controller_id: i32) -> Result<(), ClientError> {
+    client.call_checked(
+        &Target::Controller,
+        |_| UnregisterControllerRequest { controller_id },
+        |response| settled(response.error_code, response.error_message.as_deref()),
+    )?;
     Ok(())
 }

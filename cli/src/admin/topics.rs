@@ -1,5 +1,7 @@
 //! Topics: creation, deletion, more partitions, descriptions.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
@@ -7,14 +9,16 @@ use kafka_protocol::messages::create_partitions_request::{
 use kafka_protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
+use kafka_protocol::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
 use kafka_protocol::messages::metadata_response::MetadataResponseTopic;
 use kafka_protocol::messages::{
-    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
-    delete_topics_request::DeleteTopicState, metadata_request::MetadataRequestTopic,
+    BrokerId, CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest,
+    DescribeTopicPartitionsRequest, MetadataRequest, delete_topics_request::DeleteTopicState,
+    metadata_request::MetadataRequestTopic,
 };
 use uuid::Uuid;
 
-use super::{str_bytes, topic_name};
+use super::{Place, str_bytes, topic_name};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
 /// A topic to be created.
@@ -174,6 +178,42 @@ pub fn describe_by_id(client: &mut Client, id: Uuid) -> Result<Topic, ClientErro
         Some(topic) => described(topic),
         None => Err(ClientError::refused(ResponseError::UnknownTopicId.code(), None)),
     }
+}
+
+/// A partition's eligible leader replicas (KIP-966).
+#[derive(Debug, Clone, Default)]
+pub struct Elr {
+    pub current: Vec<i32>,
+    pub last_known: Vec<i32>,
+}
+
+/// The ELR of each partition of these topics. Metadata does not carry it.
+///
+/// # Errors
+/// When nobody answers in time, or the broker lacks DescribeTopicPartitions.
+pub fn eligible_leaders(client: &mut Client, names: &[&str]) -> Result<BTreeMap<Place, Elr>, ClientError> {
+    let ids = |ids: &Option<Vec<BrokerId>>| ids.iter().flatten().map(|id| id.0).collect();
+    let (mut found, mut names, mut cursor) = (BTreeMap::new(), names.to_vec(), None);
+    // A request without topics would describe all.
+    while !names.is_empty() {
+        let topics = names.iter().map(|name| TopicRequest::default().with_name(topic_name(name))).collect();
+        let request = DescribeTopicPartitionsRequest::default().with_topics(topics).with_cursor(cursor);
+        let (response, before) = (client.call(&Target::Any, |_| request.clone())?, found.len());
+        for topic in &response.topics {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            for one in &topic.partitions {
+                let elr =
+                    Elr { current: ids(&one.eligible_leader_replicas), last_known: ids(&one.last_known_elr) };
+                found.insert(Place::new(name, one.partition_index), elr);
+            }
+        }
+        let Some(next) = response.next_cursor.filter(|_| found.len() > before) else { break };
+        names.retain(|name| *name >= next.topic_name.as_str());
+        cursor = Some(
+            Cursor::default().with_topic_name(next.topic_name).with_partition_index(next.partition_index),
+        );
+    }
+    Ok(found)
 }
 
 pub(crate) fn described(topic: &MetadataResponseTopic) -> Result<Topic, ClientError> {

@@ -284,7 +284,9 @@ impl Client {
                 self.coordinators.clear();
             }
             ClientError::Refused(refused) => match refused.code {
+                // A controller that has lost the leadership of the quorum gives the second.
                 ResponseError::NotController => self.nodes.clear(),
+                ResponseError::NotLeaderOrFollower if self.is_for_controllers => self.nodes.clear(),
                 ResponseError::NotCoordinator | ResponseError::CoordinatorNotAvailable => {
                     self.coordinators.clear();
                 }

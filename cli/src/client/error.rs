@@ -212,6 +212,11 @@ fn default_message(code: ResponseError) -> String {
         }
         E::DelegationTokenAuthorizationFailed => "Delegation Token authorization failed.",
         E::DelegationTokenExpired => "Delegation Token is expired.",
+        E::InvalidUpdateVersion => "The given update version was invalid.",
+        E::FeatureUpdateFailed => "Unable to update finalized features due to an unexpected server error.",
+        E::BrokerIdNotRegistered => "The given broker ID was not registered.",
+        E::DuplicateVoter => "The voter is already part of the set of voters.",
+        E::VoterNotFound => "The voter is not part of the set of voters.",
         E::InvalidPrincipalType => "Supplied principalType is not supported.",
         other => return format!("Error {} ({other}).", other.code()),
     };

@@ -21,6 +21,8 @@ pub struct Program {
     pub exclusive: &'static [&'static str],
     /// Options that take one argument or more.
     pub several: &'static [&'static str],
+    /// Options that may be repeated; their arguments add up.
+    pub appended: &'static [&'static str],
     /// An option and the only arguments that it takes.
     pub choices: Option<(&'static str, &'static [&'static str])>,
 }
@@ -44,7 +46,7 @@ pub(super) fn is_help(word: &str) -> bool {
 impl Program {
     /// Of optional options with one argument each.
     pub const PLAIN: Program =
-        Program { name: "", required: &[], exclusive: &[], several: &[], choices: None };
+        Program { name: "", required: &[], exclusive: &[], several: &[], appended: &[], choices: None };
 
     /// # Errors
     /// In argparse4j's words, with exit code 1.
@@ -108,8 +110,12 @@ impl Program {
                 }
             }
             self.check(option, &arguments, given)?;
-            // The last one wins.
-            given.insert(option.name, arguments);
+            if self.appended.contains(&option.name) {
+                given.entry(option.name).or_default().extend(arguments);
+            } else {
+                // The last one wins.
+                given.insert(option.name, arguments);
+            }
         }
         Ok(())
     }
@@ -288,6 +294,7 @@ mod tests {
         required: &["topic"],
         exclusive: &["record-size", "payload-file"],
         several: &["producer-props"],
+        appended: &[],
         choices: Some(("throughput", &["-1", "5"])),
     };
 

@@ -11,6 +11,7 @@ pub const PROGRAM: Program = Program {
     required: &["throughput", "num-records", "topic"],
     exclusive: &["record-size", "payload-file"],
     several: &["producer-props", "command-property"],
+    appended: &[],
     choices: None,
 };
 

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::io::Write;
 
+use thalweg_metadata::feature;
 use uuid::Uuid;
 
 use super::action::{ensure_exists, selected};
 use super::assignment::comma_separated;
-use crate::admin::Place;
 use crate::admin::configs::{self, Entry, Resource, Source};
 use crate::admin::reassignments::{self, Reassignment};
-use crate::admin::topics::{self, Partition, Topic};
-use crate::client::{Client, ClientError};
+use crate::admin::topics::{self, Elr, Partition, Topic};
+use crate::admin::{Place, features};
+use crate::client::{Client, ClientError, Target};
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::{base64_id, java};
@@ -22,6 +23,8 @@ struct Shown<'a> {
     /// The brokers that live.
     live: Vec<i32>,
     reassignments: BTreeMap<Place, Reassignment>,
+    /// Empty unless the cluster has eligible leader replicas.
+    elr: BTreeMap<Place, Elr>,
 }
 
 /// # Errors
@@ -35,6 +38,7 @@ pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> R
         options,
         live: client.nodes()?.iter().map(|node| node.id).collect(),
         reassignments: reassignments(client),
+        elr: eligible_leaders(client, &described)?,
     };
     for (topic, configs) in described.iter().zip(&configs) {
         shown.topic(topic, configs, out)?;
@@ -68,6 +72,15 @@ fn by_id(client: &mut Client, options: &Parsed, id: Uuid) -> Result<Vec<Topic>, 
         },
         Err(error) => Err(error.into()),
     }
+}
+
+/// Without the feature, the output stays that of Kafka 3.2.0.
+fn eligible_leaders(client: &mut Client, described: &[Topic]) -> Result<BTreeMap<Place, Elr>, ClientError> {
+    if features::describe(client, &Target::Any)?.level(feature::ELR) == 0 {
+        return Ok(BTreeMap::new());
+    }
+    let names: Vec<&str> = described.iter().map(|topic| topic.name.as_str()).collect();
+    topics::eligible_leaders(client, &names)
 }
 
 /// A broker that cannot tell still has topics to describe.
@@ -132,6 +145,10 @@ impl Shown<'_> {
         if let Some(change) = self.reassignment(topic, partition) {
             let (adding, removing) = (comma_separated(&change.adding), comma_separated(&change.removing));
             write!(out, "\tAdding Replicas: {adding}\tRemoving Replicas: {removing}")?;
+        }
+        if let Some(elr) = self.elr.get(&Place::new(&topic.name, partition.index)) {
+            let (current, last_known) = (comma_separated(&elr.current), comma_separated(&elr.last_known));
+            write!(out, "\tElr: {current}\tLastKnownElr: {last_known}")?;
         }
         writeln!(out)?;
         Ok(())

@@ -11,6 +11,7 @@ pub const PROGRAM: Program = Program {
     required: &["group-id", "topic"],
     exclusive: &["bootstrap-server", "broker-list"],
     several: &[],
+    appended: &[],
     choices: None,
 };
 

@@ -10,6 +10,7 @@ pub const PROGRAM: Program = Program {
     required: &["topic"],
     exclusive: &["bootstrap-server", "broker-list"],
     several: &[],
+    appended: &[],
     choices: Some(("acks", &["0", "1", "-1"])),
 };
 
