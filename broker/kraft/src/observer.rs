@@ -1,0 +1,143 @@
+//! Follows the metadata log as an observer of the quorum (KIP-595), and hands each new image to the publisher. On the controller
+//! shard.
+//!
+//! ```text
+//! source (which controller, retries) -> wire (Fetch, FetchSnapshot) -> state (what is committed) -> loader -> publish
+//! ```
+//!
+//! Invariants: nothing is published before the quorum's high watermark has been reached once (KAFKA-14857). The offset in `Progress`
+//! moves only when its image is published. Fetches carry no replica id, so that they never count towards the high watermark.
+
+mod progress;
+mod source;
+mod state;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::rc::Rc;
+
+use thalweg_lifecycle::FatalError;
+use thalweg_metadata::{MetadataDelta, MetadataImage};
+use thalweg_runtime::first_of;
+
+use crate::loader::{Loader, Voter};
+use crate::member::Member;
+pub(crate) use progress::Progress;
+use source::Source;
+use state::{Observer, ObserverError, Request};
+
+/// Runs until the log cannot be followed any further. `publish` must make the image the current one.
+pub(crate) async fn run(
+    member: &Rc<Member>,
+    progress: &Progress,
+    publish: impl AsyncFnMut(MetadataImage, MetadataDelta),
+) -> FatalError {
+    let mut fatal = FatalError::new("");
+    let following = async {
+        let Err(error) = follow(member, progress, publish).await;
+        fatal = FatalError::new(format!("Cannot follow the metadata log: {error}"))
+            .with_event(Some("metadata_log_unusable"));
+    };
+    first_of(following, probe(member, progress)).await;
+    fatal
+}
+
+async fn follow(
+    member: &Member,
+    progress: &Progress,
+    mut publish: impl AsyncFnMut(MetadataImage, MetadataDelta),
+) -> Result<std::convert::Infallible, ObserverError> {
+    let mut observer = Observer::new(Loader::new(&member.metadata.image()));
+    let mut source = Source::new(&member.quorum, "metadata").with_warnings();
+    loop {
+        advance(&mut observer, &mut source).await?;
+        progress.set_position(observer.applied());
+        if let Some(voters) = observer.loader.take_voters() {
+            set_voters(member, voters);
+        }
+        if !progress.is_caught_up() && !observer.is_at_high_watermark() {
+            continue;
+        }
+        if let Some((image, delta)) = next_image(member, &mut observer.loader).await? {
+            warn_of_unusable_settings(&image, &delta);
+            publish(image, delta).await;
+        }
+        progress.set_published(observer.loader.offset());
+    }
+}
+
+/// Sends one request and applies its response. Returns only fatal errors; after others the next request goes elsewhere.
+async fn advance(observer: &mut Observer, source: &mut Source) -> Result<(), ObserverError> {
+    let outcome = match observer.request() {
+        Request::Fetch(fetch) => source.fetch(&fetch).await.map(|response| observer.fetched(&response)),
+        Request::Snapshot(part) => {
+            source.fetch_snapshot(&part).await.map(|response| observer.downloaded(&response))
+        }
+    };
+    let reason = match outcome {
+        Ok(Ok(())) => {
+            source.succeeded();
+            return Ok(());
+        }
+        Ok(Err(ObserverError::Response(reason))) | Err(reason) => reason,
+        Ok(Err(fatal)) => return Err(fatal),
+    };
+    observer.abandon_snapshot();
+    source.failed(&reason).await;
+    Ok(())
+}
+
+async fn next_image(
+    member: &Member,
+    loader: &mut Loader,
+) -> Result<Option<(MetadataImage, MetadataDelta)>, ObserverError> {
+    if let (Some(settings), Some(host)) = (loader.unresolved_broker_settings().cloned(), member.host()) {
+        host.read_providers(settings).await;
+    }
+    Ok(loader.take(&member.metadata.image())?)
+}
+
+fn set_voters(member: &Member, voters: Vec<Voter>) {
+    let address = |mut voter: Voter| Some((voter.id, voter.endpoints.remove(&member.kraft.listener)?));
+    member.quorum.set_voters(voters.into_iter().filter_map(address).collect());
+}
+
+/// Learns the high watermark for those who wait in [`Progress::catch_up`]. It has a connection of its own, because the leader may be
+/// holding the observer's fetch.
+async fn probe(member: &Member, progress: &Progress) {
+    let mut source = Source::new(&member.quorum, "high watermark");
+    loop {
+        let (ticket, fetch) = progress.next_probe().await;
+        match source.fetch(&fetch).await {
+            Ok(response) if response.high_watermark >= 0 => {
+                source.succeeded();
+                progress.set_probed(ticket, response.high_watermark);
+            }
+            Ok(_) => source.pause().await,
+            Err(reason) => source.failed(&reason).await,
+        }
+    }
+}
+
+/// One line for each image, and without values, which may be secrets.
+fn warn_of_unusable_settings(image: &MetadataImage, delta: &MetadataDelta) {
+    let topics = delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
+    let of_topics = topics
+        .flat_map(|topic| topic.config.unusable.keys().map(|key| format!("{key} of topic {}", topic.name)));
+    let unusable = &image.config.unusable;
+    let of_broker =
+        unusable.broker.keys().chain(unusable.cluster.keys()).filter(|_| delta.is_broker_configured);
+    let mut settings = of_broker.map(|key| format!("{key} of the broker")).chain(of_topics);
+    let Some(first) = settings.next() else { return };
+    let others = match settings.count() {
+        0 => String::new(),
+        count => format!(" and {count} more"),
+    };
+    tracing::warn!(
+        event = "stored_setting_unusable",
+        "Ignoring the stored setting {}{others}: this version does not know the key or accept its value. A topic whose retention \
+         or cleanup setting is affected keeps all its records.",
+        first.escape_debug()
+    );
+}

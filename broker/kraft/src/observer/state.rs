@@ -1,0 +1,276 @@
+//! Decides what to fetch next, and which of the fetched batches are committed. No I/O.
+//!
+//! A leader sends batches beyond its high watermark, and a later leader may not have them. So they wait here, and go to the loader
+//! only with a response that confirms them to be a prefix of its leader's log. Invariants: what the loader has is never taken back,
+//! and the high watermark never falls.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use bytes::Bytes;
+use kafka_protocol::messages::fetch_response::PartitionData;
+use kafka_protocol::messages::fetch_snapshot_response::PartitionSnapshot;
+use thalweg_protocol::batch::{BatchHeaderWalker, BatchView, WalkStop};
+
+use crate::bounds::observer::{BATCH_BYTES_MAX, FETCH_BYTES_MAX, FETCH_WAIT_MAX, UNCOMMITTED_BYTES_MAX};
+use crate::loader::{LoadError, Loader, Snapshot};
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(super) enum ObserverError {
+    /// The response is of no use, and another one may be. The other errors are fatal.
+    #[error("{0}")]
+    Response(String),
+    #[error(transparent)]
+    Load(#[from] LoadError),
+    #[error(
+        "the active controller lacks committed records that this broker has applied, up to offset {} in epoch {}. The quorum has \
+         lost data, or was restored from a backup. No log was deleted. Check the controllers before you start this broker again: it \
+         will set aside the logs of partitions that they no longer know",
+        .0.end_offset - 1, .0.epoch
+    )]
+    LostData(Position),
+}
+
+/// The end of a prefix of the log, with the epoch of its last record. It is also the id of that prefix's snapshot.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct Position {
+    pub end_offset: i64,
+    pub epoch: i32,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Request {
+    Fetch(Fetch),
+    Snapshot(SnapshotPart),
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Fetch {
+    pub from: Position,
+    /// The highest that is known, or -1.
+    pub high_watermark: i64,
+    pub bytes_max: i32,
+    pub wait: Duration,
+    /// The wait at a leader that does not respond when only its high watermark moves (before KIP-1166).
+    pub polling_wait: Duration,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct SnapshotPart {
+    pub id: Position,
+    /// In bytes.
+    pub position: i64,
+}
+
+impl Fetch {
+    /// Asks only for the high watermark.
+    pub(super) fn probe(from: Position) -> Fetch {
+        Fetch { from, high_watermark: -1, bytes_max: 1, wait: Duration::ZERO, polling_wait: Duration::ZERO }
+    }
+}
+
+/// See the module.
+pub(super) struct Observer {
+    pub loader: Loader,
+    /// The end of what the loader has.
+    applied: Position,
+    /// The batches that follow, each with its end.
+    uncommitted: VecDeque<(Position, Bytes)>,
+    uncommitted_bytes: usize,
+    high_watermark: i64,
+    /// Responses in a row that have brought no batch.
+    idle_responses: u32,
+    download: Option<Download>,
+}
+
+struct Download {
+    next: SnapshotPart,
+    /// The beginning of a batch, as parts end anywhere.
+    partial: Vec<u8>,
+    snapshot: Snapshot,
+}
+
+impl Observer {
+    pub(super) fn new(loader: Loader) -> Observer {
+        Observer {
+            loader,
+            applied: Position::default(),
+            uncommitted: VecDeque::new(),
+            uncommitted_bytes: 0,
+            high_watermark: -1,
+            idle_responses: 0,
+            download: None,
+        }
+    }
+
+    pub(super) fn applied(&self) -> Position {
+        self.applied
+    }
+
+    /// Whether the loader's image has all that is known to be committed, and that is more than an empty log (KAFKA-15389).
+    pub(super) fn is_at_high_watermark(&self) -> bool {
+        self.high_watermark > 0
+            && self.loader.offset() + 1 >= self.high_watermark
+            && self.loader.has_metadata_version()
+    }
+
+    pub(super) fn request(&self) -> Request {
+        if let Some(download) = &self.download {
+            return Request::Snapshot(SnapshotPart { ..download.next });
+        }
+        let polling_wait = match self.uncommitted.is_empty() {
+            true => FETCH_WAIT_MAX,
+            false => Duration::from_millis(1 << self.idle_responses.min(16)).min(FETCH_WAIT_MAX),
+        };
+        let (from, high_watermark) = (self.end(), self.high_watermark);
+        Request::Fetch(Fetch {
+            from,
+            high_watermark,
+            bytes_max: FETCH_BYTES_MAX,
+            wait: FETCH_WAIT_MAX,
+            polling_wait,
+        })
+    }
+
+    /// Takes a leader's response to the current Fetch. It has no error code.
+    pub(super) fn fetched(&mut self, response: &PartitionData) -> Result<(), ObserverError> {
+        self.high_watermark = self.high_watermark.max(response.high_watermark);
+        let snapshot =
+            Position { end_offset: response.snapshot_id.end_offset, epoch: response.snapshot_id.epoch };
+        if snapshot.end_offset > self.applied.end_offset {
+            self.begin_download(snapshot);
+            return Ok(());
+        }
+        if snapshot.end_offset >= 0 || response.diverging_epoch.end_offset >= 0 {
+            return self.diverged();
+        }
+        self.idle_responses = self.idle_responses.saturating_add(1);
+        self.commit()?;
+        self.append(&response.records.clone().unwrap_or_default())
+    }
+
+    /// Takes a leader's response to the current FetchSnapshot. It has no error code.
+    pub(super) fn downloaded(&mut self, response: &PartitionSnapshot) -> Result<(), ObserverError> {
+        let Some(mut download) = self.download.take() else { return Ok(()) };
+        download.append(response)?;
+        if download.next.position < response.size {
+            self.download = Some(download);
+            return Ok(());
+        }
+        if !download.partial.is_empty() || !download.snapshot.is_complete() {
+            return Err(unusable("its snapshot does not end with a footer"));
+        }
+        self.applied = download.next.id;
+        self.loader.install(download.snapshot);
+        Ok(())
+    }
+
+    /// After any failure. Another controller has other snapshots, and the same one may have deleted this one.
+    pub(super) fn abandon_snapshot(&mut self) {
+        self.download = None;
+    }
+
+    fn end(&self) -> Position {
+        self.uncommitted.back().map_or(self.applied, |(end, _)| *end)
+    }
+
+    fn begin_download(&mut self, id: Position) {
+        self.drop_uncommitted();
+        let snapshot = self.loader.begin_snapshot(id.end_offset);
+        self.download =
+            Some(Download { next: SnapshotPart { id, position: 0 }, partial: Vec::new(), snapshot });
+    }
+
+    /// The leader does not have the position that was fetched.
+    fn diverged(&mut self) -> Result<(), ObserverError> {
+        if self.uncommitted.is_empty() {
+            return Err(ObserverError::LostData(self.applied));
+        }
+        self.drop_uncommitted();
+        Ok(())
+    }
+
+    fn drop_uncommitted(&mut self) {
+        self.uncommitted.clear();
+        self.uncommitted_bytes = 0;
+    }
+
+    fn append(&mut self, records: &Bytes) -> Result<(), ObserverError> {
+        let before = self.end();
+        for batch in BatchHeaderWalker::checked(records) {
+            let batch = match batch {
+                Ok(batch) => batch,
+                Err(WalkStop::Incomplete { .. }) => break,
+                Err(corrupt) => return Err(unusable(corrupt)),
+            };
+            let end = Position { end_offset: batch.last_offset + 1, epoch: batch.leader_epoch };
+            self.push(batch.base_offset, end, records.slice(batch.position..batch.end()))?;
+            self.commit()?;
+        }
+        if !records.is_empty() && self.end() == before {
+            return Err(unusable("it has sent no whole batch"));
+        }
+        Ok(())
+    }
+
+    /// The first batch after a snapshot may begin inside it.
+    fn push(&mut self, base_offset: i64, end: Position, batch: Bytes) -> Result<(), ObserverError> {
+        let Position { end_offset: expected, epoch } = self.end();
+        if base_offset > expected || end.end_offset <= expected || end.epoch < epoch {
+            return Err(unusable(format!(
+                "its batch at offset {base_offset} in epoch {} does not follow offset {} in epoch {epoch}",
+                end.epoch,
+                expected - 1
+            )));
+        }
+        if self.uncommitted_bytes + batch.len() > UNCOMMITTED_BYTES_MAX {
+            return Err(unusable(format!(
+                "it has more than {UNCOMMITTED_BYTES_MAX} bytes of uncommitted records"
+            )));
+        }
+        self.uncommitted_bytes += batch.len();
+        self.uncommitted.push_back((end, batch));
+        self.idle_responses = 0;
+        Ok(())
+    }
+
+    /// Applies the whole batches below the high watermark.
+    fn commit(&mut self) -> Result<(), ObserverError> {
+        while let Some((end, batch)) =
+            self.uncommitted.front().filter(|(end, _)| end.end_offset <= self.high_watermark)
+        {
+            self.loader.apply(&BatchView::parse(batch).map_err(unusable)?)?;
+            self.uncommitted_bytes -= batch.len();
+            self.applied = *end;
+            self.uncommitted.pop_front();
+        }
+        Ok(())
+    }
+}
+
+impl Download {
+    fn append(&mut self, response: &PartitionSnapshot) -> Result<(), ObserverError> {
+        let id = Position { end_offset: response.snapshot_id.end_offset, epoch: response.snapshot_id.epoch };
+        let bytes = &response.unaligned_records;
+        if self.next != (SnapshotPart { id, position: response.position }) || bytes.is_empty() {
+            return Err(unusable("it has not sent the requested part of its snapshot"));
+        }
+        self.next.position += i64::try_from(bytes.len()).unwrap_or(i64::MAX);
+        self.partial.extend_from_slice(bytes);
+        let mut batches = BatchHeaderWalker::checked(&self.partial);
+        while let Some(batch) = batches.next_view() {
+            match batch {
+                Ok((_, batch)) => self.snapshot.apply(&batch)?,
+                Err(WalkStop::Incomplete { needed, .. }) if needed <= BATCH_BYTES_MAX => {}
+                Err(corrupt) => return Err(unusable(format!("its snapshot is damaged: {corrupt}"))),
+            }
+        }
+        let used = batches.position();
+        self.partial.drain(..used);
+        Ok(())
+    }
+}
+
+fn unusable(reason: impl ToString) -> ObserverError {
+    ObserverError::Response(reason.to_string())
+}
