@@ -14,12 +14,7 @@ fi
 
 base=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.." && pwd)
 . "$base/scripts/lib/cache.sh"
-
-die() { echo "zookeeper-server-start: $*" >&2; exit 1; }
-
-setting() { # KEY: its value in the configuration, nothing if it is not there
-  sed -n "s/^[[:space:]]*$1[[:space:]]*[=:][[:space:]]*//p" "$config" | tail -1 | tr -d '[:space:]'
-}
+. "$base/scripts/lib/java-server.sh"
 
 daemon=
 if [ "$1" = -daemon ]; then daemon=1; shift; fi
@@ -31,9 +26,7 @@ command -v "$java" >/dev/null || die "$java is missing; install Java 8 or newer 
 
 address=$(setting clientPortAddress) port=$(setting clientPort)
 if [ -z "$port" ]; then address=$(setting secureClientPortAddress) port=$(setting secureClientPort); fi
-case $address in '' | 0.0.0.0 | ::) address=127.0.0.1 ;; esac
-listens() { (exec 3<>"/dev/tcp/$address/$port") 2>/dev/null; }
-if [ -n "$port" ] && listens; then
+if [ -n "$port" ] && listens "$address" "$port"; then
   die "port $port is already in use; stop the process that listens on it (another ZooKeeper?), or change clientPort in $config"
 fi
 
@@ -48,19 +41,9 @@ command=("$java" "-Dthalweg.zookeeper=$base" ${KAFKA_HEAP_OPTS:--Xmx512M -Xms512
 
 if [ -z "$daemon" ]; then exec "${command[@]}"; fi
 
-log_dir=${LOG_DIR:-$base/logs}
-mkdir -p "$log_dir"
-# A session of its own, so that the end of this terminal does not end it.
-nohup setsid "${command[@]}" >>"$log_dir/zookeeper.out" 2>&1 </dev/null &
-pid=$!
-
+start_daemon zookeeper.out "${command[@]}"
 if [ -z "$port" ]; then
   echo "zookeeper-server-start: $config has neither clientPort nor secureClientPort, so this script does not wait for ZooKeeper" >&2
   exit 0
 fi
-deadline=$((SECONDS + 120))
-until listens; do
-  kill -0 "$pid" 2>/dev/null || die "ZooKeeper exited before it listened on port $port; see $log_dir/zookeeper.out"
-  [ "$SECONDS" -lt "$deadline" ] || die "ZooKeeper (process $pid) is not listening on port $port after 120 s; see $log_dir/zookeeper.out"
-  sleep 0.1
-done
+await_daemon ZooKeeper "$address" "$port"

@@ -5,15 +5,6 @@
 set -euo pipefail
 
 base=$(cd "$(dirname "$(readlink -f "${BASH_SOURCE[0]}")")/.." && pwd)
+. "$base/scripts/lib/java-server.sh"
 
-pids=()
-for pid in $(pgrep -x -u "$(id -u)" java || true); do
-  # Arguments end with a zero byte each.
-  if grep -qzxF -e "-Dthalweg.zookeeper=$base" "/proc/$pid/cmdline" 2>/dev/null; then pids+=("$pid"); fi
-done
-
-if [ ${#pids[@]} = 0 ]; then
-  echo "No zookeeper server to stop"
-  exit 1
-fi
-kill -s "${SIGNAL:-TERM}" "${pids[@]}"
+signal_servers "-Dthalweg.zookeeper=$base" "No zookeeper server to stop"
