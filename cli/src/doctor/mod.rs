@@ -1,9 +1,12 @@
-//! `thalweg doctor`: looks at the machine that a server runs on, or is to run on, and names what to change. Ours alone.
+//! `thalweg doctor`: checks the machine of a broker, or whether Thalweg can replace the brokers of a cluster, and names what to change.
 //!
 //! It writes a file of one page into each log directory, or where that is to be, removes it, and changes nothing else.
 
+mod cluster;
 mod disk;
+mod feature_levels;
 mod host;
+mod settings;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -13,12 +16,14 @@ use thalweg_engine::io::DriverChoice;
 use thalweg_security::placeholder;
 
 use crate::failure::Failure;
+pub use crate::finding::Finding;
 use crate::options::{HELP, Parsed, Spec, VERSION, text};
 use crate::tool::Tool;
+use crate::{finding, session};
 
 pub const TOOL: Tool = Tool {
     name: "doctor",
-    summary: "Checks the kernel, limits, memory and disks for a Thalweg broker, and recommends changes.",
+    summary: "Checks a machine for a Thalweg broker, or whether Thalweg can replace the brokers of a cluster.",
     on_nothing: None,
     spec: &SPEC,
     run,
@@ -32,28 +37,42 @@ const SPEC: Spec = Spec {
             "The broker's properties file, from which the log directories are read.",
         ),
         text("log-dirs", "Directories", "A comma-separated list of log directories, instead of --config."),
+        text(
+            "bootstrap-server",
+            "HOST:PORT",
+            "Brokers of a running cluster, whose features, settings, topics and groups are checked.",
+        ),
+        session::COMMAND_CONFIG,
         HELP,
         VERSION,
     ],
     abbreviations: false,
 };
 
-/// What a look came to.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Finding {
-    Good(String),
-    /// It works, and could be better or safer: what, and how.
-    Advice(String),
-    /// The server cannot work so.
-    Fault(String),
+fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
+    if options.has("command-config") {
+        options.require(&["bootstrap-server"])?;
+    }
+    let mut findings = Vec::new();
+    if options.has("config") || options.has("log-dirs") || !options.has("bootstrap-server") {
+        findings.extend(look_at_machine(options)?);
+    }
+    if options.has("bootstrap-server") {
+        findings.extend(cluster::look(&mut session::connect(options)?)?);
+    }
+    finding::report(&findings, out)
 }
 
-fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
+fn look_at_machine(options: &Parsed) -> Result<Vec<Finding>, Failure> {
     let config = options.value("config")?.map(|file| Config::read(Path::new(file))).transpose()?;
     let dirs = match (options.value("log-dirs")?, &config) {
         (Some(dirs), _) => split(dirs),
         (None, Some(config)) => config.log_dirs(),
-        (None, None) => return Err(Failure::usage("Specify the broker's --config or its --log-dirs.")),
+        (None, None) => {
+            return Err(Failure::usage(
+                "Specify the broker's --config or its --log-dirs, or a cluster's --bootstrap-server.",
+            ));
+        }
     };
     let driver = config.as_ref().map_or(Ok(DriverChoice::Auto), Config::driver)?;
     let mut findings = host::look(driver, &dirs);
@@ -61,18 +80,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         findings.push(host::look_at_tls());
     }
     findings.extend(dirs.iter().flat_map(|dir| disk::look(dir)));
-    let mut faults = 0;
-    for finding in &findings {
-        match finding {
-            Finding::Good(what) => writeln!(out, "ok      {what}")?,
-            Finding::Advice(what) => writeln!(out, "advice  {what}")?,
-            Finding::Fault(what) => {
-                faults += 1;
-                writeln!(out, "FAULT   {what}")?;
-            }
-        }
-    }
-    if faults == 0 { Ok(()) } else { Err(Failure::Said(1)) }
+    Ok(findings)
 }
 
 fn split(dirs: &str) -> Vec<PathBuf> {
