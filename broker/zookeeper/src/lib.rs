@@ -19,6 +19,7 @@ mod cluster;
 mod config_check;
 mod controller;
 mod error;
+mod export;
 mod factory;
 mod node;
 mod plane;
@@ -33,5 +34,6 @@ pub use selection::SELECTOR;
 pub mod tools {
     pub use crate::cluster::{ConfigSession, ConfigSessionError, Settings};
     pub use crate::controller::placement::{Origin, Place, place};
+    pub use crate::export::{Export, ExportedPartition, ExportedTopic};
     pub use crate::sanitizer::{plain, sanitized};
 }

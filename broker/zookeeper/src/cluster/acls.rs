@@ -7,12 +7,12 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use thalweg_metadata::acl::{Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
+use thalweg_metadata::acl::{Binding, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 
 use super::membership::Cluster;
 use super::notification::NotificationLog;
 use crate::bounds::{ZOOKEEPER_LOG_REPEAT_INTERVAL, ZOOKEEPER_REPEAT_PAUSE};
-use crate::client::{Op, ZkError};
+use crate::client::{Op, ZkError, ZooKeeper};
 use crate::error::ClusterError;
 use crate::node;
 use crate::stale::Stale;
@@ -158,6 +158,42 @@ fn write_notification(resource: &Resource) -> Vec<u8> {
     }
 }
 
+/// The parent nodes are absent in a cluster that has never had an authorizer.
+async fn resources_with_acls(
+    zk: &ZooKeeper,
+    may_be_absent: bool,
+) -> Result<BTreeSet<Resource>, ClusterError> {
+    let mut found = BTreeSet::new();
+    for (pattern, resources, _) in PLACES {
+        let kinds = match zk.with_retries(|zk| zk.children(resources, false)).await {
+            Err(ZkError::NoNode) if may_be_absent => continue,
+            kinds => kinds?,
+        };
+        for kind in kinds {
+            let Some(known) = ResourceKind::parse(&kind) else {
+                tracing::warn!("Skipping the ACLs of the unknown resource type {kind} in ZooKeeper");
+                continue;
+            };
+            let path = format!("{resources}/{kind}");
+            let names = zk.with_retries(|zk| zk.children(&path, false)).await?;
+            found.extend(names.into_iter().map(|name| Resource { kind: known, pattern, name }));
+        }
+    }
+    Ok(found)
+}
+
+/// Every ACL. A node that cannot be read is an error.
+pub(crate) async fn all_acls(zk: &ZooKeeper) -> Result<Vec<Binding>, ClusterError> {
+    let mut bindings = Vec::new();
+    for resource in resources_with_acls(zk, true).await? {
+        let path = path(&resource);
+        let (data, _) = zk.with_retries(|zk| zk.get(&path, false)).await?.unwrap_or_default();
+        let entries = read_entries(&path, &data)?.into_iter();
+        bindings.extend(entries.map(|entry| Binding { resource: resource.clone(), entry }));
+    }
+    Ok(bindings)
+}
+
 /// Which resources may have other ACLs than before.
 #[derive(Debug, PartialEq, Eq)]
 pub enum ChangedAcls {
@@ -188,19 +224,7 @@ impl Cluster {
     /// # Errors
     /// As [`ensure_acl_nodes`](Self::ensure_acl_nodes).
     pub async fn resources_with_acls(&self) -> Result<BTreeSet<Resource>, ClusterError> {
-        let mut found = BTreeSet::new();
-        for (pattern, resources, _) in PLACES {
-            for kind in self.zk.with_retries(|zk| zk.children(resources, false)).await? {
-                let Some(known) = ResourceKind::parse(&kind) else {
-                    tracing::warn!("Skipping the ACLs of the unknown resource type {kind} in ZooKeeper");
-                    continue;
-                };
-                let path = format!("{resources}/{kind}");
-                let names = self.zk.with_retries(|zk| zk.children(&path, false)).await?;
-                found.extend(names.into_iter().map(|name| Resource { kind: known, pattern, name }));
-            }
-        }
-        Ok(found)
+        resources_with_acls(&self.zk, false).await
     }
 
     /// The ACLs of a resource.

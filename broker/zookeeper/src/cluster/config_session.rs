@@ -87,6 +87,10 @@ impl ConfigSession {
         }
     }
 
+    pub(crate) fn client(&self) -> &ZooKeeper {
+        &self.zk
+    }
+
     /// Why the last connection failed, if one has.
     pub fn last_failure(&self) -> Option<String> {
         self.zk.last_failure()

@@ -249,7 +249,7 @@ pub(super) async fn entities(zk: &ZooKeeper, kind: &str) -> Result<Vec<String>, 
 }
 
 /// Every entity for which something is set.
-async fn all_entities(zk: &ZooKeeper) -> Result<Vec<String>, ZkError> {
+pub(crate) async fn all_entities(zk: &ZooKeeper) -> Result<Vec<String>, ZkError> {
     let mut kinds = ["brokers", "topics", "users", "clients", "ips"].map(str::to_owned).to_vec();
     let mut all = vec![GROUPS.to_owned()];
     while let Some(kind) = kinds.pop() {

@@ -25,14 +25,14 @@ mod session_store;
 mod tests;
 mod tokens;
 
-pub(crate) use acls::ChangedAcls;
+pub(crate) use acls::{ChangedAcls, all_acls};
 pub use config_session::{ConfigSession, ConfigSessionError};
 pub use configs::Settings;
-pub(crate) use configs::{GROUPS, SettingsError};
+pub(crate) use configs::{GROUPS, SettingsError, all_entities};
 pub(crate) use contact::{Contact, Epochs};
 pub(crate) use features::GroupSupport;
 pub(crate) use joining::JoinOptions;
 pub use membership::Cluster;
 pub(crate) use session_store::FILE_NAME as SESSION_FILE;
 pub use session_store::SessionStore;
-pub(crate) use tokens::TokenNode;
+pub(crate) use tokens::{TOKENS, TokenNode};

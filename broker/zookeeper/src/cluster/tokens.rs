@@ -14,7 +14,7 @@ use crate::error::ClusterError;
 use crate::node;
 use crate::stale::Stale;
 
-const TOKENS: &str = "/delegation_token/tokens";
+pub(crate) const TOKENS: &str = "/delegation_token/tokens";
 const NOTIFICATIONS: NotificationLog =
     NotificationLog { folder: "/delegation_token/token_changes", prefix: "token_change_" };
 

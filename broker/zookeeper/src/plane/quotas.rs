@@ -17,7 +17,7 @@ use crate::sanitizer::{plain, sanitized};
 const DEFAULT: &str = "<default>";
 
 /// The entity of a path such as `users/U` or `users/U/clients/C`. None if it is no quota entity.
-pub(super) fn entity_of(path: &str) -> Option<Entity> {
+pub(crate) fn entity_of(path: &str) -> Option<Entity> {
     let name = |part: &str| match part {
         DEFAULT => Some(Name::Default),
         part => Some(Name::Is(plain(part)?.into_owned())),

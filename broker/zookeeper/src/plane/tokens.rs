@@ -30,7 +30,7 @@ fn node(record: &DelegationTokenRecord) -> TokenNode {
 }
 
 /// None if a principal cannot be decoded.
-fn record(node: &TokenNode) -> Option<DelegationTokenRecord> {
+pub(crate) fn record(node: &TokenNode) -> Option<DelegationTokenRecord> {
     let owner = plain(&node.owner)?.into_owned();
     Some(DelegationTokenRecord {
         // Kafka 3.2.0 does not know of others.

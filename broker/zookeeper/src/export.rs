@@ -1,0 +1,191 @@
+//! Reads all of a cluster's metadata, for its migration to KRaft.
+//!
+//! Invariants: nothing is written. A node that cannot be parsed is an error, never a gap. The result is consistent only while no
+//! broker runs.
+
+use std::collections::BTreeMap;
+
+use thalweg_engine::format::metadata_record::DelegationTokenRecord;
+use thalweg_metadata::acl::Binding;
+use thalweg_metadata::quota::Entity;
+use uuid::Uuid;
+
+use crate::client::{ZkError, ZooKeeper};
+use crate::cluster::{self, ConfigSession, ConfigSessionError, GROUPS, Settings, TokenNode};
+use crate::error::ClusterError;
+use crate::node::{self, ClusterIdNode, ProducerIdsNode, StateNode, TopicNode, path};
+use crate::plane::{quota_entity, token_record};
+use crate::sanitizer::plain;
+
+/// What ZooKeeper holds.
+#[derive(Default)]
+pub struct Export {
+    pub cluster_id: String,
+    pub running_brokers: Vec<i32>,
+    pub topics: Vec<ExportedTopic>,
+    /// Topics whose deletion has not finished. They are not in `topics`.
+    pub deleted_topics: Vec<String>,
+    /// By broker id; the empty name has the cluster's defaults. Passwords are encoded.
+    pub brokers: BTreeMap<String, Settings>,
+    pub groups: BTreeMap<String, Settings>,
+    /// Quotas, and with them a user's SCRAM credentials.
+    pub clients: Vec<(Entity, Settings)>,
+    pub acls: Vec<Binding>,
+    pub tokens: Vec<DelegationTokenRecord>,
+    /// The first producer id that no broker has been given.
+    pub next_producer_id: i64,
+    /// Whether there have been groups with the consumer protocol, or share groups.
+    pub has_group_records: bool,
+}
+
+#[derive(Default)]
+pub struct ExportedTopic {
+    pub name: String,
+    pub id: Uuid,
+    /// By index.
+    pub partitions: Vec<ExportedPartition>,
+    pub settings: Settings,
+    pub is_reassigning: bool,
+}
+
+#[derive(Default)]
+pub struct ExportedPartition {
+    pub replicas: Vec<i32>,
+    pub isr: Vec<i32>,
+    pub leader_epoch: i32,
+    pub partition_epoch: i32,
+}
+
+fn malformed(path: &str, what: &str) -> ClusterError {
+    ClusterError::Malformed { path: path.to_owned(), what: what.to_owned() }
+}
+
+impl ConfigSession {
+    /// Everything that a KRaft controller has to know. None if ZooKeeper holds no cluster.
+    ///
+    /// # Errors
+    /// If ZooKeeper refuses a request, or a node is not in Kafka's format.
+    pub async fn export(&self) -> Result<Option<Export>, ConfigSessionError> {
+        let zk = self.client();
+        let Some(id) = data(zk, path::CLUSTER_ID).await? else { return Ok(None) };
+        let cluster_id = node::read::<ClusterIdNode>(path::CLUSTER_ID, &id)?.id;
+        let mut export =
+            Export { cluster_id, running_brokers: self.running_brokers().await?, ..Export::default() };
+        self.read_topics(&mut export).await?;
+        self.read_settings(&mut export).await?;
+        export.acls = cluster::all_acls(zk).await?;
+        export.tokens = tokens(zk).await?;
+        export.next_producer_id = next_producer_id(zk).await?;
+        export.has_group_records = data(zk, path::GROUP_RECORDS).await?.is_some();
+        // A broker that has started meanwhile may have changed what was read.
+        export.running_brokers.extend(self.running_brokers().await?);
+        export.running_brokers.sort_unstable();
+        export.running_brokers.dedup();
+        Ok(Some(export))
+    }
+
+    async fn read_topics(&self, export: &mut Export) -> Result<(), ConfigSessionError> {
+        let zk = self.client();
+        let deleted = children(zk, path::DELETE_TOPICS).await?;
+        for name in children(zk, path::TOPICS).await? {
+            if deleted.contains(&name) {
+                export.deleted_topics.push(name);
+            } else if let Some(data) = data(zk, &path::topic(&name)).await? {
+                let settings = self.settings(&format!("topics/{name}")).await?;
+                export.topics.push(topic(zk, name, &data, settings).await?);
+            }
+        }
+        Ok(())
+    }
+
+    async fn read_settings(&self, export: &mut Export) -> Result<(), ConfigSessionError> {
+        let mut entities = cluster::all_entities(self.client()).await?;
+        entities.extend(self.entities(GROUPS).await?.iter().map(|id| format!("{GROUPS}/{id}")));
+        entities.sort();
+        for entity in &entities {
+            let Some((kind, name)) = entity.split_once('/').filter(|(kind, _)| *kind != "topics") else {
+                continue;
+            };
+            let settings = self.settings(entity).await?;
+            let invalid = || malformed(&path::config(entity), "its name is invalid");
+            match (kind, name) {
+                _ if settings.is_empty() => {}
+                ("brokers", "<default>") => drop(export.brokers.insert(String::new(), settings)),
+                ("brokers", id) => {
+                    let id: i32 = id.parse().ok().ok_or_else(invalid)?;
+                    export.brokers.insert(id.to_string(), settings);
+                }
+                (GROUPS, id) => {
+                    drop(export.groups.insert(plain(id).ok_or_else(invalid)?.into_owned(), settings))
+                }
+                _ => export.clients.push((quota_entity(entity).ok_or_else(invalid)?, settings)),
+            }
+        }
+        Ok(())
+    }
+}
+
+async fn data(zk: &ZooKeeper, path: &str) -> Result<Option<Vec<u8>>, ZkError> {
+    Ok(zk.with_retries(|zk| zk.get(path, false)).await?.map(|(data, _)| data))
+}
+
+async fn children(zk: &ZooKeeper, path: &str) -> Result<Vec<String>, ZkError> {
+    let mut names = match zk.with_retries(|zk| zk.children(path, false)).await {
+        Err(ZkError::NoNode) => Vec::new(),
+        names => names?,
+    };
+    names.sort();
+    Ok(names)
+}
+
+async fn topic(
+    zk: &ZooKeeper,
+    name: String,
+    data: &[u8],
+    settings: Settings,
+) -> Result<ExportedTopic, ClusterError> {
+    let path = path::topic(&name);
+    let topic: TopicNode = node::read(&path, data)?;
+    let id = topic.id().filter(|id| !id.is_nil());
+    let id = id.ok_or_else(|| {
+        malformed(&path, "it has no topic id; the active controller adds one when a broker starts")
+    })?;
+    let states: Vec<String> =
+        (0..).take(topic.partitions.len()).map(|index| path::state(&name, index)).collect();
+    let mut partitions = Vec::new();
+    for (index, (state_path, state)) in states.iter().zip(zk.get_all(&states, false).await?).enumerate() {
+        let replicas = topic.partitions.get(&index.to_string()).filter(|replicas| !replicas.is_empty());
+        let replicas =
+            replicas.ok_or_else(|| malformed(&path, &format!("partition {index} has no replicas")))?.clone();
+        partitions.push(match state {
+            // It has never had a leader, so all replicas are empty.
+            None => ExportedPartition { isr: replicas.clone(), replicas, ..ExportedPartition::default() },
+            Some((data, stat)) => {
+                let StateNode { isr, leader_epoch, .. } = node::read(state_path, &data)?;
+                ExportedPartition { replicas, isr, leader_epoch, partition_epoch: stat.version }
+            }
+        });
+    }
+    let mut moves = topic.adding_replicas.values().chain(topic.removing_replicas.values());
+    Ok(ExportedTopic { name, id, partitions, settings, is_reassigning: moves.any(|ids| !ids.is_empty()) })
+}
+
+async fn tokens(zk: &ZooKeeper) -> Result<Vec<DelegationTokenRecord>, ClusterError> {
+    let mut tokens = Vec::new();
+    for id in children(zk, cluster::TOKENS).await? {
+        let path = format!("{}/{id}", cluster::TOKENS);
+        let Some(data) = data(zk, &path).await? else { continue };
+        let token = token_record(&node::read::<TokenNode>(&path, &data)?);
+        tokens.push(token.ok_or_else(|| malformed(&path, "a principal is invalid"))?);
+    }
+    Ok(tokens)
+}
+
+async fn next_producer_id(zk: &ZooKeeper) -> Result<i64, ClusterError> {
+    let Some(data) = data(zk, path::PRODUCER_IDS).await?.filter(|data| !data.is_empty()) else {
+        return Ok(0);
+    };
+    let block: ProducerIdsNode = node::read(path::PRODUCER_IDS, &data)?;
+    let next = block.block_end.parse::<i64>().ok().and_then(|last| last.checked_add(1));
+    next.ok_or_else(|| malformed(path::PRODUCER_IDS, "block_end is not a producer id"))
+}

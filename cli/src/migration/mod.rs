@@ -1,0 +1,184 @@
+//! `thalweg migrate-to-kraft`: gives a ZooKeeper cluster's metadata to KRaft controllers that have not started yet.
+//!
+//! ```text
+//! ZooKeeper -> Export -> conversion -> records -> bootstrap     --execute: into the controller's directory
+//!                                              -> verification  --verify: compared with the running controller's log
+//! ```
+//!
+//! The first active controller writes its bootstrap records to the metadata log in one transaction, as it does the users of
+//! `kafka-storage.sh format --add-scram`. So any controller from 3.9 on will do, without the migration mode that only Kafka 3 has (KIP-866).
+//!
+//! Invariants: ZooKeeper and the brokers' directories are never written. Nothing is written while a broker runs, after a fault, or
+//! into the directory of a controller that has run. No secret is printed.
+
+mod bootstrap;
+mod conversion;
+mod readiness;
+#[cfg(test)]
+mod tests;
+mod verification;
+
+use std::io::Write;
+use std::path::Path;
+use std::time::Duration;
+
+use thalweg_config::{BrokerConfig, ConnectString, Properties, resolve_file};
+use thalweg_engine::io::DriverChoice;
+use thalweg_engine::reactor::Io;
+use thalweg_zookeeper::tools::{ConfigSession, Export};
+
+use self::bootstrap::Bootstrap;
+use self::conversion::Conversion;
+use crate::bounds::{EXPORT_MS_MAX, ZOOKEEPER_MS_MAX};
+use crate::client::Client;
+use crate::controller_config::ControllerConfig;
+use crate::failure::Failure;
+use crate::finding::{self, Finding};
+use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
+use crate::tool::Tool;
+use crate::{java, session};
+
+pub const TOOL: Tool = Tool {
+    name: "migrate-to-kraft",
+    summary: "Copies the metadata of a ZooKeeper cluster to new KRaft controllers. Without --execute or --verify, it only checks.",
+    on_nothing: None,
+    spec: &SPEC,
+    run,
+};
+
+const SPEC: Spec = Spec {
+    options: &[
+        text("config", "FILE", "REQUIRED: a broker's properties file, with zookeeper.connect."),
+        text("controller-config", "FILE", "The properties file of the new controller on this machine."),
+        flag(
+            "execute",
+            "Write the metadata into the controller's formatted directory. All brokers must be stopped.",
+        ),
+        flag(
+            "verify",
+            "Compare the running controllers' metadata with ZooKeeper's, before the brokers start.",
+        ),
+        text("bootstrap-controller", "HOST:PORT", "With --verify: the controllers, comma-separated."),
+        text(
+            "command-config",
+            "FILE",
+            "With --verify: a client properties file for the controllers' listener.",
+        ),
+        HELP,
+        VERSION,
+    ],
+    abbreviations: false,
+};
+
+fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
+    options.exclude("verify", &["execute", "controller-config"])?;
+    options.exclude("controller-config", &["bootstrap-controller", "command-config"])?;
+    options.require(&[
+        "config",
+        if options.has("verify") { "bootstrap-controller" } else { "controller-config" },
+    ])?;
+    let broker = broker_config(options.value("config")?.unwrap_or_default())?;
+    let export = export(&broker)?;
+    let conversion = Conversion::of(&export, &broker.password_encoder);
+    if options.has("verify") {
+        verify(options, &export, &conversion, out)
+    } else {
+        prepare(options, &broker, &export, &conversion, out)
+    }
+}
+
+/// Checks, and with `--execute` writes.
+fn prepare(
+    options: &Parsed,
+    broker: &BrokerConfig,
+    export: &Export,
+    conversion: &Conversion,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let file = options.value("controller-config")?.unwrap_or_default();
+    let controller = ControllerConfig::new(java::properties(file).map_err(|error| about(file, error))?)?;
+    let bootstrap = Bootstrap::read(&controller, &export.cluster_id);
+    // What is still to be done is a fault only when it is too late.
+    let pending = if options.has("execute") { Finding::Fault } else { Finding::Advice };
+    let mut findings =
+        vec![Finding::Good(format!("cluster {} has {}", export.cluster_id, conversion.summary()))];
+    findings.extend(conversion.findings.iter().cloned());
+    findings.extend(readiness::of_settings(export, broker, &controller));
+    findings.extend(readiness::running_brokers(export).map(pending));
+    match &bootstrap {
+        Ok(Some(bootstrap)) => findings.extend(readiness::of_features(export, bootstrap)),
+        Ok(None) => findings.push(pending(format!(
+            "{} is not formatted. Run: CLUSTER_ID={} kafka-controller-start.sh -format {file}",
+            controller.directory.display(),
+            export.cluster_id
+        ))),
+        Err(why) => findings.push(Finding::Fault(why.clone())),
+    }
+    finding::report(&findings, out)?;
+    let (true, Ok(Some(bootstrap))) = (options.has("execute"), bootstrap) else {
+        return Ok(writeln!(
+            out,
+            "Nothing was changed. Once the brokers are stopped, run this command with --execute."
+        )?);
+    };
+    bootstrap.write(&conversion.records).map_err(Failure::message)?;
+    Ok(writeln!(
+        out,
+        "Wrote {} records to {}.\nRun this command for every other initial controller. Then start the controllers, and run --verify.\n\
+         ZooKeeper is unchanged: until a broker starts under KRaft, you can go back by starting the brokers as before.",
+        conversion.records.len(),
+        bootstrap.path.display()
+    )?)
+}
+
+fn verify(
+    options: &Parsed,
+    export: &Export,
+    conversion: &Conversion,
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
+    let controllers = options.value("bootstrap-controller")?.unwrap_or_default();
+    let mut client = Client::for_controllers(controllers, session::settings(options)?)?;
+    let mut findings = verification::compare(&mut client, &export.cluster_id, conversion)?;
+    findings.extend(conversion.findings.iter().filter(|one| matches!(one, Finding::Fault(_))).cloned());
+    findings.extend(readiness::running_brokers(export).map(Finding::Fault));
+    finding::report(&findings, out)?;
+    Ok(writeln!(
+        out,
+        "Start all brokers with process.roles=broker. From then on, they cannot return to ZooKeeper."
+    )?)
+}
+
+fn about(subject: &str, error: impl std::fmt::Display) -> Failure {
+    Failure::message(format!("{subject}: {error}"))
+}
+
+fn broker_config(file: &str) -> Result<BrokerConfig, Failure> {
+    let properties =
+        Properties::load(Path::new(file)).map_err(|error| Failure::message(error.to_string()))?;
+    Ok(resolve_file(properties, 1).map_err(|error| about(file, error))?.0)
+}
+
+fn export(broker: &BrokerConfig) -> Result<Export, Failure> {
+    let Some(address) = &broker.cluster.zookeeper_connect else {
+        return Err(Failure::message(
+            "--config has no zookeeper.connect. Name the file with which a broker has run so far.",
+        ));
+    };
+    let failed = |error: &dyn std::fmt::Display| about(&format!("ZooKeeper at {address}"), error);
+    let servers = ConnectString::parse(address).map_err(|error| failed(&error))?;
+    let io = Io::new(DriverChoice::Epoll.open().map_err(|error| failed(&error))?);
+    let outcome = io.block_on(async {
+        let session = ConfigSession::start(&io, &servers, &broker.cluster)?;
+        let late =
+            |_| failed(&format!("timed out: {}", session.last_failure().as_deref().unwrap_or("no response")));
+        let timeout = broker.cluster.connection_timeout.unwrap_or(Duration::from_millis(ZOOKEEPER_MS_MAX));
+        io.timeout(timeout, session.connected()).await.map_err(late)??;
+        let export =
+            io.timeout(Duration::from_millis(EXPORT_MS_MAX), session.export()).await.map_err(late)?;
+        session.close().await;
+        export?.ok_or_else(|| failed(&"it holds no cluster (/cluster/id is missing). Check the chroot path"))
+    });
+    io.shutdown();
+    outcome.map_err(|error| failed(&error))?
+}

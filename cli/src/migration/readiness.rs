@@ -1,0 +1,109 @@
+//! Whether the new controller will treat the cluster as its brokers have. Pure.
+
+use thalweg_config::{BrokerConfig, broker_key};
+use thalweg_metadata::feature;
+use thalweg_zookeeper::tools::Export;
+
+use super::bootstrap::Bootstrap;
+use crate::controller_config::ControllerConfig;
+use crate::finding::{Finding, listed};
+use crate::metadata_version::shown;
+
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// Settings that a ZooKeeper cluster takes from its brokers, and a KRaft cluster from its controllers.
+const CONTROLLERS_SETTINGS: [&str; 6] = [
+    "num.partitions",
+    "default.replication.factor",
+    "delete.topic.enable",
+    "auto.leader.rebalance.enable",
+    "unclean.leader.election.enable",
+    "allow.everyone.if.no.acl.found",
+];
+
+/// The complaint about brokers that are registered in ZooKeeper, if there are any.
+pub(super) fn running_brokers(export: &Export) -> Option<String> {
+    let running = &export.running_brokers;
+    (!running.is_empty()).then(|| {
+        format!("brokers are running with ZooKeeper: {}. Stop all of them before --execute", listed(running))
+    })
+}
+
+pub(super) fn of_settings(
+    export: &Export,
+    broker: &BrokerConfig,
+    controller: &ControllerConfig,
+) -> Vec<Finding> {
+    let mut findings: Vec<Finding> =
+        faults(export, broker, controller).into_iter().map(Finding::Fault).collect();
+    for key in CONTROLLERS_SETTINGS {
+        let default = broker_key(key).and_then(|key| key.default).unwrap_or_default();
+        let (old, new) =
+            (broker.properties.get(key).map_or(default, str::trim), controller.get(key).unwrap_or(default));
+        if !old.eq_ignore_ascii_case(new) {
+            findings.push(Finding::Advice(format!(
+                "the controller's {key}={new} will apply. Set {key}={old} there, as on the broker"
+            )));
+        }
+    }
+    let trusted: Vec<&str> =
+        controller.get("super.users").unwrap_or_default().split(';').map(str::trim).collect();
+    let super_users = broker.authorizer.iter().flat_map(|authorizer| &authorizer.super_users);
+    let missing: Vec<&String> = super_users.filter(|user| !trusted.contains(&user.as_str())).collect();
+    if !missing.is_empty() {
+        findings.push(Finding::Advice(format!(
+            "add to the controller's super.users, as on the broker: {}",
+            listed(&missing)
+        )));
+    }
+    findings
+}
+
+fn faults(export: &Export, broker: &BrokerConfig, controller: &ControllerConfig) -> Vec<String> {
+    let mut partitions = export.topics.iter().flat_map(|topic| &topic.partitions);
+    let id = controller.id;
+    let is_taken =
+        export.running_brokers.contains(&id) || partitions.any(|partition| partition.replicas.contains(&id));
+    let has_secret = ["delegation.token.secret.key", "delegation.token.master.key"]
+        .iter()
+        .any(|key| controller.get(key).is_some());
+    let faults = [
+        (controller.get("process.roles") != Some("controller"))
+            .then(|| "the controller is also a broker. Set process.roles=controller".to_owned()),
+        is_taken.then(|| format!("the controller's node.id {id} is a broker's id. Choose another")),
+        // The controller authorizes what brokers forward, such as DeleteTopics.
+        (broker.authorizer.is_some() && controller.get("authorizer.class.name").is_none()).then(|| {
+            format!("the broker has an authorizer, but the controller would allow every admin request. Set authorizer.class.name={AUTHORIZER} there")
+        }),
+        (broker.delegation.is_some() && !has_secret)
+            .then(|| "the broker has delegation tokens enabled. Give the controller the same delegation.token.secret.key".to_owned()),
+    ];
+    faults.into_iter().flatten().collect()
+}
+
+pub(super) fn of_features(export: &Export, bootstrap: &Bootstrap) -> Vec<Finding> {
+    let level = bootstrap.level(feature::METADATA);
+    let version = shown(feature::METADATA, level);
+    let again = "Empty its directory, and format it with the defaults of Kafka 4.4";
+    let has_new_groups = export.has_group_records || !export.groups.is_empty();
+    let finding = if thalweg_kraft::features::supported(feature::METADATA)
+        .is_none_or(|levels| !levels.contains(&level))
+    {
+        Finding::Fault(format!(
+            "the controller is formatted with metadata.version {version}, which Thalweg does not support. {again}"
+        ))
+    } else if has_new_groups && bootstrap.level(feature::GROUP) == 0 {
+        Finding::Fault(format!(
+            "the cluster has group settings or groups of Kafka 4, but the controller has group.version=0. {again}"
+        ))
+    } else if has_new_groups && bootstrap.level(feature::SHARE) == 0 {
+        Finding::Advice(
+            "the controller is formatted with share.version=0, so share groups will be off".to_owned(),
+        )
+    } else {
+        Finding::Good(format!(
+            "the controller is formatted for this cluster, with metadata.version {version}, and has not run yet"
+        ))
+    };
+    vec![finding]
+}

@@ -1,0 +1,188 @@
+//! The conversion and the bootstrap file. `tests/migration` runs them with a real controller.
+
+use proptest::prelude::*;
+use thalweg_messages::metadata::{FeatureLevelRecord, Record};
+use thalweg_metadata::quota::{Entity, Name};
+use thalweg_metadata::{durability_key, feature};
+use thalweg_protocol::batch::{BatchBuilder, BatchHeaderWalker};
+use thalweg_zookeeper::tools::{ExportedPartition, ExportedTopic, Settings};
+use uuid::Uuid;
+
+use super::*;
+use crate::admin::str_bytes;
+
+const TOPIC_ID: Uuid = Uuid::from_u128(0xabc0_0000);
+
+fn settings(text: &str) -> Settings {
+    text.split(' ')
+        .filter_map(|pair| pair.split_once('='))
+        .map(|(key, value)| (key.into(), value.into()))
+        .collect()
+}
+
+fn broker(text: &str) -> BrokerConfig {
+    resolve_file(text.split(' ').filter_map(|pair| pair.split_once('=')).collect(), 1).unwrap().0
+}
+
+fn controller(directory: &Path, more: &str) -> ControllerConfig {
+    let text = format!("node.id=9 process.roles=controller log.dirs={} {more}", directory.display());
+    ControllerConfig::new(settings(&text)).unwrap()
+}
+
+fn cluster(partitions: usize, topic_settings: &str) -> Export {
+    let partition =
+        |_| ExportedPartition { replicas: vec![1, 2], isr: vec![2], leader_epoch: 7, partition_epoch: 11 };
+    let partitions = (0..partitions).map(partition).collect();
+    let topic = ExportedTopic {
+        name: "t".into(),
+        id: TOPIC_ID,
+        partitions,
+        settings: settings(topic_settings),
+        is_reassigning: false,
+    };
+    Export { cluster_id: "c".into(), topics: vec![topic], ..Export::default() }
+}
+
+fn convert(export: &Export) -> Conversion {
+    Conversion::of(export, &broker("").password_encoder)
+}
+
+fn stored_settings(conversion: &Conversion) -> Vec<String> {
+    let text = |record: &Record| match record {
+        Record::Config(one) => {
+            Some(format!("{}:{}:{}={}", one.resource_type, one.resource_name, one.name, one.value.as_ref()?))
+        }
+        _ => None,
+    };
+    conversion.records.iter().filter_map(text).collect()
+}
+
+fn faults(findings: &[Finding]) -> Vec<&str> {
+    findings
+        .iter()
+        .filter_map(|one| if let Finding::Fault(text) = one { Some(text.as_str()) } else { None })
+        .collect()
+}
+
+/// A snapshot in the layout of Kafka's formatter.
+fn formatted() -> Vec<u8> {
+    let control = |offset| {
+        BatchBuilder::new().base_offset(offset).control().record(5, Some(b"key"), Some(b"value")).build()
+    };
+    let mut body = BatchBuilder::new().base_offset(1);
+    for (name, feature_level) in [(feature::METADATA, 33), (feature::ELR, 1), (feature::GROUP, 1)] {
+        let mut value = Vec::new();
+        Record::from(FeatureLevelRecord { name: str_bytes(name), feature_level }).write(&mut value).unwrap();
+        body.push(5, None, Some(&value), &[]);
+    }
+    [control(0), body.build(), control(4)].concat()
+}
+
+#[test]
+fn a_partition_keeps_its_isr_and_begins_a_later_epoch_without_a_leader() {
+    let Record::Partition(partition) = &convert(&cluster(1, "")).records[1] else { panic!("no partition") };
+    assert_eq!(
+        (&partition.isr[..], partition.leader, partition.leader_epoch, partition.partition_epoch),
+        (&[2][..], -1, 8, 12)
+    );
+}
+
+#[test]
+fn keys_that_a_controller_would_drop_are_converted_or_reported() {
+    let keys = "durability=os message.format.version=3.0 message.timestamp.difference.max.ms=5 message.timestamp.after.max.ms=6";
+    let conversion = convert(&cluster(1, keys));
+    let durability = format!("4::{}=os", durability_key::of(TOPIC_ID));
+    let expected =
+        [&durability, "2:t:message.timestamp.after.max.ms=6", "2:t:message.timestamp.before.max.ms=5"];
+    assert_eq!(stored_settings(&conversion), expected);
+    assert!(
+        matches!(&conversion.findings[..], [Finding::Advice(text)] if text.starts_with("message.format.version"))
+    );
+}
+
+#[test]
+fn a_password_is_decoded_and_a_wrong_secret_is_a_fault() {
+    let encoder = broker("password.encoder.secret=one").password_encoder;
+    let stored =
+        Settings::from([("listener.name.a.ssl.key.password".into(), encoder.encode("hunter2").unwrap())]);
+    let export = Export { brokers: [("1".into(), stored)].into(), ..Export::default() };
+    assert_eq!(
+        stored_settings(&Conversion::of(&export, &encoder)),
+        ["4:1:listener.name.a.ssl.key.password=hunter2"]
+    );
+    assert_eq!(faults(&convert(&export).findings).len(), 1);
+}
+
+#[test]
+fn what_cannot_be_carried_over_is_a_fault_that_shows_no_credential() {
+    let mut export = cluster(1, "retention.ms=soon");
+    export.topics[0].is_reassigning = true;
+    export.topics[0].partitions[0].isr.clear();
+    export.groups.insert("g".into(), settings(&format!("key={}", "x".repeat(40_000))));
+    export
+        .clients
+        .push((Entity::User(Name::Is("u".into())), settings("SCRAM-SHA-256=hunter2 producer_byte_rate=NaN")));
+    let conversion = convert(&export);
+    let faults = faults(&conversion.findings);
+    assert!(faults.len() == 6 && !faults.concat().contains("hunter2"), "{faults:?}");
+}
+
+#[test]
+fn a_controller_without_the_brokers_authorizer_or_with_a_brokers_id_is_a_fault() {
+    let (export, directory) = (cluster(1, ""), Path::new("/d"));
+    let secured = broker("authorizer.class.name=kafka.security.authorizer.AclAuthorizer");
+    let count = |more| faults(&readiness::of_settings(&export, &secured, &controller(directory, more))).len();
+    assert_eq!(["authorizer.class.name=x", "", "node.id=2"].map(count), [0, 1, 2]);
+}
+
+#[test]
+fn a_second_run_replaces_the_first_and_offsets_stay_consecutive_across_batches() {
+    let path = Path::new("f");
+    let large =
+        Bootstrap::parse(path, &formatted()).unwrap().encode(&convert(&cluster(20_000, "")).records).unwrap();
+    let batches: Vec<_> = BatchHeaderWalker::checked(&large).map(Result::unwrap).collect();
+    assert!(
+        batches.len() > 3 && batches.windows(2).all(|pair| pair[0].last_offset + 1 == pair[1].base_offset)
+    );
+
+    let (again, small) = (Bootstrap::parse(path, &large).unwrap(), convert(&cluster(1, "")));
+    assert_eq!([feature::METADATA, feature::GROUP, feature::ELR].map(|name| again.level(name)), [33, 1, 0]);
+    let records = verification::decode(&again.encode(&small.records).unwrap()).unwrap();
+    assert_eq!(records[3..], small.records);
+}
+
+#[test]
+fn only_a_fresh_directory_of_the_same_cluster_is_accepted() {
+    let directory = tempfile::tempdir().unwrap();
+    let (path, config) = (directory.path(), controller(directory.path(), ""));
+    let error = |id| Bootstrap::read(&config, id).err().unwrap();
+    assert!(Bootstrap::read(&config, "c").unwrap().is_none());
+    std::fs::write(path.join("meta.properties"), "version=1\nnode.id=9\ncluster.id=c\n").unwrap();
+    assert!(error("c").contains("no bootstrap records"));
+    std::fs::write(path.join("bootstrap.checkpoint"), formatted()).unwrap();
+    assert!(Bootstrap::read(&config, "c").unwrap().is_some());
+    assert!(error("other").contains("formatted for cluster c"));
+    std::fs::create_dir(path.join("__cluster_metadata-0")).unwrap();
+    std::fs::write(path.join("__cluster_metadata-0/quorum-state"), "").unwrap();
+    assert!(error("c").contains("already run"));
+}
+
+#[test]
+fn verification_notices_an_empty_controller_and_an_election_since_the_copy() {
+    let (mut export, copied) = (cluster(2, ""), convert(&cluster(2, "")).records);
+    assert!(matches!(verification::differences(&convert(&export), &copied)[..], [Finding::Good(_)]));
+    assert_eq!(faults(&verification::differences(&convert(&export), &[])).len(), 1);
+    export.topics[0].partitions[1].leader_epoch += 1;
+    assert!(faults(&verification::differences(&convert(&export), &copied))[0].contains("(partitions: 1)"));
+}
+
+proptest! {
+    #[test]
+    fn a_damaged_or_truncated_file_never_passes_with_other_records(at in 0..formatted().len(), byte: u8) {
+        let (mut bytes, path) = (formatted(), Path::new("f"));
+        let levels = |bootstrap: Bootstrap| [feature::METADATA, feature::GROUP].map(|name| bootstrap.level(name));
+        prop_assert!(Bootstrap::parse(path, &bytes[..at]).is_err());
+        bytes[at] = byte;
+        prop_assert!(Bootstrap::parse(path, &bytes).ok().is_none_or(|bootstrap| levels(bootstrap) == [33, 1]));
+    }
+}
