@@ -12,7 +12,7 @@ use thalweg_config::{self as config, DynamicConfig, InvalidDynamicConfig, Invali
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, DYNAMIC_SETTINGS_MAX};
-use crate::error::ChangeError;
+use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
 use crate::replay::ImageBuilder;
 
@@ -37,6 +37,23 @@ pub enum EditKind {
     Append,
     /// Takes out of a list.
     Subtract,
+}
+
+impl EditKind {
+    /// Its number in IncrementalAlterConfigs.
+    pub fn code(self) -> i8 {
+        match self {
+            EditKind::Set => 0,
+            EditKind::Delete => 1,
+            EditKind::Append => 2,
+            EditKind::Subtract => 3,
+        }
+    }
+
+    pub fn from_code(code: i8) -> Option<EditKind> {
+        let all = [EditKind::Set, EditKind::Delete, EditKind::Append, EditKind::Subtract];
+        all.into_iter().find(|kind| kind.code() == code)
+    }
 }
 
 /// One key and its operation. `value` is None if the client sent null.
@@ -73,6 +90,9 @@ pub enum AlterationError {
     /// An invalid value.
     #[error("{0}")]
     Value(String),
+    /// From a controller that is another process, or from the way to it.
+    #[error("{1}")]
+    Controller(ResponseError, String),
     #[error(transparent)]
     Change(#[from] ChangeError),
 }
@@ -83,9 +103,16 @@ impl AlterationError {
         match self {
             AlterationError::NoTopic(_) => ResponseError::UnknownTopicOrPartition,
             AlterationError::Config(_) => ResponseError::InvalidConfig,
+            AlterationError::Controller(error, _) => *error,
             AlterationError::Change(error) => error.code(),
             _ => ResponseError::InvalidRequest,
         }
+    }
+}
+
+impl From<ForwardError> for AlterationError {
+    fn from(error: ForwardError) -> AlterationError {
+        AlterationError::Controller(error.code(), error.to_string())
     }
 }
 

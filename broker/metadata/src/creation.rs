@@ -14,7 +14,7 @@ use uuid::Uuid;
 
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, PARTITIONS_PER_CREATION_MAX};
 use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replication_factor};
-use crate::error::ChangeError;
+use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
 use crate::name::{METADATA_TOPIC, check_topic_name};
 
@@ -68,6 +68,10 @@ pub enum CreationFault {
     Storage,
     Closing,
     Throttled,
+    /// The controller has been asked and has not responded yet.
+    InProgress,
+    /// Any other error of a controller that is another process, or of the way to it.
+    Controller(ResponseError),
 }
 
 /// A [`CreationFault`] with Kafka's message.
@@ -101,6 +105,8 @@ impl CreationError {
             CreationFault::Storage => ResponseError::KafkaStorageError,
             CreationFault::Closing => ResponseError::NotController,
             CreationFault::Throttled => ResponseError::ThrottlingQuotaExceeded,
+            CreationFault::InProgress => ResponseError::UnknownTopicOrPartition,
+            CreationFault::Controller(error) => error,
         }
     }
 }
@@ -109,10 +115,16 @@ impl From<ChangeError> for CreationError {
     fn from(error: ChangeError) -> CreationError {
         let fault = match error {
             ChangeError::Storage(_) | ChangeError::Contradiction(_) => CreationFault::Storage,
-            ChangeError::Closing => CreationFault::Closing,
+            ChangeError::Closing | ChangeError::NotController => CreationFault::Closing,
             ChangeError::Throttled => CreationFault::Throttled,
         };
         CreationError::new(fault, error.to_string())
+    }
+}
+
+impl From<ForwardError> for CreationError {
+    fn from(error: ForwardError) -> CreationError {
+        CreationError::new(CreationFault::Controller(error.code()), error.to_string())
     }
 }
 

@@ -1,6 +1,9 @@
 //! The admin operations of a control plane. Results come one per item, in the order of the request.
 //!
 //! A change that has succeeded is durable and applied on this broker. One that has failed may be partly made in a cluster.
+//!
+//! A control plane either carries out admin requests or [forwards](Admin::forwarding) them. A request that is forwarded as it came
+//! never reaches its method here, which by default fails with NOT_CONTROLLER.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -9,6 +12,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::metadata_record::MetadataRecord;
 use uuid::Uuid;
 
+use super::forwarding::{Caller, Forwarding};
 use super::placement::{
     Election, ElectionResult, PartitionName, Reassignment, ReassignmentError, ReassignmentTarget,
 };
@@ -32,8 +36,21 @@ pub type TokenUpdate = Box<dyn FnOnce(&Tokens) -> Result<Vec<MetadataRecord>, To
 /// answers the request. The error is NOT_CONTROLLER or another one for the whole request.
 type Placed<T> = Option<Result<Vec<T>, ResponseError>>;
 
+fn not_controller<'a, T, E: From<ChangeError>>() -> Pending<'a, Result<T, E>> {
+    Box::pin(async { Err(ChangeError::NotController.into()) })
+}
+
+fn each_not_controller<'a, T, E: From<ChangeError>>(count: usize) -> Pending<'a, Vec<Result<T, E>>> {
+    Box::pin(async move { (0..count).map(|_| Err(ChangeError::NotController.into())).collect() })
+}
+
 /// See the module.
 pub trait Admin {
+    /// The way to the controller, if that is never a broker. The result is the same for the life of the process.
+    fn forwarding(&self) -> Option<&dyn Forwarding> {
+        None
+    }
+
     /// Creates topics, and returns each with its replication factor. `timeout` bounds the wait for leaders on other brokers.
     fn create_topics(
         &self,
@@ -46,16 +63,20 @@ pub trait Admin {
     fn delete_topics(
         &self,
         topics: Vec<TopicRef>,
-        timeout: Duration,
-    ) -> Pending<'_, Vec<Result<(String, Uuid), DeletionError>>>;
+        _timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(String, Uuid), DeletionError>>> {
+        each_not_controller(topics.len())
+    }
 
     /// Adds partitions to topics. `timeout` bounds the wait for leaders on other brokers.
     fn create_partitions(
         &self,
         expansions: Vec<Expansion>,
-        validate_only: bool,
-        timeout: Duration,
-    ) -> Pending<'_, Vec<Result<(), ExpansionError>>>;
+        _validate_only: bool,
+        _timeout: Duration,
+    ) -> Pending<'_, Vec<Result<(), ExpansionError>>> {
+        each_not_controller(expansions.len())
+    }
 
     /// Alters topic and broker settings. Values are stored as given, so the caller encodes passwords.
     fn alter_configs(
@@ -65,21 +86,33 @@ pub trait Admin {
     ) -> Pending<'_, Vec<Result<(), AlterationError>>>;
 
     /// Sets or removes credentials. The settings of one user must be adjacent.
-    fn set_users(&self, settings: Vec<UserSetting>) -> Pending<'_, Result<(), ChangeError>>;
+    fn set_users(&self, _settings: Vec<UserSetting>) -> Pending<'_, Result<(), ChangeError>> {
+        not_controller()
+    }
 
     /// Whether [`set_users`](Self::set_users) changes several users atomically. If not, it may fail between two of them.
-    fn sets_users_atomically(&self) -> bool;
+    fn sets_users_atomically(&self) -> bool {
+        true
+    }
 
     /// Sets or removes client quotas.
-    fn set_quotas(&self, changes: Vec<QuotaChange>) -> Pending<'_, Result<(), ChangeError>>;
+    fn set_quotas(&self, _changes: Vec<QuotaChange>) -> Pending<'_, Result<(), ChangeError>> {
+        not_controller()
+    }
 
-    fn create_acls(&self, bindings: Vec<Binding>) -> Pending<'_, Result<(), ChangeError>>;
+    fn create_acls(&self, _bindings: Vec<Binding>) -> Pending<'_, Result<(), ChangeError>> {
+        not_controller()
+    }
 
     /// Removes the ACLs that the filters match, and returns those of each filter.
-    fn delete_acls(&self, filters: Vec<Filter>) -> Pending<'_, Result<Vec<Vec<Binding>>, ChangeError>>;
+    fn delete_acls(&self, _filters: Vec<Filter>) -> Pending<'_, Result<Vec<Vec<Binding>>, ChangeError>> {
+        not_controller()
+    }
 
     /// Changes delegation tokens. No other change of tokens through this broker comes between `update` and its records.
-    fn update_tokens(&self, update: TokenUpdate) -> Pending<'_, Result<(), TokenError>>;
+    fn update_tokens(&self, _update: TokenUpdate) -> Pending<'_, Result<(), TokenError>> {
+        not_controller()
+    }
 
     /// Applies the settings, credentials and quotas that were altered through other brokers, so that a client reads its own
     /// writes. The wait is bounded.
@@ -116,6 +149,19 @@ pub trait Admin {
 }
 
 impl dyn ControlPlane {
+    /// [`alter_configs`](Admin::alter_configs) on behalf of a client, or without one for this broker itself.
+    pub fn alter_configs_as(
+        &self,
+        caller: Option<Caller>,
+        alterations: Vec<Alteration>,
+        validate_only: bool,
+    ) -> Pending<'_, Vec<Result<(), AlterationError>>> {
+        match self.forwarding().zip(caller) {
+            Some((forwarding, caller)) => forwarding.alter_configs_for(caller, alterations, validate_only),
+            None => self.alter_configs(alterations, validate_only),
+        }
+    }
+
     /// [`update_tokens`](Admin::update_tokens) for an update that also computes a result.
     ///
     /// # Errors

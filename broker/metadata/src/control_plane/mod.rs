@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`ControlPlane`] | replication, the coordinators and the listeners |
 //! | [`Admin`] | the handlers of admin requests |
+//! | [`Forwarding`] | the dispatch of admin requests, where the controller is another process |
 //! | [`InterBroker`] | the handlers of requests between brokers and their controller |
 //!
 //! Each shard has one instance, held as `Rc<dyn ControlPlane>`, and every method may be called on any shard unless it says
@@ -11,7 +12,10 @@
 //! that hold it only weakly.
 
 mod admin;
+pub mod durability_key;
+mod forwarding;
 mod inter_broker;
+mod internal_spec;
 mod placement;
 
 use std::collections::BTreeSet;
@@ -21,6 +25,7 @@ use std::pin::Pin;
 use thalweg_engine::id::TopicPartition;
 
 pub use admin::{Admin, TokenUpdate, UserSetting};
+pub use forwarding::{Caller, FeatureRange, Forwarding, SubscriptionChange};
 pub use inter_broker::InterBroker;
 pub use placement::{
     Election, ElectionResult, PartitionName, Reassignment, ReassignmentError, ReassignmentTarget,
@@ -71,6 +76,7 @@ pub trait ControlPlane: Admin + InterBroker {
                 Some(Ok(_)) => true,
                 // A concurrent request has created it.
                 Some(Err(error)) if error.fault == CreationFault::Exists => true,
+                Some(Err(error)) if error.fault == CreationFault::InProgress => false,
                 Some(Err(error)) => {
                     tracing::error!("Failed to create the internal topic {}: {error}", topic.name());
                     false
@@ -95,6 +101,10 @@ pub struct IsrProposal {
     pub leader_epoch: i32,
     pub partition_epoch: i32,
     pub isr: Vec<i32>,
+    /// A topic that was created again under its name has another id.
+    pub topic_id: uuid::Uuid,
+    /// For each member of `isr`, the broker epoch with which it has fetched (KIP-903); -1 if that is unknown.
+    pub broker_epochs: Vec<i64>,
 }
 
 /// The controller's response to an [`IsrProposal`].

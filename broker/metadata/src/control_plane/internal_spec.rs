@@ -1,0 +1,71 @@
+//! How the coordinators' internal topics are replicated in a cluster.
+
+use thalweg_config::BrokerConfig;
+
+use crate::creation::TopicSpec;
+use crate::internal_topic::InternalTopic;
+
+/// Kafka's default replication factor and minimum ISR of these topics.
+const COORDINATOR_REPLICAS: usize = 3;
+const COORDINATOR_REPLICAS_IN_SYNC: i16 = 2;
+
+impl InternalTopic {
+    /// The replication factor is the configured one. Otherwise it is three, or the number of `brokers` if that is smaller.
+    pub fn replicated_spec(self, config: &BrokerConfig, brokers: usize) -> TopicSpec {
+        let configured =
+            |key: &str| config.properties.get(key).and_then(|text| text.trim().parse::<i16>().ok());
+        let (factor_key, min_isr_key) = match self {
+            InternalTopic::Offsets => ("offsets.topic.replication.factor", None),
+            InternalTopic::Transactions => {
+                ("transaction.state.log.replication.factor", Some("transaction.state.log.min.isr"))
+            }
+            InternalTopic::ShareState => (
+                "share.coordinator.state.topic.replication.factor",
+                Some("share.coordinator.state.topic.min.isr"),
+            ),
+        };
+        let replication_factor = configured(factor_key)
+            .unwrap_or_else(|| i16::try_from(brokers.clamp(1, COORDINATOR_REPLICAS)).unwrap_or(1));
+        let min_isr = min_isr_key.map(|key| {
+            let default = if replication_factor > COORDINATOR_REPLICAS_IN_SYNC {
+                COORDINATOR_REPLICAS_IN_SYNC
+            } else {
+                1
+            };
+            ("min.insync.replicas", configured(key).unwrap_or(default).to_string())
+        });
+        // Kafka's controller does not know `durability`, and the logs of these topics are durable without it.
+        let settings =
+            self.settings(config).into_iter().filter(|(key, _)| *key != "durability").chain(min_isr);
+        TopicSpec {
+            name: self.name().to_owned(),
+            partitions: self.partitions(config),
+            replication_factor,
+            configs: settings.map(|(key, value)| (key.to_owned(), Some(value))).collect(),
+            ..TopicSpec::default()
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::MetadataImage;
+
+    #[test]
+    fn the_share_state_is_replicated_as_configured_or_as_far_as_the_brokers_allow() {
+        let created = |file: &[(&str, &str)], brokers| {
+            let spec =
+                InternalTopic::ShareState.replicated_spec(&MetadataImage::sample(1, file).config, brokers);
+            let min_isr = spec.configs.into_iter().find(|(key, _)| key == "min.insync.replicas");
+            (spec.partitions, spec.replication_factor, min_isr.unwrap().1.unwrap())
+        };
+        assert_eq!(created(&[], 5), (50, 3, "2".to_owned()));
+        assert_eq!(created(&[], 2), (50, 2, "1".to_owned()));
+        let file = [
+            ("share.coordinator.state.topic.replication.factor", "4 "),
+            ("share.coordinator.state.topic.min.isr", "3"),
+        ];
+        assert_eq!(created(&file, 5), (50, 4, "3".to_owned()));
+    }
+}
