@@ -3,7 +3,7 @@
 //! Order and rules of synonyms follow `ConfigHelper` and `DynamicBrokerConfig.brokerConfigSynonyms` of Kafka
 //! 3.2.0. What cannot be changed while the server runs is read-only.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::broker::dynamic::is_dynamic;
 use crate::keys::all_keys;
@@ -23,6 +23,7 @@ pub enum ConfigSource {
     StaticBroker,
     Default,
     DynamicBrokerLogger,
+    ClientMetrics,
     Group,
 }
 
@@ -36,6 +37,7 @@ impl ConfigSource {
             ConfigSource::StaticBroker => 4,
             ConfigSource::Default => 5,
             ConfigSource::DynamicBrokerLogger => 6,
+            ConfigSource::ClientMetrics => 7,
             ConfigSource::Group => 8,
         }
     }
@@ -324,6 +326,44 @@ fn describe_group_key(broker: &BrokerConfig, key: &Key, own: Option<&String>) ->
         kind: key.kind.code(),
         documentation: Some(key.doc),
     }
+}
+
+/// Shows the values of the keys of a topic or group that this broker does not know. That is safe where a KRaft controller has
+/// accepted them: it stores only its own keys for these resources, and none of those is a secret.
+pub fn reveal_unknown(mut keys: Vec<Described>, stored: &BTreeMap<String, String>) -> Vec<Described> {
+    for key in keys.iter_mut().filter(|key| key.sensitive) {
+        let value = stored.get(&key.name);
+        (key.value, key.sensitive, key.read_only) = (value.cloned(), false, false);
+        key.synonyms.iter_mut().for_each(|synonym| synonym.value = value.cloned());
+    }
+    keys
+}
+
+/// The keys of a client metrics subscription (KIP-714), which only Kafka's brokers use.
+pub fn describe_subscription(stored: &BTreeMap<String, String>) -> Vec<Described> {
+    let known =
+        [("interval.ms", Kind::Int, "300000"), ("match", Kind::List, ""), ("metrics", Kind::List, "")];
+    let names: BTreeSet<&str> =
+        known.iter().map(|(name, ..)| *name).chain(stored.keys().map(String::as_str)).collect();
+    let describe = |name: &str| {
+        let (key, own) = (known.iter().find(|(known, ..)| *known == name), stored.get(name));
+        let source = own.map_or(ConfigSource::Default, |_| ConfigSource::ClientMetrics);
+        Described {
+            name: name.to_owned(),
+            value: own.cloned().or_else(|| key.map(|(.., default)| (*default).to_owned())),
+            source,
+            read_only: false,
+            sensitive: false,
+            synonyms: Vec::from_iter(own.map(|own| Synonym {
+                name: name.to_owned(),
+                value: Some(own.clone()),
+                source,
+            })),
+            kind: key.map_or(0, |(_, kind, _)| kind.code()),
+            documentation: None,
+        }
+    };
+    names.into_iter().map(describe).collect()
 }
 
 /// Keys that stand in for another one when it is not set, finest first.

@@ -91,7 +91,11 @@ impl TopicConfig {
             unusable.insert(name.to_owned(), text.to_owned());
             Ok::<(), std::convert::Infallible>(())
         };
-        let Ok(config) = self.with_each(overrides, skip);
+        let Ok(mut config) = self.with_each(overrides, skip);
+        // The default could be weaker than what was promised.
+        if unusable.contains_key("durability") {
+            config.log = Arc::new(LogOptions { durability: Durability::Disk, ..(*config.log).clone() });
+        }
         TopicConfig { unusable, ..config }
     }
 
@@ -375,6 +379,18 @@ mod tests {
         assert_eq!((config.log.retention_ms, config.log.retention_bytes), (None, None));
         let both = defaults().with_overrides([("cleanup.policy", "compact,delete")]).unwrap();
         assert!(both.log.retention_ms.is_some());
+    }
+
+    #[test]
+    fn an_empty_cleanup_policy_keeps_everything() {
+        for empty in ["", " "] {
+            let stored = [("cleanup.policy", empty), ("retention.bytes", "5")];
+            let topic = defaults().with_stored_overrides(stored, |name, error| panic!("{name}: {error}"));
+            let broker = crate::resolve([("log.cleanup.policy", empty)].into_iter().collect(), 1).unwrap().0;
+            for log in [&topic.log, &broker.topic_defaults.log] {
+                assert_eq!((log.compact, log.retention_ms, log.retention_bytes), (false, None, None));
+            }
+        }
     }
 
     #[test]
