@@ -1,0 +1,78 @@
+use super::super::durability::tests::{ORDERS, cluster_setting, image};
+use super::*;
+
+fn edits(settings: &[(&str, Option<&str>)]) -> Vec<ConfigEdit> {
+    settings.iter().map(|(name, value)| edit((*name).to_owned(), value.map(str::to_owned))).collect()
+}
+
+fn planned(
+    resource: ConfigResource,
+    settings: &[(&str, Option<&str>)],
+    replaces: bool,
+) -> Result<Plan, AlterationError> {
+    let image = image("disk").after_quorum(&[cluster_setting("log.retention.ms", Some("5"))]);
+    plan(Alteration { resource, edits: edits(settings), replaces }, &image)
+}
+
+fn orders() -> ConfigResource {
+    ConfigResource::Topic("orders".to_owned())
+}
+
+#[test]
+fn durability_is_taken_out_and_the_controller_still_authorizes_the_topic() {
+    let plan = planned(orders(), &[("durability", Some(" memory"))], false).unwrap();
+    assert_eq!(
+        plan.change,
+        Change { kind: TOPIC, name: "orders".to_owned(), edits: vec![], replaces: false }
+    );
+    assert_eq!(plan.durability, Some((ORDERS, Some("memory".to_owned()))));
+    assert_eq!(planned(orders(), &[("durability", None)], false).unwrap().durability, Some((ORDERS, None)));
+}
+
+#[test]
+fn an_invalid_durability_or_an_unknown_topic_is_refused_before_anything_is_sent() {
+    let invalid = planned(orders(), &[("durability", Some("tape"))], false).unwrap_err();
+    assert_eq!(invalid.code(), ResponseError::InvalidConfig);
+    let unknown = planned(ConfigResource::Topic("u".to_owned()), &[("durability", Some("os"))], false);
+    assert_eq!(unknown.unwrap_err().code(), ResponseError::UnknownTopicOrPartition);
+}
+
+#[test]
+fn a_topic_key_that_this_broker_lacks_is_for_the_controller_to_judge() {
+    let settings = [("internal.segment.bytes", Some("1024"))];
+    assert_eq!(planned(orders(), &settings, false).unwrap().change.edits, edits(&settings));
+}
+
+#[test]
+fn replacing_a_topics_settings_keeps_a_durability_that_is_not_named() {
+    assert_eq!(planned(orders(), &[("retention.ms", Some("1"))], true).unwrap().durability, None);
+}
+
+#[test]
+fn replacing_the_clusters_settings_keeps_the_durability_of_topics() {
+    let change = planned(ConfigResource::Cluster, &[("log.roll.ms", Some("9"))], true).unwrap().change;
+    assert_eq!(
+        (change.edits, change.replaces),
+        (edits(&[("log.roll.ms", Some("9")), ("log.retention.ms", None)]), false)
+    );
+}
+
+/// The controller stores any value for any broker key.
+#[test]
+fn broker_settings_are_validated_here() {
+    for resource in [ConfigResource::Broker, ConfigResource::Cluster] {
+        assert!(planned(resource.clone(), &[("log.retention.ms", Some("x"))], false).is_err());
+        assert!(planned(resource.clone(), &[("log.dirs", Some("/x"))], false).is_err());
+        assert!(planned(resource, &[("log.retention.ms", Some("7"))], false).is_ok());
+    }
+}
+
+#[test]
+fn a_durability_key_that_is_set_directly_must_be_able_to_take_effect() {
+    let key = durability_key::of(ORDERS);
+    let is_valid = |resource, key: &str, value| planned(resource, &[(key, Some(value))], false).is_ok();
+    assert!(is_valid(ConfigResource::Cluster, &key, "os"));
+    assert!(!is_valid(ConfigResource::Cluster, &key, "tape"));
+    assert!(!is_valid(ConfigResource::Broker, &key, "os"));
+    assert!(!is_valid(ConfigResource::Cluster, "thalweg.topic.durability.orders", "os"));
+}
