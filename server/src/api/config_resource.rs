@@ -4,18 +4,75 @@
 use std::collections::HashMap;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_metadata::ConfigResource;
+use thalweg_metadata::{Alteration, AlterationError, Caller, ConfigEdit, ConfigResource, SubscriptionChange};
 
+use super::AdminServices;
 use crate::authorizer::{Access, Operation};
 
 pub(super) const TOPIC: i8 = 2;
 pub(super) const BROKER: i8 = 4;
 pub(super) const BROKER_LOGGER: i8 = 8;
+/// KIP-714. Only KRaft controllers store them.
+pub(super) const CLIENT_METRICS: i8 = 16;
 /// KIP-848.
 pub(super) const GROUP: i8 = thalweg_metadata::GROUP_RESOURCE;
 
 /// The error code and message for a rejected resource.
 pub(super) type Refusal = (ResponseError, String);
+
+/// The changes of one request that are to be stored.
+pub(super) struct Batch<'a> {
+    services: &'a AdminServices,
+    /// As [`Alteration::replaces`].
+    replaces: bool,
+    alterations: Vec<Alteration>,
+    subscriptions: Vec<SubscriptionChange>,
+    /// For each change, whether it is a subscription's.
+    order: Vec<bool>,
+}
+
+impl Batch<'_> {
+    pub(super) fn new(services: &AdminServices, replaces: bool) -> Batch<'_> {
+        Batch { services, replaces, alterations: Vec::new(), subscriptions: Vec::new(), order: Vec::new() }
+    }
+
+    /// Adds the change of a resource. An invalid resource is reported before invalid `edits`.
+    pub(super) fn add(
+        &mut self,
+        kind: i8,
+        name: &str,
+        edits: Result<Vec<ConfigEdit>, Refusal>,
+    ) -> Result<(), Refusal> {
+        let replaces = self.replaces;
+        let is_subscription = kind == CLIENT_METRICS && self.services.control_plane.forwarding().is_some();
+        if is_subscription {
+            self.subscriptions.push(SubscriptionChange { name: name.to_owned(), edits: edits?, replaces });
+        } else {
+            let resource = resource(kind, name, self.services.metadata.image().broker.id)?;
+            self.alterations.push(Alteration { resource, edits: edits?, replaces });
+        }
+        self.order.push(is_subscription);
+        Ok(())
+    }
+
+    /// Stores the changes, and returns for each why it failed, in the order in which they were added.
+    pub(super) async fn store(self, caller: Caller, validate_only: bool) -> Vec<Option<Refusal>> {
+        let Batch { services, alterations, subscriptions, order, .. } = self;
+        let mut altered =
+            services.alter_configs(caller.clone(), alterations, validate_only).await.into_iter();
+        let mut subscribed =
+            match services.control_plane.forwarding().filter(|_| !subscriptions.is_empty()) {
+                Some(forwarding) => {
+                    forwarding.alter_subscriptions_for(caller, subscriptions, validate_only).await
+                }
+                None => Vec::new(),
+            }
+            .into_iter();
+        let refusal = |error: AlterationError| (error.code(), error.to_string());
+        let next = |is_subscription| if is_subscription { subscribed.next() } else { altered.next() };
+        order.into_iter().map(next).map(|result| result?.err().map(refusal)).collect()
+    }
+}
 
 /// Authorizes an operation on a configuration. Broker configurations need the permission on the cluster.
 ///
@@ -34,7 +91,7 @@ pub(super) fn allowed(access: &Access, operation: Operation, kind: i8, name: &st
 ///
 /// # Errors
 /// As Kafka 3.2.0 refuses.
-pub(super) fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResource, Refusal> {
+fn resource(kind: i8, name: &str, broker: i32) -> Result<ConfigResource, Refusal> {
     match kind {
         TOPIC if name.is_empty() => {
             Err((ResponseError::InvalidRequest, "Default topic resources are not allowed.".to_owned()))

@@ -18,7 +18,8 @@ use kafka_protocol::messages::metadata_response::{
 use kafka_protocol::messages::{BrokerId, MetadataRequest, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{
-    self, Broker, CreationFault, Endpoint, MetadataImage, Partition, Topic, TopicSpec, check_topic_name,
+    Broker, CreationError, CreationFault, Endpoint, MetadataImage, Partition, Topic, TopicSpec,
+    check_topic_name,
 };
 use uuid::Uuid;
 
@@ -70,10 +71,21 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let response = MetadataResponse::default()
         .with_brokers(brokers(&image, &request.client.listener.name))
         .with_cluster_id(Some(StrBytes::from_string(image.broker.cluster_id.clone())))
-        .with_controller_id(BrokerId(image.controller().unwrap_or(-1)))
+        .with_controller_id(controller_id(&services, &image, &request.client.listener.name))
         .with_topics(topics)
         .with_cluster_authorized_operations(if request.version <= 10 { operations } else { NO_OPERATIONS });
     request.reply(&response)
+}
+
+/// The broker to which clients send admin requests. Where every broker forwards them, that is this one, unless it is fenced and
+/// so hidden from clients.
+pub(super) fn controller_id(services: &AdminServices, image: &MetadataImage, listener: &str) -> BrokerId {
+    let id = match services.control_plane.forwarding() {
+        None => image.controller(),
+        Some(_) if image.endpoint_on(image.broker.id, listener).is_some() => Some(image.broker.id),
+        Some(_) => image.nodes(listener).next().map(|(broker, _)| broker.id),
+    };
+    BrokerId(id.unwrap_or(-1))
 }
 
 /// What the client may do to the cluster, for who may see it.
@@ -151,7 +163,7 @@ async fn listed_topics(
 ) -> Vec<MetadataResponseTopic> {
     let may_create = requested.allow_auto_topic_creation && services.config.auto_create_topics;
     let refusals = match may_create {
-        true => create_missing(services, access, topics).await,
+        true => create_missing(services, access, request, topics).await,
         false => HashMap::new(),
     };
     let image = services.metadata.image();
@@ -188,6 +200,7 @@ async fn listed_topics(
 async fn create_missing(
     services: &AdminServices,
     access: &Access,
+    request: &Request,
     topics: &[MetadataRequestTopic],
 ) -> HashMap<String, ResponseError> {
     let (mut specs, mut refusals): (Vec<TopicSpec>, _) = (Vec::new(), HashMap::new());
@@ -217,19 +230,33 @@ async fn create_missing(
         return refusals;
     }
     let names: Vec<String> = specs.iter().map(|spec| spec.name.clone()).collect();
-    let results = services.control_plane.auto_create_topics(specs).await;
-    let refusal = |(name, result): (String, Result<_, thalweg_metadata::CreationError>)| match result {
+    let results = match services.control_plane.forwarding() {
+        Some(forwarding) => forwarding.auto_create_topics_for(request.caller(), specs).await,
+        None => services.control_plane.auto_create_topics(specs).await,
+    };
+    let refusal = |(name, result): (String, Result<_, CreationError>)| match result {
         Ok(_) => None,
         // Another request created the topic first.
         Err(error) if error.fault == CreationFault::Exists => None,
+        Err(error) if error.fault == CreationFault::InProgress => None,
         Err(error) => Some((name, error)),
     };
     let refused: Vec<_> = names.into_iter().zip(results).filter_map(refusal).collect();
     if let Some((topic, error)) = refused.first() {
         tracing::info!(topic, others = refused.len() - 1, "Automatic topic creation failed: {error}");
     }
-    refusals.extend(refused.into_iter().map(|(name, error)| (name, error.code())));
+    refusals.extend(refused.into_iter().map(|(name, error)| (name, refusal_code(&error))));
     refusals
+}
+
+/// Under KRaft controllers, Kafka's brokers report a topic that could not be created as unknown, and clients retry.
+fn refusal_code(error: &CreationError) -> ResponseError {
+    match error.fault {
+        CreationFault::Controller(code) if code != ResponseError::TopicAuthorizationFailed => {
+            ResponseError::UnknownTopicOrPartition
+        }
+        _ => error.code(),
+    }
 }
 
 fn missing(name: &str, refusals: &HashMap<String, ResponseError>) -> ResponseError {

@@ -1,4 +1,5 @@
-//! ApiVersions (key 18), versions 0 to 5: returns the table `super::APIS` and the feature levels.
+//! ApiVersions (key 18), versions 0 to 5: returns the APIs that this broker offers (`super::table`) and the feature levels.
+//! Under KRaft controllers the levels are those of the cluster.
 //!
 //! The response header never has tagged fields (KIP-511). A request above the maximum version gets a version 0 response
 //! with UNSUPPORTED_VERSION and only the versions of ApiVersions, and the client retries. From version 5 a client may
@@ -12,7 +13,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use thalweg_messages::{ApiVersionsRequest, ApiVersionsResponse};
-use thalweg_metadata::{FeatureLevel, MetadataImage};
+use thalweg_metadata::{FeatureLevel, FeatureRange, Forwarding, MetadataImage};
 
 use super::shape::{Shape, fixed, string};
 use super::{
@@ -45,7 +46,7 @@ async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Resul
     let body: ApiVersionsRequest = request.decode(SHAPE)?;
     let image = services.metadata.image();
     let response = match check(&body, request.version, &image.broker.cluster_id, image.broker.id) {
-        Ok(()) => describe(&image, request.version),
+        Ok(()) => describe(&image, services.control_plane.forwarding(), request.version),
         Err(error) => ApiVersionsResponse { error_code: error.code(), ..Default::default() },
     };
     request.reply_as(&response, request.version, false)
@@ -68,23 +69,29 @@ fn check(
     }
 }
 
-/// Every feature with its level, by name.
+/// Without KRaft controllers: every feature with its level, by name.
 pub(super) fn feature_levels(image: &MetadataImage) -> impl Iterator<Item = FeatureLevel> + use<> {
     image.features().levels().into_iter().chain([TRANSACTION_VERSION])
 }
 
-fn describe(image: &MetadataImage, version: i16) -> ApiVersionsResponse {
-    let supported = feature_levels(image).filter(|_| version >= LEVEL_0_FROM).map(|feature| {
-        SupportedFeatureKey { name: feature.name.into(), min_version: 0, max_version: feature.supported_max }
-    });
+fn describe(image: &MetadataImage, forwarding: Option<&dyn Forwarding>, version: i16) -> ApiVersionsResponse {
+    let own = |feature: FeatureLevel| FeatureRange {
+        name: feature.name.to_owned(),
+        min: 0,
+        max: feature.supported_max,
+    };
+    let ranges =
+        forwarding.map_or_else(|| feature_levels(image).map(own).collect(), Forwarding::supported_features);
+    let supported =
+        ranges.into_iter().filter(|range| range.min > 0 || version >= LEVEL_0_FROM).map(|range| {
+            SupportedFeatureKey { name: range.name.into(), min_version: range.min, max_version: range.max }
+        });
     let finalized =
-        feature_levels(image).filter(|feature| feature.finalized > 0).map(|feature| FinalizedFeatureKey {
-            name: feature.name.into(),
-            min_version_level: feature.finalized,
-            max_version_level: feature.finalized,
+        finalized_levels(image).into_iter().filter(|(_, level)| *level > 0).map(|(name, level)| {
+            FinalizedFeatureKey { name: name.into(), min_version_level: level, max_version_level: level }
         });
     ApiVersionsResponse {
-        api_keys: api_keys(),
+        api_keys: api_keys(forwarding),
         supported_features: supported.collect(),
         finalized_features_epoch: image.features_epoch(),
         finalized_features: finalized.collect(),
@@ -92,23 +99,30 @@ fn describe(image: &MetadataImage, version: i16) -> ApiVersionsResponse {
     }
 }
 
-/// Every API that is answered, with its versions.
-pub(super) fn api_keys() -> Vec<ApiVersion> {
-    APIS.iter().map(|api| advertised(api)).collect()
+fn finalized_levels(image: &MetadataImage) -> Vec<(String, i16)> {
+    match image.feature_levels() {
+        Some(levels) => levels.clone().into_iter().collect(),
+        None => feature_levels(image).map(|feature| (feature.name.to_owned(), feature.finalized)).collect(),
+    }
+}
+
+/// Every API that is offered, with its versions.
+pub(super) fn api_keys(forwarding: Option<&dyn Forwarding>) -> Vec<ApiVersion> {
+    APIS.iter().filter_map(|api| Some(advertised(api, api.offered_versions(forwarding)?))).collect()
 }
 
 /// Answers a request of a version that is not known.
 pub(crate) fn fallback(correlation_id: i32) -> HandlerFuture {
     let response = ApiVersionsResponse {
         error_code: ResponseError::UnsupportedVersion.code(),
-        api_keys: vec![advertised(&API)],
+        api_keys: vec![advertised(&API, API.versions)],
         ..Default::default()
     };
     Box::pin(async move { encode_reply(correlation_id, false, &response, 0) })
 }
 
-fn advertised(api: &Api) -> ApiVersion {
-    ApiVersion { api_key: api.key, min_version: api.versions.0, max_version: api.versions.1 }
+fn advertised(api: &Api, (min_version, max_version): (i16, i16)) -> ApiVersion {
+    ApiVersion { api_key: api.key, min_version, max_version }
 }
 
 /// KIP-511: `[a-zA-Z0-9](?:[a-zA-Z0-9\-.]*[a-zA-Z0-9])?`.
@@ -163,9 +177,12 @@ mod tests {
     #[test]
     fn ranges_that_begin_at_level_0_are_hidden_below_version_4() {
         let image = MetadataImage::sample_cluster();
-        assert_eq!(describe(&image, 3).supported_features, []);
-        assert_eq!(describe(&image, 3).finalized_features, describe(&image, 4).finalized_features);
-        let supported = describe(&image, 4).supported_features;
+        assert_eq!(describe(&image, None, 3).supported_features, []);
+        assert_eq!(
+            describe(&image, None, 3).finalized_features,
+            describe(&image, None, 4).finalized_features
+        );
+        let supported = describe(&image, None, 4).supported_features;
         let ranges: Vec<_> =
             supported.iter().map(|one| (&*one.name, one.min_version, one.max_version)).collect();
         assert_eq!(ranges, [("group.version", 0, 1), ("share.version", 0, 2), ("transaction.version", 0, 2)]);

@@ -40,12 +40,16 @@ pub(crate) const SHAPE: &Shape = &[array(TOPIC), fixed(4), fixed(1).since(1)];
 /// What version 0 lacks at its end: `validate_only`.
 const NOT_ONLY_VALIDATE: &[u8] = &[0];
 
+pub(crate) fn decode(request: &Request) -> Result<CreateTopicsRequest, RequestError> {
+    match request.version {
+        0 => request.decode_extended(SHAPE, OLDEST, NOT_ONLY_VALIDATE),
+        1 => request.decode_as(SHAPE, OLDEST),
+        _ => request.decode(SHAPE),
+    }
+}
+
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: CreateTopicsRequest = match request.version {
-        0 => request.decode_extended(SHAPE, OLDEST, NOT_ONLY_VALIDATE)?,
-        1 => request.decode_as(SHAPE, OLDEST)?,
-        _ => request.decode(SHAPE)?,
-    };
+    let requested = decode(&request)?;
     let mut named: HashMap<&str, usize> = HashMap::new();
     for topic in &requested.topics {
         *named.entry(topic.name.as_str()).or_default() += 1;
@@ -86,9 +90,12 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         let refused = refusal(&topic.name, ResponseError::TopicAuthorizationFailed, "Authorization failed.");
         if shows_config(&topic.name) { refused } else { without_config(refused) }
     }));
-    let response = CreateTopicsResponse::default().with_topics(results);
+    reply(&request, &CreateTopicsResponse::default().with_topics(results))
+}
+
+pub(crate) fn reply(request: &Request, response: &CreateTopicsResponse) -> Result<Reply, RequestError> {
     match request.version {
-        0 => oldest::reply(&request, |body| {
+        0 => oldest::reply(request, |body| {
             body.count(Some(response.topics.len()))?;
             for topic in &response.topics {
                 body.string(&topic.name)?;
@@ -96,8 +103,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
             }
             Ok(())
         }),
-        1 => oldest::reply_without_throttle(&request, &response, OLDEST),
-        _ => request.reply(&response),
+        1 => oldest::reply_without_throttle(request, response, OLDEST),
+        _ => request.reply(response),
     }
 }
 

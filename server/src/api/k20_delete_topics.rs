@@ -33,8 +33,12 @@ pub(crate) const API: Api = Api {
 const TOPIC: &Shape = &[string(), fixed(16)];
 pub(crate) const SHAPE: &Shape = &[array(TOPIC).since(6), plain_array(&string()).until(5), fixed(4)];
 
+pub(crate) fn decode(request: &Request) -> Result<DeleteTopicsRequest, RequestError> {
+    request.decode_as(SHAPE, request.version.max(OLDEST))
+}
+
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let requested: DeleteTopicsRequest = request.decode_as(SHAPE, request.version.max(OLDEST))?;
+    let requested = decode(&request)?;
     let named =
         requested.topic_names.into_iter().map(|name| DeleteTopicState::default().with_name(Some(name)));
     let mut topics: Vec<DeleteTopicState> = requested.topics.into_iter().chain(named).collect();
@@ -69,10 +73,13 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         None => result(topic, outcomes.next().unwrap_or(Err(ChangeError::Closing.into()))),
     });
     let results = results.collect();
-    let response = DeleteTopicsResponse::default().with_responses(results);
+    reply(&request, &DeleteTopicsResponse::default().with_responses(results))
+}
+
+pub(crate) fn reply(request: &Request, response: &DeleteTopicsResponse) -> Result<Reply, RequestError> {
     match request.version {
-        0 => oldest::reply_without_throttle(&request, &response, OLDEST),
-        _ => request.reply(&response),
+        0 => oldest::reply_without_throttle(request, response, OLDEST),
+        _ => request.reply(response),
     }
 }
 

@@ -37,9 +37,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
             create(&services, &requested.collect::<Result<Vec<_>, _>>()?, request.version).await
         }
     };
-    // Versions 0 and 1 are answered alike.
-    let response = CreateAclsResponse::default().with_results(results);
-    request.reply_as(&response, request.version.max(1), API.is_flexible(request.version))
+    request.reply_from_version_1(&CreateAclsResponse::default().with_results(results))
 }
 
 async fn create(

@@ -15,11 +15,11 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{
     ConfigSource, Described, GroupOverrides, Synonym, describe_broker_with, describe_cluster_default,
-    describe_group, describe_topic_with,
+    describe_group, describe_subscription, describe_topic_with, reveal_unknown,
 };
 use thalweg_metadata::check_topic_name;
 
-use super::config_resource::{BROKER, BROKER_LOGGER, GROUP, Refusal, TOPIC, allowed};
+use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, allowed};
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
 use crate::authorizer::Operation;
@@ -134,10 +134,16 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
     let name = resource.resource_name.as_str();
     let is_named =
         |key: &str| resource.configuration_keys.iter().flatten().any(|named| named.as_str() == key);
+    let forwards = services.control_plane.forwarding().is_some();
     match resource.resource_type {
         TOPIC => {
             check_topic_name(name).map_err(|message| (ResponseError::InvalidTopicException, message))?;
             match services.metadata.image().topic(name) {
+                Some(topic) if forwards => {
+                    let keys =
+                        describe_topic_with(&services.metadata.image().config, &topic.config, |_| true);
+                    Ok(reveal_unknown(keys, &topic.config.unusable))
+                }
                 Some(topic) => {
                     Ok(describe_topic_with(&services.metadata.image().config, &topic.config, is_named))
                 }
@@ -186,10 +192,19 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
         }
         GROUP => {
             let image = services.metadata.image();
-            Ok(describe_group(
+            let keys = describe_group(
                 &image.config,
                 image.group_overrides(name).unwrap_or(&GroupOverrides::default()),
-            ))
+            );
+            Ok(if forwards { reveal_unknown(keys, &image.stored_group_settings(name)) } else { keys })
+        }
+        CLIENT_METRICS if forwards && name.is_empty() => Err((
+            ResponseError::InvalidRequest,
+            "Client metrics subscription name must not be empty".to_owned(),
+        )),
+        CLIENT_METRICS if forwards => {
+            let stored = services.metadata.image().client_metrics().get(name).cloned();
+            Ok(describe_subscription(&stored.unwrap_or_default()))
         }
         other => Err((ResponseError::InvalidRequest, format!("Unsupported resource type: {other}"))),
     }

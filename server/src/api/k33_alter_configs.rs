@@ -8,9 +8,9 @@ use std::rc::Rc;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsRequest, AlterConfigsResource};
 use kafka_protocol::messages::alter_configs_response::{AlterConfigsResourceResponse, AlterConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
-use thalweg_metadata::{Alteration, ConfigEdit, EditKind};
+use thalweg_metadata::{ConfigEdit, EditKind};
 
-use super::config_resource::{Refusal, allowed, each_once, resource};
+use super::config_resource::{Batch, Refusal, allowed, each_once};
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
@@ -30,33 +30,32 @@ pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: AlterConfigsRequest = request.decode(SHAPE)?;
-    let broker = services.metadata.image().broker.id;
     let access = request.access(&services.authorizer);
     let allowed = |resource: &AlterConfigsResource| {
         allowed(&access, Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
     };
-    let (mut alterations, mut refusals) = (Vec::new(), Vec::new());
+    let (mut batch, mut refusals) = (Batch::new(&services, true), Vec::new());
     let named = requested.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
     for (resource, once) in requested.resources.iter().zip(each_once(named)) {
-        let planned = once.and_then(|()| allowed(resource)).and_then(|()| alteration(resource, broker));
-        refusals.push(planned.map(|planned| alterations.push(planned)).err());
+        let add = |()| batch.add(resource.resource_type, &resource.resource_name, Ok(edits(resource)));
+        refusals.push(once.and_then(|()| allowed(resource)).and_then(add).err());
     }
-    let mut results = services.alter_configs(alterations, requested.validate_only).await.into_iter();
-    let responses = requested.resources.iter().zip(refusals).map(|(resource, refusal)| {
-        let answered = || results.next()?.err().map(|error| (error.code(), error.to_string()));
-        response(resource, refusal.or_else(answered))
-    });
+    let mut results = batch.store(request.caller(), requested.validate_only).await.into_iter();
+    let responses = requested
+        .resources
+        .iter()
+        .zip(refusals)
+        .map(|(resource, refusal)| response(resource, refusal.or_else(|| results.next()?)));
     request.reply(&AlterConfigsResponse::default().with_responses(responses.collect()))
 }
 
-fn alteration(requested: &AlterConfigsResource, broker: i32) -> Result<Alteration, Refusal> {
-    let resource = resource(requested.resource_type, &requested.resource_name, broker)?;
+fn edits(requested: &AlterConfigsResource) -> Vec<ConfigEdit> {
     let edit = |config: &kafka_protocol::messages::alter_configs_request::AlterableConfig| ConfigEdit {
         name: config.name.to_string(),
         kind: EditKind::Set,
         value: config.value.as_ref().map(ToString::to_string),
     };
-    Ok(Alteration { resource, edits: requested.configs.iter().map(edit).collect(), replaces: true })
+    requested.configs.iter().map(edit).collect()
 }
 
 fn response(requested: &AlterConfigsResource, refusal: Option<Refusal>) -> AlterConfigsResourceResponse {

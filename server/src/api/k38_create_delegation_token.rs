@@ -8,6 +8,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{CreateDelegationTokenRequest, CreateDelegationTokenResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_config::DelegationConfig;
 use thalweg_engine::format::metadata_record::DelegationTokenRecord;
 use thalweg_metadata::delegation::{self, TokenRequest};
 
@@ -27,37 +28,40 @@ pub(crate) const API: Api = Api {
 const RENEWER: &Shape = &[string(), string()];
 pub(crate) const SHAPE: &Shape = &[string().since(3), string().since(3), array(RENEWER), fixed(8)];
 
+pub(crate) fn decode(request: &Request) -> Result<CreateDelegationTokenRequest, RequestError> {
+    request.decode_as(SHAPE, request.version.max(1))
+}
+
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
-    let version = request.version.max(1);
-    let requested: CreateDelegationTokenRequest = request.decode_as(SHAPE, version)?;
-    let response = match create(&services, &request, &requested).await {
-        Ok((token, token_hmac)) => {
-            let (kind, name) = token::parts(&token.owner);
-            let (requester_kind, requester) = token::parts(&token.requester);
-            CreateDelegationTokenResponse::default()
-                .with_principal_type(kind)
-                .with_principal_name(name)
-                .with_token_requester_principal_type(requester_kind)
-                .with_token_requester_principal_name(requester)
-                .with_issue_timestamp_ms(token.issue_timestamp)
-                .with_expiry_timestamp_ms(token.expiration_timestamp)
-                .with_max_timestamp_ms(token.max_timestamp)
-                .with_token_id(StrBytes::from_string(token.token_id))
-                .with_hmac(token_hmac.into())
-        }
-        Err(error) => {
-            let (kind, name) = token::parts(&request.client.session.who(request.client.peer.ip()).principal);
-            CreateDelegationTokenResponse::default()
-                .with_error_code(error.code())
-                .with_principal_type(kind)
-                .with_principal_name(name)
-                .with_issue_timestamp_ms(-1)
-                .with_expiry_timestamp_ms(-1)
-                .with_max_timestamp_ms(-1)
-        }
+    let (token, token_hmac) = match create(&services, &request, &decode(&request)?).await {
+        Ok(created) => created,
+        Err(error) => return refuse(&request, error),
     };
-    let response = if version < 3 { without_requester(response) } else { response };
-    request.reply_as(&response, version, API.is_flexible(request.version))
+    let (kind, name) = token::parts(&token.owner);
+    let (requester_kind, requester) = token::parts(&token.requester);
+    let response = CreateDelegationTokenResponse::default()
+        .with_principal_type(kind)
+        .with_principal_name(name)
+        .with_token_requester_principal_type(requester_kind)
+        .with_token_requester_principal_name(requester)
+        .with_issue_timestamp_ms(token.issue_timestamp)
+        .with_expiry_timestamp_ms(token.expiration_timestamp)
+        .with_max_timestamp_ms(token.max_timestamp)
+        .with_token_id(StrBytes::from_string(token.token_id))
+        .with_hmac(token_hmac.into());
+    request.reply_from_version_1(&if request.version < 3 { without_requester(response) } else { response })
+}
+
+pub(crate) fn refuse(request: &Request, error: ResponseError) -> Result<Reply, RequestError> {
+    let (kind, name) = token::parts(&request.client.session.who(request.client.peer.ip()).principal);
+    let response = CreateDelegationTokenResponse::default()
+        .with_error_code(error.code())
+        .with_principal_type(kind)
+        .with_principal_name(name)
+        .with_issue_timestamp_ms(-1)
+        .with_expiry_timestamp_ms(-1)
+        .with_max_timestamp_ms(-1);
+    request.reply_from_version_1(&response)
 }
 
 /// Versions before 3 do not have it.
@@ -66,11 +70,12 @@ fn without_requester(response: CreateDelegationTokenResponse) -> CreateDelegatio
     response.with_token_requester_principal_type(nobody.clone()).with_token_requester_principal_name(nobody)
 }
 
-async fn create(
-    services: &Rc<AdminServices>,
+/// The token that is asked for, if the client may have it.
+pub(crate) fn check<'a>(
+    services: &'a AdminServices,
     request: &Request,
     requested: &CreateDelegationTokenRequest,
-) -> Result<(DelegationTokenRecord, Vec<u8>), ResponseError> {
+) -> Result<(TokenRequest, &'a DelegationConfig), ResponseError> {
     let (requester, config) = token::requester(services, request)?;
     let named = requested.owner_principal_name.as_ref().filter(|name| !name.is_empty());
     let owner = named.map_or_else(
@@ -94,6 +99,15 @@ async fn create(
         renewers: renewers.collect(),
         lifetime_ms: requested.max_lifetime_ms,
     };
+    Ok((wanted, config))
+}
+
+async fn create(
+    services: &Rc<AdminServices>,
+    request: &Request,
+    requested: &CreateDelegationTokenRequest,
+) -> Result<(DelegationTokenRecord, Vec<u8>), ResponseError> {
+    let (wanted, config) = check(services, request, requested)?;
     let random = (u128::from(services.io.random()) << 64 | u128::from(services.io.random())).to_be_bytes();
     let token = delegation::create(wanted, config, random, services.io.wall_clock_ms());
     let record = token.clone();

@@ -48,7 +48,11 @@ const CODE_FROM: i16 = 1;
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: ElectLeadersRequest = request.decode(SHAPE)?;
     if !request.access(&services.authorizer).allows_cluster(Operation::Alter) {
-        return request.reply(&refused(&requested, request.version));
+        return request.reply(&refused(
+            &requested,
+            request.version,
+            ResponseError::ClusterAuthorizationFailed,
+        ));
     }
     let election = election(requested.election_type);
     let unknown_kind = election.is_none();
@@ -90,8 +94,12 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&response)
 }
 
-fn refused(requested: &ElectLeadersRequest, version: i16) -> ElectLeadersResponse {
-    let code = ResponseError::ClusterAuthorizationFailed.code();
+pub(crate) fn refused(
+    requested: &ElectLeadersRequest,
+    version: i16,
+    error: ResponseError,
+) -> ElectLeadersResponse {
+    let code = error.code();
     let of = |topic: &TopicPartitions| {
         let result = |index: &i32| PartitionResult::default().with_partition_id(*index).with_error_code(code);
         let results = topic.partitions.iter().map(result).collect();

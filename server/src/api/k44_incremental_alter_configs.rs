@@ -15,9 +15,9 @@ use kafka_protocol::messages::incremental_alter_configs_response::{
     AlterConfigsResourceResponse, IncrementalAlterConfigsResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_metadata::{Alteration, ConfigEdit, EditKind};
+use thalweg_metadata::{ConfigEdit, EditKind};
 
-use super::config_resource::{BROKER_LOGGER, Refusal, allowed, each_once, own_id, resource};
+use super::config_resource::{BROKER_LOGGER, Batch, Refusal, allowed, each_once, own_id};
 use super::shape::{Shape, array, fixed, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Operation;
@@ -36,12 +36,6 @@ const CONFIG: &Shape = &[string(), fixed(1), string()];
 const RESOURCE: &Shape = &[fixed(1), string(), array(CONFIG)];
 pub(crate) const SHAPE: &Shape = &[array(RESOURCE), fixed(1)];
 
-// Operations, as the protocol numbers them.
-const SET: i8 = 0;
-const DELETE: i8 = 1;
-const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
-
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: IncrementalAlterConfigsRequest = request.decode(SHAPE)?;
     let broker = services.metadata.image().broker.id;
@@ -49,26 +43,21 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let allowed = |resource: &AlterConfigsResource| {
         allowed(&access, Operation::AlterConfigs, resource.resource_type, &resource.resource_name)
     };
-    let (mut alterations, mut outcomes) = (Vec::new(), Vec::new());
+    let (mut batch, mut outcomes) = (Batch::new(&services, false), Vec::new());
     let named = requested.resources.iter().map(|resource| (resource.resource_type, &*resource.resource_name));
     for (resource, once) in requested.resources.iter().zip(each_once(named)) {
         let planned = once.and_then(|()| allowed(resource)).and_then(|()| match resource.resource_type {
             BROKER_LOGGER => alter_loggers(resource, broker, requested.validate_only).map(|()| Outcome::Done),
-            _ => {
-                alterations.push(alteration(resource, broker)?);
-                Ok(Outcome::Planned)
-            }
+            kind => batch.add(kind, &resource.resource_name, edits(resource)).map(|()| Outcome::Planned),
         });
         outcomes.push(planned.unwrap_or_else(Outcome::Refused));
     }
-    let mut results = services.alter_configs(alterations, requested.validate_only).await.into_iter();
+    let mut results = batch.store(request.caller(), requested.validate_only).await.into_iter();
     let responses = requested.resources.iter().zip(outcomes).map(|(resource, outcome)| {
         let refusal = match outcome {
             Outcome::Refused(refusal) => Some(refusal),
             Outcome::Done => None,
-            Outcome::Planned => {
-                results.next().and_then(Result::err).map(|error| (error.code(), error.to_string()))
-            }
+            Outcome::Planned => results.next().flatten(),
         };
         response(resource, refusal)
     });
@@ -115,26 +104,13 @@ fn logger_levels(edits: &[ConfigEdit]) -> Result<Vec<(&str, Option<&str>)>, Refu
     Ok(levels)
 }
 
-fn alteration(requested: &AlterConfigsResource, broker: i32) -> Result<Alteration, Refusal> {
-    let resource = resource(requested.resource_type, &requested.resource_name, broker)?;
-    Ok(Alteration { resource, edits: edits(requested)?, replaces: false })
-}
-
 fn edits(requested: &AlterConfigsResource) -> Result<Vec<ConfigEdit>, Refusal> {
     let mut edits = Vec::with_capacity(requested.configs.len());
     for config in &requested.configs {
-        let kind = match config.config_operation {
-            SET => EditKind::Set,
-            DELETE => EditKind::Delete,
-            APPEND => EditKind::Append,
-            SUBTRACT => EditKind::Subtract,
-            other => {
-                return Err((
-                    ResponseError::InvalidRequest,
-                    format!("Unknown config operation type {other}"),
-                ));
-            }
-        };
+        let operation = config.config_operation;
+        let unknown =
+            || (ResponseError::InvalidRequest, format!("Unknown config operation type {operation}"));
+        let kind = EditKind::from_code(operation).ok_or_else(unknown)?;
         let value = config.value.as_ref().map(ToString::to_string);
         edits.push(ConfigEdit { name: config.name.to_string(), kind, value });
     }
@@ -158,6 +134,9 @@ mod tests {
     use kafka_protocol::messages::incremental_alter_configs_request::AlterableConfig;
 
     use super::*;
+
+    const SET: i8 = 0;
+    const APPEND: i8 = 2;
 
     #[test]
     fn loggers_are_refused_as_other_resources_are() {

@@ -1,7 +1,7 @@
 //! DescribeCluster (key 60), versions 0 to 2: the brokers that have the client's listener, and the controller.
 //!
 //! From version 1 on a client may ask for the controllers instead (KIP-919); there is no controller listener
-//! here, so that is MISMATCHED_ENDPOINT_TYPE.
+//! here, so that is MISMATCHED_ENDPOINT_TYPE. From version 2 on it may ask for fenced brokers too (KIP-1073).
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{BrokerId, DescribeClusterRequest};
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::{Broker, Endpoint, MetadataImage};
 
-use super::k03_metadata::{NO_OPERATIONS, cluster_operations};
+use super::k03_metadata::{NO_OPERATIONS, cluster_operations, controller_id};
 use super::shape::{Shape, fixed};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::Access;
@@ -35,7 +35,9 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let image = services.metadata.image();
     let response = match requested.endpoint_type {
         BROKERS => {
-            cluster(&image, &request.access(&services.authorizer), &requested, &request.client.listener.name)
+            let listener = &request.client.listener.name;
+            cluster(&image, &request.access(&services.authorizer), &requested, listener)
+                .with_controller_id(controller_id(&services, &image, listener))
         }
         CONTROLLERS => refused(
             ResponseError::MismatchedEndpointType,
@@ -58,7 +60,11 @@ fn cluster(
             .with_host(StrBytes::from_string(endpoint.host.clone()))
             .with_port(i32::from(endpoint.port))
             .with_rack(broker.rack.clone().map(StrBytes::from_string))
+            .with_is_fenced(broker.is_fenced)
     };
+    let brokers =
+        image.brokers().values().filter(|broker| requested.include_fenced_brokers || !broker.is_fenced);
+    let brokers = brokers.filter_map(|broker| Some((&**broker, broker.endpoints.get(listener)?)));
     let operations = if requested.include_cluster_authorized_operations {
         cluster_operations(access)
     } else {
@@ -67,8 +73,7 @@ fn cluster(
     DescribeClusterResponse::default()
         .with_error_message(None)
         .with_cluster_id(StrBytes::from_string(image.broker.cluster_id.clone()))
-        .with_controller_id(BrokerId(image.controller().unwrap_or(-1)))
-        .with_brokers(image.nodes(listener).map(reported).collect())
+        .with_brokers(brokers.map(reported).collect())
         .with_cluster_authorized_operations(operations)
 }
 

@@ -1,7 +1,7 @@
 //! ListConfigResources (key 74), versions 0 and 1: the resources that have a configuration (KIP-1142).
 //!
-//! These are topics, groups with settings of their own, this broker and its loggers. Client metrics have no configuration
-//! in Thalweg. Version 0 lists only client metrics, so its result is empty.
+//! These are topics, groups with settings of their own, this broker and its loggers. Under KRaft controllers they
+//! include the other live brokers, and the client metrics subscriptions, which are all that version 0 lists.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use kafka_protocol::messages::list_config_resources_response::{ConfigResource, L
 use kafka_protocol::protocol::StrBytes;
 use thalweg_metadata::MetadataImage;
 
-use super::config_resource::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
+use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
 use super::shape::{Shape, fixed, plain_array};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 
@@ -26,8 +26,6 @@ pub(crate) const API: Api = Api {
 
 const TYPE: super::shape::Field = fixed(1);
 pub(crate) const SHAPE: &Shape = &[plain_array(&TYPE).since(1)];
-
-const CLIENT_METRICS: i8 = 16;
 
 async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
     let requested: ListConfigResourcesRequest = request.decode(SHAPE)?;
@@ -44,16 +42,24 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     services.control_plane.refresh_settings().await;
     let image = services.metadata.image();
     let kinds = all.into_iter().filter(|kind| wanted.contains(kind));
-    let resources = kinds.flat_map(|kind| names(&image, kind).map(move |name| entry(kind, name)));
+    let brokers: Vec<i32> = match services.control_plane.forwarding() {
+        Some(_) => image.nodes(&request.client.listener.name).map(|(broker, _)| broker.id).collect(),
+        None => vec![image.broker.id],
+    };
+    let resources = kinds.flat_map(|kind| names(&image, &brokers, kind).map(move |name| entry(kind, name)));
     request.reply(&response.with_config_resources(resources.collect()))
 }
 
-fn names(image: &MetadataImage, kind: i8) -> Box<dyn Iterator<Item = String> + '_> {
+fn names<'a>(
+    image: &'a MetadataImage,
+    brokers: &'a [i32],
+    kind: i8,
+) -> Box<dyn Iterator<Item = String> + 'a> {
     match kind {
         TOPIC => Box::new(image.topics().map(|topic| topic.name.clone())),
-        BROKER | BROKER_LOGGER => Box::new(std::iter::once(image.broker.id.to_string())),
+        BROKER | BROKER_LOGGER => Box::new(brokers.iter().map(i32::to_string)),
         GROUP => Box::new(image.configured_groups().map(str::to_owned)),
-        _ => Box::new(std::iter::empty()),
+        _ => Box::new(image.client_metrics().keys().cloned()),
     }
 }
 

@@ -151,7 +151,7 @@ fn partition_of(
         .with_leader_epoch(partition.leader_epoch)
         .with_replica_nodes(broker_ids(&partition.placement.replicas))
         .with_isr_nodes(broker_ids(&partition.placement.isr))
-        .with_eligible_leader_replicas(Some(Vec::new()))
-        .with_last_known_elr(Some(Vec::new()))
+        .with_eligible_leader_replicas(Some(broker_ids(&partition.placement.elr)))
+        .with_last_known_elr(Some(broker_ids(&partition.placement.last_known_elr)))
         .with_offline_replicas(image.offline_replicas(partition).map(BrokerId).collect())
 }

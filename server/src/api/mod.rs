@@ -62,10 +62,12 @@ pub(crate) mod k48_describe_client_quotas;
 pub(crate) mod k49_alter_client_quotas;
 pub(crate) mod k50_describe_user_scram_credentials;
 pub(crate) mod k51_alter_user_scram_credentials;
+pub(crate) mod k55_describe_quorum;
 pub(crate) mod k56_alter_partition;
 pub(crate) mod k57_update_features;
 pub(crate) mod k60_describe_cluster;
 pub(crate) mod k61_describe_producers;
+pub(crate) mod k64_unregister_broker;
 pub(crate) mod k65_describe_transactions;
 pub(crate) mod k66_list_transactions;
 pub(crate) mod k67_allocate_producer_ids;
@@ -77,6 +79,8 @@ pub(crate) mod k76_share_group_heartbeat;
 pub(crate) mod k77_share_group_describe;
 pub(crate) mod k78_share_fetch;
 pub(crate) mod k79_share_acknowledge;
+pub(crate) mod k80_add_raft_voter;
+pub(crate) mod k81_remove_raft_voter;
 pub(crate) mod k83_initialize_share_group_state;
 pub(crate) mod k84_read_share_group_state;
 pub(crate) mod k85_write_share_group_state;
@@ -85,6 +89,7 @@ pub(crate) mod k87_read_share_group_state_summary;
 pub(crate) mod k90_describe_share_group_offsets;
 pub(crate) mod k91_alter_share_group_offsets;
 pub(crate) mod k92_delete_share_group_offsets;
+pub(crate) mod k94_unregister_controller;
 mod leader_hint;
 mod oldest;
 pub mod parse;
@@ -92,7 +97,8 @@ mod request;
 mod services;
 pub mod shape;
 mod share_state;
-mod token;
+pub(crate) mod table;
+pub(crate) mod token;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -134,6 +140,8 @@ pub(crate) enum Handler {
     Admin(fn(Rc<AdminServices>, Request) -> HandlerFuture),
     Authentication(fn(Rc<AuthenticationServices>, Request) -> HandlerFuture),
     InterBroker(fn(Rc<InterBrokerServices>, Request) -> HandlerFuture),
+    /// None: only a KRaft controller handles it, and dispatch forwards it there.
+    Controller,
 }
 
 impl Api {
@@ -148,7 +156,7 @@ impl Api {
     }
 }
 
-/// Every supported API, by key.
+/// Every supported API, by key. `table` says which of them a broker offers.
 pub static APIS: &[&Api] = &[
     &k00_produce::API,
     &k01_fetch::API,
@@ -202,10 +210,12 @@ pub static APIS: &[&Api] = &[
     &k49_alter_client_quotas::API,
     &k50_describe_user_scram_credentials::API,
     &k51_alter_user_scram_credentials::API,
+    &k55_describe_quorum::API,
     &k56_alter_partition::API,
     &k57_update_features::API,
     &k60_describe_cluster::API,
     &k61_describe_producers::API,
+    &k64_unregister_broker::API,
     &k65_describe_transactions::API,
     &k66_list_transactions::API,
     &k67_allocate_producer_ids::API,
@@ -217,6 +227,8 @@ pub static APIS: &[&Api] = &[
     &k77_share_group_describe::API,
     &k78_share_fetch::API,
     &k79_share_acknowledge::API,
+    &k80_add_raft_voter::API,
+    &k81_remove_raft_voter::API,
     &k83_initialize_share_group_state::API,
     &k84_read_share_group_state::API,
     &k85_write_share_group_state::API,
@@ -225,6 +237,7 @@ pub static APIS: &[&Api] = &[
     &k90_describe_share_group_offsets::API,
     &k91_alter_share_group_offsets::API,
     &k92_delete_share_group_offsets::API,
+    &k94_unregister_controller::API,
 ];
 
 /// The API with this `key`, if it is supported.
@@ -268,11 +281,12 @@ mod tests {
             .collect();
         let dispatched = APIS.iter().map(|api| (api.key, (api.name.to_owned(), api.versions))).collect();
         assert_eq!(answered, dispatched);
-        let advertised: Vec<_> = k18_api_versions::api_keys()
+        let advertised: Vec<_> = k18_api_versions::api_keys(None)
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
-        assert_eq!(advertised, APIS.iter().map(|api| (api.key, api.versions)).collect::<Vec<_>>());
+        let offered = APIS.iter().filter(|api| api.is_offered(false));
+        assert_eq!(advertised, offered.map(|api| (api.key, api.versions)).collect::<Vec<_>>());
     }
 
     #[test]

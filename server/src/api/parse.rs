@@ -5,9 +5,9 @@ use bytes::Bytes;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::Decodable;
 use thalweg_messages::{
-    ApiVersionsRequest, DescribeLogDirsRequest, DescribeShareGroupOffsetsRequest, ListOffsetsRequest,
-    ReadShareGroupStateSummaryRequest, ShareAcknowledgeRequest, ShareFetchRequest, TxnOffsetCommitRequest,
-    WriteShareGroupStateRequest, WriteTxnMarkersRequest,
+    AddRaftVoterRequest, ApiVersionsRequest, DescribeLogDirsRequest, DescribeShareGroupOffsetsRequest,
+    ListOffsetsRequest, ReadShareGroupStateSummaryRequest, ShareAcknowledgeRequest, ShareFetchRequest,
+    TxnOffsetCommitRequest, UnregisterControllerRequest, WriteShareGroupStateRequest, WriteTxnMarkersRequest,
 };
 
 use super::{Api, RequestError, find, shape};
@@ -68,9 +68,11 @@ cold! {
     k49_alter_client_quotas => AlterClientQuotasRequest,
     k50_describe_user_scram_credentials => DescribeUserScramCredentialsRequest,
     k51_alter_user_scram_credentials => AlterUserScramCredentialsRequest,
+    k55_describe_quorum => DescribeQuorumRequest,
     k57_update_features => UpdateFeaturesRequest,
     k60_describe_cluster => DescribeClusterRequest,
     k61_describe_producers => DescribeProducersRequest,
+    k64_unregister_broker => UnregisterBrokerRequest,
     k65_describe_transactions => DescribeTransactionsRequest,
     k66_list_transactions => ListTransactionsRequest,
     k67_allocate_producer_ids => AllocateProducerIdsRequest,
@@ -82,6 +84,8 @@ cold! {
     k77_share_group_describe => ShareGroupDescribeRequest,
     k78_share_fetch => ShareFetchRequest,
     k79_share_acknowledge => ShareAcknowledgeRequest,
+    k80_add_raft_voter => AddRaftVoterRequest,
+    k81_remove_raft_voter => RemoveRaftVoterRequest,
     k83_initialize_share_group_state => InitializeShareGroupStateRequest,
     k84_read_share_group_state => ReadShareGroupStateRequest,
     k85_write_share_group_state => WriteShareGroupStateRequest,
@@ -90,6 +94,7 @@ cold! {
     k90_describe_share_group_offsets => DescribeShareGroupOffsetsRequest,
     k91_alter_share_group_offsets => AlterShareGroupOffsetsRequest,
     k92_delete_share_group_offsets => DeleteShareGroupOffsetsRequest,
+    k94_unregister_controller => UnregisterControllerRequest,
 }
 
 /// Below the oldest version that the codec has, bodies are read by hand, or are that

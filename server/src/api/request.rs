@@ -9,6 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::sync::Latch;
+use thalweg_metadata::Caller;
 use thalweg_protocol::wire::WireError;
 
 use super::shape::Shape;
@@ -65,6 +66,9 @@ pub enum RequestError {
     /// A raw SASL token failed. There is no response that could carry the error.
     #[error("{0}")]
     Unauthenticated(String),
+    /// A request that only the controller handles, in a version that it lacks.
+    #[error("the active controller does not support version {0} of this request")]
+    NotForwardable(i16),
     /// The response could not be encoded; a defect of the server.
     #[error("cannot encode the response: {0}")]
     Encode(String),
@@ -114,6 +118,17 @@ impl Request {
     /// What the sender may do, by the ACLs as they are now.
     pub(crate) fn access(&self, authorizer: &Authorizer) -> Access {
         authorizer.access(|| self.client.session.who(self.client.peer.ip()), self.api.name, self.received)
+    }
+
+    /// The sender, as the controller is told of it.
+    pub(crate) fn caller(&self) -> Caller {
+        let (session, address) = (&self.client.session, self.client.peer.ip());
+        Caller {
+            principal: session.who(address).principal.clone(),
+            is_delegated: session.is_delegated(),
+            address,
+            client_id: String::from_utf8_lossy(&self.client_id).into_owned(),
+        }
     }
 
     /// Decodes the body through `kafka-protocol`, after `shape` has bounded every array count by the bytes
@@ -182,6 +197,14 @@ impl Request {
     /// [`RequestError::Encode`] if a field is set that this version does not have.
     pub(crate) fn reply<M: Encodable>(&self, message: &M) -> Result<Reply, RequestError> {
         self.reply_as(message, self.version, self.api.is_flexible(self.version))
+    }
+
+    /// As [`reply`](Self::reply), for a response whose version 0 the codec lacks, and which is the same in version 1.
+    ///
+    /// # Errors
+    /// As `reply`.
+    pub(crate) fn reply_from_version_1<M: Encodable>(&self, message: &M) -> Result<Reply, RequestError> {
+        self.reply_as(message, self.version.max(1), self.api.is_flexible(self.version))
     }
 
     /// As [`reply`](Self::reply), with another version of the body, and with the flexible header or without:

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use thalweg_config::BrokerConfig;
 use thalweg_coordinator::{GroupCoordinator, ShareCoordinator, TransactionCoordinator};
 use thalweg_engine::reactor::Io;
-use thalweg_metadata::{Alteration, AlterationError, ChangeError, ControlPlane, Metadata, Pending};
+use thalweg_metadata::{Alteration, AlterationError, Caller, ChangeError, ControlPlane, Metadata, Pending};
 use thalweg_replication::ReplicaManager;
 use thalweg_runtime::Shard;
 use thalweg_share::SharePartitions;
@@ -94,6 +94,7 @@ pub(crate) trait ConfigWriter {
     /// Returns one result per alteration, in their order.
     fn alter_configs(
         self: Rc<Self>,
+        caller: Option<Caller>,
         alterations: Vec<Alteration>,
         validate_only: bool,
     ) -> Pending<'static, Vec<Result<(), AlterationError>>>;
@@ -102,11 +103,12 @@ pub(crate) trait ConfigWriter {
 impl AdminServices {
     pub(super) async fn alter_configs(
         &self,
+        caller: Caller,
         alterations: Vec<Alteration>,
         validate_only: bool,
     ) -> Vec<Result<(), AlterationError>> {
         match self.config_writer.get().and_then(Weak::upgrade) {
-            Some(writer) => writer.alter_configs(alterations, validate_only).await,
+            Some(writer) => writer.alter_configs(Some(caller), alterations, validate_only).await,
             None => alterations.iter().map(|_| Err(ChangeError::Closing.into())).collect(),
         }
     }
@@ -119,6 +121,8 @@ pub(crate) struct AuthenticationServices {
     /// Holds the SCRAM credentials and the delegation tokens.
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) login_pace: LoginPace,
+    /// Decides which APIs and features are advertised.
+    pub(crate) control_plane: Rc<dyn ControlPlane>,
 }
 
 /// For the requests between the controller and the brokers. Dispatch authorizes them.

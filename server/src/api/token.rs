@@ -16,7 +16,7 @@ use crate::security::ANONYMOUS;
 /// # Errors
 /// DELEGATION_TOKEN_REQUEST_NOT_ALLOWED if the client is unauthenticated or authenticated with a token; otherwise
 /// DELEGATION_TOKEN_AUTH_DISABLED if tokens are disabled.
-pub(super) fn requester<'a>(
+pub(crate) fn requester<'a>(
     services: &'a AdminServices,
     request: &Request,
 ) -> Result<(String, &'a DelegationConfig), ResponseError> {

@@ -113,7 +113,8 @@ impl Rig {
         };
         let edits = settings.iter().map(edit).collect();
         let alteration = Alteration { resource: ConfigResource::Broker, edits, replaces: false };
-        let answer = Rc::clone(&self.shard.listeners).alter_configs(vec![alteration], false).await.remove(0);
+        let answer =
+            Rc::clone(&self.shard.listeners).alter_configs(None, vec![alteration], false).await.remove(0);
         answer.map_err(|error| error.to_string())
     }
 

@@ -8,6 +8,8 @@ mod configuration;
 #[cfg(test)]
 mod controller_tests;
 mod dir_lock;
+#[cfg(test)]
+mod forwarding_tests;
 pub(crate) mod host;
 #[cfg(test)]
 mod limit_tests;

@@ -247,6 +247,7 @@ impl Backend {
                 config: config(),
                 metadata: metadata(),
                 login_pace: LoginPace::default(),
+                control_plane: Rc::clone(&self.control_plane),
             }),
             inter_broker: Rc::new(InterBrokerServices {
                 control_plane: Rc::clone(&self.control_plane),

@@ -4,19 +4,11 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::alter_client_quotas_response::{
-    AlterClientQuotasResponse, EntityData, EntryData,
-};
-use kafka_protocol::messages::alter_partition_reassignments_response::{
-    ReassignablePartitionResponse, ReassignableTopicResponse,
-};
 use kafka_protocol::messages::describe_user_scram_credentials_request::UserName;
 use kafka_protocol::messages::describe_user_scram_credentials_response::DescribeUserScramCredentialsResult;
 use kafka_protocol::messages::{
-    AllocateProducerIdsResponse, AlterClientQuotasRequest, AlterPartitionReassignmentsRequest,
-    AlterPartitionReassignmentsResponse, DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
-    DescribeUserScramCredentialsResponse, ListConfigResourcesResponse, ListPartitionReassignmentsResponse,
-    UpdateFeaturesResponse,
+    AllocateProducerIdsResponse, DescribeClientQuotasResponse, DescribeUserScramCredentialsRequest,
+    DescribeUserScramCredentialsResponse, ListConfigResourcesResponse,
 };
 use thalweg_messages::DescribeLogDirsResponse;
 use thalweg_protocol::control::{
@@ -25,14 +17,16 @@ use thalweg_protocol::control::{
 };
 
 use super::Dispatcher;
+use super::refusal::{self, Refusal};
 use super::throttling;
 use crate::api::acl::cluster_denied_message as message;
 use crate::api::{
     Api, Reply, Request, RequestError, control, k04_leader_and_isr, k05_stop_replica, k06_update_metadata,
     k07_controlled_shutdown, k35_describe_log_dirs, k45_alter_partition_reassignments,
     k46_list_partition_reassignments, k48_describe_client_quotas, k49_alter_client_quotas,
-    k50_describe_user_scram_credentials, k56_alter_partition, k57_update_features, k67_allocate_producer_ids,
-    k74_list_config_resources,
+    k50_describe_user_scram_credentials, k55_describe_quorum, k56_alter_partition, k57_update_features,
+    k64_unregister_broker, k67_allocate_producer_ids, k74_list_config_resources, k80_add_raft_voter,
+    k81_remove_raft_voter, k94_unregister_controller,
 };
 use crate::authorizer::Operation;
 
@@ -58,31 +52,30 @@ static NEEDED: &[(&Api, Operation, Refuse)] = &[
     (&k35_describe_log_dirs::API, Operation::Describe, |request| {
         request.reply(&DescribeLogDirsResponse { error_code: CODE, ..Default::default() })
     }),
-    (&k45_alter_partition_reassignments::API, Operation::Alter, refuse_reassignments),
-    (&k46_list_partition_reassignments::API, Operation::Describe, |request| {
-        let refused = ListPartitionReassignmentsResponse::default().with_error_code(CODE);
-        request.reply(&refused.with_error_message(Some(message())))
-    }),
+    (&k45_alter_partition_reassignments::API, Operation::Alter, refuse),
+    (&k46_list_partition_reassignments::API, Operation::Describe, refuse),
     (&k48_describe_client_quotas::API, Operation::DescribeConfigs, |request| {
         let refused = DescribeClientQuotasResponse::default().with_error_code(CODE).with_entries(None);
         request.reply(&refused.with_error_message(Some(message())))
     }),
-    (&k49_alter_client_quotas::API, Operation::AlterConfigs, refuse_quotas),
+    (&k49_alter_client_quotas::API, Operation::AlterConfigs, refuse),
     (&k50_describe_user_scram_credentials::API, Operation::Describe, refuse_credentials),
+    (&k55_describe_quorum::API, Operation::Describe, refuse),
     (&k56_alter_partition::API, Operation::ClusterAction, |request| {
         let refused = AlterPartitionResponse { throttle_time_ms: 0, error_code: CODE, topics: Vec::new() };
         control::reply(request, &refused)
     }),
-    (&k57_update_features::API, Operation::Alter, |request| {
-        let refused = UpdateFeaturesResponse::default().with_error_code(CODE);
-        request.reply(&refused.with_error_message(Some(message())))
-    }),
+    (&k57_update_features::API, Operation::Alter, refuse),
+    (&k64_unregister_broker::API, Operation::Alter, refuse),
     (&k67_allocate_producer_ids::API, Operation::ClusterAction, |request| {
         request.reply(&AllocateProducerIdsResponse::default().with_error_code(CODE))
     }),
     (&k74_list_config_resources::API, Operation::DescribeConfigs, |request| {
         request.reply(&ListConfigResourcesResponse::default().with_error_code(CODE))
     }),
+    (&k80_add_raft_voter::API, Operation::Alter, refuse),
+    (&k81_remove_raft_voter::API, Operation::Alter, refuse),
+    (&k94_unregister_controller::API, Operation::Alter, refuse),
 ];
 
 fn needed(request: &Request) -> Option<&'static (&'static Api, Operation, Refuse)> {
@@ -109,33 +102,9 @@ pub(super) async fn handle(dispatcher: Rc<Dispatcher>, request: Request) -> Resu
     }
 }
 
-fn refuse_quotas(request: &Request) -> Result<Reply, RequestError> {
-    let requested: AlterClientQuotasRequest = request.decode(k49_alter_client_quotas::SHAPE)?;
-    let entries = requested.entries.into_iter().map(|entry| {
-        let entity = entry.entity.into_iter().map(|entity| {
-            EntityData::default().with_entity_type(entity.entity_type).with_entity_name(entity.entity_name)
-        });
-        let refused = EntryData::default().with_error_code(CODE).with_error_message(Some(message()));
-        refused.with_entity(entity.collect())
-    });
-    request.reply(&AlterClientQuotasResponse::default().with_entries(entries.collect()))
-}
-
-fn refuse_reassignments(request: &Request) -> Result<Reply, RequestError> {
-    let requested: AlterPartitionReassignmentsRequest =
-        request.decode(k45_alter_partition_reassignments::SHAPE)?;
-    let topics = requested.topics.into_iter().map(|topic| {
-        let partitions = topic.partitions.iter().map(|partition| {
-            ReassignablePartitionResponse::default()
-                .with_partition_index(partition.partition_index)
-                .with_error_code(CODE)
-                .with_error_message(Some(message()))
-        });
-        let partitions = partitions.collect();
-        ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
-    });
-    let refused = AlterPartitionReassignmentsResponse::default().with_error_code(CODE);
-    request.reply(&refused.with_error_message(Some(message())).with_responses(topics.collect()))
+fn refuse(request: &Request) -> Result<Reply, RequestError> {
+    let error = ResponseError::ClusterAuthorizationFailed;
+    refusal::respond(request, &Refusal { error, message: Some(message()) })
 }
 
 fn refuse_credentials(request: &Request) -> Result<Reply, RequestError> {

@@ -5,6 +5,8 @@
 //! (KIP-511), and the connection stays open.
 
 mod cluster_authorization;
+mod forwarding;
+mod refusal;
 mod throttle_time;
 mod throttling;
 
@@ -42,6 +44,8 @@ pub(crate) struct Dispatcher {
     authorizer: Authorizer,
     quotas: QuotaManager,
     handlers: Handlers,
+    /// Whether admin requests go to KRaft controllers.
+    forwards: bool,
 }
 
 impl Dispatcher {
@@ -51,7 +55,8 @@ impl Dispatcher {
         quotas: QuotaManager,
         handlers: Handlers,
     ) -> Dispatcher {
-        Dispatcher { io, authorizer, quotas, handlers }
+        let forwards = handlers.admin.control_plane.forwarding().is_some();
+        Dispatcher { io, authorizer, quotas, handlers, forwards }
     }
 
     /// Handles a SASL token that arrives without a request header, as it does after SaslHandshake version 0.
@@ -66,7 +71,12 @@ impl Dispatcher {
             Handler::Group(handle) => handle(Rc::clone(&handlers.group), request),
             Handler::Share(handle) => handle(Rc::clone(&handlers.share), request),
             Handler::Transaction(handle) => handle(Rc::clone(&handlers.transaction), request),
-            Handler::Admin(handle) => handle(Rc::clone(&handlers.admin), request),
+            Handler::Admin(handle) if !self.forwards || request.api.forwarded_shape().is_none() => {
+                handle(Rc::clone(&handlers.admin), request)
+            }
+            Handler::Admin(_) | Handler::Controller => {
+                Box::pin(forwarding::handle(Rc::clone(&handlers.admin), request))
+            }
             Handler::Authentication(handle) => handle(Rc::clone(&handlers.authentication), request),
             Handler::InterBroker(handle) => handle(Rc::clone(&handlers.inter_broker), request),
         }
@@ -137,7 +147,7 @@ pub(crate) fn needs_metadata(api: &Api) -> bool {
 /// Makes the future that answers `frame`; it does nothing before it is polled.
 ///
 /// # Errors
-/// As [`api_of`], and if the header is malformed.
+/// If this broker does not offer the API, the client has yet to authenticate, or the header is malformed.
 pub(crate) fn start(
     dispatcher: &Rc<Dispatcher>,
     client: &Rc<Client>,
@@ -148,6 +158,10 @@ pub(crate) fn start(
     if !api.supports(peek.api_version) {
         // The header of an unknown version cannot be trusted beyond its fixed fields, and is not needed.
         return Ok(k18_api_versions::fallback(peek.correlation_id));
+    }
+    if !api.is_offered(dispatcher.forwards) {
+        let (key, version) = (api.key, peek.api_version);
+        return Err(DispatchError::Api { key, version, client_id: client_id_of(&frame) });
     }
     if !client.session.admits(api.key, dispatcher.io.recent()) {
         return Err(DispatchError::Unauthenticated { name: api.name, client_id: client_id_of(&frame) });
@@ -210,8 +224,8 @@ mod tests {
         assert_eq!(api_of(&frame(0, 9)).unwrap().name, "Produce");
         let unknown = api_of(&frame(999, 0)).err().unwrap().to_string();
         assert!(unknown.contains("999") && unknown.contains("\"me\""), "{unknown}");
-        let known = api_of(&frame(55, 1)).err().unwrap().to_string();
-        assert!(known.starts_with("DescribeQuorum, API key 55 (version 1)"), "{known}");
+        let known = api_of(&frame(52, 1)).err().unwrap().to_string();
+        assert!(known.starts_with("Vote, API key 52 (version 1)"), "{known}");
         let newer = api_of(&frame(2, 99)).err().unwrap().to_string();
         assert!(newer.contains("ListOffsets version 99"), "{newer}");
         assert!(api_of(&frame(0, -1)).is_err());

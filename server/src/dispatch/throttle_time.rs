@@ -46,8 +46,8 @@ const PLACES: &[(i16, i16, Place)] = &[
     (47, 0, Place::Front(2)),
 ];
 
-/// SaslHandshake and SaslAuthenticate, and what brokers ask of each other.
-const WITHOUT: [i16; 12] = [4, 5, 6, 7, 17, 27, 36, 83, 84, 85, 86, 87];
+/// SaslHandshake and SaslAuthenticate, DescribeQuorum, and what brokers ask of each other.
+const WITHOUT: [i16; 13] = [4, 5, 6, 7, 17, 27, 36, 55, 83, 84, 85, 86, 87];
 
 fn place(api: &Api, version: i16) -> Option<Place> {
     if WITHOUT.contains(&api.key) {
@@ -75,21 +75,32 @@ pub(super) fn set(reply: Reply, api: &Api, version: i16, throttle: Duration) -> 
     }
 }
 
+/// The throttle time of a response in milliseconds; 0 if it has none.
+pub(super) fn get(reply: &Reply, api: &Api, version: i16) -> i32 {
+    let (Reply::Frame(frame) | Reply::Last(frame)) = reply else { return 0 };
+    let field =
+        frame.pieces.first().and_then(|piece| piece.get(position(piece, api, version)?..)?.first_chunk());
+    field.map_or(0, |field| i32::from_be_bytes(*field))
+}
+
 /// Size field and correlation id.
 const HEAD_BYTES: usize = 8;
 
-fn written(piece: &Bytes, api: &Api, version: i16, throttle_ms: i32) -> Bytes {
+fn position(piece: &[u8], api: &Api, version: i16) -> Option<usize> {
     let is_flexible = api.is_flexible(version);
     let has_tags = is_flexible && api.key != k18_api_versions::API.key;
     let body = HEAD_BYTES + usize::from(has_tags);
-    let at = match place(api, version) {
-        None => return piece.clone(),
-        Some(Place::Front(before)) => Some(body + before),
-        Some(Place::Back) => piece.len().checked_sub(4 + usize::from(is_flexible)),
-        Some(Place::Table) => behind_table(piece, body, is_flexible),
-    };
+    match place(api, version)? {
+        Place::Front(before) => Some(body + before),
+        Place::Back => piece.len().checked_sub(4 + usize::from(is_flexible)),
+        Place::Table => behind_table(piece, body, is_flexible),
+    }
+}
+
+fn written(piece: &Bytes, api: &Api, version: i16, throttle_ms: i32) -> Bytes {
+    let Some(at) = position(piece, api, version) else { return piece.clone() };
     let mut bytes = BytesMut::from(&piece[..]);
-    if let Some(field) = at.and_then(|at| bytes.get_mut(at..at + 4)) {
+    if let Some(field) = bytes.get_mut(at..at + 4) {
         field.copy_from_slice(&throttle_ms.to_be_bytes());
     }
     bytes.freeze()
@@ -113,9 +124,9 @@ mod tests {
     use kafka_protocol::protocol::{Message, VersionRange};
 
     use thalweg_messages::{
-        ApiVersionsResponse, DeleteGroupsResponse, DescribeLogDirsResponse,
+        AddRaftVoterResponse, ApiVersionsResponse, DeleteGroupsResponse, DescribeLogDirsResponse,
         DescribeShareGroupOffsetsResponse, ListOffsetsResponse, OffsetCommitResponse, OffsetFetchResponse,
-        ShareAcknowledgeResponse, ShareFetchResponse, TxnOffsetCommitResponse,
+        ShareAcknowledgeResponse, ShareFetchResponse, TxnOffsetCommitResponse, UnregisterControllerResponse,
     };
 
     use super::*;
@@ -147,6 +158,8 @@ mod tests {
                         None => bytes(encode(0)),
                     };
                     assert_eq!(bytes(set(encode(0), api, version, THROTTLE)), said, "{} {version}", api.name);
+                    let read = get(&set(encode(0), api, version, THROTTLE), api, version);
+                    assert_eq!(read, place(api, version).map_or(0, |_| 0x0102_0304));
                 }
                 compared.push($key);
             })*
@@ -176,7 +189,8 @@ mod tests {
             69 ConsumerGroupDescribeResponse, 74 ListConfigResourcesResponse, 75 DescribeTopicPartitionsResponse,
             76 ShareGroupHeartbeatResponse, 77 ShareGroupDescribeResponse, 78 ShareFetchResponse,
             79 ShareAcknowledgeResponse, 90 DescribeShareGroupOffsetsResponse, 91 AlterShareGroupOffsetsResponse,
-            92 DeleteShareGroupOffsetsResponse,
+            92 DeleteShareGroupOffsetsResponse, 64 UnregisterBrokerResponse, 80 AddRaftVoterResponse,
+            81 RemoveRaftVoterResponse, 94 UnregisterControllerResponse,
         };
         compared.extend(WITHOUT);
         compared.sort_unstable();

@@ -8,7 +8,8 @@ use thalweg_config::{BrokerConfig, DynamicConfig, StoredListeners, is_listener_s
 use thalweg_engine::reactor::sync::oneshot;
 use thalweg_metadata::Pending;
 use thalweg_metadata::{
-    self, Alteration, AlterationError, CONTROLLER_SHARD, ChangeError, ConfigEdit, ConfigResource, EditKind,
+    self, Alteration, AlterationError, CONTROLLER_SHARD, Caller, ChangeError, ConfigEdit, ConfigResource,
+    EditKind,
 };
 use thalweg_runtime::detached_call_on;
 use thalweg_security::placeholder;
@@ -22,16 +23,18 @@ use crate::connection;
 impl ConfigWriter for Listeners {
     fn alter_configs(
         self: Rc<Self>,
+        caller: Option<Caller>,
         alterations: Vec<Alteration>,
         validate_only: bool,
     ) -> Pending<'static, Vec<Result<(), AlterationError>>> {
-        Box::pin(async move { alter_configs(&self, alterations, validate_only).await })
+        Box::pin(async move { alter_configs(&self, caller, alterations, validate_only).await })
     }
 }
 
 /// Alters configurations, or checks whether they could be (`validate_only`). One response per alteration, in their order.
 async fn alter_configs(
     listeners: &Rc<Listeners>,
+    caller: Option<Caller>,
     alterations: Vec<Alteration>,
     validate_only: bool,
 ) -> Vec<Result<(), AlterationError>> {
@@ -47,13 +50,15 @@ async fn alter_configs(
             .iter()
             .any(|edit| is_listener_setting(&edit.name) || placeholder::is_key(&edit.name));
         if alteration.resource == ConfigResource::Broker && (is_named || alteration.replaces) {
-            results.push(Some(alter_on_first_shard(listeners, alteration, validate_only).await));
+            results
+                .push(Some(alter_on_first_shard(listeners, caller.clone(), alteration, validate_only).await));
         } else {
             results.push(None);
             others.push(alteration);
         }
     }
-    let mut stored = listeners.control_plane.alter_configs(others, validate_only).await.into_iter();
+    let mut stored =
+        listeners.control_plane.alter_configs_as(caller, others, validate_only).await.into_iter();
     results.into_iter().filter_map(|result| result.or_else(|| stored.next())).collect()
 }
 
@@ -84,12 +89,13 @@ pub(crate) async fn read_providers(listeners: &Rc<Listeners>, stored: &DynamicCo
 /// As a task of its own, since the client's connection may end before it does.
 async fn alter_on_first_shard(
     listeners: &Rc<Listeners>,
+    caller: Option<Caller>,
     alteration: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
     let run = move |there: Rc<Listeners>| async move {
         let ((result, received), io) = (oneshot(), there.io.clone());
-        let task = async move { result.send(alter(&there, alteration, validate_only).await) };
+        let task = async move { result.send(alter(&there, caller, alteration, validate_only).await) };
         io.spawn("listener change", task).detach();
         received.await.ok()
     };
@@ -99,6 +105,7 @@ async fn alter_on_first_shard(
 
 async fn alter(
     listeners: &Rc<Listeners>,
+    caller: Option<Caller>,
     requested: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
@@ -107,11 +114,15 @@ async fn alter(
     let before = StoredListeners::of(&listeners.config, &listeners.metadata.image().config.stored());
     let after = stored_after(listeners, &requested)?;
     if before.is_empty() && after.is_empty() {
-        return store(listeners, requested, validate_only).await;
+        return store(listeners, caller, requested, validate_only).await;
     }
     let (file, old) = (Arc::clone(&listeners.config), before.clone());
-    let encoded =
-        applied.blocking.run(move || encode_passwords(requested, &file, &old)).await.map_err(refused)?;
+    let encoded = match encodes_passwords(listeners) {
+        true => {
+            applied.blocking.run(move || encode_passwords(requested, &file, &old)).await.map_err(refused)?
+        }
+        false => requested,
+    };
     let after = stored_after(listeners, &encoded)?;
     let changed: BTreeSet<String> = before.differences(&after).into_iter().map(str::to_owned).collect();
     if !listeners.config.applies_stored_listeners {
@@ -121,7 +132,7 @@ async fn alter(
             );
             return Err(AlterationError::Value(why));
         }
-        return store(listeners, encoded, validate_only).await;
+        return store(listeners, caller, encoded, validate_only).await;
     }
     let (file, old) = (Arc::clone(&listeners.config), Arc::clone(&applied.setup));
     let build = move || {
@@ -130,7 +141,7 @@ async fn alter(
     };
     let setup = applied.blocking.run(build).await.map_err(refused)?;
     check_addresses(listeners, &setup).map_err(refused)?;
-    store(listeners, encoded, validate_only).await?;
+    store(listeners, caller, encoded, validate_only).await?;
     if validate_only {
         return Ok(());
     }
@@ -147,6 +158,11 @@ fn stored_after(listeners: &Listeners, alteration: &Alteration) -> Result<Stored
     let image = listeners.metadata.snapshot();
     let broker = thalweg_metadata::settings_after(alteration, &image, &[])?;
     Ok(StoredListeners::of(&listeners.config, &DynamicConfig { broker, ..image.config.stored() }))
+}
+
+/// Under KRaft controllers, Kafka stores passwords as they are, and could not read encoded ones.
+fn encodes_passwords(listeners: &Listeners) -> bool {
+    listeners.control_plane.forwarding().is_none()
 }
 
 /// `kafka-configs.sh` sends all passwords again with every change. One that is the same keeps its stored text, and is no change.
@@ -199,10 +215,11 @@ fn refused(error: SetupError) -> AlterationError {
 
 async fn store(
     listeners: &Listeners,
+    caller: Option<Caller>,
     alteration: Alteration,
     validate_only: bool,
 ) -> Result<(), AlterationError> {
-    let mut results = listeners.control_plane.alter_configs(vec![alteration], validate_only).await;
+    let mut results = listeners.control_plane.alter_configs_as(caller, vec![alteration], validate_only).await;
     results.pop().unwrap_or(Err(ChangeError::Closing.into()))
 }
 
@@ -212,7 +229,7 @@ pub(super) async fn reencode_passwords(listeners: Rc<Listeners>) {
     let Some(applied) = listeners.applied() else { return };
     let mut stored = listeners.metadata.image().config.dynamic.broker.clone();
     stored.retain(|name, _| is_password(name));
-    if stored.is_empty() {
+    if stored.is_empty() || !encodes_passwords(&listeners) {
         return;
     }
     let encoder = listeners.config.password_encoder.clone();
@@ -224,8 +241,13 @@ pub(super) async fn reencode_passwords(listeners: Rc<Listeners>) {
     let stored = match edits {
         Ok(edits) if edits.is_empty() => return,
         Ok(edits) => {
-            store(&listeners, Alteration { resource: ConfigResource::Broker, edits, replaces: false }, false)
-                .await
+            store(
+                &listeners,
+                None,
+                Alteration { resource: ConfigResource::Broker, edits, replaces: false },
+                false,
+            )
+            .await
         }
         Err(error) => Err(refused(error)),
     };

@@ -161,6 +161,7 @@ fn settings(view: &View<'_>) -> Vec<Value> {
             ConfigSource::DynamicDefaultBroker => Some("dynamic, cluster default"),
             ConfigSource::Default
             | ConfigSource::Topic
+            | ConfigSource::ClientMetrics
             | ConfigSource::Group
             | ConfigSource::DynamicBrokerLogger => return None,
         };

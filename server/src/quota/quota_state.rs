@@ -110,6 +110,15 @@ impl QuotaState {
         !is_strict || paid.is_ok()
     }
 
+    /// Throttles the client for as long as the controller has told it, or for longer if its quotas here say so.
+    pub(crate) fn throttle(&self, throttle_time: Duration, now: Monotonic) {
+        if self.current.borrow().is_some() {
+            self.throttle_time.set(self.throttle_time.get().max(throttle_time));
+        } else if !throttle_time.is_zero() {
+            self.muted_until.set(self.muted_until.get().max(now.after(throttle_time)));
+        }
+    }
+
     /// What is being handled is for another broker.
     pub(crate) fn exempt(&self) {
         self.is_exempt.set(self.current.borrow().is_some());

@@ -1,4 +1,5 @@
-//! Asks the controller for the reassignments in progress. The metadata that it sends to brokers does not have them.
+//! Asks the controller for the reassignments in progress. The metadata that it sends to brokers does not have them. Under KRaft
+//! controllers it does, and the control plane lists them.
 
 use std::io;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ pub(super) async fn list(peers: &Peers<'_>) -> Reassignments {
     let Some(controller) = peers.surveyor.metadata.image().controller() else {
         return Reassignments::NoController;
     };
-    let listed = if control_plane.is_controller() {
+    let listed = if control_plane.is_controller() || control_plane.forwarding().is_some() {
         control_plane.reassignments(None).await.unwrap_or(Ok(Vec::new()))
     } else {
         let request = ListPartitionReassignmentsRequest::default().with_topics(None);

@@ -1,0 +1,17 @@
+//! UnregisterBroker (key 64), version 0: removes the registration of a broker (KIP-631).
+//!
+//! Only a broker under KRaft controllers has this API, and forwards it.
+
+use super::shape::{Shape, fixed};
+use super::{Api, Handler};
+
+pub(crate) const API: Api = Api {
+    key: 64,
+    name: "UnregisterBroker",
+    versions: (0, 0),
+    flexible: 0,
+    overlaps: false,
+    handler: Handler::Controller,
+};
+
+pub(crate) const SHAPE: &Shape = &[fixed(4)];

@@ -1,0 +1,19 @@
+//! AddRaftVoter (key 80), versions 0 and 1: adds a controller to a dynamic quorum (KIP-853).
+//!
+//! Only a broker under KRaft controllers has this API, and forwards it.
+
+use super::shape::{Shape, array, fixed, string};
+use super::{Api, Handler};
+
+pub(crate) const API: Api = Api {
+    key: 80,
+    name: "AddRaftVoter",
+    versions: (0, 1),
+    flexible: 0,
+    overlaps: false,
+    handler: Handler::Controller,
+};
+
+const LISTENER: &Shape = &[string(), string(), fixed(2)];
+pub(crate) const SHAPE: &Shape =
+    &[string(), fixed(4), fixed(4), fixed(16), array(LISTENER), fixed(1).since(1)];

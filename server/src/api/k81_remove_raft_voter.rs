@@ -1,0 +1,17 @@
+//! RemoveRaftVoter (key 81), version 0: removes a controller from a dynamic quorum (KIP-853).
+//!
+//! Only a broker under KRaft controllers has this API, and forwards it.
+
+use super::shape::{Shape, fixed, string};
+use super::{Api, Handler};
+
+pub(crate) const API: Api = Api {
+    key: 81,
+    name: "RemoveRaftVoter",
+    versions: (0, 0),
+    flexible: 0,
+    overlaps: false,
+    handler: Handler::Controller,
+};
+
+pub(crate) const SHAPE: &Shape = &[string(), fixed(4), fixed(16)];

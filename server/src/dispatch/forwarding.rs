@@ -1,0 +1,89 @@
+//! Forwards an admin request to the KRaft controller, and its response to the client.
+//!
+//! The request is checked against the limits of any other, but its content is for the controller to judge. As in Kafka, the client
+//! is throttled for as long as the controller says, and a version that the controller lacks closes the connection.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::ApiKey;
+use thalweg_metadata::{ForwardError, Forwarding};
+
+use super::refusal::{self, Refusal};
+use super::throttle_time;
+use crate::api::{
+    AdminServices, Frame, Reply, Request, RequestError, k19_create_topics, k38_create_delegation_token, token,
+};
+
+pub(super) async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, RequestError> {
+    let forwarding = services.control_plane.forwarding();
+    let is_offered = request
+        .api
+        .offered_versions(forwarding)
+        .is_some_and(|(first, last)| (first..=last).contains(&request.version));
+    let Some((forwarding, shape)) = forwarding.zip(request.api.forwarded_shape()).filter(|_| is_offered)
+    else {
+        return Err(RequestError::NotForwardable(request.version));
+    };
+    request.checked_body(shape)?;
+    if let Some(error) = token_error(&services, &request)? {
+        return refusal::respond(&request, &Refusal { error, message: None });
+    }
+    match exchange(forwarding, &request).await? {
+        Ok(reply) => {
+            let throttle_ms = u64::try_from(throttle_time::get(&reply, request.api, request.version));
+            let throttle = Duration::from_millis(throttle_ms.unwrap_or(0));
+            request.client.quota_state.throttle(throttle, services.io.now());
+            Ok(reply)
+        }
+        Err(ForwardError::UnsupportedVersion) => Err(RequestError::NotForwardable(request.version)),
+        Err(error) => {
+            let message = Some(error.to_string().into());
+            refusal::respond(&request, &Refusal { error: error.code(), message })
+        }
+    }
+}
+
+/// The controller does not know the client's listener, and leaves the permission to create tokens for others to the broker.
+fn token_error(services: &AdminServices, request: &Request) -> Result<Option<ResponseError>, RequestError> {
+    Ok(match ApiKey::try_from(request.api.key) {
+        Ok(ApiKey::CreateDelegationToken) => {
+            let requested = k38_create_delegation_token::decode(request)?;
+            k38_create_delegation_token::check(services, request, &requested).err()
+        }
+        Ok(ApiKey::RenewDelegationToken | ApiKey::ExpireDelegationToken) => {
+            token::requester(services, request).err()
+        }
+        _ => None,
+    })
+}
+
+async fn exchange(
+    forwarding: &dyn Forwarding,
+    request: &Request,
+) -> Result<Result<Reply, ForwardError>, RequestError> {
+    if request.api.key == k19_create_topics::API.key {
+        let requested = k19_create_topics::decode(request)?;
+        let mut configs = requested.topics.iter().flat_map(|topic| &topic.configs);
+        if configs.any(|config| &*config.name == "durability") {
+            return match forwarding.create_topics_for(request.caller(), requested).await {
+                Ok(response) => k19_create_topics::reply(request, &response).map(Ok),
+                Err(error) => Ok(Err(error)),
+            };
+        }
+    }
+    let response = forwarding.forward(request.caller(), request.frame.clone()).await;
+    Ok(response.and_then(|response| framed(&response, request.correlation_id)))
+}
+
+fn framed(response: &Bytes, correlation_id: i32) -> Result<Reply, ForwardError> {
+    let size =
+        i32::try_from(response.len()).ok().filter(|_| response.starts_with(&correlation_id.to_be_bytes()));
+    let size = size.ok_or_else(|| ForwardError::Failed("its response is for another request".to_owned()))?;
+    let mut frame = BytesMut::with_capacity(size_of::<i32>() + response.len());
+    frame.put_i32(size);
+    frame.put_slice(response);
+    Ok(Reply::Frame(Frame::from(frame.freeze())))
+}
