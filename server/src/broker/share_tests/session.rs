@@ -2,6 +2,7 @@
 
 use kafka_protocol::error::ResponseError::{self, *};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::format::metadata_record::PartitionChangeRecord;
 use thalweg_messages::{ShareFetchRequest, ShareFetchResponse};
 use uuid::Uuid;
 
@@ -139,6 +140,19 @@ fn a_group_without_share_state_gets_an_error_until_it_has_one() {
         assert_eq!(errors(&member.fetch_with(|_| ()).await), [Some(UnknownServerError)]);
         rig.shards[0].share_state.initialize(&rig.key(0), 2, 4).await.unwrap();
         assert_eq!(got(&member.fetch_with(|_| ()).await), [(4, 9, 1)]);
+    });
+}
+
+/// A ShareFetch has no leader epoch, and the replica may not have been told that it has lost its role.
+#[test]
+fn a_leader_that_the_metadata_shows_as_replaced_delivers_nothing() {
+    run(async |rig| {
+        rig.produce(1).await;
+        let mut member = rig.member("a").await;
+        let moved =
+            PartitionChangeRecord { leader: Some(2), ..PartitionChangeRecord::of(rig.topic_id("work"), 0) };
+        rig.shards[0].metadata.apply(&[moved.into()]).unwrap();
+        assert_eq!(errors(&member.fetch_with(|_| ()).await), [Some(NotLeaderOrFollower)]);
     });
 }
 
