@@ -11,6 +11,7 @@ pub mod clean;
 pub mod disk;
 pub mod error;
 pub mod format;
+pub mod handover;
 pub mod id;
 pub mod io;
 pub mod journal;

@@ -10,6 +10,7 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use thiserror::Error;
@@ -35,6 +36,9 @@ pub struct Relocation {
     /// The copy's directory.
     pub(crate) directory: PathBuf,
     stopped: Latch,
+    has_requested_approval: Cell<bool>,
+    approved: Latch,
+    is_origin_confirmed: Cell<bool>,
     bytes: Cell<u64>,
     end_offset: Cell<i64>,
 }
@@ -58,7 +62,17 @@ pub(crate) enum RelocationError {
 impl Relocation {
     pub(crate) fn new(target: Rc<Volume>, directory: PathBuf, log_start: i64) -> Rc<Relocation> {
         let (stopped, bytes, end_offset) = (Latch::new(), Cell::new(0), Cell::new(log_start));
-        Rc::new(Relocation { target, directory, stopped, bytes, end_offset })
+        let (has_requested_approval, approved, is_origin_confirmed) = Default::default();
+        Rc::new(Relocation {
+            target,
+            directory,
+            stopped,
+            has_requested_approval,
+            approved,
+            is_origin_confirmed,
+            bytes,
+            end_offset,
+        })
     }
 
     /// The log directory that the partition is moved to.
@@ -74,6 +88,39 @@ impl Relocation {
     /// Offset after the last batch that is copied.
     pub fn end(&self) -> i64 {
         self.end_offset.get()
+    }
+
+    /// Whether the copy has caught up, where [moves need approval](crate::storage::Storage::require_move_approval). It stays true.
+    pub fn has_requested_approval(&self) -> bool {
+        self.has_requested_approval.get()
+    }
+
+    /// Notes that whoever approves moves has the log in the directory that it is moving from.
+    pub fn confirm_origin(&self) {
+        self.is_origin_confirmed.set(true);
+    }
+
+    /// Whether that is known, and nobody has been told of the new directory since.
+    pub(crate) fn is_unannounced(&self) -> bool {
+        self.is_origin_confirmed.get() && !self.has_requested_approval.get()
+    }
+
+    /// Lets the copy take over.
+    pub fn approve(&self) {
+        self.approved.set();
+    }
+
+    /// Returns whether this is the first request.
+    pub(crate) fn request_approval(&self) -> bool {
+        !self.has_requested_approval.replace(true)
+    }
+
+    pub(crate) fn is_approved(&self) -> bool {
+        self.approved.is_set()
+    }
+
+    pub(crate) async fn wait_for_approval(&self, io: &Io, timeout: Duration) {
+        let _timed_out = io.timeout(timeout, self.approved.wait()).await;
     }
 
     pub(crate) fn stop(&self) {

@@ -10,6 +10,7 @@
 //! What it does not do: record batches (the protocol crate), the journal (its own format).
 
 mod checkpoint;
+pub mod clean_shutdown;
 pub mod epoch_checkpoint;
 pub mod index;
 pub mod meta_properties;

@@ -23,6 +23,24 @@ impl Log {
     /// # Errors
     /// When the directory cannot be renamed; the log is closed all the same.
     pub(crate) async fn remove(self: &Rc<Self>) -> Result<(), IoFailure> {
+        self.close_for_good().await;
+        let volume = self.volume();
+        let away = self.rename_away(&volume).await?;
+        let io = self.io.clone();
+        let parent = volume.dir();
+        io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))?;
+        let background = volume.discarder.clone();
+        let rests = self.take_spill_files();
+        let removal = async move {
+            unlink_all(&background, rests).await;
+            purge_slowly(&background, &away).await;
+        };
+        io.spawn("partition removal", removal).detach();
+        Ok(())
+    }
+
+    /// Drops what the log has in memory, and returns when nothing writes to its files any more.
+    pub(crate) async fn close_for_good(&self) {
         self.state.borrow_mut().status = Status::Removed;
         self.progress.notify_all();
         let _one = self.flushing.acquire(1).await;
@@ -43,18 +61,6 @@ impl Log {
         volume.checkpoint_stale.set(true);
         volume.checkpoint_wanted.notify_one();
         self.cold.forget(self.content.get(), None);
-        let away = self.rename_away(&volume).await?;
-        let io = self.io.clone();
-        let parent = volume.dir();
-        io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))?;
-        let background = volume.discarder.clone();
-        let rests = self.take_spill_files();
-        let removal = async move {
-            unlink_all(&background, rests).await;
-            purge_slowly(&background, &away).await;
-        };
-        io.spawn("partition removal", removal).detach();
-        Ok(())
     }
 
     /// Gives the directory the name of a removed partition, and returns that.

@@ -15,14 +15,17 @@ use super::leading::Cut;
 use super::relocation::{Arrival, read_arrival};
 use super::rest::rests_of;
 use super::room::make_room;
+use super::takeover::{KAFKAS_CHECKPOINTS, STALE_SUFFIX, take_over};
 use super::topic_ids::TopicIds;
 use super::writeback::Writeback;
 use crate::bounds::CHECKPOINT_BYTES_MAX;
 use crate::checkpoint::{self, Checkpoint, PartitionCheckpoint};
 use crate::disk::FailedMark;
 use crate::error::{Corruption, IoFailure, StartError};
+use crate::format::clean_shutdown::FILE_NAME as CLEAN_MARK;
 use crate::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::format::transaction_index::{self, AbortedTransaction};
+use crate::handover::{GUARD_NAME, Handover, METADATA_LOG_NAME};
 use crate::id::{PartitionId, ShardId, TopicPartition};
 use crate::io::DirEntry;
 use crate::journal::JournalFileId;
@@ -35,9 +38,6 @@ use crate::relocation::ARRIVAL_NAME;
 use crate::small_file::{read_file, read_file_within};
 use crate::volume::{Volume, VolumeSeed};
 
-/// Kafka's mark of a clean stop: an empty file.
-pub(crate) const CLEAN_MARK: &str = ".kafka_cleanshutdown";
-
 /// In a partition's directory: it was refused, and stays so until the operator removes this file.
 pub(super) const REFUSED_MARK: &str = "thalweg.refused";
 
@@ -49,6 +49,7 @@ pub(super) struct Directory {
     pub io: Io,
     pub path: PathBuf,
     pub options: Rc<RecoveryOptions>,
+    pub handover: Handover,
     pub journal: Uuid,
     pub generation: u64,
     /// Shards of the generation being recovered.
@@ -119,10 +120,15 @@ impl Directory {
         io: &Io,
         path: &Path,
         options: Rc<RecoveryOptions>,
+        handover: Handover,
         topic_ids: Rc<TopicIds>,
     ) -> Result<Directory, StartError> {
         let mut entries = list(io, path)?;
         make_room(io, path, &mut entries).await;
+        if take_over(io, path, &entries, handover).await? {
+            entries = list(io, path)?;
+        }
+        entries.retain(|entry| !is_left_alone(&entry.name, handover));
         let journal_files: Vec<_> =
             entries.iter().filter_map(|entry| JournalFileId::parse(&entry.name)).collect();
         let checkpoints = Checkpoints::read(io, path, &entries).await?;
@@ -146,6 +152,7 @@ impl Directory {
             generation,
             shards: checkpoints.base.as_ref().map_or(options.shards, |base| base.shards),
             options,
+            handover,
             leader_epoch: checkpoints.leader_epoch,
             // A directory that never was Thalweg's is as clean as Kafka left it.
             clean: checkpoints.clean || (checkpoints.is_absent() && journal_files.is_empty()),
@@ -158,7 +165,7 @@ impl Directory {
             refused: HashMap::new(),
             refused_before: HashSet::new(),
             left_out: HashMap::new(),
-            stale_names: stale_names(&entries),
+            stale_names: stale_names(&entries, handover),
             found: HashMap::new(),
             distrusted: checkpoints.base_damaged || !checkpoints.damaged.is_empty(),
             unexplained: Vec::new(),
@@ -196,7 +203,11 @@ impl Directory {
             match parsed.stage {
                 DirectoryStage::Live => self.find_partition(path, parsed, checkpoints, marked).await?,
                 DirectoryStage::Delete(_) => self.removed.push(path),
-                _ => tracing::warn!(
+                DirectoryStage::Stray(_) => tracing::warn!(
+                    "Ignoring the stray log {}. Delete it if its records are not needed",
+                    path.display()
+                ),
+                DirectoryStage::Future(_) => tracing::warn!(
                     "Ignoring {}: this version does not support this kind of partition directory",
                     path.display()
                 ),
@@ -599,14 +610,22 @@ fn running_shards(entries: &[DirEntry]) -> Vec<u16> {
     entries.iter().filter_map(shard).collect()
 }
 
+/// Subdirectories that hold no partition of this broker.
+pub(super) fn is_left_alone(name: &str, handover: Handover) -> bool {
+    handover == Handover::KRaft && [GUARD_NAME, METADATA_LOG_NAME].contains(&name)
+}
+
 /// Names to remove once the new base is durable.
-fn stale_names(entries: &[DirEntry]) -> Vec<String> {
+fn stale_names(entries: &[DirEntry], handover: Handover) -> Vec<String> {
     let mut names: Vec<String> = running_shards(entries).into_iter().map(checkpoint::running_name).collect();
     let others = entries.iter().filter(|entry| !entry.is_dir);
     let is_stale = |name: &str| {
         name == CLEAN_MARK
             || (name.starts_with(checkpoint::BASE_NAME) && name.ends_with(".tmp"))
-            || (name.starts_with(RestId::PREFIX) && !name.ends_with(REFUSED_SUFFIX))
+            || (name.starts_with(RestId::PREFIX)
+                && !name.ends_with(REFUSED_SUFFIX)
+                && !name.ends_with(STALE_SUFFIX))
+            || (handover == Handover::KRaft && KAFKAS_CHECKPOINTS.contains(&name))
     };
     names.extend(others.map(|entry| entry.name.clone()).filter(|name| is_stale(name)));
     names

@@ -16,6 +16,7 @@ mod replacement;
 mod rest;
 mod room;
 mod seal;
+mod takeover;
 mod topic_ids;
 mod writeback;
 
@@ -25,13 +26,13 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use crate::error::{Corruption, StartError};
+use crate::handover::Handover;
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::{LogOptions, LogSeed};
 use crate::reactor::Io;
 use crate::volume::VolumeSeed;
 
 use adopt::Remains;
-pub(crate) use directory::CLEAN_MARK;
 use directory::Directory;
 use topic_ids::TopicIds;
 
@@ -102,6 +103,18 @@ pub struct Recovered {
 /// # Errors
 /// When a partition is in two directories, or no directory can be used. One that fails is reported and left out.
 pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, StartError> {
+    recover_with(io, options, Handover::Plain).await
+}
+
+/// As [`recover`], for directories that are shared as `handover` says.
+///
+/// # Errors
+/// As [`recover`].
+pub async fn recover_with(
+    io: &Io,
+    options: &RecoveryOptions,
+    handover: Handover,
+) -> Result<Recovered, StartError> {
     let mut report = RecoveryReport { clean: true, ..RecoveryReport::default() };
     let mut directories = Vec::new();
     for (dir, what) in &options.failed_dirs {
@@ -109,10 +122,10 @@ pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, St
     }
     let is_left_out = |dir: &&PathBuf| options.failed_dirs.iter().any(|(failed, _)| failed == *dir);
     let mut dirs: Vec<&PathBuf> = options.dirs.iter().filter(|dir| !is_left_out(dir)).collect();
-    let mut topic_ids = TopicIds::read(io, &dirs).await;
+    let mut topic_ids = TopicIds::read(io, &dirs, handover).await;
     // Before the first write.
     topic_ids.check_no_duplicates(io)?;
-    let settled = relocation::settle(io, &dirs, options.failed_dirs.is_empty()).await;
+    let settled = relocation::settle(io, &dirs, options.failed_dirs.is_empty(), handover).await;
     let is_outdated = settled.had_copies || !settled.failed.is_empty();
     for (failed, failure) in settled.failed {
         if dirs.contains(&&failed) {
@@ -121,11 +134,11 @@ pub async fn recover(io: &Io, options: &RecoveryOptions) -> Result<Recovered, St
         }
     }
     if is_outdated {
-        topic_ids = TopicIds::read(io, &dirs).await;
+        topic_ids = TopicIds::read(io, &dirs, handover).await;
     }
     let topic_ids = Rc::new(topic_ids);
     for dir in dirs {
-        match recover_one(io, dir, options, Rc::clone(&topic_ids), &mut report).await {
+        match recover_one(io, dir, options, handover, Rc::clone(&topic_ids), &mut report).await {
             Ok(directory) => directories.push(directory),
             Err(error) => report.leave_out(dir, &explained(&error)),
         }
@@ -201,10 +214,11 @@ async fn recover_one(
     io: &Io,
     dir: &Path,
     options: &RecoveryOptions,
+    handover: Handover,
     topic_ids: Rc<TopicIds>,
     report: &mut RecoveryReport,
 ) -> Result<Directory, StartError> {
-    let mut directory = Directory::read(io, dir, Rc::new(options.clone()), topic_ids).await?;
+    let mut directory = Directory::read(io, dir, Rc::new(options.clone()), handover, topic_ids).await?;
     if !directory.clean {
         directory.replay(report).await?;
         directory.adopt_unexplained(Remains::Torn).await?;

@@ -15,6 +15,7 @@ use crate::batch::StoredBatch;
 use crate::checkpoint::{Checkpoint, PartitionCheckpoint};
 use crate::error::{Corruption, IoFailure, StartError};
 use crate::format::names::{DirectoryStage, PartitionDirectory};
+use crate::handover::Handover;
 use crate::id::PartitionId;
 use crate::io::DirEntry;
 use crate::journal::commit::check_payload;
@@ -55,7 +56,7 @@ pub enum PreviewDepth {
 
 /// The partitions in `dirs`, with the ids that recovery gives them. What cannot be read is left out.
 pub async fn partitions(io: &Io, dirs: &[PathBuf]) -> Vec<FoundPartition> {
-    TopicIds::read(io, &dirs.iter().collect::<Vec<_>>()).await.partitions()
+    TopicIds::read(io, &dirs.iter().collect::<Vec<_>>(), Handover::Plain).await.partitions()
 }
 
 /// Looks for a partition that is in two of `dirs`. It reads no file unless two directories have the same name.
@@ -72,7 +73,7 @@ pub async fn check_no_duplicates(io: &Io, dirs: &[PathBuf]) -> Result<(), StartE
     if entries.filter(is_live).all(|entry| names.insert(entry.name)) {
         return Ok(());
     }
-    TopicIds::read(io, &dirs.iter().collect::<Vec<_>>()).await.check_no_duplicates(io)
+    TopicIds::read(io, &dirs.iter().collect::<Vec<_>>(), Handover::Plain).await.check_no_duplicates(io)
 }
 
 /// Reads a small log with `durability=disk` that is never compacted into memory. None: no sound checkpoint knows it, or a file

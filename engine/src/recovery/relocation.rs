@@ -4,6 +4,9 @@
 //! itself, in `thalweg.arrival`) was about to take its place, and gets its name now. Every other copy is
 //! removed, and its partition set on its way again. Nothing is decided while a directory cannot be looked
 //! into: what seems to be missing may be there.
+//!
+//! Under KRaft controllers, a copy that has records and no live directory becomes a stray. Kafka's copies never say that they are whole,
+//! and the original may have been on a disk that is gone.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,11 +15,12 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use uuid::Uuid;
 
-use super::directory::{REFUSED_MARK, list};
+use super::directory::{REFUSED_MARK, list, segments_on_disk};
 use crate::checkpoint::{self, PartitionCheckpoint};
 use crate::error::IoFailure;
 use crate::format::names::{DirectoryStage, PartitionDirectory};
 use crate::format::{meta_properties, topic_id};
+use crate::handover::{self, Handover};
 use crate::id::PartitionId;
 use crate::io::DirEntry;
 use crate::log::purge;
@@ -66,11 +70,12 @@ struct Found {
     blank: Vec<PathBuf>,
     /// There is no other log directory, and none failed.
     is_all: bool,
+    handover: Handover,
 }
 
 /// Settles the copies in `dirs`; `is_all`: there are no other log directories.
-pub(super) async fn settle(io: &Io, dirs: &[&PathBuf], is_all: bool) -> Settled {
-    let mut found = Found { is_all, ..Found::default() };
+pub(super) async fn settle(io: &Io, dirs: &[&PathBuf], is_all: bool, handover: Handover) -> Settled {
+    let mut found = Found { is_all, handover, ..Found::default() };
     let mut settled = Settled::default();
     for dir in dirs {
         if let Err(failure) = found.look_into(io, dir) {
@@ -174,8 +179,15 @@ impl Found {
             return Ok(id.zip(dir));
         }
         if self.is_all && matches!(copy.arrival, Arrival::None) {
-            // Its topic was deleted.
-            purge(io, &copy.path).await;
+            let has_records = || {
+                list(io, &copy.path)
+                    .map(|files| segments_on_disk(&files).iter().any(|segment| segment.bytes > 0))
+            };
+            match self.handover == Handover::KRaft && has_records()? {
+                true => keep_as_stray(io, &copy.path).await?,
+                // Its topic was deleted.
+                false => purge(io, &copy.path).await,
+            }
             return Ok(None);
         }
         if self.used > 0 && !matches!(copy.arrival, Arrival::None) {
@@ -231,6 +243,23 @@ impl Found {
         }
         false
     }
+}
+
+async fn keep_as_stray(io: &Io, copy: &Path) -> Result<(), IoFailure> {
+    let parsed = copy.file_name().and_then(|name| PartitionDirectory::parse(name.to_str()?));
+    let Some(future @ PartitionDirectory { stage: DirectoryStage::Future(id), .. }) = parsed else {
+        return Ok(());
+    };
+    let stray = copy
+        .with_file_name(PartitionDirectory { stage: DirectoryStage::Stray(id), ..future }.directory_name());
+    tracing::warn!(
+        event = "stray_log",
+        "The future log {} has no current log and may be incomplete. Renaming it to {}",
+        copy.display(),
+        stray.display()
+    );
+    io.rename(copy, &stray).await.map_err(|error| IoFailure::new("rename", copy, error))?;
+    handover::sync(io, copy.parent().unwrap_or(Path::new("."))).await
 }
 
 async fn put_in_place(io: &Io, copy: &Path, live: &Path) -> Result<(), IoFailure> {

@@ -216,12 +216,7 @@ impl Directory {
     }
 
     pub(super) async fn unlink(&self, path: &Path) -> Result<(), IoFailure> {
-        match self.io.unlink(path).await {
-            Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(IoFailure::new("remove", path, error))
-            }
-            _ => Ok(()),
-        }
+        crate::handover::unlink(&self.io, path).await
     }
 
     fn seeds(&self) -> Vec<LogSeed> {

@@ -6,6 +6,9 @@
 //! the name. The first version of Thalweg gave each partition its own id instead. No such topic was ever
 //! served, so those ids are discarded. Where ids differ for another reason, each partition keeps its own, and
 //! the server decides.
+//!
+//! Under KRaft controllers every topic has an id from its creation on. A partition without one may be left from an earlier topic of that
+//! name, so it never takes the id of the others.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -13,11 +16,12 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use super::directory::{Checkpoints, Directory, list, segments_on_disk};
+use super::directory::{Checkpoints, Directory, is_left_alone, list, segments_on_disk};
 use super::preview::FoundPartition;
 use crate::error::StartError;
 use crate::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::format::topic_id;
+use crate::handover::Handover;
 use crate::id::PartitionId;
 use crate::io::DirEntry;
 use crate::log::purge;
@@ -39,14 +43,14 @@ struct TopicId {
 
 impl TopicIds {
     /// Looks into all partitions of `dirs`. What cannot be read fails when it is asked for.
-    pub async fn read(io: &Io, dirs: &[&PathBuf]) -> TopicIds {
+    pub async fn read(io: &Io, dirs: &[&PathBuf], handover: Handover) -> TopicIds {
         let mut topics: HashMap<String, Vec<(PathBuf, i32, Option<Uuid>)>> = HashMap::new();
         let mut found = HashMap::new();
         for dir in dirs {
             // One that cannot be listed is left out when it is read.
             for entry in list(io, dir).unwrap_or_default().into_iter().filter(|entry| entry.is_dir) {
                 let Some(parsed) = PartitionDirectory::parse(&entry.name) else { continue };
-                if !matches!(parsed.stage, DirectoryStage::Live) {
+                if !matches!(parsed.stage, DirectoryStage::Live) || is_left_alone(&entry.name, handover) {
                     continue;
                 }
                 let path = dir.join(&entry.name);
@@ -60,6 +64,7 @@ impl TopicIds {
         }
         for (topic, partitions) in topics {
             let agreed = agreed(&topic, partitions.iter().map(|(_, index, stored)| (*index, *stored)));
+            let agreed = agreed.filter(|_| handover == Handover::Plain);
             found.extend(partitions.into_iter().map(|(path, _, stored)| {
                 let id = agreed.or(stored).unwrap_or_else(|| topic_id::of_name(&topic));
                 (path, Ok(TopicId { stored, id }))
@@ -163,7 +168,9 @@ impl Directory {
         let is_of_name = id == topic_id::of_name(&parsed.topic);
         match stored {
             // Without a segment nothing else would say that it is a partition.
-            Some(_) if is_of_name && has_segment => unmark(&self.io, path).await?,
+            Some(_) if is_of_name && has_segment && self.handover == Handover::Plain => {
+                unmark(&self.io, path).await?;
+            }
             None if is_of_name => (),
             stored if stored == Some(id) => (),
             _ => mark_with_id(&self.io, path, id).await?,

@@ -1,21 +1,25 @@
 //! What Kafka looks for in a directory that was stopped cleanly: its offset checkpoints and its mark.
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use bytes::Bytes;
+use uuid::Uuid;
 
-use crate::error::StartError;
+use crate::error::{IoFailure, StartError};
 use crate::format::offset_checkpoint::{
     CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
     RECOVERY_POINT_FILE_NAME, encode,
 };
+use crate::format::{clean_shutdown, topic_id};
+use crate::handover;
 use crate::id::TopicPartition;
 use crate::log::Log;
+use crate::partition_mark::mark_with_id;
 use crate::reactor::Io;
-use crate::recovery::CLEAN_MARK;
 use crate::small_file::replace_file;
+use crate::volume::Volume;
 
 /// A partition at a clean stop.
 #[derive(Clone, Debug)]
@@ -44,46 +48,96 @@ impl CleanPartition {
 
 /// One shard's partitions after a clean shutdown: see [`Storage::clean_stop`](crate::storage::Storage::clean_stop).
 #[derive(Clone, Debug)]
-pub struct CleanStop(Vec<Stopped>);
+pub struct CleanStop {
+    logs: Vec<Stopped>,
+    /// The log directories that work on this shard.
+    dirs: Vec<PathBuf>,
+    broker_epoch: Option<i64>,
+}
 
 #[derive(Clone, Debug)]
 struct Stopped {
     partition: CleanPartition,
     high_watermark: i64,
+    topic_id: Uuid,
 }
 
 impl CleanStop {
-    pub(crate) fn of(logs: &[Rc<Log>]) -> CleanStop {
+    pub(crate) fn of(logs: &[Rc<Log>], volumes: &[Rc<Volume>], broker_epoch: Option<i64>) -> CleanStop {
         let stopped = |log: &Rc<Log>| Stopped {
             partition: CleanPartition::of(log),
             high_watermark: log.high_watermark(),
+            topic_id: log.id().topic,
         };
-        CleanStop(logs.iter().map(stopped).collect())
+        let dirs = volumes.iter().map(|volume| volume.dir().to_path_buf()).collect();
+        CleanStop { logs: logs.iter().map(stopped).collect(), dirs, broker_epoch }
     }
 }
 
-/// Writes Kafka's offset checkpoints and, last, its mark of a clean shutdown, in every directory that has partitions. `shards`
-/// are all shards of the broker: the files are about whole directories.
+/// Writes Kafka's offset checkpoints and, last, its mark of a clean shutdown, in every directory that has partitions. A KRaft broker
+/// does so in all directories, and then removes their [guards](handover). `shards` are all shards of the broker: the files are about
+/// whole directories.
 ///
 /// # Errors
-/// The first file that cannot be written. The next start does not need any of them.
+/// The first file that cannot be written. Thalweg's next start does not need any of them.
 pub async fn write_clean_stop(io: &Io, shards: &[CleanStop]) -> Result<(), StartError> {
-    let mut by_dir: BTreeMap<&PathBuf, Vec<&Stopped>> = BTreeMap::new();
-    for stopped in shards.iter().flat_map(|shard| &shard.0) {
+    let dirs = shards.iter().flat_map(|shard| &shard.dirs);
+    let mut by_dir: BTreeMap<&PathBuf, Vec<&Stopped>> = dirs.map(|dir| (dir, Vec::new())).collect();
+    for stopped in shards.iter().flat_map(|shard| &shard.logs) {
         by_dir.entry(&stopped.partition.dir).or_default().push(stopped);
     }
+    let mut outcome = Ok(());
     for (dir, all) in by_dir {
-        let cleaned = |partition: &CleanPartition| Some(partition.cleaned?.max(partition.log_start));
-        let files = [
-            (RECOVERY_POINT_FILE_NAME, offsets(&all, |stopped| Some(stopped.partition.end))),
-            (HIGH_WATERMARK_FILE_NAME, offsets(&all, |stopped| Some(stopped.high_watermark))),
-            (LOG_START_FILE_NAME, offsets(&all, |stopped| Some(stopped.partition.log_start))),
-            (CLEANER_FILE_NAME, offsets(&all, |stopped| cleaned(&stopped.partition))),
-            (CLEAN_MARK, Bytes::new()),
-        ];
-        for (name, content) in files {
-            replace_file(io, &dir.join(name), content).await?;
+        outcome = outcome.and(close_directory(io, dir, &all, shards).await);
+    }
+    Ok(outcome?)
+}
+
+async fn close_directory(
+    io: &Io,
+    dir: &PathBuf,
+    all: &[&Stopped],
+    shards: &[CleanStop],
+) -> Result<(), IoFailure> {
+    if !handover::is_kraft(io, dir).await? {
+        return if all.is_empty() { Ok(()) } else { write_files(io, dir, all, Bytes::new()).await };
+    }
+    // A shard that could not open the directory has neither closed nor listed its logs there.
+    if !shards.iter().all(|shard| shard.dirs.contains(dir)) {
+        return Ok(());
+    }
+    let broker_epoch = match shards.iter().find_map(|shard| shard.broker_epoch) {
+        Some(registered) => {
+            store_topic_ids(io, dir, all).await?;
+            registered
         }
+        None => handover::previous_broker_epoch(io, dir).await?,
+    };
+    write_files(io, dir, all, clean_shutdown::encode(broker_epoch).into()).await?;
+    handover::hand_back(io, dir).await
+}
+
+/// A topic whose id comes from its name may have no `partition.metadata`. Kafka in KRaft mode would take such a log for a stray.
+async fn store_topic_ids(io: &Io, dir: &Path, all: &[&Stopped]) -> Result<(), IoFailure> {
+    for stopped in
+        all.iter().filter(|stopped| stopped.topic_id == topic_id::of_name(&stopped.partition.name.topic))
+    {
+        mark_with_id(io, &dir.join(stopped.partition.name.to_string()), stopped.topic_id).await?;
+    }
+    Ok(())
+}
+
+async fn write_files(io: &Io, dir: &Path, all: &[&Stopped], marker: Bytes) -> Result<(), IoFailure> {
+    let cleaned = |partition: &CleanPartition| Some(partition.cleaned?.max(partition.log_start));
+    let files = [
+        (RECOVERY_POINT_FILE_NAME, offsets(all, |stopped| Some(stopped.partition.end))),
+        (HIGH_WATERMARK_FILE_NAME, offsets(all, |stopped| Some(stopped.high_watermark))),
+        (LOG_START_FILE_NAME, offsets(all, |stopped| Some(stopped.partition.log_start))),
+        (CLEANER_FILE_NAME, offsets(all, |stopped| cleaned(&stopped.partition))),
+        (clean_shutdown::FILE_NAME, marker),
+    ];
+    for (name, content) in files {
+        replace_file(io, &dir.join(name), content).await?;
     }
     Ok(())
 }

@@ -12,11 +12,12 @@ use std::time::Duration;
 use crate::bounds::{RECOVERY_WORKERS, WRITE_BEHIND_SHARE};
 use crate::clean::CleanerOptions;
 use crate::error::{IoFailure, StartError};
+use crate::handover::Handover;
 use crate::id::{PartitionId, ShardId};
 use crate::io::{Capabilities, Driver, DriverChoice, DriverOptions, SelectedDriver, available_bytes};
 use crate::log::{LogOptions, LogSeed};
 use crate::reactor::{Io, Mesh, MeshEnd, spawn_shard};
-use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover};
+use crate::recovery::{Recovered, RecoveryOptions, RecoveryReport, recover_with};
 use crate::storage::{Storage, StorageSeed};
 use crate::volume::SharedSyncs;
 
@@ -88,9 +89,24 @@ pub fn run_on<C: 'static>(
     attach: impl Fn(&C, Mesh<C>) + Send + Sync + 'static,
     main: impl AsyncFn(Rc<C>) + Send + Sync + 'static,
 ) -> Result<(), StartError> {
+    run_with(driver, options, Handover::Plain, make, attach, main)
+}
+
+/// As [`run_on`], with directories that are shared as `handover` says.
+///
+/// # Errors
+/// As [`run`].
+pub fn run_with<C: 'static>(
+    driver: &SelectedDriver,
+    options: EngineOptions,
+    handover: Handover,
+    make: impl Fn(ShardContext) -> C + Send + Sync + 'static,
+    attach: impl Fn(&C, Mesh<C>) + Send + Sync + 'static,
+    main: impl AsyncFn(Rc<C>) + Send + Sync + 'static,
+) -> Result<(), StartError> {
     let capabilities = driver.probe(&options.dirs);
     capabilities.notes.iter().for_each(|note| tracing::warn!(event = "capability_missing", "{note}"));
-    let recovered = recover_all(driver, &options, &capabilities)?;
+    let recovered = recover_all(driver, &options, handover, &capabilities)?;
     report(&recovered.report, recovered.leader_epoch);
 
     let seeds = seeds(&options, &recovered);
@@ -133,6 +149,7 @@ pub fn run_on<C: 'static>(
 fn recover_all(
     driver: &SelectedDriver,
     options: &EngineOptions,
+    handover: Handover,
     capabilities: &Capabilities,
 ) -> Result<Recovered, StartError> {
     let recovery = RecoveryOptions {
@@ -143,7 +160,9 @@ fn recover_all(
         // No shard has a cache yet.
         memory_bytes_max: options.cache_bytes,
     };
-    with_reactor(driver, capabilities, RECOVERY_WORKERS, |io| async move { recover(&io, &recovery).await })?
+    with_reactor(driver, capabilities, RECOVERY_WORKERS, |io| async move {
+        recover_with(&io, &recovery, handover).await
+    })?
 }
 
 /// Runs one future on a reactor of its own, on this thread, with this many calls of it blocking at a time.

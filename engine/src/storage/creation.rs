@@ -15,6 +15,8 @@ use crate::log::{Log, LogOptions, LogSeed};
 use crate::partition_mark::{is_unmarked, mark, topic_of};
 use crate::volume::Volume;
 
+const BOOTSTRAP_SNAPSHOT: &str = "00000000000000000000-0000000000.checkpoint";
+
 /// Counts a new partition for its volume while its name is checked: all partitions of a topic are created at once.
 struct Reservation(Rc<Volume>);
 
@@ -137,7 +139,9 @@ impl Storage {
         if found.is_err_and(|error| error.kind() == std::io::ErrorKind::NotFound) {
             return Ok(());
         }
-        let Ok(entries) = self.io.list_dir(directory).await else { return Ok(()) };
+        let Ok(mut entries) = self.io.list_dir(directory).await else { return Ok(()) };
+        // Kafka's `kafka-storage.sh format` leaves a controller's first snapshot there.
+        entries.retain(|entry| id.topic != METADATA_TOPIC_ID || entry.name != BOOTSTRAP_SNAPSHOT);
         if is_unmarked(&entries)
             || topic_of(&self.io, directory).await.is_ok_and(|topic| topic == Some(id.topic))
         {

@@ -96,6 +96,11 @@ pub struct Storage {
     removed: RefCell<Vec<PathBuf>>,
     retention_check_interval: Duration,
     cleaner: RefCell<Rc<CleanerTerm>>,
+    /// A move waits for [`Relocation::approve`](crate::relocation::Relocation::approve) before its copy takes over.
+    moves_need_approval: Cell<bool>,
+    /// See [`placement_version`](Self::placement_version).
+    placement_version: Cell<u64>,
+    broker_epoch: Cell<Option<i64>>,
     closing: Cell<bool>,
     /// `shutdown` went through.
     clean: Cell<bool>,
@@ -131,6 +136,9 @@ impl Storage {
             retention_check_interval: seed.retention_check_interval,
             cordoned: RefCell::default(),
             cleaner: RefCell::new(CleanerTerm::new(seed.cleaner)),
+            moves_need_approval: Cell::new(false),
+            placement_version: Cell::new(0),
+            broker_epoch: Cell::new(None),
             closing: Cell::new(false),
             clean: Cell::new(false),
         });
@@ -164,6 +172,21 @@ impl Storage {
         let (cold, tails) = (Rc::clone(&self.cold), Rc::clone(&self.tails));
         let log = Log::open(seed, Rc::clone(volume), cold, tails, Arc::clone(options), self.leader_epoch);
         self.logs.borrow_mut().insert(log.id(), log);
+        self.placement_changed();
+    }
+
+    /// Grows whenever a log is created, and whenever a move begins, requests its approval or ends.
+    pub fn placement_version(&self) -> u64 {
+        self.placement_version.get()
+    }
+
+    fn placement_changed(&self) {
+        self.placement_version.set(self.placement_version.get() + 1);
+    }
+
+    /// Sets the epoch of the broker's KRaft registration, for the marker of a clean shutdown. One shard is enough.
+    pub fn set_broker_epoch(&self, broker_epoch: i64) {
+        self.broker_epoch.set(Some(broker_epoch));
     }
 
     /// The partition, if this shard has it.
@@ -546,7 +569,7 @@ impl Storage {
     /// The shard's part of the files of a clean shutdown, for [`write_clean_stop`](crate::runtime::write_clean_stop); None unless
     /// `shutdown` went through.
     pub fn clean_stop(&self) -> Option<CleanStop> {
-        self.clean.get().then(|| CleanStop::of(&self.logs()))
+        self.clean.get().then(|| CleanStop::of(&self.logs(), &self.volumes, self.broker_epoch.get()))
     }
 }
 

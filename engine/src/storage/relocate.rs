@@ -44,6 +44,7 @@ impl Storage {
             running.stop();
             self.call_off(&running).await;
             end(&log, &running);
+            self.placement_changed();
         }
         if self.closing.get() {
             return Err(StorageError::Closing);
@@ -58,8 +59,15 @@ impl Storage {
             end(&log, &relocation);
             return Err(failure.into());
         }
+        self.placement_changed();
         self.io.spawn("relocation", Rc::clone(self).carry(log, relocation)).detach();
         Ok(())
+    }
+
+    /// From now on a copy that has caught up takes over only after [`Relocation::approve`]. A KRaft controller has to know the new
+    /// directory first (KIP-858).
+    pub fn require_move_approval(&self) {
+        self.moves_need_approval.set(true);
     }
 
     async fn make_copy_directory(
@@ -132,6 +140,7 @@ impl Storage {
             }
         }
         end(&log, &relocation);
+        self.placement_changed();
     }
 
     /// Follows the log with a copy until that may take its place.
@@ -157,6 +166,15 @@ impl Storage {
                 self.io.sleep(Duration::from_millis(RELOCATION_PATIENCE_MS)).await;
             }
             tracing::debug!("Moving {}: copied {} bytes, {lag} remaining", log.name(), copy.bytes());
+            if lag <= RELOCATION_LAG_BYTES && self.moves_need_approval.get() && !relocation.is_approved() {
+                if relocation.request_approval() {
+                    self.placement_changed();
+                }
+                // The copy goes on following the log meanwhile.
+                relocation.wait_for_approval(&self.io, Duration::from_millis(RELOCATION_PATIENCE_MS)).await;
+                lag_before = u64::MAX;
+                continue;
+            }
             if lag <= RELOCATION_LAG_BYTES {
                 relocation.target.open_lane(log.options().lane()).await;
                 if log.hand_over(&mut copy, relocation, &head).await? {
@@ -171,9 +189,10 @@ impl Storage {
     }
 
     /// Removes a copy. At a stop its directory stays, empty: it says to a start, or to Kafka, that
-    /// the partition is to be moved.
+    /// the partition is to be moved. Not so if a KRaft controller may know of the new directory: Kafka would replace the log with
+    /// the empty copy.
     async fn discard(&self, relocation: &Relocation) {
-        if !self.closing.get() {
+        if !self.closing.get() || self.moves_need_approval.get() && !relocation.is_unannounced() {
             purge(&self.io, &relocation.directory).await;
             return;
         }

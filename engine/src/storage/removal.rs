@@ -10,7 +10,8 @@ use std::rc::Rc;
 
 use super::Storage;
 use crate::checkpoint::PartitionCheckpoint;
-use crate::error::StorageError;
+use crate::error::{IoFailure, StorageError};
+use crate::format::names::DirectoryStage;
 use crate::id::{PartitionId, TopicPartition};
 use crate::log::{EpochHistory, Log, LogPosition, purge};
 use crate::volume::Volume;
@@ -76,11 +77,7 @@ impl Storage {
             }
         };
         let begun = self.begun.borrow_mut().remove(&id);
-        let open = self.logs.borrow_mut().remove(&id);
-        if let Some(volume) = open.as_ref().map(|log| log.volume()) {
-            let recent = &mut self.removals.borrow_mut().recent;
-            recent.entry(volume.dir().to_path_buf()).or_default().insert(id, next_sequences(&volume));
-        }
+        let open = self.take_log(id);
         self.removals.borrow_mut().declared.remove(&id);
         let log = open.or_else(|| self.removals.borrow().failed.get(&id).cloned());
         match (log, begun) {
@@ -96,6 +93,37 @@ impl Storage {
             }
             _ => Ok(()),
         }
+    }
+
+    fn take_log(&self, id: PartitionId) -> Option<Rc<Log>> {
+        let log = self.logs.borrow_mut().remove(&id)?;
+        let (volume, recent) = (log.volume(), &mut self.removals.borrow_mut().recent);
+        recent.entry(volume.dir().to_path_buf()).or_default().insert(id, next_sequences(&volume));
+        Some(log)
+    }
+
+    /// Closes a log that nobody appends to or moves, and renames its directory to `TOPIC-N.ID-stray`, where it keeps all its records.
+    /// Returns that path, or None if there is no such log.
+    ///
+    /// # Errors
+    /// When its segments cannot be completed or its directory cannot be renamed. The log stays open then.
+    pub async fn mark_stray(&self, id: PartitionId) -> Result<Option<PathBuf>, StorageError> {
+        let Some(log) = self.log(id) else { return Ok(None) };
+        let (volume, directory) = (log.volume(), log.directory());
+        if let Some(failure) = volume.failure().or_else(|| log.left_out()) {
+            return Err(failure.into());
+        }
+        if log.corruption().is_none() {
+            log.finish().await?;
+        }
+        let _departure = volume.checkpointing.acquire(1).await;
+        let stray = log.directory_in(&volume, DirectoryStage::Stray(log.new_id()));
+        let renamed = self.io.rename(&directory, &stray).await;
+        renamed.map_err(|error| IoFailure::new("rename", &directory, error))?;
+        self.take_log(id);
+        log.close_for_good().await;
+        self.sync_names(volume.dir()).await.inspect_err(|failure| volume.fence(failure.clone()))?;
+        Ok(Some(stray))
     }
 
     /// Partitions that are closed, and whose [removal](Self::remove) has failed.

@@ -7,10 +7,11 @@ use std::time::Duration;
 
 use thalweg_engine::clean::CleanerOptions;
 use thalweg_engine::error::StartError;
+use thalweg_engine::handover::Handover;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{RunError, SimRunner, SimWorld};
 use thalweg_engine::log::{Log, LogOptions, ReadRequest};
-use thalweg_engine::recovery::{RecoveryOptions, RecoveryReport, recover};
+use thalweg_engine::recovery::{RecoveryOptions, RecoveryReport, recover_with};
 use thalweg_engine::runtime::{EngineOptions, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_engine::volume::SharedSyncs;
@@ -79,6 +80,14 @@ impl Drop for Server {
 impl Server {
     /// Recovers and opens.
     pub fn try_start(world: &SimWorld, options: &EngineOptions) -> Result<Server, NoStart> {
+        Server::try_start_with(world, options, Handover::Plain)
+    }
+
+    pub fn try_start_with(
+        world: &SimWorld,
+        options: &EngineOptions,
+        handover: Handover,
+    ) -> Result<Server, NoStart> {
         options.dirs.iter().for_each(|dir| world.make_dirs(dir).unwrap());
         let starter = SimRunner::new(world, 1);
         let io = starter.io(0).clone();
@@ -92,7 +101,7 @@ impl Server {
             options: Arc::new(options.default_log_options.clone()),
             memory_bytes_max,
         };
-        let recovered = starter.run(0, LIMIT, async move { recover(&io, &recovery).await });
+        let recovered = starter.run(0, LIMIT, async move { recover_with(&io, &recovery, handover).await });
         starter.io(0).shutdown();
         let recovered = recovered?.map_err(NoStart::Refused)?;
         tracing::debug!("recovered: {:?}", recovered.report);

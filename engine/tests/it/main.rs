@@ -22,6 +22,7 @@ mod failing_disks;
 mod failing_file_systems;
 mod faults;
 mod follower_log;
+mod handover;
 mod harness;
 mod journal_growth;
 mod kafka_in_between;

@@ -1,0 +1,145 @@
+//! The files by which a log directory passes between Thalweg and a Kafka broker of the same KRaft cluster.
+//!
+//! Kafka cannot read the journals, so it must not start while they hold acknowledged records. It refuses a log directory with a
+//! subdirectory that is no partition, and prints its name. The *guard* is such a subdirectory: recovery creates it before its first
+//! write, and a clean shutdown removes it last.
+//!
+//! Invariant: the guard keeps the clean shutdown marker that the start has found until the broker has registered. So a start that
+//! gets no further neither loses the previous broker epoch nor makes one up.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use bytes::Bytes;
+
+use crate::error::IoFailure;
+use crate::format::clean_shutdown::{self, NO_BROKER_EPOCH};
+use crate::log::purge;
+use crate::reactor::Io;
+use crate::small_file::{read_file, replace_file};
+
+/// The guard. It has no `-`, so it is not the name of a partition.
+pub const GUARD_NAME: &str = "thalweg.running.stop.thalweg.cleanly.before.starting.kafka";
+
+/// A file that says that Thalweg's last run in this directory was as a broker of a KRaft cluster.
+pub const KRAFT_MARK_NAME: &str = "thalweg.kraft";
+
+/// The directory of the metadata log, Kafka's or a standalone broker's.
+pub(crate) const METADATA_LOG_NAME: &str = "__cluster_metadata-0";
+
+/// In the guard: a copy of the clean shutdown marker.
+const PREVIOUS_NAME: &str = "previous.shutdown";
+
+/// In the guard: no broker has registered with this directory since it got the KRaft mark.
+const UNREGISTERED_NAME: &str = "unregistered";
+
+/// In the guard. It also keeps backup tools from dropping an empty directory.
+const README_NAME: &str = "README";
+
+const README: &str = "Thalweg is running, or was not shut down cleanly. Its write-ahead log may hold acknowledged records that Kafka\n\
+    cannot read, so this directory keeps Kafka from starting. Start Thalweg and shut it down cleanly, which removes it.\n\n\
+    If you remove it yourself, Kafka starts without those records, and fetches them from other replicas if there are any.\n";
+
+const KRAFT_MARK: &str = "This log directory belongs to a broker of a KRaft cluster.\n";
+
+/// With whom the log directories are shared.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Handover {
+    /// With nobody, or with a Kafka broker under ZooKeeper.
+    #[default]
+    Plain,
+    /// With a Kafka broker under KRaft controllers. Kafka's metadata log is not opened, the directories are guarded, and a clean
+    /// shutdown stores the broker epoch.
+    KRaft,
+}
+
+/// The broker epoch of the clean shutdown before this start, or [`NO_BROKER_EPOCH`]. After recovery.
+///
+/// # Errors
+/// If the file cannot be read.
+pub async fn previous_broker_epoch(io: &Io, dir: &Path) -> Result<i64, IoFailure> {
+    let marker = read_file(io, &previous_path(dir)).await?;
+    Ok(marker.and_then(|bytes| clean_shutdown::decode(&bytes)).map_or(NO_BROKER_EPOCH, |it| it.broker_epoch))
+}
+
+/// Makes the next start see a crash, unless a clean shutdown follows. Once the broker has registered.
+///
+/// # Errors
+/// The step that failed.
+pub async fn forget_previous_broker_epoch(io: &Io, dir: &Path) -> Result<(), IoFailure> {
+    unlink(io, &previous_path(dir)).await?;
+    unlink(io, &dir.join(GUARD_NAME).join(UNREGISTERED_NAME)).await?;
+    sync(io, &dir.join(GUARD_NAME)).await
+}
+
+fn previous_path(dir: &Path) -> PathBuf {
+    dir.join(GUARD_NAME).join(PREVIOUS_NAME)
+}
+
+/// Creates the guard and then the KRaft mark, durably. `marker`: the content of the clean shutdown marker, if there is one.
+pub(crate) async fn guard(io: &Io, dir: &Path, marker: Option<Vec<u8>>) -> Result<(), IoFailure> {
+    let guard = dir.join(GUARD_NAME);
+    match io.make_dir(&guard).await {
+        Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+            return Err(IoFailure::new("create directory", guard, error));
+        }
+        _ => sync(io, dir).await?,
+    }
+    if let Some(marker) = marker {
+        replace_file(io, &previous_path(dir), marker.into()).await?;
+    }
+    write_if_missing(io, &guard.join(README_NAME), README).await?;
+    if !is_kraft(io, dir).await? {
+        write_if_missing(io, &guard.join(UNREGISTERED_NAME), "").await?;
+    }
+    write_if_missing(io, &dir.join(KRAFT_MARK_NAME), KRAFT_MARK).await
+}
+
+/// Lets Kafka start, after a clean shutdown. A directory with which no broker has registered yet may also return to its former mode.
+pub(crate) async fn hand_back(io: &Io, dir: &Path) -> Result<(), IoFailure> {
+    match read_file(io, &dir.join(GUARD_NAME).join(UNREGISTERED_NAME)).await? {
+        Some(_) => release(io, dir).await,
+        None => remove_guard(io, dir).await,
+    }
+}
+
+async fn remove_guard(io: &Io, dir: &Path) -> Result<(), IoFailure> {
+    let guard = dir.join(GUARD_NAME);
+    if io.list_dir(&guard).await.is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+        return Ok(());
+    }
+    purge(io, &guard).await;
+    sync(io, dir).await
+}
+
+/// For a directory that leaves its KRaft cluster. The mark goes first: without the guard, it means that Kafka may have run.
+pub(crate) async fn release(io: &Io, dir: &Path) -> Result<(), IoFailure> {
+    unlink(io, &dir.join(KRAFT_MARK_NAME)).await?;
+    sync(io, dir).await?;
+    remove_guard(io, dir).await
+}
+
+/// Whether this run is that of a KRaft broker.
+pub(crate) async fn is_kraft(io: &Io, dir: &Path) -> Result<bool, IoFailure> {
+    Ok(read_file(io, &dir.join(KRAFT_MARK_NAME)).await?.is_some())
+}
+
+async fn write_if_missing(io: &Io, path: &Path, text: &'static str) -> Result<(), IoFailure> {
+    match read_file(io, path).await? {
+        Some(_) => Ok(()),
+        None => replace_file(io, path, Bytes::from_static(text.as_bytes())).await,
+    }
+}
+
+/// A file that does not exist is no error.
+pub(crate) async fn unlink(io: &Io, path: &Path) -> Result<(), IoFailure> {
+    match io.unlink(path).await {
+        Err(error) if error.kind() != ErrorKind::NotFound => Err(IoFailure::new("remove", path, error)),
+        _ => Ok(()),
+    }
+}
+
+pub(crate) async fn sync(io: &Io, dir: &Path) -> Result<(), IoFailure> {
+    io.sync_dir(dir).await.map_err(|error| IoFailure::new("sync", dir, error))
+}
