@@ -28,6 +28,8 @@ pub struct Identity {
     pub cluster_id_variable: Option<&'static str>,
     /// Directories that do not have the file yet, and what it will hold.
     pub missing: Vec<(PathBuf, MetaProperties)>,
+    /// The other directories, and what their file holds.
+    pub stored: Vec<(PathBuf, MetaProperties)>,
     /// The directories that it was read from.
     pub dirs: Vec<PathBuf>,
     /// When Kafka last started with one of them, by the wall clock, ms; None if it never did.
@@ -130,7 +132,7 @@ pub fn read_with(
     read_file: impl Fn(&Path) -> Result<Option<(MetaProperties, Option<i64>)>, IdentityError>,
 ) -> Result<Identity, IdentityError> {
     let mut known: Option<(PathBuf, MetaProperties)> = None;
-    let mut missing = Vec::new();
+    let (mut missing, mut found) = (Vec::new(), Vec::new());
     let mut foreign_start_ms = None;
     for dir in dirs {
         let path = dir.join(FILE_NAME);
@@ -142,6 +144,7 @@ pub fn read_with(
                 if let Some((first, agreed)) = &known {
                     check_same(first, agreed, &path, &properties)?;
                 }
+                found.push((dir.clone(), properties.clone()));
                 known.get_or_insert((path, properties));
             }
         }
@@ -167,6 +170,7 @@ pub fn read_with(
         is_new,
         cluster_id_variable: None,
         missing,
+        stored: found,
         dirs: dirs.to_vec(),
         foreign_start_ms,
     })

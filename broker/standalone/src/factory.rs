@@ -4,7 +4,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use thalweg_config::{BrokerConfig, ConfigError};
 use thalweg_engine::recovery::preview;
 use thalweg_lifecycle::{
     BrokerContext, ControlPlaneFactory, FatalError, Identity, Lifecycle, Selection, SelectionInput, Selector,
@@ -16,20 +15,20 @@ use thalweg_runtime::budget::MemoryBudget;
 
 use crate::plane::StandalonePlane;
 use crate::preflight::{self, LogDirs};
-use crate::quorum;
 use crate::start::MetadataStartError;
 
 /// The value of `cluster.mode` for this control plane.
 const MODE: &str = "standalone";
 
 /// Never declines, so it comes last among the selectors.
-pub const SELECTOR: Selector =
-    Selector { modes: &[MODE, "alone"], keys: &[], claims: None, check, select, check_format: |_, _| Ok(()) };
-
-/// Refuses one node of a KRaft cluster, unless it is told to be standalone.
-fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
-    if config.cluster.mode == MODE { Ok(()) } else { quorum::check(config) }
-}
+pub const SELECTOR: Selector = Selector {
+    modes: &[MODE, "alone"],
+    keys: &[],
+    claims: None,
+    check: |_| Ok(()),
+    select,
+    check_format: |_, _| Ok(()),
+};
 
 fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
     Ok(Selection::Selected(Box::new(StandaloneFactory { reason: input.declined.to_owned() })))

@@ -25,7 +25,6 @@ mod logs;
 mod plane;
 mod preflight;
 mod producer_id;
-mod quorum;
 mod source;
 mod start;
 pub mod testing;

@@ -20,12 +20,20 @@ pub(super) struct DirLock {
     _file: File,
     /// The file, if this start has created it and may still be refused: it is removed again then.
     provisional: Option<PathBuf>,
+    /// Likewise the directory and its parents, innermost first.
+    created_dirs: Vec<PathBuf>,
 }
 
 impl DirLock {
+    pub(super) fn with_created_dirs(mut self, dirs: Vec<PathBuf>) -> DirLock {
+        self.created_dirs = dirs;
+        self
+    }
+
     /// Leaves the file in the directory when the lock is dropped.
     pub(super) fn keep_file(&mut self) {
         self.provisional = None;
+        self.created_dirs.clear();
     }
 }
 
@@ -35,6 +43,8 @@ impl Drop for DirLock {
             // An empty file that stays does no harm.
             let _removed = std::fs::remove_file(path);
         }
+        // Only an empty directory can be removed.
+        let _removed = self.created_dirs.iter().try_for_each(std::fs::remove_dir);
     }
 }
 
@@ -68,7 +78,13 @@ pub(super) fn lock(dir: &Path) -> Result<DirLock, LockError> {
         match fcntl(&file, FcntlArg::F_OFD_SETLK(&whole_file())) {
             // A start that was refused has removed the file since it was opened here, so its lock keeps nobody out.
             Ok(_) if file.metadata().map_err(failed)?.nlink() == 0 => {}
-            Ok(_) => return Ok(DirLock { _file: file, provisional: is_new.then(|| path.clone()) }),
+            Ok(_) => {
+                return Ok(DirLock {
+                    _file: file,
+                    provisional: is_new.then(|| path.clone()),
+                    created_dirs: Vec::new(),
+                });
+            }
             Err(Errno::EAGAIN | Errno::EACCES) => return Err(LockError::Taken { dir: dir.to_owned() }),
             Err(errno) => return Err(failed(errno.into())),
         }

@@ -30,6 +30,8 @@ pub(super) fn take_dirs(all: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<DirLock>),
             }
         }
     }
+    // They are dropped in this order, and the first may have created the parent of the others.
+    locks.reverse();
     match failed {
         Some(error) if dirs.is_empty() => Err(error),
         _ => Ok((dirs, locks)),
@@ -37,8 +39,10 @@ pub(super) fn take_dirs(all: &[PathBuf]) -> Result<(Vec<PathBuf>, Vec<DirLock>),
 }
 
 fn take_dir(dir: &Path) -> Result<DirLock, BrokerError> {
+    let created = dir.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists());
+    let created = created.map(Path::to_path_buf).collect();
     create_dir(dir)?;
-    let lock = dir_lock::lock(dir)?;
+    let lock = dir_lock::lock(dir)?.with_created_dirs(created);
     identity::check_readable(dir)?;
     Ok(lock)
 }
@@ -75,6 +79,16 @@ mod tests {
         let taken = take_dirs(&[bad.clone(), good]).unwrap_err().to_string();
         assert!(taken.contains("in use by another broker"), "{taken}");
         assert!(take_dirs(&[bad]).is_err());
+    }
+
+    #[test]
+    fn a_refused_start_removes_the_directories_that_it_has_created() {
+        let root = tempfile::tempdir().unwrap();
+        let dirs = ["a/b", "a/c"].map(|dir| root.path().join(dir));
+        drop(take_dirs(&dirs).unwrap());
+        assert_eq!(std::fs::read_dir(root.path()).unwrap().count(), 0);
+        take_dirs(&dirs).unwrap().1.iter_mut().for_each(DirLock::keep_file);
+        assert!(dirs.iter().all(|dir| dir.is_dir()));
     }
 
     #[test]

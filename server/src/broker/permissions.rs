@@ -16,6 +16,8 @@ pub(super) fn restrict(log_dir: &Path) {
     // A directory that cannot be listed is reported by recovery.
     let entries = fs::read_dir(log_dir).into_iter().flatten().flatten();
     let private = entries.filter(|entry| is_private_name(&entry.file_name())).map(|entry| entry.path());
+    // Kafka's own metadata log stays as it is.
+    let private = private.filter(|path| !path.join("quorum-state").exists());
     let failures: Vec<_> = private.filter_map(|path| Some((restrict_entry(&path).err()?, path))).collect();
     if let Some((error, path)) = failures.first() {
         tracing::warn!(

@@ -11,8 +11,9 @@ use thalweg_lifecycle::{
 use thalweg_runtime::Shard;
 use thalweg_runtime::budget::MemoryBudget;
 
-/// The two control planes whose decisions are tested here.
-const BUILT_IN: [Selector; 2] = [thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
+/// The selectors that claim nothing.
+const BUILT_IN: [Selector; 3] =
+    [thalweg_kraft::DIRECTORY_GUARD, thalweg_zookeeper::SELECTOR, thalweg_standalone::SELECTOR];
 
 const ROLES: &str = "process.roles";
 const VOTERS: &str = "controller.quorum.voters";
@@ -51,44 +52,8 @@ fn selected(selectors: &[Selector], config: &BrokerConfig) -> Box<dyn ControlPla
 }
 
 #[test]
-fn a_single_combined_node_is_accepted() {
-    assert_eq!(refusal(&[]), None);
-    assert_eq!(refusal(&[(BOOTSTRAP, "127.0.0.1:9093")]), None);
-    assert_eq!(refusal(&[(BOOTSTRAP, ""), (VOTERS, "1@kafka:9093")]), None);
-}
-
-#[test]
-fn a_node_among_others_is_refused_by_the_key_that_says_so() {
-    for (key, value) in [
-        (ROLES, "broker"),
-        (ROLES, "controller"),
-        (VOTERS, "1@a:9093,2@b:9093,3@c:9093"),
-        (VOTERS, "2@localhost:9093"),
-        (BOOTSTRAP, "localhost:9093,localhost:9094"),
-        (BOOTSTRAP, "192.0.2.1:9093"),
-    ] {
-        assert!(refusal(&[(key, value)]).unwrap().starts_with(&format!("{key}={value} ")));
-    }
-}
-
-#[test]
-fn a_quorum_does_not_count_for_a_zookeeper_broker_or_one_that_is_told_to_be_standalone() {
-    let voters = (VOTERS, "2@b:9093,3@c:9093");
-    assert_eq!(refusal(&[voters, (ROLES, ""), ("zookeeper.connect", "zoo1")]), None);
-    assert_eq!(refusal(&[voters, ("cluster.mode", "alone")]), None);
-}
-
-#[test]
-fn a_kraft_broker_is_refused_although_it_names_a_zookeeper() {
-    for mode in ["auto", "zookeeper"] {
-        let refused = refusal(&[(ROLES, "broker"), ("zookeeper.connect", "zoo1"), ("cluster.mode", mode)]);
-        assert!(refused.unwrap().contains("KRaft clusters are not supported"), "{mode}");
-    }
-}
-
-#[test]
 fn an_unknown_mode_is_refused_with_the_known_ones() {
-    for mode in ["kraft", "Standalone", ""] {
+    for mode in ["raft", "Standalone", ""] {
         let expected = format!(
             "Invalid value {mode} for configuration cluster.mode: String must be one of: auto, standalone, alone, zookeeper"
         );
@@ -152,7 +117,7 @@ const DUMMY: Selector = Selector {
     },
 };
 
-const WITH_DUMMY: [Selector; 3] = [DUMMY, BUILT_IN[0], BUILT_IN[1]];
+const WITH_DUMMY: [Selector; 4] = [DUMMY, BUILT_IN[0], BUILT_IN[1], BUILT_IN[2]];
 
 impl ControlPlaneFactory for Dummy {
     fn replicates(&self) -> bool {

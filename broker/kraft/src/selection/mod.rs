@@ -1,0 +1,86 @@
+//! Decides whether this broker joins a KRaft cluster, and refuses what would damage one. Before the engine starts; nothing is written.
+//!
+//! `process.roles=broker` selects this control plane. For every other configuration, the [guard](DIRECTORY_GUARD) checks that it is
+//! not that of a node in a KRaft cluster, and that the log directories are not either.
+
+mod guard;
+mod log_dirs;
+mod split;
+#[cfg(test)]
+mod tests;
+
+use thalweg_config::{BrokerConfig, ConfigError};
+use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};
+
+use crate::config::{KEYS, KraftConfig};
+use crate::factory::KraftFactory;
+
+pub use guard::DIRECTORY_GUARD;
+
+/// The value of `cluster.mode` for this control plane.
+const MODE: &str = "kraft";
+
+const ROLES: &str = "process.roles";
+
+/// What a Kafka node keeps beside its metadata log from its first start on.
+const QUORUM_STATE: &str = "quorum-state";
+
+/// The KRaft control plane, for the list of control planes.
+pub const SELECTOR: Selector =
+    Selector { modes: &[MODE], keys: KEYS, claims: Some(claims), check, select, check_format: |_, _| Ok(()) };
+
+/// The value of `process.roles`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Roles {
+    None,
+    Broker,
+    Controller,
+    Combined,
+}
+
+impl Roles {
+    fn of(config: &BrokerConfig) -> Roles {
+        let roles = config.properties.list(ROLES);
+        match ["broker", "controller"].map(|role| roles.iter().any(|one| one == role)) {
+            [false, false] => Roles::None,
+            [true, false] => Roles::Broker,
+            [false, true] => Roles::Controller,
+            [true, true] => Roles::Combined,
+        }
+    }
+}
+
+/// The operator wants a standalone broker, whatever the file says of a cluster.
+fn is_told_to_be_standalone(config: &BrokerConfig) -> bool {
+    config.cluster.mode == "standalone"
+}
+
+fn claims(config: &BrokerConfig) -> bool {
+    config.cluster.mode == MODE || Roles::of(config) == Roles::Broker && !is_told_to_be_standalone(config)
+}
+
+fn check(config: &BrokerConfig) -> Result<(), ConfigError> {
+    let conflict = |message: &str| Err(ConfigError::Conflict(message.to_owned()));
+    if Roles::of(config) != Roles::Broker {
+        return conflict("cluster.mode=kraft needs process.roles=broker");
+    }
+    if config.cluster.zookeeper_connect.is_some() {
+        return conflict(
+            "process.roles=broker and zookeeper.connect are both set. Remove zookeeper.connect to join a KRaft cluster, or \
+             process.roles to join a ZooKeeper cluster",
+        );
+    }
+    if config.broker_id.is_none() {
+        return conflict(
+            "Missing configuration node.id, which is required when process.roles is defined. Set it to an id that no other \
+             broker of the cluster has",
+        );
+    }
+    KraftConfig::resolve(config).map(drop)
+}
+
+fn select(input: SelectionInput<'_>) -> Result<Selection, FatalError> {
+    log_dirs::check(input.config, input.identity)
+        .map_err(|error| FatalError::new(&error).with_event(Some(error.event())))?;
+    Ok(Selection::Selected(Box::new(KraftFactory::new(input.config, input.identity)?)))
+}
