@@ -1,0 +1,146 @@
+//! Which replicas the controller has in another directory than they are in, and the requests that correct it. Pure.
+
+use std::collections::{BTreeMap, HashSet};
+
+use kafka_protocol::messages::AssignReplicasToDirsRequest;
+use kafka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use thalweg_engine::id::PartitionId;
+use thalweg_metadata::MetadataImage;
+use thalweg_metadata::directory::{LOST, MIGRATING, UNASSIGNED};
+use uuid::Uuid;
+
+/// A replica of this broker, and the id of its directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Assignment {
+    pub directory: Uuid,
+    pub partition: PartitionId,
+}
+
+/// The directory that the controller has for this broker's replica. None: there is no such replica.
+pub(super) fn recorded(image: &MetadataImage, id: PartitionId) -> Option<Uuid> {
+    image.topic_by_id(id.topic)?.state(id.index)?.placement.directory_of(image.broker.id)
+}
+
+/// What has to be sent, sorted. `logs` are where they are on disk.
+///
+/// An `offline` replica is assigned to the directory `LOST`, which makes the controller remove it from the ISR and elect another
+/// leader. A log whose topic is deleted or whose replica has moved away is left out (KAFKA-17190).
+pub(super) fn corrections(
+    image: &MetadataImage,
+    logs: Vec<Assignment>,
+    offline: &HashSet<PartitionId>,
+) -> Vec<Assignment> {
+    let online = logs.into_iter().filter(|log| !offline.contains(&log.partition));
+    let lost = offline.iter().map(|partition| Assignment { directory: LOST, partition: *partition });
+    let mut wrong: Vec<_> = online.chain(lost).filter(|wanted| wanted.differs_from(image)).collect();
+    wrong.sort_unstable();
+    wrong
+}
+
+impl Assignment {
+    fn differs_from(&self, image: &MetadataImage) -> bool {
+        recorded(image, self.partition).is_some_and(|directory| directory != self.directory)
+    }
+
+    /// Whether it takes the replica from an offline directory to one of the `usable` ones.
+    pub(super) fn brings_online(&self, image: &MetadataImage, usable: &[Uuid]) -> bool {
+        let is_online =
+            |directory| usable.contains(&directory) || [MIGRATING, UNASSIGNED].contains(&directory);
+        usable.contains(&self.directory)
+            && recorded(image, self.partition).is_some_and(|before| !is_online(before))
+    }
+}
+
+/// The request for `assignments`, without the broker's id and epoch.
+pub(super) fn request(assignments: &[Assignment]) -> AssignReplicasToDirsRequest {
+    let mut grouped: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
+    for Assignment { directory, partition } in assignments {
+        let partitions = grouped.entry(*directory).or_default().entry(partition.topic).or_default();
+        partitions.push(PartitionData::default().with_partition_index(partition.index));
+    }
+    let topic = |(id, partitions)| TopicData::default().with_topic_id(id).with_partitions(partitions);
+    let directory = |(id, topics): (Uuid, BTreeMap<_, _>)| {
+        DirectoryData::default().with_id(id).with_topics(topics.into_iter().map(topic).collect())
+    };
+    AssignReplicasToDirsRequest::default().with_directories(grouped.into_iter().map(directory).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use thalweg_messages::metadata::{PartitionRecord, Record, TopicRecord};
+
+    use super::*;
+
+    const TOPIC: Uuid = Uuid::from_u128(1_000);
+    const DISK: Uuid = Uuid::from_u128(101);
+    const OTHER_DISK: Uuid = Uuid::from_u128(102);
+
+    /// On broker 1. Partition N is recorded in `directories[N]`.
+    fn image(directories: &[Uuid]) -> MetadataImage {
+        let partition = |(partition_id, directory): (i32, &Uuid)| {
+            let (replicas, isr, directories) = (vec![2, 1], vec![2], vec![Uuid::from_u128(200), *directory]);
+            PartitionRecord {
+                topic_id: TOPIC,
+                partition_id,
+                replicas,
+                isr,
+                directories,
+                leader: 2,
+                ..Default::default()
+            }
+            .into()
+        };
+        let topic: Record = TopicRecord { name: "orders".into(), topic_id: TOPIC }.into();
+        let records: Vec<_> = [topic].into_iter().chain((0..).zip(directories).map(partition)).collect();
+        MetadataImage::sample(1, &[]).for_quorum().after_quorum(&records)
+    }
+
+    fn at(index: i32, directory: Uuid) -> Assignment {
+        Assignment { directory, partition: PartitionId { topic: TOPIC, index } }
+    }
+
+    #[test]
+    fn every_difference_is_corrected_also_with_one_directory() {
+        let logs: Vec<_> = (0..5).map(|index| at(index, DISK)).collect();
+        let image = image(&[DISK, UNASSIGNED, MIGRATING, LOST, OTHER_DISK]);
+        assert_eq!(corrections(&image, logs.clone(), &HashSet::new()), logs[1..]);
+    }
+
+    /// KAFKA-17190.
+    #[test]
+    fn a_deleted_topic_does_not_hold_up_the_others() {
+        let deleted = PartitionId { topic: Uuid::from_u128(2_000), index: 0 };
+        let logs = vec![Assignment { directory: DISK, partition: deleted }, at(0, DISK)];
+        assert_eq!(corrections(&image(&[UNASSIGNED]), logs, &HashSet::from([deleted])), [at(0, DISK)]);
+    }
+
+    #[test]
+    fn an_offline_replica_is_lost_once_with_or_without_a_log() {
+        let offline = (0..3).map(|index| at(index, DISK).partition).collect();
+        let corrected = corrections(&image(&[DISK, DISK, LOST]), vec![at(0, DISK), at(2, DISK)], &offline);
+        assert_eq!(corrected, [at(0, LOST), at(1, LOST)]);
+    }
+
+    #[test]
+    fn only_a_replica_that_was_in_an_offline_directory_needs_an_election() {
+        let image = image(&[LOST, OTHER_DISK, UNASSIGNED, MIGRATING]);
+        assert_eq!(
+            [0, 1, 2, 3].map(|index| at(index, DISK).brings_online(&image, &[DISK])),
+            [true, true, false, false]
+        );
+        assert!(!at(1, DISK).brings_online(&image, &[DISK, OTHER_DISK]), "a move");
+        assert!(!at(1, LOST).brings_online(&image, &[DISK]));
+    }
+
+    #[test]
+    fn a_request_names_each_directory_and_topic_once() {
+        let request = request(&[at(0, DISK), at(1, OTHER_DISK), at(2, DISK)]);
+        let sizes = |dir: &DirectoryData| {
+            (dir.id, dir.topics.iter().map(|topic| topic.partitions.len()).collect::<Vec<_>>())
+        };
+        assert_eq!(
+            request.directories.iter().map(sizes).collect::<Vec<_>>(),
+            [(DISK, vec![2]), (OTHER_DISK, vec![1])]
+        );
+    }
+}

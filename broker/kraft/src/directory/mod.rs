@@ -1,0 +1,119 @@
+//! This broker's log directories as the controller knows them (KIP-858): their ids, their failures, and which replica is in which.
+//!
+//! Reports follow state and not events: whenever the image or the logs have changed, `assignment` compares the two, and the difference
+//! is sent. So a lost request, a deleted topic or a failed move needs no handling of its own.
+//!
+//! Each shard has an instance. Only that of the controller shard has state and talks to the controller.
+
+mod assignment;
+mod identity;
+mod report;
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
+use std::ops::Deref;
+use std::path::{Path, PathBuf};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use thalweg_engine::handover;
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::reactor::sync::Semaphore;
+use thalweg_lifecycle::FatalError;
+use thalweg_runtime::Shard;
+use uuid::Uuid;
+
+use crate::bounds::directory::DIRECTORY_CHECK_INTERVAL;
+use crate::channel::Channel;
+use crate::member::Member;
+
+/// The log directories that worked at the start, with their ids.
+type DirectoryIds = Arc<[(PathBuf, Uuid)]>;
+
+/// See the module.
+pub(crate) struct Directories {
+    member: Rc<Member>,
+    channel: Channel,
+    ids: OnceCell<DirectoryIds>,
+    /// One comparison and its requests at a time, so that an older one cannot overtake a newer one.
+    reporting: Semaphore,
+    /// Replicas that are back in an online directory, and whose assignment has to be sent once more to elect them.
+    returning: RefCell<BTreeSet<PartitionId>>,
+}
+
+impl Deref for Directories {
+    type Target = Shard;
+
+    fn deref(&self) -> &Shard {
+        &self.member
+    }
+}
+
+impl Directories {
+    pub(crate) fn new(member: &Rc<Member>) -> Rc<Directories> {
+        member.storage.require_move_approval();
+        member.register(Directories {
+            member: Rc::clone(member),
+            channel: member.channel("directory assignments"),
+            ids: OnceCell::new(),
+            reporting: Semaphore::new(1),
+            returning: RefCell::default(),
+        })
+    }
+
+    /// Gives each directory an id if it has none. Returns the broker epoch of the last shutdown if that was clean, or else -1.
+    ///
+    /// # Errors
+    /// If no directory can be used.
+    pub(crate) async fn open(&self) -> Result<i64, FatalError> {
+        let ids = identity::identify(self, &self.member.context.identity).await?;
+        let epoch = identity::previous_epoch(&self.io, &ids, self.member.config.log_dirs.len()).await;
+        assert!(self.ids.set(ids).is_ok(), "a broker starts once");
+        Ok(epoch)
+    }
+
+    fn ids(&self) -> &[(PathBuf, Uuid)] {
+        self.ids.get().map_or(&[], |ids| ids)
+    }
+
+    /// None for a directory that was offline at the start.
+    pub(crate) fn id_of(&self, dir: &Path) -> Option<Uuid> {
+        id_of(self.ids(), dir)
+    }
+
+    /// For the registration. The controller takes every other directory for offline.
+    pub(crate) fn usable(&self) -> Vec<Uuid> {
+        self.ids().iter().filter(|(dir, _)| self.works(dir)).map(|(_, id)| *id).collect()
+    }
+
+    /// The directories that have failed since the start, on any shard. For every heartbeat.
+    pub(crate) fn failed(&self) -> Vec<Uuid> {
+        self.ids().iter().filter(|(dir, _)| !self.works(dir)).map(|(_, id)| *id).collect()
+    }
+
+    fn works(&self, dir: &Path) -> bool {
+        self.storage.volumes().iter().any(|volume| volume.dir() == dir && volume.takes_new_logs())
+    }
+
+    /// Resolves when more than `known` directories have failed.
+    pub(crate) async fn more_failed_than(&self, known: usize) {
+        while self.failed().len() <= known {
+            self.io.sleep(DIRECTORY_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// From now on a clean shutdown stores this epoch, and a crash leaves none.
+    pub(crate) async fn registered(&self, broker_epoch: i64) {
+        self.storage.set_broker_epoch(broker_epoch);
+        for (dir, _) in self.ids() {
+            // The controller would take the older epoch for a crash as well.
+            if let Err(failure) = handover::forget_previous_broker_epoch(&self.io, dir).await {
+                tracing::warn!("Failed to remove the previous broker epoch: {failure}");
+            }
+        }
+    }
+}
+
+fn id_of(ids: &[(PathBuf, Uuid)], dir: &Path) -> Option<Uuid> {
+    ids.iter().find(|(path, _)| path == dir).map(|(_, id)| *id)
+}

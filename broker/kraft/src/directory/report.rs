@@ -1,0 +1,137 @@
+//! Sends AssignReplicasToDirs until the controller has every replica in the directory that it is in.
+//!
+//! Invariant: the copy of a moving log takes over only once the image has the replica in the copy's directory. From then on, a failure
+//! of that directory takes the replica offline.
+
+use std::collections::HashMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use kafka_protocol::error::ResponseError;
+use kafka_protocol::messages::{AssignReplicasToDirsResponse, BrokerId};
+use thalweg_engine::log::Log;
+use thalweg_metadata::MetadataImage;
+use thalweg_runtime::on_all_shards;
+
+use super::assignment::{self, Assignment};
+use super::{Directories, DirectoryIds, id_of};
+use crate::bounds::directory::{
+    ASSIGNMENT_BACKOFF, ASSIGNMENT_TIMEOUT, ASSIGNMENTS_PER_REQUEST, DIRECTORY_CHECK_INTERVAL,
+};
+use crate::channel::{Api, ChannelError};
+
+const API: Api = Api { name: "AssignReplicasToDirs", key: 73, min: 0, max: 0 };
+
+#[derive(Debug, thiserror::Error)]
+enum ReportError {
+    #[error("{0}")]
+    Channel(ChannelError),
+    #[error("the controller responded with {0}")]
+    Refused(ResponseError),
+}
+
+impl Directories {
+    /// Reports changes for as long as it is polled.
+    pub(crate) async fn run(self: Rc<Self>) {
+        let mut compared: Option<(Arc<MetadataImage>, Vec<u64>)> = None;
+        loop {
+            let image = self.member.metadata.snapshot();
+            let versions =
+                on_all_shards(&self, |there| async move { there.storage.placement_version() }).await;
+            if !compared.is_some_and(|(last, at)| Arc::ptr_eq(&last, &image) && at == versions) {
+                self.reconcile().await;
+            }
+            compared = Some((image, versions));
+            self.io.sleep(DIRECTORY_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Returns once the controller has accepted all differences between the current image and the disks.
+    pub(crate) async fn reconcile(self: &Rc<Self>) {
+        let _alone = self.reporting.acquire(1).await;
+        let mut has_warned = false;
+        while let Err(error) = self.report_once().await {
+            if !std::mem::replace(&mut has_warned, true) {
+                tracing::warn!(
+                    "Failed to report the log directories of replicas to the controller: {error}. Retrying"
+                );
+            }
+            self.io.sleep(ASSIGNMENT_BACKOFF).await;
+        }
+    }
+
+    /// The controller elects with the directories that it had before a request, so only a second one elects a replica that was offline.
+    async fn report_once(self: &Rc<Self>) -> Result<(), ReportError> {
+        let image = self.member.metadata.snapshot();
+        let corrections = self.corrections(&image).await;
+        let usable = self.usable();
+        let returning = corrections.iter().filter(|one| one.brings_online(&image, &usable));
+        self.returning.borrow_mut().extend(returning.map(|one| one.partition));
+        self.send(&corrections).await?;
+        let returning: Vec<_> = self.returning.borrow().iter().copied().collect();
+        let sent: HashMap<_, _> = corrections.iter().map(|one| (one.partition, one.directory)).collect();
+        let current = |partition| {
+            let sent = sent.get(&partition).copied();
+            Some(Assignment {
+                directory: sent.or_else(|| assignment::recorded(&image, partition))?,
+                partition,
+            })
+        };
+        self.send(&returning.into_iter().filter_map(current).collect::<Vec<_>>()).await?;
+        self.returning.borrow_mut().clear();
+        Ok(())
+    }
+
+    async fn corrections(self: &Rc<Self>, image: &Arc<MetadataImage>) -> Vec<Assignment> {
+        let (Some(ids), Some(replicas)) = (self.ids.get().cloned(), self.member.replicas()) else {
+            return Vec::new();
+        };
+        let shared = Arc::clone(image);
+        let logs =
+            on_all_shards(self, move |there| std::future::ready(there.misplaced_logs(&shared, &ids))).await;
+        // After the logs, so that one which is created empty for an offline replica is never reported as online.
+        let offline = replicas.offline_replicas().await;
+        // These have no log, but must be electable in order to hand their partitions over.
+        let (interim, directory) = (replicas.interim_leaders().await, self.usable().first().copied());
+        let interim =
+            interim.into_iter().filter_map(|partition| Some(Assignment { directory: directory?, partition }));
+        assignment::corrections(image, logs.into_iter().flatten().chain(interim).collect(), &offline)
+    }
+
+    /// This shard's logs that the image has in another directory. Moves learn here what the controller knows.
+    fn misplaced_logs(&self, image: &MetadataImage, ids: &DirectoryIds) -> Vec<Assignment> {
+        let misplaced = |log: Rc<Log>| {
+            let (volume, moving) = (log.volume(), log.relocation());
+            let arriving = moving.as_ref().filter(|moving| moving.has_requested_approval());
+            let directory = id_of(ids, arriving.map_or(volume.dir(), |arriving| arriving.dir()))?;
+            if assignment::recorded(image, log.id())? != directory {
+                return Some(Assignment { directory, partition: log.id() });
+            }
+            match (arriving, &moving) {
+                (Some(arriving), _) => arriving.approve(),
+                (None, Some(moving)) => moving.confirm_origin(),
+                (None, None) => (),
+            }
+            None
+        };
+        self.storage.logs().into_iter().filter_map(misplaced).collect()
+    }
+
+    /// An error for a single partition means that it is no longer this broker's, which a later image shows.
+    async fn send(&self, assignments: &[Assignment]) -> Result<(), ReportError> {
+        let (broker_id, broker_epoch) = (self.member.broker_id(), self.member.broker_epoch().unwrap_or(-1));
+        for batch in assignments.chunks(ASSIGNMENTS_PER_REQUEST) {
+            let request = |_| {
+                assignment::request(batch).with_broker_id(BrokerId(broker_id)).with_broker_epoch(broker_epoch)
+            };
+            let error_code = |response: &AssignReplicasToDirsResponse| response.error_code;
+            let response = self.channel.call(API, ASSIGNMENT_TIMEOUT, request, error_code).await;
+            if let Some(error) =
+                ResponseError::try_from_code(response.map_err(ReportError::Channel)?.error_code)
+            {
+                return Err(ReportError::Refused(error));
+            }
+        }
+        Ok(())
+    }
+}
