@@ -7,33 +7,30 @@ use thalweg_config::bounds::CLUSTER_ID_BYTES_MAX;
 use thalweg_config::{BrokerConfig, initial_users};
 use thalweg_control_planes::CONTROL_PLANES;
 use thalweg_engine::format::meta_properties::{self, FILE_NAME, MetaProperties, MetaVersion};
-use thalweg_engine::format::topic_id;
 use thalweg_lifecycle::{FormatItem, check_format};
-use uuid::Uuid;
 
-use super::{directory, options, random_id, scram, version};
+use super::node::{self, Node};
+use super::quorum::MetadataDirectory;
+use super::{directory, random_id, scram, version};
 use crate::failure::Failure;
 use crate::options::Parsed;
-
-const VOTERS: &str = "controller.quorum.voters";
 
 /// What a command line asks for.
 struct Plan {
     /// Without a directory id.
     identity: MetaProperties,
-    /// That of the first directory, if the node is a voter of a dynamic quorum in Kafka's terms.
-    voter_directory: Option<Uuid>,
+    metadata_directory: MetadataDirectory,
     /// The content of [`initial_users::FILE_NAME`]; empty without users.
     users: String,
 }
 
 pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) -> Result<(), Failure> {
-    let release = options.value("release-version")?;
-    let (version, mut plan) = (version::find(release)?, Plan::of(options, config)?);
-    let empty = unformatted(config, &plan.identity, options.has("ignore-formatted"))?;
+    let version = version::find(options.value("release-version")?, options.values("feature"))?;
+    let (mut plan, dirs) = (Plan::of(options, config)?, node::directories(config));
+    let empty = unformatted(&dirs, &plan.identity, options.has("ignore-formatted"))?;
     empty.iter().try_for_each(|dir| check_no_users(dir))?;
     // A broker that has run may have revoked these users since.
-    if !plan.users.is_empty() && empty.len() < config.log_dirs.len() {
+    if !plan.users.is_empty() && empty.len() < dirs.len() {
         plan.users.clear();
         writeln!(
             out,
@@ -43,39 +40,49 @@ pub(super) fn run(options: &Parsed, config: &BrokerConfig, out: &mut dyn Write) 
     if empty.is_empty() {
         return Ok(writeln!(out, "All of the log directories are already formatted.")?);
     }
-    // The metadata log is created in the first directory.
-    let is_first = |dir: &PathBuf| config.log_dirs.first() == Some(dir);
-    if release.is_some() {
-        tell!("--release-version has no effect: Thalweg has no metadata versions.");
-    }
+    warn_of_options_without_effect(options, config);
     for dir in &empty {
-        let kind = match (is_first(dir), plan.voter_directory) {
-            (false, _) => "data",
-            (true, None) => "metadata",
-            (true, Some(_)) => "dynamic metadata voter",
-        };
+        let is_first = dirs.first() == Some(dir);
+        let kind = if is_first { plan.metadata_directory.description() } else { "data" };
         writeln!(out, "Formatting {kind} directory {} with metadata.version {version}.", dir.display())?;
-        plan.write(dir, is_first(dir)).map_err(|error| {
+        plan.write(dir, is_first).map_err(|error| {
             Failure::message(format!("Error while formatting {}: {error}", dir.display()))
         })?;
     }
     Ok(())
 }
 
+/// Kafka accepts them for a broker too, so scripts pass the same options to all nodes.
+fn warn_of_options_without_effect(options: &Parsed, config: &BrokerConfig) {
+    for name in ["release-version", "feature", "add-scram"].into_iter().filter(|name| options.has(name)) {
+        match Node::of(config) {
+            Node::Broker => {
+                tell!("--{name} has no effect on a broker. Pass it when you format the controllers.")
+            }
+            _ if name == "release-version" => {
+                tell!("--{name} has no effect: a standalone broker has no metadata version.")
+            }
+            _ => (),
+        }
+    }
+}
+
 impl Plan {
     fn of(options: &Parsed, config: &BrokerConfig) -> Result<Plan, Failure> {
-        if options.has("feature") {
+        let is_broker = Node::of(config) == Node::Broker;
+        if options.has("feature") && !is_broker {
             return Err(Failure::message(
-                "--feature is not supported: Thalweg has no feature levels. Remove it.",
+                "--feature is not supported: a standalone broker has no feature levels. Remove it.",
             ));
         }
-        if !options::scram_arguments(options).is_empty() {
+        if options.has("add-scram") {
             check_format(CONTROL_PLANES, config, FormatItem::InitialUsers).map_err(Failure::message)?;
         }
         let identity = identity(options.value("cluster-id")?.unwrap_or_default(), config)?;
-        let users = options::scram_arguments(options).into_iter().map(scram::parse);
-        let users = initial_users::encode(&users.collect::<Result<Vec<_>, _>>()?);
-        Ok(Plan { voter_directory: voter_directory(options, config)?, identity, users })
+        let users = options.values("add-scram").iter().map(|argument| scram::parse(argument));
+        let users = users.collect::<Result<Vec<_>, _>>()?;
+        let users = if is_broker { String::new() } else { initial_users::encode(&users) };
+        Ok(Plan { metadata_directory: MetadataDirectory::of(options, config)?, identity, users })
     }
 
     /// `meta.properties` comes last, so that a directory never counts as formatted without its users.
@@ -85,19 +92,14 @@ impl Plan {
             directory::write_new(dir, initial_users::FILE_NAME, self.users.as_bytes(), 0o600)
                 .map_err(|error| std::io::Error::other(format!("{}: {error}", initial_users::FILE_NAME)))?;
         }
-        let id = self.voter_directory.filter(|_| is_first).unwrap_or_else(random_id);
+        let id = match self.metadata_directory {
+            MetadataDirectory::Voter(id) if is_first => id,
+            _ => random_id(),
+        };
         let directory_id = (self.identity.version == MetaVersion::KRaft).then_some(id);
         let content = meta_properties::encode(&MetaProperties { directory_id, ..self.identity.clone() });
         directory::write_new(dir, FILE_NAME, &content, 0o666)
     }
-}
-
-fn is_set(config: &BrokerConfig, key: &str) -> bool {
-    config.properties.get(key).is_some_and(|value| !value.trim().is_empty())
-}
-
-fn is_kraft(config: &BrokerConfig) -> bool {
-    is_set(config, "process.roles")
 }
 
 /// An interrupted run may have left its users in a directory that is not formatted. They need not be the ones that are wanted now.
@@ -124,7 +126,8 @@ fn identity(cluster_id: &str, config: &BrokerConfig) -> Result<MetaProperties, F
     let node_id = config
         .broker_id
         .ok_or_else(|| Failure::message("The configuration must set node.id or broker.id."))?;
-    let version = if is_kraft(config) { MetaVersion::KRaft } else { MetaVersion::ZooKeeper };
+    let version =
+        if Node::of(config) == Node::WithoutRoles { MetaVersion::ZooKeeper } else { MetaVersion::KRaft };
     Ok(MetaProperties {
         version,
         cluster_id: Some(id.to_owned()),
@@ -133,53 +136,17 @@ fn identity(cluster_id: &str, config: &BrokerConfig) -> Result<MetaProperties, F
     })
 }
 
-/// Validates the options about the quorum, which can only be this node.
-fn voter_directory(options: &Parsed, config: &BrokerConfig) -> Result<Option<Uuid>, Failure> {
-    let choices = ["standalone", "no-initial-controllers", "initial-controllers"];
-    let given: Vec<&str> = choices.into_iter().filter(|name| options.has(name)).collect();
-    match given[..] {
-        [one, other, ..] => Err(Failure::message(format!(
-            "kafka-storage: error: argument --{other}: not allowed with argument --{one}"
-        ))),
-        [] if is_kraft(config) && !is_set(config, VOTERS) => Err(Failure::message(format!(
-            "Because {VOTERS} is not set on this controller, you must specify one of the following: --standalone, \
-             --initial-controllers, or --no-initial-controllers."
-        ))),
-        [] | ["no-initial-controllers"] => Ok(None),
-        [_] if is_set(config, VOTERS) => Err(Failure::message(format!(
-            "You cannot specify {VOTERS} and format the node with --initial-controllers or --standalone. Remove one of the two."
-        ))),
-        [_] => match options.value("initial-controllers")? {
-            Some(controllers) => own_directory(controllers, config).map(Some),
-            None => Ok(Some(random_id())),
-        },
-    }
-}
-
-/// The directory id of `ID@HOST:PORT:DIRECTORY_ID`.
-fn own_directory(controllers: &str, config: &BrokerConfig) -> Result<Uuid, Failure> {
-    let (id, address) = controllers.trim().split_once('@').unwrap_or_default();
-    let is_own = !address.contains(',') && id.parse().ok() == config.broker_id;
-    let directory = address.rsplit_once(':').and_then(|(_, directory)| topic_id::parse(directory).ok());
-    directory.filter(|_| is_own).ok_or_else(|| {
-        Failure::message(
-            "--initial-controllers must name only this node, as ID@HOST:PORT:DIRECTORY_ID. KRaft clusters are not supported; for a \
-             cluster, set zookeeper.connect.",
-        )
-    })
-}
-
 /// The directories to format, sorted.
 ///
 /// # Errors
 /// If one cannot be read or belongs to another broker, or is formatted and that is not to be ignored.
 fn unformatted(
-    config: &BrokerConfig,
+    dirs: &[PathBuf],
     wanted: &MetaProperties,
     ignores_formatted: bool,
 ) -> Result<Vec<PathBuf>, Failure> {
     let (mut empty, mut formatted) = (Vec::new(), None);
-    for dir in &config.log_dirs {
+    for dir in dirs {
         match directory::read(dir).map_err(Failure::message)? {
             None => empty.push(dir.clone()),
             Some(stored) => {

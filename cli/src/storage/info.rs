@@ -7,11 +7,11 @@ use thalweg_config::BrokerConfig;
 use thalweg_engine::format::meta_properties::{MetaProperties, MetaVersion};
 use thalweg_engine::format::topic_id;
 
-use super::directory;
+use super::{directory, node};
 use crate::failure::Failure;
 
 pub(super) fn run(config: &BrokerConfig, out: &mut dyn Write) -> Result<(), Failure> {
-    let mut dirs = config.log_dirs.clone();
+    let mut dirs = node::directories(config);
     dirs.sort();
     let (mut first, mut problems) = (None, Vec::new());
     for dir in &dirs {

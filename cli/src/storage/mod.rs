@@ -1,13 +1,15 @@
 //! `kafka-storage.sh`, as in Kafka 4.4.0: generates a cluster id, and formats and describes log directories.
 //!
-//! A broker formats empty directories itself, so this tool is for scripts, for choosing the cluster id, and for a first SCRAM user.
-//! It never replaces or deletes a broker's files. Deliberately omitted: `version-mapping` and `feature-dependencies`, since there are
-//! no metadata versions.
+//! A broker of a KRaft cluster needs formatted directories. Any other formats them itself, and uses this tool only to choose the cluster
+//! id or a first SCRAM user. It never replaces or deletes a broker's files. Deliberately omitted: the bootstrap metadata of a
+//! controller, `version-mapping` and `feature-dependencies`.
 
 mod directory;
 mod format;
 mod info;
+mod node;
 mod options;
+mod quorum;
 mod scram;
 #[cfg(test)]
 mod tests;

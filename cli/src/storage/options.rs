@@ -4,7 +4,7 @@ use super::TOOL;
 use crate::failure::Failure;
 use crate::options::argparse::{Outcome, Program};
 use crate::options::commands::{Command, Commands};
-use crate::options::{Opt, Parsed, Spec, flag, text};
+use crate::options::{Opt, Spec, flag, text};
 
 /// `format` has the options of all commands.
 pub const SPEC: Spec = spec(&[
@@ -35,6 +35,7 @@ pub const COMMANDS: Commands = Commands {
             program: Program {
                 name: "kafka-storage format",
                 required: &["config", "cluster-id"],
+                appended: &["add-scram", "feature"],
                 ..Program::PLAIN
             },
             spec: SPEC,
@@ -57,7 +58,7 @@ const CLUSTER_ID: Opt = text("cluster-id", "CLUSTER_ID", "(-t) The cluster id.")
 const ADD_SCRAM: Opt = text(
     "add-scram",
     "ADD_SCRAM",
-    "(-S) A SCRAM user that the first start creates: 'SCRAM-SHA-256=[name=alice,password=secret]'. May be repeated.",
+    "(-S) A SCRAM user that a standalone broker's first start creates: 'SCRAM-SHA-256=[name=alice,password=secret]'. May be repeated.",
 );
 const IGNORE_FORMATTED: Opt = flag("ignore-formatted", "(-g) Skip formatted directories instead of failing.");
 const RELEASE_VERSION: Opt = text(
@@ -65,14 +66,18 @@ const RELEASE_VERSION: Opt = text(
     "RELEASE_VERSION",
     "(-r) Kafka's metadata version. It is validated, and has no effect on Thalweg.",
 );
-const FEATURE: Opt = text("feature", "FEATURE", "(-f) Not supported: Thalweg has no feature levels.");
+const FEATURE: Opt = text(
+    "feature",
+    "FEATURE",
+    "(-f) NAME=LEVEL. For a broker of a KRaft cluster it is validated, and has no effect.",
+);
 const STANDALONE: Opt = flag("standalone", "(-s) The node is its cluster's only controller.");
 const NO_INITIAL_CONTROLLERS: Opt =
     flag("no-initial-controllers", "(-N) Format without naming the controllers.");
 const INITIAL_CONTROLLERS: Opt = text(
     "initial-controllers",
     "INITIAL_CONTROLLERS",
-    "(-I) The controllers, as ID@HOST:PORT:DIRECTORY_ID. This node must be the only one.",
+    "(-I) The controllers, as ID@HOST:PORT:DIRECTORY_ID. A combined node must be the only one.",
 );
 
 const SHORT_NAMES: &[(&str, Opt)] = &[
@@ -93,19 +98,4 @@ const SHORT_NAMES: &[(&str, Opt)] = &[
 /// In argparse4j's words.
 pub fn parse(words: &[String]) -> Result<Outcome, Failure> {
     COMMANDS.parse_with_short_names(TOOL.spec, TOOL.summary, SHORT_NAMES, words)
-}
-
-/// The argument of every `--add-scram`. The parser keeps only the last one of an option.
-pub(super) fn scram_arguments(options: &Parsed) -> Vec<&str> {
-    let is_option = |word: &str| word.strip_prefix("--").is_some_and(|name| ADD_SCRAM.name.starts_with(name));
-    let mut words = options.words.iter().map(String::as_str);
-    let mut arguments = Vec::new();
-    while let Some(word) = words.next() {
-        match word.split_once('=') {
-            Some((name, attached)) if is_option(name) => arguments.push(attached),
-            None if is_option(word) => arguments.extend(words.next()),
-            _ => {}
-        }
-    }
-    arguments
 }

@@ -15,6 +15,9 @@ const KRAFT: &str = "process.roles=broker,controller\nnode.id=1\n";
 const STATIC: &str =
     "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.voters=1@localhost:9093\n";
 
+const BROKER: &str = "process.roles=broker\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+                      controller.quorum.bootstrap.servers=localhost:9090\n";
+
 struct Node(tempfile::TempDir);
 
 impl Node {
@@ -130,7 +133,17 @@ fn what_cannot_be_obeyed_is_refused_before_anything_is_written() {
         (KRAFT, "-s -r 3.2", "Unknown metadata.version '3.2'"),
         (KRAFT, "-s -f kraft.version=1", "--feature is not supported"),
         (KRAFT, "-s --cluster-id=", "A cluster id is one line"),
-        ("process.roles=broker\nnode.id=1\n", "-N", "KRaft clusters are not supported"),
+        ("process.roles=controller\nnode.id=1\n", "-s", "kafka-controller-start.sh formats and runs"),
+        (BROKER, "-s", "You can only use --standalone on a controller."),
+        (BROKER, "-I 2@a:1", "list of ID@HOST:PORT:DIRECTORY_ID"),
+        (BROKER, "-f group.version", "Can't parse feature=level string"),
+        (
+            BROKER,
+            "-f groups.version=1",
+            "Unsupported feature: groups.version. Supported features are: eligible",
+        ),
+        (BROKER, "-f group.version=2", "No feature:group.version with feature level 2"),
+        (BROKER, "-r 4.0 -f metadata.version=21", "Use --release-version instead"),
         ("broker.id=1\nzookeeper.connect=zoo:2181\n", "-g", "from ZooKeeper"),
         ("", "-s", "must set node.id"),
         (KRAFT, "-s -S PLAIN=[name=a,password=hunter2]", "mechanism must be"),
@@ -189,6 +202,42 @@ fn the_users_of_an_interrupted_format_are_neither_kept_nor_replaced() {
         let said = node.run(KRAFT, "~/b,~/a", &format!("format -s -t mine {options}"));
         assert!(said.starts_with("! ~/b/thalweg.users holds") && !node.path("a").exists(), "{said}");
     }
+}
+
+#[test]
+fn a_brokers_directories_get_meta_properties_and_nothing_else() {
+    let node = Node::new();
+    let settings = format!("{BROKER}metadata.log.dir={}\n", node.path("m").display());
+    let line = format!(
+        "format -t {ID} -I 9@a:1:{DIRECTORY_ID} -f metadata.version=21 -f share.version=0 {ADD_USER}"
+    );
+    assert_eq!(
+        node.run(&settings, "~/a,~/b", &line),
+        "Formatting data directory ~/a with metadata.version 3.9-IV0.\n\
+         Formatting data directory ~/b with metadata.version 3.9-IV0.\n\
+         Formatting dynamic metadata directory ~/m with metadata.version 3.9-IV0.\n"
+    );
+    let id_of = |dir| {
+        assert_eq!(fs::read_dir(node.path(dir)).unwrap().count(), 1);
+        directory::read(&node.path(dir)).unwrap().unwrap().directory_id.unwrap()
+    };
+    assert_eq!(std::collections::BTreeSet::from(["a", "b", "m"].map(id_of)).len(), 3);
+    assert!(
+        node.run(&settings, "~/a,~/b", "info").starts_with("Found log directories:\n  ~/a\n  ~/b\n  ~/m\n")
+    );
+}
+
+#[test]
+fn a_replaced_disk_of_a_broker_is_formatted_beside_the_others() {
+    let node = Node::new();
+    assert_eq!(
+        node.run(BROKER, "~/a", &format!("format -t {ID}")),
+        "Formatting metadata directory ~/a with metadata.version 4.4-IV2.\n"
+    );
+    assert_eq!(
+        node.run(BROKER, "~/a,~/b", &format!("format -g -t {ID}")),
+        "Formatting data directory ~/b with metadata.version 4.4-IV2.\n"
+    );
 }
 
 #[test]

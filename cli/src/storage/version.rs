@@ -1,25 +1,48 @@
-//! `--release-version`: Kafka's metadata versions. Thalweg has none, so they appear only in the tool's output.
+//! `--release-version` and `--feature`. Only a KRaft controller stores feature levels, so they appear only in the tool's output.
 
 use crate::failure::Failure;
+use crate::metadata_version::{self, FEATURE, FEATURES, STABLE};
 
-/// Those that Kafka 4.4.0 can format with.
-const VERSIONS: &[&str] = &[
-    "3.3-IV3", "3.4-IV0", "3.5-IV0", "3.5-IV1", "3.5-IV2", "3.6-IV0", "3.6-IV1", "3.6-IV2", "3.7-IV0",
-    "3.7-IV1", "3.7-IV2", "3.7-IV3", "3.7-IV4", "3.8-IV0", "3.9-IV0", "4.0-IV0", "4.0-IV1", "4.0-IV2",
-    "4.0-IV3", "4.1-IV0", "4.1-IV1", "4.2-IV0", "4.2-IV1", "4.3-IV0", "4.4-IV0", "4.4-IV1", "4.4-IV2",
-];
+/// The name of the metadata version that the options ask for; the newest if they do not.
+pub(super) fn find(release: Option<&str>, features: &[String]) -> Result<&'static str, Failure> {
+    let mut level = release.map(|release| metadata_version::level(release, false)).transpose()?;
+    for (name, wanted) in features.iter().map(|feature| parse(feature)).collect::<Result<Vec<_>, _>>()? {
+        match name {
+            FEATURE if release.is_some() => {
+                return Err(Failure::message(
+                    "Use --release-version instead of --feature metadata.version=X to avoid ambiguity.",
+                ));
+            }
+            FEATURE => level = Some(wanted),
+            _ => check_level(name, wanted)?,
+        }
+    }
+    let level = level.unwrap_or(STABLE);
+    metadata_version::name(level).filter(|_| level <= STABLE).ok_or_else(|| no_such_level(FEATURE, level))
+}
 
-/// The version that `wanted` names, the newest of the release that it names (`3.7` or `3.7.1`), or the newest of all.
-pub(super) fn find(wanted: Option<&str>) -> Result<&'static str, Failure> {
-    let name = wanted.map(|wanted| wanted.split('.').take(2).collect::<Vec<_>>().join("."));
-    let matches = |version: &&str| {
-        name.as_deref().is_none_or(|name| *version == name || version.split('-').next() == Some(name))
+fn parse(feature: &str) -> Result<(&str, i16), Failure> {
+    let parsed =
+        feature.split_once('=').and_then(|(name, level)| Some((name.trim(), level.trim().parse().ok()?)));
+    parsed.ok_or_else(|| Failure::message(format!("Can't parse feature=level string {feature}.")))
+}
+
+fn check_level(name: &str, level: i16) -> Result<(), Failure> {
+    let Some((_, levels)) = FEATURES.iter().find(|(known, _)| *known == name) else {
+        let mut known: Vec<&str> = FEATURES.iter().map(|(known, _)| *known).collect();
+        known.sort_unstable();
+        return Err(Failure::message(format!(
+            "Unsupported feature: {name}. Supported features are: {}",
+            known.join(", ")
+        )));
     };
-    VERSIONS.iter().copied().rfind(matches).ok_or_else(|| {
-        Failure::message(format!(
-            "Unknown metadata.version '{}'. Supported metadata.version are: {}",
-            wanted.unwrap_or_default(),
-            VERSIONS.join(", ")
-        ))
-    })
+    if usize::try_from(level).is_ok_and(|level| level <= levels.len()) {
+        Ok(())
+    } else {
+        Err(no_such_level(name, level))
+    }
+}
+
+fn no_such_level(name: &str, level: i16) -> Failure {
+    Failure::message(format!("No feature:{name} with feature level {level}"))
 }
