@@ -162,3 +162,59 @@ fn outcome(response: &alter_partition_response::PartitionData) -> IsrOutcome {
         Some(_) => IsrOutcome::Failed,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use uuid::Uuid;
+
+    use super::*;
+
+    fn queued(topic: u128, index: i32) -> (PartitionId, (IsrProposal, OneshotSender<IsrOutcome>)) {
+        let (topic_id, isr, broker_epochs) = (Uuid::from_u128(topic), vec![1, 2, 3], vec![-1, 20, -1]);
+        let proposal = IsrProposal { topic_id, leader_epoch: 4, partition_epoch: 7, isr, broker_epochs };
+        (PartitionId { topic: topic_id, index }, (proposal, oneshot().0))
+    }
+
+    fn answer(error_code: i16) -> alter_partition_response::PartitionData {
+        alter_partition_response::PartitionData::default().with_error_code(error_code)
+    }
+
+    #[test]
+    fn a_request_names_each_topic_once_and_each_member_with_its_broker_epoch() {
+        let request = request(1, 10, &Batch::from([queued(5, 0), queued(6, 0), queued(5, 1)]));
+        assert_eq!(request.topics.iter().map(|topic| topic.partitions.len()).collect::<Vec<_>>(), [2, 1]);
+        let partition = &request.topics[0].partitions[1];
+        let members =
+            partition.new_isr_with_epochs.iter().map(|member| (member.broker_id.0, member.broker_epoch));
+        assert_eq!(members.collect::<Vec<_>>(), [(1, 10), (2, 20), (3, -1)]);
+        assert_eq!(
+            (partition.leader_epoch, partition.partition_epoch, partition.leader_recovery_state),
+            (4, 7, 0)
+        );
+    }
+
+    #[test]
+    fn only_a_refusal_of_the_members_proves_that_nothing_has_changed() {
+        let expected = [
+            (&[107, 55][..], IsrOutcome::NotAttempted),
+            (&[95, 74, 108, 100, 3, 42], IsrOutcome::Stale),
+            (&[41, 7, -1, 9_999], IsrOutcome::Failed),
+        ];
+        for (codes, expected) in expected {
+            codes.iter().for_each(|code| assert_eq!(outcome(&answer(*code)), expected, "error {code}"));
+        }
+        let accepted = answer(0).with_isr(vec![BrokerId(1)]).with_partition_epoch(8);
+        assert_eq!(outcome(&accepted), IsrOutcome::Current(vec![1], 8));
+    }
+
+    /// KAFKA-14154
+    #[test]
+    fn a_controller_that_is_behind_on_one_partition_counts_as_replaced() {
+        let response = |code| {
+            let topic =
+                alter_partition_response::TopicData::default().with_partitions(vec![answer(0), answer(code)]);
+            AlterPartitionResponse::default().with_topics(vec![topic])
+        };
+        assert_eq!([41, 95].map(|code| error_code(&response(code))), [41, 0]);
+    }
+}

@@ -70,6 +70,19 @@ impl ReplicaManager {
         found.into_iter().flatten().collect()
     }
 
+    /// The replicas of all shards that have no log, and need a directory all the same: the controller must elect them, so that they can
+    /// hand their partitions to the replicas that have the records (`lost_log`).
+    pub async fn interim_leaders(self: &Rc<Self>) -> Vec<PartitionId> {
+        let found = on_all_shards(self, |there| async move {
+            let offline = there.offline.borrow();
+            let interim = offline
+                .iter()
+                .filter(|(id, offline)| !offline.is_refused && there.storage.log(**id).is_none());
+            interim.map(|(id, _)| *id).collect::<Vec<_>>()
+        });
+        found.await.concat()
+    }
+
     /// Applies on all shards that these brokers have registered, were fenced, unfenced or unregistered, or have begun to shut down.
     pub async fn update_brokers(self: &Rc<Self>, brokers: BTreeSet<i32>) {
         let brokers = Arc::new(brokers);
@@ -126,7 +139,7 @@ pub(super) async fn update(
     {
         replicas.restrictions.spend_epoch(id, leader_epoch);
     }
-    track_rebuilding(replicas, &role);
+    track_rebuilding(replicas, &role, arrival);
     replicas.take_role(role).await
 }
 
@@ -154,7 +167,7 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: Arrival) ->
 }
 
 /// The mark "lost" on an eligible leader replica outlasts a restart, so a log that was being rebuilt is recognized by it.
-fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment) {
+fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: Arrival) {
     let (id, standing) = (role.id, Standing::of(&replicas.metadata.image(), role.id));
     let is_in_isr = role.assignment.isr.contains(&replicas.broker_id());
     // A replica that is marked lost gets into the ISR only by catching up.
@@ -163,8 +176,8 @@ fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment) {
     let is_done = has_caught_up
         || !is_in_isr && !standing.is_reserve
         || eligibility::remedy(replicas, id) == Remedy::Create;
-    let begins =
-        standing.is_marked_lost && standing.is_reserve && !role.is_new && replicas.table.get(id).is_none();
+    let may_be_partial = arrival == Arrival::AtStart || replicas.storage.log(id).is_none() && !role.is_new;
+    let begins = may_be_partial && standing.is_marked_lost && standing.is_reserve;
     let mut rebuilding = replicas.restrictions.rebuilding.borrow_mut();
     let has_changed = if is_done { rebuilding.remove(&id) } else { begins && rebuilding.insert(id) };
     if has_changed {

@@ -120,24 +120,24 @@ pub(super) fn offsets(data: &PartitionData) -> Vec<i64> {
     batches(data.records.as_deref().unwrap_or_default()).into_iter().map(|(offset, _)| offset).collect()
 }
 
-impl Fixture {
+impl<R: 'static, C: 'static> Fixture<R, C> {
     /// Returns the response with its header.
-    pub(super) async fn exchange<R: Request>(&self, version: i16, body: &[u8]) -> Bytes {
+    pub(super) async fn exchange<Q: Request>(&self, version: i16, body: &[u8]) -> Bytes {
         let socket = self.shard.io.connect(address(1)).await.unwrap();
-        let header = RequestHeader::default().with_request_api_key(R::KEY).with_request_api_version(version);
+        let header = RequestHeader::default().with_request_api_key(Q::KEY).with_request_api_version(version);
         let mut frame = BytesMut::new();
-        header.encode(&mut frame, R::header_version(version)).unwrap();
+        header.encode(&mut frame, Q::header_version(version)).unwrap();
         frame.put_slice(body);
         write_frame(&socket, frame).await.unwrap();
         read_frame(&socket).await.unwrap()
     }
 
-    pub(super) async fn call<R: Request>(&self, version: i16, request: &R) -> R::Response {
+    pub(super) async fn call<Q: Request>(&self, version: i16, request: &Q) -> Q::Response {
         let mut body = BytesMut::new();
         request.encode(&mut body, version).unwrap();
-        let mut response = self.exchange::<R>(version, &body).await;
-        ResponseHeader::decode(&mut response, R::Response::header_version(version)).unwrap();
-        R::Response::decode(&mut response, version).unwrap()
+        let mut response = self.exchange::<Q>(version, &body).await;
+        ResponseHeader::decode(&mut response, Q::Response::header_version(version)).unwrap();
+        Q::Response::decode(&mut response, version).unwrap()
     }
 
     pub(super) async fn fetch(&self, fetch: Fetch) -> Outcome<PartitionData> {

@@ -8,7 +8,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::log::Log;
-use thalweg_engine::reactor::Task;
+use thalweg_engine::reactor::{Io, Task};
 use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrRequest, LiveLeader, StopReplicaPartition, StopReplicaRequest,
     StopReplicaTopic, UpdateMetadataRequest,
@@ -18,6 +18,7 @@ use uuid::Uuid;
 
 use super::mock::{MockController, MockLeader, port};
 use crate::broker::rig::{self, Rig, Topic};
+use crate::broker::services::ShardServices;
 
 pub(super) const TOPIC: Topic = ("orders", 5, 2);
 pub(super) const TOPIC_ID: Uuid = Uuid::from_u128(TOPIC.1);
@@ -64,12 +65,13 @@ pub(super) struct Setup {
     pub topic: &'static str,
 }
 
-/// See the module.
-pub(super) struct Fixture {
-    rig: Rig,
+/// See the module. `kraft` has another rig and controller.
+pub(super) struct Fixture<R = Rig, C = MockController> {
+    pub rig: R,
+    pub shard: Rc<ShardServices>,
     pub world: SimWorld,
     pub leader: Rc<MockLeader>,
-    pub controller: Rc<MockController>,
+    pub controller: Rc<C>,
 }
 
 impl Deref for Fixture {
@@ -90,7 +92,7 @@ pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'stat
     rig::run_on(&world.clone(), setup.broker, setup.zookeeper, async move |rig| {
         rig.store(TOPIC, setup.topic);
         let (leader, controller) = (MockLeader::start(&rig.shard.io), MockController::start(&rig.shard.io));
-        let fixture = Rc::new(Fixture { rig, world, leader, controller });
+        let fixture = Rc::new(Fixture { shard: Rc::clone(&rig.shard), rig, world, leader, controller });
         fixture.update_metadata(&follower(0)).await;
         test(fixture).await;
     });
@@ -164,6 +166,17 @@ impl Fixture {
         self.send_stop_replica(&self.stop_replica(leader_epoch, delete)).await
     }
 
+    /// How often the broker has made the controller send LeaderAndIsr again.
+    pub(super) fn log_dir_events(&self) -> usize {
+        self.zookeeper.tree.borrow().children(path::LOG_DIR_EVENTS).len()
+    }
+}
+
+impl<R: 'static, C: 'static> Fixture<R, C> {
+    pub(super) async fn pause(&self, seconds: u64) {
+        self.shard.io.sleep(Duration::from_secs(seconds)).await;
+    }
+
     pub(super) fn log(&self) -> Rc<Log> {
         self.shard.storage.log(PARTITION).unwrap()
     }
@@ -182,18 +195,13 @@ impl Fixture {
         (assignment.isr, assignment.partition_epoch)
     }
 
-    /// How often the broker has made the controller send LeaderAndIsr again.
-    pub(super) fn log_dir_events(&self) -> usize {
-        self.zookeeper.tree.borrow().children(path::LOG_DIR_EVENTS).len()
-    }
-
     /// Starts a request that is expected to wait, and checks that it does.
     pub(super) async fn start_waiting<T: 'static>(
         self: &Rc<Self>,
-        request: impl AsyncFnOnce(Rc<Fixture>) -> T + 'static,
+        request: impl AsyncFnOnce(Rc<Self>) -> T + 'static,
     ) -> Waiting<T> {
         let task = self.shard.io.spawn("waiting request", request(Rc::clone(self)));
-        let mut waiting = Waiting { fixture: Rc::clone(self), task };
+        let mut waiting = Waiting { io: self.shard.io.clone(), task };
         waiting.assert_waits().await;
         waiting
     }
@@ -201,13 +209,13 @@ impl Fixture {
 
 /// A request whose timeout is much longer than the second of virtual time that each of these methods gives it.
 pub(super) struct Waiting<T> {
-    fixture: Rc<Fixture>,
+    io: Io,
     task: Task<T>,
 }
 
 impl<T: 'static> Waiting<T> {
     async fn poll(&mut self) -> Option<T> {
-        self.fixture.shard.io.timeout(Duration::from_secs(1), &mut self.task).await.ok()
+        self.io.timeout(Duration::from_secs(1), &mut self.task).await.ok()
     }
 
     pub(super) async fn assert_waits(&mut self) {

@@ -24,6 +24,34 @@ fn only_a_newer_leader_epoch_changes_the_role() {
     });
 }
 
+/// A broker was removed from the replicas while it had no session, so it got neither LeaderAndIsr nor StopReplica. As the only member
+/// of its old ISR it acknowledged records that nobody replicated, and its consumers never looked for the new leader.
+#[test]
+fn a_leader_resigns_when_the_metadata_has_another_one_in_a_later_epoch() {
+    let elsewhere = LeaderAndIsrPartition { replicas: vec![2, 3], isr: vec![2], ..follower(6) };
+    for is_request_late in [false, true] {
+        let elsewhere = elsewhere.clone();
+        run(async move |broker| {
+            if is_request_late {
+                broker.update_metadata(&elsewhere).await;
+                broker.assign(leader(5, &[1])).await;
+            } else {
+                broker.assign(leader(5, &[1])).await;
+                let read = broker
+                    .start_waiting(async |broker| broker.fetch(Fetch::by(CONSUMER, 0).waiting()).await)
+                    .await;
+                broker.update_metadata(&elsewhere).await;
+                assert_eq!(read.response().await.err(), Some(NotLeaderOrFollower));
+            }
+            assert_eq!(broker.produce(-1).await, Err(NotLeaderOrFollower));
+            assert_eq!(broker.fetch(Fetch::by(CONSUMER, 0)).await.err(), Some(NotLeaderOrFollower));
+            assert!(broker.has_log(), "only StopReplica deletes it");
+            broker.assign(leader(7, &[1])).await;
+            assert_eq!(broker.produce(-1).await, Ok(0));
+        });
+    }
+}
+
 #[test]
 fn a_stale_controller_or_broker_epoch_is_refused_and_a_newer_broker_epoch_is_not() {
     run(async |broker| {

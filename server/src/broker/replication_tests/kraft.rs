@@ -1,0 +1,6 @@
+//! The rules of replication under a KRaft controller. The test writes the metadata log, and a model answers the broker's requests.
+
+mod fixture;
+mod isr;
+mod offline;
+mod role;
