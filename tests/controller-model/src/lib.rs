@@ -1,0 +1,28 @@
+//! A model of a quorum of Kafka 4.4.0 controllers, for tests. No shipped program links it.
+//!
+//! ```text
+//! server (simulated sockets, faults) -> quorum (leader, commits) -> raft (Fetch, snapshots) -> log
+//!                                          `-> dispatch -> controller (decides, writes records) -> state
+//! ```
+//! Everything below `server` is pure. There is one log and no consensus: the test says who leads, and which uncommitted
+//! batches survive. It shares only codecs with the broker, so that a mistake in the broker's image cannot cancel out.
+//! `conformance` runs the same scripts against this model and against real controllers.
+//!
+//! Deliberately absent: TLS, SASL, ACLs, quotas, SCRAM, tokens, dynamic voters, racks, cordoned directories, automatic
+//! leader balancing, `unclean.leader.election.enable`, and the default settings in a CreateTopics response.
+
+#[cfg(test)]
+mod conformance;
+mod controller;
+mod dispatch;
+mod log;
+mod quorum;
+mod raft;
+mod server;
+mod settings;
+mod state;
+mod wire;
+
+pub use server::{Failover, SimulatedQuorum};
+pub use settings::{CLUSTER_ID, Settings};
+pub use state::{Partition, State, Topic};
