@@ -8,6 +8,8 @@ use std::time::{Duration, Instant};
 
 use thalweg_engine::canary::Canary;
 
+use crate::plan::ControlPlane;
+
 /// See the module.
 pub struct Campaign {
     pub seeds: Range<u64>,
@@ -16,6 +18,7 @@ pub struct Campaign {
     pub jobs: usize,
     pub keeps_going: bool,
     pub canary: Option<Canary>,
+    pub control_plane: Option<ControlPlane>,
 }
 
 /// The seeds that ran, and those that failed with their messages.
@@ -37,8 +40,8 @@ impl Campaign {
                 if seed >= self.seeds.end {
                     return;
                 }
-                if let Err(message) = run_child(seed, None, self.canary) {
-                    println!("FAIL seed {seed}: {message}\n  replay: {}", replay_command(seed, self.canary));
+                if let Err(message) = run_child(seed, self.option(), self.canary) {
+                    println!("FAIL seed {seed}: {message}\n  replay: {}", self.replay_command(seed));
                     has_failed.store(true, Ordering::Relaxed);
                     failures.lock().expect("no worker panics").push((seed, message));
                 }
@@ -49,13 +52,28 @@ impl Campaign {
         Results { ran, failures: failures.into_inner().expect("no worker panics") }
     }
 
-    /// Runs the seeds, and the first one twice to see that it replays.
+    fn option(&self) -> Option<String> {
+        self.control_plane.map(|plane| format!("--control-plane={plane}"))
+    }
+
+    fn replay_command(&self, seed: u64) -> String {
+        let options =
+            self.option().into_iter().chain(self.canary.map(|canary| format!("--canary={canary:?}")));
+        let options: String = options.map(|option| format!(" {option}")).collect();
+        format!("cargo run --profile checked -p thalweg-simulation -- --seed {seed}{options}")
+    }
+
+    /// Runs the seeds, and the first one of each control plane twice to see that it replays.
     pub fn report(&self) -> ExitCode {
-        let first = self.seeds.start;
-        let runs = [run_child(first, None, None), run_child(first, None, None)];
-        if runs[0] != runs[1] {
-            println!("FAIL seed {first} does not replay: {runs:?}");
-            return ExitCode::FAILURE;
+        for seed in self.seeds.clone().take(if self.control_plane.is_some() { 1 } else { 2 }) {
+            let run = || run_child(seed, self.option(), None);
+            let runs = std::thread::scope(|scope| {
+                [scope.spawn(run), scope.spawn(run)].map(|run| run.join().expect("no worker panics"))
+            });
+            if runs[0] != runs[1] {
+                println!("FAIL seed {seed} does not replay: {runs:?}");
+                return ExitCode::FAILURE;
+            }
         }
         let Results { ran, failures } = self.run();
         let passed = ran.end - ran.start - failures.len() as u64;
@@ -70,11 +88,11 @@ impl Campaign {
 }
 
 /// The seed's summary, or why it failed.
-pub fn run_child(seed: u64, scenario: Option<&str>, canary: Option<Canary>) -> Result<String, String> {
+pub fn run_child(seed: u64, option: Option<String>, canary: Option<Canary>) -> Result<String, String> {
     let mut command = Command::new(std::env::current_exe().expect("this program has a path"));
     command.args(["--quiet", "--seed", &seed.to_string()]).env("RUST_BACKTRACE", "0");
     command.args(canary.map(|canary| format!("--canary={canary:?}")));
-    command.args(scenario.map(|name| format!("--scenario={name}")));
+    command.args(option);
     let output = command.output().expect("this program can be started");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
     if output.status.success() {
@@ -82,9 +100,4 @@ pub fn run_child(seed: u64, scenario: Option<&str>, canary: Option<Canary>) -> R
     }
     let message = text(&output.stderr);
     Err(if message.is_empty() { output.status.to_string() } else { message })
-}
-
-fn replay_command(seed: u64, canary: Option<Canary>) -> String {
-    let canary = canary.map(|canary| format!(" --canary {canary:?}")).unwrap_or_default();
-    format!("cargo run --profile checked -p thalweg-simulation -- --seed {seed}{canary}")
 }

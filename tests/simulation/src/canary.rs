@@ -1,10 +1,13 @@
 //! Runs every scenario, and proves that the simulation can fail: with its canary's rule disabled, a scenario has to.
 
+use std::collections::BTreeSet;
 use std::process::ExitCode;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use thalweg_engine::canary::Canary;
 
 use crate::campaign::run_child;
+use crate::plan::ControlPlane;
 use crate::scenario::{self, Scenario};
 
 /// Seeds on which a scenario has to pass: one shard on a fast network, and two shards on a slow one.
@@ -15,30 +18,35 @@ const FAILING_SEEDS_MAX: u64 = 20;
 
 pub fn parse(name: &str) -> Result<Canary, String> {
     let all = || scenario::ALL.iter().filter_map(|scenario| scenario.canary);
-    let names = || all().map(|canary| format!("{canary:?}")).collect::<Vec<_>>().join(", ");
+    let names = || Vec::from_iter(BTreeSet::from_iter(all().map(|canary| format!("{canary:?}")))).join(", ");
     all().find(|canary| format!("{canary:?}") == name).ok_or_else(|| format!("the canaries are {}", names()))
 }
 
-pub fn report() -> ExitCode {
-    let mut failed = 0;
-    for scenario in scenario::ALL {
-        match verify(scenario) {
-            Ok(what) => println!("ok   {}{what}", scenario.name),
-            Err(why) => {
-                failed += 1;
-                println!("FAIL {}: {why}", scenario.name);
+pub fn report(control_plane: Option<ControlPlane>, jobs: usize) -> ExitCode {
+    let is_wanted = |scenario: &&Scenario| control_plane.is_none_or(|plane| plane == scenario.control_plane);
+    let scenarios: Vec<_> = scenario::ALL.iter().filter(is_wanted).collect();
+    let (next, failed) = (AtomicUsize::new(0), AtomicUsize::new(0));
+    let work = || {
+        while let Some(scenario) = scenarios.get(next.fetch_add(1, Ordering::Relaxed)) {
+            match verify(scenario) {
+                Ok(what) => println!("ok   {scenario}{what}"),
+                Err(why) => {
+                    failed.fetch_add(1, Ordering::Relaxed);
+                    println!("FAIL {scenario}: {why}");
+                }
             }
         }
-    }
-    println!("scenarios: {} passed, {failed} failed", scenario::ALL.len() - failed);
+    };
+    std::thread::scope(|scope| (0..jobs).for_each(|_| drop(scope.spawn(work))));
+    let failed = failed.into_inner();
+    println!("scenarios: {} passed, {failed} failed", scenarios.len() - failed);
     if failed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 fn verify(scenario: &Scenario) -> Result<String, String> {
-    let run = |seed, canary| run_child(seed, Some(scenario.name), canary);
-    let passes = |seed| {
-        run(seed, None).map_err(|why| format!("{why}\n  replay: --scenario {} --seed {seed}", scenario.name))
-    };
+    let run = |seed, canary| run_child(seed, Some(format!("--scenario={scenario}")), canary);
+    let passes =
+        |seed| run(seed, None).map_err(|why| format!("{why}\n  replay: --scenario {scenario} --seed {seed}"));
     (0..PASSING_SEEDS).try_for_each(|seed| passes(seed).map(drop))?;
     let Some(canary) = scenario.canary else { return Ok(String::new()) };
     let caught = (0..FAILING_SEEDS_MAX).find_map(|seed| Some((seed, run(seed, Some(canary)).err()?)));

@@ -9,16 +9,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use thalweg_controller_model::SimulatedQuorum;
 use thalweg_engine::io::sim::{Prng, SimOptions, SimWorld};
 use thalweg_engine::io::{Driver, Monotonic};
 use thalweg_engine::log::{Isolation, Log};
 use thalweg_engine::reactor::Io;
 use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper};
 
+use crate::control::{Control, Observer, Znodes};
 use crate::history::{History, Partition};
 use crate::machine::{BrokerProcess, Exit, Host, Network, Process};
 use crate::plan::{Plan, disk_options};
-use crate::zookeeper::Observer;
 
 /// No run takes this much virtual time unless it hangs.
 const RUN_TIME_MAX: Duration = Duration::from_secs(1_800);
@@ -49,15 +50,15 @@ pub struct Cluster {
     pub history: RefCell<History>,
     pub observer: Observer,
     pub early: EarlyCounts,
-    zookeeper: Rc<SimulatedZooKeeper>,
+    control: Control,
     prng: RefCell<Prng>,
     machines: Vec<RefCell<Machine>>,
-    zookeeper_process: Process,
+    control_process: Process,
     client_process: Process,
 }
 
 impl Cluster {
-    /// Runs `test` against a cluster in which ZooKeeper runs and no broker has started.
+    /// Runs `test` against a cluster in which the control plane runs and no broker has started.
     pub fn run<T: 'static, F: Future<Output = T> + 'static>(
         plan: Plan,
         test: impl FnOnce(Rc<Cluster>) -> F,
@@ -77,22 +78,21 @@ impl Cluster {
     fn new(plan: Plan) -> Cluster {
         let mut prng = Prng::new(!plan.seed);
         let network = Rc::new(RefCell::new(Network::new(prng.fork(), plan.latency_max)));
-        let mut start = |host| Process::start(&network, host, SimWorld::new(SimOptions::new(prng.bits())));
-        let (zookeeper_process, client_process) = (start(Host::ZOOKEEPER), start(Host::CLIENTS));
-        let zookeeper =
-            SimulatedZooKeeper::start(&zookeeper_process.spawn_reactor(), Host::ZOOKEEPER.address());
+        let mut disk = || SimWorld::new(SimOptions::new(prng.bits()));
+        let (control, control_process) = Control::start(&plan, &network, disk());
+        let client_process = Process::start(&network, Host::CLIENTS, disk());
         let machines = (0..plan.brokers).map(|_| RefCell::new(Machine::new(&mut prng))).collect();
         Cluster {
             io: client_process.spawn_reactor(),
             history: RefCell::default(),
-            observer: Observer::new(&zookeeper),
+            observer: control.observer(),
             early: EarlyCounts::default(),
             prng: RefCell::new(prng),
             plan,
             network,
-            zookeeper,
+            control,
             machines,
-            zookeeper_process,
+            control_process,
             client_process,
         }
     }
@@ -101,9 +101,9 @@ impl Cluster {
     fn step(&self) {
         let of_broker = |machine: &RefCell<Machine>| machine.borrow().process.as_ref()?.process.due();
         let others =
-            [self.zookeeper_process.due(), self.client_process.due(), self.network.borrow().next_due()];
+            [self.control_process.due(), self.client_process.due(), self.network.borrow().next_due()];
         let next = self.machines.iter().map(of_broker).chain(others).flatten().min();
-        self.network.borrow_mut().advance(next.expect("ZooKeeper always has a timer"));
+        self.network.borrow_mut().advance(next.expect("the control plane always has a timer"));
         let now = self.now();
         assert!(now.since(Monotonic(0)) < RUN_TIME_MAX, "the run hangs");
         let is_due = |process: &Process| process.due().is_some_and(|due| due <= now);
@@ -116,8 +116,8 @@ impl Cluster {
                 machine.last_exit = Some(exit);
             }
         }
-        if is_due(&self.zookeeper_process) {
-            self.zookeeper_process.run(now);
+        if is_due(&self.control_process) {
+            self.control_process.run(now);
             self.observer.observe(self);
         }
         if is_due(&self.client_process) {
@@ -162,10 +162,24 @@ impl Cluster {
         true
     }
 
-    /// ZooKeeper, for a change that its process has to act on.
-    pub fn zookeeper(&self) -> &SimulatedZooKeeper {
-        self.zookeeper_process.wake();
-        &self.zookeeper
+    /// The control plane, for a change that its process has to act on.
+    pub fn control(&self) -> &Control {
+        self.control_process.wake();
+        &self.control
+    }
+
+    pub fn zookeeper(&self) -> &Rc<SimulatedZooKeeper> {
+        let Control::ZooKeeper(zookeeper) = self.control() else { panic!("this cluster has no ZooKeeper") };
+        zookeeper
+    }
+
+    pub fn znodes(&self) -> Znodes {
+        Znodes(Rc::clone(self.zookeeper()))
+    }
+
+    pub fn quorum(&self) -> &SimulatedQuorum {
+        let Control::KRaft(quorum) = self.control() else { panic!("this cluster has no KRaft controllers") };
+        quorum
     }
 
     fn machine(&self, id: i32) -> &RefCell<Machine> {
@@ -181,8 +195,8 @@ impl Cluster {
         tracing::info!("Starting broker {id}");
         self.network.borrow_mut().set_power(Host::broker(id), true);
         let process = Process::start(&self.network, Host::broker(id), machine.disk.clone());
-        let (properties, session) = (self.plan.properties(id), machine.session.clone());
-        machine.process = Some(BrokerProcess::start(process, &machine.disk, &properties, session));
+        let session = machine.session.clone();
+        machine.process = Some(BrokerProcess::start(process, &machine.disk, &self.plan, id, session));
         machine.last_exit = None;
     }
 
@@ -230,6 +244,10 @@ impl Cluster {
     /// The broker's disk until its process ends. Injected faults end then too.
     pub fn disk(&self, id: i32) -> SimWorld {
         self.machine(id).borrow().disk.clone()
+    }
+
+    pub fn has_directory(&self, id: i32, directory: &Path) -> bool {
+        self.disk(id).driver().list_dir(directory).is_ok()
     }
 
     /// Takes the second half off the oldest or newest segment in a partition's directory, on the disk of a broker that is down.

@@ -32,6 +32,7 @@ impl FormatTime for VirtualTime {
         write!(line, "{:9.4} ", now.0 as f64 / 1e9)?;
         match host {
             Host::ZOOKEEPER => write!(line, "zookeeper"),
+            host if Host::CONTROLLERS.contains(&host) => write!(line, "quorum   "),
             Host::CLIENTS => write!(line, "test     "),
             Host(id) => write!(line, "broker {id} "),
         }

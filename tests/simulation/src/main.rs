@@ -1,4 +1,4 @@
-//! Deterministic simulation of a cluster: three to five whole brokers, a ZooKeeper and model clients on one thread.
+//! Deterministic simulation of a cluster: three to five whole brokers, their control plane and model clients on one thread.
 //!
 //! ```text
 //! seed -> plan -> cluster (machines, network, clock) <- faults
@@ -12,6 +12,7 @@ mod canary;
 mod check;
 mod client;
 mod cluster;
+mod control;
 mod entropy;
 mod fault;
 mod history;
@@ -22,7 +23,6 @@ mod plan;
 mod run;
 mod scenario;
 mod workload;
-mod zookeeper;
 
 use std::process::ExitCode;
 use std::time::Duration;
@@ -32,6 +32,7 @@ use nix::sys::resource::{Resource, setrlimit};
 use thalweg_engine::canary::Canary;
 
 use crate::campaign::Campaign;
+use crate::plan::ControlPlane;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -67,6 +68,9 @@ struct Arguments {
     /// With --seed: runs this scripted scenario instead of random faults
     #[arg(long, requires = "seed", value_parser = scenario::find)]
     scenario: Option<&'static scenario::Scenario>,
+    /// Runs on this control plane only [default: KRaft for odd seeds, and ZooKeeper for even ones]
+    #[arg(long, conflicts_with = "scenario")]
+    control_plane: Option<ControlPlane>,
     /// Disables this safety rule
     #[arg(long, conflicts_with = "canaries", value_parser = canary::parse)]
     canary: Option<Canary>,
@@ -86,7 +90,7 @@ fn main() -> ExitCode {
     }
     let jobs = arguments.jobs.or(std::thread::available_parallelism().ok()).map_or(1, usize::from);
     if arguments.canaries {
-        return canary::report();
+        return canary::report(arguments.control_plane, jobs);
     }
     let from_environment = || std::env::var("THALWEG_FIRST_SEED").map_or(Ok(0), |seed| seed.parse());
     let Ok(first) = arguments.first_seed.map_or_else(from_environment, Ok) else {
@@ -95,7 +99,8 @@ fn main() -> ExitCode {
     };
     let seeds = first..first.saturating_add(arguments.seeds.unwrap_or(u64::MAX));
     let time = arguments.seconds.map(Duration::from_secs);
-    Campaign { seeds, time, jobs, keeps_going: arguments.keep_going, canary: arguments.canary }.report()
+    let Arguments { keep_going: keeps_going, canary, control_plane, .. } = arguments;
+    Campaign { seeds, time, jobs, keeps_going, canary, control_plane }.report()
 }
 
 fn replay(seed: u64, arguments: &Arguments) -> ExitCode {
@@ -113,7 +118,7 @@ fn replay(seed: u64, arguments: &Arguments) -> ExitCode {
     }));
     match arguments.scenario {
         Some(scenario) => scenario.run(seed),
-        None => println!("seed {seed}: {}", run::run(seed)),
+        None => println!("seed {seed}: {}", run::run(seed, arguments.control_plane)),
     }
     ExitCode::SUCCESS
 }

@@ -2,6 +2,7 @@
 //!
 //! Kafka 3.2.0 does that when the broker registers again during a controller failover. Thalweg's controller compares the
 //! registration with the partition's `state` node, so here that node is rewritten while no controller is active.
+//! A KRaft controller of 3.9 does it when the broker registers before it is fenced.
 
 use std::time::Duration;
 
@@ -26,34 +27,48 @@ pub fn stall_commits(cluster: &Cluster, broker: i32) {
 
 /// Fences the controller, and keeps another one from being elected.
 pub fn suspend_controller(cluster: &Cluster) {
-    let Some(epoch) = cluster.observer.controller_epoch() else { return };
+    let Some(epoch) = cluster.znodes().controller_epoch() else { return };
     let nobody = ControllerNode { version: 1, brokerid: NOBODY, timestamp: "0".to_owned() };
-    let mut ops = Vec::from_iter(cluster.observer.controller().map(|_| Op::delete(path::CONTROLLER)));
+    let mut ops = Vec::from_iter(cluster.znodes().controller().map(|_| Op::delete(path::CONTROLLER)));
     ops.push(Op::create(path::CONTROLLER, node::write(&nobody)));
     ops.push(Op::set(path::CONTROLLER_EPOCH, (epoch + 1).to_string(), -1));
     cluster.zookeeper().change(&ops);
 }
 
 pub fn resume_controller(cluster: &Cluster) {
-    if cluster.observer.controller() == Some(NOBODY) {
+    if cluster.znodes().controller() == Some(NOBODY) {
         cluster.zookeeper().change(&[Op::delete(path::CONTROLLER)]);
     }
 }
 
-/// Crashes and restarts a broker while the controller is suspended. It loses power, unless the run's durability does not survive that.
+/// Crashes and restarts a broker while the controller is suspended.
 pub async fn restart(cluster: &Cluster, broker: i32) {
-    let before = cluster.observer.registration(broker);
+    let before = crash_and_start(cluster, broker);
+    hide(cluster, broker, before).await;
+}
+
+/// The same under KRaft controllers. Those that have ELR notice every restart.
+pub async fn restart_unfenced(cluster: &Cluster, broker: i32) {
+    let has_elr = cluster.quorum().state().has_elr();
+    cluster.quorum().miss_restart_of((!has_elr).then_some(broker));
+    let before = crash_and_start(cluster, broker);
+    cluster.within_ms(REGISTRATION_TIME_MAX_MS, || cluster.observer.registration(broker) > before).await;
+    cluster.quorum().miss_restart_of(None);
+}
+
+/// The broker loses power, unless the run's durability does not survive that. Returns its former registration.
+fn crash_and_start(cluster: &Cluster, broker: i32) -> Option<i64> {
     let crash = if cluster.plan.is_durable { Cluster::cut_power } else { Cluster::kill };
     crash(cluster, broker);
     cluster.start(broker);
-    hide(cluster, broker, before).await;
+    cluster.observer.registration(broker)
 }
 
 /// Waits until a broker that had the registration `before` has another one, and hides that from the next controller.
 pub async fn hide(cluster: &Cluster, broker: i32, before: Option<i64>) {
     let has_registered = || cluster.observer.registration(broker) > before;
     let is_back = cluster.within_ms(REGISTRATION_TIME_MAX_MS, has_registered).await;
-    let Some(before) = before.filter(|_| is_back && cluster.observer.controller() == Some(NOBODY)) else {
+    let Some(before) = before.filter(|_| is_back && cluster.znodes().controller() == Some(NOBODY)) else {
         return;
     };
     for (partition, _) in cluster.observer.states().iter().filter(|(_, state)| state.leader == broker) {

@@ -2,17 +2,41 @@
 //!
 //! Each seed enables only some kinds of faults, so that rare combinations are not drowned by common ones.
 
+use std::fmt;
 use std::time::Duration;
 
+use thalweg_controller_model::Settings as QuorumSettings;
 use thalweg_engine::io::sim::{Delay, Prng, SimOptions};
 
 use crate::fault::Fault;
 use crate::machine::Host;
 
+const SESSION_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum ControlPlane {
+    Zookeeper,
+    Kraft,
+}
+
+impl ControlPlane {
+    pub fn of_seed(seed: u64) -> ControlPlane {
+        if seed.is_multiple_of(2) { ControlPlane::Zookeeper } else { ControlPlane::Kraft }
+    }
+}
+
+impl fmt::Display for ControlPlane {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        out.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
 /// See the module.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
+    /// The KRaft controllers. None: ZooKeeper.
+    pub quorum: Option<QuorumSettings>,
     pub brokers: i32,
     pub shards: u16,
     pub log_dirs: u16,
@@ -34,8 +58,6 @@ pub struct Plan {
 /// Timeouts are short so that little virtual time holds many failovers. Default retention is short so that a log which
 /// is maintained without its topic's settings loses records at once.
 const COMMON_SETTINGS: &[(&str, &str)] = &[
-    ("cluster.mode", "zookeeper"),
-    ("zookeeper.session.timeout.ms", "2000"),
     ("replica.socket.timeout.ms", "3000"),
     ("auto.create.topics.enable", "false"),
     ("min.insync.replicas", "2"),
@@ -76,9 +98,10 @@ const COMMON_SETTINGS: &[(&str, &str)] = &[
 
 impl Plan {
     /// Three brokers and no faults, for a scenario that makes its own.
-    pub fn calm(seed: u64) -> Plan {
+    pub fn calm(seed: u64, control_plane: ControlPlane) -> Plan {
         Plan {
             seed,
+            quorum: (control_plane == ControlPlane::Kraft).then(|| quorum(seed)),
             brokers: 3,
             shards: 1 + (seed % 2) as u16,
             log_dirs: 1,
@@ -100,11 +123,13 @@ impl Plan {
         }
     }
 
-    pub fn of_seed(seed: u64) -> Plan {
+    pub fn of_seed(seed: u64, control_plane: ControlPlane) -> Plan {
         let mut prng = Prng::new(seed);
         let is_durable = prng.chance(0.7);
         let share = prng.pick(&[0.2, 0.4, 0.8]);
-        let possible = Fault::ALL.into_iter().filter(|fault| is_durable || !fault.loses_unsynced_data());
+        let is_kraft = control_plane == ControlPlane::Kraft;
+        let possible = Fault::ALL.into_iter().chain(Fault::OF_QUORUM.into_iter().filter(|_| is_kraft));
+        let possible = possible.filter(|fault| is_durable || !fault.loses_unsynced_data());
         let mut faults: Vec<Fault> = possible.filter(|_| prng.chance(share)).collect();
         faults.push(prng.pick(&[Fault::Kill, Fault::CleanRestart]));
         Plan {
@@ -125,7 +150,25 @@ impl Plan {
             ],
             has_consumer_group: prng.chance(0.4),
             has_share_group: prng.chance(0.4),
+            quorum: is_kraft.then(|| QuorumSettings {
+                has_elr: prng.chance(0.6),
+                snapshot_interval_bytes: prng.pick(&[1_000, 5_000, usize::MAX]),
+                response_bytes_max: prng.pick(&[300, 1 << 20]),
+                ..quorum(seed)
+            }),
         }
+    }
+
+    pub fn control_plane(&self) -> ControlPlane {
+        if self.quorum.is_some() { ControlPlane::Kraft } else { ControlPlane::Zookeeper }
+    }
+
+    pub fn control_hosts(&self) -> &'static [Host] {
+        if self.quorum.is_some() { &Host::CONTROLLERS } else { &[Host::ZOOKEEPER] }
+    }
+
+    pub fn has_elr(&self) -> bool {
+        self.quorum.as_ref().is_some_and(|quorum| quorum.has_elr)
     }
 
     pub fn has_disk_faults(&self) -> bool {
@@ -141,15 +184,53 @@ impl Plan {
     pub fn properties(&self, id: i32) -> Vec<(String, String)> {
         let dirs: Vec<String> = (0..self.log_dirs).map(|dir| format!("/data{dir}")).collect();
         let own = [
-            ("broker.id", id.to_string()),
             ("listeners", format!("PLAINTEXT://{}", Host::broker(id).address())),
-            ("zookeeper.connect", Host::ZOOKEEPER.address().to_string()),
             ("log.dirs", dirs.join(",")),
             ("num.shards", self.shards.to_string()),
             ("durability", if self.is_durable { "disk" } else { "os" }.to_owned()),
         ];
         let common = COMMON_SETTINGS.iter().map(|(key, value)| (*key, (*value).to_owned()));
-        common.chain(own).chain(self.settings.clone()).map(|(key, value)| (key.to_owned(), value)).collect()
+        let all = common.chain(own).chain(self.membership(id)).chain(self.settings.clone());
+        all.map(|(key, value)| (key.to_owned(), value)).collect()
+    }
+
+    fn membership(&self, id: i32) -> Vec<(&'static str, String)> {
+        let session_ms = SESSION_TIMEOUT.as_millis().to_string();
+        let Some(quorum) = &self.quorum else {
+            return vec![
+                ("cluster.mode", "zookeeper".to_owned()),
+                ("broker.id", id.to_string()),
+                ("zookeeper.connect", Host::ZOOKEEPER.address().to_string()),
+                ("zookeeper.session.timeout.ms", session_ms),
+            ];
+        };
+        let controllers = match id % 2 {
+            0 => (
+                "controller.quorum.bootstrap.servers",
+                Host::CONTROLLERS.map(|host| host.address().to_string()).join(","),
+            ),
+            _ => ("controller.quorum.voters", quorum.voters_property()),
+        };
+        vec![
+            ("process.roles", "broker".to_owned()),
+            ("node.id", id.to_string()),
+            controllers,
+            ("controller.listener.names", "CONTROLLER".to_owned()),
+            ("broker.session.timeout.ms", session_ms),
+            ("broker.heartbeat.interval.ms", "450".to_owned()),
+        ]
+    }
+}
+
+/// Real controllers refuse segments as small as those of the internal topics here.
+fn quorum(seed: u64) -> QuorumSettings {
+    let voters = Host::CONTROLLERS.map(|host| (host.0.into(), host.address()));
+    QuorumSettings {
+        session_timeout: SESSION_TIMEOUT,
+        min_isr: 2,
+        segment_bytes_min: 0,
+        seed,
+        ..QuorumSettings::new(voters.into())
     }
 }
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use crate::cluster::Cluster;
-use crate::plan::Plan;
+use crate::plan::{ControlPlane, Plan};
 use crate::workload::{ConsumerGroup, KEPT, ShareGroup, Workload};
 use crate::{check, fault};
 
@@ -11,8 +11,8 @@ use crate::{check, fault};
 ///
 /// # Panics
 /// When an invariant is violated, or a broker panics.
-pub fn run(seed: u64) -> String {
-    let plan = Plan::of_seed(seed);
+pub fn run(seed: u64, control_plane: Option<ControlPlane>) -> String {
+    let plan = Plan::of_seed(seed, control_plane.unwrap_or(ControlPlane::of_seed(seed)));
     tracing::info!("{plan:?}");
     Cluster::run(plan, simulate)
 }

@@ -16,11 +16,13 @@ const IDLE_TIME_MS: u64 = 3_000;
 /// A shard has up to three connections to each leader, with two long polls a second on each. The rest is for ZooKeeper.
 const IDLE_REQUESTS_PER_SECOND_MAX: (u64, u64) = (6, 4);
 
+/// Under KRaft each of two NoOps a second takes a fetch for the record and one for the high watermark, besides the heartbeats.
+const IDLE_METADATA_FETCHES_PER_SECOND_MAX: u64 = 4;
+
 /// Waits until every broker is registered and every partition has a leader and a full ISR.
 pub async fn settle(cluster: &Cluster) {
     let unsettled = || {
-        let absent =
-            cluster.brokers().find(|id| !cluster.is_running(*id) || cluster.observer.session(*id).is_none());
+        let absent = cluster.brokers().find(|id| !cluster.is_running(*id) || !cluster.observer.is_live(*id));
         let absent =
             absent.map(|id| format!("broker {id} is not registered; its exit: {:?}", cluster.last_exit(id)));
         absent.or_else(|| cluster.observer.unsettled())
@@ -165,7 +167,7 @@ async fn offsets(client: &mut Client) {
     }
 }
 
-/// Every broker applies what ZooKeeper has.
+/// Every broker applies what the control plane has.
 async fn settings(client: &mut Client) {
     let cluster = Rc::clone(&client.cluster);
     super::settings(&cluster);
@@ -179,7 +181,7 @@ async fn settings(client: &mut Client) {
             .await;
             assert!(
                 applied.as_ref() == Some(&stored),
-                "broker {broker} has {key}={applied:?}, and ZooKeeper {stored}"
+                "broker {broker} has {key}={applied:?}, and the control plane {stored}"
             );
         }
     }
@@ -190,7 +192,7 @@ async fn topics(client: &mut Client) {
     let cluster = Rc::clone(&client.cluster);
     let topics = cluster.history.borrow().topics.clone();
     for (topic, must_exist) in topics {
-        let exists = cluster.observer.children("/brokers/topics").contains(&topic);
+        let exists = cluster.observer.topics().contains(&topic);
         assert!(
             exists == must_exist,
             "topic {topic} was {}",
@@ -215,6 +217,8 @@ async fn idle_traffic(cluster: &Cluster) {
     let sent = cluster.network.borrow().broker_requests - before;
     let (brokers, shards) = (cluster.plan.brokers as u64, u64::from(cluster.plan.shards));
     let (per_leader, per_broker) = IDLE_REQUESTS_PER_SECOND_MAX;
+    let per_broker =
+        per_broker + cluster.plan.quorum.as_ref().map_or(0, |_| IDLE_METADATA_FETCHES_PER_SECOND_MAX);
     let limit = IDLE_TIME_MS / 1_000 * brokers * (shards * (brokers - 1) * per_leader + per_broker);
     assert!(
         sent <= limit,

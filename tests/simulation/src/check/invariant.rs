@@ -3,8 +3,8 @@
 use std::rc::Rc;
 
 use crate::cluster::Cluster;
+use crate::control::State;
 use crate::history::Partition;
-use crate::zookeeper::State;
 
 const WATCH_INTERVAL_MS: u64 = 200;
 
@@ -20,7 +20,7 @@ pub fn state_change(cluster: &Cluster, partition: &Partition, before: Option<&St
             "{partition}: an epoch has two leaders, or went back: {before:?}, then {now:?}"
         );
     }
-    assert!(!now.isr.is_empty(), "{partition}: the ISR is empty");
+    assert!(!now.isr.is_empty() || cluster.plan.has_elr(), "{partition}: the ISR is empty");
     assert!(
         now.leader == -1 || now.isr.contains(&now.leader),
         "{partition}: the leader is not in the ISR: {now:?}"
@@ -49,23 +49,23 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
             start <= promises.deletable_below,
             "{partition}: broker {id} has deleted records below {start} that are to be kept"
         );
-        if state.isr.contains(&id) {
+        if state.isr.contains(&id) || state.elr.contains(&id) {
             assert!(
                 end >= committed,
-                "{partition}: broker {id} is in the ISR with {end} of {committed} committed records"
+                "{partition}: broker {id} is in the ISR or ELR with {end} of {committed} committed records"
             );
         }
     }
 }
 
-/// ZooKeeper has every acknowledged setting.
+/// The control plane has every acknowledged setting.
 pub fn settings(cluster: &Cluster) {
     for ((topic, key), (acknowledged, unknown)) in &cluster.history.borrow().settings {
         let stored = cluster.observer.topic_setting(topic, key);
         let holds = stored == *acknowledged || stored.as_ref().is_some_and(|value| unknown.contains(value));
         assert!(
             holds,
-            "{key}={acknowledged:?} of topic {topic} was acknowledged, and ZooKeeper has {stored:?}"
+            "{key}={acknowledged:?} of topic {topic} was acknowledged, and the control plane has {stored:?}"
         );
     }
 }
@@ -73,7 +73,7 @@ pub fn settings(cluster: &Cluster) {
 /// A broker that cannot serve a partition stops leading it, if another replica is in sync.
 pub async fn hands_over(cluster: &Cluster, broker: i32, partition: &Partition, why: &str) {
     // A topic that is being deleted has no elections.
-    let is_deleted = || cluster.observer.children("/admin/delete_topics").contains(&partition.topic);
+    let is_deleted = || cluster.observer.deletions().contains(&partition.topic);
     let clings = |state: State| state.leader == broker && state.isr.len() > 1 && !is_deleted();
     let has_handed_over =
         cluster.within_ms(HANDOVER_TIME_MAX_MS, || !cluster.observer.state(partition).is_some_and(clings));

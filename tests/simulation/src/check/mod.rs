@@ -1,7 +1,7 @@
 //! What has to hold. A violation panics with what was promised and what was found.
 //!
 //! [`History`](crate::history::History) and the workload check what clients see as they see it. `invariant` looks into
-//! ZooKeeper and the brokers' logs while faults happen. `audit` runs when they have stopped.
+//! the control plane and the brokers' logs while faults happen. `audit` runs when they have stopped.
 
 mod audit;
 mod invariant;

@@ -34,8 +34,17 @@ impl<'a> Resource<'a> {
 }
 
 impl Client {
+    /// Under KRaft every broker forwards admin requests.
     fn controller(&self) -> Reply<i32> {
-        self.cluster.observer.controller().ok_or(ResponseError::NotController)
+        let cluster = &self.cluster;
+        let controller = if cluster.plan.quorum.is_some() {
+            let mut live: Vec<i32> = cluster.brokers().filter(|id| cluster.observer.is_live(*id)).collect();
+            cluster.random(|prng| prng.shuffle(&mut live));
+            live.pop()
+        } else {
+            cluster.znodes().controller()
+        };
+        controller.ok_or(ResponseError::NotController)
     }
 
     /// `assignments`: the replicas of each partition.

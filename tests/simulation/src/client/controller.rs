@@ -14,8 +14,9 @@ impl Client {
     /// Tells a broker what ZooKeeper has of the topic of `log`, whose partitions all lie on that broker alone.
     pub async fn announce_topic(&mut self, broker: i32, log: &Log) -> Reply<()> {
         let (observer, name, id) = (&self.cluster.observer, log.name().topic.clone(), log.id().topic);
+        let znodes = self.cluster.znodes();
         let (controller_id, controller_epoch) =
-            observer.controller().zip(observer.controller_epoch()).ok_or(ResponseError::NotController)?;
+            znodes.controller().zip(znodes.controller_epoch()).ok_or(ResponseError::NotController)?;
         let states = observer.states().into_iter().filter(|(partition, _)| partition.topic == name);
         let roles: Vec<_> = states
             .map(|(partition, state)| LeaderAndIsrPartition {

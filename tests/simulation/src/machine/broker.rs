@@ -10,20 +10,23 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
 use thalweg_config::resolve;
-use thalweg_engine::format::meta_properties;
+use thalweg_controller_model::CLUSTER_ID;
+use thalweg_engine::format::meta_properties::{self, MetaProperties, MetaVersion};
 use thalweg_engine::io::sim::SimWorld;
 use thalweg_engine::io::{Driver, Monotonic};
 use thalweg_engine::reactor::{Io, MeshEnd, Task};
-use thalweg_engine::recovery::{Recovered, RecoveryOptions, recover};
+use thalweg_engine::recovery::{Recovered, RecoveryOptions, recover_with};
 use thalweg_engine::runtime::{self, CleanStop, ShardContext};
 use thalweg_engine::storage::{Storage, StorageSeed};
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_runtime::Shard;
 use thalweg_server::broker::Broker;
 use thalweg_server::broker::ShardServices;
-use thalweg_zookeeper::testing::{SessionStore, factory};
+use thalweg_zookeeper::testing::SessionStore;
+use uuid::Uuid;
 
 use super::process::Process;
+use crate::plan::{ControlPlane, Plan};
 
 /// How a process ended by itself.
 pub type Exit = Result<(), String>;
@@ -52,13 +55,18 @@ impl BrokerProcess {
     pub fn start(
         process: Process,
         disk: &SimWorld,
-        settings: &[(String, String)],
+        plan: &Plan,
+        id: i32,
         session: SessionStore,
     ) -> BrokerProcess {
+        let settings = plan.properties(id);
         let properties = settings.iter().map(|(key, value)| (key.as_str(), value.as_str())).collect();
         let (config, _warnings) = resolve(properties, 2).expect("the simulation's settings are valid");
         for dir in config.log_dirs.iter().filter(|dir| disk.driver().list_dir(dir).is_err()) {
             disk.make_dirs(dir).expect("a log directory can be created");
+            if plan.control_plane() == ControlPlane::Kraft {
+                format(disk, dir, id);
+            }
         }
         let read_file = |path: &Path| {
             let decode = |bytes: Vec<u8>| {
@@ -68,7 +76,11 @@ impl BrokerProcess {
         };
         let identity =
             identity::read_with(&config, &config.log_dirs, read_file).expect("a broker keeps its identity");
-        let (control_plane, stop) = (factory(&config, session), StopRequest::default());
+        let control_plane = match plan.control_plane() {
+            ControlPlane::Zookeeper => thalweg_zookeeper::testing::factory(&config, session),
+            ControlPlane::Kraft => thalweg_kraft::testing::factory(&config, &identity),
+        };
+        let stop = StopRequest::default();
         let broker = Broker::new(config, identity, control_plane, stop.clone());
         let options = broker.engine_options();
         let recovery = RecoveryOptions {
@@ -78,9 +90,10 @@ impl BrokerProcess {
             options: Arc::new(options.default_log_options),
             memory_bytes_max: options.cache_bytes,
         };
-        let io = process.spawn_reactor();
-        let recovering =
-            io.clone().spawn("recovery", async move { recover(&io, &recovery).await.map_err(text) });
+        let (io, handover) = (process.spawn_reactor(), broker.handover());
+        let recovering = io
+            .clone()
+            .spawn("recovery", async move { recover_with(&io, &recovery, handover).await.map_err(text) });
         let (phase, broker) = (Phase::Recovering(recovering), Rc::new(broker));
         BrokerProcess { phase, shards: Shards::default(), broker, stop, process }
     }
@@ -141,6 +154,18 @@ impl BrokerProcess {
             outcome
         }));
     }
+}
+
+/// As `kafka-storage.sh format`.
+fn format(disk: &SimWorld, dir: &Path, id: i32) {
+    let properties = MetaProperties {
+        version: MetaVersion::KRaft,
+        cluster_id: Some(CLUSTER_ID.to_owned()),
+        node_id: Some(id),
+        directory_id: Some(Uuid::from_u64_pair(disk.driver().random(), disk.driver().random())),
+    };
+    let written = disk.put_file(dir.join(meta_properties::FILE_NAME), &meta_properties::encode(&properties));
+    written.expect("a new disk can be formatted");
 }
 
 async fn run_shard(

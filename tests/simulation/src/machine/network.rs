@@ -16,7 +16,7 @@ use nix::errno::Errno;
 use thalweg_engine::io::sim::Prng;
 use thalweg_engine::io::{Buffer, Completion, Monotonic, OpId, Outcome, SocketId};
 
-/// Requests between brokers that are kept for [`Network::recent_requests`].
+/// Requests of brokers that are kept for [`Network::recent_requests`].
 const RECENT_REQUESTS_MAX: usize = 64;
 
 /// A machine. Brokers have their ids. Addresses name hosts within the simulation: no real socket is ever opened.
@@ -26,6 +26,8 @@ pub struct Host(pub u8);
 impl Host {
     pub const ZOOKEEPER: Host = Host(100);
     pub const CLIENTS: Host = Host(101);
+    /// Their numbers are also their node ids.
+    pub const CONTROLLERS: [Host; 3] = [Host(110), Host(111), Host(112)];
 
     pub fn broker(id: i32) -> Host {
         Host(id as u8)
@@ -252,7 +254,7 @@ impl Network {
         self.fingerprint = (self.fingerprint ^ self.now.0 ^ count as u64).wrapping_mul(0x0100_0000_01B3);
         if endpoint.is_client && endpoint.host.is_broker() {
             self.broker_requests += 1;
-            if peer_host.is_broker() {
+            if peer_host != Host::ZOOKEEPER {
                 self.recent_requests.truncate(RECENT_REQUESTS_MAX - 1);
                 self.recent_requests.push_front((peer_host, data.clone()));
             }
@@ -405,7 +407,7 @@ impl Network {
         }
     }
 
-    /// The last frames that brokers sent to other brokers, newest first, with their receivers.
+    /// The last frames that brokers sent to other brokers and to controllers, newest first, with their receivers.
     pub fn recent_requests(&self) -> Vec<(Host, Bytes)> {
         self.recent_requests.iter().cloned().collect()
     }

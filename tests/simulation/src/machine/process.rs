@@ -48,8 +48,12 @@ impl Process {
 
     /// Starts a thread with a reactor.
     pub fn spawn_reactor(&self) -> Io {
-        let port =
-            Port { host: self.host, completions: RefCell::default(), is_ready: Rc::clone(&self.is_ready) };
+        self.spawn_reactor_on(self.host)
+    }
+
+    /// The same with another host's address.
+    pub fn spawn_reactor_on(&self, host: Host) -> Io {
+        let port = Port { host, completions: RefCell::default(), is_ready: Rc::clone(&self.is_ready) };
         let io = Io::new(Rc::new(HostDriver::new(Rc::clone(&self.network), port, self.disk.driver())));
         self.reactors.borrow_mut().push(io.clone());
         self.wake();

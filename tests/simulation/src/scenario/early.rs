@@ -2,11 +2,15 @@
 
 use std::rc::Rc;
 
+use thalweg_messages::metadata::FeatureLevelRecord;
+
 use super::Stage;
 use crate::client::{Acks, Client, Isolation, Route};
 use crate::history::Partition;
 use crate::machine::Host;
-use crate::missed_restart::{hide, restart, resume_controller, stall_commits, suspend_controller};
+use crate::missed_restart::{
+    hide, restart, restart_unfenced, resume_controller, stall_commits, suspend_controller,
+};
 use crate::workload::{eventually, producer};
 
 /// More than the one commit that is in flight, which a crash may complete.
@@ -17,6 +21,18 @@ pub async fn a_leader_that_lost_replicated_batches_gives_up_its_epoch(mut stage:
     append_uncommitted(&stage, &partition).await;
     assert!(is_follower_ahead(&stage), "the follower fetches early");
     crash_and_go_on(&mut stage, &partition).await;
+}
+
+/// Under KRaft controllers of 3.9, which have no ELR.
+pub async fn a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch(mut stage: Stage) {
+    let no_elr = FeatureLevelRecord { name: "eligible.leader.replicas.version".into(), feature_level: 0 };
+    stage.cluster.quorum().write(vec![no_elr.into()]);
+    let partition = stage.partition(&[1, 2]).await;
+    append_uncommitted(&stage, &partition).await;
+    assert!(is_follower_ahead(&stage), "the follower fetches early");
+    stage.block(2, 1);
+    restart_unfenced(&stage.cluster, 1).await;
+    overwrite(&mut stage, &partition).await;
 }
 
 /// What the first recovery leaves must still show the epoch, also after a clean shutdown.
@@ -136,7 +152,7 @@ async fn crash_and_go_on(stage: &mut Stage, partition: &Partition) {
     go_on(stage, partition).await;
 }
 
-/// Broker 3 becomes the controller again. Whoever leads then assigns the lost offsets before the follower can fetch.
+/// Broker 3 becomes the controller again.
 async fn go_on(stage: &mut Stage, partition: &Partition) {
     let cluster = Rc::clone(&stage.cluster);
     let to_zookeeper = [1, 2].map(|id| (Host::broker(id), Host::ZOOKEEPER));
@@ -144,6 +160,11 @@ async fn go_on(stage: &mut Stage, partition: &Partition) {
     resume_controller(&cluster);
     cluster.sleep_ms(300).await;
     to_zookeeper.iter().for_each(|(from, to)| cluster.network.borrow_mut().unblock(*from, *to));
+    overwrite(stage, partition).await;
+}
+
+/// Whoever leads assigns the lost offsets before the follower can fetch.
+async fn overwrite(stage: &mut Stage, partition: &Partition) {
     for _ in 0..3 * STALLED_BATCHES {
         let write = async |client: &mut Client| producer::write(client, partition, Acks::Leader).await;
         eventually(&mut stage.client, "a write", write).await;

@@ -24,7 +24,7 @@ impl Stage {
         let _may_time_out = self.client.create_topic("old", &[replicas.to_vec()], &[]).await;
         let _may_time_out = self.client.delete_topic("old").await;
         cluster.network.borrow_mut().reset_senders(from, to);
-        let is_deleted = || !cluster.observer.children("/brokers/topics").contains(&"old".to_owned());
+        let is_deleted = || !cluster.observer.topics().contains(&"old".to_owned());
         assert!(cluster.within_ms(3_000, is_deleted).await, "the topic is not deleted");
         cluster.history.borrow_mut().topics.insert("old".to_owned(), false);
         cluster.sleep_ms(STALL_MS).await;

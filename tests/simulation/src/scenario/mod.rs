@@ -5,9 +5,11 @@
 mod disk;
 mod early;
 mod group;
+mod kraft;
 mod late;
 mod replication;
 
+use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -19,70 +21,107 @@ use crate::client::{Acks, Client, Producer};
 use crate::cluster::Cluster;
 use crate::history::Partition;
 use crate::machine::Host;
-use crate::plan::Plan;
+use crate::plan::{ControlPlane, Plan};
 use crate::workload::{create_topic, eventually, producer};
 
 /// See the module.
 pub struct Scenario {
-    pub name: &'static str,
+    name: &'static str,
+    pub control_plane: ControlPlane,
     pub canary: Option<Canary>,
     script: fn(Stage) -> Pin<Box<dyn Future<Output = ()>>>,
 }
 
 macro_rules! scenarios {
-    ($($module:ident::$name:ident => $canary:expr,)*) => {
-        pub const ALL: &[Scenario] =
-            &[$(Scenario { name: stringify!($name), canary: $canary, script: |stage| Box::pin($module::$name(stage)) }),*];
+    ($($plane:ident { $($module:ident::$name:ident => $canary:expr,)* })*) => {
+        pub const ALL: &[Scenario] = &[$($(Scenario {
+            name: stringify!($name),
+            control_plane: ControlPlane::$plane,
+            canary: $canary,
+            script: |stage| Box::pin($module::$name(stage)),
+        },)*)*];
     };
 }
 
 scenarios! {
-    replication::a_former_leader_of_an_idle_partition_follows_again => Some(Canary::EmptyEpochKept),
-    replication::an_empty_replica_joins_the_isr_only_by_its_own_fetch => Some(Canary::StaleProgressJoinsIsr),
-    replication::retention_waits_for_the_topics_settings => Some(Canary::RetentionWithDefaults),
-    replication::aborted_records_stay_hidden_after_a_truncation => Some(Canary::ProducerStateNotRebuilt),
-    replication::a_restarted_coordinator_writes_every_marker => Some(Canary::UnknownTopicIsDeleted),
-    replication::settings_altered_at_different_brokers_are_all_kept => Some(Canary::SettingsOverwritten),
-    replication::a_write_outlasts_the_loss_of_a_follower => Some(Canary::EpochChangeFailsWrites),
-    replication::the_latest_offset_does_not_go_back => Some(Canary::LatestOffsetGoesBack),
-    replication::deleted_records_stay_deleted_after_a_failover => Some(Canary::DeleteRecordsOnLeaderOnly),
-    replication::an_old_deletion_mark_spares_a_new_topic => Some(Canary::StaleDeletionMarkKept),
-    replication::a_new_replica_copies_a_log_that_starts_inside_a_batch => None,
-    replication::a_diverged_replica_follows_a_log_that_starts_inside_a_batch => None,
-    replication::nobody_replaces_a_leader_that_shrank_the_isr_to_itself => None,
-    replication::a_follower_replaces_a_leader_that_is_cut_off => None,
-    replication::a_topic_deleted_during_a_pause_is_forgotten => None,
-    replication::min_insync_replicas_holds_before_and_after_the_append => None,
-    disk::an_empty_disk_that_returns_first_does_not_lead => Some(Canary::EmptyReplicaLeads),
-    disk::the_last_isr_member_hands_over_when_its_disk_is_empty => None,
-    disk::a_late_request_for_the_previous_disk_creates_no_log => None,
-    disk::a_topic_is_deleted_only_when_its_logs_are_gone => None,
-    disk::a_damaged_replica_does_not_lead => Some(Canary::DamagedReplicaLeads),
-    disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
-    early::a_leader_that_lost_replicated_batches_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
-    early::a_leader_gives_up_its_epoch_after_several_restarts => Some(Canary::RestartedLeaderKeepsEpoch),
-    early::the_first_batch_of_an_epoch_is_committed_before_it_is_replicated => Some(Canary::FirstBatchReplicatedEarly),
-    early::a_deletion_leaves_the_epoch_of_batches_that_were_replicated_early => Some(Canary::DeletionErasesEpoch),
-    early::the_only_isr_member_replicates_only_what_it_has_committed => Some(Canary::SoleIsrMemberReplicatesEarly),
-    early::the_isr_shrinks_to_the_leader_only_after_its_commit => Some(Canary::IsrShrinksBeforeCommit),
-    early::consumers_wait_for_the_leaders_own_commit => Some(Canary::HighWatermarkPassesLeader),
-    early::a_follower_truncates_what_a_reelected_leader_has_lost => None,
-    late::late_metadata_does_not_bring_back_a_deleted_topic => Some(Canary::LateRequestApplied),
-    late::a_late_role_creates_no_log_of_a_deleted_topic => Some(Canary::LateRequestApplied),
-    late::late_metadata_does_not_delete_a_recreated_topic => Some(Canary::LateRequestApplied),
-    late::a_late_stop_does_not_delete_the_log_of_a_recreated_topic => Some(Canary::LateRequestApplied),
-    late::late_metadata_restores_no_old_leader_and_hides_no_broker => Some(Canary::LateRequestApplied),
-    group::a_partition_moves_to_a_member_only_after_its_revocation => Some(Canary::PartitionAssignedBeforeRevoked),
-    group::an_acknowledged_acceptance_outlasts_its_leader => Some(Canary::AcknowledgedBeforeStored),
-    group::a_new_leader_delivers_what_its_predecessor_has_left => Some(Canary::InFlightRecordsSkipped),
+    Zookeeper {
+        replication::a_former_leader_of_an_idle_partition_follows_again => Some(Canary::EmptyEpochKept),
+        replication::an_empty_replica_joins_the_isr_only_by_its_own_fetch => Some(Canary::StaleProgressJoinsIsr),
+        replication::retention_waits_for_the_topics_settings => Some(Canary::RetentionWithDefaults),
+        replication::aborted_records_stay_hidden_after_a_truncation => Some(Canary::ProducerStateNotRebuilt),
+        replication::a_restarted_coordinator_writes_every_marker => Some(Canary::UnknownTopicIsDeleted),
+        replication::settings_altered_at_different_brokers_are_all_kept => Some(Canary::SettingsOverwritten),
+        replication::a_write_outlasts_the_loss_of_a_follower => Some(Canary::EpochChangeFailsWrites),
+        replication::the_latest_offset_does_not_go_back => Some(Canary::LatestOffsetGoesBack),
+        replication::deleted_records_stay_deleted_after_a_failover => Some(Canary::DeleteRecordsOnLeaderOnly),
+        replication::an_old_deletion_mark_spares_a_new_topic => Some(Canary::StaleDeletionMarkKept),
+        replication::a_new_replica_copies_a_log_that_starts_inside_a_batch => None,
+        replication::a_diverged_replica_follows_a_log_that_starts_inside_a_batch => None,
+        replication::nobody_replaces_a_leader_that_shrank_the_isr_to_itself => None,
+        replication::a_follower_replaces_a_leader_that_is_cut_off => None,
+        replication::a_topic_deleted_during_a_pause_is_forgotten => None,
+        replication::min_insync_replicas_holds_before_and_after_the_append => None,
+        disk::an_empty_disk_that_returns_first_does_not_lead => Some(Canary::EmptyReplicaLeads),
+        disk::the_last_isr_member_hands_over_when_its_disk_is_empty => None,
+        disk::a_late_request_for_the_previous_disk_creates_no_log => None,
+        disk::a_topic_is_deleted_only_when_its_logs_are_gone => None,
+        disk::a_damaged_replica_does_not_lead => Some(Canary::DamagedReplicaLeads),
+        disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
+        early::a_leader_that_lost_replicated_batches_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
+        early::a_leader_gives_up_its_epoch_after_several_restarts => Some(Canary::RestartedLeaderKeepsEpoch),
+        early::the_first_batch_of_an_epoch_is_committed_before_it_is_replicated => Some(Canary::FirstBatchReplicatedEarly),
+        early::a_deletion_leaves_the_epoch_of_batches_that_were_replicated_early => Some(Canary::DeletionErasesEpoch),
+        early::the_only_isr_member_replicates_only_what_it_has_committed => Some(Canary::SoleIsrMemberReplicatesEarly),
+        early::the_isr_shrinks_to_the_leader_only_after_its_commit => Some(Canary::IsrShrinksBeforeCommit),
+        early::consumers_wait_for_the_leaders_own_commit => Some(Canary::HighWatermarkPassesLeader),
+        early::a_follower_truncates_what_a_reelected_leader_has_lost => None,
+        late::late_metadata_does_not_bring_back_a_deleted_topic => Some(Canary::LateRequestApplied),
+        late::a_late_role_creates_no_log_of_a_deleted_topic => Some(Canary::LateRequestApplied),
+        late::late_metadata_does_not_delete_a_recreated_topic => Some(Canary::LateRequestApplied),
+        late::a_late_stop_does_not_delete_the_log_of_a_recreated_topic => Some(Canary::LateRequestApplied),
+        late::late_metadata_restores_no_old_leader_and_hides_no_broker => Some(Canary::LateRequestApplied),
+        group::a_partition_moves_to_a_member_only_after_its_revocation => Some(Canary::PartitionAssignedBeforeRevoked),
+        group::an_acknowledged_acceptance_outlasts_its_leader => Some(Canary::AcknowledgedBeforeStored),
+        group::a_new_leader_delivers_what_its_predecessor_has_left => Some(Canary::InFlightRecordsSkipped),
+    }
+    Kraft {
+        kraft::the_high_watermark_stands_still_below_the_minimum_isr => Some(Canary::HighWatermarkIgnoresMinIsr),
+        kraft::a_proposed_member_counts_until_the_log_tells => Some(Canary::UnclearProposalForgotten),
+        kraft::a_deletion_that_the_quorum_loses_deletes_nothing => None,
+        kraft::a_snapshot_removes_what_it_lacks => None,
+        kraft::brokers_follow_the_quorum_to_its_next_leader => None,
+        kraft::a_clean_shutdown_keeps_a_replica_electable => None,
+        kraft::an_empty_disk_waits_for_an_eligible_replica => None,
+        replication::a_former_leader_of_an_idle_partition_follows_again => None,
+        replication::an_empty_replica_joins_the_isr_only_by_its_own_fetch => None,
+        replication::a_write_outlasts_the_loss_of_a_follower => None,
+        replication::the_latest_offset_does_not_go_back => Some(Canary::LatestOffsetGoesBack),
+        replication::a_new_replica_copies_a_log_that_starts_inside_a_batch => None,
+        replication::nobody_replaces_a_leader_that_shrank_the_isr_to_itself => None,
+        replication::a_follower_replaces_a_leader_that_is_cut_off => None,
+        replication::a_topic_deleted_during_a_pause_is_forgotten => None,
+        disk::a_damaged_replica_does_not_lead => None,
+        disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
+        early::a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
+    }
 }
 
 pub fn find(name: &str) -> Result<&'static Scenario, String> {
-    let names = || ALL.iter().map(|scenario| scenario.name).collect::<Vec<_>>().join(", ");
-    ALL.iter().find(|scenario| scenario.name == name).ok_or_else(|| format!("the scenarios are {}", names()))
+    let names = || ALL.iter().map(Scenario::to_string).collect::<Vec<_>>().join(", ");
+    ALL.iter()
+        .find(|scenario| scenario.to_string() == name)
+        .ok_or_else(|| format!("the scenarios are {}", names()))
 }
 
-/// Three running brokers. Broker 3 is the controller, and has the only replica of `__transaction_state`.
+/// A scenario under KRaft controllers has the prefix `kraft/`.
+impl fmt::Display for Scenario {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let prefix = if self.control_plane == ControlPlane::Kraft { "kraft/" } else { "" };
+        write!(out, "{prefix}{}", self.name)
+    }
+}
+
+/// Three running brokers. Broker 3 has the only replica of `__transaction_state`, and with ZooKeeper it is the controller.
 pub struct Stage {
     cluster: Rc<Cluster>,
     client: Client,
@@ -92,7 +131,7 @@ impl Scenario {
     /// # Panics
     /// When it fails.
     pub fn run(&'static self, seed: u64) {
-        Cluster::run(Plan::calm(seed), async |cluster| {
+        Cluster::run(Plan::calm(seed, self.control_plane), async |cluster| {
             let mut stage = Stage { client: Client::new(&cluster), cluster: Rc::clone(&cluster) };
             cluster.start(3);
             stage.transactional_producer().await;

@@ -15,7 +15,7 @@ pub async fn a_former_leader_of_an_idle_partition_follows_again(mut stage: Stage
     stage.cluster.stop(1).await;
     stage.cluster.start(1);
     check::settle(&stage.cluster).await;
-    stage.client.elect_preferred_leaders().await.expect("an election");
+    eventually(&mut stage.client, "an election", async |client| client.elect_preferred_leaders().await).await;
     stage.wait_for_leader(&partition, 1).await;
 }
 
@@ -209,7 +209,7 @@ pub async fn nobody_replaces_a_leader_that_shrank_the_isr_to_itself(mut stage: S
 /// A leader that is cut off from everybody loses its session before it could shrink the ISR.
 pub async fn a_follower_replaces_a_leader_that_is_cut_off(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
-    let others = [Host::broker(2), Host::broker(3), Host::ZOOKEEPER];
+    let others = [&[Host::broker(2), Host::broker(3)], stage.cluster.plan.control_hosts()].concat();
     others.iter().for_each(|other| stage.cluster.network.borrow_mut().block(Host::broker(1), *other));
     stage.wait_for_leader(&partition, 2).await;
     stage.write(&partition).await;

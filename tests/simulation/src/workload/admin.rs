@@ -61,7 +61,8 @@ pub async fn create_and_delete_topics(workload: Rc<Workload>) {
         let name = format!("passing-{number}");
         let existed = cluster.history.borrow_mut().topics.remove(&name);
         if existed.is_none()
-            && cluster.observer.controller().is_some()
+            && cluster.plan.quorum.is_none()
+            && cluster.znodes().controller().is_some()
             && cluster.random(|prng| prng.chance(0.1))
         {
             // What a controller leaves behind that dies between removing a topic and its mark.

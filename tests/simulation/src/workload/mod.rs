@@ -135,10 +135,11 @@ pub async fn create_topic(
     partitions.collect()
 }
 
-/// Whether a member of a consumer group or share group may get this error. If all brokers lose power before any has noted the latest
+/// Whether a member of a consumer group or share group may get this error. If all brokers of a ZooKeeper cluster lose power before any has noted the latest
 /// registration, the first one back disables these groups until the others have started.
 fn may_fail_heartbeat(cluster: &Cluster, error: ResponseError) -> bool {
-    let may_be_disabled = cluster.plan.faults.contains(&Fault::PowerLossEverywhere);
+    let may_be_disabled =
+        cluster.plan.quorum.is_none() && cluster.plan.faults.contains(&Fault::PowerLossEverywhere);
     error.is_retriable() || may_be_disabled && error == ResponseError::UnsupportedVersion
 }
 

@@ -1,5 +1,7 @@
 //! Faults, and their schedule. Each fault repairs what it broke, as an operator would, and up to two overlap.
 
+mod control;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -12,11 +14,13 @@ use thalweg_engine::io::sim::{Fault as DiskFault, OpKind};
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::machine::Host;
-use crate::missed_restart;
 
 /// Fetch, LeaderAndIsr, StopReplica, UpdateMetadata and AlterPartition: a broker recognises a late duplicate. Kafka's other
 /// requests between brokers have no such protection.
 const DUPLICATED_APIS: [i16; 5] = [1, 4, 5, 6, 56];
+
+/// Stands for the controllers among the victims.
+const QUORUM: i32 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
@@ -32,20 +36,25 @@ pub enum Fault {
     DiskReadOnly,
     DiskSlow,
     SessionExpired,
-    ZooKeeperUnreachable,
-    /// A broker restarts while it cannot reach ZooKeeper.
-    ZooKeeperLate,
-    ZooKeeperDropsConnections,
+    ControlPlaneUnreachable,
+    /// A broker restarts while it cannot reach ZooKeeper or the controllers.
+    ControlPlaneLate,
+    ControlPlaneDropsConnections,
     OneWayPartition,
-    /// A broker reaches only clients, and perhaps ZooKeeper.
+    /// A broker reaches only clients, and perhaps the control plane.
     Isolated,
     ConnectionsStalled,
     ConnectionsReset,
     RequestsDuplicated,
-    /// A broker restarts while the controller cannot reach it.
+    /// A broker restarts while the controller cannot reach it, or cannot commit.
     ControllerSlow,
     /// A broker crashes with commits in flight, and keeps its leader epochs, as it may under Kafka's controller.
     RestartMissed,
+    ControllerFailover,
+    ControllerResponsesLate,
+    /// A broker sends heartbeats and proposals, and gets no records.
+    MetadataLogLate,
+    MetadataLogCompacted,
 }
 
 impl Fault {
@@ -61,9 +70,9 @@ impl Fault {
         Fault::DiskReadOnly,
         Fault::DiskSlow,
         Fault::SessionExpired,
-        Fault::ZooKeeperUnreachable,
-        Fault::ZooKeeperLate,
-        Fault::ZooKeeperDropsConnections,
+        Fault::ControlPlaneUnreachable,
+        Fault::ControlPlaneLate,
+        Fault::ControlPlaneDropsConnections,
         Fault::OneWayPartition,
         Fault::Isolated,
         Fault::ConnectionsStalled,
@@ -71,6 +80,14 @@ impl Fault {
         Fault::RequestsDuplicated,
         Fault::ControllerSlow,
         Fault::RestartMissed,
+    ];
+
+    /// Those that only a cluster with KRaft controllers has besides.
+    pub const OF_QUORUM: [Fault; 4] = [
+        Fault::ControllerFailover,
+        Fault::ControllerResponsesLate,
+        Fault::MetadataLogLate,
+        Fault::MetadataLogCompacted,
     ];
 
     /// With `durability=os` these take records that a broker cannot know it had.
@@ -137,10 +154,10 @@ impl Schedule {
             cluster.sleep_between_ms(0, cluster.random(|prng| prng.pick(&[100, 1_000, 3_000]))).await;
             let (fault, victim) =
                 (cluster.random(|prng| prng.pick(&cluster.plan.faults)), cluster.any_broker());
-            let victims = if fault == Fault::PowerLossEverywhere {
-                cluster.brokers().collect()
-            } else {
-                BTreeSet::from([victim])
+            let victims = match fault {
+                Fault::PowerLossEverywhere => cluster.brokers().collect(),
+                Fault::ControllerFailover => BTreeSet::from([QUORUM]),
+                _ => BTreeSet::from([victim]),
             };
             if !self.victims.borrow().is_disjoint(&victims)
                 || fault.destroys_data() && !self.may_destroy(victim)
@@ -151,7 +168,7 @@ impl Schedule {
             self.victims.borrow_mut().extend(&victims);
             self.apply(fault, victim).await;
             // A broker exits when its last log directory fails.
-            victims.iter().for_each(|id| cluster.start(*id));
+            cluster.brokers().filter(|id| victims.contains(id)).for_each(|id| cluster.start(id));
             self.victims.borrow_mut().retain(|id| !victims.contains(id));
             tracing::warn!("Fault {fault:?} on broker {victim} is repaired");
         }
@@ -176,14 +193,15 @@ impl Schedule {
     }
 
     async fn apply(&self, fault: Fault, victim: i32) {
-        let (cluster, host) = (&self.cluster, Host::broker(victim));
+        let (cluster, host, control) =
+            (&self.cluster, Host::broker(victim), self.cluster.plan.control_hosts());
         let both_ways = |other: Host| [(host, other), (other, host)];
         match fault {
             Fault::Kill => cluster.kill(victim),
             Fault::PowerLoss => cluster.cut_power(victim),
             Fault::PowerLossEverywhere => return self.cut_power_everywhere().await,
             Fault::CleanRestart => cluster.stop(victim).await,
-            Fault::DiskReplaced => cluster.replace_disk(victim),
+            Fault::DiskReplaced => self.replace_disk(victim).await,
             Fault::DiskDamaged => return self.damage_disk(victim).await,
             Fault::DiskFull => return self.fill_disk(victim).await,
             Fault::DiskReadOnly => return self.make_read_only(victim).await,
@@ -199,32 +217,32 @@ impl Schedule {
                 self.wait().await;
                 return cluster.set_paused(victim, false);
             }
-            Fault::SessionExpired => cluster
-                .observer
-                .session(victim)
-                .into_iter()
-                .for_each(|id| cluster.zookeeper().end_session(id)),
-            Fault::ZooKeeperUnreachable => {
+            Fault::SessionExpired => self.expire_session(victim),
+            Fault::ControlPlaneUnreachable => {
                 let brokers =
                     cluster.brokers().filter(|id| *id == victim || cluster.random(|prng| prng.chance(0.5)));
-                return self
-                    .block(&brokers.map(|id| (Host::broker(id), Host::ZOOKEEPER)).collect::<Vec<_>>())
-                    .await;
+                let links = brokers.flat_map(|id| control.iter().map(move |to| (Host::broker(id), *to)));
+                return self.block(&links.collect::<Vec<_>>()).await;
             }
-            Fault::ZooKeeperLate => return self.restart_behind(victim, &both_ways(Host::ZOOKEEPER)).await,
-            Fault::ZooKeeperDropsConnections => {
-                cluster.zookeeper().loss.set(0.05);
-                self.wait().await;
-                return cluster.zookeeper().loss.set(0.0);
+            Fault::ControlPlaneLate => {
+                let links = control.iter().copied().flat_map(both_ways);
+                return self.restart_behind(victim, &links.collect::<Vec<_>>()).await;
             }
+            Fault::ControlPlaneDropsConnections => return self.drop_connections().await,
             Fault::OneWayPartition => {
-                let other = Host::broker(cluster.any_broker());
-                let other = if other == host { Host::ZOOKEEPER } else { other };
-                return self.block(&[cluster.random(|prng| prng.pick(&both_ways(other)))]).await;
+                let other = [Host::broker(cluster.any_broker())];
+                let (others, way) =
+                    (if other == [host] { control } else { &other }, cluster.random(|prng| prng.below(2)));
+                let links = others.iter().map(|other| both_ways(*other)[way as usize]);
+                return self.block(&links.collect::<Vec<_>>()).await;
             }
             Fault::Isolated => {
-                let zookeeper = cluster.random(|prng| prng.chance(0.6)).then_some(Host::ZOOKEEPER);
-                let others = cluster.brokers().filter(|id| *id != victim).map(Host::broker).chain(zookeeper);
+                let control = if cluster.random(|prng| prng.chance(0.6)) { control } else { &[] };
+                let others = cluster
+                    .brokers()
+                    .filter(|id| *id != victim)
+                    .map(Host::broker)
+                    .chain(control.iter().copied());
                 return self.block(&others.flat_map(both_ways).collect::<Vec<_>>()).await;
             }
             Fault::ConnectionsStalled => {
@@ -234,17 +252,12 @@ impl Schedule {
             }
             Fault::ConnectionsReset => return cluster.network.borrow_mut().reset_some(host),
             Fault::RequestsDuplicated => return self.duplicate_requests().await,
-            Fault::ControllerSlow => {
-                let controller = cluster.observer.controller().filter(|id| *id != victim).map(Host::broker);
-                return self.restart_behind(victim, controller.map(|from| (from, host)).as_slice()).await;
-            }
-            Fault::RestartMissed => {
-                missed_restart::stall_commits(cluster, victim);
-                cluster.sleep_between_ms(0, 1_500).await;
-                missed_restart::suspend_controller(cluster);
-                missed_restart::restart(cluster, victim).await;
-                return missed_restart::resume_controller(cluster);
-            }
+            Fault::ControllerSlow => return self.restart_with_slow_controller(victim).await,
+            Fault::RestartMissed => return self.miss_restart(victim).await,
+            Fault::ControllerFailover => return self.fail_over().await,
+            Fault::ControllerResponsesLate => return self.delay_responses().await,
+            Fault::MetadataLogLate => return self.withhold_metadata_log(victim).await,
+            Fault::MetadataLogCompacted => return self.compact_metadata_log(victim).await,
         }
         self.wait().await;
     }
@@ -268,11 +281,18 @@ impl Schedule {
         order.iter().for_each(|id| cluster.cut_power(*id));
         cluster.random(|prng| prng.shuffle(&mut order));
         if cluster.plan.faults.contains(&Fault::DiskReplaced) && self.may_destroy(order[0]) {
-            cluster.replace_disk(order[0]);
+            self.replace_disk(order[0]).await;
         }
         for id in order {
             cluster.sleep_ms(self.duration_ms() / 2).await;
             cluster.start(id);
+        }
+    }
+
+    async fn replace_disk(&self, victim: i32) {
+        self.cluster.kill(victim);
+        if !self.is_last_candidate(victim).await {
+            self.cluster.replace_disk(victim);
         }
     }
 
@@ -287,6 +307,9 @@ impl Schedule {
         let directory = log.directory();
         drop(log);
         cluster.kill(victim);
+        if self.is_last_candidate(victim).await {
+            return;
+        }
         cluster.truncate_segment(victim, &directory, cluster.random(|prng| prng.chance(0.7)));
         cluster.start(victim);
         self.wait().await;
@@ -331,7 +354,7 @@ impl Schedule {
         self.cluster.kill(victim);
     }
 
-    /// Sends recent requests between brokers once more, late and on other connections.
+    /// Sends recent requests of brokers once more, late and on other connections.
     async fn duplicate_requests(&self) {
         let cluster = &self.cluster;
         let requests = cluster.network.borrow().recent_requests();

@@ -1,0 +1,135 @@
+//! What the control plane has stored, read directly after every write.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+use crate::check;
+use crate::cluster::Cluster;
+use crate::history::Partition;
+
+/// A partition's state.
+#[derive(Clone, Debug, Default)]
+pub struct State {
+    pub leader: i32,
+    pub leader_epoch: i32,
+    pub isr: Vec<i32>,
+    /// Replicas outside the ISR that can be elected without loss (KIP-966).
+    pub elr: Vec<i32>,
+    /// The replica that is elected when ISR and ELR are empty.
+    pub last_leader: Option<i32>,
+    /// The first epoch in which it has had this leader without interruption.
+    pub leader_since: i32,
+}
+
+/// Tells a state from the next one, and a partition from a later one of the same name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Revision {
+    pub created: u128,
+    pub written: i64,
+}
+
+/// The metadata of one kind of control plane.
+pub trait View {
+    /// Changes with every write.
+    fn version(&self) -> i64;
+    fn revisions(&self) -> Vec<(Partition, Revision)>;
+    fn read_state(&self, partition: &Partition) -> State;
+    fn topics(&self) -> Vec<String>;
+    /// Topics that still exist although their deletion has begun.
+    fn deletions(&self) -> Vec<String>;
+    fn topic_setting(&self, topic: &str, key: &str) -> Option<String>;
+    /// The assignment of every partition of a topic, and whether one of them is being reassigned.
+    fn assignments(&self, topic: &str) -> Option<(BTreeMap<i32, Vec<i32>>, bool)>;
+    /// Rises with each registration of a broker.
+    fn registration(&self, broker: i32) -> Option<i64>;
+    /// Whether a broker may lead.
+    fn is_live(&self, broker: i32) -> bool;
+}
+
+/// See the module.
+pub struct Observer {
+    view: Box<dyn View>,
+    seen_version: Cell<i64>,
+    states: RefCell<BTreeMap<Partition, (Revision, State)>>,
+}
+
+impl Deref for Observer {
+    type Target = dyn View;
+
+    fn deref(&self) -> &Self::Target {
+        &*self.view
+    }
+}
+
+impl Observer {
+    pub fn new(view: Box<dyn View>) -> Observer {
+        Observer { view, seen_version: Cell::new(0), states: RefCell::default() }
+    }
+
+    /// Checks every state that was written since the last call.
+    pub fn observe(&self, cluster: &Cluster) {
+        if self.seen_version.replace(self.version()) == self.version() {
+            return;
+        }
+        let (mut known, mut states) = (self.states.take(), BTreeMap::new());
+        for (partition, revision) in self.revisions() {
+            let state =
+                match known.remove(&partition).filter(|(before, _)| before.created == revision.created) {
+                    Some((same, state)) if same == revision => state,
+                    before => self.follow(cluster, &partition, before.map(|(_, state)| state).as_ref()),
+                };
+            states.insert(partition, (revision, state));
+        }
+        self.states.replace(states);
+    }
+
+    fn follow(&self, cluster: &Cluster, partition: &Partition, before: Option<&State>) -> State {
+        let mut state = self.read_state(partition);
+        let same_leader = before.filter(|before| before.leader == state.leader);
+        state.leader_since = same_leader.map_or(state.leader_epoch, |before| before.leader_since);
+        let State { leader, leader_epoch, isr, elr, .. } = &state;
+        tracing::info!("{partition}: leader {leader}, epoch {leader_epoch}, ISR {isr:?}, ELR {elr:?}");
+        check::state_change(cluster, partition, before, &state);
+        state
+    }
+
+    pub fn state(&self, partition: &Partition) -> Option<State> {
+        self.states.borrow().get(partition).map(|(_, state)| state.clone())
+    }
+
+    pub fn states(&self) -> BTreeMap<Partition, State> {
+        self.states
+            .borrow()
+            .iter()
+            .map(|(partition, (_, state))| (partition.clone(), state.clone()))
+            .collect()
+    }
+
+    pub fn replicas(&self, partition: &Partition) -> Vec<i32> {
+        let assigned =
+            self.assignments(&partition.topic).and_then(|(mut all, _)| all.remove(&partition.partition));
+        assigned.unwrap_or_default()
+    }
+
+    /// Why the cluster is not at rest, if it is not: every partition needs a leader and a full ISR, and no reassignment or
+    /// deletion may be pending.
+    pub fn unsettled(&self) -> Option<String> {
+        if let Some(topic) = self.deletions().first() {
+            return Some(format!("topic {topic} is still marked for deletion"));
+        }
+        self.topics().into_iter().find_map(|topic| {
+            let (assignments, is_moving) = self.assignments(&topic)?;
+            assignments.into_iter().find_map(|(index, replicas)| {
+                let partition = Partition { topic: topic.clone(), partition: index };
+                let state = self.state(&partition);
+                let is_whole =
+                    |state: &State| state.leader >= 0 && replicas.iter().all(|id| state.isr.contains(id));
+                let is_settled = !is_moving && state.as_ref().is_some_and(is_whole);
+                (!is_settled).then(|| {
+                    format!("{partition} has replicas {replicas:?} and {state:?}; reassigning: {is_moving}")
+                })
+            })
+        })
+    }
+}

@@ -1,0 +1,94 @@
+//! What ZooKeeper's tree says of the cluster.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use serde_json::Value;
+use thalweg_zookeeper::testing::SimulatedZooKeeper;
+use thalweg_zookeeper::testing::node::{StateNode, path};
+
+use super::observer::{Revision, State, View};
+use crate::history::Partition;
+
+/// See the module.
+pub struct Znodes(pub Rc<SimulatedZooKeeper>);
+
+impl Znodes {
+    fn json(&self, path: &str) -> Option<Value> {
+        serde_json::from_slice(self.0.tree.borrow().get(path)?.0).ok()
+    }
+
+    fn children(&self, path: &str) -> Vec<String> {
+        self.0.tree.borrow().children(path)
+    }
+
+    pub fn controller(&self) -> Option<i32> {
+        self.json("/controller")?["brokerid"].as_i64().map(|id| id as i32)
+    }
+
+    pub fn controller_epoch(&self) -> Option<i32> {
+        self.json("/controller_epoch")?.as_i64().map(|epoch| epoch as i32)
+    }
+
+    /// The session that has registered a broker.
+    pub fn session(&self, broker: i32) -> Option<i64> {
+        self.0.tree.borrow().get(&format!("/brokers/ids/{broker}")).map(|(_, stat)| stat.owner)
+    }
+
+    fn revision(&self, topic: &str, index: &str) -> Option<(Partition, Revision)> {
+        let partition =
+            Partition { topic: topic.to_owned(), partition: index.parse().expect("a partition number") };
+        let tree = self.0.tree.borrow();
+        let (_, stat) = tree.get(&path::state(topic, partition.partition))?;
+        Some((partition, Revision { created: stat.czxid as u128, written: stat.mzxid }))
+    }
+}
+
+impl View for Znodes {
+    fn version(&self) -> i64 {
+        self.0.tree.borrow().zxid
+    }
+
+    fn revisions(&self) -> Vec<(Partition, Revision)> {
+        let mut revisions = Vec::new();
+        for topic in self.topics() {
+            let indexes = self.children(&path::partitions(&topic));
+            revisions.extend(indexes.iter().filter_map(|index| self.revision(&topic, index)));
+        }
+        revisions
+    }
+
+    fn read_state(&self, partition: &Partition) -> State {
+        let node = self.json(&path::state(&partition.topic, partition.partition));
+        let StateNode { leader, leader_epoch, isr, .. } =
+            serde_json::from_value(node.unwrap_or_default()).expect("a state node");
+        State { leader, leader_epoch, isr, ..State::default() }
+    }
+
+    fn topics(&self) -> Vec<String> {
+        self.children("/brokers/topics")
+    }
+
+    fn deletions(&self) -> Vec<String> {
+        self.children("/admin/delete_topics")
+    }
+
+    fn topic_setting(&self, topic: &str, key: &str) -> Option<String> {
+        self.json(&format!("/config/topics/{topic}"))?["config"][key].as_str().map(str::to_owned)
+    }
+
+    fn assignments(&self, topic: &str) -> Option<(BTreeMap<i32, Vec<i32>>, bool)> {
+        let mut node = self.json(&path::topic(topic))?;
+        let has = |key: &str| node[key].as_object().is_some_and(|moving| !moving.is_empty());
+        let is_moving = has("adding_replicas") || has("removing_replicas");
+        Some((serde_json::from_value(node["partitions"].take()).ok()?, is_moving))
+    }
+
+    fn registration(&self, broker: i32) -> Option<i64> {
+        self.0.tree.borrow().get(&format!("/brokers/ids/{broker}")).map(|(_, stat)| stat.czxid)
+    }
+
+    fn is_live(&self, broker: i32) -> bool {
+        self.session(broker).is_some()
+    }
+}

@@ -1,0 +1,152 @@
+//! Rules of a broker under KRaft controllers.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_controller_model::Failover;
+
+use super::Stage;
+use crate::check;
+use crate::client::{Acks, Isolation, Route};
+use crate::history::Partition;
+use crate::machine::Host;
+use crate::workload::{create_topic, producer};
+
+impl Stage {
+    async fn wait_for_isr(&self, partition: &Partition, isr: &[i32]) {
+        let has_isr = || self.cluster.observer.state(partition).is_some_and(|state| state.isr == isr);
+        assert!(self.cluster.within_ms(30_000, has_isr).await, "{partition} does not get ISR {isr:?}");
+    }
+
+    fn set_controllers_reachable(&self, broker: i32, are_reachable: bool) {
+        let (mut network, host) = (self.cluster.network.borrow_mut(), Host::broker(broker));
+        for controller in Host::CONTROLLERS {
+            if are_reachable { network.unblock(host, controller) } else { network.block(host, controller) }
+        }
+    }
+}
+
+/// Broker 2 is in the ELR, and is elected without the records that the leader took with `acks=1` after it had left.
+pub async fn the_high_watermark_stands_still_below_the_minimum_isr(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.stop(3).await;
+    cluster.stop(2).await;
+    assert!(cluster.observer.state(&partition).is_some_and(|state| state.isr == [1] && state.elr == [2]));
+    let offset = cluster.log(1, &partition).expect("a replica").end();
+    producer::write(&mut stage.client, &partition, Acks::Leader).await.expect("a write");
+    cluster.sleep_ms(500).await;
+    let read = stage.client.fetch(Route::to(1), &partition, offset, Isolation::Uncommitted).await;
+    for (offset, record) in read.expect("a fetch").records {
+        cluster.history.borrow_mut().commit(&partition, offset, record);
+    }
+    cluster.kill(1);
+    cluster.start(2);
+    stage.wait_for_leader(&partition, 2).await;
+}
+
+/// The controller has added broker 3, but its response is lost, the repeated proposal is stale, and the record is late.
+pub async fn a_proposed_member_counts_until_the_log_tells(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    stage.block(3, 1);
+    stage.write(&partition).await;
+    stage.wait_for_isr(&partition, &[1, 2]).await;
+    let leader = Host::broker(1);
+    cluster.sleep_ms(100).await;
+    cluster.quorum().withhold_log(leader.address().ip(), true);
+    cluster.quorum().stall_commits();
+    stage.unblock(3, 1);
+    cluster.sleep_ms(300).await;
+    stage.block(3, 1);
+    cluster.network.borrow_mut().reset_senders(leader, Host::CONTROLLERS[0]);
+    cluster.sleep_ms(100).await;
+    cluster.quorum().resume_commits();
+    for _ in 0..3 {
+        let _may_time_out = producer::write(&mut stage.client, &partition, Acks::All).await;
+    }
+    cluster.quorum().withhold_log(leader.address().ip(), false);
+    stage.unblock(3, 1);
+}
+
+/// The former leader of the quorum has served the records of a deletion, and never commits them.
+pub async fn a_deletion_that_the_quorum_loses_deletes_nothing(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.quorum().stall_commits();
+    cluster.quorum().depose(Failover::IsCutOff);
+    cluster.quorum().resume_commits();
+    let deletion = cluster.io.timeout(Duration::from_millis(500), stage.client.delete_topic("t")).await;
+    assert!(deletion.is_err(), "a leader without a quorum commits nothing");
+    // The broker that has forwarded the request would repeat it.
+    cluster.brokers().for_each(|id| cluster.kill(id));
+    cluster.quorum().elect();
+    cluster.quorum().recover_voters();
+    for id in cluster.brokers() {
+        let directory = format!("/data0/{partition}");
+        assert!(cluster.has_directory(id, directory.as_ref()), "broker {id} has deleted its replica");
+    }
+}
+
+/// Broker 1 learns from a snapshot that one topic is gone, and that another was made anew.
+pub async fn a_snapshot_removes_what_it_lacks(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let replaced = stage.partition(&[2, 1, 3]).await;
+    stage.client.create_topic("old", &[vec![1, 2]], &[]).await.expect("a creation");
+    stage.set_controllers_reachable(1, false);
+    cluster.set_paused(1, true);
+    stage.wait_for_isr(&replaced, &[2, 3]).await;
+    for topic in ["old", "t"] {
+        stage.client.delete_topic(topic).await.expect("a deletion");
+    }
+    cluster.history.borrow_mut().topics.insert("old".to_owned(), false);
+    cluster.history.borrow_mut().partitions.clear();
+    stage.client.create_topic("t", &[vec![2, 1, 3]], &[("retention.ms", "-1")]).await.expect("a creation");
+    cluster.quorum().compact_log();
+    cluster.set_paused(1, false);
+    stage.set_controllers_reachable(1, true);
+    check::settle(&cluster).await;
+    cluster.history.borrow_mut().partitions.insert(replaced, Default::default());
+    assert!(cluster.logs(1).iter().all(|log| log.name().topic != "old"), "broker 1 keeps a deleted topic");
+}
+
+/// Each kind of failover, with a creation and a write after it.
+pub async fn brokers_follow_the_quorum_to_its_next_leader(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    for how in [Failover::Resigns, Failover::Crashes, Failover::IsCutOff] {
+        cluster.quorum().depose(how);
+        cluster.sleep_ms(500).await;
+        cluster.quorum().elect();
+        // A leader that is cut off resigns after its fetch timeout.
+        cluster.sleep_ms(3_000).await;
+        if how == Failover::IsCutOff {
+            cluster.quorum().recover_voters();
+        }
+        check::settle(&cluster).await;
+        let name = format!("{how:?}");
+        let partition =
+            create_topic(&cluster, &name, &[vec![1, 2, 3]], &[("retention.ms", "-1")]).await.remove(0);
+        stage.write(&partition).await;
+        cluster.quorum().recover_voters();
+    }
+}
+
+/// With its mark it stays in the ELR, and so leads although the last leader is still down.
+pub async fn a_clean_shutdown_keeps_a_replica_electable(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    for id in [3, 2, 1] {
+        cluster.stop(id).await;
+    }
+    cluster.start(2);
+    stage.wait_for_leader(&partition, 2).await;
+}
+
+/// The leader crashes as the only ISR member, and returns with an empty disk before the ELR member does.
+pub async fn an_empty_disk_waits_for_an_eligible_replica(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.stop(3).await;
+    cluster.stop(2).await;
+    cluster.replace_disk(1);
+    cluster.start(1);
+    cluster.sleep_ms(8_000).await;
+    assert!(cluster.observer.state(&partition).is_some_and(|state| state.leader == -1));
+    cluster.start(2);
+    stage.wait_for_leader(&partition, 2).await;
+}
