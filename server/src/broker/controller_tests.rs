@@ -1,7 +1,8 @@
-//! Whole brokers on a simulated network and disk, standalone or with a simulated ZooKeeper.
+//! Whole brokers on a simulated network and disk, standalone, with a simulated ZooKeeper, or with a model of a KRaft controller.
 
 mod admin;
 mod failover;
+mod kraft;
 mod nodes;
 mod zookeeper;
 
@@ -14,10 +15,12 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::{CreateTopicsRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use thalweg_config::resolve;
+use thalweg_controller_model::{CLUSTER_ID, Settings, SimulatedQuorum};
+use thalweg_engine::format::meta_properties::{self, MetaProperties, MetaVersion};
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_engine::reactor::MeshEnd;
-use thalweg_engine::recovery::{RecoveryOptions, recover};
+use thalweg_engine::recovery::{RecoveryOptions, recover_with};
 use thalweg_engine::runtime::{ShardContext, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_lifecycle::{StopRequest, identity};
@@ -25,7 +28,8 @@ use thalweg_metadata::Endpoint;
 use thalweg_net::Peer;
 use thalweg_runtime::Shard;
 use thalweg_standalone::StandaloneFactory;
-use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper, factory};
+use thalweg_zookeeper::testing::{SessionStore, SimulatedZooKeeper};
+use uuid::Uuid;
 
 use super::services::ShardServices;
 use crate::broker::Broker;
@@ -34,18 +38,22 @@ use crate::security::Connector;
 /// Virtual time that anything may take.
 const LIMIT: Duration = Duration::from_secs(120);
 const ZOOKEEPER: &str = "127.0.0.1:2181";
+const CONTROLLER: &str = "127.0.0.1:9090";
 const BROKERS_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Mode {
     Standalone,
-    Cluster,
+    ZooKeeper,
+    KRaft,
 }
 
-/// ZooKeeper and the client run on the runner's shard 0, and broker N on its shard N. Only broker 1 can be the controller.
+/// The control plane and the client run on the runner's shard 0, and broker N on its shard N. With ZooKeeper only broker 1 can be
+/// the controller.
 struct Rig {
     runner: SimRunner,
     zookeeper: Rc<SimulatedZooKeeper>,
+    quorum: Option<Rc<SimulatedQuorum>>,
     brokers: Vec<Rc<ShardServices>>,
     /// What every broker has beside the rig's own.
     settings: Vec<(&'static str, &'static str)>,
@@ -65,32 +73,20 @@ impl Rig {
     fn with(mode: Mode, settings: &[(&'static str, &'static str)]) -> Rig {
         let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1 + BROKERS_MAX);
         let zookeeper = SimulatedZooKeeper::start(runner.io(0), ZOOKEEPER.parse().unwrap());
-        let mut rig = Rig { runner, zookeeper, brokers: Vec::new(), settings: settings.to_vec() };
+        let quorum = (mode == Mode::KRaft).then(|| {
+            let settings = Settings::new(vec![(3000, CONTROLLER.parse().unwrap())]);
+            SimulatedQuorum::start(Settings { default_partitions: 3, ..settings }, &[runner.io(0).clone()])
+        });
+        let mut rig = Rig { runner, zookeeper, quorum, brokers: Vec::new(), settings: settings.to_vec() };
         rig.add_broker(mode);
         rig
     }
 
     fn add_broker(&mut self, mode: Mode) {
         let id = self.brokers.len() + 1;
-        let (dir, listener) = (format!("/data{id}"), format!("PLAINTEXT://127.0.0.1:909{id}"));
-        let settings = [
-            ("broker.id", &*id.to_string()),
-            ("log.dirs", &dir),
-            ("listeners", &listener),
-            ("zookeeper.connect", ZOOKEEPER),
-            ("cluster.controller.enable", if id == 1 { "true" } else { "false" }),
-            ("num.partitions", "3"),
-        ];
-        let config =
-            resolve(settings.into_iter().chain(self.settings.iter().copied()).collect(), 1).unwrap().0;
-        self.runner.world().make_dirs(&dir).unwrap();
-        let identity = identity::read_with(&config, &[PathBuf::from(&dir)], |_| Ok(None)).unwrap();
-        let control_plane = match mode {
-            Mode::Standalone => Box::new(StandaloneFactory::default()),
-            Mode::Cluster => factory(&config, SessionStore::Memory(Arc::default())),
-        };
-        let broker = Broker::new(config, identity, control_plane, StopRequest::default());
-        let (io, options) = (self.runner.io(id).clone(), broker.engine_options());
+        let broker = self.new_broker(id, mode);
+        let (io, options, handover) =
+            (self.runner.io(id).clone(), broker.engine_options(), broker.handover());
         let opening = async move {
             let recovery = RecoveryOptions {
                 dirs: options.dirs.clone(),
@@ -99,7 +95,7 @@ impl Rig {
                 options: Arc::new(options.default_log_options.clone()),
                 memory_bytes_max: options.cache_bytes,
             };
-            let recovered = recover(&io, &recovery).await.unwrap();
+            let recovered = recover_with(&io, &recovery, handover).await.unwrap();
             let storage = Storage::open(&io, seeds(&options, &recovered).remove(0)).await.unwrap();
             ShardContext { id: ShardId(0), shards: 1, io, storage }
         };
@@ -108,6 +104,52 @@ impl Rig {
         self.brokers.push(Rc::clone(&shard));
         self.runner.io(id).spawn("broker", async move { broker.run(shard).await }).detach();
         self.settle();
+    }
+
+    fn new_broker(&self, id: usize, mode: Mode) -> Broker {
+        let (dir, listener) = (format!("/data{id}"), format!("PLAINTEXT://127.0.0.1:909{id}"));
+        let (number, voters) = (id.to_string(), format!("3000@{CONTROLLER}"));
+        let mut settings = vec![("log.dirs", &*dir), ("listeners", &listener)];
+        settings.extend(match mode {
+            Mode::KRaft => [
+                ("node.id", &*number),
+                ("process.roles", "broker"),
+                ("controller.quorum.voters", &voters),
+                ("controller.listener.names", "CONTROLLER"),
+            ],
+            Mode::Standalone | Mode::ZooKeeper => [
+                ("broker.id", &*number),
+                ("zookeeper.connect", ZOOKEEPER),
+                ("cluster.controller.enable", if id == 1 { "true" } else { "false" }),
+                ("num.partitions", "3"),
+            ],
+        });
+        let config =
+            resolve(settings.into_iter().chain(self.settings.iter().copied()).collect(), 1).unwrap().0;
+        self.runner.world().make_dirs(&dir).unwrap();
+        let formatted = (mode == Mode::KRaft).then(|| (self.format(&dir, id), None));
+        let identity =
+            identity::read_with(&config, &[PathBuf::from(&dir)], |_| Ok(formatted.clone())).unwrap();
+        let control_plane = match mode {
+            Mode::Standalone => Box::new(StandaloneFactory::default()),
+            Mode::ZooKeeper => {
+                thalweg_zookeeper::testing::factory(&config, SessionStore::Memory(Arc::default()))
+            }
+            Mode::KRaft => thalweg_kraft::testing::factory(&config, &identity),
+        };
+        Broker::new(config, identity, control_plane, StopRequest::default())
+    }
+
+    fn format(&self, dir: &str, id: usize) -> MetaProperties {
+        let properties = MetaProperties {
+            version: MetaVersion::KRaft,
+            cluster_id: Some(CLUSTER_ID.to_owned()),
+            node_id: Some(id as i32),
+            directory_id: Some(Uuid::from_u128(1_000 + id as u128)),
+        };
+        let path = format!("{dir}/{}", meta_properties::FILE_NAME);
+        self.runner.world().put_file(path, &meta_properties::encode(&properties)).unwrap();
+        properties
     }
 
     /// Lets enough virtual time pass for the controller and the brokers to finish what they can.

@@ -12,7 +12,7 @@ use super::*;
 
 #[test]
 fn a_controller_resigns_when_its_node_is_deleted_and_the_next_has_a_higher_epoch() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     assert_eq!(rig.data(path::CONTROLLER_EPOCH).unwrap(), b"1");
     rig.fail_over();
     assert_eq!(rig.data(path::CONTROLLER_EPOCH).unwrap(), b"2");
@@ -20,7 +20,7 @@ fn a_controller_resigns_when_its_node_is_deleted_and_the_next_has_a_higher_epoch
 
 /// Broker 7 is elected, and the event does not reach broker 1.
 fn deposed() -> Rig {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     rig.create("t", 1);
     let elected = r#"{"version":1,"brokerid":7,"timestamp":"1"}"#;
     let ops = [
@@ -71,7 +71,7 @@ fn a_deposed_controller_sends_a_leader_with_a_newer_epoch_to_the_next_one() {
 /// arrives, and dies. So the `state` node is younger than the registration, and does not account for it.
 #[test]
 fn the_next_controller_notices_a_restart_that_came_just_before_the_last_write() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     let register = Op::create(path::broker(7), node::write(&BrokerNode::new(&[], None, 0)));
     rig.write(std::slice::from_ref(&register));
     rig.write(&old_topic("t", &[1, 7], None));
@@ -88,7 +88,7 @@ fn the_next_controller_notices_a_restart_that_came_just_before_the_last_write() 
 /// Kafka's controller does not write which registrations it knows.
 #[test]
 fn a_leader_that_registered_after_kafkas_last_write_gets_a_new_epoch() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     rig.write_unnoticed(&old_topic("t", &[7], Some(&led_by(7))));
     rig.write_unnoticed(&[Op::create(path::broker(7), node::write(&BrokerNode::new(&[], None, 0)))]);
     rig.write_unnoticed(&old_topic("u", &[7], Some(&led_by(7))));
@@ -98,7 +98,7 @@ fn a_leader_that_registered_after_kafkas_last_write_gets_a_new_epoch() {
 
 #[test]
 fn the_controller_epoch_outlives_the_sessions_of_all_brokers() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     rig.zookeeper.open.set(false);
     rig.zookeeper.disconnect();
     rig.runner.run_for(Duration::from_secs(30)).unwrap();
@@ -113,7 +113,7 @@ fn the_controller_epoch_outlives_the_sessions_of_all_brokers() {
 
 #[test]
 fn requests_that_wait_when_the_controller_resigns_are_answered_with_not_controller() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     let controller = cluster(&rig.brokers[0].lifecycle).active().unwrap();
     let io = rig.runner.io(1).clone();
     let answers = rig.runner.run(1, LIMIT, async move {
@@ -131,7 +131,7 @@ fn blocks_of_producer_ids_never_overlap_and_a_deposed_controller_has_none() {
         let controller = cluster(&rig.brokers[0].lifecycle).active().unwrap();
         rig.runner.run(1, LIMIT, async move { controller.next_producer_ids(1).await }).unwrap()
     };
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     let (first, count) = next(&rig).unwrap();
     rig.fail_over();
     assert_eq!(next(&rig).unwrap().0, first + i64::from(count));
@@ -140,7 +140,7 @@ fn blocks_of_producer_ids_never_overlap_and_a_deposed_controller_has_none() {
 
 #[test]
 fn a_state_node_that_has_changed_unnoticed_is_not_overwritten() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     rig.write(&[Op::create(path::broker(7), node::write(&BrokerNode::new(&[], None, 0)))]);
     rig.write(&old_topic("t", &[1, 7], None));
     rig.write_unnoticed(&[Op::set(path::state("t", 0), led_by(7), -1)]);
@@ -151,7 +151,7 @@ fn a_state_node_that_has_changed_unnoticed_is_not_overwritten() {
 
 #[test]
 fn a_partition_whose_creation_was_interrupted_goes_online() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     let mut half = old_topic("t", &[1], Some(""));
     half.pop();
     rig.write_unnoticed(&half);
@@ -166,22 +166,22 @@ fn a_partition_whose_creation_was_interrupted_goes_online() {
 
 #[test]
 fn a_topic_that_gets_its_id_during_a_reassignment_goes_on_moving() {
-    let mut rig = Rig::new(Mode::Cluster);
+    let mut rig = Rig::new(Mode::ZooKeeper);
     let mut nodes = old_topic("t", &[1], Some(&led_by(1)));
     let moving =
         r#"{"version":2,"partitions":{"0":[2,1]},"adding_replicas":{"0":[2]},"removing_replicas":{"0":[1]}}"#;
     nodes[0] = Op::create(path::topic("t"), moving);
     rig.write(&nodes);
     let id = rig.node::<TopicNode>(&path::topic("t")).id().unwrap();
-    rig.add_broker(Mode::Cluster);
+    rig.add_broker(Mode::ZooKeeper);
     assert_eq!((rig.replicas("t", 0), rig.node::<TopicNode>(&path::topic("t")).id()), (vec![2], Some(id)));
 }
 
 #[test]
 fn the_next_controller_takes_up_elections_deletions_and_events_that_were_left() {
-    let mut rig = Rig::with(Mode::Cluster, &[("auto.leader.rebalance.enable", "false")]);
+    let mut rig = Rig::with(Mode::ZooKeeper, &[("auto.leader.rebalance.enable", "false")]);
     rig.write(&[old_topic("t", &[2, 1], None), old_topic("gone", &[1], None)].concat());
-    rig.add_broker(Mode::Cluster);
+    rig.add_broker(Mode::ZooKeeper);
     let event = format!("{}/log_dir_event_0000000000", path::LOG_DIR_EVENTS);
     let left = [
         (path::PREFERRED_ELECTION.to_owned(), plan(&[("t", 0, &[])])),
@@ -197,7 +197,7 @@ fn the_next_controller_takes_up_elections_deletions_and_events_that_were_left() 
 /// The count of offline partitions comes from what a broker knows of topics.
 #[test]
 fn a_topic_that_is_being_deleted_does_not_count_as_offline() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     rig.write(&old_topic("t", &[2], Some(&led_by(2))));
     assert_eq!(rig.leader("t"), Some(-1));
     rig.write(&[Op::create(path::delete_topic("t"), "")]);

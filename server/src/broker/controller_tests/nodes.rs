@@ -20,7 +20,7 @@ use super::*;
 
 #[test]
 fn topics_without_an_id_get_one_that_they_keep() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     let stored = old_topic("stored", &[1], Some(&led_by(1)));
     rig.write(&[old_topic("a", &[1], None), old_topic("b", &[1], None), stored].concat());
     let ids = || ["a", "b", "stored"].map(|name| rig.node::<TopicNode>(&path::topic(name)).id().unwrap());
@@ -37,7 +37,7 @@ fn topics_without_an_id_get_one_that_they_keep() {
 #[test]
 fn topic_ids_replay_from_the_seed() {
     let id = || {
-        let rig = Rig::new(Mode::Cluster);
+        let rig = Rig::new(Mode::ZooKeeper);
         rig.create("t", 1);
         rig.node::<TopicNode>(&path::topic("t")).id()
     };
@@ -46,7 +46,7 @@ fn topic_ids_replay_from_the_seed() {
 
 #[test]
 fn a_deletion_mark_deletes_only_a_topic_that_is_older() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     let mark = [Op::create(path::delete_topic("t"), "")];
     rig.write(&mark);
     assert_eq!(rig.data(&path::delete_topic("t")), None);
@@ -63,7 +63,7 @@ fn a_deletion_mark_deletes_only_a_topic_that_is_older() {
 
 #[test]
 fn a_topic_whose_deletion_waits_for_a_broker_is_neither_created_nor_expanded() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     rig.write(&old_topic("t", &[1, 2], None));
     assert_eq!(
         rig.ask(6, DeleteTopicsRequest::default().with_topics(vec![by_name("t")])).responses[0].error_code,
@@ -77,7 +77,7 @@ fn a_topic_whose_deletion_waits_for_a_broker_is_neither_created_nor_expanded() {
 
 #[test]
 fn a_reassignment_plan_is_carried_out_across_a_failover_and_then_removed() {
-    let mut rig = Rig::new(Mode::Cluster);
+    let mut rig = Rig::new(Mode::ZooKeeper);
     rig.create("t", 3);
     let entries = plan(&[("t", 0, &[2]), ("t", 1, &[1]), ("t", 2, &[2, 2]), ("unknown", 0, &[1])]);
     rig.write(&[Op::create(path::REASSIGN_PARTITIONS, entries)]);
@@ -85,14 +85,14 @@ fn a_reassignment_plan_is_carried_out_across_a_failover_and_then_removed() {
     let expanded = rig.ask(3, CreatePartitionsRequest::default().with_topics(vec![more("t", 4, None)]));
     assert_eq!(expanded.results[0].error_code, ResponseError::ReassignmentInProgress.code());
     rig.fail_over();
-    rig.add_broker(Mode::Cluster);
+    rig.add_broker(Mode::ZooKeeper);
     assert_eq!((rig.replicas("t", 0), rig.replicas("t", 2)), (vec![2], vec![1]));
     assert_eq!((rig.leader("t"), rig.data(path::REASSIGN_PARTITIONS)), (Some(2), None));
 }
 
 #[test]
 fn a_request_supersedes_a_reassignment_plan() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     rig.create("t", 1);
     rig.write(&[Op::create(path::REASSIGN_PARTITIONS, plan(&[("t", 0, &[2])]))]);
     let cancel = ReassignablePartition::default().with_replicas(None);
@@ -119,9 +119,9 @@ fn preferred_leaders_are_elected_on_a_plan_and_periodically() {
 
 /// Broker 1 leads `t` and `u`, which prefer broker 2. That one is in sync.
 fn imbalanced(settings: &[(&'static str, &'static str)]) -> Rig {
-    let mut rig = Rig::with(Mode::Cluster, settings);
+    let mut rig = Rig::with(Mode::ZooKeeper, settings);
     rig.write(&["t", "u"].map(|name| old_topic(name, &[2, 1], None)).concat());
-    rig.add_broker(Mode::Cluster);
+    rig.add_broker(Mode::ZooKeeper);
     rig
 }
 
@@ -151,7 +151,7 @@ fn a_new_controller_rebalances_without_waiting_for_the_interval() {
 
 #[test]
 fn a_deletion_mark_is_removed_and_its_topic_stays_if_deletion_is_disabled() {
-    let rig = Rig::with(Mode::Cluster, &[("delete.topic.enable", "false")]);
+    let rig = Rig::with(Mode::ZooKeeper, &[("delete.topic.enable", "false")]);
     rig.create("t", 1);
     let mark = [Op::create(path::delete_topic("t"), "")];
     rig.write(&mark);
@@ -167,7 +167,7 @@ fn a_deletion_mark_is_removed_and_its_topic_stays_if_deletion_is_disabled() {
 
 #[test]
 fn nodes_that_cannot_be_parsed_are_left_alone_and_stop_no_other_topic() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     let broken = [path::topic("a"), path::topic_config("c"), path::REASSIGN_PARTITIONS.to_owned()];
     let others = [old_topic("b", &[1], Some("{")), old_topic("c", &[2, 1], Some(&led_by(2)))].concat();
     rig.write(&[&broken.clone().map(|path| Op::create(path, "{"))[..], &others].concat());
@@ -183,7 +183,7 @@ fn nodes_that_cannot_be_parsed_are_left_alone_and_stop_no_other_topic() {
 
 #[test]
 fn unclean_leader_election_enable_is_read_in_any_case() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     let config = r#"{"version":1,"config":{"unclean.leader.election.enable":"TRUE"}}"#;
     rig.zookeeper.change(&[Op::create(path::topic_config("t"), config)]);
     rig.write(&old_topic("t", &[2, 1], Some(&led_by(2))));
@@ -192,7 +192,7 @@ fn unclean_leader_election_enable_is_read_in_any_case() {
 
 #[test]
 fn a_topic_that_zookeeper_cannot_hold_is_refused_and_leaves_nothing() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     // Its replicas are down and have long ids, so that the node is full without a log being created.
     let replicas: Vec<i32> = (1_000_000_000..).take(TOPIC_NODES_BYTES_MAX / 11 - 100).collect();
     let full = TopicNode::new(Uuid::from_u128(500), &[vec![2], replicas]);
@@ -220,7 +220,7 @@ fn a_topic_that_zookeeper_cannot_hold_is_refused_and_leaves_nothing() {
 
 #[test]
 fn a_new_topic_does_not_inherit_settings_that_were_left_behind() {
-    let rig = Rig::new(Mode::Cluster);
+    let rig = Rig::new(Mode::ZooKeeper);
     rig.write(&[Op::create(path::topic_config("t"), r#"{"version":1,"config":{"retention.ms":"1"}}"#)]);
     rig.create("t", 1);
     assert_eq!(rig.brokers[0].metadata.image().topic("t").unwrap().config.stored().count(), 0);

@@ -1,0 +1,33 @@
+//! Admin requests while the KRaft controllers are in trouble.
+
+use kafka_protocol::error::ResponseError::RequestTimedOut;
+use thalweg_controller_model::Failover;
+
+use super::*;
+
+#[test]
+fn a_request_waits_for_the_election_of_a_controller() {
+    let rig = Rig::new(Mode::KRaft);
+    let (io, quorum) = (rig.runner.io(0).clone(), rig.quorum.clone().unwrap());
+    quorum.depose(Failover::Resigns);
+    let election = async move {
+        io.sleep(Duration::from_secs(5)).await;
+        quorum.elect();
+    };
+    rig.runner.io(0).spawn("election", election).detach();
+    rig.create("t", 2);
+    assert_eq!(rig.topics(), [("t".to_owned(), 2)]);
+}
+
+#[test]
+fn a_topic_that_the_quorum_cannot_commit_is_neither_acknowledged_nor_shown() {
+    let rig = Rig::new(Mode::KRaft);
+    let quorum = rig.quorum.as_ref().unwrap();
+    quorum.stall_commits();
+    let request = CreateTopicsRequest::default().with_topics(vec![topic("t", 1, 1)]);
+    assert_eq!(rig.ask(7, request).topics[0].error_code, RequestTimedOut.code());
+    assert_eq!(rig.topics(), []);
+    quorum.resume_commits();
+    rig.settle();
+    assert_eq!(rig.topics(), [("t".to_owned(), 1)]);
+}
