@@ -10,7 +10,6 @@ import idle
 import placement
 from deployment import CLEAN_MARK, Deployment, KraftBroker
 from node import Node
-from placement import OFFSETS, SHARE_STATE, TRANSACTIONS
 from quorum import Controller
 from router import ANY, Router, await_true, expect, produce_request
 from script import DEADLINE_S, Channel, values_of
@@ -33,7 +32,6 @@ class Campaign:
         self.cluster, self.traffic, self.say = cluster, traffic, cluster.say
         self.victim = cluster.brokers[-1]
         self.streams: StreamsGroup | None = None
-        self.cleaned = {SHARE_STATE}
 
     def prepare(self) -> None:
         self.cluster.create_topic(DIVERGING, 1)
@@ -95,7 +93,6 @@ class Campaign:
     def compact(self) -> None:
         broker = self.of_kind("thalweg")
         placement.coordinate(self.cluster, broker)
-        self.cleaned |= {OFFSETS, TRANSACTIONS}
         self.say(f"{broker.name} has compacted {compaction.compact(self.cluster)}")
         self.exchange(broker)
         if self.streams:

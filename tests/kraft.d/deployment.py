@@ -61,7 +61,9 @@ class KraftBroker(Broker):
         """Kafka's log has no event codes, so its wording is matched. A match is required, so another wording fails."""
         text = self.logged()
         if self.kind == "kafka":
-            is_clean = "Skipping recovery of" in text and not re.search(r"Recovering (\d+ logs|unflushed segment)", text)
+            # Kafka recovers its copy of the metadata log at every start.
+            recovered = re.search(r"Recovering (\d+ logs|unflushed segment(?!.*__cluster_metadata))", text)
+            is_clean = "Skipping recovery of" in text and not recovered
         else:
             is_clean = bool(events(text, "event=recovery_not_needed"))
         expect(is_clean, f"{self.name} recovered its logs after a clean shutdown, see {self.log}")

@@ -1,11 +1,10 @@
 """Compares the replicas of every partition on disk, those of the internal topics too."""
 
 import itertools
-from collections.abc import Collection
 from pathlib import Path
 
 import segments
-from batches import Record, read_batches
+from batches import Batch, Record, read_batches
 from deployment import Deployment
 from router import ANY, expect
 
@@ -21,11 +20,15 @@ def logs_of(cluster: Deployment, name: str) -> list[Path]:
     return [broker.log_of(name) or broker.disks[0] / name for broker in cluster.brokers]
 
 
+def batches_of(folder: Path) -> list[Batch]:
+    return [batch for each in segments.batches(folder) for batch in read_batches(each.content)]
+
+
 def compare_records(name: str, folders: list[Path], end: int) -> int:
     """Each replica compacts and prunes by itself. So all must reach the end, and agree on the records that they still have."""
     replicas: list[dict[int, Record]] = []
     for folder in folders:
-        stored = [batch for each in segments.batches(folder) for batch in read_batches(each.content)]
+        stored = batches_of(folder)
         expect(stored and stored[-1].last + 1 >= end, f"{folder} ends before the high watermark {end}")
         replicas.append({record.offset: record for batch in stored for record in batch.records if record.offset < end})
     for (left, ones), (right, others) in itertools.combinations(zip(folders, replicas, strict=True), 2):
@@ -34,15 +37,20 @@ def compare_records(name: str, folders: list[Path], end: int) -> int:
     return len(set(replicas[0]).intersection(*replicas[1:]))
 
 
-def stop_and_compare(cluster: Deployment, cleaned: Collection[str]) -> None:
-    """`cleaned` are the topics that have been compacted or pruned."""
+def is_complete(folder: Path) -> bool:
+    """Whether the log has every offset from 0 to its end."""
+    stored = [record.offset for batch in batches_of(folder) for record in batch.records]
+    return stored == list(range(len(stored)))
+
+
+def stop_and_compare(cluster: Deployment) -> None:
     cluster.await_in_sync()
     ends = high_watermarks(cluster)
     cluster.stop_brokers()
     same_bytes = same_records = whole = 0
     for (topic, index), end in ends.items():
         name = f"{topic}-{index}"
-        if topic in cleaned:
+        if topic.startswith("__") and not all(map(is_complete, logs_of(cluster, name))):
             same_records += compare_records(name, logs_of(cluster, name), end)
         else:
             same_bytes, whole = same_bytes + segments.compare(name, logs_of(cluster, name), end), whole + 1

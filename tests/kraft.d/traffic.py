@@ -26,7 +26,7 @@ from script import DEADLINE_S
 from single_broker import java
 
 PLAIN, LIBRDKAFKA, JAVA = "replicated", "transactional", "transactional-java"
-PARTITIONS, RECORD_BYTES, RECORDS_PER_S, TRANSACTION_PAUSE_S = 3, 500, 300, 0.1
+PARTITIONS, RECORD_BYTES, RECORDS_PER_S, TRANSACTION_PAUSE_S = 3, 1000, 120, 0.1
 JAVA_SHARE_GROUP = "java-queue"
 # Steps that each client has to make after a change.
 STEPS = 3
