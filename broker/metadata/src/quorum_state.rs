@@ -12,9 +12,6 @@ use crate::partition::Partition;
 /// The settings of resources of one type, by the resource's name.
 pub(crate) type SettingsByName = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The transaction protocol without KRaft controllers: KIP-890 in full.
-const TRANSACTION_VERSION: i16 = 2;
-
 /// The level of `share.version` that brings dead-letter topics (KIP-1191).
 const DEAD_LETTER_VERSION: i16 = 2;
 
@@ -40,11 +37,6 @@ impl MetadataImage {
     /// One of the [`feature_levels`](Self::feature_levels), or 0.
     pub fn feature_level(&self, name: &str) -> i16 {
         self.feature_levels().and_then(|levels| levels.get(name)).copied().unwrap_or(0)
-    }
-
-    /// The level of `transaction.version` that clients are told.
-    pub fn transaction_version(&self) -> i16 {
-        if self.quorum.is_some() { self.feature_level(feature::TRANSACTION) } else { TRANSACTION_VERSION }
     }
 
     /// Whether share groups may use dead-letter topics.

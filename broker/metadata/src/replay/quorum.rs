@@ -50,7 +50,7 @@ impl ImageBuilder {
             Record::ClientQuota(quota) => self.image.quotas.set(&conversion::quota(quota)),
             Record::AccessControlEntry(entry) => self.add_acl(entry)?,
             Record::RemoveAccessControlEntry(entry) => {
-                drop(Arc::make_mut(&mut self.image.acls).remove(entry.id))
+                Arc::make_mut(&mut self.image.acls).remove(entry.id);
             }
             Record::UserScramCredential(user) => {
                 self.set_credential(&user.name, user.mechanism, Some(conversion::credential(user)))?;

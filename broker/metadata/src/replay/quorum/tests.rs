@@ -140,21 +140,16 @@ fn a_topic_name_that_is_a_path_is_an_error() {
 fn the_levels_decide_what_clients_may_use() {
     let offered = |image: &MetadataImage| {
         let features = image.features();
-        (
-            features.consumer_groups,
-            features.share_groups,
-            image.allows_dead_letters(),
-            image.transaction_version(),
-        )
+        (features.consumer_groups, features.share_groups, image.allows_dead_letters())
     };
-    assert_eq!(offered(&MetadataImage::sample(1, &[])), (true, true, true, 2));
-    assert_eq!(offered(&empty()), (false, false, false, 0));
+    assert_eq!(offered(&MetadataImage::sample(1, &[])), (true, true, true));
+    assert_eq!(offered(&empty()), (false, false, false));
     let on = [level(feature::GROUP, 1), level(feature::SHARE, 1), level(feature::TRANSACTION, 1)];
     let (image, delta) = replay(&empty(), &on).unwrap();
-    assert_eq!((offered(&image), delta.has_features), ((true, true, false, 1), true));
+    assert_eq!((offered(&image), delta.has_features), ((true, true, false), true));
     assert!(!replay(&image, &on).unwrap().1.has_features);
     let image = image.after_quorum(&[level(feature::GROUP, 0), level(feature::SHARE, 2)]);
-    assert_eq!((offered(&image), image.feature_levels().unwrap().len()), ((false, true, true, 1), 2));
+    assert_eq!((offered(&image), image.feature_levels().unwrap().len()), ((false, true, true), 2));
 }
 
 /// KAFKA-15583.
