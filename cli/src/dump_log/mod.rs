@@ -3,6 +3,7 @@
 //! ```text
 //! file name -> kind -> .log: batches, records, decoder    .index, .timeindex: entries, held against the .log
 //!                      .snapshot: producers               .txnindex: aborted transactions
+//!                      .checkpoint: a snapshot of the metadata log, read like a .log
 //! ```
 //! It reads the files of a running or stopped broker, Kafka's or Thalweg's, and writes none. Bytes are read
 //! as they are needed, at most a batch at once. What is corrupt ends the tool with an error, as it ends
@@ -156,7 +157,14 @@ fn dump(
         )));
     };
     match suffix {
-        "log" => dump_log(path, settings, findings, out),
+        "log" => {
+            writeln!(out, "Starting offset: {}", base_offset(path)?)?;
+            dump_log(path, settings, findings, out)
+        }
+        "checkpoint" => {
+            writeln!(out, "{}", checkpoint_heading(&name)?)?;
+            dump_log(path, settings, findings, out)
+        }
         "index" => index::dump(path, settings, findings, out),
         "timeindex" => time_index::dump(path, settings, findings, out),
         "snapshot" => snapshot::dump(path, out),
@@ -178,6 +186,18 @@ fn base_offset(path: &Path) -> Result<i64, DumpError> {
     })
 }
 
+/// What the name of a snapshot of the metadata log says.
+fn checkpoint_heading(name: &str) -> Result<String, DumpError> {
+    let stem = name.trim_end_matches(".checkpoint");
+    match stem.split_once('-').map(|(offset, epoch)| (offset.parse::<i64>(), epoch.parse::<i32>())) {
+        Some((Ok(offset), Ok(epoch))) => Ok(format!("Snapshot end offset: {offset}, epoch: {epoch}")),
+        _ if stem == "bootstrap" => Ok("KRaft bootstrap snapshot".to_owned()),
+        _ => Err(corrupt(format!(
+            "{name}: a metadata snapshot is named OFFSET-EPOCH.checkpoint or bootstrap.checkpoint"
+        ))),
+    }
+}
+
 /// The file of the same segment with another suffix.
 fn sibling(path: &Path, suffix: &str) -> PathBuf {
     let name = path.file_name().map(|name| name.to_string_lossy().into_owned()).unwrap_or_default();
@@ -191,7 +211,6 @@ fn dump_log(
     findings: &mut Findings,
     out: &mut dyn Write,
 ) -> Result<(), DumpError> {
-    writeln!(out, "Starting offset: {}", base_offset(path)?)?;
     let file = source::File::open(path)?;
     let segment = Segment::new(&file, path);
     let mut gaps = Vec::new();
@@ -276,4 +295,40 @@ pub fn exercise(bytes: &[u8]) {
     }
     snapshot::exercise(bytes);
     transaction_index::exercise(bytes);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_controllers_snapshot_is_dumped_with_its_control_records() {
+        let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../broker/kraft/tests/fixtures/kafka-4.4.0");
+        let mut files = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
+        let path = files.find(|path| path.extension().is_some_and(|suffix| suffix == "checkpoint")).unwrap();
+        let (decoder, mut out) = (Decoder::Metadata, Vec::new());
+        let (deep, contents, record_metadata, sanity_only, verify_only) = (true, true, true, false, false);
+        let settings = Settings {
+            deep,
+            contents,
+            record_metadata,
+            decoder,
+            sanity_only,
+            verify_only,
+            message_bytes_max: 0,
+        };
+        dump(&path, &settings, &mut Findings::default(), &mut out).unwrap();
+        let text = String::from_utf8(out).unwrap();
+        let parts = [
+            ", epoch: 1\n",
+            r#" KRaftVersion {"version":0,"kRaftVersion":1}"#,
+            "TOPIC_RECORD",
+            " SnapshotFooter {",
+        ];
+        assert!(parts.iter().all(|part| text.contains(part)), "{text}");
+        assert!(
+            checkpoint_heading("copy.checkpoint").is_err()
+                && checkpoint_heading("bootstrap.checkpoint").is_ok()
+        );
+    }
 }

@@ -2,6 +2,10 @@
 
 use std::io::Write;
 
+use thalweg_messages::Schema;
+use thalweg_messages::metadata::{
+    KRaftVersionRecord, LeaderChangeMessage, SnapshotFooterRecord, SnapshotHeaderRecord, VotersRecord,
+};
 use thalweg_protocol::batch::{BatchView, Codec, Record, Records, TimestampType};
 use thalweg_protocol::wire::Reader;
 
@@ -164,9 +168,13 @@ fn control(record: &Record<'_>) -> Result<String, DumpError> {
     };
     let mut key = Reader::new(record.key.unwrap_or_default(), false);
     let kind = key.i16().and_then(|_version| key.i16()).map_err(malformed)?;
+    let value = record.value.unwrap_or_default();
+    if let Some(text) = quorum_control(kind, value) {
+        return Ok(text);
+    }
     let name = match kind {
         0 | 1 => {
-            let mut value = Reader::new(record.value.unwrap_or_default(), false);
+            let mut value = Reader::new(value, false);
             let epoch = value.i16().and_then(|_version| value.i32()).map_err(malformed)?;
             let marker = if kind == 0 { "ABORT" } else { "COMMIT" };
             return Ok(format!(" endTxnMarker: {marker} coordinatorEpoch: {epoch}"));
@@ -174,7 +182,23 @@ fn control(record: &Record<'_>) -> Result<String, DumpError> {
         2 => "LEADER_CHANGE",
         3 => "SNAPSHOT_HEADER",
         4 => "SNAPSHOT_FOOTER",
+        5 => "KRAFT_VERSION",
+        6 => "KRAFT_VOTERS",
         _ => "UNKNOWN",
     };
     Ok(format!(" controlType: {name}({kind})"))
+}
+
+/// A control record of the metadata log, if it is one and can be read. Its value begins with its version.
+fn quorum_control(kind: i16, value: &[u8]) -> Option<String> {
+    let version = thalweg_messages::record::prefix(value).ok()?;
+    let (label, json) = match kind {
+        2 => ("LeaderChange:", LeaderChangeMessage::read(value).ok()?.to_json(version)),
+        3 => ("SnapshotHeader", SnapshotHeaderRecord::read(value).ok()?.to_json(version)),
+        4 => ("SnapshotFooter", SnapshotFooterRecord::read(value).ok()?.to_json(version)),
+        5 => ("KRaftVersion", KRaftVersionRecord::read(value).ok()?.to_json(version)),
+        6 => ("KRaftVoters", VotersRecord::read(value).ok()?.to_json(version)),
+        _ => return None,
+    };
+    Some(format!(" {label} {json}"))
 }

@@ -2,117 +2,91 @@
 //!
 //! A record that cannot be read is told in the place of its JSON, and the dump goes on.
 
-use base64::Engine as _;
-use thalweg_engine::format::topic_id;
+use thalweg_messages::metadata::{ReadError, Record};
 use thalweg_protocol::wire::{Reader, WireError};
 
-use super::schema::{Field, Kind, RECORDS, Record};
-use crate::bounds::METADATA_NESTING_MAX;
+/// Reads a field and prints it.
+type Field = fn(&mut Reader<'_>) -> Result<String, WireError>;
+
+const INT8: Field = |reader| Ok(reader.i8()?.to_string());
+const INT16: Field = |reader| Ok(reader.i16()?.to_string());
+const TEXT: Field = |reader| Ok(serde_json::Value::from(reader.nullable_string()?).to_string());
+
+/// A record of Kafka 3.2 that later releases have dropped, or changed without a new version.
+struct OldRecord {
+    key: u32,
+    name: &'static str,
+    fields: &'static [(&'static str, Field)],
+}
+
+const OLD_RECORDS: [OldRecord; 3] = [
+    OldRecord {
+        key: 6,
+        name: "ACCESS_CONTROL_RECORD",
+        fields: &[
+            ("resourceType", INT8),
+            ("resourceName", TEXT),
+            ("patternType", INT8),
+            ("principal", TEXT),
+            ("host", TEXT),
+            ("operation", INT8),
+            ("permissionType", INT8),
+        ],
+    },
+    OldRecord {
+        key: 12,
+        name: "FEATURE_LEVEL_RECORD",
+        fields: &[("name", TEXT), ("minFeatureLevel", INT16), ("maxFeatureLevel", INT16)],
+    },
+    OldRecord { key: 16, name: "REMOVE_FEATURE_LEVEL_RECORD", fields: &[("name", TEXT)] },
+];
 
 /// The JSON of the record in `value`, which stands at `offset` of its log.
 pub fn text(offset: i64, value: &[u8]) -> String {
-    json(value).unwrap_or_else(|why| format!("Error at {offset}, skipping. {why}"))
-}
-
-fn json(value: &[u8]) -> Result<String, String> {
-    let mut frame = Reader::new(value, true);
-    let head = |error: WireError| format!("Error while reading the record's frame: {error}");
-    match frame.unsigned_varint().map_err(head)? {
-        1 => {}
-        other => {
-            return Err(format!(
-                "Could not deserialize metadata record due to unknown frame version {other}(only frame version 1 is supported)"
-            ));
-        }
-    }
-    let (api_key, version) = (frame.unsigned_varint().map_err(head)?, frame.unsigned_varint().map_err(head)?);
-    let mut failure =
-        format!("org.apache.kafka.common.errors.UnsupportedVersionException: Unknown metadata id {api_key}");
-    for record in RECORDS.iter().filter(|record| record.api_key == api_key) {
-        match data(record, version, Reader::at(value, frame.position(), true)) {
-            Ok(data) => {
-                return Ok(format!("{{\"type\":\"{}\",\"version\":{version},\"data\":{data}}}", record.name));
-            }
-            Err(why) => failure = why,
-        }
-    }
-    Err(failure)
-}
-
-fn data(record: &Record, version: u32, mut reader: Reader<'_>) -> Result<String, String> {
-    let data = structure(record.fields, version, &mut reader, 0)
-        .map_err(|error| format!("Failed to deserialize record with type {}: {error}", record.api_key))?;
-    match reader.left() {
-        0 => Ok(data),
-        left => Err(format!("Found {left} byte(s) of garbage after {}", record.api_key)),
+    match Record::read_versioned(value) {
+        Ok((record, version)) => framed(record.record_type().name, version, &record.to_json(version)),
+        Err(error) => old_json(value)
+            .unwrap_or_else(|| format!("Error at {offset}, skipping. {}", failure(value, error))),
     }
 }
 
-fn structure(
-    fields: &[Field],
-    version: u32,
-    reader: &mut Reader<'_>,
-    depth: usize,
-) -> Result<String, WireError> {
-    let mut values: Vec<Option<String>> = Vec::with_capacity(fields.len());
-    for field in fields {
-        let here = field.tag.is_none() && field.since <= version;
-        values.push(if here { Some(json_of(&field.kind, version, reader, depth)?) } else { None });
+fn framed(name: &str, version: i16, data: &str) -> String {
+    format!("{{\"type\":\"{name}\",\"version\":{version},\"data\":{data}}}")
+}
+
+/// The record's type, and a reader at its version.
+fn frame(value: &[u8]) -> Result<(u32, Reader<'_>), WireError> {
+    let mut reader = Reader::new(value, true);
+    reader.unsigned_varint()?;
+    Ok((reader.unsigned_varint()?, reader))
+}
+
+fn old_json(value: &[u8]) -> Option<String> {
+    let (key, mut reader) = frame(value).ok().filter(|_| value.first() == Some(&1))?;
+    let record = OLD_RECORDS.iter().find(|record| record.key == key)?;
+    reader.unsigned_varint().ok().filter(|version| *version == 0)?;
+    let fields =
+        record.fields.iter().map(|(name, read)| Some(format!("\"{name}\":{}", read(&mut reader).ok()?)));
+    let fields = fields.collect::<Option<Vec<_>>>()?.join(",");
+    reader.skip_tags().ok()?;
+    (reader.left() == 0).then(|| framed(record.name, 0, &format!("{{{fields}}}")))
+}
+
+/// In the words of Kafka's tool.
+fn failure(value: &[u8], error: ReadError) -> String {
+    match (error, frame(value).map(|(key, _)| key)) {
+        (ReadError::FrameVersion(version), _) => format!(
+            "Could not deserialize metadata record due to unknown frame version {version}(only frame version 1 is supported)"
+        ),
+        (_, Err(error)) => format!("Error while reading the record's frame: {error}"),
+        (ReadError::UnknownType { .. }, Ok(key)) => {
+            format!("org.apache.kafka.common.errors.UnsupportedVersionException: Unknown metadata id {key}")
+        }
+        (ReadError::TrailingBytes { bytes, .. }, Ok(key)) => {
+            format!("Found {bytes} byte(s) of garbage after {key}")
+        }
+        (error, Ok(key)) => format!("Failed to deserialize record with type {key}: {error}"),
     }
-    reader.tags(|number, reader| {
-        let known = fields.iter().zip(&mut values).find_map(|(field, value)| {
-            let tag = field.tag.as_ref().filter(|tag| tag.number == number && field.since <= version)?;
-            Some((field, tag, value))
-        });
-        if let Some((field, tag, value)) = known {
-            *value = Some(json_of(&field.kind, version, reader, depth)?).filter(|json| json != tag.default);
-        }
-        Ok(())
-    })?;
-    let shown: Vec<String> = fields
-        .iter()
-        .zip(values)
-        .filter_map(|(field, value)| value.map(|value| format!("\"{}\":{value}", field.name)))
-        .collect();
-    Ok(format!("{{{}}}", shown.join(",")))
-}
-
-fn json_of(kind: &Kind, version: u32, reader: &mut Reader<'_>, depth: usize) -> Result<String, WireError> {
-    Ok(match kind {
-        Kind::Bool => reader.bool()?.to_string(),
-        Kind::Int8 => reader.i8()?.to_string(),
-        Kind::Int16 => reader.i16()?.to_string(),
-        Kind::Uint16 => (reader.i16()? as u16).to_string(),
-        Kind::Int32 => reader.i32()?.to_string(),
-        Kind::Int64 => reader.i64()?.to_string(),
-        Kind::Float64 => float(f64::from_bits(reader.i64()? as u64)),
-        Kind::Uuid => quoted(&topic_id::format(reader.uuid()?)),
-        Kind::Text => quoted(reader.string()?),
-        Kind::NullableText => reader.nullable_string()?.map_or_else(|| "null".to_owned(), quoted),
-        Kind::Bytes => quoted(&base64::engine::general_purpose::STANDARD.encode(reader.bytes()?)),
-        Kind::Array(element) => match reader.nullable_count()? {
-            None => "null".to_owned(),
-            Some(count) => {
-                let mut elements = Vec::new();
-                for _ in 0..count {
-                    elements.push(json_of(element, version, reader, depth + 1)?);
-                }
-                format!("[{}]", elements.join(","))
-            }
-        },
-        Kind::Struct(fields) => {
-            debug_assert!(depth < METADATA_NESTING_MAX, "the table nests deeper than any record does");
-            structure(fields, version, reader, depth + 1)?
-        }
-    })
-}
-
-fn quoted(text: &str) -> String {
-    serde_json::Value::from(text).to_string()
-}
-
-fn float(value: f64) -> String {
-    if value.is_finite() { format!("{value:?}") } else { format!("\"{value}\"") }
 }
 
 #[cfg(test)]
@@ -132,6 +106,22 @@ mod tests {
             text(5, &config),
             "{\"type\":\"CONFIG_RECORD\",\"version\":0,\"data\":{\"resourceType\":2,\"resourceName\":\"t\",\"name\":\"n\",\"value\":null}}"
         );
+    }
+
+    #[test]
+    fn the_logs_of_real_controllers_read_as_their_own_tool_prints_them() {
+        for version in ["3.9.1", "4.4.0"] {
+            let folder =
+                format!("{}/../broker/kraft/tests/fixtures/kafka-{version}", env!("CARGO_MANIFEST_DIR"));
+            let log = std::fs::read(format!("{folder}/00000000000000000000.log")).unwrap();
+            let mut batches = thalweg_protocol::batch::BatchHeaderWalker::checked(&log);
+            let batches = std::iter::from_fn(|| batches.next_view()).map(|batch| batch.unwrap().1);
+            let records =
+                batches.filter(|batch| !batch.is_control()).flat_map(|batch| batch.records().unwrap());
+            let ours: Vec<String> = records.map(|record| text(0, record.unwrap().value.unwrap())).collect();
+            let theirs = std::fs::read_to_string(format!("{folder}/records.jsonl")).unwrap();
+            assert_eq!(ours, theirs.lines().collect::<Vec<_>>());
+        }
     }
 
     #[test]

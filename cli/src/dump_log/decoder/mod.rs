@@ -1,7 +1,6 @@
 //! What keys and values say, by the decoder that was asked for.
 
 mod metadata;
-mod schema;
 
 use thalweg_messages::record::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 
