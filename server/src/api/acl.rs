@@ -98,8 +98,10 @@ impl<'a> Fields<'a> {
         let kind = kind.ok_or_else(|| invalid("resourceType", self.kind))?;
         let pattern =
             PatternKind::of_code(self.pattern).ok_or_else(|| invalid("patternType", self.pattern))?;
+        // Only KRaft controllers store this one. A Kafka broker could not read it from ZooKeeper.
         let operation =
-            Operation::of_code(self.operation).ok_or_else(|| invalid("operation", self.operation))?;
+            Operation::of_code(self.operation).filter(|known| *known != Operation::TwoPhaseCommit);
+        let operation = operation.ok_or_else(|| invalid("operation", self.operation))?;
         let permission = Permission::of_code(self.permission);
         let permission = permission.ok_or_else(|| invalid("permissionType", self.permission))?;
         let text = |text: Option<&str>| text.unwrap_or_default().to_owned();

@@ -55,7 +55,7 @@ impl<'a> Listing<'a> {
                 "replicas": partition.placement.replicas,
                 "isr": partition.placement.isr,
                 "offline": image.offline_replicas(partition).collect::<Vec<_>>(),
-                "min_isr": topic.config.min_insync_replicas,
+                "min_isr": image.min_isr(topic, partition),
             })
         });
         json!({ "count": self.count, "first": first.collect::<Vec<_>>() })
@@ -95,7 +95,7 @@ impl<'a> Cluster<'a> {
             return self.offline.add(topic, index, partition);
         }
         let in_sync = partition.placement.isr.len();
-        if in_sync < usize::try_from(topic.config.min_insync_replicas).unwrap_or(1) {
+        if in_sync < usize::try_from(self.image.min_isr(topic, partition)).unwrap_or(1) {
             self.under_min_isr.add(topic, index, partition);
         }
         if in_sync < partition.placement.replicas.iter().filter(|id| !adding.contains(id)).count() {

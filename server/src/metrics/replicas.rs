@@ -20,8 +20,8 @@ impl Replicas {
         let mut found = Replicas::default();
         let me = image.broker.id;
         for topic in image.topics() {
-            let minimum = usize::try_from(topic.config.min_insync_replicas).unwrap_or(1);
             for partition in &topic.partitions {
+                let minimum = usize::try_from(image.min_isr(topic, partition)).unwrap_or(1);
                 let (replicas, in_sync) = (&partition.placement.replicas, partition.placement.isr.len());
                 found.here += usize::from(replicas.contains(&me));
                 found.offline += usize::from(!partition.has_leader());

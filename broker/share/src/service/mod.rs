@@ -162,7 +162,10 @@ impl SharePartitions {
     }
 
     fn settings(&self, group: &str) -> ShareGroupSettings {
-        self.metadata.image().group_settings(group).share
+        let image = self.metadata.image();
+        let mut settings = image.group_settings(group).share;
+        settings.dead_letter_topic.take_if(|_| !image.allows_dead_letters());
+        settings
     }
 
     /// The group's current rules, and which records it reads.
