@@ -129,6 +129,11 @@ impl Connector {
         self.security.store(other.security.load_full());
     }
 
+    /// Whether it still lacks its settings, and so opens no connection.
+    pub fn is_pending(&self) -> bool {
+        self.security.load().is_none()
+    }
+
     fn security(&self) -> io::Result<Arc<ClientSecurity>> {
         self.security
             .load_full()

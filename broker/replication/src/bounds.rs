@@ -15,6 +15,9 @@ pub(crate) const THROTTLED_BACKOFF: Duration = Duration::from_millis(200);
 /// up to `replica.fetch.backoff.ms`.
 pub(crate) const NEW_FOLLOWER_BACKOFF: Duration = Duration::from_millis(25);
 
+/// How often the replica fetchers of a starting broker check whether they can connect yet.
+pub(crate) const CONNECTOR_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+
 /// A replica fetcher reconnects after it was idle for longer, because the leader may have closed the connection
 /// (`connections.max.idle.ms`).
 pub(crate) const FETCHER_IDLE_MAX: Duration = Duration::from_secs(30);

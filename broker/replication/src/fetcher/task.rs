@@ -19,7 +19,7 @@ use super::request::{self, PartitionFetch};
 use super::response::{self, Next};
 use super::schedule::Class;
 use super::{Context, Fetcher, out_of_range};
-use crate::bounds::{FETCHER_IDLE_MAX, THROTTLED_BACKOFF};
+use crate::bounds::{CONNECTOR_CHECK_INTERVAL, FETCHER_IDLE_MAX, THROTTLED_BACKOFF};
 use crate::replica::Replica;
 
 /// Partitions that are left out of requests, and until when.
@@ -27,6 +27,10 @@ type Delayed = HashMap<PartitionId, Monotonic>;
 
 pub(super) async fn run(context: Rc<Context>, fetcher: Rc<Fetcher>, class: Class) {
     let (io, backoff) = (&context.io, context.config.follower.pause);
+    // Under KRaft controllers a broker takes its roles before it opens its listeners, whose settings the connector needs.
+    while context.connector.is_pending() {
+        io.sleep(CONNECTOR_CHECK_INTERVAL).await;
+    }
     let mut peer: Option<Peer> = None;
     let mut delayed = Delayed::new();
     let mut pace = Pace::default();
