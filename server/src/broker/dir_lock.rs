@@ -33,6 +33,11 @@ impl DirLock {
     /// Leaves the file in the directory when the lock is dropped.
     pub(super) fn keep_file(&mut self) {
         self.provisional = None;
+        self.keep_dirs();
+    }
+
+    /// Leaves the directory in place when the lock is dropped.
+    pub(super) fn keep_dirs(&mut self) {
         self.created_dirs.clear();
     }
 }

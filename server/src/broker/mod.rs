@@ -131,9 +131,12 @@ fn run(sources: &Sources, control_planes: &[Selector]) -> Result<(), BrokerError
             identity = identity.with_cluster_id(wanted)?;
         }
         let ready_lines = if sources.from_env { ReadyLines::WithKRafts } else { ReadyLines::Own };
-        let Some(broker) = serve::check(config, identity, stop, control_planes, ready_lines)? else {
-            return Ok(());
-        };
+        let checked = serve::check(config, identity, stop, control_planes, ready_lines);
+        // That refusal tells the operator to copy a file into the empty directory.
+        if checked.as_ref().is_err_and(|error| error.event() == Some("log_dir_not_mounted")) {
+            locks.iter_mut().for_each(dir_lock::DirLock::keep_dirs);
+        }
+        let Some(broker) = checked? else { return Ok(()) };
         locks.iter_mut().for_each(dir_lock::DirLock::keep_file);
         dirs.iter().for_each(|dir| permissions::restrict(dir));
         Ok(serve::run(broker)?)
