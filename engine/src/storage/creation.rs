@@ -111,6 +111,10 @@ impl Storage {
         let working = || from.iter().chain(before).filter(is_usable);
         let has_room = |volume: &&Rc<Volume>| volume.room.check_claim(Claim::Reserve, 0).is_ok();
         let count = |volume: &&Rc<Volume>| {
+            // Without a choice, counting would only make the creation of many partitions quadratic.
+            if self.volumes.len() == 1 {
+                return 0;
+            }
             let there = logs.values().filter(|log| Rc::ptr_eq(&log.volume(), volume)).count();
             let begun = begun.values().filter(|(of, _)| Rc::ptr_eq(of, volume)).count();
             there + begun + volume.reserved_logs.get()
