@@ -6,7 +6,7 @@ use std::sync::Arc;
 use thalweg_engine::log::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
 use thalweg_protocol::batch::Codec;
 
-use crate::keys::key::{Key, RECORD_BYTES_MAX};
+use crate::keys::key::{BATCH_BYTES_MAX, Key, RECORD_BYTES_MAX};
 use crate::keys::topic_keys::{self, TOPIC_KEYS};
 use crate::keys::value::{InvalidValue, Value};
 use crate::throttle::ThrottledReplicas;
@@ -91,12 +91,23 @@ impl TopicConfig {
             unusable.insert(name.to_owned(), text.to_owned());
             Ok::<(), std::convert::Infallible>(())
         };
-        let Ok(mut config) = self.with_each(overrides, skip);
-        // The default could be weaker than what was promised.
-        if unusable.contains_key("durability") {
-            config.log = Arc::new(LogOptions { durability: Durability::Disk, ..(*config.log).clone() });
-        }
+        let Ok(config) = self.with_each(overrides, skip);
+        let config = unusable.iter().fold(config, |config, (name, text)| config.with_substitute(name, text));
         TopicConfig { unusable, ..config }
+    }
+
+    /// This configuration with the nearest usable value for a stored one that is not, where the default would do harm: it could be
+    /// less durable than was promised, or reject the batches that Kafka's brokers accept.
+    pub(crate) fn with_substitute(mut self, name: &str, text: &str) -> TopicConfig {
+        let is_too_large = || text.trim().parse().is_ok_and(|bytes: i64| bytes > BATCH_BYTES_MAX);
+        match name {
+            "durability" => self.values.insert("durability", Value::Text("disk".to_owned())),
+            "max.message.bytes" if is_too_large() => {
+                self.values.insert("max.message.bytes", Value::Number(BATCH_BYTES_MAX))
+            }
+            _ => return self,
+        };
+        TopicConfig::of(self.values, self.overrides, self.producer_id_expiration_ms)
     }
 
     /// This configuration, with these in place of what is [`unusable`](Self::unusable).
@@ -391,6 +402,16 @@ mod tests {
                 assert_eq!((log.compact, log.retention_ms, log.retention_bytes), (false, None, None));
             }
         }
+    }
+
+    #[test]
+    fn a_stored_batch_size_above_the_maximum_counts_as_the_maximum() {
+        let limit = |text| {
+            let topic = defaults().with_stored_overrides([("max.message.bytes", text)], |_, _| {});
+            assert_eq!(topic.stored().collect::<Vec<_>>(), [("max.message.bytes", text)]);
+            i64::from(topic.log.message_bytes_max)
+        };
+        assert_eq!([limit("2147483647"), limit("x")], [BATCH_BYTES_MAX, 1_048_588]);
     }
 
     #[test]

@@ -6,6 +6,7 @@
 //! them: [`crate::StoredListeners`] resolves them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use crate::broker::resolve;
 use crate::error::ConfigError;
@@ -168,7 +169,20 @@ impl BrokerConfig {
         let bare = BrokerConfig { dynamic: DynamicConfig::default(), unusable: stored, ..self.clone() };
         let (config, faults) = bare.taking_up_unusable();
         faults.iter().for_each(|(name, error)| skipped(name, error));
-        config
+        config.with_substitutes()
+    }
+
+    /// Gives topics the substitutes for the unusable defaults that have one.
+    fn with_substitutes(mut self) -> BrokerConfig {
+        for (name, topic_key) in [("durability", "durability"), ("message.max.bytes", "max.message.bytes")] {
+            let inherited =
+                self.unusable.cluster.get(name).filter(|_| !self.dynamic.broker.contains_key(name));
+            if let Some(text) = self.unusable.broker.get(name).or(inherited) {
+                self.topic_defaults =
+                    Arc::new((*self.topic_defaults).clone().with_substitute(topic_key, text));
+            }
+        }
+        self
     }
 
     /// Applies the unusable settings that are valid together with the applied ones, and reports what is wrong with the others.
@@ -525,6 +539,17 @@ mod tests {
         assert_eq!(skipped, ["log.segment.bytes"]);
         assert_eq!(config.topic_defaults.log.retention_ms, Some(7));
         assert_eq!(config.unusable.broker, settings(&[("log.segment.bytes", "x")]));
+    }
+
+    #[test]
+    fn a_stored_batch_size_above_the_maximum_counts_as_the_maximum_unless_the_broker_has_its_own() {
+        let limit = |broker: &[(&str, &str)]| {
+            let cluster = settings(&[("message.max.bytes", "2147483647")]);
+            let config =
+                config().with_stored_dynamic(DynamicConfig { broker: settings(broker), cluster }, |_, _| {});
+            config.topic_defaults.log.message_bytes_max
+        };
+        assert_eq!([limit(&[]), limit(&[("message.max.bytes", "5000")])], [100 << 20, 5000]);
     }
 
     /// Settings were taken up one by one in the order of their names, so `max.connections.per.ip=0` came
