@@ -68,6 +68,23 @@ pub struct Described {
 }
 
 impl Described {
+    /// A cluster-wide setting that is in no table and is no secret.
+    pub fn cluster_default(name: String, value: &str) -> Described {
+        let (value, source) = (Some(value.to_owned()), ConfigSource::DynamicDefaultBroker);
+        let synonyms = vec![Synonym { name: name.clone(), value: value.clone(), source }];
+        let kind = Kind::String.code();
+        Described {
+            name,
+            value,
+            source,
+            read_only: false,
+            sensitive: false,
+            synonyms,
+            kind,
+            documentation: None,
+        }
+    }
+
     /// A logger and its level.
     pub fn logger(name: &str, level: &str) -> Described {
         Described {

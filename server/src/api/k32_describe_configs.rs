@@ -17,7 +17,7 @@ use thalweg_config::{
     ConfigSource, Described, GroupOverrides, Synonym, describe_broker_with, describe_cluster_default,
     describe_group, describe_subscription, describe_topic_with, reveal_unknown,
 };
-use thalweg_metadata::check_topic_name;
+use thalweg_metadata::{MetadataImage, check_topic_name, durability_key};
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, allowed};
 use super::shape::{Shape, array, fixed, plain_array, string};
@@ -150,7 +150,7 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
                 None => Err((ResponseError::UnknownTopicOrPartition, String::new())),
             }
         }
-        BROKER if name.is_empty() => Ok(describe_cluster_default(&services.metadata.image().config)),
+        BROKER if name.is_empty() => Ok(cluster_defaults(&services.metadata.image())),
         BROKER => {
             let id = services.metadata.image().broker.id;
             match name.parse() {
@@ -208,6 +208,14 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
         }
         other => Err((ResponseError::InvalidRequest, format!("Unsupported resource type: {other}"))),
     }
+}
+
+/// With the topics' durability keys: a tool that reads the settings here may replace them through one of Kafka's brokers, which
+/// removes all that it does not send back.
+fn cluster_defaults(image: &MetadataImage) -> Vec<Described> {
+    let keys = image.durability_keys().iter();
+    let keys = keys.map(|(topic, value)| Described::cluster_default(durability_key::of(*topic), value));
+    describe_cluster_default(&image.config).into_iter().chain(keys).collect()
 }
 
 fn result(

@@ -1,7 +1,7 @@
 //! UpdateFeatures (key 57), versions 0 to 2: accepts only the levels that the features have already (KIP-584).
 //!
 //! The levels follow from the broker's settings and from the cluster's members, so no request can change them. As in Kafka 4, the
-//! first invalid update fails the whole request with INVALID_UPDATE_VERSION.
+//! first invalid update fails the whole request with INVALID_UPDATE_VERSION. Under KRaft controllers the request is forwarded instead.
 
 use std::rc::Rc;
 

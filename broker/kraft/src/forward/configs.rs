@@ -262,7 +262,10 @@ fn plan(alteration: Alteration, image: &MetadataImage) -> Result<Plan, Alteratio
     check_edits(&alteration.edits)?;
     if matches!(alteration.resource, ConfigResource::Broker | ConfigResource::Cluster) {
         check_durability_keys(&alteration)?;
-        alteration::plan(&alteration, image)?;
+        // They do not count toward the limit on the number of settings.
+        let mut others = alteration.clone();
+        others.edits.retain(|edit| durability_key::topic(&edit.name).is_none());
+        alteration::plan(&others, image)?;
     }
     let Alteration { resource, mut edits, mut replaces } = alteration;
     let mut durability = None;
