@@ -1,11 +1,11 @@
 //! The APIs, features and brokers that clients are told of.
 
 use kafka_protocol::messages::{
-    AllocateProducerIdsRequest, AllocateProducerIdsResponse, ApiVersionsRequest, DescribeClusterRequest,
-    DescribeQuorumRequest, DescribeQuorumResponse,
+    AllocateProducerIdsRequest, AllocateProducerIdsResponse, ApiVersionsRequest, BrokerId,
+    DescribeClusterRequest, DescribeQuorumRequest, DescribeQuorumResponse, DescribeTopicPartitionsRequest,
 };
-use thalweg_messages::metadata::RegisterBrokerRecord;
 use thalweg_messages::metadata::register_broker_record::BrokerEndpoint;
+use thalweg_messages::metadata::{PartitionChangeRecord, RegisterBrokerRecord};
 use thalweg_messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 
 use super::*;
@@ -92,5 +92,26 @@ fn a_fenced_broker_is_listed_only_on_request_and_does_not_name_itself_as_the_con
                 cluster.brokers.iter().map(|broker| (broker.broker_id.0, broker.is_fenced)).collect();
             assert_eq!((&brokers[..], cluster.controller_id.0), (listed, 0));
         }
+    });
+}
+
+#[test]
+fn describe_topic_partitions_has_the_eligible_leader_replicas() {
+    run(async |rig| {
+        assert_eq!(rig.create("t", None).await, 0);
+        let topic_id = rig.quorum.state().topics["t"].id;
+        let (eligible_leader_replicas, last_known_elr) = (Some(vec![2]), Some(vec![3]));
+        let change = PartitionChangeRecord {
+            topic_id,
+            eligible_leader_replicas,
+            last_known_elr,
+            ..Default::default()
+        };
+        rig.quorum.write(vec![change.into()]);
+        rig.pause(1).await;
+        let partition =
+            rig.ask(0, DescribeTopicPartitionsRequest::default()).await.topics.remove(0).partitions.remove(0);
+        assert_eq!(partition.eligible_leader_replicas, Some(vec![BrokerId(2)]));
+        assert_eq!(partition.last_known_elr, Some(vec![BrokerId(3)]));
     });
 }
