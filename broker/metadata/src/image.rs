@@ -3,6 +3,8 @@
 //! Cloning an image copies a few pointers per topic, so a change takes time in proportion to the number of topics. Reading takes
 //! no lock.
 
+mod quorum_state;
+
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
@@ -19,9 +21,9 @@ use crate::groups::Groups;
 use crate::internal_topic::InternalTopic;
 use crate::partition::{Partition, Placements};
 use crate::pending_deletion::PendingDeletions;
-use crate::quorum_state::QuorumState;
 use crate::quota::Quotas;
 use crate::users::Users;
+pub(crate) use quorum_state::{QuorumState, SettingsByName};
 
 /// One topic.
 #[derive(Debug, Clone)]

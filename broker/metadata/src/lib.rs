@@ -23,6 +23,7 @@ pub mod delegation;
 mod deletion;
 mod delta;
 pub mod directory;
+pub mod durability_key;
 mod error;
 pub mod expansion;
 mod features;
@@ -32,7 +33,6 @@ mod internal_topic;
 mod name;
 mod partition;
 pub mod pending_deletion;
-mod quorum_state;
 pub mod quota;
 mod replay;
 pub mod snapshot;
@@ -45,7 +45,6 @@ pub use alteration::{
 };
 pub use broker::{AdvertisedListener, Broker, BrokerInfo};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary};
-pub use control_plane::durability_key;
 pub use control_plane::{
     Admin, Caller, ControlPlane, Election, ElectionResult, FeatureRange, Forwarding, InterBroker, IsrOutcome,
     IsrProposal, LookupError, PartitionName, Pending, Reassignment, ReassignmentError, ReassignmentTarget,

@@ -12,7 +12,6 @@
 //! that hold it only weakly.
 
 mod admin;
-pub mod durability_key;
 mod forwarding;
 mod inter_broker;
 mod internal_spec;

@@ -19,8 +19,8 @@ use super::ImageBuilder;
 use crate::acl::record as acl_record;
 use crate::broker::Broker;
 use crate::error::Contradiction;
+use crate::image::QuorumState;
 use crate::name::check_topic_name;
-use crate::quorum_state::QuorumState;
 
 impl ImageBuilder {
     /// Applies a KRaft controller's record. The caller handles transactions: their markers change nothing here.

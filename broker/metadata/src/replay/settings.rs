@@ -11,10 +11,10 @@ use thalweg_engine::format::metadata_record::ConfigRecord;
 use uuid::Uuid;
 
 use super::{ImageBuilder, OpenTopic};
-use crate::control_plane::durability_key;
+use crate::durability_key;
 use crate::groups::GROUP_RESOURCE;
+use crate::image::SettingsByName;
 use crate::pending_deletion::gone_topic;
-use crate::quorum_state::SettingsByName;
 
 /// The resource type of a subscription to client metrics (KIP-714).
 const CLIENT_METRICS: i8 = 16;
