@@ -10,6 +10,7 @@ transaction. LEDGER has a line per transaction: N and its outcome, `committed`, 
 committed records: all or nothing of each transaction, as in the ledger. On SIGTERM each prints a summary and exits.
 """
 
+import os
 import sys
 import threading
 import time
@@ -20,7 +21,7 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 from load import CLIENT, end_by_signal, place_of
 
 MEMBERS = 2
-SILENCE_S = 50
+SILENCE_S = int(os.environ.get("THALWEG_DEADLINE_S", 50))
 ABORTED_EACH = 4
 TRANSACTION_GROUP = "in-transactions"
 # librdkafka waits for ever for a group's coordinator that has left the metadata (its issue 5511), until it has forgotten who that

@@ -12,8 +12,9 @@ from dataclasses import dataclass
 
 from broker import HarnessError
 
-# Of the addresses that are for measuring networks (RFC 2544), so that no real one is in the way.
-SUBNET = "198.18.77"
+# Of the addresses that are for measuring networks (RFC 2544), so that no real one is in the way. Runs at the same time
+# need different subnets.
+SUBNET = f"198.18.{os.getpid() % 256}"
 HERE = 254
 # Nobody has it.
 NOWHERE = "02:00:00:00:00:01"

@@ -21,7 +21,7 @@ OTHER = {"kafka": "thalweg", "thalweg": "kafka"}
 # moves in both directions.
 MIXES = [("kafka", "kafka", "kafka"), ("kafka", "thalweg", "thalweg"), ("thalweg", "kafka", "thalweg"),
          ("thalweg", "thalweg", "kafka"), ("kafka", "kafka", "kafka")]
-# Receives writes only while a broker is paused or cut off.
+# Receives records only while a broker is paused or cut off.
 DIVERGING = "diverging"
 METADATA_VERSION_MAX = 33
 CRASH_GUARD = "thalweg.running"
@@ -93,10 +93,12 @@ class Campaign:
     def compact(self) -> None:
         broker = self.of_kind("thalweg")
         placement.coordinate(self.cluster, broker)
+        transaction = compaction.OpenTransaction(self.cluster, DIVERGING)
         self.say(f"{broker.name} has compacted {compaction.compact(self.cluster)}")
         self.exchange(broker)
-        if self.streams:
-            self.say(f"{broker.name} has loaded the streams group with its member, tasks and offsets")
+        transaction.commit()
+        self.say(f"{broker.name} has loaded an open transaction"
+                 + ", and the streams group with its member, tasks and offsets" * bool(self.streams))
         self.exchange(broker)
 
     def expire(self) -> None:
@@ -182,7 +184,10 @@ class Campaign:
         self.cluster.await_view(f"the partitions in {disk} have failed over", DEADLINE_S, topic=idle.TOPIC, met=lambda found: all(
             (victim.id in each.in_sync) != (each.number in lost) for each in found.partitions))
         self.traffic.await_progress()
-        victim.stop()
+        # Thalweg exits with an error, since it cannot close the failed directory.
+        victim.ask_to_stop()
+        victim.await_stop()
+        victim.process = None
         self.cluster.await_failover(victim)
         self.replace_disk()
         victim.start()

@@ -3,7 +3,7 @@
 from batches import Record, read_batches
 from deployment import Deployment
 from placement import OFFSETS, SHARE_STATE, TRANSACTIONS
-from router import ANY, Router, await_true
+from router import ANY, Router, await_true, expect
 from script import TOPIC_RESOURCE, values_of
 from streams_group import GROUP
 
@@ -34,6 +34,35 @@ def stored(router: Router, topic: str, end: int) -> list[Record]:
             records += [record for record in batch.records if record.offset < end and not batch.is_control]
             offset = batch.last + 1
     return records
+
+
+class OpenTransaction:
+    """A transaction that stays open during the compaction, so that its only record is in a compacted segment."""
+
+    ID, COORDINATOR = "dormant", ("leader", TRANSACTIONS, 0)
+
+    def __init__(self, cluster: Deployment, topic: str) -> None:
+        self.cluster = cluster
+        with cluster.router() as router:
+            found = router.insist(self.COORDINATOR, "InitProducerId", 4, TransactionalId=self.ID, TransactionTimeoutMs=900_000)
+            self.own = {"TransactionalId": self.ID, "ProducerId": found["ProducerId"], "ProducerEpoch": found["ProducerEpoch"]}
+            router.insist(self.COORDINATOR, "AddPartitionsToTxn", 3,
+                          lambda added: not any(values_of("PartitionErrorCode", added)),
+                          V3AndBelowTopics=[{"Name": topic, "Partitions": [0]}],
+                          **{f"V3AndBelow{key}": value for key, value in self.own.items()})
+            self.description = self.describe(router)
+
+    def describe(self, router: Router) -> object:
+        return router.insist(self.COORDINATOR, "DescribeTransactions", 0, TransactionalIds=[self.ID])["TransactionStates"]
+
+    def commit(self) -> None:
+        """The present coordinator must know all of the transaction."""
+        with self.cluster.router() as router:
+            found = self.describe(router)
+            expect(found == self.description, f"an open transaction has changed:\n- {self.description}\n+ {found}")
+            router.insist(self.COORDINATOR, "EndTxn", 3, Committed=True, **self.own)
+            await_true("the transaction is complete",
+                       lambda: "CompleteCommit" in values_of("TransactionState", self.describe(router)))
 
 
 def compact(cluster: Deployment) -> str:
