@@ -48,9 +48,11 @@ command -v "$java" >/dev/null || die "$java is missing; install Java 17 or newer
 version=${KAFKA_VERSION:-4.4.0}
 jars=$(kafka_jars "$version")
 [ -d "$jars" ] || "$base/scripts/install-kafka" "$version" || die "failed to install the jars of Kafka $version"
+# Kafka 4 logs through reload4j here, and its unused Log4j 2 would report a missing configuration as an error.
 # shellcheck disable=SC2206
 jvm=("$java" ${KAFKA_HEAP_OPTS:--Xmx256M} ${KAFKA_JVM_PERFORMANCE_OPTS:--XX:+UseSerialGC} -Djava.awt.headless=true
-  ${KAFKA_LOG4J_OPTS:-"-Dlog4j.configuration=file:$base/config/log4j.properties"} ${KAFKA_OPTS:-} -cp "$jars/*")
+  ${KAFKA_LOG4J_OPTS:--Dlog4j2.statusLoggerLevel=OFF "-Dlog4j.configuration=file:$base/config/log4j.properties"}
+  ${KAFKA_OPTS:-} -cp "$jars/*")
 
 # Whether the configuration names no controller but this one.
 is_only_controller() {
