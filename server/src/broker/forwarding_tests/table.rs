@@ -103,6 +103,7 @@ fn describe_topic_partitions_has_the_eligible_leader_replicas() {
         let (eligible_leader_replicas, last_known_elr) = (Some(vec![2]), Some(vec![3]));
         let change = PartitionChangeRecord {
             topic_id,
+            partition_id: 0,
             eligible_leader_replicas,
             last_known_elr,
             ..Default::default()
