@@ -30,6 +30,7 @@ targets! {
     index,
     java_properties,
     message_set,
+    metadata_log,
     metadata_record,
     old_format,
     produce_request,
@@ -73,7 +74,7 @@ mod tests {
     fn samples() -> Vec<Vec<u8>> {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
         let mut found = vec![std::fs::read(root.join("config/server.properties")).unwrap()];
-        let mut folders = vec![root.join("engine/tests/fixtures")];
+        let mut folders = vec![root.join("engine/tests/fixtures"), root.join("broker/kraft/tests/fixtures")];
         while let Some(folder) = folders.pop() {
             let mut entries: Vec<PathBuf> =
                 std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();

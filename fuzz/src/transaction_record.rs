@@ -1,7 +1,7 @@
 //! Records of `__transaction_state`: no bytes panic, and what is read and written again is read the same.
 
-use thalweg_protocol::coordinator::transaction::{decode_key, encode_key};
 use thalweg_coordinator::transaction::{Phase, record};
+use thalweg_protocol::coordinator::transaction::{decode_key, encode_key};
 
 pub fn run(data: &[u8]) {
     let mut written = Vec::new();
@@ -15,7 +15,7 @@ pub fn run(data: &[u8]) {
             transaction.partitions.clear();
         }
         written.clear();
-        record::encode_value(&mut written, &transaction);
+        record::encode_value(&mut written, &transaction, false);
         assert_eq!(record::decode_value(&written), Ok(transaction));
     }
 }
