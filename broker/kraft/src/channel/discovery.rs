@@ -1,6 +1,8 @@
 //! Asks a controller which one is active. A Fetch in epoch 0 is always answered with the current leader and never with records, and
 //! unlike DescribeCluster it needs no other permission than a broker has anyway.
 
+use std::io::{self, ErrorKind};
+
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
@@ -22,8 +24,8 @@ pub(crate) async fn ask_for_leader(
     connection: &mut Connection,
 ) -> Result<Leader, ChannelError> {
     let timeout = quorum.access.config.request_timeout.max(CONNECT_TIMEOUT_MIN);
-    let response: FetchResponse =
-        connection.call(FETCH, timeout, |_| request(&quorum.access.cluster_id)).await?;
+    let response = connection.call(FETCH, timeout, |_| request(&quorum.access.cluster_id)).await;
+    let response: FetchResponse = response.map_err(with_likely_cause)?;
     match ResponseError::try_from_code(response.error_code) {
         Some(ResponseError::InconsistentClusterId) => {
             Err(ChannelError::OtherCluster(connection.at().clone()))
@@ -32,6 +34,20 @@ pub(crate) async fn ask_for_leader(
             Err(ChannelError::Unauthorized(connection.at().clone()))
         }
         _ => leader_in(quorum, &response).ok_or(ChannelError::NoLeader),
+    }
+}
+
+/// A SASL listener answers ApiVersions before a login, and closes the connection at any other request.
+fn with_likely_cause(error: ChannelError) -> ChannelError {
+    match error {
+        ChannelError::Io(error)
+            if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) =>
+        {
+            let why =
+                format!("{error}. If the controllers require SASL, say so in listener.security.protocol.map");
+            io::Error::new(error.kind(), why).into()
+        }
+        other => other,
     }
 }
 

@@ -39,6 +39,14 @@ impl ChannelError {
             .into()
     }
 
+    /// Whether nobody has responded, which says less than any other failure.
+    pub(crate) fn is_silence(&self) -> bool {
+        use io::ErrorKind::{ConnectionReset, InvalidData, PermissionDenied, UnexpectedEof};
+        let is_response =
+            |kind| matches!(kind, ConnectionReset | InvalidData | PermissionDenied | UnexpectedEof);
+        matches!(self, ChannelError::Io(error) if !is_response(error.kind()))
+    }
+
     pub(super) fn timed_out() -> ChannelError {
         io::Error::new(io::ErrorKind::TimedOut, "no controller has responded in time").into()
     }

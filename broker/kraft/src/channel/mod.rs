@@ -77,6 +77,8 @@ impl Channel {
                     done @ (Ok(_) | Err(ChannelError::Unsupported(_) | ChannelError::OtherCluster(_))) => {
                         return done;
                     }
+                    // A controller that is down must not hide why another one refuses.
+                    Err(error) if error.is_silence() && !last.is_silence() => {}
                     Err(error) => last = error,
                 }
                 first_of(self.quorum.changed(), io.sleep(backoff)).await;

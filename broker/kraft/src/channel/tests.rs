@@ -33,6 +33,7 @@ enum Behavior {
     /// Carries one request out, and closes the connection instead of responding.
     LosesResponse,
     OtherCluster,
+    Unauthorized,
     /// Is a broker's listener.
     Broker,
 }
@@ -79,6 +80,7 @@ impl Controllers {
             (18, Behavior::Broker) => versions(&[1]).encode(out, version),
             (18, _) => versions(&[1, 62, 67]).encode(out, version),
             (1, Behavior::OtherCluster) => FetchResponse::default().with_error_code(104).encode(out, version),
+            (1, Behavior::Unauthorized) => FetchResponse::default().with_error_code(31).encode(out, version),
             (1, _) => self.current_leader().encode(out, version),
             _ if self.leader.get().0 != id => allocated.with_error_code(41).encode(out, version),
             _ => {
@@ -230,4 +232,14 @@ fn the_address_of_another_cluster_or_of_a_broker_is_named_as_such() {
     (1..=2).for_each(|id| rig.set(id, Behavior::Broker));
     assert!(matches!(rig.call(), Err(ChannelError::NoController(_))));
     assert_eq!((rig.controllers.carried_out.get(), rig.channel.quorum.epoch()), (0, 0));
+}
+
+#[test]
+fn a_controller_that_is_down_does_not_hide_the_refusal_of_another() {
+    for (silent, refusing) in [(1, 2), (2, 1)] {
+        let rig = Rig::new(3);
+        rig.set(silent, Behavior::Paused);
+        rig.set(refusing, Behavior::Unauthorized);
+        assert!(matches!(rig.call(), Err(ChannelError::Unauthorized(_))));
+    }
 }

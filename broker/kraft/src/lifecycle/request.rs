@@ -34,6 +34,7 @@ impl From<ChannelError> for Failure {
     fn from(error: ChannelError) -> Failure {
         let fault = match error {
             ChannelError::OtherCluster(_) => Fault::Refused(ResponseError::InconsistentClusterId),
+            ChannelError::Unauthorized(_) => Fault::Refused(ResponseError::ClusterAuthorizationFailed),
             ChannelError::Unsupported(_) => Fault::Incompatible,
             _ => Fault::Unreachable,
         };
