@@ -1,9 +1,11 @@
-//! What this broker authenticates with on inter-broker connections.
+//! What this broker authenticates with on connections to other brokers and to controllers.
 
 use thalweg_security::client::Credentials;
 
-use super::BrokerConfig;
+use super::{BrokerConfig, security_check};
+use crate::Properties;
 use crate::error::ConfigError;
+use crate::listener::controller_listener::{self, ControllerListener};
 use crate::listener::security::OfListener;
 use crate::listener::token_renewal::TokenRenewal;
 use crate::reader::Reader;
@@ -26,4 +28,17 @@ pub fn broker_credentials(config: &BrokerConfig) -> Result<Option<Credentials>, 
 pub fn broker_token_renewal(config: &BrokerConfig) -> Result<TokenRenewal, ConfigError> {
     let listener = &config.listeners[config.inter_broker_listener];
     OfListener::new(&Reader::new(&config.properties), &listener.name).token_renewal()
+}
+
+impl ControllerListener {
+    /// It reads no key store.
+    ///
+    /// # Errors
+    /// A setting that is missing, or that could not be obeyed.
+    pub fn resolve(properties: &Properties) -> Result<ControllerListener, ConfigError> {
+        if let Some(name) = controller_listener::first_name(properties) {
+            security_check::check_listener(properties, &name)?;
+        }
+        ControllerListener::read(properties)
+    }
 }

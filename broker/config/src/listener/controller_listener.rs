@@ -4,7 +4,6 @@
 use thalweg_security::client::{Credentials, TlsOptions};
 use thalweg_security::{Mechanism, Protocol};
 
-use crate::broker::security_check;
 use crate::error::ConfigError;
 use crate::keys::value::{items, trim};
 use crate::listener::security::{OfListener, client_mechanism, conflict};
@@ -29,18 +28,13 @@ pub struct ControllerListener {
 }
 
 impl ControllerListener {
-    /// Reads no key store.
-    ///
-    /// # Errors
-    /// A setting that is missing, or that could not be obeyed.
-    pub fn resolve(properties: &Properties) -> Result<ControllerListener, ConfigError> {
+    pub(crate) fn read(properties: &Properties) -> Result<ControllerListener, ConfigError> {
         let name = first_name(properties).ok_or_else(|| {
             conflict(format!(
                 "{KEY} must contain at least one value when running KRaft with just the broker role. Set it to the name of the \
                  controllers' listener, such as CONTROLLER"
             ))
         })?;
-        security_check::check_listener(properties, &name)?;
         let reader = Reader::new(properties);
         let (protocol, own) = (protocol(&reader, &name)?, OfListener::new(&reader, &name));
         let tls = protocol.has_tls().then(|| own.tls_options(&name)).transpose()?;
