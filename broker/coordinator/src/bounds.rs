@@ -29,6 +29,12 @@ pub(crate) const RECORDS_PER_YIELD: u64 = 2000;
 /// How many groups a scan visits before it yields to other tasks.
 pub(crate) const GROUPS_PER_YIELD: usize = 1000;
 
+/// How many heartbeats of consumer groups a shard admits or responds to in one turn of its event loop.
+pub(crate) const HEARTBEATS_PER_TURN: usize = 6;
+
+/// How long a heartbeat waits for its turn. A busy shard has few turns, and sessions must not expire in the queue.
+pub(crate) const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(200);
+
 pub(crate) const GROUPS_PER_SHARD_MAX: usize = 200_000;
 
 /// The members and pending member ids of one group, whatever `group.max.size` says.
@@ -90,6 +96,10 @@ pub(crate) const DISABLED_GROUP_CHECK_INTERVAL: Duration = Duration::from_secs(5
 pub(crate) const RELOAD_DELAY: Duration = Duration::from_millis(500);
 
 pub(crate) const TRANSACTIONAL_IDS_PER_SHARD_MAX: usize = 1_000_000;
+
+/// How often, and after what pause, a leader asks another broker again to add a partition after CONCURRENT_TRANSACTIONS.
+pub(crate) const CONCURRENT_TRANSACTION_RETRIES: usize = 5;
+pub(crate) const CONCURRENT_TRANSACTION_BACKOFF: Duration = Duration::from_millis(20);
 
 /// How long a request waits for the previous transaction to complete before it gets CONCURRENT_TRANSACTIONS.
 pub(crate) const TRANSACTION_LOCK_TIMEOUT: Duration = Duration::from_secs(5);

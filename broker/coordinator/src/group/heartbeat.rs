@@ -9,6 +9,7 @@ use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::{GroupError, Refusal};
 use super::regex::{self, TopicFilter};
 use super::slot::{Group, Slot};
+use crate::bounds::HEARTBEAT_DELAY_MAX;
 
 /// Joins or leaves a consumer group, or renews a session. What the response says is stored when this returns.
 ///
@@ -24,6 +25,7 @@ pub async fn consumer_heartbeat(
 ) -> Result<HeartbeatResponse, Refusal> {
     request.validate(&group, &groups.config.groups.consumer.assignors)?;
     request.regex_error = request.regex.as_ref().and_then(|pattern| regex::check(pattern).err());
+    pace(groups).await;
     let answered = groups.with_group(group, move |owner, partition, name| {
         let result = heartbeat_local(owner, partition, name, &request);
         if let Some(slot) = partition.slot(name) {
@@ -31,7 +33,16 @@ pub async fn consumer_heartbeat(
         }
         result
     });
-    answered.await
+    let answered = answered.await;
+    // One write releases the responses of many members.
+    pace(groups).await;
+    answered
+}
+
+/// Admits a few heartbeats in each turn of the event loop, in order, so that producers do not wait for a whole burst of them.
+async fn pace(groups: &GroupCoordinator) {
+    let _permit = groups.io.timeout(HEARTBEAT_DELAY_MAX, groups.state.heartbeats.acquire(1)).await;
+    groups.io.yield_now().await;
 }
 
 fn heartbeat_local(

@@ -159,8 +159,8 @@ pub(super) fn partitions_of(assignment: &Assignment) -> impl Iterator<Item = Par
 /// Groups partitions by topic. Those of one topic keep their order.
 pub(super) fn by_topic(partitions: impl Iterator<Item = Partition>) -> Assignment {
     let mut assignment = Assignment::new();
-    for (topic, index) in partitions {
-        assignment.entry(topic).or_default().push(index);
+    for run in Vec::from_iter(partitions).chunk_by(|one, next| one.0 == next.0) {
+        assignment.entry(run[0].0).or_default().extend(run.iter().map(|(_, index)| *index));
     }
     assignment
 }

@@ -80,27 +80,27 @@ impl ConsumerGroup {
         let current = &member.current;
         let previous_epoch = current.epoch;
         let wanted = self.wanted(member, cx);
-        let (mut assigned, revoking) =
-            split(&current.assigned, |partition| wanted.binary_search(&partition).is_ok());
+        let (kept, revoking) = split(&current.assigned, |partition| wanted.binary_search(&partition).is_ok());
         if !revoking.is_empty() && reported.may_own_any(&revoking) {
             return Current {
                 epoch: current.epoch,
                 previous_epoch,
                 state: MemberState::Unrevoked,
-                assigned,
+                assigned: kept,
                 revoking,
             };
         }
-        let mut state = MemberState::Stable;
+        let (mut state, mut assigned) = (MemberState::Stable, Vec::from_iter(kept));
         for partition in wanted.iter().filter(|partition| !current.assigned.contains_key(partition)) {
             // What the member itself has just revoked is free for it.
-            let is_free = self.index.owned.count(partition) == 0 || current.revoking.contains_key(partition);
+            let is_free = !self.index.owned.is_owned(partition) || current.revoking.contains_key(partition);
             if is_free || Canary::PartitionAssignedBeforeRevoked.is_active() {
-                assigned.insert(*partition, self.assignment_epoch);
+                assigned.push((*partition, self.assignment_epoch));
             } else {
                 state = MemberState::Unreleased;
             }
         }
+        let assigned = Owned::from_iter(assigned);
         Current { epoch: self.assignment_epoch, previous_epoch, state, assigned, revoking: Owned::new() }
     }
 
@@ -121,7 +121,9 @@ impl ConsumerGroup {
     }
 }
 
-/// The partitions that are kept, and the others.
+/// The partitions that are kept, and the others. A map is built much faster from a sorted list than by insertion.
 fn split(owned: &Owned, keeps: impl Fn(Partition) -> bool) -> (Owned, Owned) {
-    owned.iter().map(|(partition, epoch)| (*partition, *epoch)).partition(|(partition, _)| keeps(*partition))
+    let entries = owned.iter().map(|(partition, epoch)| (*partition, *epoch));
+    let (kept, others): (Vec<_>, Vec<_>) = entries.partition(|(partition, _)| keeps(*partition));
+    (Owned::from_iter(kept), Owned::from_iter(others))
 }

@@ -13,12 +13,12 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::io::Monotonic;
 
 use super::Context;
-use super::member::{Current, Member, MemberState, Partition, Profile};
+use super::member::{Current, Member, MemberState, Profile};
 use super::migration::Downgrade;
 use super::record::Record;
 use super::regex::Refresh;
 use super::subscription::Subscriptions;
-use super::tally::Tally;
+use super::tally::{Owners, Tally};
 use super::target::Stall;
 use crate::group::assignor::Assignment;
 use crate::group::error::{GroupError, Refusal};
@@ -60,7 +60,7 @@ pub(super) struct Index {
     /// Member id by instance id.
     pub statics: BTreeMap<StrBytes, StrBytes>,
     /// The partitions that are assigned or being revoked.
-    pub owned: Tally<Partition>,
+    pub owned: Owners,
     /// The partitions in all targets.
     pub targeted: usize,
     /// The members in state Stable, by their epoch.
@@ -170,7 +170,7 @@ impl ConsumerGroup {
             let mut member = Member::default();
             self.subscriptions.add(&mut member.profile);
             self.index.add_profile(id, &member.profile);
-            self.index.add_current(&member.current);
+            self.index.add_state(&member.current);
             member
         })
     }
@@ -193,9 +193,11 @@ impl ConsumerGroup {
     }
 
     fn set_current(&mut self, id: &StrBytes, current: Current) {
-        self.index.add_current(&current);
-        let old = mem::replace(&mut self.member_or_new(id).current, current);
-        self.index.remove_current(&old);
+        let old = mem::take(&mut self.member_or_new(id).current);
+        self.index.owned.replace(&old, &current);
+        self.index.add_state(&current);
+        self.member_or_new(id).current = current;
+        self.index.remove_state(&old);
     }
 
     fn forget(&mut self, id: &StrBytes) {
@@ -204,7 +206,8 @@ impl ConsumerGroup {
         if let Some(member) = self.members.remove(id) {
             self.subscriptions.remove(&member.profile);
             self.index.remove_profile(id, &member.profile);
-            self.index.remove_current(&member.current);
+            self.index.remove_state(&member.current);
+            self.index.owned.replace(&member.current, &Current::default());
         }
     }
 }
@@ -240,19 +243,13 @@ impl Index {
         self.profile_bytes -= profile.bytes(id);
     }
 
-    fn add_current(&mut self, current: &Current) {
-        for partition in current.owned() {
-            self.owned.add(partition);
-        }
+    fn add_state(&mut self, current: &Current) {
         if current.state == MemberState::Stable {
             self.stable.add(current.epoch);
         }
     }
 
-    fn remove_current(&mut self, current: &Current) {
-        for partition in current.owned() {
-            self.owned.remove(&partition);
-        }
+    fn remove_state(&mut self, current: &Current) {
         if current.state == MemberState::Stable {
             self.stable.remove(&current.epoch);
         }
