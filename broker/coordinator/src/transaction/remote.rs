@@ -18,6 +18,7 @@ use thalweg_metadata::TRANSACTIONS_TOPIC;
 use super::coordinator::TransactionCoordinator;
 use super::request as local;
 use super::state::TransactionError;
+use crate::bounds::{CONCURRENT_TRANSACTION_BACKOFF, CONCURRENT_TRANSACTION_RETRIES};
 use crate::placement::partition_of;
 use crate::producer::Producer;
 
@@ -31,7 +32,7 @@ pub(super) async fn verify(
     partitions: Vec<(StrBytes, i32)>,
 ) -> Result<()> {
     match remote_coordinator(transactions, &id) {
-        Some(broker) => send(transactions, broker, request(id, producer, partitions, true)).await,
+        Some(broker) => send(transactions, broker, &request(id, producer, partitions, true)).await,
         None => local::verify(transactions, id, producer, partitions).await,
     }
 }
@@ -43,10 +44,18 @@ pub(super) async fn add_partitions(
     producer: Producer,
     partitions: Vec<(StrBytes, i32)>,
 ) -> Result<()> {
-    match remote_coordinator(transactions, &id) {
-        Some(broker) => send(transactions, broker, request(id, producer, partitions, false)).await,
-        None => local::add_partitions(transactions, id, producer, partitions).await,
+    let Some(broker) = remote_coordinator(transactions, &id) else {
+        return local::add_partitions(transactions, id, producer, partitions).await;
+    };
+    let request = request(id, producer, partitions, false);
+    // Kafka's coordinator does not wait for the previous transaction's markers, and a client would back off for far longer.
+    for _ in 0..CONCURRENT_TRANSACTION_RETRIES {
+        match send(transactions, broker, &request).await {
+            Err(TransactionError::Concurrent) => transactions.io.sleep(CONCURRENT_TRANSACTION_BACKOFF).await,
+            outcome => return outcome,
+        }
     }
+    send(transactions, broker, &request).await
 }
 
 /// The coordinator of the transactional id, if it is another broker.
@@ -84,17 +93,14 @@ fn request(
 async fn send(
     transactions: &TransactionCoordinator,
     broker: i32,
-    request: AddPartitionsToTxnRequest,
+    request: &AddPartitionsToTxnRequest,
 ) -> Result<()> {
     let coordinators = &transactions.state.coordinators;
     let sent = async {
         if coordinators.latest_version(transactions, broker, ADD_PARTITIONS).await? < BETWEEN_BROKERS {
             return Ok(None);
         }
-        coordinators
-            .request(transactions, broker, (ADD_PARTITIONS, BETWEEN_BROKERS), &request)
-            .await
-            .map(Some)
+        coordinators.request(transactions, broker, (ADD_PARTITIONS, BETWEEN_BROKERS), request).await.map(Some)
     };
     let response: std::io::Result<Option<AddPartitionsToTxnResponse>> = sent.await;
     match response {
