@@ -80,12 +80,8 @@ impl Storage {
     }
 
     /// The logs of the volume that are `wanted`, in order.
-    fn some_logs(&self, volume: &Rc<Volume>, wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
-        let logs = self.logs.borrow();
-        let wanted = logs.values().filter(|log| wanted(log) && Rc::ptr_eq(&log.volume(), volume));
-        let mut wanted: Vec<_> = wanted.cloned().collect();
-        wanted.sort_by_key(|log| log.id());
-        wanted
+    pub(super) fn some_logs(&self, volume: &Rc<Volume>, wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
+        self.logs_where(|log| wanted(log) && Rc::ptr_eq(&log.volume(), volume))
     }
 
     /// Bounds what a power loss takes, and how much a start has to look through.

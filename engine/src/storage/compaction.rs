@@ -64,7 +64,7 @@ impl Storage {
     /// The log with the greatest share of dirty bytes among those that are due.
     async fn dirtiest(&self, left_out: impl Fn(PartitionId) -> bool) -> Option<(Rc<Log>, Range)> {
         let mut dirtiest: Option<(Rc<Log>, Range)> = None;
-        for log in self.logs().into_iter().filter(|log| !left_out(log.id())) {
+        for log in self.logs_where(|log| log.options().compact && !left_out(log.id())) {
             match Range::of(&log).await {
                 Ok(Some(range)) if range.is_due => {
                     if dirtiest.as_ref().is_none_or(|(_, other)| range.dirty_ratio > other.dirty_ratio) {

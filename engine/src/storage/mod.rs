@@ -196,9 +196,17 @@ impl Storage {
 
     /// All partitions of this shard, by id.
     pub fn logs(&self) -> Vec<Rc<Log>> {
-        let mut logs: Vec<_> = self.logs.borrow().values().cloned().collect();
-        logs.sort_by_key(|log| log.id());
-        logs
+        self.logs_where(|_| true)
+    }
+
+    /// Sorts by the map's keys: reading the id from each log would miss the cache in every comparison.
+    fn logs_where(&self, is_wanted: impl Fn(&Log) -> bool) -> Vec<Rc<Log>> {
+        let logs = self.logs.borrow();
+        let mut wanted = Vec::from_iter(
+            logs.iter().filter(|(_, log)| is_wanted(log)).map(|(id, log)| (*id, Rc::clone(log))),
+        );
+        wanted.sort_unstable_by_key(|(id, _)| *id);
+        wanted.into_iter().map(|(_, log)| log).collect()
     }
 
     pub fn leader_epoch(&self) -> i32 {
@@ -324,7 +332,7 @@ impl Storage {
     }
 
     fn logs_of(&self, volume: &Rc<Volume>) -> Vec<Rc<Log>> {
-        self.logs().into_iter().filter(|log| Rc::ptr_eq(&log.volume(), volume)).collect()
+        self.some_logs(volume, |_| true)
     }
 
     /// Brings everything committed into synced segments, makes that fact durable, and
@@ -336,8 +344,8 @@ impl Storage {
     /// checkpoint of a `clean` stop.
     pub async fn checkpoint(&self, volume: &Rc<Volume>, clean: bool) -> Result<(), IoFailure> {
         let _alone = volume.checkpointing.acquire(DEPARTURES_MAX).await;
-        let is_due = |log: &Rc<Log>| log.is_dirty() && (clean || log.waits_for_checkpoint());
-        let dirty: Vec<_> = self.logs_of(volume).into_iter().filter(is_due).collect();
+        let is_due = |log: &Log| log.is_dirty() && (clean || log.waits_for_checkpoint());
+        let dirty = self.some_logs(volume, is_due);
         let has_news = !dirty.is_empty() || volume.checkpoint_stale.get() || volume.is_pressed();
         if !(has_news || clean) || volume.closed.get() {
             return Ok(());
@@ -379,8 +387,11 @@ impl Storage {
             let began = began.get(place).copied().unwrap_or_default();
             journal.release(needed[journal.lane().index()], began);
         }
-        for (log, checkpointed) in synced {
+        for (done, (log, checkpointed)) in (1..).zip(synced) {
             log.take_up_again(checkpointed.synced.offset).await;
+            if done % (8 * SNAPSHOT_LOGS_PER_TURN) == 0 {
+                self.io.yield_now().await;
+            }
         }
         failed.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
     }

@@ -107,6 +107,13 @@ impl Storage {
     pub(super) async fn stop_relocations(&self) {
         self.logs().iter().filter_map(|log| log.relocation()).for_each(|relocation| relocation.stop());
         let _last = self.relocating.acquire(1).await;
+        // A move whose task has not run yet would discard its copy only after the shutdown.
+        let unstarted = self.logs().into_iter().filter_map(|log| log.relocation());
+        for relocation in
+            unstarted.filter(|it| self.moves_need_approval.get() && !it.has_requested_approval())
+        {
+            self.discard(&relocation).await;
+        }
     }
 
     async fn carry(self: Rc<Self>, log: Rc<Log>, relocation: Rc<Relocation>) {
