@@ -259,11 +259,12 @@ impl Registration {
     }
 }
 
-/// The advertised addresses of `server.properties`. A port that the system has yet to choose is 0.
+/// The advertised addresses of `server.properties`. One whose port the system has yet to choose is left to an
+/// amendment: port 0 is an internal error to the active controller, which then resigns.
 fn configured_listeners(config: &BrokerConfig) -> Vec<AdvertisedListener> {
     let advertised = config.listeners.iter().filter_map(|listener| {
         let (host, port) = listener.advertised.clone()?;
-        let port = if port == 0 { listener.bind.port() } else { port };
+        let port = [port, listener.bind.port()].into_iter().find(|port| *port != 0)?;
         Some(AdvertisedListener {
             listener: listener.name.clone(),
             protocol: listener.protocol,
@@ -272,4 +273,22 @@ fn configured_listeners(config: &BrokerConfig) -> Vec<AdvertisedListener> {
         })
     });
     advertised.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each registration with port 0 made Kafka's active controller resign, so one broker kept the quorum electing.
+    #[test]
+    fn an_ephemeral_port_is_not_registered_before_it_is_bound() {
+        let settings = [
+            ("listeners", "PLAINTEXT://127.0.0.1:0,B://127.0.0.1:9092,C://127.0.0.1:0"),
+            ("advertised.listeners", "PLAINTEXT://a:0,B://a:0,C://a:7"),
+            ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,B:PLAINTEXT,C:PLAINTEXT"),
+        ];
+        let config = thalweg_config::resolve(settings.into_iter().collect(), 1).unwrap().0;
+        let ports: Vec<_> = configured_listeners(&config).iter().map(|at| at.port).collect();
+        assert_eq!(ports, [9092, 7]);
+    }
 }
