@@ -88,7 +88,7 @@ fn idle_pause(context: &Context, delayed: &Delayed) -> Duration {
     first_due.map_or(pause, |due| pause.min(due.since(context.io.now())))
 }
 
-/// The partitions of `class` that are neither throttled nor backing off.
+/// The partitions of `class` that are not throttled, backing off or in a failed log directory.
 fn due_fetches(
     context: &Context,
     fetcher: &Fetcher,
@@ -98,7 +98,13 @@ fn due_fetches(
 ) -> Vec<PartitionFetch> {
     delayed.retain(|_, until| *until > now);
     let replicas = fetcher.schedule.replicas(context, fetcher.leader, class);
-    for (replica, _) in replicas.iter().filter(|(replica, _)| context.is_throttled(replica)) {
+    // A KRaft controller removes the replicas of a failed directory from their ISRs once. A later fetch would put an idle
+    // partition's replica back, for good.
+    let has_failed =
+        |replica: &Replica| context.follows_metadata_log() && !replica.log.volume().takes_new_logs();
+    for (replica, _) in
+        replicas.iter().filter(|(replica, _)| context.is_throttled(replica) || has_failed(replica))
+    {
         delayed.entry(replica.id).or_insert(now.after(THROTTLED_BACKOFF));
     }
     let due = replicas.into_iter().filter(|(replica, _)| !delayed.contains_key(&replica.id));
