@@ -104,6 +104,7 @@ class Quorum:
     def features(self) -> dict[str, int]:
         def probe() -> dict[str, int]:
             levels = feature_levels(self.leader().ask("ApiVersions", 4, **SOFTWARE) or {})
-            return levels if "metadata.version" in levels else {}
+            # Kafka 3.9 names level 1 until it has loaded its log.
+            return levels if levels.get("metadata.version", 0) > 1 else {}
 
         return await_true("the controllers name the cluster's features", probe)
