@@ -24,7 +24,6 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Message, Produ
 
 SILENCE_S = 60
 FLUSH_S = 120
-LINGER_MS = 5
 CLIENT = {
     # Of its own log nothing but what ends it: lost connections are what this is about.
     "log_level": 2,
@@ -90,9 +89,7 @@ class Acknowledged:
 def produce(bootstrap: str, topic: str, partitions: int, ledger: Path, rate: int, size: int, mode: str) -> str:
     ended, acknowledged = end_by_signal(), Acknowledged(ledger, partitions)
     sending = {"enable.idempotence": True} if mode == "idempotent" else {"message.send.max.retries": 0, "max.in.flight": 1}
-    # librdkafka spins at the end of each linger time, which is wasted where no second record comes for the batch.
-    linger_ms = LINGER_MS if rate * LINGER_MS > 1000 * partitions else 0
-    producer = Producer({**CLIENT, **sending, "bootstrap.servers": bootstrap, "acks": "all", "linger.ms": linger_ms,
+    producer = Producer({**CLIENT, **sending, "bootstrap.servers": bootstrap, "acks": "all", "linger.ms": 5,
                          "message.timeout.ms": 1000 * FLUSH_S})
     number, began = 0, time.monotonic()
     while not ended.is_set():
