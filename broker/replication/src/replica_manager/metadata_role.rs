@@ -173,7 +173,9 @@ fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: A
     // A replica that is marked lost gets into the ISR only by catching up.
     let has_caught_up =
         is_in_isr && standing.is_marked_lost && role.assignment.leader != replicas.broker_id();
+    // The only replica has no other to rebuild from, and would stay marked lost forever.
     let is_done = has_caught_up
+        || role.assignment.replicas.len() == 1
         || !is_in_isr && !standing.is_reserve
         || eligibility::remedy(replicas, id) == Remedy::Create;
     let may_be_partial = arrival == Arrival::AtStart || replicas.storage.log(id).is_none() && !role.is_new;

@@ -1,6 +1,9 @@
 //! Replicas that refuse their role by reporting their directory as lost, and how they come back.
 
+use std::time::Duration;
+
 use kafka_protocol::error::ResponseError::NotLeaderOrFollower;
+use thalweg_engine::error::IoFailure;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_messages::metadata::{PartitionChangeRecord, PartitionRecord};
 use thalweg_metadata::directory::{LOST, UNASSIGNED};
@@ -142,6 +145,25 @@ fn a_half_rebuilt_log_leads_after_a_restart_only_if_no_replica_has_more() {
     }
 }
 
+/// Its log could not be created, for example, and the operator has restarted the broker after the repair.
+#[test]
+fn the_only_replica_leads_again_after_a_restart_while_it_was_marked_lost() {
+    for world in [None, disk_after_a_crash()] {
+        let end = i64::from(world.is_some());
+        let state = PartitionRecord {
+            replicas: vec![1],
+            directories: vec![LOST],
+            eligible_leader_replicas: Some(vec![1]),
+            last_known_elr: Some(vec![1]),
+            ..partition(-1, &[])
+        };
+        run_with(Setup { world, records: topic(state, &[]), ..Setup::default() }, async move |broker| {
+            broker.until(|| broker.is_leader()).await;
+            assert_eq!(broker.produce(-1).await, Ok(end));
+        });
+    }
+}
+
 /// KAFKA-16234
 #[test]
 fn no_log_is_created_for_a_replica_whose_directory_may_be_offline() {
@@ -155,6 +177,24 @@ fn no_log_is_created_for_a_replica_whose_directory_may_be_offline() {
             broker.pause(5).await;
             assert_eq!(broker.has_log(), is_created);
             assert_eq!(broker.state().directories[0], if is_created { DIRECTORY } else { directory });
+        });
+    }
+}
+
+/// The controller removes the replica from the ISR once. A leader that got another fetch would add it again, and on an idle partition
+/// keep it. The periodic disk check stops the replica too, so the directory fails at two points of its interval.
+#[test]
+fn a_follower_stops_fetching_as_soon_as_its_directory_fails() {
+    for delay_ms in [0, 500] {
+        run(async move |broker| {
+            let sleep = |millis| broker.shard.io.sleep(Duration::from_millis(millis));
+            broker.write(topic(partition(2, &[1, 2]), &[])).await;
+            sleep(delay_ms).await;
+            broker.log().volume().fence(IoFailure::new("write", "/data", std::io::Error::other("failed")));
+            sleep(20).await;
+            assert!(broker.leader.last_fetch.take().is_some());
+            sleep(300).await;
+            assert!(broker.leader.last_fetch.take().is_none());
         });
     }
 }
