@@ -8,6 +8,7 @@ mod log_dirs;
 mod split;
 #[cfg(test)]
 mod tests;
+mod tiered;
 
 use thalweg_config::{BrokerConfig, ConfigError};
 use thalweg_lifecycle::{FatalError, Selection, SelectionInput, Selector};

@@ -141,6 +141,23 @@ fn an_unformatted_directory_is_refused_with_the_command_that_formats_it() {
     Node::empty().with_id("a", "F0IWB2FASWqXX--cVHmhvg").refuses(&BROKER, &["found in ~/b", &command]);
 }
 
+/// A clean shutdown would store 500 as the log start offset, below which Kafka deletes remote segments.
+#[test]
+fn a_log_with_records_that_are_only_in_remote_storage_is_refused() {
+    let tiered = broker(&[("remote.log.storage.system.enable", "true")]);
+    let starting_at = |offset: i64| {
+        Node::formatted()
+            .with("b/log-start-offset-checkpoint", &format!("0\n2\ngone 0 0\ncold 3 {offset}\n"))
+            .with("b/cold-3/00000000000000000000.log.deleted", "")
+            .with("b/cold-3/00000000000000000500.log", "")
+    };
+    starting_at(0).refuses(&tiered, &["~/b/cold-3 are only in remote storage", "reassign"]);
+    assert_eq!(starting_at(500).start(&tiered), "kraft");
+    assert_eq!(starting_at(0).start(&BROKER), "kraft");
+    let own_marker = String::from_utf8(thalweg_engine::format::clean_shutdown::encode(29)).unwrap();
+    assert_eq!(starting_at(0).with("b/.kafka_cleanshutdown", &own_marker).start(&tiered), "kraft");
+}
+
 #[test]
 fn a_container_formats_only_at_its_first_start() {
     let cluster_id_variable = Some(ClusterIdVariable { variable: "CLUSTER_ID", id: CLUSTER.to_owned() });
