@@ -117,6 +117,11 @@ impl<'a> Fields<'a> {
                 "expected a string in format principalType:principalName but got {principal}"
             ));
         }
+        // It would match no client, so a DENY would not hold.
+        if host.contains('/') && !thalweg_metadata::acl::is_range(&host) {
+            return Err("Invalid CIDR notation: a range of hosts is written as 10.0.0.0/8 or 2001:db8::/32"
+                .to_owned());
+        }
         let entry = Entry { principal, host, operation, permission };
         Ok(Binding { resource: Resource { kind, pattern, name }, entry })
     }
@@ -170,6 +175,16 @@ mod tests {
         assert_eq!(said(Fields { kind: 7, ..WRITE }), "Invalid resourceType UNKNOWN");
         assert!(said(Fields { principal: Some("a"), ..WRITE }).ends_with("but got a"));
         assert!(Fields { kind: 7, ..WRITE }.binding(3).is_ok());
+    }
+
+    #[test]
+    fn a_malformed_range_of_hosts_is_refused() {
+        let is_accepted = |host| Fields { host: Some(host), ..WRITE }.binding(2).is_ok();
+        assert_eq!(["10.0.0.0/8", "2001:db8::/32", "10.0.0.1"].map(is_accepted), [true; 3]);
+        assert_eq!(
+            ["10.0.0/8", "10.0.0.0/33", "10.0.0.0/", "10.0.0.0/255.0.0.0"].map(is_accepted),
+            [false; 4]
+        );
     }
 
     #[test]

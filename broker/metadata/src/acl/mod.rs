@@ -9,5 +9,6 @@ mod set;
 
 pub use binding::{Binding, CLUSTER, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 pub use filter::{Filter, PatternFilter, any_or};
+pub use range::is_range;
 pub use record::{entry as acl_entry, removal as acl_removal};
 pub use set::{Acls, Requester, Verdict};

@@ -7,13 +7,22 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 
 /// Whether `pattern` is a range with `address` in it. A range of one IP version holds no address of the other.
 pub(super) fn contains(pattern: &str, address: &str) -> bool {
-    let Some((network, prefix)) = pattern.split_once('/') else { return false };
-    let (Some((network, width)), Some((address, address_width))) = (bits(network), bits(address)) else {
-        return false;
-    };
-    let host_bits = prefix.parse::<i32>().ok().and_then(|prefix| width.checked_sub(prefix.try_into().ok()?));
-    width == address_width
-        && host_bits.is_some_and(|count| (network ^ address).checked_shr(count).unwrap_or(0) == 0)
+    let Some((network, width, host_bits)) = parse(pattern) else { return false };
+    bits(address).is_some_and(|(address, address_width)| {
+        width == address_width && (network ^ address).checked_shr(host_bits).unwrap_or(0) == 0
+    })
+}
+
+/// Whether the host of an ACL is a valid range.
+pub fn is_range(host: &str) -> bool {
+    parse(host).is_some()
+}
+
+/// The address of a range, its width in bits, and the number of bits after the prefix.
+fn parse(pattern: &str) -> Option<(u128, u32, u32)> {
+    let (network, prefix) = pattern.split_once('/')?;
+    let (network, width) = bits(network)?;
+    Some((network, width, width.checked_sub(prefix.parse::<i32>().ok()?.try_into().ok()?)?))
 }
 
 /// An address as a number, and its width in bits.
