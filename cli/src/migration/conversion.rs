@@ -126,6 +126,11 @@ impl Conversion {
         }
         match key {
             "durability" => self.setting(BROKER, "", &durability_key::of(topic.id), value),
+            // It has no effect with ZooKeeper.
+            "remote.storage.enable" if value.trim().eq_ignore_ascii_case("true") => self.fault(format!(
+                "topic {} has {key}=true, and would be offline under KRaft. Delete that setting with kafka-configs.sh",
+                topic.name
+            )),
             TIMESTAMP_DIFFERENCE => {
                 for limit in TIMESTAMP_LIMITS.into_iter().filter(|limit| !topic.settings.contains_key(*limit))
                 {

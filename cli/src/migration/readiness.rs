@@ -1,7 +1,7 @@
 //! Whether the new controller will treat the cluster as its brokers have. Pure.
 
 use thalweg_config::{BrokerConfig, broker_key};
-use thalweg_metadata::feature;
+use thalweg_metadata::{acl, feature};
 use thalweg_zookeeper::tools::Export;
 
 use super::bootstrap::Bootstrap;
@@ -11,14 +11,19 @@ use crate::metadata_version::shown;
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
+/// The first `metadata.version` whose controllers apply an ACL for a range of hosts (KIP-1276).
+const ACL_RANGES_FROM: i16 = 32;
+
 /// Settings that a ZooKeeper cluster takes from its brokers, and a KRaft cluster from its controllers.
-const CONTROLLERS_SETTINGS: [&str; 6] = [
+const CONTROLLERS_SETTINGS: [&str; 8] = [
     "num.partitions",
     "default.replication.factor",
     "delete.topic.enable",
     "auto.leader.rebalance.enable",
     "unclean.leader.election.enable",
     "allow.everyone.if.no.acl.found",
+    "delegation.token.max.lifetime.ms",
+    "delegation.token.expiry.time.ms",
 ];
 
 /// The complaint about brokers that are registered in ZooKeeper, if there are any.
@@ -64,9 +69,13 @@ fn faults(export: &Export, broker: &BrokerConfig, controller: &ControllerConfig)
     let id = controller.id;
     let is_taken =
         export.running_brokers.contains(&id) || partitions.any(|partition| partition.replicas.contains(&id));
-    let has_secret = ["delegation.token.secret.key", "delegation.token.master.key"]
-        .iter()
-        .any(|key| controller.get(key).is_some());
+    let secret =
+        controller.get("delegation.token.secret.key").or(controller.get("delegation.token.master.key"));
+    // Only the controller can resolve a placeholder.
+    let is_secret = |own: &str| secret.is_some_and(|secret| secret == own.trim() || secret.contains("${"));
+    let is_open = controller
+        .get("allow.everyone.if.no.acl.found")
+        .is_some_and(|value| value.eq_ignore_ascii_case("true"));
     let faults = [
         (controller.get("process.roles") != Some("controller"))
             .then(|| "the controller is also a broker. Set process.roles=controller".to_owned()),
@@ -75,7 +84,10 @@ fn faults(export: &Export, broker: &BrokerConfig, controller: &ControllerConfig)
         (broker.authorizer.is_some() && controller.get("authorizer.class.name").is_none()).then(|| {
             format!("the broker has an authorizer, but the controller would allow every admin request. Set authorizer.class.name={AUTHORIZER} there")
         }),
-        (broker.delegation.is_some() && !has_secret)
+        (is_open && broker.authorizer.as_ref().is_some_and(|authorizer| !authorizer.allows_without_acl)).then(|| {
+            "the controller would let every user alter and delete what has no ACL. Remove its allow.everyone.if.no.acl.found".to_owned()
+        }),
+        broker.delegation.as_ref().is_some_and(|tokens| !is_secret(&tokens.secret.0))
             .then(|| "the broker has delegation tokens enabled. Give the controller the same delegation.token.secret.key".to_owned()),
     ];
     faults.into_iter().flatten().collect()
@@ -91,6 +103,11 @@ pub(super) fn of_features(export: &Export, bootstrap: &Bootstrap) -> Vec<Finding
     {
         Finding::Fault(format!(
             "the controller is formatted with metadata.version {version}, which Thalweg does not support. {again}"
+        ))
+    } else if level < ACL_RANGES_FROM && export.acls.iter().any(|binding| acl::is_range(&binding.entry.host))
+    {
+        Finding::Fault(format!(
+            "ACLs name ranges of hosts, which a controller with metadata.version {version} may ignore in admin requests. {again}"
         ))
     } else if has_new_groups && bootstrap.level(feature::GROUP) == 0 {
         Finding::Fault(format!(

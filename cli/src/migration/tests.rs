@@ -2,6 +2,7 @@
 
 use proptest::prelude::*;
 use thalweg_messages::metadata::{FeatureLevelRecord, Record};
+use thalweg_metadata::acl::{Binding, Entry, Operation, PatternKind, Permission, Resource, ResourceKind};
 use thalweg_metadata::quota::{Entity, Name};
 use thalweg_metadata::{durability_key, feature};
 use thalweg_protocol::batch::{BatchBuilder, BatchHeaderWalker};
@@ -66,11 +67,17 @@ fn faults(findings: &[Finding]) -> Vec<&str> {
 
 /// A snapshot in the layout of Kafka's formatter.
 fn formatted() -> Vec<u8> {
+    formatted_with(33)
+}
+
+fn formatted_with(metadata_version: i16) -> Vec<u8> {
     let control = |offset| {
         BatchBuilder::new().base_offset(offset).control().record(5, Some(b"key"), Some(b"value")).build()
     };
     let mut body = BatchBuilder::new().base_offset(1);
-    for (name, feature_level) in [(feature::METADATA, 33), (feature::ELR, 1), (feature::GROUP, 1)] {
+    for (name, feature_level) in
+        [(feature::METADATA, metadata_version), (feature::ELR, 1), (feature::GROUP, 1)]
+    {
         let mut value = Vec::new();
         Record::from(FeatureLevelRecord { name: str_bytes(name), feature_level }).write(&mut value).unwrap();
         body.push(5, None, Some(&value), &[]);
@@ -133,6 +140,52 @@ fn a_controller_without_the_brokers_authorizer_or_with_a_brokers_id_is_a_fault()
     let secured = broker("authorizer.class.name=kafka.security.authorizer.AclAuthorizer");
     let count = |more| faults(&readiness::of_settings(&export, &secured, &controller(directory, more))).len();
     assert_eq!(["authorizer.class.name=x", "", "node.id=2"].map(count), [0, 1, 2]);
+}
+
+#[test]
+fn a_topic_that_would_be_offline_under_kraft_is_a_fault() {
+    let count = |setting| faults(&convert(&cluster(1, setting)).findings).len();
+    assert_eq!(["remote.storage.enable=TRUE", "remote.storage.enable=false"].map(count), [1, 0]);
+}
+
+#[test]
+fn a_controller_that_is_more_open_than_the_broker_is_a_fault() {
+    let (authorizer, open) = (
+        "authorizer.class.name=kafka.security.authorizer.AclAuthorizer",
+        "allow.everyone.if.no.acl.found=true",
+    );
+    let (export, controller) = (cluster(1, ""), controller(Path::new("/d"), &format!("{authorizer} {open}")));
+    let count = |more| {
+        faults(&readiness::of_settings(&export, &broker(&format!("{authorizer} {more}")), &controller)).len()
+    };
+    assert_eq!(["", open].map(count), [1, 0]);
+}
+
+#[test]
+fn the_controller_needs_the_brokers_token_secret_and_lifetimes() {
+    let broker = broker("delegation.token.secret.key=hunter2 delegation.token.max.lifetime.ms=5");
+    let findings = |secret: &str| {
+        let controller = controller(Path::new("/d"), &format!("delegation.token.secret.key={secret}"));
+        readiness::of_settings(&cluster(1, ""), &broker, &controller)
+    };
+    let count = |secret| faults(&findings(secret)).len();
+    assert_eq!(["hunter2", "${file:/f:key}", "hunter3", ""].map(count), [0, 0, 1, 1]);
+    let said = format!("{:?}", findings("hunter3"));
+    assert!(said.contains("Set delegation.token.max.lifetime.ms=5") && !said.contains("hunter"), "{said}");
+}
+
+#[test]
+fn an_acl_for_a_range_of_hosts_needs_a_controller_that_applies_it() {
+    let count = |(host, level): (&str, i16)| {
+        let resource =
+            Resource { kind: ResourceKind::Topic, pattern: PatternKind::Literal, name: "t".into() };
+        let (operation, permission) = (Operation::Delete, Permission::Deny);
+        let entry = Entry { principal: "User:a".into(), host: host.into(), operation, permission };
+        let export = Export { acls: vec![Binding { resource, entry }], ..Export::default() };
+        let bootstrap = Bootstrap::parse(Path::new("f"), &formatted_with(level)).unwrap();
+        faults(&readiness::of_features(&export, &bootstrap)).len()
+    };
+    assert_eq!([("10.0.0.0/8", 31), ("10.0.0.0/8", 32), ("10.0.0.1", 21)].map(count), [1, 0, 0]);
 }
 
 #[test]
