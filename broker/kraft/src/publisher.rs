@@ -1,7 +1,7 @@
 //! Makes each image take effect on this broker: its settings, its logs' options, its roles and the offsets of deleted topics.
 //!
-//! On the controller shard, one image at a time. Invariant: no log is touched before the image has this incarnation's registration.
-//! An earlier image may come from a controller that is cut off, and lack topics that exist.
+//! On the controller shard, one image at a time. Invariant: only an image with this incarnation's registration touches a log.
+//! Any other may come from a controller that is cut off or has lost its data, and lack topics that exist.
 
 use std::cell::Cell;
 use std::collections::HashSet;
@@ -9,7 +9,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
-use thalweg_lifecycle::{Host, reconfigure_logs};
+use thalweg_lifecycle::{FatalError, Host, reconfigure_logs};
 use thalweg_metadata::{MetadataDelta, MetadataImage, feature};
 use thalweg_replication::ReplicaManager;
 
@@ -34,6 +34,9 @@ impl Publisher {
     pub(crate) async fn publish(&self, image: MetadataImage, delta: MetadataDelta) {
         let _lock = self.lock.acquire(1).await;
         let member = &self.member;
+        if self.is_active.get() && member.registration(&image).is_none() {
+            return member.fail(registration_lost(member.broker_id()));
+        }
         let before = member.metadata.snapshot();
         member.metadata.publish(image);
         if let Some((host, replicas)) = member.host().zip(member.replicas()).filter(|_| self.is_active.get())
@@ -94,6 +97,15 @@ impl Publisher {
                 .detach();
         }
     }
+}
+
+/// Such an image may be that of a quorum that was formatted again, and applying it would delete every log.
+fn registration_lost(id: i32) -> FatalError {
+    let message = format!(
+        "the metadata log no longer has this run of broker {id}: another process has registered with node.id={id}, the broker was \
+         unregistered, or the controllers have lost their data. No log has been deleted. Correct the cause, and restart"
+    );
+    FatalError::new(message).with_event(Some("registration_lost"))
 }
 
 fn warn_of_streams_groups(image: &MetadataImage) {

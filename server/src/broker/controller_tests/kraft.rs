@@ -2,6 +2,7 @@
 
 use kafka_protocol::error::ResponseError::RequestTimedOut;
 use thalweg_controller_model::Failover;
+use thalweg_messages::metadata::{Record, RemoveTopicRecord, UnregisterBrokerRecord};
 
 use super::*;
 
@@ -30,4 +31,21 @@ fn a_topic_that_the_quorum_cannot_commit_is_neither_acknowledged_nor_shown() {
     quorum.resume_commits();
     rig.settle();
     assert_eq!(rig.topics(), [("t".to_owned(), 1)]);
+}
+
+/// That is what a snapshot of a quorum that was formatted again looks like.
+#[test]
+fn an_image_without_this_brokers_registration_deletes_no_log() {
+    let rig = Rig::new(Mode::KRaft);
+    rig.create("t", 2);
+    let image = rig.brokers[0].metadata.snapshot();
+    rig.quorum.as_ref().unwrap().write(vec![
+        Record::UnregisterBroker(UnregisterBrokerRecord {
+            broker_id: 1,
+            broker_epoch: image.brokers()[&1].epoch,
+        }),
+        Record::RemoveTopic(RemoveTopicRecord { topic_id: image.topic("t").unwrap().id }),
+    ]);
+    rig.settle();
+    assert_eq!(rig.brokers[0].storage.logs().len(), 2);
 }
