@@ -138,8 +138,8 @@ impl ControlPlane for Kraft {
     }
 
     fn internal_topic_spec(&self, topic: InternalTopic) -> TopicSpec {
-        let image = self.member.metadata.image();
-        topic.replicated_spec(&image.config, image.brokers().len())
+        // As in Kafka, the creation waits for enough brokers: the first one of a new cluster must not settle for one replica.
+        topic.replicated_spec(&self.member.metadata.image().config, usize::MAX)
     }
 
     fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()> {

@@ -1,6 +1,7 @@
 //! Admin requests while the KRaft controllers are in trouble.
 
 use kafka_protocol::error::ResponseError::RequestTimedOut;
+use kafka_protocol::messages::FindCoordinatorRequest;
 use thalweg_controller_model::Failover;
 use thalweg_messages::metadata::{Record, RemoveTopicRecord, UnregisterBrokerRecord};
 
@@ -48,4 +49,15 @@ fn an_image_without_this_brokers_registration_deletes_no_log() {
     ]);
     rig.settle();
     assert_eq!(rig.brokers[0].storage.logs().len(), 2);
+}
+
+#[test]
+fn the_first_broker_of_a_cluster_does_not_create_an_internal_topic_with_one_replica() {
+    let created = |settings: &[_]| {
+        let rig = Rig::with(Mode::KRaft, settings);
+        rig.ask(3, FindCoordinatorRequest::default().with_key(text("g")));
+        rig.settle();
+        rig.topics().len()
+    };
+    assert_eq!((created(&[]), created(&[("offsets.topic.replication.factor", "1")])), (0, 1));
 }
