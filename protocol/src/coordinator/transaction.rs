@@ -15,6 +15,7 @@
 use bytes::BufMut;
 
 use super::{RecordError, put_length, put_string};
+use crate::varint;
 use crate::wire::{Reader, WireError};
 
 const KEY: i16 = 0;
@@ -162,11 +163,7 @@ impl<'a> TransactionValue<'a> {
 
     /// Appends the value and its extension to `out`. Like Kafka, it writes no partitions for [`Status::Empty`].
     pub fn encode(&self, extension: Extension, out: &mut Vec<u8>) {
-        out.put_i16(VALUE);
-        out.put_i64(self.producer_id);
-        out.put_i16(self.producer_epoch);
-        out.put_i32(self.timeout_ms);
-        out.put_i8(self.status as i8);
+        self.put_head(VALUE, out);
         if self.status == Status::Empty {
             out.put_i32(-1);
         } else {
@@ -182,11 +179,7 @@ impl<'a> TransactionValue<'a> {
 
     /// Like [`encode`](Self::encode) in version 1, from which Kafka reads the extension too.
     pub fn encode_flexible(&self, extension: Extension, out: &mut Vec<u8>) {
-        out.put_i16(FLEXIBLE_VALUE);
-        out.put_i64(self.producer_id);
-        out.put_i16(self.producer_epoch);
-        out.put_i32(self.timeout_ms);
-        out.put_i8(self.status as i8);
+        self.put_head(FLEXIBLE_VALUE, out);
         if self.status == Status::Empty {
             put_varint(out, 0);
         } else {
@@ -195,6 +188,15 @@ impl<'a> TransactionValue<'a> {
         out.put_i64(self.updated_ms);
         out.put_i64(self.started_ms);
         extension.put_tags(out);
+    }
+
+    /// The fields before the partitions, which all versions encode alike.
+    fn put_head(&self, version: i16, out: &mut Vec<u8>) {
+        out.put_i16(version);
+        out.put_i64(self.producer_id);
+        out.put_i16(self.producer_epoch);
+        out.put_i32(self.timeout_ms);
+        out.put_i8(self.status as i8);
     }
 
     fn put_compact_partitions(&self, out: &mut Vec<u8>) {
@@ -274,20 +276,15 @@ impl Extension {
         ];
         put_varint(out, tags.len());
         for (tag, field) in tags {
-            put_varint(out, tag as usize);
+            varint::put_unsigned(out, tag);
             put_varint(out, field.len());
             out.put_slice(field);
         }
     }
 }
 
-/// An unsigned varint.
-fn put_varint(out: &mut Vec<u8>, mut value: usize) {
-    while value >= 0x80 {
-        out.put_u8(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value as u8);
+fn put_varint(out: &mut Vec<u8>, value: usize) {
+    varint::put_unsigned_long(out, value as u64);
 }
 
 #[cfg(test)]
