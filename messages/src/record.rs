@@ -1,4 +1,4 @@
-//! Keys and values of the records in `__consumer_offsets`, `__share_group_state` and `__transaction_state`.
+//! Keys and values of the records in `__consumer_offsets` and `__share_group_state`.
 //!
 //! A key begins with its 16-bit record type, and a value with its 16-bit version. The topics number their types
 //! independently.

@@ -36,8 +36,6 @@ pub mod share_snapshot_key;
 pub mod share_snapshot_value;
 pub mod share_update_key;
 pub mod share_update_value;
-pub mod transaction_log_key;
-pub mod transaction_log_value;
 
 pub use consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey;
 pub use consumer_group_current_member_assignment_value::ConsumerGroupCurrentMemberAssignmentValue;
@@ -75,8 +73,6 @@ pub use share_snapshot_key::ShareSnapshotKey;
 pub use share_snapshot_value::ShareSnapshotValue;
 pub use share_update_key::ShareUpdateKey;
 pub use share_update_value::ShareUpdateValue;
-pub use transaction_log_key::TransactionLogKey;
-pub use transaction_log_value::TransactionLogValue;
 
 record_table! { CONSUMER_OFFSETS:
     LegacyOffsetCommitKey, LegacyOffsetCommitValue;
@@ -100,8 +96,4 @@ record_table! { CONSUMER_OFFSETS:
 record_table! { SHARE_GROUP_STATE:
     ShareSnapshotKey, ShareSnapshotValue;
     ShareUpdateKey, ShareUpdateValue;
-}
-
-record_table! { TRANSACTION_STATE:
-    TransactionLogKey, TransactionLogValue;
 }
