@@ -4,7 +4,6 @@
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, HashMap};
-use std::time::Duration;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
@@ -17,19 +16,11 @@ use thalweg_engine::reactor::sync::{Notify, OneshotSender, oneshot};
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_replication::Membership;
 
+use crate::bounds::isr::{FAILURE_BACKOFF, PARTITIONS_MAX, REQUEST_TIMEOUT};
 use crate::channel::{Api, Channel};
 
 /// Version 3 names the broker epoch of each ISR member (KIP-903).
 const ALTER_PARTITION: Api = Api { name: "AlterPartition", key: 56, min: 3, max: 3 };
-
-/// The partitions of one request. The controller handles a request in one step, during which it answers no heartbeat.
-const PARTITIONS_MAX: usize = 2_500;
-
-/// How long one request is repeated before its proposals fail.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// The backoff after a request that has failed as a whole.
-const FAILURE_BACKOFF: Duration = Duration::from_millis(500);
 
 /// The proposals that wait to be sent.
 #[derive(Default)]

@@ -5,15 +5,13 @@ use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::fetch_snapshot_request::{PartitionSnapshot, SnapshotId, TopicSnapshot};
 use kafka_protocol::messages::{FetchRequest, FetchSnapshotRequest};
+use thalweg_engine::id::METADATA_TOPIC_ID;
+use thalweg_metadata::METADATA_TOPIC;
 use thalweg_protocol::batch::BatchHeaderWalker;
-use uuid::Uuid;
 
-use super::quorum::{self, METADATA_TOPIC};
-use super::{settled, topic_name};
+use super::{quorum, settled, topic_name};
 use crate::bounds::{METADATA_BYTES_MAX, METADATA_FETCH_BYTES};
 use crate::client::{Client, ClientError, Target};
-
-const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
 /// A place in the log: the next offset, and the epoch of the record before it.
 #[derive(Clone, Copy, Default)]

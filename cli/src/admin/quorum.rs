@@ -4,13 +4,11 @@ use kafka_protocol::messages::add_raft_voter_request::Listener;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::describe_quorum_response::{Node, PartitionData as State};
 use kafka_protocol::messages::{AddRaftVoterRequest, DescribeQuorumRequest, RemoveRaftVoterRequest};
+use thalweg_metadata::METADATA_TOPIC;
 use uuid::Uuid;
 
 use super::{settled, topic_name};
 use crate::client::{Client, ClientError, Target};
-
-/// The topic of the metadata log, which has only partition 0.
-pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
 /// The quorum as its leader sees it.
 #[derive(Debug, Clone, Default)]

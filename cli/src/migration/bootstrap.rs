@@ -10,10 +10,10 @@ use std::path::{Path, PathBuf};
 
 use thalweg_engine::format::meta_properties;
 use thalweg_messages::metadata::{NoOpRecord, Record};
+use thalweg_metadata::METADATA_TOPIC;
 use thalweg_metadata::feature;
 use thalweg_protocol::batch::{self, BatchBuilder, BatchHeaderWalker, BatchView};
 
-use crate::admin::quorum::METADATA_TOPIC;
 use crate::bounds::BOOTSTRAP_BATCH_BYTES;
 use crate::controller_config::ControllerConfig;
 

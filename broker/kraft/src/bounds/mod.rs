@@ -2,5 +2,6 @@
 
 pub(crate) mod directory;
 pub(crate) mod forward;
+pub(crate) mod isr;
 pub(crate) mod lifecycle;
 pub(crate) mod observer;

@@ -7,8 +7,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::{ApiKey, FetchRequest, FetchResponse};
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::id::METADATA_TOPIC_ID;
 use thalweg_net::Endpoint;
-use uuid::Uuid;
 
 use super::connection::{Api, Connection};
 use super::error::ChannelError;
@@ -16,7 +16,6 @@ use crate::bounds::lifecycle::CONNECT_TIMEOUT_MIN;
 use crate::quorum::{Leader, Quorum};
 
 const FETCH: Api = Api { name: "Fetch", key: ApiKey::Fetch as i16, min: 17, max: 17 };
-const METADATA_TOPIC: Uuid = Uuid::from_u128(1);
 
 /// The leader that the controller behind `connection` knows. The quorum learns of it too.
 pub(crate) async fn ask_for_leader(
@@ -53,7 +52,7 @@ fn with_likely_cause(error: ChannelError) -> ChannelError {
 
 fn request(cluster_id: &str) -> FetchRequest {
     let partition = FetchPartition::default().with_current_leader_epoch(0).with_last_fetched_epoch(0);
-    let topic = FetchTopic::default().with_topic_id(METADATA_TOPIC).with_partitions(vec![partition]);
+    let topic = FetchTopic::default().with_topic_id(METADATA_TOPIC_ID).with_partitions(vec![partition]);
     FetchRequest::default()
         .with_cluster_id(Some(StrBytes::from_string(cluster_id.to_owned())))
         .with_topics(vec![topic])

@@ -8,9 +8,9 @@ use kafka_protocol::messages::{
     fetch_snapshot_request, fetch_snapshot_response,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::id::METADATA_TOPIC_ID;
 use thalweg_metadata::METADATA_TOPIC;
 use thalweg_net::Endpoint;
-use uuid::Uuid;
 
 use super::state::{Fetch, SnapshotPart};
 use crate::bounds::observer::FETCH_BYTES_MAX;
@@ -22,8 +22,6 @@ pub(super) const FETCH_SNAPSHOT: Api =
 
 /// The first version of Fetch that names the high watermark which the fetcher knows (KIP-1166).
 const HIGH_WATERMARK_VERSION: i16 = 18;
-
-const METADATA_TOPIC_ID: Uuid = Uuid::from_u128(1);
 
 /// The part of a response that is about the metadata log.
 pub(super) struct Response<T> {
