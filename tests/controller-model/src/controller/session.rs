@@ -1,4 +1,4 @@
-//! What the active controller knows from heartbeats. None of it is in the log, so a failover starts every session anew.
+//! What the active controller knows from heartbeats. None of it is in the log, so a failover restarts every session.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

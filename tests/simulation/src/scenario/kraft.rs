@@ -85,7 +85,7 @@ pub async fn a_deletion_that_the_quorum_loses_deletes_nothing(mut stage: Stage) 
     }
 }
 
-/// Broker 1 learns from a snapshot that one topic is gone, and that another was made anew.
+/// Broker 1 learns from a snapshot that one topic is gone, and that another was recreated.
 pub async fn a_snapshot_removes_what_it_lacks(mut stage: Stage) {
     let cluster = Rc::clone(&stage.cluster);
     let replaced = stage.partition(&[2, 1, 3]).await;
