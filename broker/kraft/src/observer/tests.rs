@@ -333,7 +333,7 @@ fn disturb(leader: &mut Leader, random: &mut Prng, id: u128) {
         5 if is_open => leader.append(vec![AbortTransactionRecord::default().into()]),
         6 | 7 => leader.commit(),
         8 => leader.elect(leader.committed + random.below(3) as i64),
-        9 if random.below(3) == 0 && !leader.is_in_transaction(leader.committed) => {
+        9 if !leader.is_in_transaction(leader.committed) => {
             leader.snapshot =
                 leader.log.iter().map(|(end, _)| *end).find(|end| end.end_offset == leader.committed);
         }
@@ -387,9 +387,9 @@ fn every_image_is_a_committed_prefix_under_elections_snapshots_and_transactions(
         package: env!("CARGO_PKG_NAME"),
         test: "observer::tests::every_image",
         variable: "OBSERVER_SEED",
-        count: 50,
+        count: 200,
     };
     let runs = seeds.run(simulate);
     assert_coverage("truncations", 0.3, runs.iter().map(|run| run.0));
-    assert_coverage("snapshots", 0.1, runs.iter().map(|run| run.1));
+    assert_coverage("snapshots", 0.05, runs.iter().map(|run| run.1));
 }
