@@ -23,6 +23,7 @@ const OFFSETS_CODEC: &str = "No effect: committed offsets are stored uncompresse
 const CLEANER: &str = "No effect: every shard cleans its own logs, through buffers of a fixed size.";
 const METRICS: &str = "No effect: there are no metrics reporters in this version.";
 const TIERED: &str = "No effect: there is no tiered storage.";
+const TIERED_GUARD: &str = "No effect on topics: there is no tiered storage. Keep it, so that a tiered log is refused also after a crash of Kafka.";
 pub(super) const PURGATORY: &str =
     "No effect: a delayed request is removed when it completes, so there is nothing to purge.";
 pub(super) const THREADS: &str = "No effect: the shards do this work (num.shards).";
@@ -108,7 +109,7 @@ static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("remote.log.storage.manager.class.name", Kind::String, None, TIERED),
     Key::new("remote.log.storage.manager.class.path", Kind::String, None, TIERED),
     Key::new("remote.log.storage.manager.impl.prefix", Kind::String, None, TIERED),
-    Key::new("remote.log.storage.system.enable", Kind::Boolean, Some("false"), TIERED),
+    Key::new("remote.log.storage.system.enable", Kind::Boolean, Some("false"), TIERED_GUARD),
     Key::new("replica.alter.log.dirs.io.max.bytes.per.second", Kind::Long, None, MOVES).check(Check::Min(0)),
     Key::new("replica.high.watermark.checkpoint.interval.ms", Kind::Long, Some("5000"), CHECKPOINTS),
     Key::new("replica.socket.receive.buffer.bytes", Kind::Int, Some("65536"), FOLLOWERS),

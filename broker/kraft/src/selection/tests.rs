@@ -154,6 +154,8 @@ fn a_log_with_records_that_are_only_in_remote_storage_is_refused() {
     starting_at(0).refuses(&tiered, &["~/b/cold-3 are only in remote storage", "reassign"]);
     assert_eq!(starting_at(500).start(&tiered), "kraft");
     assert_eq!(starting_at(0).start(&BROKER), "kraft");
+    let stopped_by_kafka = starting_at(0).with("b/.kafka_cleanshutdown", r#"{"version":0,"brokerEpoch":29}"#);
+    stopped_by_kafka.refuses(&BROKER, &["~/b/cold-3 are only in remote storage"]);
     let own_marker = String::from_utf8(thalweg_engine::format::clean_shutdown::encode(29)).unwrap();
     assert_eq!(starting_at(0).with("b/.kafka_cleanshutdown", &own_marker).start(&tiered), "kraft");
 }

@@ -7,20 +7,21 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use thalweg_config::BrokerConfig;
-use thalweg_engine::format::clean_shutdown;
+use thalweg_engine::format::clean_shutdown::{self, CleanShutdown};
 use thalweg_engine::format::names::{FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use thalweg_engine::format::offset_checkpoint::{self, LOG_START_FILE_NAME};
 
-/// The directory of such a log. Without tiered storage, a log that starts below its first segment only has an outdated checkpoint.
+/// The directory of such a log, which starts below its first segment. Kafka's clean shutdown stores such a start only for a tiered
+/// log. After a crash it may be merely outdated, so the broker's setting decides.
 pub(super) fn find_log(config: &BrokerConfig, dirs: &[PathBuf]) -> Option<PathBuf> {
-    let is_enabled = |value: &&str| value.trim().eq_ignore_ascii_case("true");
-    config.properties.get("remote.log.storage.system.enable").filter(is_enabled)?;
-    dirs.iter().filter(|dir| !has_own_marker(dir)).find_map(|dir| find_in(dir))
+    let setting = config.properties.get("remote.log.storage.system.enable");
+    let is_enabled = setting.is_some_and(|value| value.trim().eq_ignore_ascii_case("true"));
+    let may_be_tiered = |dir: &&PathBuf| marker_in(dir).map_or(is_enabled, |marker| marker.is_kafkas);
+    dirs.iter().filter(may_be_tiered).find_map(|dir| find_in(dir))
 }
 
-fn has_own_marker(dir: &Path) -> bool {
-    let marker = fs::read(dir.join(clean_shutdown::FILE_NAME)).unwrap_or_default();
-    clean_shutdown::decode(&marker).is_some_and(|marker| !marker.is_kafkas)
+fn marker_in(dir: &Path) -> Option<CleanShutdown> {
+    clean_shutdown::decode(&fs::read(dir.join(clean_shutdown::FILE_NAME)).ok()?)
 }
 
 /// Recovery reports the files that cannot be read.
