@@ -1,5 +1,7 @@
 //! Whether the new controller will treat the cluster as its brokers have. Pure.
 
+use std::collections::BTreeSet;
+
 use thalweg_config::{BrokerConfig, broker_key};
 use thalweg_metadata::{acl, feature};
 use thalweg_zookeeper::tools::Export;
@@ -10,6 +12,8 @@ use crate::finding::{Finding, listed};
 use crate::metadata_version::shown;
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+const ANONYMOUS: &str = "User:ANONYMOUS";
 
 /// The first `metadata.version` whose controllers apply an ACL for a range of hosts (KIP-1276).
 const ACL_RANGES_FROM: i16 = 32;
@@ -51,17 +55,37 @@ pub(super) fn of_settings(
             )));
         }
     }
-    let trusted: Vec<&str> =
-        controller.get("super.users").unwrap_or_default().split(';').map(str::trim).collect();
-    let super_users = broker.authorizer.iter().flat_map(|authorizer| &authorizer.super_users);
-    let missing: Vec<&String> = super_users.filter(|user| !trusted.contains(&user.as_str())).collect();
-    if !missing.is_empty() {
-        findings.push(Finding::Advice(format!(
+    findings.extend(of_super_users(broker, controller));
+    findings
+}
+
+/// The controller authorizes a forwarded request by the client's principal, and lets a super user pass whatever the ACLs say.
+fn of_super_users(broker: &BrokerConfig, controller: &ControllerConfig) -> Vec<Finding> {
+    let Some(authorizer) = &broker.authorizer else { return Vec::new() };
+    let old: BTreeSet<&str> = authorizer.super_users.iter().map(String::as_str).collect();
+    let new = controller.get("super.users").unwrap_or_default().split(';').map(str::trim);
+    let new: BTreeSet<&str> = new.filter(|user| !user.is_empty()).collect();
+    let (missing, added) = (Vec::from_iter(old.difference(&new)), Vec::from_iter(new.difference(&old)));
+    let missing = (!missing.is_empty()).then(|| {
+        Finding::Advice(format!(
             "add to the controller's super.users, as on the broker: {}",
             listed(&missing)
-        )));
-    }
-    findings
+        ))
+    });
+    let added = if added.contains(&&ANONYMOUS) {
+        Some(Finding::Fault(format!(
+            "{ANONYMOUS} is a super user only on the controller, so every client without a login could delete topics and ACLs. \
+             Remove it there, and secure the controller's listener with TLS or SASL"
+        )))
+    } else {
+        (!added.is_empty()).then(|| {
+            Finding::Advice(format!(
+                "these are super users only on the controller, and may send any admin request: {}",
+                listed(&added)
+            ))
+        })
+    };
+    missing.into_iter().chain(added).collect()
 }
 
 fn faults(export: &Export, broker: &BrokerConfig, controller: &ControllerConfig) -> Vec<String> {
@@ -69,8 +93,8 @@ fn faults(export: &Export, broker: &BrokerConfig, controller: &ControllerConfig)
     let id = controller.id;
     let is_taken =
         export.running_brokers.contains(&id) || partitions.any(|partition| partition.replicas.contains(&id));
-    let secret =
-        controller.get("delegation.token.secret.key").or(controller.get("delegation.token.master.key"));
+    // Kafka 4 does not read the older name, delegation.token.master.key.
+    let secret = controller.get("delegation.token.secret.key");
     // Only the controller can resolve a placeholder.
     let is_secret = |own: &str| secret.is_some_and(|secret| secret == own.trim() || secret.contains("${"));
     let is_open = controller

@@ -162,6 +162,24 @@ fn a_controller_that_is_more_open_than_the_broker_is_a_fault() {
 }
 
 #[test]
+fn super_users_that_only_the_controller_has_are_reported_and_the_anonymous_one_is_a_fault() {
+    let findings = |old: &str, new: &str| {
+        let authorizer = "authorizer.class.name=kafka.security.authorizer.AclAuthorizer";
+        let controller = controller(Path::new("/d"), &format!("{authorizer} super.users={new}"));
+        readiness::of_settings(
+            &cluster(1, ""),
+            &broker(&format!("{authorizer} super.users={old}")),
+            &controller,
+        )
+    };
+    assert_eq!(faults(&findings("User:a", "User:a;User:ANONYMOUS")).len(), 1);
+    assert!(findings("User:ANONYMOUS", "User:ANONYMOUS").is_empty());
+    let differing = findings("User:a", "User:b");
+    let [Finding::Advice(missing), Finding::Advice(added)] = &differing[..] else { panic!("{differing:?}") };
+    assert!(missing.ends_with("User:a") && added.ends_with("User:b"), "{differing:?}");
+}
+
+#[test]
 fn the_controller_needs_the_brokers_token_secret_and_lifetimes() {
     let broker = broker("delegation.token.secret.key=hunter2 delegation.token.max.lifetime.ms=5");
     let findings = |secret: &str| {
@@ -170,6 +188,7 @@ fn the_controller_needs_the_brokers_token_secret_and_lifetimes() {
     };
     let count = |secret| faults(&findings(secret)).len();
     assert_eq!(["hunter2", "${file:/f:key}", "hunter3", ""].map(count), [0, 0, 1, 1]);
+    assert_eq!(count(" delegation.token.master.key=hunter2"), 1);
     let said = format!("{:?}", findings("hunter3"));
     assert!(said.contains("Set delegation.token.max.lifetime.ms=5") && !said.contains("hunter"), "{said}");
 }
