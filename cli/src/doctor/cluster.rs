@@ -147,7 +147,7 @@ fn look_at_topic_settings(topics: &[(String, Vec<Entry>)]) -> Vec<Finding> {
     let tiered = (!tiered.is_empty()).then(|| {
         Finding::Fault(format!(
             "topics use tiered storage, which Thalweg lacks: {}. Keep their replicas on Kafka brokers, or set \
-             remote.storage.enable=false, which gives up the remote segments",
+             remote.storage.enable=false and remote.log.delete.on.disable=true, which gives up the remote segments",
             listed(&tiered)
         ))
     });
