@@ -97,8 +97,8 @@ pub(crate) const RELOAD_DELAY: Duration = Duration::from_millis(500);
 
 pub(crate) const TRANSACTIONAL_IDS_PER_SHARD_MAX: usize = 1_000_000;
 
-/// How often, and after what pause, a leader asks another broker again to add a partition after CONCURRENT_TRANSACTIONS.
-pub(crate) const CONCURRENT_TRANSACTION_RETRIES: usize = 5;
+/// For how long, and after what backoff, a leader asks another broker again to add a partition after CONCURRENT_TRANSACTIONS.
+pub(crate) const CONCURRENT_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) const CONCURRENT_TRANSACTION_BACKOFF: Duration = Duration::from_millis(20);
 
 /// How long a request waits for the previous transaction to complete before it gets CONCURRENT_TRANSACTIONS.

@@ -13,12 +13,13 @@ use kafka_protocol::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, ProducerId, TopicName, TransactionalId,
 };
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::reactor::Io;
 use thalweg_metadata::TRANSACTIONS_TOPIC;
 
 use super::coordinator::TransactionCoordinator;
 use super::request as local;
 use super::state::TransactionError;
-use crate::bounds::{CONCURRENT_TRANSACTION_BACKOFF, CONCURRENT_TRANSACTION_RETRIES};
+use crate::bounds::{CONCURRENT_TRANSACTION_BACKOFF, CONCURRENT_TRANSACTION_TIMEOUT};
 use crate::placement::partition_of;
 use crate::producer::Producer;
 
@@ -48,14 +49,21 @@ pub(super) async fn add_partitions(
         return local::add_partitions(transactions, id, producer, partitions).await;
     };
     let request = request(id, producer, partitions, false);
-    // Kafka's coordinator does not wait for the previous transaction's markers, and a client would back off for far longer.
-    for _ in 0..CONCURRENT_TRANSACTION_RETRIES {
-        match send(transactions, broker, &request).await {
-            Err(TransactionError::Concurrent) => transactions.io.sleep(CONCURRENT_TRANSACTION_BACKOFF).await,
+    retry_if_concurrent(&transactions.io, || send(transactions, broker, &request)).await
+}
+
+/// Kafka's coordinator does not wait for the previous transaction's markers, and a client would back off for far longer. Thalweg's
+/// has waited already, so the limit is a time and not a count.
+async fn retry_if_concurrent<F: Future<Output = Result<()>>>(io: &Io, attempt: impl Fn() -> F) -> Result<()> {
+    let deadline = io.now().after(CONCURRENT_TRANSACTION_TIMEOUT);
+    loop {
+        match attempt().await {
+            Err(TransactionError::Concurrent) if io.now() < deadline => {
+                io.sleep(CONCURRENT_TRANSACTION_BACKOFF).await
+            }
             outcome => return outcome,
         }
     }
-    send(transactions, broker, &request).await
 }
 
 /// The coordinator of the transactional id, if it is another broker.
@@ -139,11 +147,35 @@ fn outcome(response: &AddPartitionsToTxnResponse) -> Option<ResponseError> {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::time::Duration;
+
     use kafka_protocol::messages::add_partitions_to_txn_response::{
         AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
     };
+    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 
     use super::*;
+
+    #[test]
+    fn concurrent_transactions_is_retried_for_100_ms_however_long_an_attempt_takes() {
+        let attempts_with = |latency: Duration| {
+            let runner = SimRunner::new(&SimWorld::new(SimOptions::new(1)), 1);
+            let io = runner.io(0).clone();
+            let retrying = async move {
+                let attempts = Cell::new(0);
+                let attempt = || async {
+                    attempts.set(attempts.get() + 1);
+                    io.sleep(latency).await;
+                    Err(TransactionError::Concurrent)
+                };
+                assert!(matches!(retry_if_concurrent(&io, attempt).await, Err(TransactionError::Concurrent)));
+                attempts.get()
+            };
+            runner.run(0, Duration::from_secs(60), retrying).unwrap()
+        };
+        assert_eq!([1, 5_000].map(Duration::from_millis).map(attempts_with), [6, 1]);
+    }
 
     #[test]
     fn one_partition_that_is_refused_keeps_all_out() {
