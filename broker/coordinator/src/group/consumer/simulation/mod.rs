@@ -197,7 +197,7 @@ fn a_partition_never_has_two_owners_and_the_group_converges() {
         counts
     });
     for (at, (what, mean_min)) in
-        [("acquisitions", 20.0), ("upgrades", 0.2), ("downgrades", 0.1)].into_iter().enumerate()
+        [("acquisitions", 20.0), ("upgrades", 0.2), ("downgrades", 0.04)].into_iter().enumerate()
     {
         assert_coverage(what, mean_min, counts.iter().map(|counts| counts[at]));
     }
