@@ -34,10 +34,10 @@ impl Publisher {
     pub(crate) async fn publish(&self, image: MetadataImage, delta: MetadataDelta) {
         let _lock = self.lock.acquire(1).await;
         let member = &self.member;
-        if self.is_active.get() && member.registration(&image).is_none() {
+        let before = member.metadata.snapshot();
+        if member.registration(&before).is_some() && member.registration(&image).is_none() {
             return member.fail(registration_lost(member.broker_id()));
         }
-        let before = member.metadata.snapshot();
         member.metadata.publish(image);
         if let Some((host, replicas)) = member.host().zip(member.replicas()).filter(|_| self.is_active.get())
         {
