@@ -54,7 +54,10 @@ pub(super) fn start(replicas: &Rc<ReplicaManager>) {
         let (mut reported, mut unelected) = (BTreeSet::new(), BTreeMap::new());
         while replicas.offline.borrow().keys().any(|id| eligibility::lacks_records(&replicas, *id)) {
             replicas.io.sleep(DISK_CHECK_INTERVAL).await;
-            survey(&replicas, &mut reported, &mut unelected).await;
+            // Before the connector has its settings, every replica would seem unreachable.
+            if !replicas.connector.is_pending() {
+                survey(&replicas, &mut reported, &mut unelected).await;
+            }
         }
         replicas.is_recovering.set(false);
     };
