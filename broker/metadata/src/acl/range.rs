@@ -34,7 +34,9 @@ fn bits(text: &str) -> Option<(u128, u32)> {
         ));
     }
     let bare = text.trim_start_matches('[').split(['%', ']']).next()?;
-    Some((without_leading_zeros(bare).parse::<Ipv6Addr>().ok()?.to_bits(), Ipv6Addr::BITS))
+    let address = without_leading_zeros(bare).parse::<Ipv6Addr>().ok()?;
+    // Kafka refuses `::ffff:10.0.0.0/104`, which no client would match.
+    address.to_ipv4_mapped().is_none().then_some((address.to_bits(), Ipv6Addr::BITS))
 }
 
 fn without_leading_zeros(mut text: &str) -> String {
@@ -53,7 +55,7 @@ fn without_leading_zeros(mut text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::contains;
+    use super::{contains, is_range};
 
     /// The verdicts are those of Kafka 4.4.0.
     const CASES: &[(&str, &str, bool)] = &[
@@ -82,6 +84,14 @@ mod tests {
         ("02001:0db8:0000::/32", "2001:db8:0:0:0:0:0:1", true),
         ("2001:db8::/129", "2001:db8:0:0:0:0:0:0", false),
     ];
+
+    #[test]
+    fn an_ipv4_mapped_range_is_malformed() {
+        assert_eq!(
+            ["::ffff:10.0.0.0/104", "::ffff:a00:0/104", "::a00:0/104"].map(is_range),
+            [false, false, true]
+        );
+    }
 
     #[test]
     fn a_range_holds_the_addresses_that_it_holds_in_kafka() {
