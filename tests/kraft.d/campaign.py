@@ -41,7 +41,8 @@ class Campaign:
             placement.coordinate(self.cluster, self.of_kind("kafka"))
             self.streams = StreamsGroup(self.cluster)
             self.streams.create()
-            self.say("Kafka has created a streams group with offsets")
+            self.streams.expect_doctors_fault()
+            self.say("Kafka has created a streams group with offsets, and thalweg doctor names it")
 
     def run(self, step: str) -> None:
         getattr(self, step.replace("-", "_"))()

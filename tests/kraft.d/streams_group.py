@@ -1,5 +1,9 @@
 """A streams group (KIP-1071) that Kafka creates. Thalweg does not serve it, and must preserve its records and offsets."""
 
+import re
+import subprocess
+
+from broker import program
 from deployment import Deployment
 from router import Router, await_true, expect
 from schema import Message
@@ -30,6 +34,12 @@ class StreamsGroup:
             self.commit(router, GROUP, MemberId=MEMBER, GenerationIdOrMemberEpoch=self.epoch)
             self.commit(router, EXPIRING)
             self.description = self.describe(router)
+
+    def expect_doctors_fault(self) -> None:
+        command = [program("thalweg"), "doctor", "--bootstrap-server", self.cluster.addresses[0]]
+        done = subprocess.run(command, capture_output=True, text=True, check=False)
+        expect(done.returncode == 1 and re.search(f"^FAULT +streams groups .*{GROUP}", done.stdout, re.MULTILINE),
+               f"thalweg doctor does not report the streams group: {done.stdout}{done.stderr}")
 
     def join(self, router: Router, member: str) -> int:
         """Returns the member's epoch once it has all tasks."""
