@@ -262,10 +262,24 @@ impl ReplicaManager {
             let _refused = eligibility::take_offline(self, role, &Obstacle::NotCreated(error.to_string()));
             ResponseError::KafkaStorageError
         })?;
+        self.apply_later_options(role).await;
         let replica = Rc::new(Replica::new(log));
         self.unreachable.borrow_mut().remove(&role.id);
         self.table.insert(Rc::clone(&replica));
         Ok(replica)
+    }
+
+    /// A change of the topic's settings reaches only the logs that exist, so it misses one that is being created.
+    async fn apply_later_options(&self, role: &RoleAssignment) {
+        let latest =
+            self.metadata.image().topic_by_id(role.id.topic).map(|topic| Arc::clone(&topic.config.log));
+        let Some(latest) = latest.filter(|latest| !Arc::ptr_eq(latest, &role.log_options)) else { return };
+        if let Err(error) = self.storage.set_options(role.id, log_options(&role.name.topic, &latest)).await {
+            tracing::warn!(
+                "Appends to {} are rejected until its earlier records are durable: {error}",
+                role.name
+            );
+        }
     }
 
     async fn stop(&self, id: PartitionId, leader_epoch: i32, deletes: bool) -> Result<(), ResponseError> {

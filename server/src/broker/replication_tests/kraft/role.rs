@@ -1,11 +1,14 @@
 //! Roles that follow from the metadata log.
 
+use std::time::Duration;
+
 use kafka_protocol::error::ResponseError::NotLeaderOrFollower;
 use nix::errno::Errno;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind};
 use thalweg_messages::metadata::{PartitionChangeRecord, PartitionRecord, Record, RemoveTopicRecord};
 use thalweg_metadata::directory::UNASSIGNED;
+use thalweg_replication::bounds::LOG_CREATION_BACKOFF;
 use uuid::Uuid;
 
 use super::super::fixture::{PARTITION, TOPIC_ID};
@@ -105,6 +108,22 @@ fn a_failed_deletion_is_repeated_and_the_next_topic_of_that_name_gets_its_log() 
         broker.world.lift(fault);
         broker.until(|| broker.shard.replicas.is_leader(SUCCESSOR)).await;
         assert_eq!(broker.produce(-1).await, Ok(0));
+    });
+}
+
+/// The second attempt runs beside the publisher, which finds no log to reconfigure yet.
+#[test]
+fn a_log_gets_the_settings_that_have_changed_while_its_creation_was_repeated() {
+    run(async |broker| {
+        let fault = broker.world.inject(Fault::error(Errno::EACCES).on(OpKind::MakeDir).path("orders-0"));
+        broker.write(topic(partition(2, &[2]), &[("retention.ms", "1000")])).await;
+        broker.world.lift(fault);
+        broker.world.inject(Fault::stall(Duration::from_secs(10)).on(OpKind::MakeDir).path("orders-0"));
+        broker.pause(LOG_CREATION_BACKOFF.as_secs() + 4).await;
+        broker.write(vec![setting("retention.ms", "-1")]).await;
+        assert!(!broker.has_log());
+        broker.pause(10).await;
+        assert_eq!(broker.log().options().retention_ms, None);
     });
 }
 
