@@ -1,8 +1,12 @@
 //! Sends ISR proposals to the active controller: one AlterPartition request at a time, with the proposals of all shards.
 //!
 //! On the controller shard. Each proposal gets one outcome, and its leader decides whether to repeat it.
+//!
+//! A request without a response may still reach the controller, even after a repetition was refused. It could then admit a follower
+//! that was fenced in between, and that the high watermark has passed. So such a refusal does not end the proposal: its members go on
+//! counting until the partition has a later epoch, which [`Directories::raise_partition_epoch`] brings about.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 
 use kafka_protocol::error::ResponseError;
@@ -11,13 +15,14 @@ use kafka_protocol::messages::{
     AlterPartitionRequest, AlterPartitionResponse, BrokerId, alter_partition_response,
 };
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{Notify, OneshotSender, oneshot};
 use thalweg_metadata::{IsrOutcome, IsrProposal};
 use thalweg_replication::Membership;
 
 use crate::bounds::isr::{FAILURE_BACKOFF, PARTITIONS_MAX, REQUEST_TIMEOUT};
 use crate::channel::{Api, Channel};
+use crate::directory::{Directories, partition_epoch};
+use crate::member::Member;
 
 /// Version 3 names the broker epoch of each ISR member (KIP-903).
 const ALTER_PARTITION: Api = Api { name: "AlterPartition", key: 56, min: 3, max: 3 };
@@ -32,6 +37,9 @@ pub(crate) struct AlterPartitions {
 /// A response has one entry for each partition, so a later proposal replaces one that is still waiting.
 type Batch = BTreeMap<PartitionId, (IsrProposal, OneshotSender<IsrOutcome>)>;
 
+/// For each partition, the partition epoch of a proposal that may still be on its way to the controller.
+type Unanswered = HashMap<PartitionId, i32>;
+
 impl AlterPartitions {
     /// Queues a proposal for partition `index` of its topic, and waits for the outcome.
     pub(crate) async fn propose(&self, index: i32, proposal: IsrProposal) -> IsrOutcome {
@@ -42,14 +50,21 @@ impl AlterPartitions {
     }
 
     /// Sends the queued proposals, for as long as the shard runs.
-    pub(crate) async fn run(&self, io: &Io, broker_id: i32, membership: &Membership, channel: Channel) {
-        let mut is_failing = false;
+    pub(crate) async fn run(&self, member: &Member, membership: &Membership, directories: &Directories) {
+        let (channel, mut is_failing) = (member.channel("alter partition"), false);
+        let mut unanswered = Unanswered::new();
         loop {
             let batch = self.next_batch().await;
-            match send(&channel, request(broker_id, membership.broker_epoch(), &batch)).await {
+            unanswered.retain(|id, epoch| partition_epoch(&member.metadata.image(), *id) == Some(*epoch));
+            let request = request(member.broker_id(), membership.broker_epoch(), &batch);
+            let (response, copies) = send(&channel, request).await;
+            if copies > usize::from(response.is_ok()) {
+                unanswered.extend(batch.iter().map(|(id, (proposal, _))| (*id, proposal.partition_epoch)));
+            }
+            match response {
                 Ok(response) => {
                     is_failing = false;
-                    deliver(batch, &response);
+                    deliver(batch, &response, &unanswered, directories);
                 }
                 Err(error) => {
                     if !std::mem::replace(&mut is_failing, true) {
@@ -58,7 +73,7 @@ impl AlterPartitions {
                              until it succeeds. Retrying."
                         );
                     }
-                    io.sleep(FAILURE_BACKOFF).await;
+                    member.io.sleep(FAILURE_BACKOFF).await;
                     batch.into_values().for_each(|(_, sender)| sender.send(IsrOutcome::Failed));
                 }
             }
@@ -78,13 +93,24 @@ impl AlterPartitions {
     }
 }
 
-async fn send(channel: &Channel, request: AlterPartitionRequest) -> Result<AlterPartitionResponse, String> {
-    let response = channel.call(ALTER_PARTITION, REQUEST_TIMEOUT, |_| request.clone(), error_code).await;
-    let response = response.map_err(|error| error.to_string())?;
-    match ResponseError::try_from_code(response.error_code) {
-        None => Ok(response),
-        Some(error) => Err(format!("it responded with {error}")),
-    }
+/// Also returns how many copies of the request were sent.
+async fn send(
+    channel: &Channel,
+    request: AlterPartitionRequest,
+) -> (Result<AlterPartitionResponse, String>, usize) {
+    let copies = Cell::new(0);
+    let copy = |_| {
+        copies.set(copies.get() + 1);
+        request.clone()
+    };
+    let response = match channel.call(ALTER_PARTITION, REQUEST_TIMEOUT, copy, error_code).await {
+        Ok(response) => match ResponseError::try_from_code(response.error_code) {
+            None => Ok(response),
+            Some(error) => Err(format!("it responded with {error}")),
+        },
+        Err(error) => Err(error.to_string()),
+    };
+    (response, copies.get())
 }
 
 /// A controller that is behind the leader has been replaced, and says so only for the partition (KAFKA-14154).
@@ -124,15 +150,25 @@ fn request(broker_id: i32, broker_epoch: i64, batch: &Batch) -> AlterPartitionRe
         .with_topics(topics)
 }
 
-fn deliver(batch: Batch, response: &AlterPartitionResponse) {
+fn deliver(
+    batch: Batch,
+    response: &AlterPartitionResponse,
+    unanswered: &Unanswered,
+    directories: &Directories,
+) {
     let outcomes = response.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             (PartitionId { topic: topic.topic_id, index: partition.partition_index }, outcome(partition))
         })
     });
     let mut outcomes: HashMap<PartitionId, IsrOutcome> = outcomes.collect();
-    for (id, (_, sender)) in batch {
-        sender.send(outcomes.remove(&id).unwrap_or(IsrOutcome::Failed));
+    for (id, (proposal, sender)) in batch {
+        let mut outcome = outcomes.remove(&id).unwrap_or(IsrOutcome::Failed);
+        if outcome == IsrOutcome::NotAttempted && unanswered.get(&id) == Some(&proposal.partition_epoch) {
+            directories.raise_partition_epoch(id, proposal.partition_epoch);
+            outcome = IsrOutcome::Stale;
+        }
+        sender.send(outcome);
     }
 }
 
@@ -140,7 +176,7 @@ fn outcome(response: &alter_partition_response::PartitionData) -> IsrOutcome {
     use ResponseError as E;
     match ResponseError::try_from_code(response.error_code) {
         None => IsrOutcome::Current(response.isr.iter().map(|id| id.0).collect(), response.partition_epoch),
-        // The controller checks the members after the epochs, so no earlier attempt has succeeded either.
+        // The controller checks the members after the epochs, so no earlier attempt has succeeded so far.
         Some(E::IneligibleReplica | E::OperationNotAttempted) => IsrOutcome::NotAttempted,
         Some(
             E::FencedLeaderEpoch

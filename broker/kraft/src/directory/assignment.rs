@@ -21,6 +21,20 @@ pub(super) fn recorded(image: &MetadataImage, id: PartitionId) -> Option<Uuid> {
     image.topic_by_id(id.topic)?.state(id.index)?.placement.directory_of(image.broker.id)
 }
 
+/// None: the image lacks the partition.
+pub(crate) fn partition_epoch(image: &MetadataImage, id: PartitionId) -> Option<i32> {
+    Some(image.topic_by_id(id.topic)?.state(id.index)?.partition_epoch)
+}
+
+/// Assignments that do nothing but raise the epochs of those partitions that still have them.
+pub(super) fn epoch_changes(
+    image: &MetadataImage,
+    epochs: BTreeMap<PartitionId, i32>,
+) -> impl Iterator<Item = Assignment> {
+    let current = epochs.into_iter().filter(|(id, epoch)| partition_epoch(image, *id) == Some(*epoch));
+    current.map(|(partition, _)| Assignment { directory: MIGRATING, partition })
+}
+
 /// What has to be sent, sorted. `logs` are where they are on disk.
 ///
 /// An `offline` replica is assigned to the directory `LOST`, which makes the controller remove it from the ISR and elect another

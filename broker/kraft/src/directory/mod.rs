@@ -10,7 +10,7 @@ mod identity;
 mod report;
 
 use std::cell::{OnceCell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -26,6 +26,7 @@ use uuid::Uuid;
 use crate::bounds::directory::DIRECTORY_CHECK_INTERVAL;
 use crate::channel::Channel;
 use crate::member::Member;
+pub(crate) use assignment::partition_epoch;
 
 /// The log directories that worked at the start, with their ids.
 type DirectoryIds = Arc<[(PathBuf, Uuid)]>;
@@ -39,6 +40,8 @@ pub(crate) struct Directories {
     reporting: Semaphore,
     /// Replicas that are back in an online directory, and whose assignment has to be sent once more to elect them.
     returning: RefCell<BTreeSet<PartitionId>>,
+    /// Partitions that have to leave these partition epochs.
+    expiring: RefCell<BTreeMap<PartitionId, i32>>,
 }
 
 impl Deref for Directories {
@@ -58,6 +61,7 @@ impl Directories {
             ids: OnceCell::new(),
             reporting: Semaphore::new(1),
             returning: RefCell::default(),
+            expiring: RefCell::default(),
         })
     }
 
@@ -100,6 +104,14 @@ impl Directories {
         while self.failed().len() <= known {
             self.io.sleep(DIRECTORY_CHECK_INTERVAL).await;
         }
+    }
+
+    /// Makes one attempt to have the controller raise a partition's epoch, if that is still `epoch`.
+    ///
+    /// An AlterPartition that changes nothing writes no record. So the next report says that the replica's directory is unknown, which
+    /// counts as online and leaves leader and ISR as they are. The report after it corrects that.
+    pub(crate) fn raise_partition_epoch(&self, id: PartitionId, epoch: i32) {
+        self.expiring.borrow_mut().insert(id, epoch);
     }
 
     /// From now on a clean shutdown stores this epoch, and a crash leaves none.

@@ -38,7 +38,9 @@ impl Directories {
             let image = self.member.metadata.snapshot();
             let versions =
                 on_all_shards(&self, |there| async move { there.storage.placement_version() }).await;
-            if !compared.is_some_and(|(last, at)| Arc::ptr_eq(&last, &image) && at == versions) {
+            let is_unchanged =
+                compared.is_some_and(|(last, at)| Arc::ptr_eq(&last, &image) && at == versions);
+            if !is_unchanged || !self.expiring.borrow().is_empty() {
                 self.reconcile().await;
             }
             compared = Some((image, versions));
@@ -95,7 +97,9 @@ impl Directories {
         let (interim, directory) = (replicas.interim_leaders().await, self.usable().first().copied());
         let interim =
             interim.into_iter().filter_map(|partition| Some(Assignment { directory: directory?, partition }));
-        assignment::corrections(image, logs.into_iter().flatten().chain(interim).collect(), &offline)
+        let epoch_changes = assignment::epoch_changes(image, self.expiring.take());
+        let wanted = logs.into_iter().flatten().chain(interim).chain(epoch_changes);
+        assignment::corrections(image, wanted.collect(), &offline)
     }
 
     /// This shard's logs that the image has in another directory. Moves learn here what the controller knows.

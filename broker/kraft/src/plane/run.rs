@@ -107,10 +107,7 @@ async fn alter_partitions(parts: &Parts) {
     let Some(membership) = member.replicas().and_then(|replicas| replicas.membership().cloned()) else {
         return;
     };
-    parts
-        .alter_partitions
-        .run(&member.io, member.broker_id(), &membership, member.channel("alter partition"))
-        .await;
+    parts.alter_partitions.run(member, &membership, &parts.directories).await;
 }
 
 /// Opens the listeners and has the broker unfenced. Requests wait until the image says so, or Metadata would omit this broker.

@@ -1,12 +1,19 @@
 //! The ISR, the high watermark and broker epochs, with broker 1 as the leader.
 
-use kafka_protocol::error::ResponseError::{NotEnoughReplicas, NotLeaderOrFollower};
+use std::time::Duration;
+
+use kafka_protocol::error::ResponseError::{InvalidUpdateVersion, NotEnoughReplicas, NotLeaderOrFollower};
+use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
+use kafka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, ApiKey, BrokerId};
 use thalweg_controller_model::Failover;
 use thalweg_messages::metadata::BrokerRegistrationChangeRecord;
+use thalweg_net::{Endpoint, Peer};
 
 use super::super::client::{CONSUMER, Fetch, offsets};
+use super::super::fixture::{Outcome, TOPIC_ID, outcome};
 use super::fixture::{
-    BROKER_EPOCH, Fixture, Setup, fencing, isr_change, partition, registration, run, run_with, setting, topic,
+    BROKER_EPOCH, DIRECTORY, Fixture, Setup, fencing, isr_change, partition, registration, run, run_with,
+    setting, topic,
 };
 
 const MIN_ISR: &str = "min.insync.replicas";
@@ -129,6 +136,43 @@ fn a_proposal_with_an_old_broker_epoch_is_refused_and_withdrawn() {
         let write = broker.start_waiting(async |broker| broker.produce(-1).await).await;
         broker.controller.resume_commits();
         assert_eq!((write.response().await, broker.state().isr), (Ok(0), vec![1]));
+    });
+}
+
+/// Delivers broker 1's proposal to add broker 2 in the first partition epoch.
+async fn deliver_late_proposal(broker: &Fixture) -> Outcome {
+    let own_epoch = broker.controller.state().brokers[&1].broker_epoch;
+    let member = |id, epoch| BrokerState::default().with_broker_id(BrokerId(id)).with_broker_epoch(epoch);
+    let partition = PartitionData::default().with_leader_epoch(5).with_partition_epoch(50);
+    let partition = partition.with_new_isr_with_epochs(vec![member(1, own_epoch), member(2, BROKER_EPOCH)]);
+    let request = AlterPartitionRequest::default()
+        .with_broker_id(BrokerId(1))
+        .with_broker_epoch(own_epoch)
+        .with_topics(vec![TopicData::default().with_topic_id(TOPIC_ID).with_partitions(vec![partition])]);
+    let (shard, at) = (&broker.shard, Endpoint { host: "127.0.0.1".to_owned(), port: 9098 });
+    let mut peer =
+        Peer::connect(&shard.io, &shard.connector, &at, "test", Duration::from_secs(5)).await.unwrap();
+    let response: AlterPartitionResponse =
+        peer.client_request(ApiKey::AlterPartition as i16, 3, &request).await.unwrap();
+    outcome(response.topics[0].partitions[0].error_code)
+}
+
+/// The first copy of a proposal gets no response, and the second is refused because broker 2 is fenced. Then a record is acknowledged
+/// without broker 2, which is unfenced before the first copy arrives.
+#[test]
+fn a_late_copy_of_a_refused_proposal_admits_no_follower() {
+    run(async |broker| {
+        broker.write(topic(partition(1, &[1]), &[])).await;
+        broker.controller.stall_commits();
+        broker.controller.write(vec![fencing(2, true)]);
+        broker.report(2, 0).await;
+        broker.pause(12).await;
+        broker.controller.resume_commits();
+        assert_eq!(broker.produce(-1).await, Ok(0));
+        broker.write(vec![fencing(2, false)]).await;
+        assert_eq!(deliver_late_proposal(&broker).await, Err(InvalidUpdateVersion));
+        let state = broker.state();
+        assert_eq!((state.isr, state.leader_epoch, state.directories[0]), (vec![1], 5, DIRECTORY));
     });
 }
 
