@@ -1,6 +1,8 @@
 //! What this broker knows of the controller quorum: its members' addresses, its epoch and its leader, the active controller.
 //!
-//! The observer and the channels report what controllers tell them. On the controller shard. Invariant: the epoch never falls.
+//! The observer and the channels report what controllers tell them. On the controller shard. Invariants: the epoch never falls, and
+//! it is one that has had a leader. A voter of Kafka 3.9 that is cut off from the others counts up epochs on its own, and the
+//! active controller would refuse every fetch in such an epoch.
 
 use std::cell::RefCell;
 use std::sync::atomic::{AtomicI32, Ordering};
@@ -61,11 +63,12 @@ impl Quorum {
         Quorum { io: io.clone(), access: Arc::clone(access), view, changed: Notify::new() }
     }
 
-    /// None while there is none in the current epoch, or its address is unknown.
+    /// None while an election seems to be under way, or the leader's address is unknown.
     pub(crate) fn leader(&self) -> Option<Leader> {
         self.view.borrow().leader()
     }
 
+    /// The latest epoch whose leader a controller has named.
     pub(crate) fn epoch(&self) -> i32 {
         self.view.borrow().epoch
     }
@@ -90,7 +93,7 @@ impl Quorum {
         self.view.borrow_mut().next_address()
     }
 
-    /// Wakes when [`leader`](Self::leader) has changed.
+    /// Wakes when another leader, epoch or address has become known.
     pub(crate) fn changed(&self) -> Notified {
         self.changed.notified()
     }
@@ -105,9 +108,9 @@ impl Quorum {
     }
 
     fn update(&self, change: impl FnOnce(&mut View)) {
-        let before = self.leader();
+        let before = self.view.borrow().latest_leader();
         change(&mut self.view.borrow_mut());
-        let after = self.leader();
+        let after = self.view.borrow().latest_leader();
         if after == before {
             return;
         }
@@ -130,16 +133,22 @@ struct View {
     leader: Option<i32>,
     /// The leader's address, if a controller has named it.
     named: Option<Endpoint>,
+    /// A controller has reported a later epoch without a leader, and none has named this leader since.
+    is_disputed: bool,
     turn: usize,
 }
 
 impl View {
     fn new(config: &KraftConfig) -> View {
         let (configured, voters) = (config.addresses(), config.voters.clone());
-        View { configured, voters, epoch: 0, leader: None, named: None, turn: 0 }
+        View { configured, voters, epoch: 0, leader: None, named: None, is_disputed: false, turn: 0 }
     }
 
     fn leader(&self) -> Option<Leader> {
+        self.latest_leader().filter(|_| !self.is_disputed)
+    }
+
+    fn latest_leader(&self) -> Option<Leader> {
         let id = self.leader?;
         Some(Leader { id, epoch: self.epoch, at: self.named.as_ref().or(self.voter(id))?.clone() })
     }
@@ -149,13 +158,14 @@ impl View {
     }
 
     fn observe(&mut self, epoch: i32, leader: Option<i32>, at: Option<Endpoint>) {
-        if epoch > self.epoch {
-            (self.epoch, self.leader, self.named) = (epoch, None, None);
-        }
-        // An epoch has one leader, even if some voter has not heard of it.
-        if let Some(id) = leader.filter(|id| *id >= 0 && epoch == self.epoch) {
-            self.leader = Some(id);
-            self.named = at.or(self.named.take());
+        match leader.filter(|id| *id >= 0) {
+            Some(id) if epoch >= self.epoch => {
+                self.named = at.or(self.named.take().filter(|_| epoch == self.epoch));
+                (self.epoch, self.leader, self.is_disputed) = (epoch, Some(id), false);
+            }
+            Some(_) => (),
+            // An epoch has one leader, even if some voter has not heard of it.
+            None => self.is_disputed |= epoch > self.epoch,
         }
     }
 
@@ -189,7 +199,19 @@ mod tests {
         view.observe(5, Some(-1), None);
         assert_eq!(view.leader(), Some(Leader { id: 2, epoch: 5, at: at("b") }));
         view.observe(6, None, None);
-        assert_eq!((view.epoch, view.leader()), (6, None));
+        assert_eq!((view.epoch, view.leader()), (5, None));
+    }
+
+    /// The observer would fetch in the voter's epoch, and get UNKNOWN_LEADER_EPOCH from the leader until that voter is back.
+    #[test]
+    fn the_epoch_of_a_voter_that_is_cut_off_is_not_adopted() {
+        let mut view = view();
+        for _ in 0..2 {
+            view.observe(50, None, None);
+            assert_eq!(view.leader(), None);
+            view.observe(5, Some(2), None);
+            assert_eq!((view.epoch, view.leader()), (5, Some(Leader { id: 2, epoch: 5, at: at("b") })));
+        }
     }
 
     #[test]

@@ -139,8 +139,7 @@ impl Channel {
         Ok((leader, connection))
     }
 
-    /// Asks the next controller. Its answer is tried even if the quorum knows a later epoch without a leader: a voter that is cut off
-    /// from the others counts up epochs on its own.
+    /// Asks the next controller. Its answer is tried unless the quorum knows a later leader.
     async fn discover(&self) -> Result<(Leader, Connection), ChannelError> {
         let at = self.quorum.next_address().ok_or(ChannelError::NoLeader)?;
         let mut asked = Connection::open(&self.quorum, &at, self.purpose).await?;

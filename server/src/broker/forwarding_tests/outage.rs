@@ -5,7 +5,9 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::DescribeQuorumRequest;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use thalweg_controller_model::Failover;
+use thalweg_messages::metadata::TopicRecord;
 use thalweg_metadata::{Caller, ForwardError};
+use uuid::Uuid;
 
 use super::*;
 
@@ -32,6 +34,19 @@ fn a_request_follows_the_active_controller() {
             assert_eq!(creation.await, 0, "{failover:?}");
         });
     }
+}
+
+/// Its fetches succeed and bring nothing, but the heartbeats time out and find the successor.
+#[test]
+fn the_observer_leaves_a_leader_that_is_cut_off() {
+    run(async |rig| {
+        rig.quorum.depose(Failover::IsCutOff);
+        rig.quorum.elect();
+        rig.pause(1).await;
+        rig.quorum.write(vec![TopicRecord { name: "t".into(), topic_id: Uuid::from_u128(500) }.into()]);
+        let (_, seconds) = rig.timed(rig.until(|| rig.shard.metadata.image().topic("t").is_some())).await;
+        assert!(seconds < 15, "{seconds}");
+    });
 }
 
 #[test]
