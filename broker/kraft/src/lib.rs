@@ -22,6 +22,7 @@ mod directory;
 mod factory;
 pub mod features;
 mod forward;
+mod ignored_keys;
 mod isr;
 mod lifecycle;
 mod loader;

@@ -19,7 +19,7 @@ use thalweg_runtime::first_of;
 use super::Parts;
 use crate::bounds::lifecycle::SHUTDOWN_STEP_MAX;
 use crate::member::Member;
-use crate::{features, observer};
+use crate::{features, ignored_keys, observer};
 
 /// Serves until the stop request or a fatal error.
 pub(super) async fn run(parts: &Rc<Parts>, host: &Rc<dyn Host>) -> Result<(), FatalError> {
@@ -56,6 +56,9 @@ fn announce(member: &Member) {
         "Starting as broker {id} of the KRaft cluster {cluster}, with the controllers at {}",
         controllers.join(",")
     );
+    for warning in ignored_keys::warnings(&member.config.properties) {
+        tracing::warn!(event = "config_warning", "{warning}");
+    }
 }
 
 fn spawn(parts: &Rc<Parts>, name: &'static str, work: impl AsyncFnOnce(&Rc<Parts>) + 'static) -> Task<()> {

@@ -1,0 +1,81 @@
+//! Settings of `server.properties` that take effect in the other modes, and that a broker under KRaft controllers does not decide.
+//!
+//! Kafka's broker starts with them and ignores them too, so they cause a warning and no refusal.
+
+use thalweg_config::Properties;
+
+/// The controllers read these from their own files.
+const OF_CONTROLLERS: &[&str] = &[
+    "auto.leader.rebalance.enable",
+    "controller.quota.window.num",
+    "controller.quota.window.size.seconds",
+    "delegation.token.expiry.check.interval.ms",
+    "delegation.token.expiry.time.ms",
+    "delegation.token.max.lifetime.ms",
+    "delete.topic.enable",
+    "leader.imbalance.check.interval.seconds",
+    "metadata.log.max.record.bytes.between.snapshots",
+    "unclean.leader.election.enable",
+];
+
+/// No node of a KRaft cluster reads these, or `zookeeper.*`.
+const OF_OTHER_MODES: &[&str] = &[
+    "broker.id.generation.enable",
+    "cluster.controller.enable",
+    "leader.imbalance.per.broker.percentage",
+    "reserved.broker.max.id",
+];
+
+/// At most one line for each remedy. They have no values.
+pub(crate) fn warnings(properties: &Properties) -> impl Iterator<Item = String> {
+    let line = |is_ignored: fn(&str) -> bool, text: &str| {
+        let names: Vec<&str> =
+            properties.iter().map(|(name, _)| name).filter(|name| is_ignored(name)).collect();
+        (!names.is_empty()).then(|| format!("{}: {text}", names.join(", ").escape_debug()))
+    };
+    let of_controllers = line(
+        |name| OF_CONTROLLERS.contains(&name),
+        "the KRaft controllers apply their own values, and not this broker's. Set these keys on every controller, and remove them here",
+    );
+    let of_other_modes = line(
+        |name| OF_OTHER_MODES.contains(&name) || name.starts_with("zookeeper."),
+        "no effect in a KRaft cluster. Remove these keys",
+    );
+    of_controllers.into_iter().chain(of_other_modes)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn named(keys: &[&str]) -> Vec<String> {
+        let properties: Properties = keys.iter().map(|key| (*key, "1")).collect();
+        warnings(&properties).map(|line| line.split_once(':').unwrap().0.to_owned()).collect()
+    }
+
+    #[test]
+    fn keys_that_this_broker_does_not_decide_are_named_in_one_line_for_each_remedy() {
+        let keys = [
+            "delegation.token.max.lifetime.ms",
+            "delete.topic.enable",
+            "num.partitions",
+            "zookeeper.set.acl",
+        ];
+        assert_eq!(
+            named(&keys),
+            ["delegation.token.max.lifetime.ms, delete.topic.enable", "zookeeper.set.acl"]
+        );
+        assert!(named(&["delegation.token.secret.key", "min.insync.replicas"]).is_empty());
+    }
+
+    #[test]
+    fn every_ignored_key_is_a_broker_key_and_in_the_manual() {
+        let manual = include_str!("../../../docs/kraft.md");
+        for key in OF_CONTROLLERS.iter().chain(OF_OTHER_MODES) {
+            assert!(
+                thalweg_config::broker_key(key).is_some() && manual.contains(&format!("`{key}`")),
+                "{key}"
+            );
+        }
+    }
+}
