@@ -1,7 +1,8 @@
 //! Creates topics automatically: for Metadata, the coordinators and dead letters.
 //!
 //! Clients repeat such requests several times a second, on connections that also carry their records. So a topic has one attempt at
-//! a time, and requests wait only for the first seconds of it.
+//! a time, and requests wait only for the first seconds of it. The controller authorizes and throttles an attempt as its
+//! caller's, so nobody else gets its refusal: others are told that the topic does not exist yet, and try again.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
@@ -23,6 +24,7 @@ pub(super) struct Creations(RefCell<HashMap<String, Rc<Attempt>>>);
 
 /// One CreateTopics request.
 struct Attempt {
+    caller: Option<Caller>,
     began: Monotonic,
     ended: Latch,
     results: OnceCell<HashMap<String, Created>>,
@@ -38,8 +40,8 @@ impl Forwarder {
         let count = specs.len();
         let create = move |there: Rc<Self>| async move {
             let mut results = Vec::with_capacity(count);
-            for (name, attempt) in there.join_or_begin(caller, specs) {
-                results.push(there.result(&name, &attempt).await);
+            for (name, attempt) in there.join_or_begin(caller.clone(), specs) {
+                results.push(there.result(caller.as_ref(), &name, &attempt).await);
             }
             results
         };
@@ -54,7 +56,7 @@ impl Forwarder {
         specs: Vec<TopicSpec>,
     ) -> Vec<(String, Rc<Attempt>)> {
         let attempt =
-            Rc::new(Attempt { began: self.io.now(), ended: Latch::new(), results: OnceCell::new() });
+            Rc::new(Attempt { caller, began: self.io.now(), ended: Latch::new(), results: OnceCell::new() });
         let (mut attempts, mut new) = (Vec::new(), Vec::new());
         for spec in specs {
             let mut running = self.creations.0.borrow_mut();
@@ -66,16 +68,16 @@ impl Forwarder {
             attempts.push((name, Rc::clone(running)));
         }
         if !new.is_empty() {
-            self.io.spawn("automatic topic creation", Rc::clone(self).attempt(caller, new, attempt)).detach();
+            self.io.spawn("automatic topic creation", Rc::clone(self).attempt(new, attempt)).detach();
         }
         attempts
     }
 
-    async fn attempt(self: Rc<Self>, caller: Option<Caller>, specs: Vec<TopicSpec>, attempt: Rc<Attempt>) {
+    async fn attempt(self: Rc<Self>, specs: Vec<TopicSpec>, attempt: Rc<Attempt>) {
         let names: Vec<String> = specs.iter().map(|spec| spec.name.clone()).collect();
         let request = topics::request(specs, TIMEOUT);
         let results = match self.admit(topics::size(&request)) {
-            Ok(_room) => self.create_each(caller.as_ref(), request).await,
+            Ok(_room) => self.create_each(attempt.caller.as_ref(), request).await,
             Err(error) => vec![Err(error.into()); names.len()],
         };
         for name in &names {
@@ -85,12 +87,21 @@ impl Forwarder {
         attempt.ended.set();
     }
 
-    async fn result(&self, name: &str, attempt: &Attempt) -> Result<Creation, CreationError> {
+    async fn result(
+        &self,
+        caller: Option<&Caller>,
+        name: &str,
+        attempt: &Attempt,
+    ) -> Result<Creation, CreationError> {
         let left = CREATION_WAIT_MAX.saturating_sub(self.io.now().since(attempt.began));
         if !left.is_zero() {
             let _elapsed = self.io.timeout(left, attempt.ended.wait()).await;
         }
-        match attempt.results.get().and_then(|results| results.get(name)) {
+        let applies = |result: &&Created| match result {
+            Err(error) if error.fault != CreationFault::Exists => attempt.caller.as_ref() == caller,
+            _ => true,
+        };
+        match attempt.results.get().and_then(|results| results.get(name)).filter(applies) {
             Some(result) => result.clone().map(|(creation, _)| creation),
             None => Err(CreationError {
                 fault: CreationFault::InProgress,

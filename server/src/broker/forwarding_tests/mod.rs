@@ -1,5 +1,6 @@
 //! What clients see of a broker that forwards admin requests to the model of a KRaft quorum.
 
+mod automatic;
 mod durability;
 mod outage;
 mod table;
