@@ -9,8 +9,8 @@ use thalweg_config::resolve;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
 use thalweg_engine::reactor::{Io, MeshEnd};
-use thalweg_engine::recovery::{RecoveryOptions, recover};
-use thalweg_engine::runtime::{EngineOptions, ShardContext, seeds};
+use thalweg_engine::recovery::{RecoveryOptions, recover_with};
+use thalweg_engine::runtime::{ShardContext, seeds};
 use thalweg_engine::storage::Storage;
 use thalweg_lifecycle::{StopRequest, identity};
 use thalweg_metadata::Endpoint;
@@ -73,7 +73,7 @@ pub(crate) fn run_on(
     let broker = Rc::new(Broker::new(config, identity, control_plane, StopRequest::default()));
     let io = runner.io(0).clone();
     let tested = runner.run(0, LIMIT, async move {
-        let context = open_shard(&io, &broker.engine_options()).await;
+        let context = open_shard(&io, &broker).await;
         let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
         let (running, on) = (Rc::clone(&broker), Rc::clone(&shard));
         io.spawn("broker", async move { running.run(on).await }).detach();
@@ -86,12 +86,13 @@ pub(crate) fn run_on(
 }
 
 /// Recovers the log directories, and opens them for a broker with one shard.
-pub(crate) async fn open_shard(io: &Io, options: &EngineOptions) -> ShardContext {
+pub(crate) async fn open_shard(io: &Io, broker: &Broker) -> ShardContext {
+    let options = broker.engine_options();
     let (dirs, defaults) = (options.dirs.clone(), Arc::new(options.default_log_options.clone()));
     let memory_bytes_max = options.cache_bytes;
     let recovery =
         RecoveryOptions { dirs, failed_dirs: Vec::new(), shards: 1, options: defaults, memory_bytes_max };
-    let seed = seeds(options, &recover(io, &recovery).await.unwrap()).remove(0);
+    let seed = seeds(&options, &recover_with(io, &recovery, broker.handover()).await.unwrap()).remove(0);
     ShardContext {
         id: ShardId(0),
         shards: 1,

@@ -54,7 +54,7 @@ fn run(test: impl AsyncFnOnce(Rc<Rig>) + 'static) {
     let quorum = SimulatedQuorum::start(Settings::new(voters), &[runner.io(1).clone(), runner.io(2).clone()]);
     let io = runner.io(0).clone();
     let tested = runner.run(0, LIMIT, async move {
-        let context = open_shard(&io, &broker.engine_options()).await;
+        let context = open_shard(&io, &broker).await;
         let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
         let on = Rc::clone(&shard);
         io.spawn("broker", async move { broker.run(on).await }).detach();

@@ -3,4 +3,5 @@
 mod fixture;
 mod isr;
 mod offline;
+mod restart;
 mod role;

@@ -49,8 +49,10 @@ pub(super) type Fixture = fixture::Fixture<Rc<Broker>, SimulatedQuorum>;
 pub(super) struct Setup {
     pub world: Option<SimWorld>,
     pub broker: &'static [(&'static str, &'static str)],
-    /// In the log before the broker registers. Its registration changes no partition.
+    /// In the log before the broker registers. Its registration changes no partition, unless the controller `notices_restart`.
     pub records: Vec<Record>,
+    pub notices_restart: bool,
+    pub stop: StopRequest,
     /// The leader epoch of each offset in broker 2's log.
     pub epochs_of_2: Vec<i32>,
 }
@@ -62,7 +64,7 @@ pub(super) fn run(test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
 
 pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'static) {
     let world = setup.world.unwrap_or_else(|| SimWorld::new(SimOptions::new(1)));
-    let broker = Rc::new(formatted_broker(&world, setup.broker));
+    let broker = Rc::new(formatted_broker(&world, setup.broker, setup.stop));
     let runner = SimRunner::new(&world, 2);
     let settings = Settings::new(vec![(7, "127.0.0.1:9098".parse().unwrap())]);
     let (controller, io) = (SimulatedQuorum::start(settings, &[runner.io(1).clone()]), runner.io(0).clone());
@@ -72,10 +74,10 @@ pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'stat
             [vec![registration(2, BROKER_EPOCH, 2), registration(3, BROKER_EPOCH, 3)], setup.records]
                 .concat(),
         );
-        controller.miss_restart_of(Some(1));
+        controller.miss_restart_of((!setup.notices_restart).then_some(1));
         let leader = MockLeader::start(&io);
         leader.log(0).epochs = setup.epochs_of_2;
-        let context = open_shard(&io, &broker.engine_options()).await;
+        let context = open_shard(&io, &broker).await;
         let shard = broker.shard(&Shard::attached(context, MeshEnd::wire(1).remove(0)));
         let (running, on) = (Rc::clone(&broker), Rc::clone(&shard));
         io.spawn("broker", async move { running.run(on).await }).detach();
@@ -87,7 +89,7 @@ pub(super) fn run_with(setup: Setup, test: impl AsyncFnOnce(Rc<Fixture>) + 'stat
     tested.unwrap();
 }
 
-fn formatted_broker(world: &SimWorld, settings: &[(&str, &str)]) -> Broker {
+fn formatted_broker(world: &SimWorld, settings: &[(&str, &str)], stop: StopRequest) -> Broker {
     let directory_id = thalweg_engine::format::topic_id::format(DIRECTORY);
     let file = format!("version=1\nnode.id=1\ncluster.id={CLUSTER_ID}\ndirectory.id={directory_id}\n");
     world.make_dirs("/data").unwrap();
@@ -98,7 +100,7 @@ fn formatted_broker(world: &SimWorld, settings: &[(&str, &str)]) -> Broker {
         identity::read_with(&config, &[PathBuf::from("/data")], |_| Ok(Some((properties.clone(), None))))
             .unwrap();
     let control_plane = thalweg_kraft::testing::factory(&config, &identity);
-    Broker::new(config, identity, control_plane, StopRequest::default())
+    Broker::new(config, identity, control_plane, stop)
 }
 
 /// An unfenced broker that listens at the address of broker `at`.
