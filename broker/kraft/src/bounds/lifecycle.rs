@@ -34,3 +34,6 @@ pub(crate) const PRODUCER_ID_WAIT_MAX: Duration = Duration::from_secs(10);
 pub(crate) const DELETION_CHECK_MAX: Duration = Duration::from_secs(5);
 
 const _: () = assert!(HEARTBEAT_GAP_MIN.as_millis() < POLL_INTERVAL.as_millis());
+
+/// The distinct reasons that are logged at once while requests to the controllers keep failing. Further ones wait for a reminder.
+pub(crate) const FAILURE_REASONS_MAX: usize = 16;

@@ -8,6 +8,7 @@ use thalweg_lifecycle::NotReady;
 
 use super::machine::{Fault, Machine};
 use super::request::Failure;
+use crate::bounds::lifecycle::FAILURE_REASONS_MAX;
 
 pub(super) const UNREGISTERED: NotReady = NotReady("the broker is not registered with the controller");
 const FENCED: NotReady = NotReady("the broker is fenced");
@@ -23,11 +24,12 @@ pub(super) fn obstacle(machine: &Machine, now: Monotonic) -> Option<NotReady> {
     }
 }
 
-/// Logs a failure when its kind is new, and as an error each time that it has lasted for another `interval`.
+/// Logs a failure when its reason is new, and as an error each time that it has lasted for another `interval`.
 pub(super) struct FailureLog {
     interval: Duration,
-    /// The latest failure, and when it was last logged.
-    latest: Option<(Fault, Monotonic)>,
+    /// The reasons that have been logged since the last success, and when the last line was.
+    reasons: Vec<String>,
+    logged: Monotonic,
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -38,13 +40,13 @@ enum Line {
 
 impl FailureLog {
     pub(super) fn new(interval: Duration) -> FailureLog {
-        FailureLog { interval, latest: None }
+        FailureLog { interval, reasons: Vec::new(), logged: Monotonic::default() }
     }
 
     /// `what` completes "Unable to".
     pub(super) fn failed(&mut self, now: Monotonic, what: &str, Failure { fault, why }: &Failure) {
         let is_expected = *fault == Fault::Refused(ResponseError::DuplicateBrokerRegistration);
-        match self.due(now, *fault) {
+        match self.due(now, why) {
             Some(Line::First) if is_expected => {
                 tracing::info!(event = "registration_delayed", "Waiting to {what}: {why}.")
             }
@@ -61,16 +63,18 @@ impl FailureLog {
 
     /// Returns whether a failure has preceded it.
     pub(super) fn succeeded(&mut self) -> bool {
-        self.latest.take().is_some()
+        !std::mem::take(&mut self.reasons).is_empty()
     }
 
-    fn due(&mut self, now: Monotonic, fault: Fault) -> Option<Line> {
-        let line = match self.latest {
-            Some((latest, at)) if latest == fault && now.since(at) < self.interval => return None,
-            Some((latest, _)) if latest == fault => Line::Reminder,
-            _ => Line::First,
-        };
-        self.latest = Some((fault, now));
+    fn due(&mut self, now: Monotonic, why: &str) -> Option<Line> {
+        let line =
+            if self.reasons.len() < FAILURE_REASONS_MAX && !self.reasons.iter().any(|known| known == why) {
+                self.reasons.push(why.to_owned());
+                Line::First
+            } else {
+                (now.since(self.logged) >= self.interval).then_some(Line::Reminder)?
+            };
+        self.logged = now;
         Some(line)
     }
 }
@@ -82,10 +86,10 @@ mod tests {
     #[test]
     fn a_lasting_failure_is_logged_once_and_then_at_each_registration_timeout() {
         let mut log = FailureLog::new(Duration::from_secs(60));
-        let mut due =
-            |seconds, fault| log.due(Monotonic::default().after(Duration::from_secs(seconds)), fault);
-        let lines = [0, 1, 59, 60, 61, 120].map(|seconds| due(seconds, Fault::Unreachable));
+        let mut due = |seconds, why| log.due(Monotonic::default().after(Duration::from_secs(seconds)), why);
+        let lines = [0, 1, 59, 60, 61, 120].map(|seconds| due(seconds, "connection refused"));
         assert_eq!(lines, [Some(Line::First), None, None, Some(Line::Reminder), None, Some(Line::Reminder)]);
-        assert_eq!(due(121, Fault::Refused(ResponseError::ClusterAuthorizationFailed)), Some(Line::First));
+        assert_eq!(due(121, "wrong password"), Some(Line::First), "a controller has started late");
+        assert_eq!(due(122, "connection refused"), None, "another one is still down");
     }
 }
