@@ -307,6 +307,12 @@ pub trait Driver {
     /// Lets them run first.
     fn yield_cpu(&self);
 
+    /// Yields the CPU if a buffered write is in flight, once for each: the thread that carries it out may be waiting for this core.
+    /// Returns whether it has yielded.
+    fn yield_to_write(&self) -> bool {
+        false
+    }
+
     /// Milliseconds since the Unix epoch, as record timestamps want them. May jump.
     fn wall_clock_ms(&self) -> i64;
 

@@ -48,6 +48,8 @@ struct Reactor {
     inboxes: RefCell<Vec<Rc<dyn Inbox>>>,
     /// Tasks in `yield_now`, woken after the next driver turn.
     yielded: RefCell<Vec<Waker>>,
+    /// One of them does background work.
+    has_background: Cell<bool>,
     completions: RefCell<Vec<Completion>>,
     stalls: StallDetector,
     zero_copy: Rc<Cell<ZeroCopyStats>>,
@@ -92,6 +94,7 @@ impl Io {
             timers: Timers::default(),
             inboxes: RefCell::default(),
             yielded: RefCell::default(),
+            has_background: Cell::new(false),
             completions: RefCell::default(),
             stalls: StallDetector::default(),
             zero_copy: Rc::default(),
@@ -151,7 +154,10 @@ impl Io {
         self.0.inboxes.borrow().iter().for_each(|inbox| inbox.flush());
         let park = self.park_for(park);
         let mut completions = self.0.completions.take();
-        let turned = self.0.driver.turn(park, &mut completions);
+        let mut turned = self.0.driver.turn(park, &mut completions);
+        if self.0.has_background.take() && turned.is_ok() && self.0.driver.yield_to_write() {
+            turned = self.0.driver.turn(Park::Poll, &mut completions);
+        }
         self.0.gate.awake();
         let mut progress = !completions.is_empty();
         for completion in completions.drain(..) {
@@ -318,6 +324,13 @@ impl Io {
             Poll::Pending
         })
         .await;
+    }
+
+    /// Like [`yield_now`](Self::yield_now), for work that keeps the shard busy for many turns. A kernel worker on the same core
+    /// would get no CPU until the shard's time slice ends, so a buffered write that producers wait for goes first.
+    pub async fn yield_in_background(&self) {
+        self.0.has_background.set(true);
+        self.yield_now().await;
     }
 
     pub(super) fn operations(&self) -> &Operations {

@@ -390,7 +390,7 @@ impl Storage {
         for (done, (log, checkpointed)) in (1..).zip(synced) {
             log.take_up_again(checkpointed.synced.offset).await;
             if done % (8 * SNAPSHOT_LOGS_PER_TURN) == 0 {
-                self.io.yield_now().await;
+                self.io.yield_in_background().await;
             }
         }
         failed.into_iter().next().map_or(Ok(()), |(_, failure)| Err(failure))
@@ -486,7 +486,7 @@ impl Storage {
                         .push((Rc::clone(log), Checkpointed { log_start, synced: partition.synced, leads }));
                 }
             }
-            self.io.yield_now().await;
+            self.io.yield_in_background().await;
         }
         (encoder.finish(needed), needed, synced)
     }
@@ -523,7 +523,7 @@ impl Storage {
             self.io.sleep(self.retention_check_interval).await;
             for log in self.logs_of(&volume) {
                 log.apply_retention().await;
-                self.io.yield_now().await;
+                self.io.yield_in_background().await;
             }
         }
     }

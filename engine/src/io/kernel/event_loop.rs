@@ -12,7 +12,7 @@ use super::backend::Backend;
 use super::blocking::{self, monotonic};
 use super::crowding::Manner;
 use super::doorbell::EventDoorbell;
-use super::isolation::Isolation;
+use super::isolation::{Class, Isolation};
 use super::linger::Linger;
 use super::offload::Offload;
 use super::scheduling::Scheduling;
@@ -29,6 +29,8 @@ pub(super) struct EventLoop<B: Backend> {
     pub offload: Offload,
     pub linger: Linger,
     pub scheduling: Scheduling,
+    /// The latest buffered write, until it has ended or the CPU was yielded to it.
+    pub buffered_write: Option<OpId>,
 }
 
 impl<B: Backend> EventLoop<B> {
@@ -41,6 +43,7 @@ impl<B: Backend> EventLoop<B> {
             doorbell,
             linger: Linger::new(Duration::ZERO),
             scheduling: Scheduling::new(),
+            buffered_write: None,
         })
     }
 
@@ -61,6 +64,9 @@ impl<B: Backend> EventLoop<B> {
 
     fn start_ready(&mut self) {
         while let Some(ready) = self.isolation.next_ready() {
+            if ready.is_buffered && ready.class == Class::Write {
+                self.buffered_write = Some(ready.id);
+            }
             if let Some(declined) = self.backend.offer(ready) {
                 self.offload.queue(declined);
             }
@@ -82,7 +88,10 @@ impl<B: Backend> EventLoop<B> {
         let before = completions.len();
         self.backend.reap(completions);
         self.offload.reap(completions);
-        completions[before..].iter().for_each(|completion| self.isolation.finish(completion));
+        for completion in &completions[before..] {
+            self.isolation.finish(completion);
+            self.buffered_write.take_if(|id| *id == completion.id);
+        }
         self.start_ready();
     }
 

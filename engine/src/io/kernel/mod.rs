@@ -148,6 +148,14 @@ impl<B: Backend> Driver for KernelDriver<B> {
         std::thread::yield_now();
     }
 
+    fn yield_to_write(&self) -> bool {
+        let is_writing = self.event_loop.borrow_mut().buffered_write.take().is_some();
+        if is_writing {
+            self.yield_cpu();
+        }
+        is_writing
+    }
+
     fn wall_clock_ms(&self) -> i64 {
         blocking::wall_clock_ms()
     }
