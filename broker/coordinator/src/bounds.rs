@@ -30,7 +30,7 @@ pub(crate) const RECORDS_PER_YIELD: u64 = 2000;
 pub(crate) const GROUPS_PER_YIELD: usize = 1000;
 
 /// How many heartbeats of consumer groups a shard admits or responds to in one turn of its event loop.
-pub(crate) const HEARTBEATS_PER_TURN: usize = 6;
+pub(crate) const HEARTBEATS_PER_TURN: usize = 2;
 
 /// How long a heartbeat waits for its turn. A busy shard has few turns, and sessions must not expire in the queue.
 pub(crate) const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(200);

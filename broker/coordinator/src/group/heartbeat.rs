@@ -42,7 +42,7 @@ pub async fn consumer_heartbeat(
 /// Admits a few heartbeats in each turn of the event loop, in order, so that producers do not wait for a whole burst of them.
 async fn pace(groups: &GroupCoordinator) {
     let _permit = groups.io.timeout(HEARTBEAT_DELAY_MAX, groups.state.heartbeats.acquire(1)).await;
-    groups.io.yield_now().await;
+    groups.io.yield_in_background().await;
 }
 
 fn heartbeat_local(

@@ -177,7 +177,7 @@ impl ConsumerGroup {
     /// A rejoin is costly, so the member waits until all that it lacks is free.
     fn waits_for_release(&self, member: &Member) -> bool {
         partitions_of(member.target()).any(|partition| {
-            !member.current.assigned.contains_key(&partition) && self.index.owned.is_owned(&partition)
+            member.current.assigned.epoch_of(partition).is_none() && self.index.owned.is_owned(partition)
         })
     }
 

@@ -13,7 +13,8 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_protocol::coordinator::consumer;
 use thalweg_protocol::wire::Reader;
 
-use super::member::{Partition, by_topic};
+use super::member::by_topic;
+use super::owned::Partition;
 use crate::bounds::SUBSCRIBED_TOPICS_MAX;
 use crate::group::assignor::Assignment;
 use crate::group::machine::own;

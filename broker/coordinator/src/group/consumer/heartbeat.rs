@@ -4,7 +4,8 @@ use kafka_protocol::protocol::StrBytes;
 
 use super::Context;
 use super::admission::{Sender, fresh_member_id, kept, kept_optional};
-use super::member::{Current, MemberState, Owned, Profile};
+use super::member::{Current, MemberState, Profile};
+use super::owned::Owned;
 use super::reconcile::Reported;
 use super::record::Record;
 use super::request::{Heartbeat, HeartbeatResponse, JOIN_EPOCH, LEAVE_EPOCH, STATIC_LEAVE_EPOCH};
@@ -118,9 +119,9 @@ impl ConsumerGroup {
         let id = id.clone();
         if request.member_epoch == STATIC_LEAVE_EPOCH {
             // Its successor starts at epoch 0, and may commit for these partitions from then on.
-            let assigned = member.current.assigned.keys().map(|partition| (*partition, 0)).collect();
+            let assigned = member.current.assigned.partitions().map(|partition| (partition, 0)).collect();
             let away =
-                Current { epoch: STATIC_LEAVE_EPOCH, assigned, revoking: Owned::new(), ..member.current };
+                Current { epoch: STATIC_LEAVE_EPOCH, assigned, revoking: Owned::default(), ..member.current };
             if away != member.current {
                 self.write(Record::Current(id.clone(), Some(away)), cx, out);
             }

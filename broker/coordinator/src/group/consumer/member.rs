@@ -1,12 +1,12 @@
 //! One member of a consumer group. Each of its three stored parts has a record of its own.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use kafka_protocol::protocol::StrBytes;
-use uuid::Uuid;
 
+use super::owned::{Owned, Partition};
 use super::session::Deadlines;
 use crate::group::assignor::Assignment;
 
@@ -15,12 +15,6 @@ const FIXED_BYTES: usize = 768;
 
 /// The memory of a classic member's protocol, without its name and metadata.
 const PROTOCOL_BYTES: usize = 192;
-
-/// A topic id and a partition index.
-pub(super) type Partition = (Uuid, i32);
-
-/// Partitions, each with the member epoch in which it was assigned (KIP-1251).
-pub(super) type Owned = BTreeMap<Partition, i32>;
 
 /// Sorted, distinct topic names. Members with the same subscription share one list.
 pub(super) type TopicNames = Rc<Vec<StrBytes>>;
@@ -142,12 +136,12 @@ impl Current {
 
     /// The assigned partitions, by topic.
     pub(super) fn assignment(&self) -> Assignment {
-        by_topic(self.assigned.keys().copied())
+        self.assigned.to_assignment()
     }
 
     /// The partitions that no other member may get.
     pub(super) fn owned(&self) -> impl Iterator<Item = Partition> {
-        self.assigned.keys().chain(self.revoking.keys()).copied()
+        self.assigned.partitions().chain(self.revoking.partitions())
     }
 }
 

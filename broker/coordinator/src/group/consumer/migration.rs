@@ -12,7 +12,8 @@ use super::Context;
 use super::embedded::{
     CONSUMER, NO_SUBSCRIPTION, Unusable, decode_assignment, decode_subscription, encode_assignment,
 };
-use super::member::{Classic, Current, Member, MemberState, Owned, Partition, Profile};
+use super::member::{Classic, Current, Member, MemberState, Profile};
+use super::owned::{Owned, Partition};
 use super::record::Record;
 use super::request::{Heartbeat, HeartbeatResponse};
 use super::state::ConsumerGroup;

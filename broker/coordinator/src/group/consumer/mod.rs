@@ -17,6 +17,7 @@ mod heartbeat;
 mod member;
 mod migration;
 mod offset_rules;
+mod owned;
 mod reconcile;
 mod record;
 mod regex;

@@ -43,10 +43,10 @@ impl ConsumerGroup {
         }
         let current = &member.current;
         let mut assigned_in =
-            partitions.map(|it| current.assigned.get(&it).or_else(|| current.revoking.get(&it)));
+            partitions.map(|it| current.assigned.epoch_of(it).or_else(|| current.revoking.epoch_of(it)));
         let is_valid = who.generation == current.epoch
             || who.generation < current.epoch
-                && assigned_in.all(|epoch| epoch.is_some_and(|it| *it <= who.generation));
+                && assigned_in.all(|epoch| epoch.is_some_and(|it| it <= who.generation));
         if is_valid { Ok(()) } else { Err(stale(member)) }
     }
 

@@ -3,12 +3,15 @@
 //! A member first revokes what its target lacks, and keeps its epoch until it confirms that. Then it moves to the target's epoch,
 //! and gets each partition of the target once no other member owns it.
 
+use std::collections::BTreeMap;
+
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::canary::Canary;
 use uuid::Uuid;
 
 use super::Context;
-use super::member::{Current, Member, MemberState, Owned, Partition};
+use super::member::{Current, Member, MemberState};
+use super::owned::{Owned, epoch_in};
 use super::record::Record;
 use super::session::millis;
 use super::state::ConsumerGroup;
@@ -22,7 +25,8 @@ pub(super) struct Reported<'a>(pub Option<&'a [(Uuid, Vec<i32>)]>);
 impl Reported<'_> {
     fn may_own_any(self, partitions: &Owned) -> bool {
         let is_listed = |(topic, indexes): &(Uuid, Vec<i32>)| {
-            indexes.iter().any(|index| partitions.contains_key(&(*topic, *index)))
+            let held = partitions.of_topic(*topic);
+            indexes.iter().any(|index| epoch_in(held, *index).is_some())
         };
         self.0.is_none_or(|topics| topics.iter().any(is_listed))
     }
@@ -30,8 +34,8 @@ impl Reported<'_> {
     /// Whether the request lists nothing but topics and partitions of `assigned`.
     pub(super) fn is_within(self, assigned: &Owned) -> bool {
         let is_assigned = |(topic, indexes): &(Uuid, Vec<i32>)| {
-            assigned.range((*topic, i32::MIN)..=(*topic, i32::MAX)).next().is_some()
-                && indexes.iter().all(|index| assigned.contains_key(&(*topic, *index)))
+            let held = assigned.of_topic(*topic);
+            !held.is_empty() && indexes.iter().all(|index| epoch_in(held, *index).is_some())
         };
         self.0.is_some_and(|topics| topics.iter().all(is_assigned))
     }
@@ -70,17 +74,20 @@ impl ConsumerGroup {
         topics.by_id(topic).is_some_and(|(name, _)| self.subscriptions.includes(&member.profile, name))
     }
 
-    /// The member's target in ascending order, without topics that it no longer subscribes to or that no longer exist.
-    fn wanted(&self, member: &Member, cx: &Context) -> Vec<Partition> {
+    /// The member's target, without topics that it no longer subscribes to or that no longer exist.
+    fn wanted<'a>(&self, member: &'a Member, cx: &Context) -> BTreeMap<Uuid, &'a [i32]> {
         let topics = member.target().iter().filter(|(topic, _)| self.subscribes(member, **topic, cx.topics));
-        topics.flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index))).collect()
+        topics.map(|(topic, indexes)| (*topic, &indexes[..])).collect()
     }
 
     fn step_to_target(&self, member: &Member, reported: Reported, cx: &Context) -> Current {
         let current = &member.current;
         let previous_epoch = current.epoch;
         let wanted = self.wanted(member, cx);
-        let (kept, revoking) = split(&current.assigned, |partition| wanted.binary_search(&partition).is_ok());
+        let (kept, revoking) = current.assigned.split(|topic| {
+            let indexes = wanted.get(&topic).copied().unwrap_or_default();
+            move |index| indexes.binary_search(&index).is_ok()
+        });
         if !revoking.is_empty() && reported.may_own_any(&revoking) {
             return Current {
                 epoch: current.epoch,
@@ -90,40 +97,41 @@ impl ConsumerGroup {
                 revoking,
             };
         }
-        let (mut state, mut assigned) = (MemberState::Stable, Vec::from_iter(kept));
-        for partition in wanted.iter().filter(|partition| !current.assigned.contains_key(partition)) {
+        let (mut state, mut assigned) = (MemberState::Stable, Owned::default());
+        for (topic, indexes) in wanted {
+            let (kept, revoked) = (kept.of_topic(topic), current.revoking.of_topic(topic));
             // What the member itself has just revoked is free for it.
-            let is_free = !self.index.owned.is_owned(partition) || current.revoking.contains_key(partition);
-            if is_free || Canary::PartitionAssignedBeforeRevoked.is_active() {
-                assigned.push((*partition, self.assignment_epoch));
-            } else {
+            let is_free = |index| {
+                !self.index.owned.is_owned((topic, index))
+                    || epoch_in(revoked, index).is_some()
+                    || Canary::PartitionAssignedBeforeRevoked.is_active()
+            };
+            let epoch =
+                |index| epoch_in(kept, index).or_else(|| is_free(index).then_some(self.assignment_epoch));
+            let held = Vec::from_iter(indexes.iter().filter_map(|index| Some((*index, epoch(*index)?))));
+            if held.len() < indexes.len() {
                 state = MemberState::Unreleased;
             }
+            assigned.push(topic, held);
         }
-        let assigned = Owned::from_iter(assigned);
-        Current { epoch: self.assignment_epoch, previous_epoch, state, assigned, revoking: Owned::new() }
+        Current { epoch: self.assignment_epoch, previous_epoch, state, assigned, revoking: Owned::default() }
     }
 
     /// Takes away the topics that the member has unsubscribed from, without waiting for a new target.
     fn step_to_subscription(&self, member: &Member, reported: Reported, cx: &Context) -> Option<Current> {
         let current = &member.current;
-        let (assigned, mut revoking) =
-            split(&current.assigned, |(topic, _)| self.subscribes(member, topic, cx.topics));
+        let (assigned, revoking) = current.assigned.split(|topic| {
+            let is_subscribed = self.subscribes(member, topic, cx.topics);
+            move |_| is_subscribed
+        });
         if revoking.is_empty() {
             return None;
         }
-        revoking.extend(&current.revoking);
+        let revoking = revoking.iter().chain(current.revoking.iter()).collect();
         let (state, revoking) = match reported.may_own_any(&revoking) {
             true => (MemberState::Unrevoked, revoking),
             false => (current.state, current.revoking.clone()),
         };
         Some(Current { epoch: current.epoch, previous_epoch: current.epoch, state, assigned, revoking })
     }
-}
-
-/// The partitions that are kept, and the others. A map is built much faster from a sorted list than by insertion.
-fn split(owned: &Owned, keeps: impl Fn(Partition) -> bool) -> (Owned, Owned) {
-    let entries = owned.iter().map(|(partition, epoch)| (*partition, *epoch));
-    let (kept, others): (Vec<_>, Vec<_>) = entries.partition(|(partition, _)| keeps(*partition));
-    (Owned::from_iter(kept), Owned::from_iter(others))
 }

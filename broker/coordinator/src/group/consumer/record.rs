@@ -23,7 +23,8 @@ use thalweg_messages::record::{
     ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue, Record as Codec, prefix,
 };
 
-use super::member::{Classic, Current, MemberState, Owned, Profile, by_topic};
+use super::member::{Classic, Current, MemberState, Profile, by_topic};
+use super::owned::Owned;
 use super::subscription::sorted;
 use crate::bounds::RECORD_OVERHEAD_BYTES;
 use crate::group::assignor::Assignment;
@@ -199,10 +200,9 @@ fn encode_current(current: &Current) -> CurrentValue {
 }
 
 fn encode_owned(owned: &Owned) -> Vec<TopicPartitions> {
-    let mut epochs = owned.values().copied();
-    let topics = by_topic(owned.keys().copied()).into_iter().map(|(topic_id, partitions)| {
-        let assignment_epochs = Some(epochs.by_ref().take(partitions.len()).collect());
-        TopicPartitions { topic_id, partitions, assignment_epochs }
+    let topics = owned.topics().map(|(topic_id, held)| {
+        let (partitions, epochs) = held.iter().copied().unzip();
+        TopicPartitions { topic_id, partitions, assignment_epochs: Some(epochs) }
     });
     topics.collect()
 }
@@ -220,12 +220,10 @@ fn decode_current(value: CurrentValue) -> Current {
 
 /// A record from before KIP-1251 has no assignment epochs. Its partitions count as assigned in the member's epoch.
 fn decode_owned(topics: &[TopicPartitions], member_epoch: i32) -> Owned {
-    let mut owned = Owned::new();
-    for topic in topics {
+    let partitions = topics.iter().flat_map(|topic| {
         let epochs = topic.assignment_epochs.as_ref().filter(|epochs| epochs.len() == topic.partitions.len());
-        for (at, index) in topic.partitions.iter().enumerate() {
-            owned.insert((topic.topic_id, *index), epochs.map_or(member_epoch.max(0), |epochs| epochs[at]));
-        }
-    }
-    owned
+        let epoch = move |at: usize| epochs.map_or(member_epoch.max(0), |epochs| epochs[at]);
+        topic.partitions.iter().enumerate().map(move |(at, index)| ((topic.topic_id, *index), epoch(at)))
+    });
+    partitions.collect()
 }

@@ -15,10 +15,11 @@ use thalweg_engine::io::Monotonic;
 use super::Context;
 use super::member::{Current, Member, MemberState, Profile};
 use super::migration::Downgrade;
+use super::owned::Owners;
 use super::record::Record;
 use super::regex::Refresh;
 use super::subscription::Subscriptions;
-use super::tally::{Owners, Tally};
+use super::tally::Tally;
 use super::target::Stall;
 use crate::group::assignor::Assignment;
 use crate::group::error::{GroupError, Refusal};
@@ -170,7 +171,7 @@ impl ConsumerGroup {
             let mut member = Member::default();
             self.subscriptions.add(&mut member.profile);
             self.index.add_profile(id, &member.profile);
-            self.index.add_state(&member.current);
+            self.index.add_current(&member.current);
             member
         })
     }
@@ -194,10 +195,9 @@ impl ConsumerGroup {
 
     fn set_current(&mut self, id: &StrBytes, current: Current) {
         let old = mem::take(&mut self.member_or_new(id).current);
-        self.index.owned.replace(&old, &current);
-        self.index.add_state(&current);
+        self.index.add_current(&current);
         self.member_or_new(id).current = current;
-        self.index.remove_state(&old);
+        self.index.remove_current(&old);
     }
 
     fn forget(&mut self, id: &StrBytes) {
@@ -206,8 +206,7 @@ impl ConsumerGroup {
         if let Some(member) = self.members.remove(id) {
             self.subscriptions.remove(&member.profile);
             self.index.remove_profile(id, &member.profile);
-            self.index.remove_state(&member.current);
-            self.index.owned.replace(&member.current, &Current::default());
+            self.index.remove_current(&member.current);
         }
     }
 }
@@ -243,13 +242,17 @@ impl Index {
         self.profile_bytes -= profile.bytes(id);
     }
 
-    fn add_state(&mut self, current: &Current) {
+    fn add_current(&mut self, current: &Current) {
+        self.owned.add(&current.assigned);
+        self.owned.add(&current.revoking);
         if current.state == MemberState::Stable {
             self.stable.add(current.epoch);
         }
     }
 
-    fn remove_state(&mut self, current: &Current) {
+    fn remove_current(&mut self, current: &Current) {
+        self.owned.remove(&current.assigned);
+        self.owned.remove(&current.revoking);
         if current.state == MemberState::Stable {
             self.stable.remove(&current.epoch);
         }

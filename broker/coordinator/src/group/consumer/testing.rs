@@ -11,7 +11,8 @@ use thalweg_config::MigrationPolicy;
 use thalweg_engine::io::Monotonic;
 use uuid::Uuid;
 
-use super::member::{Partition, by_topic};
+use super::member::by_topic;
+use super::owned::Partition;
 use super::{ConsumerGroup, Context, Heartbeat, Replay, Settings};
 use crate::group::assignor::Assignor;
 use crate::group::classic::{Join, Limits};

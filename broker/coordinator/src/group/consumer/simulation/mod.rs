@@ -17,7 +17,7 @@ use thalweg_runtime::testing::{Seeds, assert_coverage};
 
 use self::client::Client;
 use self::coordinator::{Coordinator, Group};
-use super::member::Partition;
+use super::owned::Partition;
 use super::testing::SESSION;
 use crate::group::topics::Topics;
 

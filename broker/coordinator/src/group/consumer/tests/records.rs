@@ -93,7 +93,7 @@ fn a_log_that_ends_within_a_removal_leaves_no_partition_unassigned() {
 fn partitions_without_assignment_epochs_count_as_assigned_in_the_members_epoch() {
     let mut f = Fixture::with_a();
     f.load_with_current("a", 0, &[3, 1, 0, 2]);
-    assert!(f.group.members[&own("a")].current.assigned.values().eq(&[2; 4]));
+    assert!(f.group.members[&own("a")].current.assigned.iter().map(|(_, epoch)| epoch).eq([2; 4]));
 }
 
 #[test]
