@@ -198,6 +198,11 @@ impl Partition {
         !self.adding.is_empty() || !self.removing.is_empty()
     }
 
+    /// A reassignment has replaced another, and removes a replica that the other one was adding. Kafka never completes it.
+    pub fn is_stuck(&self) -> bool {
+        self.adding.iter().any(|replica| self.removing.contains(replica))
+    }
+
     pub(crate) fn directory(&self, replica: i32) -> Option<Uuid> {
         self.replicas.iter().position(|id| *id == replica).map(|at| self.directories[at])
     }

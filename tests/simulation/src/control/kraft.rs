@@ -53,7 +53,10 @@ impl View for Rc<SimulatedQuorum> {
         let state = self.state();
         let partitions = &state.topics.get(topic)?.partitions;
         let replicas = (0..).zip(partitions.iter().map(|partition| partition.replicas.clone()));
-        Some((replicas.collect(), partitions.iter().any(|partition| partition.is_moving())))
+        Some((
+            replicas.collect(),
+            partitions.iter().any(|partition| partition.is_moving() && !partition.is_stuck()),
+        ))
     }
 
     fn registration(&self, broker: i32) -> Option<i64> {

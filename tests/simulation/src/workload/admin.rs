@@ -25,6 +25,10 @@ pub async fn delete_records(workload: Rc<Workload>) {
         };
         if client.delete_records(leader.broker, partition, before).await.is_ok() {
             tracing::debug!("{partition}: records below {before} are deleted");
+            // As in Kafka, the deletion does not wait for eligible leader replicas, and is undone if one of them is elected.
+            if cluster.observer.state(partition).is_some_and(|state| !state.elr.is_empty()) {
+                continue;
+            }
             let mut history = cluster.history.borrow_mut();
             let promises = history.of(partition);
             promises.deleted_below = promises.deleted_below.max(before);
