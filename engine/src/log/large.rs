@@ -25,7 +25,7 @@ use crate::reactor::Io;
 pub(super) struct LargeBatches(Arc<AtomicUsize>);
 
 /// The memory of one, counted until it is dropped.
-struct Room {
+pub(super) struct Room {
     batches: LargeBatches,
     bytes: usize,
 }
@@ -50,7 +50,7 @@ impl Drop for Room {
 
 impl LargeBatches {
     /// Waits until `bytes` more fit, or nobody holds any.
-    async fn room_for(&self, io: &Io, bytes: usize) -> Result<Room, ReadError> {
+    pub(super) async fn room_for(&self, io: &Io, bytes: usize) -> Result<Room, ReadError> {
         let until = io.now().after(LARGE_BATCH_PATIENCE);
         loop {
             let held = self.0.load(Ordering::Relaxed);

@@ -45,6 +45,7 @@ mod replay;
 mod reseal;
 mod retention;
 mod scan;
+mod seek;
 mod segment;
 mod spill;
 mod stretch;

@@ -265,60 +265,6 @@ impl Log {
         Some(state.cold_view(self, segment.base_offset, segment.bytes))
     }
 
-    /// Finds the first batch whose last offset is at or above `offset`. None: there is none in the segment.
-    pub(super) async fn seek(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        offset: i64,
-    ) -> Result<Option<Found>, ReadError> {
-        let hint = self.position_hint(segment, offset).await?;
-        let (mut position, mut end) = (hint, segment.base_offset);
-        loop {
-            match self.header_at(segment, position).await {
-                Ok(Some(found)) if found.base_offset < end && hint == 0 => {
-                    return Err(self.damage(segment, position, found.base_offset, OFFSETS_GO_BACK));
-                }
-                Ok(Some(found))
-                    if found.last_offset >= offset
-                        && found.base_offset >= end
-                        && (position > hint || hint == 0 || found.base_offset <= offset) =>
-                {
-                    return Ok(Some(found));
-                }
-                Ok(Some(found)) if found.last_offset < offset && found.base_offset >= end => {
-                    position += found.total as u64;
-                    end = found.last_offset + 1;
-                }
-                // The index led astray: it is a hint. Look from the segment's start, and mend it.
-                Ok(Some(_)) | Err(ReadError::Corrupt(_)) if hint > 0 => {
-                    self.mend_index(segment).await;
-                    return self.seek_from_start(segment, offset).await;
-                }
-                Ok(found) => return Ok(found),
-                Err(error) => return Err(error),
-            }
-        }
-    }
-
-    async fn seek_from_start(
-        self: &Rc<Self>,
-        segment: &ColdSegment,
-        offset: i64,
-    ) -> Result<Option<Found>, ReadError> {
-        let (mut position, mut end) = (0, segment.base_offset);
-        while let Some(found) = self.header_at(segment, position).await? {
-            if found.base_offset < end {
-                return Err(self.damage(segment, position, found.base_offset, OFFSETS_GO_BACK));
-            }
-            if found.last_offset >= offset {
-                return Ok(Some(found));
-            }
-            end = found.last_offset + 1;
-            position += found.total as u64;
-        }
-        Ok(None)
-    }
-
     /// See [`Stretch::header`].
     pub(super) async fn header_at(
         self: &Rc<Self>,

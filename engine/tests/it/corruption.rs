@@ -10,9 +10,10 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
 
+use thalweg_engine::error::ReadError;
 use thalweg_engine::id::{PartitionId, TopicPartition};
 use thalweg_engine::io::sim::{DiskImage, SimOptions, SimWorld};
-use thalweg_engine::log::LogOptions;
+use thalweg_engine::log::{LogOptions, ReadRequest};
 use thalweg_engine::runtime::EngineOptions;
 use thalweg_protocol::batch::{ATTRIBUTES_AT, BatchView};
 use uuid::Uuid;
@@ -132,6 +133,9 @@ impl Flip<'_> {
             if server.report.refused.iter().any(is_refused) {
                 continue;
             }
+            if self.path.extension().is_some_and(|kind| kind == "log" || kind == "index") {
+                read_each_offset(&server, *id, acked.clone())?;
+            }
             match server.read_all(*id).map_err(|error| format!("{error:?}"))? {
                 Ok(found) => self.check_batches(world, *id, acked, &by_offset(found))?,
                 Err(error) if error.contains("is corrupt at byte") => (),
@@ -168,6 +172,24 @@ impl Flip<'_> {
         }
         Err(format!("{only} is lost"))
     }
+}
+
+/// A reader may resume at any offset. A damaged header that its search steps over must not pass for a gap that compaction left.
+fn read_each_offset(server: &Server, id: PartitionId, acked: Batches) -> Result<(), String> {
+    let log = server.log(id).ok_or("there is no such partition")?;
+    let reads = server.run(id, async move {
+        for offset in 0..log.high_watermark() {
+            let expected = acked.range(..=offset).next_back().map(|(_, batch)| batch);
+            match log.read(ReadRequest { offset, max_bytes: 1, at_least_one: true, once: false }).await {
+                Ok(slice) if Some(&slice.bytes.concat()) == expected => (),
+                Ok(_) => return Err(format!("a read at {offset} returns another batch")),
+                Err(ReadError::Corrupt(_)) => (),
+                Err(error) => return Err(format!("a read at {offset} fails with {error}")),
+            }
+        }
+        Ok(())
+    });
+    reads.map_err(|error| format!("{error:?}"))?
 }
 
 /// A file, a byte of it, and the bit to flip.
