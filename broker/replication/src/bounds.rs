@@ -40,6 +40,9 @@ pub(crate) const INTERNAL_APPEND_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a cluster member checks its log directories and its offline replicas.
 pub(crate) const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Kafka's default for `zookeeper.session.timeout.ms`: how long one of its brokers stays registered after it has died.
+pub(crate) const KAFKA_SESSION_TIMEOUT: Duration = Duration::from_secs(18);
+
 /// How long a deleted replica is remembered, so that a delayed LeaderAndIsr does not create it again.
 pub(crate) const REPLICA_TOMBSTONES_KEPT: Duration = Duration::from_secs(120);
 

@@ -16,7 +16,7 @@ use thalweg_engine::volume::Volume;
 
 use super::lost_log::Remedy;
 use super::{ReplicaManager, RoleAssignment, metadata_role};
-use crate::bounds::LOG_CREATION_BACKOFF;
+use crate::bounds::{KAFKA_SESSION_TIMEOUT, LOG_CREATION_BACKOFF};
 use crate::early::EarlyReplication;
 use crate::leadership::Assignment;
 use crate::replica::Replica;
@@ -33,7 +33,7 @@ pub(super) enum Obstacle {
     NotCreated(String),
     /// The topic has `remote.storage.enable`.
     Tiered,
-    /// It is to lead in the epoch in which it led before its restart. `can_hand_over`: another ISR member is alive.
+    /// It is to lead in the epoch in which it led before its restart. `can_hand_over`: another ISR member is known to be alive.
     EpochUsed {
         epoch: i32,
         can_hand_over: bool,
@@ -52,6 +52,8 @@ pub(super) struct Offline {
     pub is_new: bool,
     /// The earliest time at which the controller is asked to send the role again.
     pub retry_at: Monotonic,
+    /// From then on, a registered ISR member counts as alive: one has fetched, or a dead one's session would have expired.
+    pub successor_known_at: Monotonic,
     /// For a lost log.
     pub remedy: Remedy,
 }
@@ -99,7 +101,7 @@ pub(super) fn obstacle(
     };
     if assignment.leader == broker_id && needs_new_epoch && !may_be_empty {
         // A KRaft controller elects this replica again if there is no other.
-        let can_hand_over = can_hand_over || follows_log;
+        let can_hand_over = follows_log || can_hand_over && is_successor_known(replicas, id);
         return Some(Obstacle::EpochUsed { epoch: assignment.leader_epoch, can_hand_over });
     }
     let is_truncating = replica.is_some_and(|replica| replica.lock.available() == 0);
@@ -112,6 +114,11 @@ pub(super) fn obstacle(
         return Some(Obstacle::Damaged(damage));
     }
     (can_hand_over && !log.has_room() && !Canary::FullDiskLeads.is_active()).then_some(Obstacle::DiskFull)
+}
+
+/// A broker that has died stays registered until its session expires. Electing it would remove this replica from the ISR.
+fn is_successor_known(replicas: &ReplicaManager, id: PartitionId) -> bool {
+    replicas.offline.borrow().get(&id).is_some_and(|offline| replicas.io.now() >= offline.successor_known_at)
 }
 
 /// Whether the replica has no log, or one that it has not finished rebuilding.
@@ -152,8 +159,12 @@ pub(super) fn take_offline(
     let backoff =
         if matches!(obstacle, Obstacle::NotCreated(_)) { LOG_CREATION_BACKOFF } else { Duration::ZERO };
     let retry_at = replicas.io.now().after(backoff);
+    let known_at = replicas.offline.borrow().get(&role.id).map(|offline| offline.successor_known_at);
+    let session_timeout = replicas.config.cluster.session_timeout.max(KAFKA_SESSION_TIMEOUT);
+    let sessions_expired_at = replicas.io.now().after(session_timeout * 3 / 2);
     let offline = Offline {
         retry_at,
+        successor_known_at: known_at.unwrap_or(sessions_expired_at),
         name: role.name.clone(),
         assignment: role.assignment.clone(),
         is_refused,

@@ -50,6 +50,15 @@ impl ReplicaManager {
         Ok(())
     }
 
+    /// Records a fetch that was refused because this broker does not lead. It shows an offline replica that a successor is alive.
+    pub fn record_refused_fetch(&self, id: PartitionId, follower: i32) {
+        if let Some(offline) = self.offline.borrow_mut().get_mut(&id)
+            && offline.assignment.isr.contains(&follower)
+        {
+            offline.successor_known_at = self.io.now();
+        }
+    }
+
     /// Whether the replication throttle keeps `follower` from getting records of this partition now.
     pub fn is_follower_throttled(&self, id: PartitionId, follower: i32) -> bool {
         let throttle = self.leader_throttle(id, follower);

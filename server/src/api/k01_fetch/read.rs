@@ -139,7 +139,12 @@ async fn probe_here(services: Rc<DataServices>, probes: Vec<Probe>) -> Vec<Resul
 
 fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseError> {
     let Reader { isolation, follower, broker_epoch, from_any, near } = &probe.reader;
-    let refusal = |error| services.replicas.role_error(probe.partition, probe.current_leader_epoch, error);
+    let refusal = |error| {
+        if let Some(follower) = follower {
+            services.replicas.record_refused_fetch(probe.partition, *follower);
+        }
+        services.replicas.role_error(probe.partition, probe.current_leader_epoch, error)
+    };
     let log = services.replicas.readable_log(probe.partition, *from_any).map_err(refusal)?;
     if let Some(corruption) = log.corruption() {
         return Err(errors::of_read(&corruption.into()));

@@ -14,6 +14,9 @@ use super::fixture::{Fixture, ISR_EXPIRY, Outcome, Setup, Waiting, follower, lea
 /// Seconds that a stalled commit takes.
 const STALL: u64 = 20;
 
+/// Kafka's `zookeeper.session.timeout.ms`, in seconds.
+const SESSION_TIMEOUT: u64 = 18;
+
 /// Starts a write with `acks=all` whose commit takes so many seconds.
 async fn stalled_write(broker: &Rc<Fixture>, seconds: u64) -> Waiting<Outcome<i64>> {
     let stall = Fault::stall(Duration::from_secs(seconds)).on(OpKind::Write).path("thalweg-journal");
@@ -173,6 +176,8 @@ fn the_last_committed_batch_is_deleted_only_after_the_next_commit() {
 #[test]
 fn a_restarted_leader_refuses_its_old_epoch_and_takes_the_next() {
     after_a_crash(async |broker| {
+        assert_eq!(broker.try_assign(known(leader(5, &[1, 2]))).await, Ok(()));
+        assert!(broker.fetch(Fetch::by(2, 1)).await.is_err());
         assert_eq!(broker.try_assign(known(leader(5, &[1, 2]))).await, Err(KafkaStorageError));
         assert_eq!(broker.produce(1).await, Err(NotLeaderOrFollower));
         broker.pause(5).await;
@@ -199,14 +204,29 @@ fn a_restarted_leader_without_a_live_successor_waits_for_the_next_epoch_without_
     });
 }
 
-/// The same happens if the metadata that shows the successor arrives after the role.
+/// The controller would elect the dead broker, or with unclean elections broker 3, which lacks records.
+#[test]
+fn a_restarted_leader_does_not_hand_over_to_a_dead_broker_that_is_still_registered() {
+    after_a_crash(async |broker| {
+        for _ in 0..2 {
+            assert_eq!(broker.try_assign(known(leader(5, &[1, 2]))).await, Ok(()));
+            assert!(broker.fetch(Fetch::by(3, 0)).await.is_err());
+            assert_eq!(broker.produce(1).await, Err(NotLeaderOrFollower));
+            broker.pause(SESSION_TIMEOUT).await;
+        }
+        broker.assign(known(leader(6, &[1]))).await;
+        assert_eq!(broker.produce(1).await, Ok(1));
+    });
+}
+
+/// The metadata that shows the successor may arrive after the role, and the successor may be unable to fetch.
 #[test]
 fn a_restarted_leader_refuses_its_old_epoch_once_a_successor_is_live() {
     after_a_crash(async |broker| {
         let state = known(leader(5, &[1, 2]));
         broker.update_metadata_with_live(&state, &[1, 7]).await;
         assert_eq!(broker.try_assign(state.clone()).await, Ok(()));
-        broker.pause(5).await;
+        broker.pause(2 * SESSION_TIMEOUT).await;
         let events = broker.log_dir_events();
         broker.pause(5).await;
         assert_eq!(broker.log_dir_events(), events, "nothing has changed");
