@@ -248,10 +248,16 @@ impl Leadership {
         self.start_required = self.start_required.max(offset);
     }
 
-    /// Whether the ISR, and every live follower that fetches, has deleted the records below `offset`.
-    pub(crate) fn has_deleted_below(&self, offset: i64, is_live: impl Fn(i32) -> bool) -> bool {
+    /// Whether the ISR, and every live follower that fetches or is `eligible` to lead, has deleted the records below `offset`.
+    pub(crate) fn has_deleted_below(
+        &self,
+        offset: i64,
+        eligible: &[i32],
+        is_live: impl Fn(i32) -> bool,
+    ) -> bool {
         let counts = |id: i32, progress: &Progress| {
-            self.maximal_isr().any(|one| one == id) || progress.end >= 0 && is_live(id)
+            self.maximal_isr().any(|one| one == id)
+                || (progress.end >= 0 || eligible.contains(&id)) && is_live(id)
         };
         self.followers.iter().all(|(id, progress)| progress.start >= offset || !counts(*id, progress))
     }

@@ -121,9 +121,9 @@ fn a_follower_that_still_has_deleted_records_does_not_join() {
     leader.require_start(4);
     leader.record_fetch(2, 10, 10, at(1));
     assert_eq!(leader.isr_expansion(10), None);
-    assert!(!leader.has_deleted_below(4, |_| true) && leader.has_deleted_below(4, |_| false));
+    assert!(!leader.has_deleted_below(4, &[], |_| true) && leader.has_deleted_below(4, &[], |_| false));
     leader.record_log_start(2, 4);
-    assert!(leader.isr_expansion(10).is_some() && leader.has_deleted_below(4, |_| true));
+    assert!(leader.isr_expansion(10).is_some() && leader.has_deleted_below(4, &[], |_| true));
 }
 
 #[test]

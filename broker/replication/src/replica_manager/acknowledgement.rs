@@ -170,7 +170,12 @@ impl ReplicaManager {
             Until::DeletedBelow(offset) => {
                 leadership.require_start(offset);
                 let image = self.metadata.image();
-                leadership.has_deleted_below(offset, |id| image.live_broker(id).is_some()).then_some(Ok(()))
+                let state =
+                    image.topic_by_id(replica.id.topic).and_then(|topic| topic.state(replica.id.index));
+                let eligible = state.map_or(&[][..], |state| &state.placement.elr);
+                leadership
+                    .has_deleted_below(offset, eligible, |id| image.live_broker(id).is_some())
+                    .then_some(Ok(()))
             }
         }
     }

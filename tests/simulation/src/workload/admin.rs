@@ -25,7 +25,8 @@ pub async fn delete_records(workload: Rc<Workload>) {
         };
         if client.delete_records(leader.broker, partition, before).await.is_ok() {
             tracing::debug!("{partition}: records below {before} are deleted");
-            // As in Kafka, the deletion does not wait for eligible leader replicas, and is undone if one of them is elected.
+            // As in Kafka, the deletion does not wait for an eligible leader replica that the leader sees as fenced, and is undone if
+            // that one is elected.
             if cluster.observer.state(partition).is_some_and(|state| !state.elr.is_empty()) {
                 continue;
             }

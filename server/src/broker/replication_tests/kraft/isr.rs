@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError::{InvalidUpdateVersion, NotEnoughReplic
 use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use kafka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, ApiKey, BrokerId};
 use thalweg_controller_model::Failover;
-use thalweg_messages::metadata::BrokerRegistrationChangeRecord;
+use thalweg_messages::metadata::{BrokerRegistrationChangeRecord, PartitionChangeRecord};
 use thalweg_net::{Endpoint, Peer};
 
 use super::super::client::{CONSUMER, Fetch, offsets};
@@ -203,5 +203,21 @@ fn a_lagging_follower_is_removed_and_stays_an_eligible_leader() {
         broker.append(1).await;
         broker.until(|| broker.isr().0 == [1]).await;
         assert_eq!((broker.state().elr, broker.log().high_watermark()), (vec![2], 0));
+    });
+}
+
+/// The deleted records would return if broker 2 were elected.
+#[test]
+fn delete_records_waits_for_an_eligible_leader_replica_until_it_is_fenced() {
+    run(async |broker| {
+        broker.write(topic(partition(1, &[1]), &[])).await;
+        broker.append(1).await;
+        let eligible = PartitionChangeRecord { eligible_leader_replicas: Some(vec![2]), ..isr_change(&[1]) };
+        broker.write(vec![setting(MIN_ISR, "2"), eligible.into()]).await;
+        let mut deletion = broker.start_waiting(async |broker| broker.delete_records(1).await).await;
+        deletion.assert_waits().await;
+        broker.write(vec![fencing(2, true)]).await;
+        broker.pause(1).await;
+        assert_eq!(deletion.response().await, Ok(1));
     });
 }
