@@ -4,7 +4,8 @@
 //!
 //! A request without a response may still reach the controller, even after a repetition was refused. It could then admit a follower
 //! that was fenced in between, and that the high watermark has passed. So such a refusal does not end the proposal: its members go on
-//! counting until the partition has a later epoch, which [`Directories::raise_partition_epoch`] brings about.
+//! counting until the partition has a later epoch, which [`Directories::raise_partition_epoch`] brings about. A partition with
+//! eligible leader replicas needs none of this, because its high watermark stands still.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
@@ -21,7 +22,7 @@ use thalweg_replication::Membership;
 
 use crate::bounds::isr::{FAILURE_BACKOFF, PARTITIONS_MAX, REQUEST_TIMEOUT};
 use crate::channel::{Api, Channel};
-use crate::directory::{Directories, partition_epoch};
+use crate::directory::{Directories, has_elr_in, partition_epoch};
 use crate::member::Member;
 
 /// Version 3 names the broker epoch of each ISR member (KIP-903).
@@ -61,6 +62,7 @@ impl AlterPartitions {
             if copies > usize::from(response.is_ok()) {
                 unanswered.extend(batch.iter().map(|(id, (proposal, _))| (*id, proposal.partition_epoch)));
             }
+            unanswered.retain(|id, epoch| !has_elr_in(&member.metadata.image(), *id, *epoch));
             match response {
                 Ok(response) => {
                     is_failing = false;

@@ -5,9 +5,13 @@ use std::collections::{BTreeMap, HashSet};
 use kafka_protocol::messages::AssignReplicasToDirsRequest;
 use kafka_protocol::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
 use thalweg_engine::id::PartitionId;
-use thalweg_metadata::MetadataImage;
 use thalweg_metadata::directory::{LOST, MIGRATING, UNASSIGNED};
+use thalweg_metadata::{MetadataImage, feature};
 use uuid::Uuid;
+
+/// The first `metadata.version` of Kafka 4.4. Older controllers may handle AssignReplicasToDirs as if there were no eligible leader
+/// replicas: those of 4.1 then erase them, and do not elect the last known leader.
+const KEEPS_ELR_VERSION: i16 = 31;
 
 /// A replica of this broker, and the id of its directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -26,19 +30,41 @@ pub(crate) fn partition_epoch(image: &MetadataImage, id: PartitionId) -> Option<
     Some(image.topic_by_id(id.topic)?.state(id.index)?.partition_epoch)
 }
 
+/// Whether the partition has eligible leader replicas in this partition epoch. Its high watermark then stands still until the next.
+pub(crate) fn has_elr_in(image: &MetadataImage, id: PartitionId, epoch: i32) -> bool {
+    let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+    state.is_some_and(|state| state.partition_epoch == epoch && !state.placement.elr.is_empty())
+}
+
+/// See [`KEEPS_ELR_VERSION`].
+pub(super) fn may_ignore_elr(image: &MetadataImage) -> bool {
+    image.feature_level(feature::ELR) > 0 && image.feature_level(feature::METADATA) < KEEPS_ELR_VERSION
+}
+
+/// Whether the partition has no leader, and only other brokers can become it.
+fn awaits_other_replica(image: &MetadataImage, id: PartitionId) -> bool {
+    let topic = image.topic_by_id(id.topic).filter(|topic| !topic.config.may_lose);
+    topic.and_then(|topic| topic.state(id.index)).is_some_and(|state| {
+        let elr = &state.placement.elr;
+        !state.has_leader() && !elr.is_empty() && !elr.contains(&image.broker.id)
+    })
+}
+
 /// Assignments that do nothing but raise the epochs of those partitions that still have them.
 pub(super) fn epoch_changes(
     image: &MetadataImage,
     epochs: BTreeMap<PartitionId, i32>,
 ) -> impl Iterator<Item = Assignment> {
     let current = epochs.into_iter().filter(|(id, epoch)| partition_epoch(image, *id) == Some(*epoch));
+    let current = current.filter(|(id, epoch)| !has_elr_in(image, *id, *epoch));
     current.map(|(partition, _)| Assignment { directory: MIGRATING, partition })
 }
 
 /// What has to be sent, sorted. `logs` are where they are on disk.
 ///
 /// An `offline` replica is assigned to the directory `LOST`, which makes the controller remove it from the ISR and elect another
-/// leader. A log whose topic is deleted or whose replica has moved away is left out (KAFKA-17190).
+/// leader. A log whose topic is deleted or whose replica has moved away is left out (KAFKA-17190). So is one whose assignment could
+/// erase the eligible leader replicas that its partition waits for.
 pub(super) fn corrections(
     image: &MetadataImage,
     logs: Vec<Assignment>,
@@ -47,6 +73,9 @@ pub(super) fn corrections(
     let online = logs.into_iter().filter(|log| !offline.contains(&log.partition));
     let lost = offline.iter().map(|partition| Assignment { directory: LOST, partition: *partition });
     let mut wrong: Vec<_> = online.chain(lost).filter(|wanted| wanted.differs_from(image)).collect();
+    if may_ignore_elr(image) {
+        wrong.retain(|wanted| !awaits_other_replica(image, wanted.partition));
+    }
     wrong.sort_unstable();
     wrong
 }
@@ -81,7 +110,7 @@ pub(super) fn request(assignments: &[Assignment]) -> AssignReplicasToDirsRequest
 
 #[cfg(test)]
 mod tests {
-    use thalweg_messages::metadata::{PartitionRecord, Record, TopicRecord};
+    use thalweg_messages::metadata::{PartitionChangeRecord, PartitionRecord, Record, TopicRecord};
 
     use super::*;
 
@@ -118,6 +147,22 @@ mod tests {
         let logs: Vec<_> = (0..5).map(|index| at(index, DISK)).collect();
         let image = image(&[DISK, UNASSIGNED, MIGRATING, LOST, OTHER_DISK]);
         assert_eq!(corrections(&image, logs.clone(), &HashSet::new()), logs[1..]);
+    }
+
+    #[test]
+    fn the_epoch_of_a_partition_with_eligible_leader_replicas_is_not_raised() {
+        let raised = |image: &MetadataImage| {
+            let id = at(0, DISK).partition;
+            epoch_changes(image, [(id, partition_epoch(image, id).unwrap())].into()).count()
+        };
+        let eligible_leader_replicas = Some(vec![1]);
+        let change = PartitionChangeRecord {
+            topic_id: TOPIC,
+            partition_id: 0,
+            eligible_leader_replicas,
+            ..Default::default()
+        };
+        assert_eq!((raised(&image(&[DISK])), raised(&image(&[DISK]).after_quorum(&[change.into()]))), (1, 0));
     }
 
     /// KAFKA-17190.

@@ -26,7 +26,7 @@ use uuid::Uuid;
 use crate::bounds::directory::DIRECTORY_CHECK_INTERVAL;
 use crate::channel::Channel;
 use crate::member::Member;
-pub(crate) use assignment::partition_epoch;
+pub(crate) use assignment::{has_elr_in, partition_epoch};
 
 /// The log directories that worked at the start, with their ids.
 type DirectoryIds = Arc<[(PathBuf, Uuid)]>;

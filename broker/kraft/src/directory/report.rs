@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::{AssignReplicasToDirsResponse, BrokerId};
+use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::Log;
 use thalweg_metadata::MetadataImage;
 use thalweg_runtime::on_all_shards;
@@ -79,7 +80,10 @@ impl Directories {
                 partition,
             })
         };
-        self.send(&returning.into_iter().filter_map(current).collect::<Vec<_>>()).await?;
+        self.send(&returning.iter().copied().filter_map(current).collect::<Vec<_>>()).await?;
+        if assignment::may_ignore_elr(&image) {
+            warn_of_missing_election(&image, &returning);
+        }
         self.returning.borrow_mut().clear();
         Ok(())
     }
@@ -137,5 +141,20 @@ impl Directories {
             }
         }
         Ok(())
+    }
+}
+
+fn warn_of_missing_election(image: &MetadataImage, returning: &[PartitionId]) {
+    let mut leaderless = returning.iter().filter_map(|id| {
+        let topic = image.topic_by_id(id.topic)?;
+        (!topic.state(id.index)?.has_leader()).then_some((&topic.name, id.index))
+    });
+    if let Some((topic, index)) = leaderless.next() {
+        tracing::warn!(
+            event = "election_may_be_needed",
+            "This broker can lead {topic}-{index} and {} more offline partitions again, but controllers before Kafka 4.4 may not elect \
+             it. If they stay offline, run kafka-leader-election.sh --election-type preferred --all-topic-partitions",
+            leaderless.count()
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError::NotLeaderOrFollower;
 use thalweg_engine::error::IoFailure;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
-use thalweg_messages::metadata::{PartitionChangeRecord, PartitionRecord};
+use thalweg_messages::metadata::{FeatureLevelRecord, PartitionChangeRecord, PartitionRecord};
 use thalweg_metadata::directory::{LOST, UNASSIGNED};
 use uuid::Uuid;
 
@@ -107,6 +107,31 @@ fn an_empty_disk_waits_for_a_replica_that_is_down_until_the_operator_accepts_the
         assert_eq!(broker.produce(1).await, Err(NotLeaderOrFollower));
         broker.write(vec![setting("unclean.leader.election.enable", "true")]).await;
         broker.until(|| broker.is_leader()).await;
+    });
+}
+
+/// Any AssignReplicasToDirs makes a controller of Kafka 4.1 erase the eligible leader replicas, and broker 2 would never be elected.
+#[test]
+fn under_older_controllers_a_new_disk_is_reported_only_after_the_eligible_replica_is_elected() {
+    const OLD_DISK: Uuid = Uuid::from_u128(2_002);
+    let state = PartitionRecord {
+        eligible_leader_replicas: Some(vec![2]),
+        last_known_elr: Some(vec![1]),
+        ..pair(-1, &[], OLD_DISK)
+    };
+    let version = FeatureLevelRecord { name: "metadata.version".into(), feature_level: 27 };
+    let records = [vec![version.into(), fencing(2, true)], topic(state, MIN_ISR_2)].concat();
+    run_with(Setup { records, epochs_of_2: vec![5], ..Setup::default() }, async |broker| {
+        broker.pause(30).await;
+        assert_eq!(broker.state().directories[0], OLD_DISK);
+        let elected = PartitionChangeRecord {
+            leader: 2,
+            eligible_leader_replicas: Some(Vec::new()),
+            last_known_elr: Some(Vec::new()),
+            ..isr_change(&[2])
+        };
+        broker.write(vec![fencing(2, false), elected.into()]).await;
+        broker.until(|| broker.state().directories[0] == DIRECTORY && broker.log().end() == 1).await;
     });
 }
 
