@@ -23,7 +23,7 @@ pub const CLOSING_EPOCH: i32 = -1;
 pub struct Session {
     pub(crate) group: Arc<str>,
     pub(crate) member: Arc<str>,
-    /// Rises whenever the group gets a session after it has had none here. Its offsets may have been changed in between.
+    /// Rises with each session. The group's offsets may have been changed since an earlier one, even if that is still open.
     pub(crate) generation: u64,
     has_ended: AtomicBool,
 }
@@ -93,13 +93,13 @@ impl ShareSessions {
     ) -> Result<Arc<Session>, ResponseError> {
         let table = &mut *self.table();
         let sibling = table.groups.get(group).and_then(|members| members.values().next());
-        let known = sibling.map(|entry| (Arc::clone(&entry.session.group), entry.session.generation));
+        let known = sibling.map(|entry| Arc::clone(&entry.session.group));
         table.remove(group, member);
         if table.sessions >= sessions_max || !has_room(table.partitions, 0, partitions.len()) {
             return Err(ResponseError::ShareSessionLimitReached);
         }
         table.generation += 1;
-        let (group, generation) = known.unwrap_or_else(|| (group.into(), table.generation));
+        let (group, generation) = (known.unwrap_or_else(|| group.into()), table.generation);
         let session = Session { group, member: member.into(), generation, has_ended: AtomicBool::new(false) };
         let partitions = partitions.iter().map(|id| Cached { id: *id, is_due: false }).collect();
         let session = Arc::new(session);
@@ -323,7 +323,7 @@ mod tests {
         let old = sessions.open(A, 1, &[], 1).unwrap();
         assert_eq!(sessions.open(B, 2, &[], 1).err(), Some(ShareSessionLimitReached));
         let new = sessions.open(A, 3, &ids([0]), 1).unwrap();
-        assert!(old.has_ended() && !new.has_ended() && old.generation == new.generation);
+        assert!(old.has_ended() && !new.has_ended() && old.generation < new.generation);
         let many = ids(1..=SESSION_PARTITIONS_MAX as i32);
         assert_eq!(sessions.fetch(A, 1, &many, &[]).err(), Some(ShareSessionLimitReached));
         assert_eq!(sessions.close(&new).unwrap().1, ids([0]));

@@ -173,7 +173,7 @@ impl SharePartitions {
         Ok(start_offset)
     }
 
-    /// Fences `partition` if the group's offsets were altered or deleted while it had no session here.
+    /// Fences `partition` if the group's offsets were altered or deleted before the latest session began.
     async fn verify(self: Rc<Self>, partition: Rc<SharePartition>) {
         let start = partition.stored_start.get();
         let stored = self.share_state.read(&partition.key, partition.leader_epoch).await;

@@ -133,3 +133,22 @@ fn a_new_session_on_an_old_connection_sees_a_reset_or_a_deletion() {
         }
     });
 }
+
+/// A frozen member is removed from its group, and keeps its session. A group that is created again has the same state epoch.
+#[test]
+fn a_leftover_session_hides_no_reset_or_deletion_from_a_new_member() {
+    for deletes in [false, true] {
+        run(async move |rig| {
+            rig.produce(2).await;
+            let (mut frozen, state) = (rig.member("a").await, &rig.shards[0].share_state);
+            state.initialize(&rig.key(0), 2, 0).await.unwrap();
+            frozen.fetch(500).await;
+            assert_eq!(frozen.acknowledge(0, 19, ACCEPT).await, None);
+            if deletes {
+                state.delete(&rig.key(0)).await.unwrap();
+            }
+            state.initialize(&rig.key(0), 2 + i32::from(!deletes), -1).await.unwrap();
+            assert_eq!(rig.member("b").await.fetch(500).await, [(0, 19, 1)]);
+        });
+    }
+}
