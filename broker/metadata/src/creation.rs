@@ -1,7 +1,7 @@
 //! Validates the creation of a topic for all control planes, and builds the records of a topic with one replica. No I/O.
 //!
-//! The order and wording of the checks follow `ZkAdminManager.createTopics` and `AdminZkClient.validateTopicCreate` of Kafka
-//! 3.2.0. In a cluster an assignment may name brokers that are down. A partition without any live replica, for which Kafka times
+//! The order of the checks, which decides the error code, is Kafka 4.4.0's, and their wording that of 3.2.0.
+//! In a cluster an assignment may name brokers that are down. A partition without any live replica, for which Kafka 3.2.0 times
 //! out, is rejected as KRaft rejects it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -203,21 +203,15 @@ pub fn validate(
             format!("Creation of internal topic {METADATA_TOPIC} is prohibited."),
         );
     }
-    let (overrides, brokers) = (overrides(spec)?, catalog.live_brokers());
-    let spread = spec.assignments.is_empty().then(|| spread(spec, catalog)).transpose()?;
     if partitions_asked(spec, catalog.config()) > PARTITIONS_PER_CREATION_MAX {
         return Err(too_many_partitions());
     }
     check_topic_name(&spec.name).map_err(|message| CreationError::new(CreationFault::Name, message))?;
     check_collision(&spec.name, names)?;
-    let layout =
-        spread.map_or_else(|| given(&spec.assignments, &brokers, catalog.allows_offline_brokers()), Ok)?;
-    if let ReplicaLayout::Given(replicas) = &layout {
-        check_cordons(replicas, catalog)
-            .map_err(|message| CreationError::new(CreationFault::Assignment, message))?;
-    }
+    let overrides = overrides(spec)?;
     let config = catalog.config().topic_config(&overrides);
     let config = config.map_err(|error| CreationError::new(CreationFault::Config, error.to_string()))?;
+    let layout = if spec.assignments.is_empty() { spread(spec, catalog)? } else { assigned(spec, catalog)? };
     Ok(NewTopic { layout, overrides, config })
 }
 
@@ -262,13 +256,6 @@ fn overrides(spec: &TopicSpec) -> Result<BTreeMap<String, String>, CreationError
         let message = format!("Null value not supported for topic configs: {}", nulls.join(","));
         return refuse(CreationFault::Config, message);
     }
-    if !spec.assignments.is_empty() && (spec.partitions != -1 || spec.replication_factor != -1) {
-        return refuse(
-            CreationFault::Request,
-            "Both numPartitions or replicationFactor and replicasAssignments were set. Both cannot be used at the same \
-             time.",
-        );
-    }
     if let Some((key, _)) =
         spec.configs.iter().find(|(_, value)| value.as_ref().is_some_and(|v| v.len() > CONFIG_TEXT_BYTES_MAX))
     {
@@ -287,7 +274,7 @@ fn spread(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, Cre
         replicas => replicas,
     };
     let (partitions, replicas) = (partitions_asked(spec, config), usize::try_from(replicas).unwrap_or(0));
-    if partitions == 0 {
+    if partitions == 0 && replicas > 0 {
         return refuse(CreationFault::Partitions, "Number of partitions must be larger than 0.");
     }
     check_replication_factor(replicas, catalog)
@@ -302,6 +289,22 @@ fn check_collision(name: &str, names: &MetricNames) -> Result<(), CreationError>
     }
     let message = format!("Topic '{name}' collides with existing topics: {}", colliding.join(", "));
     refuse(CreationFault::Name, message)
+}
+
+fn assigned(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, CreationError> {
+    if spec.partitions != -1 || spec.replication_factor != -1 {
+        return refuse(
+            CreationFault::Request,
+            "Both numPartitions or replicationFactor and replicasAssignments were set. Both cannot be used at the same \
+             time.",
+        );
+    }
+    let layout = given(&spec.assignments, &catalog.live_brokers(), catalog.allows_offline_brokers())?;
+    if let ReplicaLayout::Given(replicas) = &layout {
+        check_cordons(replicas, catalog)
+            .map_err(|message| CreationError::new(CreationFault::Assignment, message))?;
+    }
+    Ok(layout)
 }
 
 fn given(

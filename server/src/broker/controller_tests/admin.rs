@@ -107,6 +107,14 @@ fn creations(mode: Mode) -> Vec<Row<CreatableTopic>> {
         name("t/partitions", "Topic name \"t/partitions\" is illegal", invalid),
         name(&"x".repeat(250), "Topic name is illegal, it can't be longer", invalid),
         same(topic("__cluster_metadata", 1, 1), InvalidRequest, "Creation of internal topic"),
+        // With two mistakes, the error code is that of Kafka 4.4.0.
+        same(topic("a/b", 1, 3), InvalidTopicException, "Topic name"),
+        same(
+            configured("x", "nope", Some("1")).with_replication_factor(3),
+            InvalidConfig,
+            "Unknown topic config",
+        ),
+        same(topic("x", 0, 0), InvalidReplicationFactor, "Replication factor must be larger than 0"),
         count(0),
         count(-5),
         one(
