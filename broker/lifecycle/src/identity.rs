@@ -97,7 +97,7 @@ pub enum IdentityError {
     Malformed { path: PathBuf, what: String },
     #[error(
         "{} belongs to broker.id={stored}, and the configuration says broker.id={configured}. If the data was moved, set \
-         broker.id={stored}; for a new broker, use empty log.dirs", path.display()
+         broker.id={stored} (node.id in a KRaft cluster); for a new broker, use empty log.dirs", path.display()
     )]
     Broker { path: PathBuf, stored: i32, configured: i32 },
     #[error(

@@ -94,7 +94,8 @@ pub(crate) fn exclude(
             (true, _) => Ok(list.to_owned()),
             (false, false) => Ok(kept.join(",")),
             (false, true) => Err(ConfigError::Listeners(format!(
-                "{key}={list} has only listeners that are in {KEY}, which are not opened. Add one for clients"
+                "{key}={list} has only listeners that are in {KEY}, which are not opened. Add one for clients. If this is a \
+                 controller's file, start it with kafka-controller-start.sh"
             ))),
         }
     };
