@@ -246,7 +246,7 @@ fn the_state_matches_a_model_of_each_offset() {
         package: env!("CARGO_PKG_NAME"),
         test: "share_state::simulation",
         variable: "SHARE_STATE_SEED",
-        count: 40,
+        count: 50,
     };
     let reloads = seeds.run(|seed| {
         let mut world = World::new(seed);

@@ -140,7 +140,7 @@ fn a_share_group_survives_failovers_and_settles() {
         package: env!("CARGO_PKG_NAME"),
         test: "group::share::simulation",
         variable: "SHARE_GROUP_SEED",
-        count: 40,
+        count: 50,
     };
     let assigned = seeds.run(|seed| {
         let (mut prng, mut fixture) = (Prng::new(seed), Fixture::new());

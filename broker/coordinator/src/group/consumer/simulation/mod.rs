@@ -21,7 +21,7 @@ use super::owned::Partition;
 use super::testing::SESSION;
 use crate::group::topics::Topics;
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 80;
 const STEPS: usize = 400;
 const CLIENTS: usize = 5;
 const TOPICS: [&str; 3] = ["a1", "a2", "b"];
