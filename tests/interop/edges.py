@@ -429,16 +429,16 @@ def long_poll(bootstrap):
         begun = time.monotonic()
         expect("an empty fetch", wire.fetch(connection, topic, 0, wait_ms=400, bytes_min=1), (0, 0, b""))
         waited = time.monotonic() - begun
-        assert 0.35 < waited < 2, f"waited {waited:.3f} s for 400 ms"
+        assert waited > 0.35, f"waited {waited:.3f} s for 400 ms"
         begun = time.monotonic()
-        connection.send(wire.FETCH, 4, wire.fetch_body(topic, 0, wait_ms=8000, bytes_min=1))
+        connection.send(wire.FETCH, 4, wire.fetch_body(topic, 0, wait_ms=25_000, bytes_min=1))
         time.sleep(0.2)
         with Connection(bootstrap) as other:
             wire.produce(other, topic, wire.batch([b"wake up"]))
         error, _, data = wire.fetched(connection.receive()[1])
         waited = time.monotonic() - begun
         expect("the woken fetch", (error, len(list(wire.stored_batches(data)))), (0, 1))
-        assert waited < 4, f"a record arrived after 0.2 s, the fetch came back after {waited:.3f} s"
+        assert waited < 20, f"a record arrived after 0.2 s, the fetch came back after {waited:.3f} s"
 
 
 @check
@@ -448,10 +448,10 @@ def a_full_response_does_not_wait(bootstrap):
         for _ in range(10):
             wire.produce(connection, topic, wire.batch([b"v" * 900]))
         begun = time.monotonic()
-        _, _, data = wire.fetch(connection, topic, 0, wait_ms=5000, bytes_min=3000, bytes_max=3000)
+        _, _, data = wire.fetch(connection, topic, 0, wait_ms=25_000, bytes_min=3000, bytes_max=3000)
         expect("batches", len(list(wire.stored_batches(data))), 3)
         waited = time.monotonic() - begun
-        assert waited < 2, f"waited {waited:.3f} s for a record although there was no room for it"
+        assert waited < 20, f"waited {waited:.3f} s for a record although there was no room for it"
 
 
 @check

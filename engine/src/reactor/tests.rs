@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::task::Poll;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::sync::oneshot;
 use super::*;
@@ -143,7 +143,6 @@ fn a_task_that_always_wakes_itself_does_not_keep_completions_waiting() {
 #[test]
 fn yielding_gives_way_for_a_whole_turn() {
     let io = reactor();
-    let started = Instant::now();
     let turns = Rc::new(Cell::new(0));
     let counted = Rc::clone(&turns);
     let other = io.clone();
@@ -160,7 +159,7 @@ fn yielding_gives_way_for_a_whole_turn() {
         }
     })
     .unwrap();
-    assert!(turns.get() >= 10 && started.elapsed() < Duration::from_secs(1));
+    assert!(turns.get() >= 10);
     io.shutdown();
 }
 

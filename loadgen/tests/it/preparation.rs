@@ -7,6 +7,19 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use thalweg_loadgen::fake_broker::Script;
 
+/// The load generator blocks SIGINT, and reads it as an event. Before that, the signal would kill it.
+fn await_blocked_interrupts(pid: u32) {
+    for _ in 0..6000 {
+        let status = std::fs::read_to_string(format!("/proc/{pid}/status")).unwrap();
+        let mask = status.lines().find_map(|line| line.strip_prefix("SigBlk:")).unwrap();
+        if u64::from_str_radix(mask.trim(), 16).unwrap() & (1 << (Signal::SIGINT as u32 - 1)) != 0 {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    panic!("the load generator does not block SIGINT");
+}
+
 /// Ctrl-C was taken note of and not looked at before the measurement began: a topic
 /// without leaders kept it waiting.
 #[test]
@@ -22,6 +35,7 @@ fn a_run_that_waits_for_leaders_ends_when_it_is_asked_to() {
         "--create-topics",
     ]);
     let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+    await_blocked_interrupts(child.id());
     std::thread::sleep(Duration::from_millis(700));
     kill(Pid::from_raw(child.id() as i32), Signal::SIGINT).unwrap();
     let asked = Instant::now();

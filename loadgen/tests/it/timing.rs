@@ -105,15 +105,17 @@ fn an_open_loop_keeps_its_rate() {
 
 #[test]
 fn a_broker_that_never_answers_again_does_not_vanish_from_the_histogram() {
-    let script = Script { partitions: 1, stall: Some((ms(500), ms(60_000))), ..Script::default() };
-    let m = measure(
-        &broker(script),
-        "--record-size 100 --batch-bytes 100 --in-flight 1 --rate 100/s --linger 0 --warmup 0s --duration 1s --drain 1s",
-    );
-    assert!(m.stats.censored_records + m.stats.unsent_records >= 40, "{:?}", m.warnings());
-    assert!(m.stats.latency.percentile(80.0) >= 1_000_000);
-    assert_eq!(m.stats.latency.histogram().len(), 100);
-    assert!(m.warnings().iter().any(|w| w.contains("never sent")));
+    apart_from_pauses(|| {
+        let script = Script { partitions: 1, stall: Some((ms(500), ms(60_000))), ..Script::default() };
+        let m = measure(
+            &broker(script),
+            "--record-size 100 --batch-bytes 100 --in-flight 1 --rate 100/s --linger 0 --warmup 0s --duration 1s --drain 1s",
+        );
+        assert!(m.stats.censored_records + m.stats.unsent_records >= 40, "{:?}", m.warnings());
+        assert!(m.stats.latency.percentile(80.0) >= 1_000_000);
+        assert_eq!(m.stats.latency.histogram().len(), 100);
+        assert!(m.warnings().iter().any(|w| w.contains("never sent")));
+    });
 }
 
 #[test]
@@ -135,23 +137,29 @@ fn consumers_see_each_record_and_its_age() {
 /// gave up, and left them there.
 #[test]
 fn topics_that_take_long_to_create_are_waited_for() {
-    let script = Script {
-        partitions: 1,
-        creation_error: error::REQUEST_TIMED_OUT,
-        creation: ms(300),
-        ..Script::default()
-    };
-    let slow = broker(script);
-    let options = "--create-topics --delete-topics --record-size 100 --warmup 0s --duration 200ms";
-    assert!(measure(&slow, options).stats.window_acked_records > 0);
-    assert_eq!(slow.deleted(), 1);
+    apart_from_pauses(|| {
+        let script = Script {
+            partitions: 1,
+            creation_error: error::REQUEST_TIMED_OUT,
+            creation: ms(300),
+            ..Script::default()
+        };
+        let slow = broker(script);
+        let options = "--create-topics --delete-topics --record-size 100 --warmup 0s --duration 200ms";
+        assert!(measure(&slow, options).stats.window_acked_records > 0);
+        assert_eq!(slow.deleted(), 1);
+    });
 }
 
 /// A broker that had just come back to its cluster did not know its topics yet, and the run gave up.
 #[test]
 fn a_broker_that_has_just_started_is_asked_again() {
-    let young = broker(Script { partitions: 1, start: ms(300), ..Script::default() });
-    assert!(measure(&young, "--record-size 100 --warmup 0s --duration 200ms").stats.window_acked_records > 0);
+    apart_from_pauses(|| {
+        let young = broker(Script { partitions: 1, start: ms(300), ..Script::default() });
+        assert!(
+            measure(&young, "--record-size 100 --warmup 0s --duration 200ms").stats.window_acked_records > 0
+        );
+    });
 }
 
 #[test]

@@ -245,8 +245,9 @@ mod tests {
     #[test]
     fn the_longest_list_is_checked_at_once() {
         let longest = Some((0..100_000).map(BrokerId).collect());
-        let started = std::time::Instant::now();
+        let cpu_time = || nix::time::ClockId::CLOCK_THREAD_CPUTIME_ID.now().unwrap();
+        let started = cpu_time();
         assert!(checked(&ReassignablePartition::default().with_replicas(longest)).is_ok());
-        assert!(started.elapsed().as_secs() < 1);
+        assert!((cpu_time() - started).tv_sec() < 1);
     }
 }

@@ -38,9 +38,9 @@ impl SampleRequest {
     }
 
     /// Requests a sample, unless the last one is still fresh.
-    pub(super) fn request(&self) {
+    pub(super) fn request(&self, now: Instant) {
         let mut state = self.state();
-        if state.latest.as_ref().is_some_and(|(at, _)| at.elapsed() < SAMPLE_FRESH) {
+        if state.latest.as_ref().is_some_and(|(at, _)| now.duration_since(*at) < SAMPLE_FRESH) {
             return;
         }
         state.is_requested = true;
@@ -93,16 +93,16 @@ mod tests {
 
     #[test]
     fn a_shard_is_asked_once_and_its_answer_serves_for_a_while() {
-        let sample_request = SampleRequest::default();
+        let (sample_request, now) = (SampleRequest::default(), Instant::now());
         let mut asked = pin!(sample_request.requested());
         let mut cx = Context::from_waker(Waker::noop());
         assert!(asked.as_mut().poll(&mut cx).is_pending());
-        sample_request.request();
+        sample_request.request(now);
         assert!(asked.as_mut().poll(&mut cx).is_ready());
         let unanswered = sample_request.wait(Instant::now());
         assert!(unanswered.is_overdue && unanswered.sample.is_none());
         sample_request.respond(Sample { connections: 7, ..Sample::default() });
-        sample_request.request();
+        sample_request.request(now);
         let answer = sample_request.wait(Instant::now());
         assert!(!answer.is_overdue);
         assert_eq!(answer.sample.map(|sample| sample.connections), Some(7));

@@ -83,7 +83,7 @@ impl Source {
     pub(super) fn view(&self) -> View<'_> {
         let is_serving = self.is_serving();
         if is_serving {
-            self.shards.iter().for_each(|shard| shard.sample_request.request());
+            self.shards.iter().for_each(|shard| shard.sample_request.request(Instant::now()));
         }
         let deadline = Instant::now() + SAMPLE_TIMEOUT;
         let responses = self.shards.iter().map(|shard| shard.sample_request.wait(deadline));
