@@ -9,6 +9,10 @@ pub const TASK_POLLS_PER_TURN_MAX: usize = 256;
 /// completions are looked at in between.
 pub const TURN_TIME_MAX: Duration = Duration::from_millis(3);
 
+/// How often background work yields the CPU to one buffered write. The scheduler may pick another thread, and a write that waits for
+/// the disk gains nothing.
+pub(crate) const WRITE_YIELDS_MAX: u32 = 8;
+
 /// A task poll or loop turn longer than this is logged.
 pub const STALL_WARN: Duration = Duration::from_millis(5);
 

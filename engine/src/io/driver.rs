@@ -307,7 +307,7 @@ pub trait Driver {
     /// Lets them run first.
     fn yield_cpu(&self);
 
-    /// Yields the CPU if a buffered write is in flight, once for each: the thread that carries it out may be waiting for this core.
+    /// Yields the CPU if a buffered write is in flight, a few times for each: the thread that carries it out may be waiting for this core.
     /// Returns whether it has yielded.
     fn yield_to_write(&self) -> bool {
         false

@@ -16,7 +16,7 @@ use super::isolation::{Class, Isolation};
 use super::linger::Linger;
 use super::offload::Offload;
 use super::scheduling::Scheduling;
-use crate::bounds::UNPOLLED_WRITE_BYTES;
+use crate::bounds::{UNPOLLED_WRITE_BYTES, WRITE_YIELDS_MAX};
 use crate::io::{Capabilities, Completion, FileId, Op, OpId, Outcome, Park, SocketId};
 
 /// How long dropping a driver waits for the kernel; what is still in flight then is leaked, not freed.
@@ -29,8 +29,8 @@ pub(super) struct EventLoop<B: Backend> {
     pub offload: Offload,
     pub linger: Linger,
     pub scheduling: Scheduling,
-    /// The latest buffered write, until it has ended or the CPU was yielded to it.
-    pub buffered_write: Option<OpId>,
+    /// The latest buffered write while it is in flight, and how often the CPU was yielded to it.
+    buffered_write: Option<(OpId, u32)>,
 }
 
 impl<B: Backend> EventLoop<B> {
@@ -65,12 +65,18 @@ impl<B: Backend> EventLoop<B> {
     fn start_ready(&mut self) {
         while let Some(ready) = self.isolation.next_ready() {
             if ready.is_buffered && ready.class == Class::Write {
-                self.buffered_write = Some(ready.id);
+                self.buffered_write = Some((ready.id, 0));
             }
             if let Some(declined) = self.backend.offer(ready) {
                 self.offload.queue(declined);
             }
         }
+    }
+
+    /// Whether the CPU is to be yielded to a buffered write once more.
+    pub fn take_write_yield(&mut self) -> bool {
+        let write = self.buffered_write.as_mut().filter(|(_, yields)| *yields < WRITE_YIELDS_MAX);
+        write.map(|(_, yields)| *yields += 1).is_some()
     }
 
     pub fn turn(&mut self, park: Park, completions: &mut Vec<Completion>) -> io::Result<()> {
@@ -90,7 +96,7 @@ impl<B: Backend> EventLoop<B> {
         self.offload.reap(completions);
         for completion in &completions[before..] {
             self.isolation.finish(completion);
-            self.buffered_write.take_if(|id| *id == completion.id);
+            self.buffered_write.take_if(|(id, _)| *id == completion.id);
         }
         self.start_ready();
     }

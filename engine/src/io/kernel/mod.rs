@@ -149,7 +149,7 @@ impl<B: Backend> Driver for KernelDriver<B> {
     }
 
     fn yield_to_write(&self) -> bool {
-        let is_writing = self.event_loop.borrow_mut().buffered_write.take().is_some();
+        let is_writing = self.event_loop.borrow_mut().take_write_yield();
         if is_writing {
             self.yield_cpu();
         }

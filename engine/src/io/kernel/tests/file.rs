@@ -8,7 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 
 use super::{Backend, KernelDriver, complete, driver, reactor, report_skipped};
-use crate::bounds::{DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, GATHERED_PARTS_MAX};
+use crate::bounds::{DIRECTORY_READS_MAX, DIRECTORY_WRITES_MAX, GATHERED_PARTS_MAX, WRITE_YIELDS_MAX};
 use crate::io::{AlignedBuf, Driver, DriverChoice, Op, OpId, OpenMode, Outcome, PAGE_BYTES};
 use crate::reactor::Io;
 
@@ -17,7 +17,7 @@ const WRITES: u64 = 2 * DIRECTORY_WRITES_MAX as u64;
 on_both_drivers!(
     a_file_keeps_what_was_written,
     files_of_a_directory_that_takes_no_single_pages_go_through_the_page_cache,
-    the_cpu_is_yielded_once_to_a_buffered_write_in_flight,
+    the_cpu_is_yielded_a_few_times_to_a_buffered_write_in_flight,
     names_come_go_and_change,
     many_more_operations_than_the_queue_holds_all_complete,
     a_gathered_write_takes_more_parts_than_one_system_call,
@@ -33,13 +33,13 @@ fn pages(fill: u8, count: usize) -> Bytes {
     buf.freeze()
 }
 
-fn the_cpu_is_yielded_once_to_a_buffered_write_in_flight<B: Backend>() {
+fn the_cpu_is_yielded_a_few_times_to_a_buffered_write_in_flight<B: Backend>() {
     let (dir, driver) = (tempfile::tempdir().unwrap(), driver::<B>());
     driver.submit(OpId(0), Op::Open { path: dir.path().join("a"), mode: OpenMode::BufferedCreate });
     assert!(!driver.yield_to_write());
     let Ok(Outcome::File(file)) = complete(&driver, 1).remove(0).result else { panic!("not opened") };
     driver.submit_gathered(OpId(1), file, 0, vec![pages(1, 1)]);
-    assert!(driver.yield_to_write() && !driver.yield_to_write());
+    assert!((0..WRITE_YIELDS_MAX).all(|_| driver.yield_to_write()) && !driver.yield_to_write());
     complete(&driver, 1);
     driver.submit_gathered(OpId(2), file, 0, vec![pages(2, 1)]);
     complete(&driver, 1);
