@@ -73,12 +73,12 @@ def _die_with_parent():
     _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
 
 
-def spawn(command, log, cpus=None):
-    """A child in a session of its own, its output appended to the file `log`, pinned to the taskset list `cpus`."""
+def spawn(command, log, cpus=None, own_session=True):
+    """A child, by default in a session of its own, its output appended to the file `log`, pinned to the taskset list `cpus`."""
     pinned = ["taskset", "-c", cpus, *command] if cpus else command
     with open(log, "ab") as output:
         return subprocess.Popen(pinned, stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT,
-                                start_new_session=True, preexec_fn=_die_with_parent)
+                                start_new_session=own_session, preexec_fn=_die_with_parent)
 
 
 def answers(port):
@@ -179,12 +179,12 @@ class Server:
 class Load:
     """A running `thalweg-loadgen run`."""
 
-    def __init__(self, bootstrap, log, *arguments, cpus=None):
+    def __init__(self, bootstrap, log, *arguments, cpus=None, own_session=True):
         self.log = Path(log)
         command = [program("thalweg-loadgen"), "run", "--bootstrap-server", bootstrap, *map(str, arguments)]
         with open(self.log, "a", encoding="utf-8") as output:
             output.write(f"$ {' '.join(command)}\n")
-        self.process = spawn(command, self.log, cpus)
+        self.process = spawn(command, self.log, cpus, own_session)
 
     def interrupt(self):
         """Ctrl-C: it drains, and prints what it measured."""

@@ -106,7 +106,9 @@ class Bench:
         """Seconds until the group is stable, the broker's CPU seconds in that time, and the producer's result."""
         group = Group(self.server.bootstrap, uuid.uuid4().hex, self.wide, self.options.partitions, self.options.members)
         with group.stack:
-            producer = Load(self.server.bootstrap, self.log, *PRODUCER, "--duration", "1h", "--json", self.result)
+            # With autogroup scheduling, the members' idle priority counts only within their session.
+            producer = Load(self.server.bootstrap, self.log, *PRODUCER, "--duration", "1h", "--json", self.result,
+                            own_session=False)
             group.stack.callback(producer.discard)
             time.sleep(START_S)
             began, cpu_before = time.monotonic(), self.server.cpu_seconds()
