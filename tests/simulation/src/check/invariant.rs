@@ -49,7 +49,7 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
             start <= promises.deletable_below,
             "{partition}: broker {id} has deleted records below {start} that are to be kept"
         );
-        if state.isr.contains(&id) || state.elr.contains(&id) {
+        if state.isr.contains(&id) || state.elr.contains(&id) && !state.lost.contains(&id) {
             assert!(
                 end >= committed,
                 "{partition}: broker {id} is in the ISR or ELR with {end} of {committed} committed records"

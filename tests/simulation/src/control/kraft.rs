@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use thalweg_controller_model::SimulatedQuorum;
+use thalweg_engine::format::metadata_record::PartitionRecord;
 
 use super::observer::{Revision, State, View};
 use crate::history::Partition;
@@ -27,7 +28,10 @@ impl View for Rc<SimulatedQuorum> {
 
     fn read_state(&self, partition: &Partition) -> State {
         let found = &self.state().topics[&partition.topic].partitions[partition.partition as usize];
+        let lost =
+            found.replicas.iter().zip(&found.directories).filter(|(_, id)| **id == PartitionRecord::LOST);
         State {
+            lost: lost.map(|(replica, _)| *replica).collect(),
             leader: found.leader,
             leader_epoch: found.leader_epoch,
             isr: found.isr.clone(),

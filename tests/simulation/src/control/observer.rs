@@ -16,6 +16,8 @@ pub struct State {
     pub isr: Vec<i32>,
     /// Replicas outside the ISR that can be elected without loss (KIP-966).
     pub elr: Vec<i32>,
+    /// Replicas whose directory is recorded as lost. The controller does not elect them, even from the ELR.
+    pub lost: Vec<i32>,
     /// The replica that is elected when ISR and ELR are empty.
     pub last_leader: Option<i32>,
     /// The first epoch in which it has had this leader without interruption.

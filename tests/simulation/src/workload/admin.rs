@@ -26,8 +26,11 @@ pub async fn delete_records(workload: Rc<Workload>) {
         if client.delete_records(leader.broker, partition, before).await.is_ok() {
             tracing::debug!("{partition}: records below {before} are deleted");
             // As in Kafka, the deletion does not wait for an eligible leader replica that the leader sees as fenced, and is undone if
-            // that one is elected.
-            if cluster.observer.state(partition).is_some_and(|state| !state.elr.is_empty()) {
+            // that one is elected. With late metadata, that election may have happened already.
+            let may_be_undone = cluster.observer.state(partition).is_some_and(|state| {
+                !state.elr.is_empty() || cluster.plan.has_elr() && state.leader != leader.broker
+            });
+            if may_be_undone {
                 continue;
             }
             let mut history = cluster.history.borrow_mut();

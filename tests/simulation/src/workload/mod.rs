@@ -135,11 +135,12 @@ pub async fn create_topic(
     partitions.collect()
 }
 
-/// Whether a member of a consumer group or share group may get this error. If all brokers of a ZooKeeper cluster lose power before any has noted the latest
-/// registration, the first one back disables these groups until the others have started.
+/// Whether a member of a consumer group or share group may get this error. With ZooKeeper, a registration that ends before any broker
+/// has noted it, as when all lose power, could have been Kafka's. That disables these groups until the stopped brokers are back.
 fn may_fail_heartbeat(cluster: &Cluster, error: ResponseError) -> bool {
-    let may_be_disabled =
-        cluster.plan.quorum.is_none() && cluster.plan.faults.contains(&Fault::PowerLossEverywhere);
+    let may_be_disabled = cluster.plan.quorum.is_none()
+        && cluster.plan.faults.contains(&Fault::PowerLossEverywhere)
+        || cluster.history.borrow().has_unnoted_registration;
     error.is_retriable() || may_be_disabled && error == ResponseError::UnsupportedVersion
 }
 
