@@ -3,6 +3,7 @@
 //! It does what `runtime::run` does with threads. Everything that it runs is the server's and the engine's own code.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::pin::pin;
 use std::rc::Rc;
@@ -38,7 +39,8 @@ type ShardExit = Result<Option<CleanStop>, String>;
 
 enum Phase {
     Recovering(Task<Result<Recovered, String>>),
-    Serving(Vec<Task<ShardExit>>),
+    /// The shards that still run, and the results of the others by shard.
+    Serving(BTreeMap<usize, Task<ShardExit>>, BTreeMap<usize, Option<CleanStop>>),
     Exiting(Task<Exit>),
 }
 
@@ -117,13 +119,19 @@ impl BrokerProcess {
                 Ok(recovered) => self.serve(&recovered),
                 Err(error) => return Some(Err(error)),
             },
-            Phase::Serving(tasks) if tasks.iter().all(Task::is_finished) => {
-                match tasks.iter_mut().filter_map(output).collect::<Result<Vec<_>, _>>() {
-                    Ok(shards) => self.exit(shards.into_iter().collect()),
-                    Err(error) => return Some(Err(error)),
+            Phase::Serving(running, ended) => {
+                for (shard, mut task) in running.extract_if(.., |_, task| task.is_finished()) {
+                    match output(&mut task)? {
+                        Ok(clean) => drop(ended.insert(shard, clean)),
+                        // One shard that cannot open its storage ends the process.
+                        Err(error) => return Some(Err(error)),
+                    }
+                }
+                if running.is_empty() {
+                    let clean = std::mem::take(ended).into_values().collect();
+                    self.exit(clean);
                 }
             }
-            Phase::Serving(_) => (),
             Phase::Exiting(task) => return output(task),
         }
         None
@@ -140,7 +148,7 @@ impl BrokerProcess {
                 run_shard(io.clone(), Rc::clone(&self.broker), Rc::clone(&self.shards), seed, end),
             )
         };
-        self.phase = Phase::Serving(shards.map(start).collect());
+        self.phase = Phase::Serving(shards.map(start).enumerate().collect(), BTreeMap::new());
     }
 
     fn exit(&mut self, clean: Option<Vec<CleanStop>>) {
