@@ -26,12 +26,12 @@ fn open_loop_shows_a_stall_that_closed_loop_service_time_hides() {
         let shown = open.stats.latency.percentile(99.9);
         assert!((180_000..400_000).contains(&shown), "open loop p99.9 is {shown} us");
         assert!(open.stats.latency.percentile(100.0) >= 195_000);
-        let closed = measure(
-            &broker(stalling()),
-            "--record-size 100 --batch-bytes 100 --in-flight 1 --rate max --warmup 500ms --duration 3s",
-        );
+        // The stalled request is beyond p99.9 only among enough others, for which a slow machine needs longer.
+        let options = "--record-size 100 --batch-bytes 100 --in-flight 1 --rate max --warmup 500ms";
+        let run = |seconds| measure(&broker(stalling()), &format!("{options} --duration {seconds}s"));
+        let mut runs = [3, 12, 48].into_iter().map(run);
+        let closed = runs.find(|run| run.stats.window_acked_batches > 2000).expect("2,000 batches");
         let hidden = closed.stats.service.percentile(99.9);
-        assert!(closed.stats.window_acked_batches > 2000, "{} batches", closed.stats.window_acked_batches);
         assert!(closed.stats.service.percentile(100.0) >= 195_000, "the stall did not happen");
         assert!(hidden < 150_000, "closed loop service p99.9 is {hidden} us");
     });
