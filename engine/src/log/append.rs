@@ -427,7 +427,11 @@ impl Log {
         let carry = carry.as_ref().map(|(_, bytes)| bytes.as_slice());
         state.tail.open(segment, position, bytes, carry, now, state.reach.end());
         let opened = state.tail.chunks().back().map_or(0, Chunk::capacity);
-        self.tails.opened(&self.volume().tails, opened, state.tail.chunks().len() == 1);
+        let is_first = state.tail.chunks().len() == 1;
+        self.tails.opened(&self.volume().tails, opened, is_first);
+        if is_first {
+            self.tails.track(self.id());
+        }
         sealed
     }
 

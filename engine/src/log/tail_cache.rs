@@ -6,13 +6,14 @@
 //! more than their share of the memory.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::rc::{Rc, Weak};
 
 use super::Log;
 use crate::bounds::{
     CHUNK_BYTES_MAX, CHUNK_BYTES_MIN, CHUNK_SHARE_MIN, SEGMENT_BACKLOG_BYTES, SEGMENT_WRITERS,
 };
+use crate::id::PartitionId;
 use crate::reactor::sync::{Notified, Notify};
 
 /// What the logs of one log directory hold.
@@ -44,6 +45,8 @@ pub struct TailCache {
     bytes: Cell<usize>,
     /// Logs that hold chunks.
     holders: Cell<usize>,
+    /// Their ids, and those of logs that have dropped their last chunk since the last [`trim`](Self::trim).
+    tracked: RefCell<BTreeSet<PartitionId>>,
 }
 
 impl TailCache {
@@ -67,9 +70,9 @@ impl TailCache {
         full_bytes: usize,
         directories: usize,
     ) -> Rc<TailCache> {
-        let (bytes, holders, freed) = (Cell::new(0), Cell::new(0), Notify::new());
+        let (bytes, holders, freed, tracked) = Default::default();
         let share_bytes = full_bytes / directories.max(1);
-        Rc::new(TailCache { bytes_max, full_bytes, share_bytes, freed, chunk_bytes, bytes, holders })
+        Rc::new(TailCache { bytes_max, full_bytes, share_bytes, freed, chunk_bytes, bytes, holders, tracked })
     }
 
     pub(super) fn chunk_bytes(&self) -> Option<usize> {
@@ -113,6 +116,20 @@ impl TailCache {
         self.bytes.set(self.bytes.get() + bytes);
         share.bytes.set(share.bytes.get() + bytes);
         self.holders.set(self.holders.get() + usize::from(is_first));
+    }
+
+    /// A log has opened its first chunk.
+    pub(super) fn track(&self, id: PartitionId) {
+        self.tracked.borrow_mut().insert(id);
+    }
+
+    /// Drops the chunks that have been idle for long. It visits only logs that hold some, so idle partitions cost nothing.
+    pub(crate) fn trim(&self, log: impl Fn(PartitionId) -> Option<Rc<Log>>) {
+        let keeps_chunks = |log: Rc<Log>| {
+            log.drop_idle_chunks();
+            log.has_tail()
+        };
+        self.tracked.borrow_mut().retain(|id| log(*id).is_some_and(keeps_chunks));
     }
 
     /// A log has one chunk less, and it was the `last`, or others are left.

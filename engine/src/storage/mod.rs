@@ -500,11 +500,7 @@ impl Storage {
 
     /// Drops idle chunks, looks at free space, and asks for a checkpoint where a journal fills up.
     fn trim(&self) {
-        for log in self.logs.borrow().values() {
-            if log.has_tail() {
-                log.drop_idle_chunks();
-            }
-        }
+        self.tails.trim(|id| self.log(id));
         trim_recycled(self.tails.memory_bytes() == 0);
         for volume in &self.volumes {
             volume.room.refresh();

@@ -423,3 +423,16 @@ fn a_record_may_not_exceed_the_limit_after_decompression_unless_it_came_uncompre
         "{refusal}"
     );
 }
+
+#[test]
+fn a_log_frees_its_memory_whenever_it_becomes_idle() {
+    let mut topic = Topic::new(plain());
+    let storage = Rc::clone(topic.server.storage_of(ID));
+    for _ in 0..2 {
+        topic.append(1000, NOW_MS);
+        topic.rest(1_000);
+        assert!(storage.cache_bytes() > 0);
+        topic.rest(20_000);
+        assert_eq!(storage.cache_bytes(), 0);
+    }
+}
