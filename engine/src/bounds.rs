@@ -9,6 +9,12 @@ pub const TASK_POLLS_PER_TURN_MAX: usize = 256;
 /// completions are looked at in between.
 pub const TURN_TIME_MAX: Duration = Duration::from_millis(3);
 
+/// Deferred tasks get at least one poll in a turn, and otherwise the time of the other tasks divided by this.
+pub(crate) const DEFERRED_TIME_DIVISOR: u32 = 2;
+
+/// Deferred tasks that one turn resumes.
+pub(crate) const DEFERRED_PER_TURN_MAX: usize = TASK_POLLS_PER_TURN_MAX / 4;
+
 /// How often background work yields the CPU to one buffered write. The scheduler may pick another thread, and a write that waits for
 /// the disk gains nothing.
 pub(crate) const WRITE_YIELDS_MAX: u32 = 8;

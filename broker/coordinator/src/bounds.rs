@@ -29,12 +29,6 @@ pub(crate) const RECORDS_PER_YIELD: u64 = 2000;
 /// How many groups a scan visits before it yields to other tasks.
 pub(crate) const GROUPS_PER_YIELD: usize = 1000;
 
-/// How many heartbeats of consumer groups a shard admits or responds to in one turn of its event loop.
-pub(crate) const HEARTBEATS_PER_TURN: usize = 2;
-
-/// How long a heartbeat waits for its turn. A busy shard has few turns, and sessions must not expire in the queue.
-pub(crate) const HEARTBEAT_DELAY_MAX: Duration = Duration::from_millis(200);
-
 pub(crate) const GROUPS_PER_SHARD_MAX: usize = 200_000;
 
 /// The members and pending member ids of one group, whatever `group.max.size` says.

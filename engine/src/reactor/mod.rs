@@ -7,7 +7,8 @@
 //! A panic in a task is not caught: it unwinds out of [`Io::step`] and ends the shard, because state shared
 //! by tasks may be half changed.
 //!
-//! It deliberately does not steal work, prioritise tasks or know what they are for.
+//! It deliberately does not steal work or know what tasks are for. They have no priority, but one can let the others go first with
+//! [`Io::defer`].
 
 mod file;
 mod mailbox;

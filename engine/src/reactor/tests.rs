@@ -39,6 +39,50 @@ fn tasks_start_in_order_and_return_their_output() {
     assert_eq!(*order.borrow(), [0, 1, 2]);
 }
 
+/// Defers `count` tasks, which push their numbers to the result when they resume.
+fn deferred(io: &Io, count: usize) -> (Rc<RefCell<Vec<usize>>>, Vec<Task<()>>) {
+    let order = Rc::new(RefCell::new(Vec::new()));
+    let spawn = |number| {
+        let (inner, order) = (io.clone(), Rc::clone(&order));
+        io.spawn("deferred", async move {
+            inner.defer().await;
+            order.borrow_mut().push(number);
+        })
+    };
+    let tasks = (0..count).map(spawn).collect();
+    (order, tasks)
+}
+
+#[test]
+fn a_ready_task_overtakes_the_deferred_ones_which_keep_their_order() {
+    let io = reactor();
+    let (order, mut tasks) = deferred(&io, 200);
+    while order.borrow().is_empty() {
+        io.step(Park::Poll).unwrap();
+    }
+    drop(tasks.remove(198));
+    let seen = Rc::clone(&order);
+    let resumed_before = io.block_on(io.spawn("request", async move { seen.borrow().len() })).unwrap();
+    assert!(resumed_before < 198, "{resumed_before}");
+    io.block_on(tasks.pop().unwrap()).unwrap();
+    assert!(order.borrow().iter().copied().eq((0..198).chain([199])));
+}
+
+#[test]
+fn a_shard_whose_turns_are_always_full_resumes_many_deferred_tasks_in_each() {
+    let io = reactor();
+    let busy = std::future::poll_fn(|cx| {
+        cx.waker().wake_by_ref();
+        Poll::<()>::Pending
+    });
+    let _busy = io.spawn("busy", busy);
+    let (order, _tasks) = deferred(&io, 1000);
+    for _ in 0..200 {
+        io.step(Park::Poll).unwrap();
+    }
+    assert_eq!(order.borrow().len(), 1000);
+}
+
 #[test]
 fn sleeps_end_in_the_order_of_their_deadlines() {
     let io = reactor();

@@ -15,9 +15,10 @@ use async_task::Runnable;
 use super::op::Operations;
 use super::queue::{Gate, Root, RunQueue};
 use super::stall::{StallDetector, Stalls};
+use super::sync::{OneshotSender, oneshot};
 use super::task::{Task, TaskName, Tasks};
 use super::timer::{Elapsed, Sleep, Timers};
-use crate::bounds::{TASK_POLLS_PER_TURN_MAX, TURN_TIME_MAX};
+use crate::bounds::{DEFERRED_PER_TURN_MAX, DEFERRED_TIME_DIVISOR, TASK_POLLS_PER_TURN_MAX, TURN_TIME_MAX};
 use crate::io::{Completion, Driver, Monotonic, Park, ZeroCopyStats};
 
 /// Handle of this shard's reactor. Cheap to clone; every clone names the same reactor.
@@ -48,7 +49,9 @@ struct Reactor {
     inboxes: RefCell<Vec<Rc<dyn Inbox>>>,
     /// Tasks in `yield_now`, woken after the next driver turn.
     yielded: RefCell<Vec<Waker>>,
-    /// One of them does background work.
+    /// Tasks in `defer`, oldest first.
+    deferred: RefCell<VecDeque<OneshotSender<()>>>,
+    /// This turn has done background work or deferred work.
     has_background: Cell<bool>,
     completions: RefCell<Vec<Completion>>,
     stalls: StallDetector,
@@ -94,6 +97,7 @@ impl Io {
             timers: Timers::default(),
             inboxes: RefCell::default(),
             yielded: RefCell::default(),
+            deferred: RefCell::default(),
             has_background: Cell::new(false),
             completions: RefCell::default(),
             stalls: StallDetector::default(),
@@ -142,8 +146,8 @@ impl Io {
         let started = self.now();
         self.0.stalls.begin_turn(started, &*self.0.driver);
         let mut progress = self.drain_inboxes();
-        let ran = self.run_ready(started);
-        progress |= ran.polls > 0;
+        let ran = self.run_deferred(started, self.run_ready(started, Ran { at: started, polls: 0 }));
+        progress |= ran.polls > 0 || !self.0.deferred.borrow().is_empty();
         self.0.stalls.end_turn(ran.at.since(started), &*self.0.driver);
         progress |= self.drive(park)?;
         Ok(progress)
@@ -181,6 +185,7 @@ impl Io {
         let busy = |reactor: &Reactor| {
             !reactor.batch.borrow().is_empty()
                 || !reactor.yielded.borrow().is_empty()
+                || !reactor.deferred.borrow().is_empty()
                 || !reactor.queue.is_empty()
                 || reactor.inboxes.borrow().iter().any(|inbox| !inbox.is_empty())
         };
@@ -206,8 +211,7 @@ impl Io {
 
     /// Polls ready tasks until there is none, or the turn has had its polls or its time. One task at least
     /// is polled.
-    fn run_ready(&self, started: Monotonic) -> Ran {
-        let mut ran = Ran { at: started, polls: 0 };
+    fn run_ready(&self, started: Monotonic, mut ran: Ran) -> Ran {
         while ran.polls < TASK_POLLS_PER_TURN_MAX && (ran.polls == 0 || ran.at.since(started) < TURN_TIME_MAX)
         {
             let Some(task) = self.next_ready() else { break };
@@ -216,6 +220,22 @@ impl Io {
             let now = self.now();
             self.0.stalls.observe(name, now.since(ran.at), &*self.0.driver);
             ran = Ran { at: now, polls: ran.polls + 1 };
+        }
+        ran
+    }
+
+    /// Resumes one deferred task, and more in proportion to the time that the other tasks took, so that a busy shard starves none.
+    /// Those beyond this turn's budget run in the next.
+    fn run_deferred(&self, started: Monotonic, mut ran: Ran) -> Ran {
+        let until = ran.at.after(ran.at.since(started) / DEFERRED_TIME_DIVISOR);
+        for _ in 0..DEFERRED_PER_TURN_MAX {
+            let Some(oldest) = self.0.deferred.borrow_mut().pop_front() else { break };
+            self.0.has_background.set(true);
+            oldest.send(());
+            ran = self.run_ready(started, ran);
+            if ran.at >= until {
+                break;
+            }
         }
         ran
     }
@@ -331,6 +351,15 @@ impl Io {
     pub async fn yield_in_background(&self) {
         self.0.has_background.set(true);
         self.yield_now().await;
+    }
+
+    /// Waits behind all ready tasks and all that were deferred earlier. For work that comes in bursts and can wait for milliseconds:
+    /// the driver runs between the tasks of a burst, so other requests overtake it.
+    pub async fn defer(&self) {
+        let (resume, resumed) = oneshot();
+        self.0.deferred.borrow_mut().push_back(resume);
+        // The reactor keeps the sender until it has sent.
+        let _ = resumed.await;
     }
 
     pub(super) fn operations(&self) -> &Operations {

@@ -11,21 +11,21 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use thalweg_engine::id::ShardId;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::Sleep;
-use thalweg_protocol::frame::FrameError;
 
 use super::Connections;
 use super::budget::{Charge, Hold};
 use super::coalescing::Coalescing;
+use super::deferral::Deferral;
+use super::end::End;
 use super::foreign_protocol::ForeignProtocol;
 use super::inbox::{Inbox, Loan};
 use super::login::{LoginExcess, PendingLogin};
-use super::pipeline::{Failed, Pipeline};
+use super::pipeline::Pipeline;
 use super::relocation::PendingInput;
 use crate::api::{Client, k36_sasl_authenticate};
 use crate::bounds::{
@@ -36,79 +36,6 @@ use crate::counters::Stopwatch;
 use crate::dispatch::{self, DispatchError};
 use crate::response_memory::Unsent;
 use crate::security::Transport;
-
-/// Why a connection ended.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum End {
-    #[error("the client disconnected")]
-    Closed,
-    #[error("the client disconnected in the middle of a request")]
-    ClosedInside,
-    #[error("the broker is shutting down, or the listener was removed")]
-    Shutdown,
-    #[error("idle for {} ms (connections.max.idle.ms)", .0.as_millis())]
-    Idle(Duration),
-    #[error("a large request made no progress for {} s while request memory was exhausted", STALLED_REQUEST_MAX.as_secs())]
-    Stalled,
-    #[error(
-        "the client read fewer than {TAKEN_BYTES_MIN} bytes of its responses in {} s while response memory was exhausted",
-        STALLED_REQUEST_MAX.as_secs()
-    )]
-    SlowReader,
-    #[error("the client is not authenticated")]
-    Unauthenticated,
-    #[error(
-        "a request timed out after {} s: this broker has not received the cluster metadata from the controller yet",
-        HELD_REQUEST_MAX.as_secs()
-    )]
-    NoMetadata,
-    #[error(transparent)]
-    Login(LoginExcess),
-    #[error("{0}")]
-    Handshake(String),
-    #[error("receive failed: {0}")]
-    Receive(io::Error),
-    #[error("send failed: {0}")]
-    Send(io::Error),
-    #[error(transparent)]
-    ForeignProtocol(ForeignProtocol),
-    #[error(transparent)]
-    Frame(#[from] FrameError),
-    #[error(transparent)]
-    Dispatch(#[from] DispatchError),
-    #[error("{failed} (client id {client_id:?})")]
-    Request { failed: Failed, client_id: String },
-}
-
-impl End {
-    /// The rate-limiting key if this deserves a warning: the client sent something invalid, or blocks others.
-    pub(super) fn warning_kind(&self) -> Option<String> {
-        match self {
-            End::Closed
-            | End::ClosedInside
-            | End::Shutdown
-            | End::Idle(_)
-            | End::Receive(_)
-            | End::Send(_) => None,
-            End::Unauthenticated | End::Dispatch(DispatchError::Unauthenticated { .. }) => {
-                Some("authentication".to_owned())
-            }
-            End::Login(LoginExcess::Size { .. }) => Some("size before authentication".to_owned()),
-            End::Handshake(_) => Some("TLS handshake".to_owned()),
-            End::ForeignProtocol(ForeignProtocol::Text(_)) => Some("plain text".to_owned()),
-            End::Dispatch(DispatchError::Version { name, .. }) => Some(format!("version of {name}")),
-            End::Dispatch(DispatchError::Api { key, .. }) => {
-                Some(dispatch::name_of(*key).unwrap_or_else(|| "unknown API".to_owned()))
-            }
-            End::Frame(_) => Some("size".to_owned()),
-            End::Dispatch(DispatchError::Header(_)) => Some("header".to_owned()),
-            End::Request { failed, .. } => Some(failed.api.to_owned()),
-            End::Login(_) | End::ForeignProtocol(_) | End::Stalled | End::SlowReader | End::NoMetadata => {
-                Some(self.to_string())
-            }
-        }
-    }
-}
 
 /// How a connection ends here.
 pub(super) enum Outcome {
@@ -130,6 +57,7 @@ struct Connection {
     client: Rc<Client>,
     inbox: Inbox,
     pipeline: Pipeline,
+    deferral: Deferral,
     charge: Charge,
     /// None once the client has authenticated, and on a listener without SASL.
     login: Option<PendingLogin>,
@@ -175,6 +103,7 @@ pub(super) async fn serve(
     let mut coalescing = Coalescing::default();
     let mut timer = pin!(connection.timer());
     std::future::poll_fn(|cx| {
+        std::task::ready!(connection.deferral.poll(&connection.connections.io, cx));
         let mut has_polled = false;
         loop {
             let mut progressed = false;
@@ -264,6 +193,7 @@ pub(super) async fn serve(
                 progressed = true;
             }
             if !progressed {
+                connection.deferral.end_poll(cx);
                 return Poll::Pending;
             }
         }
@@ -327,6 +257,7 @@ impl Connection {
         let mut connection = Connection {
             inbox,
             pipeline: Pipeline::timed(Stopwatch::new(&connections.io, &connections.counters)),
+            deferral: Deferral::default(),
             charge: Charge::new(connections.budget(login.is_none())),
             login,
             client_id,
@@ -408,8 +339,8 @@ impl Connection {
         self.end.is_none()
             && self.moves_to.is_none()
             && !self.inbox.is_full()
-// A login is received one message at a time.
-&& (self.login.is_none() || self.pipeline.is_empty() && self.inbox.front().is_none())
+            // A login is received one message at a time.
+            && (self.login.is_none() || self.pipeline.is_empty() && self.inbox.front().is_none())
             && self.unsent.bytes() < UNSENT_BYTES_MAX
             && self.muted_until().is_none()
     }
@@ -490,7 +421,7 @@ impl Connection {
             }
             return Ok(false);
         }
-        if !self.pipeline.admits(api, frame.len()) {
+        if !self.pipeline.admits(api, frame.len()) || !self.deferral.admits(api) {
             return Ok(false);
         }
         let Some(frame) = self.pop() else { return Ok(false) };

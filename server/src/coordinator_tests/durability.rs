@@ -67,9 +67,6 @@ fn a_failed_write_is_not_acknowledged_and_the_group_returns_to_what_is_stored() 
         let request = Consumer::new("g", "b").request();
         let mut joining = std::pin::pin!(consumer_heartbeat(&shard.groups, text("g"), request, None));
         assert!(std::future::poll_fn(|cx| joining.as_mut().poll(cx).is_pending().into()).await);
-        // A heartbeat is handled in the turn after its arrival.
-        shard.io.yield_now().await;
-        assert!(std::future::poll_fn(|cx| joining.as_mut().poll(cx).is_pending().into()).await);
         log.set_options(Arc::new(LogOptions { message_bytes_max: 100, ..(*options).clone() }));
         let refused = joining.await;
         log.set_options(options);

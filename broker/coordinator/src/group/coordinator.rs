@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, HashSet};
 use std::rc::Rc;
 
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::reactor::sync::Semaphore;
 use thalweg_metadata::InternalTopic;
 use thalweg_net::LogLimiter;
 use thalweg_protocol::batch::BatchView;
@@ -27,8 +26,8 @@ use super::unsupported::Unsupported;
 use super::write::{self, Effect};
 use crate::ShareCoordinator;
 use crate::bounds::{
-    GROUP_MEMBER_BYTES_MAX, GROUP_MEMBERS_MAX, GROUPS_PER_SHARD_MAX, GROUPS_PER_YIELD, HEARTBEATS_PER_TURN,
-    LOGGED_BYTES_MAX, REMOVED_MEMBERS_LOGGED_MAX,
+    GROUP_MEMBER_BYTES_MAX, GROUP_MEMBERS_MAX, GROUPS_PER_SHARD_MAX, GROUPS_PER_YIELD, LOGGED_BYTES_MAX,
+    REMOVED_MEMBERS_LOGGED_MAX,
 };
 use crate::offset::Offsets;
 use crate::runtime::{
@@ -50,8 +49,6 @@ pub struct Groups {
     /// The bytes of all [long](occupancy) group ids.
     long_name_bytes: Cell<usize>,
     pub(super) waiters: Waiters,
-    /// The consumer group heartbeats that the next turn handles.
-    pub(super) heartbeats: Semaphore,
     pub(super) images: ImageVersions,
     /// The new generations and group epochs since the start, by [`Kind`].
     pub(super) rebalances: [Cell<u64>; Kind::ALL.len()],
@@ -167,7 +164,6 @@ impl GroupCoordinator {
             member_bytes: Charge::new(&dependencies.budget.members),
             long_name_bytes: Cell::new(0),
             waiters: Waiters::default(),
-            heartbeats: Semaphore::new(HEARTBEATS_PER_TURN),
             images: ImageVersions::default(),
             rebalances: Default::default(),
             share_state,

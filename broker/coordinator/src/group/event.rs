@@ -10,6 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::reactor::sync::oneshot;
 use thalweg_metadata::Features;
 use thalweg_runtime::budget::Claimant;
+use thalweg_runtime::call_on;
 
 use super::classic;
 use super::consumer;
@@ -71,6 +72,24 @@ impl GroupCoordinator {
             owner.settled(&partition, &group).await.map(|()| result)
         });
         settled.await?
+    }
+
+    /// Like [`with_group`](Self::with_group), for a request that was deferred on this shard. Another owning shard defers it too,
+    /// because the bursts of all shards meet there.
+    pub(super) async fn with_group_deferred<R: Send + 'static>(
+        self: &Rc<Self>,
+        group: StrBytes,
+        work: impl FnOnce(&Rc<GroupCoordinator>, &Rc<GroupPartition>, &str) -> Result<R, Refusal> + Send + 'static,
+    ) -> Result<R, Refusal> {
+        let (caller, shard) = (self.id, self.owning_shard(self.locate_group(&group)?));
+        let _long = self.mesh().long_call(shard).await;
+        let call = call_on(self, shard, move |owner| async move {
+            if owner.id != caller {
+                owner.io.defer().await;
+            }
+            owner.with_group(group, work).await
+        });
+        call.await.unwrap_or_else(|_gone| Err(GroupError::NotAvailable.into()))
     }
 
     /// Waits until all that is in memory about a group is durable and replicated. That costs nothing for a classic group.

@@ -9,7 +9,6 @@ use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::{GroupError, Refusal};
 use super::regex::{self, TopicFilter};
 use super::slot::{Group, Slot};
-use crate::bounds::HEARTBEAT_DELAY_MAX;
 
 /// Joins or leaves a consumer group, or renews a session. What the response says is stored when this returns.
 ///
@@ -25,24 +24,14 @@ pub async fn consumer_heartbeat(
 ) -> Result<HeartbeatResponse, Refusal> {
     request.validate(&group, &groups.config.groups.consumer.assignors)?;
     request.regex_error = request.regex.as_ref().and_then(|pattern| regex::check(pattern).err());
-    pace(groups).await;
-    let answered = groups.with_group(group, move |owner, partition, name| {
+    let answered = groups.with_group_deferred(group, move |owner, partition, name| {
         let result = heartbeat_local(owner, partition, name, &request);
         if let Some(slot) = partition.slot(name) {
             start_resolution(owner, partition, slot, filter);
         }
         result
     });
-    let answered = answered.await;
-    // One write releases the responses of many members.
-    pace(groups).await;
-    answered
-}
-
-/// Admits a few heartbeats in each turn of the event loop, in order, so that producers do not wait for a whole burst of them.
-async fn pace(groups: &GroupCoordinator) {
-    let _permit = groups.io.timeout(HEARTBEAT_DELAY_MAX, groups.state.heartbeats.acquire(1)).await;
-    groups.io.yield_in_background().await;
+    answered.await
 }
 
 fn heartbeat_local(
