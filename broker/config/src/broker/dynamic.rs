@@ -152,6 +152,7 @@ impl BrokerConfig {
     pub fn with_dynamic(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
         check_names(self, &dynamic)?;
         check_listener_types(&dynamic)?;
+        check_overridden_defaults(self, &dynamic)?;
         let (before, after) = (merge(&self.properties, &self.dynamic), merge(&self.properties, &dynamic));
         check_positive(&before, &after)?;
         check_threads(&before, &after)?;
@@ -291,6 +292,16 @@ fn check_listener_types(dynamic: &DynamicConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
+/// A new cluster-wide default that this broker overrides is never resolved here, but other brokers will use it.
+fn check_overridden_defaults(config: &BrokerConfig, dynamic: &DynamicConfig) -> Result<(), ConfigError> {
+    for (name, text) in dynamic.cluster.iter().filter(|(name, _)| dynamic.broker.contains_key(*name)) {
+        if config.dynamic.cluster.get(name) != Some(text) && !text.contains("${") {
+            config.key(name).map(|key| key.parse(text)).transpose()?;
+        }
+    }
+    Ok(())
+}
+
 fn check_positive(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
     let is_limit = |name: &str| POSITIVE_KEYS.contains(&split_prefix(name).map_or(name, |(_, key)| key));
     let is_zero = |text: &str| text.trim().parse() == Ok(0);
@@ -388,6 +399,18 @@ mod tests {
         let back = config.with_dynamic(DynamicConfig::default()).unwrap();
         assert_eq!(back.topic_defaults.log.segment_bytes, 2_000_000);
         assert_eq!(back.shards, 4);
+    }
+
+    #[test]
+    fn an_invalid_default_is_refused_although_this_broker_overrides_it() {
+        for (key, valid, invalid) in [
+            ("log.retention.ms", "1000", "7d"),
+            ("min.insync.replicas", "1", "0"),
+            ("log.cleanup.policy", "delete", "compacted"),
+            ("message.max.bytes", "1000", "200000000"),
+        ] {
+            assert_eq!(refusal(&[(key, valid)], &[(key, invalid)]), refusal(&[], &[(key, invalid)]));
+        }
     }
 
     #[test]
