@@ -104,7 +104,8 @@ class Bench:
 
     def settle_beside_producer(self) -> tuple[float, float, dict[str, Any]]:
         """Seconds until the group is stable, the broker's CPU seconds in that time, and the producer's result."""
-        group = Group(self.server.bootstrap, uuid.uuid4().hex, self.wide, self.options.partitions, self.options.members)
+        group = Group(self.server.bootstrap, uuid.uuid4().hex, self.wide, self.options.partitions, self.options.members,
+                      self.options.connections)
         with group.stack:
             # With autogroup scheduling, the members' idle priority counts only within their session.
             producer = Load(self.server.bootstrap, self.log, *PRODUCER, "--duration", "1h", "--json", self.result,

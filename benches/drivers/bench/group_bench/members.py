@@ -1,4 +1,4 @@
-"""Light members of a KIP-848 consumer group. They send heartbeats over a few connections, and fetch nothing."""
+"""Light members of a KIP-848 consumer group. They send heartbeats, and fetch nothing."""
 
 import contextlib
 import heapq
@@ -15,8 +15,6 @@ from broker import HarnessError
 HEARTBEAT, VERSION = 68, 1
 LEAVE_EPOCH = -1
 REBALANCE_TIMEOUT_MS = 300_000
-# A broker handles one request of a connection at a time, so this bounds the heartbeats that share a write.
-CONNECTIONS = 100
 COORDINATOR_ERRORS = (14, 15, 16)
 BACKOFF_S = 0.1
 NULL = b"\0"
@@ -76,10 +74,10 @@ def read_assignment(reader: wire.Reader) -> frozenset[Partition]:
 class Group:
     """On a single broker. `topics` are at most 126, and have `partitions` partitions in total."""
 
-    def __init__(self, bootstrap: str, name: str, topics: list[str], partitions: int, size: int) -> None:
+    def __init__(self, bootstrap: str, name: str, topics: list[str], partitions: int, size: int, connections_max: int) -> None:
         self.name, self.topics, self.partitions = name, topics, partitions
         self.stack = contextlib.ExitStack()
-        connections = [self.stack.enter_context(wire.Connection(bootstrap, 60)) for _ in range(min(size, CONNECTIONS))]
+        connections = [self.stack.enter_context(wire.Connection(bootstrap, 60)) for _ in range(min(size, connections_max))]
         # Creates the offsets topic, if this is the first group.
         wire.find_coordinator(connections[0], name)
         self.members = [Member(connections[number % len(connections)]) for number in range(size)]
