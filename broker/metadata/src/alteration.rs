@@ -1,6 +1,6 @@
 //! Validates AlterConfigs and IncrementalAlterConfigs against the current settings, and turns them into records. No I/O.
 //!
-//! The order and wording of the checks follow `ZkAdminManager` of Kafka 3.2.0.
+//! The order of the checks follows `ZkAdminManager` of Kafka 3.2.0.
 
 mod group;
 
@@ -12,6 +12,7 @@ use thalweg_config::{self as config, DynamicConfig, InvalidDynamicConfig, Invali
 use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord};
 
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, DYNAMIC_SETTINGS_MAX};
+use crate::dialect::{Dialect, ErrorMessage};
 use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
 use crate::replay::ImageBuilder;
@@ -90,6 +91,10 @@ pub enum AlterationError {
     /// An invalid value.
     #[error("{0}")]
     Value(String),
+    #[error("Invalid config value for resource ConfigResource(type=TOPIC, name='{topic}'): {why}")]
+    TopicValue { topic: String, why: String },
+    #[error("{0}")]
+    Dynamic(ErrorMessage),
     /// From a controller that is another process, or from the way to it.
     #[error("{1}")]
     Controller(ResponseError, String),
@@ -98,6 +103,18 @@ pub enum AlterationError {
 }
 
 impl AlterationError {
+    /// Kafka's code and message.
+    pub fn worded(self, dialect: Dialect) -> (ResponseError, String) {
+        let code = self.code();
+        match self {
+            AlterationError::TopicValue { why, .. } if dialect == Dialect::Kafka4 => {
+                (ResponseError::InvalidConfig, why)
+            }
+            AlterationError::Dynamic(message) => (code, message.worded(dialect)),
+            _ => (code, self.to_string()),
+        }
+    }
+
     /// Kafka's code.
     pub fn code(&self) -> ResponseError {
         match self {
@@ -107,6 +124,20 @@ impl AlterationError {
             AlterationError::Change(error) => error.code(),
             _ => ResponseError::InvalidRequest,
         }
+    }
+}
+
+impl From<InvalidDynamicConfig> for AlterationError {
+    fn from(error: InvalidDynamicConfig) -> AlterationError {
+        use InvalidDynamicConfig::{NoListenerPrefix, NotDynamic, PerBroker};
+        let text = error.to_string();
+        AlterationError::Dynamic(match error {
+            // Kafka 3 prints a Scala set, and Kafka 4 a Java one.
+            NotDynamic(keys) | PerBroker(keys) | NoListenerPrefix(keys) => {
+                ErrorMessage::new(&text, text.replace(&format!("Set({keys})"), &format!("[{keys}]")))
+            }
+            _ => text.into(),
+        })
     }
 }
 
@@ -222,9 +253,9 @@ fn untouched(unusable: &BTreeMap<String, String>, alteration: &Alteration) -> BT
 
 fn refused(topic: &str, error: InvalidTopicConfig) -> AlterationError {
     match error {
-        InvalidTopicConfig::Value(error) => AlterationError::Value(format!(
-            "Invalid config value for resource ConfigResource(type=TOPIC, name='{topic}'): {error}"
-        )),
+        InvalidTopicConfig::Value(error) => {
+            AlterationError::TopicValue { topic: topic.to_owned(), why: error.to_string() }
+        }
         error => AlterationError::Config(error.to_string()),
     }
 }
@@ -246,8 +277,7 @@ fn plan_broker(
     let unusable = untouched(unusable, alteration);
     wanted.retain(|name, _| !unusable.contains_key(name));
     *dynamic.scope(is_cluster) = wanted;
-    let refused = |error: InvalidDynamicConfig| AlterationError::Value(error.to_string());
-    image.config.with_dynamic(dynamic).map_err(refused)?;
+    image.config.with_dynamic(dynamic)?;
     Ok(records)
 }
 

@@ -6,6 +6,7 @@
 use thalweg_config::BrokerConfig;
 use uuid::Uuid;
 
+use crate::dialect::ErrorMessage;
 use crate::image::MetadataImage;
 
 /// The brokers and topics that exist.
@@ -59,21 +60,65 @@ pub(crate) fn check_cordons(assignments: &[Vec<i32>], catalog: &impl Catalog) ->
     })
 }
 
-/// Kafka's message for a replication factor that the live brokers cannot hold, if they cannot.
-pub(crate) fn check_replication_factor(replicas: usize, catalog: &impl Catalog) -> Result<(), String> {
-    let (cordoned, usable): (Vec<i32>, Vec<i32>) =
-        catalog.live_brokers().into_iter().partition(|id| catalog.is_cordoned(*id));
-    match (replicas, usable.len()) {
-        (_, live) if replicas > live && !cordoned.is_empty() => Err(format!(
-            "Replication factor: {replicas} larger than available brokers: {live}. Brokers {cordoned:?} have all their log \
-             directories cordoned (cordoned.log.dirs)."
-        )),
-        (0, _) => Err("Replication factor must be larger than 0.".to_owned()),
-        (_, live) if replicas > live => {
-            Err(format!("Replication factor: {replicas} larger than available brokers: {live}."))
+/// Validates the manual assignment of one partition, which must have `factor` replicas.
+///
+/// # Errors
+/// The message of Kafka 4.4.0.
+pub fn check_replicas(replicas: &[i32], factor: usize, is_known: impl Fn(i32) -> bool) -> Result<(), String> {
+    let includes = |what: &str| Err(format!("The manual partition assignment includes {what}."));
+    let (mut sorted, mut previous) = (replicas.to_vec(), None);
+    sorted.sort_unstable();
+    for id in sorted {
+        if !is_known(id) {
+            return includes(&format!("broker {id}, but no such broker is registered"));
         }
+        if previous.replace(id) == Some(id) {
+            return includes(&format!("the broker {id} more than once"));
+        }
+    }
+    match replicas.len() {
+        0 => includes("an empty replica list"),
+        count if count != factor => includes(&format!(
+            "a partition with {count} replica(s), but this is not consistent with previous partitions, which have {factor} \
+             replica(s)"
+        )),
         _ => Ok(()),
     }
+}
+
+/// Kafka's message for a replication factor that the live brokers cannot hold, if they cannot. That of Kafka 4 begins with `prefix`.
+pub(crate) fn check_replication_factor(
+    replicas: usize,
+    catalog: &impl Catalog,
+    prefix: &str,
+) -> Result<(), ErrorMessage> {
+    if replicas == 0 {
+        return Err(ErrorMessage::new(
+            "Replication factor must be larger than 0.",
+            "Replication factor must be larger than 0, or -1 to use the default value.",
+        ));
+    }
+    let (cordoned, usable): (Vec<i32>, Vec<i32>) =
+        catalog.live_brokers().into_iter().partition(|id| catalog.is_cordoned(*id));
+    let live = usable.len();
+    if replicas <= live {
+        return Ok(());
+    }
+    let cordons = match cordoned.is_empty() {
+        true => String::new(),
+        false => {
+            format!(" Brokers {cordoned:?} have all their log directories cordoned (cordoned.log.dirs).")
+        }
+    };
+    let kafka4 = match live {
+        0 => format!("{prefix}All brokers are currently fenced, or have all their log directories cordoned."),
+        _ => format!(
+            "{prefix}The target replication factor of {replicas} cannot be reached because only {live} broker(s) are registered \
+             or some brokers have all their log directories cordoned."
+        ),
+    };
+    let kafka3 = format!("Replication factor: {replicas} larger than available brokers: {live}.{cordons}");
+    Err(ErrorMessage::new(kafka3, kafka4))
 }
 
 /// The image of a standalone broker.

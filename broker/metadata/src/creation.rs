@@ -1,6 +1,6 @@
 //! Validates the creation of a topic for all control planes, and builds the records of a topic with one replica. No I/O.
 //!
-//! The order of the checks, which decides the error code, is Kafka 4.4.0's, and their wording that of 3.2.0.
+//! The order of the checks, which decides the error code, is Kafka 4.4.0's.
 //! In a cluster an assignment may name brokers that are down. A partition without any live replica, for which Kafka 3.2.0 times
 //! out, is rejected as KRaft rejects it.
 
@@ -13,7 +13,8 @@ use thalweg_engine::format::metadata_record::{ConfigRecord, MetadataRecord, Part
 use uuid::Uuid;
 
 use crate::bounds::{CONFIG_TEXT_BYTES_MAX, PARTITIONS_PER_CREATION_MAX};
-use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replication_factor};
+use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replicas, check_replication_factor};
+use crate::dialect::ErrorMessage;
 use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
 use crate::name::{METADATA_TOPIC, check_topic_name};
@@ -79,11 +80,11 @@ pub enum CreationFault {
 #[error("{message}")]
 pub struct CreationError {
     pub fault: CreationFault,
-    pub message: String,
+    pub message: ErrorMessage,
 }
 
 impl CreationError {
-    pub(crate) fn new(fault: CreationFault, message: impl Into<String>) -> CreationError {
+    pub fn new(fault: CreationFault, message: impl Into<ErrorMessage>) -> CreationError {
         CreationError { fault, message: message.into() }
     }
 
@@ -128,7 +129,7 @@ impl From<ForwardError> for CreationError {
     }
 }
 
-fn refuse<T>(fault: CreationFault, message: impl Into<String>) -> Result<T, CreationError> {
+fn refuse<T>(fault: CreationFault, message: impl Into<ErrorMessage>) -> Result<T, CreationError> {
     Err(CreationError::new(fault, message))
 }
 
@@ -275,29 +276,39 @@ fn spread(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, Cre
     };
     let (partitions, replicas) = (partitions_asked(spec, config), usize::try_from(replicas).unwrap_or(0));
     if partitions == 0 && replicas > 0 {
-        return refuse(CreationFault::Partitions, "Number of partitions must be larger than 0.");
+        let message = ErrorMessage::new(
+            "Number of partitions must be larger than 0.",
+            "Number of partitions was set to an invalid non-positive value.",
+        );
+        return refuse(CreationFault::Partitions, message);
     }
-    check_replication_factor(replicas, catalog)
-        .map_err(|message| CreationError::new(CreationFault::ReplicationFactor, message))?;
+    check_replication_factor(
+        replicas,
+        catalog,
+        &format!("Unable to replicate the partition {replicas} time(s): "),
+    )
+    .map_err(|message| CreationError::new(CreationFault::ReplicationFactor, message))?;
     Ok(ReplicaLayout::Spread { partitions, replicas })
 }
 
 fn check_collision(name: &str, names: &MetricNames) -> Result<(), CreationError> {
     let colliding = names.colliding(name);
-    if colliding.is_empty() {
-        return Ok(());
-    }
-    let message = format!("Topic '{name}' collides with existing topics: {}", colliding.join(", "));
+    let Some(first) = colliding.first() else { return Ok(()) };
+    let message = ErrorMessage::new(
+        format!("Topic '{name}' collides with existing topics: {}", colliding.join(", ")),
+        format!("Topic '{name}' collides with existing topic: {first}"),
+    );
     refuse(CreationFault::Name, message)
 }
 
 fn assigned(spec: &TopicSpec, catalog: &impl Catalog) -> Result<ReplicaLayout, CreationError> {
     if spec.partitions != -1 || spec.replication_factor != -1 {
-        return refuse(
-            CreationFault::Request,
-            "Both numPartitions or replicationFactor and replicasAssignments were set. Both cannot be used at the same \
-             time.",
+        let field = if spec.replication_factor == -1 { "numPartitions" } else { "replication factor" };
+        let message = ErrorMessage::new(
+            "Both numPartitions or replicationFactor and replicasAssignments were set. Both cannot be used at the same time.",
+            format!("A manual partition assignment was specified, but {field} was not set to -1."),
         );
+        return refuse(CreationFault::Request, message);
     }
     let layout = given(&spec.assignments, &catalog.live_brokers(), catalog.allows_offline_brokers())?;
     if let ReplicaLayout::Given(replicas) = &layout {
@@ -312,30 +323,28 @@ fn given(
     brokers: &[i32],
     allows_offline_brokers: bool,
 ) -> Result<ReplicaLayout, CreationError> {
-    let fault = CreationFault::Assignment;
-    let partitions: BTreeMap<i32, Vec<i32>> = assignments.iter().cloned().collect();
-    if assignments.iter().any(|(_, replicas)| replicas.len() != assignments[0].1.len()) {
-        return refuse(fault, "All partitions should have the same number of replicas");
-    }
+    const NOT_CONSECUTIVE: &str = "partitions should be a consecutive 0-based integer sequence";
+    let (fault, factor, mut partitions) =
+        (CreationFault::Assignment, assignments[0].1.len(), BTreeMap::new());
     for (partition, replicas) in assignments {
-        if replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
-            return refuse(fault, format!("Duplicate replica assignment found: {partition} -> {replicas:?}"));
-        }
-        if replicas.is_empty() {
-            return refuse(fault, "The manual partition assignment includes an empty replica list.");
+        if partitions.insert(*partition, replicas.clone()).is_some() {
+            let kafka4 = format!("Found multiple manual partition assignments for partition {partition}");
+            return refuse(fault, ErrorMessage::new(NOT_CONSECUTIVE, kafka4));
         }
         let may_be_down = allows_offline_brokers && replicas.iter().any(|id| brokers.contains(id));
         let is_acceptable = |id: i32| brokers.contains(&id) || may_be_down && id >= 0;
-        if let Some(unknown) = replicas.iter().find(|id| !is_acceptable(**id)) {
-            let message = format!(
-                "The manual partition assignment includes broker {unknown}, but no such broker is registered."
-            );
-            return refuse(fault, message);
-        }
+        let Err(kafka4) = check_replicas(replicas, factor, is_acceptable) else { continue };
+        let kafka3 = if assignments.iter().any(|(_, replicas)| replicas.len() != factor) {
+            "All partitions should have the same number of replicas".to_owned()
+        } else if replicas.iter().collect::<BTreeSet<_>>().len() != replicas.len() {
+            format!("Duplicate replica assignment found: {partition} -> {replicas:?}")
+        } else {
+            kafka4.clone()
+        };
+        return refuse(fault, ErrorMessage::new(kafka3, kafka4));
     }
-    if partitions.len() != assignments.len() || !partitions.keys().copied().eq((0..).take(assignments.len()))
-    {
-        return refuse(fault, "partitions should be a consecutive 0-based integer sequence");
+    if !partitions.keys().copied().eq((0..).take(assignments.len())) {
+        return refuse(fault, NOT_CONSECUTIVE);
     }
     Ok(ReplicaLayout::Given(partitions.into_values().collect()))
 }
@@ -401,7 +410,7 @@ mod tests {
             validate(&TopicSpec::with_defaults("t".to_owned()), &image, &MetricNames::default())
         };
         assert!(create("/a").is_ok());
-        assert!(create("*").is_err_and(|error| error.message.contains("cordoned.log.dirs")));
+        assert!(create("*").is_err_and(|error| error.to_string().contains("cordoned.log.dirs")));
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Validates CreatePartitions for all control planes, and builds the records of partitions with one replica. No I/O.
 //!
-//! The order and wording of the checks follow `ZkAdminManager.createPartitions` of Kafka 3.2.0.
+//! The order of the checks follows `ZkAdminManager.createPartitions` of Kafka 3.2.0.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,8 +9,9 @@ use std::sync::Arc;
 use kafka_protocol::error::ResponseError;
 use thalweg_engine::format::metadata_record::MetadataRecord;
 
-use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replication_factor};
+use crate::catalog::{Catalog, ReplicaLayout, check_cordons, check_replicas, check_replication_factor};
 use crate::creation;
+use crate::dialect::{Dialect, ErrorMessage};
 use crate::error::ChangeError;
 use crate::image::{MetadataImage, Topic};
 
@@ -39,7 +40,7 @@ pub enum ExpansionError {
     #[error("Topic already has {0} partitions.")]
     Same(usize),
     #[error("{0}")]
-    Assignment(String),
+    Assignment(ErrorMessage),
     #[error("A partition reassignment is in progress for the topic '{0}'.")]
     Reassigning(String),
     #[error("Excessively large number of partitions per request.")]
@@ -47,7 +48,7 @@ pub enum ExpansionError {
     #[error("The topic is queued for deletion.")]
     Deleting,
     #[error("{0}")]
-    ReplicationFactor(String),
+    ReplicationFactor(ErrorMessage),
     /// The assignment would not fit into its ZooKeeper node.
     #[error("{0}")]
     TooLarge(String),
@@ -56,6 +57,27 @@ pub enum ExpansionError {
 }
 
 impl ExpansionError {
+    /// Kafka's message for a request about `topic`, if it sends one.
+    pub fn message(self, topic: &str, dialect: Dialect) -> Option<String> {
+        Some(match self {
+            ExpansionError::Assignment(message) | ExpansionError::ReplicationFactor(message) => {
+                message.worded(dialect)
+            }
+            _ if dialect == Dialect::Kafka3 => self.to_string(),
+            ExpansionError::NoTopic(_) => return None,
+            ExpansionError::Fewer { there, asked } => {
+                format!(
+                    "The topic {topic} currently has {there} partition(s); {asked} would not be an increase."
+                )
+            }
+            ExpansionError::Same(there) => format!("Topic already has {there} partition(s)."),
+            ExpansionError::TooMany => {
+                "Excessively large number of additional partitions per request.".to_owned()
+            }
+            _ => self.to_string(),
+        })
+    }
+
     /// Kafka's code.
     pub fn code(&self) -> ResponseError {
         match self {
@@ -103,12 +125,12 @@ pub fn validate(
     let layout = match &expansion.assignments {
         Some(given) => {
             check_assignments(given, there..asked, replicas, |id| brokers.contains(&id))
-                .and_then(|()| check_cordons(given, catalog))
+                .and_then(|()| Ok(check_cordons(given, catalog)?))
                 .map_err(ExpansionError::Assignment)?;
             ReplicaLayout::Given(given.clone())
         }
         None => {
-            check_replication_factor(replicas, catalog).map_err(ExpansionError::ReplicationFactor)?;
+            check_replication_factor(replicas, catalog, "").map_err(ExpansionError::ReplicationFactor)?;
             ReplicaLayout::Spread { partitions: more, replicas }
         }
     };
@@ -141,7 +163,25 @@ fn check_assignments(
     new: Range<usize>,
     replicas: usize,
     is_live: impl Fn(i32) -> bool,
-) -> Result<(), String> {
+) -> Result<(), ErrorMessage> {
+    let (more, given) = (new.len(), assignments.len());
+    let checked = if given == more {
+        assignments.iter().try_for_each(|ids| check_replicas(ids, replicas, &is_live))
+    } else {
+        Err(format!(
+            "Attempted to add {more} additional partition(s), but only {given} assignment(s) were specified."
+        ))
+    };
+    checked.map_err(|kafka4| ErrorMessage::new(kafka3_message(assignments, new, replicas, is_live), kafka4))
+}
+
+/// What Kafka 3.2.0 says about assignments that are invalid.
+fn kafka3_message(
+    assignments: &[Vec<i32>],
+    new: Range<usize>,
+    replicas: usize,
+    is_live: impl Fn(i32) -> bool,
+) -> String {
     let list = |numbers: &mut dyn Iterator<Item = usize>| -> String {
         numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(", ")
     };
@@ -150,39 +190,33 @@ fn check_assignments(
     };
     let unknown: BTreeSet<i32> = assignments.iter().flatten().copied().filter(|id| !is_live(*id)).collect();
     if !unknown.is_empty() {
-        return Err(format!(
-            "Unknown broker(s) in replica assignment: {}.",
-            brokers(&mut unknown.into_iter())
-        ));
+        return format!("Unknown broker(s) in replica assignment: {}.", brokers(&mut unknown.into_iter()));
     }
     if assignments.len() != new.len() {
-        return Err(format!(
+        return format!(
             "Increasing the number of partitions by {} but {} assignments provided.",
             new.len(),
             assignments.len()
-        ));
+        );
     }
     for (ids, partition) in assignments.iter().zip(new.clone()) {
         if ids.is_empty() {
-            return Err(format!("Cannot have replication factor of 0 for partition id {partition}."));
+            return format!("Cannot have replication factor of 0 for partition id {partition}.");
         }
         if ids.iter().collect::<BTreeSet<_>>().len() < ids.len() {
             let ids = brokers(&mut ids.iter().copied());
-            return Err(format!(
+            return format!(
                 "Duplicate brokers not allowed in replica assignment: {ids} for partition id {partition}."
-            ));
+            );
         }
     }
     let others = || assignments.iter().zip(new.clone()).filter(|(ids, _)| ids.len() != replicas);
-    if others().next().is_some() {
-        return Err(format!(
-            "Inconsistent replication factor between partitions, partition 0 has {replicas} while partitions [{}] have \
-             replication factors [{}], respectively.",
-            list(&mut others().map(|(_, partition)| partition)),
-            list(&mut others().map(|(ids, _)| ids.len()))
-        ));
-    }
-    Ok(())
+    format!(
+        "Inconsistent replication factor between partitions, partition 0 has {replicas} while partitions [{}] have \
+         replication factors [{}], respectively.",
+        list(&mut others().map(|(_, partition)| partition)),
+        list(&mut others().map(|(ids, _)| ids.len()))
+    )
 }
 
 #[cfg(test)]
@@ -194,6 +228,7 @@ mod tests {
         let said = |assignments: &[&[i32]]| {
             let assignments: Vec<Vec<i32>> = assignments.iter().map(|replicas| replicas.to_vec()).collect();
             check_assignments(&assignments, 2..4, 2, |id| (1..4).contains(&id))
+                .map_err(|message| message.to_string())
         };
         assert_eq!(said(&[&[1, 2], &[3, 1]]), Ok(()));
         assert_eq!(

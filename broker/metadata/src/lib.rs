@@ -22,6 +22,7 @@ mod current;
 pub mod delegation;
 mod deletion;
 mod delta;
+mod dialect;
 pub mod directory;
 pub mod durability_key;
 mod error;
@@ -44,7 +45,7 @@ pub use alteration::{
     settings_after,
 };
 pub use broker::{AdvertisedListener, Broker, BrokerInfo};
-pub use catalog::{Catalog, ReplicaLayout, TopicSummary};
+pub use catalog::{Catalog, ReplicaLayout, TopicSummary, check_replicas};
 pub use control_plane::{
     Admin, Caller, ControlPlane, Election, ElectionResult, FeatureRange, Forwarding, InterBroker, IsrOutcome,
     IsrProposal, LookupError, PartitionName, Pending, Reassignment, ReassignmentError, ReassignmentTarget,
@@ -58,6 +59,7 @@ pub use current::Metadata;
 pub use delegation::Tokens;
 pub use deletion::{DeletionError, TopicRef, validate as validate_deletion};
 pub use delta::{MetadataDelta, PartitionDelta};
+pub use dialect::{Dialect, ErrorMessage};
 pub use error::{ChangeError, Contradiction, ForwardError};
 pub use expansion::{Expansion, ExpansionError, validate as validate_expansion};
 pub use features::{FeatureLevel, Features, feature};

@@ -2,6 +2,8 @@
 
 use thalweg_engine::format::names::{self, IllegalTopicName};
 
+use crate::dialect::ErrorMessage;
+
 /// The name that this server keeps its metadata under; no client may create it.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 
@@ -12,15 +14,26 @@ pub const METADATA_LOG: &str = "__cluster_metadata-0";
 ///
 /// # Errors
 /// Kafka's message (`Topic.validate`).
-pub fn check_topic_name(name: &str) -> Result<(), String> {
+pub fn check_topic_name(name: &str) -> Result<(), ErrorMessage> {
+    const LEGAL: &str = "ASCII alphanumerics, '.', '_' and '-'";
     names::check_topic_name(name).map_err(|illegal| match illegal {
-        IllegalTopicName::Empty => "Topic name is illegal, it can't be empty".to_owned(),
-        IllegalTopicName::Dots => "Topic name cannot be \".\" or \"..\"".to_owned(),
-        IllegalTopicName::TooLong => {
-            format!("Topic name is illegal, it can't be longer than 249 characters, Topic name: {name}")
-        }
-        IllegalTopicName::Character => format!(
-            "Topic name \"{name}\" is illegal, it contains a character other than ASCII alphanumerics, '.', '_' and '-'"
+        IllegalTopicName::Empty => ErrorMessage::new(
+            "Topic name is illegal, it can't be empty",
+            "Topic name is invalid: the empty string is not allowed",
+        ),
+        IllegalTopicName::Dots => ErrorMessage::new(
+            "Topic name cannot be \".\" or \"..\"",
+            format!("Topic name is invalid: '{name}' is not allowed"),
+        ),
+        IllegalTopicName::TooLong => ErrorMessage::new(
+            format!("Topic name is illegal, it can't be longer than 249 characters, Topic name: {name}"),
+            format!(
+                "Topic name is invalid: the length of '{name}' is longer than the max allowed length 249"
+            ),
+        ),
+        IllegalTopicName::Character => ErrorMessage::new(
+            format!("Topic name \"{name}\" is illegal, it contains a character other than {LEGAL}"),
+            format!("Topic name is invalid: '{name}' contains one or more characters other than {LEGAL}"),
         ),
     })
 }
@@ -31,7 +44,7 @@ mod tests {
 
     #[test]
     fn the_words_are_those_of_kafka() {
-        let why = |name: &str| check_topic_name(name).unwrap_err();
+        let why = |name: &str| check_topic_name(name).unwrap_err().to_string();
         assert_eq!(why(""), "Topic name is illegal, it can't be empty");
         assert_eq!(why(".."), "Topic name cannot be \".\" or \"..\"");
         assert_eq!(

@@ -4,9 +4,9 @@
 use std::collections::HashMap;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_metadata::{Alteration, AlterationError, Caller, ConfigEdit, ConfigResource, SubscriptionChange};
+use thalweg_metadata::{Alteration, AlterationError, ConfigEdit, ConfigResource, SubscriptionChange};
 
-use super::AdminServices;
+use super::{AdminServices, Request};
 use crate::authorizer::{Access, Operation};
 
 pub(super) const TOPIC: i8 = 2;
@@ -56,7 +56,8 @@ impl Batch<'_> {
     }
 
     /// Stores the changes, and returns for each why it failed, in the order in which they were added.
-    pub(super) async fn store(self, caller: Caller, validate_only: bool) -> Vec<Option<Refusal>> {
+    pub(super) async fn store(self, request: &Request, validate_only: bool) -> Vec<Option<Refusal>> {
+        let caller = request.caller();
         let Batch { services, alterations, subscriptions, order, .. } = self;
         let mut altered =
             services.alter_configs(caller.clone(), alterations, validate_only).await.into_iter();
@@ -68,7 +69,7 @@ impl Batch<'_> {
                 None => Vec::new(),
             }
             .into_iter();
-        let refusal = |error: AlterationError| (error.code(), error.to_string());
+        let refusal = |error: AlterationError| error.worded(request.dialect());
         let next = |is_subscription| if is_subscription { subscribed.next() } else { altered.next() };
         order.into_iter().map(next).map(|result| result?.err().map(refusal)).collect()
     }

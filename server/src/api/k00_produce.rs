@@ -20,7 +20,7 @@ use thalweg_coordinator::transaction::{self, Producer};
 use thalweg_engine::error::{AppendError, ProduceError, RecordError, Rejection};
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{AppendOptions, Appended, LogOptions, Origin, TransactionPass, is_old};
-use thalweg_metadata::{MetadataImage, Topic};
+use thalweg_metadata::{Dialect, MetadataImage, Topic};
 use thalweg_protocol::batch::{BatchView, ProduceLimits, validate_produced};
 use thalweg_protocol::produce::{
     PartitionProduceResponse, ProduceRequest, ProduceResponse, RecordRefusal, TopicProduceResponse,
@@ -62,6 +62,28 @@ struct Refusal {
 impl From<ResponseError> for Refusal {
     fn from(code: ResponseError) -> Refusal {
         Refusal { code, message: None, records: None, log_start: None }
+    }
+}
+
+impl Refusal {
+    /// Kafka 4 quotes the first records without a key in the partition's message, and their errors have no full stop. For a batch
+    /// that is too large, its clients print the standard text of the code.
+    fn reword_for_kafka4(&mut self) {
+        self.message.take_if(|_| self.code == ResponseError::MessageTooLarge);
+        let (Some(RECORDS_REJECTED), Some(records)) = (self.message.as_deref(), &mut self.records) else {
+            return;
+        };
+        for record in records.iter_mut().filter(|record| record.message.ends_with('.')) {
+            record.message.pop();
+        }
+        let quote = |record: &RecordError| {
+            format!("RecordError(batchIndex={}, message='{}')", record.index, record.message)
+        };
+        self.message = Some(format!(
+            "{RECORDS_REJECTED} due to {} record errors in total, and only showing the first three errors at most: [{}]",
+            records.len(),
+            Vec::from_iter(records.iter().take(3).map(quote)).join(", ")
+        ));
     }
 }
 
@@ -141,6 +163,9 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
             with_records += usize::from(refusal.records.is_some());
             if with_records > PARTITIONS_WITH_RECORD_ERRORS_MAX {
                 refusal.records = None;
+            }
+            if request.dialect() == Dialect::Kafka4 {
+                refusal.reword_for_kafka4();
             }
         }
     }

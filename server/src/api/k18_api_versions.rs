@@ -13,7 +13,7 @@ use std::rc::Rc;
 use kafka_protocol::error::ResponseError;
 use thalweg_messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use thalweg_messages::{ApiVersionsRequest, ApiVersionsResponse};
-use thalweg_metadata::{FeatureLevel, FeatureRange, Forwarding, MetadataImage};
+use thalweg_metadata::{Dialect, FeatureLevel, FeatureRange, Forwarding, MetadataImage};
 
 use super::shape::{Shape, fixed, string};
 use super::{
@@ -36,6 +36,8 @@ pub(crate) const SHAPE: &Shape =
 const SOFTWARE_FROM: i16 = 3;
 /// First version whose clients accept a supported feature range that begins at 0 (KAFKA-17011).
 const LEVEL_0_FROM: i16 = 4;
+/// First version whose clients get the dialect of Kafka 4.4.0.
+const KAFKA4_DIALECT_FROM: i16 = 5;
 const NO_NODE: i32 = -1;
 
 /// At level 2 the epoch of a producer rises with each transaction (KIP-890).
@@ -44,6 +46,9 @@ const TRANSACTION_VERSION: FeatureLevel =
 
 async fn handle(services: Rc<AuthenticationServices>, request: Request) -> Result<Reply, RequestError> {
     let body: ApiVersionsRequest = request.decode(SHAPE)?;
+    if request.version >= KAFKA4_DIALECT_FROM {
+        request.client.dialect.set(Dialect::Kafka4);
+    }
     let image = services.metadata.image();
     let response = match check(&body, request.version, &image.broker.cluster_id, image.broker.id) {
         Ok(()) => describe(&image, services.control_plane.forwarding(), request.version),

@@ -16,7 +16,7 @@ use kafka_protocol::messages::create_topics_response::{
 };
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{BrokerConfig, TopicConfig, describe_topic};
-use thalweg_metadata::{Creation, CreationError, TopicSpec};
+use thalweg_metadata::{Creation, CreationError, Dialect, TopicSpec};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
@@ -78,12 +78,14 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         .iter()
         .zip(outcomes)
         .map(|(topic, outcome)| {
-            let result = result(&services.metadata.image().config, topic, outcome);
+            let result = result(&services.metadata.image().config, topic, outcome, request.dialect());
             if shows_config(&topic.name) || result.error_code != 0 { result } else { without_config(result) }
         })
         .collect();
     let twice = named.into_iter().filter(|(_, times)| *times > 1).map(|(name, _)| {
-        refusal(name, ResponseError::InvalidRequest, "Found multiple entries for this topic.")
+        let message =
+            request.dialect().choose("Found multiple entries for this topic.", "Duplicate topic name.");
+        refusal(name, ResponseError::InvalidRequest, message)
     });
     results.extend(twice);
     results.extend(refused.into_iter().map(|topic| {
@@ -137,6 +139,7 @@ fn result(
     config: &BrokerConfig,
     topic: &CreatableTopic,
     outcome: Result<(Creation, i16), CreationError>,
+    dialect: Dialect,
 ) -> CreatableTopicResult {
     let result = CreatableTopicResult::default().with_name(topic.name.clone());
     match outcome {
@@ -151,7 +154,7 @@ fn result(
             .with_error_message(Some(StrBytes::from_string(match error.code() {
                 // Clients look for the controller then.
                 ResponseError::NotController => String::new(),
-                _ => error.message,
+                _ => error.message.worded(dialect),
             })))
             .with_num_partitions(-1)
             .with_replication_factor(-1)

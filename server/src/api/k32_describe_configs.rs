@@ -17,7 +17,7 @@ use thalweg_config::{
     ConfigSource, Described, GroupOverrides, Synonym, describe_broker_with, describe_cluster_default,
     describe_group, describe_subscription, describe_topic_with, reveal_unknown,
 };
-use thalweg_metadata::{MetadataImage, check_topic_name, durability_key};
+use thalweg_metadata::{Dialect, MetadataImage, check_topic_name, durability_key};
 
 use super::config_resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, Refusal, TOPIC, allowed};
 use super::shape::{Shape, array, fixed, plain_array, string};
@@ -62,7 +62,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let outcome = |resource: &DescribeConfigsResource| {
         let (kind, name) = (resource.resource_type, &resource.resource_name);
         let allowed = allowed(&access, Operation::DescribeConfigs, kind, name);
-        result(resource, allowed.and_then(|()| describe(&services, resource)), &shown)
+        result(resource, allowed.and_then(|()| describe(&services, resource, request.dialect())), &shown)
     };
     let results = merged(requested.resources).iter().map(outcome).collect();
     let response = DescribeConfigsResponse::default().with_results(results);
@@ -130,14 +130,19 @@ struct Shown {
     kinds: bool,
 }
 
-fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Result<Vec<Described>, Refusal> {
+fn describe(
+    services: &AdminServices,
+    resource: &DescribeConfigsResource,
+    dialect: Dialect,
+) -> Result<Vec<Described>, Refusal> {
     let name = resource.resource_name.as_str();
     let is_named =
         |key: &str| resource.configuration_keys.iter().flatten().any(|named| named.as_str() == key);
     let forwards = services.control_plane.forwarding().is_some();
     match resource.resource_type {
         TOPIC => {
-            check_topic_name(name).map_err(|message| (ResponseError::InvalidTopicException, message))?;
+            check_topic_name(name)
+                .map_err(|message| (ResponseError::InvalidTopicException, message.worded(dialect)))?;
             match services.metadata.image().topic(name) {
                 Some(topic) if forwards => {
                     let keys =
@@ -145,7 +150,8 @@ fn describe(services: &AdminServices, resource: &DescribeConfigsResource) -> Res
                     Ok(reveal_unknown(keys, &topic.config.unusable))
                 }
                 Some(topic) => {
-                    Ok(describe_topic_with(&services.metadata.image().config, &topic.config, is_named))
+                    let is_expected = |key: &str| dialect == Dialect::Kafka4 || is_named(key);
+                    Ok(describe_topic_with(&services.metadata.image().config, &topic.config, is_expected))
                 }
                 None => Err((ResponseError::UnknownTopicOrPartition, String::new())),
             }

@@ -40,7 +40,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         let add = |()| batch.add(resource.resource_type, &resource.resource_name, Ok(edits(resource)));
         refusals.push(once.and_then(|()| allowed(resource)).and_then(add).err());
     }
-    let mut results = batch.store(request.caller(), requested.validate_only).await.into_iter();
+    let mut results = batch.store(&request, requested.validate_only).await.into_iter();
     let responses = requested
         .resources
         .iter()

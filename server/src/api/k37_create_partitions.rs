@@ -62,21 +62,25 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         };
         quota::change(&request.client.quota_state, strictly, expansions, added, create).await
     };
+    let dialect = request.dialect();
     let mut results: Vec<_> = once
         .iter()
         .zip(outcomes)
         .map(|(topic, response)| match response {
             Ok(()) => result(topic.name.clone(), None),
-            Err(error) => result(topic.name.clone(), Some((error.code(), error.to_string()))),
+            Err(error) => {
+                result(topic.name.clone(), Some((error.code(), error.message(&topic.name, dialect))))
+            }
         })
         .collect();
     let twice = named.into_iter().filter(|(_, times)| *times > 1).map(|(name, _)| {
-        let refusal = (ResponseError::InvalidRequest, "Duplicate topic in request.".to_owned());
+        let message = dialect.choose("Duplicate topic in request.", "Duplicate topic name.");
+        let refusal = (ResponseError::InvalidRequest, Some(message.to_owned()));
         result(TopicName(StrBytes::from_string(name.to_owned())), Some(refusal))
     });
     results.extend(twice);
     results.extend(refused.into_iter().map(|topic| {
-        let message = "The topic authorization is failed.".to_owned();
+        let message = dialect.choose(Some("The topic authorization is failed.".to_owned()), None);
         result(topic.name.clone(), Some((ResponseError::TopicAuthorizationFailed, message)))
     }));
     request.reply(&CreatePartitionsResponse::default().with_results(results))
@@ -92,7 +96,7 @@ fn expansion(topic: &CreatePartitionsTopic) -> Expansion {
     Expansion { topic: topic.name.to_string(), count: topic.count, assignments }
 }
 
-fn result(name: TopicName, refusal: Option<(ResponseError, String)>) -> CreatePartitionsTopicResult {
+fn result(name: TopicName, refusal: Option<(ResponseError, Option<String>)>) -> CreatePartitionsTopicResult {
     let result = CreatePartitionsTopicResult::default().with_name(name);
     match refusal {
         None => result.with_error_message(None),
@@ -100,7 +104,7 @@ fn result(name: TopicName, refusal: Option<(ResponseError, String)>) -> CreatePa
             result.with_error_code(error.code()).with_error_message(None)
         }
         Some((error, message)) => {
-            result.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)))
+            result.with_error_code(error.code()).with_error_message(message.map(StrBytes::from_string))
         }
     }
 }

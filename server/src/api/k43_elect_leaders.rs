@@ -13,7 +13,7 @@ use kafka_protocol::messages::elect_leaders_response::{
     ElectLeadersResponse, PartitionResult, ReplicaElectionResult,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_metadata::{Election, ElectionResult, MetadataImage, Partition};
+use thalweg_metadata::{Dialect, Election, ElectionResult, MetadataImage, Partition};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
@@ -60,7 +60,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     if let Some(election) = election.filter(|_| controls) {
         let partitions = requested.topic_partitions.as_deref().map(named);
         match services.control_plane.elect_leaders(election, partitions).await {
-            Some(Ok(elected)) => return request.reply(&reported(elected)),
+            Some(Ok(elected)) => return reply(&services, &request, reported(elected)),
             // The controller has moved to another broker.
             Some(Err(_)) => controls = false,
             None => (),
@@ -90,6 +90,27 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     let mut response = ElectLeadersResponse::default().with_replica_election_results(results);
     if controls && unknown_kind && request.version >= CODE_FROM {
         response.error_code = ResponseError::InvalidRequest.code();
+    }
+    reply(&services, &request, response)
+}
+
+/// Kafka 4 tells an unknown topic from an unknown partition.
+fn reply(
+    services: &AdminServices,
+    request: &Request,
+    mut response: ElectLeadersResponse,
+) -> Result<Reply, RequestError> {
+    if request.dialect() == Dialect::Kafka4 {
+        let (image, unknown) = (services.metadata.image(), ResponseError::UnknownTopicOrPartition.code());
+        for results in &mut response.replica_election_results {
+            let topic = results.topic.as_str();
+            for result in results.partition_result.iter_mut().filter(|result| result.error_code == unknown) {
+                result.error_message = Some(StrBytes::from_string(match image.topic(topic) {
+                    Some(_) => format!("No such partition as {topic}-{}", result.partition_id),
+                    None => format!("No such topic as {topic}"),
+                }));
+            }
+        }
     }
     request.reply(&response)
 }

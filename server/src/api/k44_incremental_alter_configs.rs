@@ -52,7 +52,7 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         });
         outcomes.push(planned.unwrap_or_else(Outcome::Refused));
     }
-    let mut results = batch.store(request.caller(), requested.validate_only).await.into_iter();
+    let mut results = batch.store(&request, requested.validate_only).await.into_iter();
     let responses = requested.resources.iter().zip(outcomes).map(|(resource, outcome)| {
         let refusal = match outcome {
             Outcome::Refused(refusal) => Some(refusal),

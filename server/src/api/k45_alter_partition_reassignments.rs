@@ -15,7 +15,9 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_metadata::{MetadataImage, Reassignment, ReassignmentError, ReassignmentTarget};
+use thalweg_metadata::{
+    Dialect, MetadataImage, Reassignment, ReassignmentError, ReassignmentTarget, check_replicas,
+};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
@@ -47,11 +49,17 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
             .with_error_message(Some(StrBytes::from_static_str(errors::NOT_CONTROLLER)));
         return request.reply(&refused);
     };
-    let mut validated = validated.into_iter();
+    let (mut validated, image) = (validated.into_iter(), services.metadata.image());
     let topics = requested.topics.into_iter().map(|topic| {
         let results = topic.partitions.iter().zip(validated.by_ref());
         let partitions = results
-            .map(|(partition, validated)| build_response(partition.partition_index, validated))
+            .map(|(partition, validated)| {
+                let worded = validated.map_err(|refusal| match request.dialect() {
+                    Dialect::Kafka3 => (refusal.0, Some(refusal.1)),
+                    Dialect::Kafka4 => in_kafka4_dialect(refusal, &image, &topic.name, partition),
+                });
+                build_response(partition.partition_index, worded)
+            })
             .collect();
         ReassignableTopicResponse::default().with_name(topic.name).with_partitions(partitions)
     });
@@ -62,12 +70,41 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&response)
 }
 
-fn build_response(index: i32, validated: Result<(), Refusal>) -> ReassignablePartitionResponse {
+/// Kafka 4 looks for the partition before it checks the replicas.
+fn in_kafka4_dialect(
+    (error, message): Refusal,
+    image: &MetadataImage,
+    name: &str,
+    requested: &ReassignablePartition,
+) -> (ResponseError, Option<String>) {
+    let (index, unknown) = (requested.partition_index, ResponseError::UnknownTopicOrPartition);
+    let Some(topic) = image.topic(name) else {
+        return (unknown, Some(format!("Unable to find a topic named {name}.")));
+    };
+    let Some(partition) = topic.state(index) else {
+        return (unknown, Some(format!("Unable to find partition {name}:{index}.")));
+    };
+    match error {
+        ResponseError::NoReassignmentInProgress => (error, None),
+        ResponseError::InvalidReplicaAssignment => {
+            let replicas: Vec<i32> = requested.replicas.iter().flatten().map(|id| id.0).collect();
+            let is_known =
+                |id| image.brokers().contains_key(&id) || partition.placement.replicas.contains(&id);
+            (error, check_replicas(&replicas, replicas.len(), is_known).err().or(Some(message)))
+        }
+        _ => (error, Some(message)),
+    }
+}
+
+fn build_response(
+    index: i32,
+    validated: Result<(), (ResponseError, Option<String>)>,
+) -> ReassignablePartitionResponse {
     let response = ReassignablePartitionResponse::default().with_partition_index(index);
     match validated {
         Ok(()) => response.with_error_message(None),
         Err((error, message)) => {
-            response.with_error_code(error.code()).with_error_message(Some(StrBytes::from_string(message)))
+            response.with_error_code(error.code()).with_error_message(message.map(StrBytes::from_string))
         }
     }
 }

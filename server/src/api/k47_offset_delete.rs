@@ -54,7 +54,9 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
             }
         }
     }
-    match group::delete_offsets(&services.groups, requested.group_id.0.clone(), partitions).await {
+    match group::delete_offsets(&services.groups, requested.group_id.0.clone(), partitions, request.dialect())
+        .await
+    {
         Ok(results) => request.reply(&respond(requested, &known, results)),
         Err(error) => {
             request.reply(&OffsetDeleteResponse::default().with_error_code(errors::of_group(error).code()))

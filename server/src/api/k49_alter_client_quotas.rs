@@ -1,6 +1,6 @@
 //! AlterClientQuotas (key 49), versions 0 and 1: sets and removes quotas (KIP-546).
 //!
-//! Any broker of a cluster accepts the request. Validation and error messages follow Kafka 3.2.0 (`ZkAdminManager`),
+//! Any broker of a cluster accepts the request. Validation follows Kafka 3.2.0 (`ZkAdminManager`),
 //! except that IP entities must be literal addresses: host names are not resolved. Each entry is applied atomically and
 //! has its own result.
 
@@ -14,7 +14,8 @@ use kafka_protocol::messages::alter_client_quotas_response::{
     AlterClientQuotasResponse, EntityData, EntryData,
 };
 use kafka_protocol::protocol::StrBytes;
-use thalweg_metadata::QuotaChange;
+use thalweg_metadata::quota::EntityError;
+use thalweg_metadata::{Dialect, QuotaChange};
 use thalweg_runtime::occupancy::Occupancy;
 
 use super::shape::{Shape, array, fixed, string};
@@ -50,7 +51,11 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
                 Ok(change)
             }
         };
-        requested.entries.iter().map(|entry| validate(entry).and_then(&mut admitted)).collect()
+        requested
+            .entries
+            .iter()
+            .map(|entry| validate(entry, request.dialect()).and_then(&mut admitted))
+            .collect()
     };
     let changes: Vec<QuotaChange> = validated.iter().flatten().cloned().collect();
     let idle = requested.validate_only || changes.is_empty();
@@ -76,14 +81,35 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     request.reply(&AlterClientQuotasResponse::default().with_entries(entries))
 }
 
-fn validate(requested: &Requested) -> Result<QuotaChange, String> {
+fn validate(requested: &Requested, dialect: Dialect) -> Result<QuotaChange, String> {
     let parts = requested.entity.iter().map(|part| (part.entity_type.as_str(), part.entity_name.as_deref()));
-    let entity = Entity::of(parts).map_err(|error| error.to_string())?;
+    let entity = Entity::of(parts).map_err(|error| match (&error, dialect) {
+        // The missing space is Kafka's.
+        (EntityError::Mixed, Dialect::Kafka4) => {
+            "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId"
+                .to_owned()
+        }
+        _ => error.to_string(),
+    })?;
     check_address(&entity).map_err(|misfit| misfit.to_string())?;
     let quotas = requested.ops.iter().map(|op| {
-        let value = if op.remove { None } else { Some(value_of(&entity, &op.key, op.value)?) };
-        Ok((op.key.to_string(), value))
+        let value = (!op.remove).then(|| value_of(&entity, &op.key, op.value)).transpose();
+        Ok((op.key.to_string(), value.map_err(|error| message(&error, op.value, dialect))?))
     });
-    let quotas: Result<Vec<_>, InvalidQuota> = quotas.collect();
-    Ok(QuotaChange { quotas: quotas.map_err(|misfit| misfit.to_string())?, entity })
+    Ok(QuotaChange { quotas: quotas.collect::<Result<_, String>>()?, entity })
+}
+
+/// Kafka 4 also says why `value` is no whole number of the key's type.
+fn message(error: &InvalidQuota, value: f64, dialect: Dialect) -> String {
+    let (InvalidQuota::Fraction(key, kind), Dialect::Kafka4) = (error, dialect) else {
+        return error.to_string();
+    };
+    if value <= 0.0 {
+        format!("Quota {key} must be greater than 0")
+    } else if value.fract() > 0.0 {
+        format!("{key} cannot be a fractional value.")
+    } else {
+        let article = if *kind == "INT" { "an" } else { "a" };
+        format!("Proposed value for {key} is too large for {article} {kind}.")
+    }
 }

@@ -9,7 +9,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::sync::Latch;
-use thalweg_metadata::Caller;
+use thalweg_metadata::{Caller, Dialect};
 use thalweg_protocol::wire::WireError;
 
 use super::shape::Shape;
@@ -31,6 +31,8 @@ pub(crate) struct Client {
     pub last_received: Cell<Monotonic>,
     /// The client's authentication state.
     pub session: Session,
+    /// Set by the client's ApiVersions request.
+    pub dialect: Cell<Dialect>,
     /// The client's quotas and throttle state.
     pub quota_state: QuotaState,
     /// Tracks which shard owns the client's partitions.
@@ -115,6 +117,10 @@ impl Reply {
 }
 
 impl Request {
+    pub(crate) fn dialect(&self) -> Dialect {
+        self.client.dialect.get()
+    }
+
     /// What the sender may do, by the ACLs as they are now.
     pub(crate) fn access(&self, authorizer: &Authorizer) -> Access {
         authorizer.access(|| self.client.session.who(self.client.peer.ip()), self.api.name, self.received)

@@ -262,7 +262,7 @@ fn adopt(connections: &Rc<Connections>, arrival: Arrival) {
         return;
     }
     let carried = carried.unwrap_or_else(|| Box::new(ConnectionState::new(&connections.config, &listener)));
-    let (session, input) = carried.unpack(connections);
+    let (session, dialect, input) = carried.unpack(connections);
     let (quota_state, affinity, gone) = (QuotaState::default(), ShardAffinity::default(), Latch::new());
     let last_received = Cell::new(connections.io.recent());
     let client = Rc::new(Client {
@@ -271,6 +271,7 @@ fn adopt(connections: &Rc<Connections>, arrival: Arrival) {
         listener,
         last_received,
         session,
+        dialect: Cell::new(dialect),
         quota_state,
         affinity,
         gone,

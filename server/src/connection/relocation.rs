@@ -13,6 +13,7 @@ use std::sync::Arc;
 use thalweg_config::BrokerConfig;
 use thalweg_engine::id::ShardId;
 use thalweg_engine::reactor::Socket;
+use thalweg_metadata::Dialect;
 use thalweg_runtime::call_on;
 
 use super::admission::Ticket;
@@ -34,6 +35,7 @@ pub(super) struct PendingInput {
 pub(super) struct ConnectionState {
     input: PendingInput,
     session_snapshot: SessionSnapshot,
+    dialect: Dialect,
     fetch_session: Option<OpenSession>,
 }
 
@@ -45,15 +47,16 @@ impl ConnectionState {
         ConnectionState {
             input: PendingInput { inbox, client_id: String::new() },
             session_snapshot,
+            dialect: Dialect::default(),
             fetch_session: None,
         }
     }
 
-    pub(super) fn unpack(self, connections: &Connections) -> (Session, PendingInput) {
+    pub(super) fn unpack(self, connections: &Connections) -> (Session, Dialect, PendingInput) {
         if let Some(session) = self.fetch_session {
             connections.fetch_sessions.import(session);
         }
-        (Session::resume(self.session_snapshot), self.input)
+        (Session::resume(self.session_snapshot), self.dialect, self.input)
     }
 }
 
@@ -73,6 +76,7 @@ pub(super) fn depart(
     let carried = Some(Box::new(ConnectionState {
         input,
         session_snapshot: client.session.hand_over(),
+        dialect: client.dialect.get(),
         fetch_session,
     }));
     let socket = socket.into_id();

@@ -117,8 +117,9 @@ fn offsets_stay_while_their_topic_is_subscribed_and_the_group_expires_with_the_l
     let mut member = Consumer::joined(&rig, "g", "a");
     rig.commit_as("g", member.identity(), 0).unwrap();
     (0..25).for_each(|_| rig.settle(&mut [&mut member]));
-    let deleted =
-        rig.run(async |shard| delete_offsets(&shard.groups, text("g"), vec![(text(TOPIC), 0)]).await);
+    let deleted = rig.run(async |shard| {
+        delete_offsets(&shard.groups, text("g"), vec![(text(TOPIC), 0)], Default::default()).await
+    });
     assert_eq!((deleted, rig.fetch("g").unwrap().len()), (Ok(vec![Err(GroupError::Subscribed)]), 1));
     member.leave(&rig);
     rig.wait(Duration::from_secs(21));

@@ -168,7 +168,8 @@ fn a_streams_group_with_members_is_not_joined_deleted_or_reset() {
     assert_eq!(rig.join_classic(StrBytes::new()).error, Some(GroupError::InconsistentProtocol));
     assert_eq!(rig.commit_as("g", nobody(), 0), Err(GroupError::UnknownMember));
     let deleted = rig.run(async |shard| {
-        let offsets = delete_offsets(&shard.groups, text("g"), vec![(text(TOPIC), 0)]).await;
+        let offsets =
+            delete_offsets(&shard.groups, text("g"), vec![(text(TOPIC), 0)], Default::default()).await;
         (offsets, delete(&shard.groups, vec![text("g")]).await, positions(&shard.groups).await.unsupported)
     });
     assert_eq!(deleted, (Err(GroupError::NonEmpty), vec![Err(GroupError::NonEmpty)], 1));

@@ -248,7 +248,7 @@ fn a_group_without_members_goes_with_its_last_offset() {
     rig.commit("g", 2);
     for (index, groups_left) in [(0, 1), (1, 0)] {
         let deleted = rig.run(async move |shard| {
-            delete_offsets(&shard.groups, text("g"), vec![(long_topic(), index)]).await
+            delete_offsets(&shard.groups, text("g"), vec![(long_topic(), index)], Default::default()).await
         });
         assert_eq!(deleted, Ok(vec![Ok(())]));
         assert_eq!(rig.run(async |shard| list(&shard.groups).await.unwrap().0).len(), groups_left);

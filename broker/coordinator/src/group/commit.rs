@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::reactor::sync::oneshot;
+use thalweg_metadata::Dialect;
 use thalweg_runtime::budget::Claimant;
 
 use super::classic::Identity;
@@ -228,6 +229,7 @@ pub async fn delete_offsets(
     groups: &Rc<GroupCoordinator>,
     group: StrBytes,
     requested: Vec<(StrBytes, i32)>,
+    dialect: Dialect,
 ) -> Result<Vec<Result<(), GroupError>>, GroupError> {
     if group.is_empty() {
         return Err(GroupError::InvalidGroupId);
@@ -249,7 +251,9 @@ pub async fn delete_offsets(
             .filter(|key| seen.insert(key.clone()))
             .collect();
         let (done, stored) = oneshot();
-        removal::remove_offsets(&owner, &partition, &slot, &existing, Some(done));
+        // A script for Kafka 4 may delete the group next, which must then succeed.
+        let empty_group = dialect.choose(removal::EmptyGroup::Removed, removal::EmptyGroup::Kept);
+        removal::remove_offsets(&owner, &partition, &slot, &existing, empty_group, Some(done));
         if let Err(error) = wait_for(stored).await {
             results.iter_mut().filter(|result| result.is_ok()).for_each(|result| *result = Err(error));
         }

@@ -12,7 +12,7 @@ use thalweg_metadata::OFFSETS_TOPIC;
 use thalweg_runtime::scatter;
 
 use super::coordinator::{GroupCoordinator, GroupPartition};
-use super::removal::{remove_group, remove_offsets};
+use super::removal::{EmptyGroup, remove_group, remove_offsets};
 use super::share;
 use super::slot::{Group, Slot};
 use super::write::{Stored, wait_for};
@@ -70,7 +70,7 @@ fn expire(groups: &Rc<GroupCoordinator>, partition: &Rc<GroupPartition>, slot: &
             offsets = expired.len(),
             "Removing expired offsets (offsets.retention.minutes)"
         );
-        remove_offsets(groups, partition, slot, &expired, None);
+        remove_offsets(groups, partition, slot, &expired, EmptyGroup::Removed, None);
     }
 }
 
@@ -136,6 +136,6 @@ fn remove_deleted(
     }
     tracing::info!(group = slot.name, offsets = offsets.len(), "Removing the offsets of deleted topics");
     let (done, stored) = oneshot();
-    remove_offsets(groups, partition, slot, offsets, Some(done));
+    remove_offsets(groups, partition, slot, offsets, EmptyGroup::Removed, Some(done));
     Some(stored)
 }

@@ -13,10 +13,18 @@ use super::write::{self, Done, Effect};
 use crate::bounds::BATCH_BYTES;
 use crate::runtime::{RecordSet, StoreError};
 
+/// What happens to a classic group without members when its last offset is removed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum EmptyGroup {
+    Removed,
+    /// Until the next check for expired offsets.
+    Kept,
+}
+
 /// What is removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Extent {
-    Offsets,
+    Offsets(EmptyGroup),
     /// `recorded`: the group has a metadata record.
     WholeGroup {
         recorded: bool,
@@ -80,9 +88,10 @@ pub(super) fn remove_offsets(
     partition: &Rc<GroupPartition>,
     slot: &Rc<Slot>,
     offsets: &[(StrBytes, i32)],
+    empty_group: EmptyGroup,
     done: Option<Done>,
 ) {
-    write_tombstones(groups, partition, slot, offsets, Extent::Offsets, done);
+    write_tombstones(groups, partition, slot, offsets, Extent::Offsets(empty_group), done);
 }
 
 fn write_tombstones(
@@ -123,14 +132,14 @@ impl Removal {
         }
         let Some(outcome) = self.outcome.add(result) else { return };
         match (self.extent, outcome) {
-            // An empty classic group is removed with its last offset, and the request waits for that too.
-            (Extent::Offsets, Ok(()))
+            // The request waits for the removal of the group too.
+            (Extent::Offsets(EmptyGroup::Removed), Ok(()))
                 if self.slot.kind() == Kind::Classic && self.slot.is_empty_without(0) =>
             {
                 let removed = remove_group(groups, partition, &self.slot, self.done.take());
                 debug_assert!(removed.is_ok(), "an empty group can be removed");
             }
-            (Extent::Offsets, _) => (),
+            (Extent::Offsets(_), _) => (),
             (Extent::WholeGroup { .. }, Ok(())) => groups.remove(partition, &self.slot),
             (Extent::WholeGroup { .. }, Err(_)) => {
                 if let Group::Classic(group) = &mut *self.slot.group.borrow_mut() {
@@ -200,6 +209,10 @@ mod tests {
             let removed: Vec<_> = chunks.into_iter().flat_map(|chunk| chunk.offsets).collect();
             assert_eq!(removed, offsets);
         }
-        assert_eq!(chunks("g", &[], Extent::Offsets, 1 << 20).len(), 1, "a request waits for it");
+        assert_eq!(
+            chunks("g", &[], Extent::Offsets(EmptyGroup::Kept), 1 << 20).len(),
+            1,
+            "a request waits for it"
+        );
     }
 }

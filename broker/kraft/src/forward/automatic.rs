@@ -103,10 +103,10 @@ impl Forwarder {
         };
         match attempt.results.get().and_then(|results| results.get(name)).filter(applies) {
             Some(result) => result.clone().map(|(creation, _)| creation),
-            None => Err(CreationError {
-                fault: CreationFault::InProgress,
-                message: format!("The active controller has not created topic '{name}' yet."),
-            }),
+            None => Err(CreationError::new(
+                CreationFault::InProgress,
+                format!("The active controller has not created topic '{name}' yet."),
+            )),
         }
     }
 }

@@ -177,7 +177,7 @@ fn created(topic: &CreatableTopic, result: Option<&CreatableTopicResult>, broker
             error => CreationFault::Controller(error),
         };
         let message = result.error_message.as_ref().map_or_else(|| error.to_string(), ToString::to_string);
-        return Err(CreationError { fault, message });
+        return Err(CreationError::new(fault, message));
     }
     let settings = topic.configs.iter().filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
     let creation = Creation {

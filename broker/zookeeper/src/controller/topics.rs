@@ -109,7 +109,7 @@ impl ActiveController {
         let assignment = node::write(&TopicNode::new(id, &replicas));
         let settings = node::write(&ConfigNode { version: 1, config: overrides });
         check_size(&spec.name, assignment.len() + settings.len())
-            .map_err(|message| CreationError { fault: CreationFault::Policy, message })?;
+            .map_err(|message| CreationError::new(CreationFault::Policy, message))?;
         // The controller does not know a topic whose node it cannot parse, or that a tool has just written.
         let is_free = !self.has_node(&path::topic(&spec.name)).await?;
         if !is_free || !validate_only && !self.write_topic(&spec.name, id, assignment, settings).await? {

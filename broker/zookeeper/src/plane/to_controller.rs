@@ -166,7 +166,7 @@ pub(super) async fn create_topics(
     let response: CreateTopicsResponse = match sent.await {
         Ok(response) => response,
         Err(error) => {
-            let refused = CreationError { fault: CreationFault::Closing, message: error.to_string() };
+            let refused = CreationError::new(CreationFault::Closing, error.to_string());
             return vec![Err(refused); specs.len()];
         }
     };
@@ -178,7 +178,7 @@ fn creation(
     spec: &TopicSpec,
     response: &CreateTopicsResponse,
 ) -> Result<Creation, CreationError> {
-    let refused = |fault, message: &str| CreationError { fault, message: message.to_owned() };
+    let refused = |fault, message: &str| CreationError::new(fault, message);
     let found = response.topics.iter().find(|topic| *topic.name.0 == *spec.name);
     let found =
         found.ok_or_else(|| refused(CreationFault::Closing, "the controller's response lacks the topic"))?;

@@ -20,6 +20,7 @@ fn client() -> Rc<Client> {
         listener: Arc::new(ActiveListener::new(Arc::new(security))),
         last_received: Default::default(),
         session: Session::new(false),
+        dialect: Default::default(),
         quota_state: Default::default(),
         affinity: Default::default(),
         gone: Default::default(),
