@@ -292,14 +292,22 @@ fn check_listener_types(dynamic: &DynamicConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// A new cluster-wide default that this broker overrides is never resolved here, but other brokers will use it.
-fn check_overridden_defaults(config: &BrokerConfig, dynamic: &DynamicConfig) -> Result<(), ConfigError> {
-    for (name, text) in dynamic.cluster.iter().filter(|(name, _)| dynamic.broker.contains_key(*name)) {
-        if config.dynamic.cluster.get(name) != Some(text) && !text.contains("${") {
-            config.key(name).map(|key| key.parse(text)).transpose()?;
-        }
+/// Validates new cluster-wide defaults as if this broker did not override them, because other brokers will use them. Placeholders are
+/// skipped: another set of them would have to be read from their providers.
+fn check_overridden_defaults(
+    config: &BrokerConfig,
+    dynamic: &DynamicConfig,
+) -> Result<(), InvalidDynamicConfig> {
+    let mut exposed = dynamic.clone();
+    exposed.broker.retain(|name, own| {
+        let changed = dynamic.cluster.get(name).filter(|text| config.dynamic.cluster.get(name) != Some(text));
+        changed.is_none_or(|text| !is_dynamic(name) || text.contains("${") || own.contains("${"))
+    });
+    if exposed == *dynamic {
+        return Ok(());
     }
-    Ok(())
+    check_positive(&merge(&config.properties, dynamic), &merge(&config.properties, &exposed))?;
+    config.resolved(exposed).map(drop)
 }
 
 fn check_positive(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
@@ -405,6 +413,8 @@ mod tests {
     fn an_invalid_default_is_refused_although_this_broker_overrides_it() {
         for (key, valid, invalid) in [
             ("log.retention.ms", "1000", "7d"),
+            ("log.retention.ms", "1000", "0"),
+            ("max.connections", "1000", "0"),
             ("min.insync.replicas", "1", "0"),
             ("log.cleanup.policy", "delete", "compacted"),
             ("message.max.bytes", "1000", "200000000"),
