@@ -9,7 +9,11 @@ pub const TASK_POLLS_PER_TURN_MAX: usize = 256;
 /// completions are looked at in between.
 pub const TURN_TIME_MAX: Duration = Duration::from_millis(3);
 
-/// Deferred tasks get at least one poll in a turn, and otherwise the time of the other tasks divided by this.
+/// The consecutive turns, and the time in them, that other tasks get before a deferred one runs.
+pub(crate) const DEFERRED_SKIPPED_TURNS_MAX: u32 = 8;
+pub(crate) const DEFERRED_SKIPPED_TIME_MAX: Duration = Duration::from_micros(500);
+
+/// Deferred tasks then get the time of those tasks, divided by this.
 pub(crate) const DEFERRED_TIME_DIVISOR: u32 = 2;
 
 /// Deferred tasks that one turn resumes.

@@ -29,6 +29,9 @@ pub(crate) const RECORDS_PER_YIELD: u64 = 2000;
 /// How many groups a scan visits before it yields to other tasks.
 pub(crate) const GROUPS_PER_YIELD: usize = 1000;
 
+/// How long a batch of `__consumer_offsets` waits for the records of heartbeats that are deferred on its shard.
+pub(crate) const DEFERRED_LINGER_MAX: Duration = Duration::from_millis(3);
+
 pub(crate) const GROUPS_PER_SHARD_MAX: usize = 200_000;
 
 /// The members and pending member ids of one group, whatever `group.max.size` says.

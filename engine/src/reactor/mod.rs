@@ -10,6 +10,7 @@
 //! It deliberately does not steal work or know what tasks are for. They have no priority, but one can let the others go first with
 //! [`Io::defer`].
 
+mod deferred;
 mod file;
 mod mailbox;
 mod mesh;

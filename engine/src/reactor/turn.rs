@@ -12,13 +12,13 @@ use std::time::Duration;
 
 use async_task::Runnable;
 
+use super::deferred::Deferred;
 use super::op::Operations;
 use super::queue::{Gate, Root, RunQueue};
 use super::stall::{StallDetector, Stalls};
-use super::sync::{OneshotSender, oneshot};
 use super::task::{Task, TaskName, Tasks};
 use super::timer::{Elapsed, Sleep, Timers};
-use crate::bounds::{DEFERRED_PER_TURN_MAX, DEFERRED_TIME_DIVISOR, TASK_POLLS_PER_TURN_MAX, TURN_TIME_MAX};
+use crate::bounds::{DEFERRED_PER_TURN_MAX, TASK_POLLS_PER_TURN_MAX, TURN_TIME_MAX};
 use crate::io::{Completion, Driver, Monotonic, Park, ZeroCopyStats};
 
 /// Handle of this shard's reactor. Cheap to clone; every clone names the same reactor.
@@ -49,9 +49,8 @@ struct Reactor {
     inboxes: RefCell<Vec<Rc<dyn Inbox>>>,
     /// Tasks in `yield_now`, woken after the next driver turn.
     yielded: RefCell<Vec<Waker>>,
-    /// Tasks in `defer`, oldest first.
-    deferred: RefCell<VecDeque<OneshotSender<()>>>,
-    /// This turn has done background work or deferred work.
+    deferred: Deferred,
+    /// Background work or a deferred task keeps the shard from sleeping after this turn.
     has_background: Cell<bool>,
     completions: RefCell<Vec<Completion>>,
     stalls: StallDetector,
@@ -97,7 +96,7 @@ impl Io {
             timers: Timers::default(),
             inboxes: RefCell::default(),
             yielded: RefCell::default(),
-            deferred: RefCell::default(),
+            deferred: Deferred::default(),
             has_background: Cell::new(false),
             completions: RefCell::default(),
             stalls: StallDetector::default(),
@@ -147,7 +146,7 @@ impl Io {
         self.0.stalls.begin_turn(started, &*self.0.driver);
         let mut progress = self.drain_inboxes();
         let ran = self.run_deferred(started, self.run_ready(started, Ran { at: started, polls: 0 }));
-        progress |= ran.polls > 0 || !self.0.deferred.borrow().is_empty();
+        progress |= ran.polls > 0 || self.has_deferred();
         self.0.stalls.end_turn(ran.at.since(started), &*self.0.driver);
         progress |= self.drive(park)?;
         Ok(progress)
@@ -185,7 +184,7 @@ impl Io {
         let busy = |reactor: &Reactor| {
             !reactor.batch.borrow().is_empty()
                 || !reactor.yielded.borrow().is_empty()
-                || !reactor.deferred.borrow().is_empty()
+                || !reactor.deferred.is_empty()
                 || !reactor.queue.is_empty()
                 || reactor.inboxes.borrow().iter().any(|inbox| !inbox.is_empty())
         };
@@ -224,14 +223,18 @@ impl Io {
         ran
     }
 
-    /// Resumes one deferred task, and more in proportion to the time that the other tasks took, so that a busy shard starves none.
-    /// Those beyond this turn's budget run in the next.
+    /// Resumes deferred tasks for their allowance. A turn whose budget is used up wakes the maximum, and they run in the next.
     fn run_deferred(&self, started: Monotonic, mut ran: Ran) -> Ran {
-        let until = ran.at.after(ran.at.since(started) / DEFERRED_TIME_DIVISOR);
+        if !self.has_deferred() {
+            return ran;
+        }
+        self.0.has_background.set(true);
+        let busy = (ran.polls > 0).then(|| ran.at.since(started));
+        let Some(until) = self.0.deferred.allowance(busy).map(|time| ran.at.after(time)) else { return ran };
         for _ in 0..DEFERRED_PER_TURN_MAX {
-            let Some(oldest) = self.0.deferred.borrow_mut().pop_front() else { break };
-            self.0.has_background.set(true);
-            oldest.send(());
+            if !self.0.deferred.resume_one() {
+                break;
+            }
             ran = self.run_ready(started, ran);
             if ran.at >= until {
                 break;
@@ -354,12 +357,15 @@ impl Io {
     }
 
     /// Waits behind all ready tasks and all that were deferred earlier. For work that comes in bursts and can wait for milliseconds:
-    /// the driver runs between the tasks of a burst, so other requests overtake it.
+    /// each turn resumes only a part of a burst, so other requests overtake it.
     pub async fn defer(&self) {
-        let (resume, resumed) = oneshot();
-        self.0.deferred.borrow_mut().push_back(resume);
         // The reactor keeps the sender until it has sent.
-        let _ = resumed.await;
+        let _ = self.0.deferred.join().await;
+    }
+
+    /// Whether a task waits in [`defer`](Self::defer).
+    pub fn has_deferred(&self) -> bool {
+        !self.0.deferred.is_empty()
     }
 
     pub(super) fn operations(&self) -> &Operations {

@@ -10,10 +10,11 @@ use bytes::Bytes;
 use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{Log, Origin, TransactionPass};
+use thalweg_metadata::InternalTopic;
 use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES};
 
 use super::{CoordinatorRuntime, RecordSet, StateMachine, load};
-use crate::bounds::BATCH_BYTES;
+use crate::bounds::{BATCH_BYTES, DEFERRED_LINGER_MAX};
 use crate::producer::Producer;
 
 /// How far loading has come.
@@ -169,7 +170,7 @@ impl<S: StateMachine> Partition<S> {
 
     async fn drain(self: Rc<Self>, runtime: Rc<CoordinatorRuntime<S>>) {
         let had_failed = self.has_failed();
-        while let Some(Batch { records, effects, writer, is_empty }) = self.next_batch() {
+        while let Some(Batch { records, effects, writer, is_empty }) = self.next_batch(&runtime).await {
             let stored = if self.has_failed() {
                 Err(StoreError::Storage)
             } else if is_empty {
@@ -195,7 +196,12 @@ impl<S: StateMachine> Partition<S> {
         Ok(-1)
     }
 
-    fn next_batch(&self) -> Option<Batch<S::Effect>> {
+    /// A burst of heartbeats runs one at a time, and would cause a durable write for every few. So their batch lingers.
+    async fn next_batch(&self, runtime: &CoordinatorRuntime<S>) -> Option<Batch<S::Effect>> {
+        let is_filling = self.queue.borrow().len() == 1;
+        if S::TOPIC == InternalTopic::Offsets && is_filling && runtime.io.has_deferred() {
+            let _elapsed = runtime.io.timeout(DEFERRED_LINGER_MAX, runtime.io.defer()).await;
+        }
         let batch = self.queue.borrow_mut().pop_front();
         self.is_writing.set(batch.is_some());
         batch
