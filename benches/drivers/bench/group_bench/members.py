@@ -2,6 +2,7 @@
 
 import contextlib
 import heapq
+import os
 import select
 import struct
 import time
@@ -72,7 +73,10 @@ def read_assignment(reader: wire.Reader) -> frozenset[Partition]:
 
 
 class Group:
-    """On a single broker. `topics` are at most 126, and have `partitions` partitions in total."""
+    """On a single broker. `topics` are at most 126, and have `partitions` partitions in total.
+
+    It yields after each heartbeat: even at idle priority, a thread can keep its core from the producer until the next tick.
+    """
 
     def __init__(self, bootstrap: str, name: str, topics: list[str], partitions: int, size: int, connections_max: int) -> None:
         self.name, self.topics, self.partitions = name, topics, partitions
@@ -84,9 +88,9 @@ class Group:
         self.due = [(0.0, number) for number in range(size)]
         self.in_flight: dict[int, deque[int]] = {connection.socket.fileno(): deque() for connection in connections}
         self.epochs = Counter({0: size})
-        self.poll = select.poll()
+        self.poll = self.stack.enter_context(select.epoll())
         for descriptor in self.in_flight:
-            self.poll.register(descriptor, select.POLLIN)
+            self.poll.register(descriptor, select.EPOLLIN)
 
     def settle(self, patience_s: float) -> None:
         """Joins all members, and returns when the group is stable."""
@@ -102,10 +106,11 @@ class Group:
             number = heapq.heappop(self.due)[1]
             self.members[number].send(self.name, self.topics)
             self.in_flight[self.members[number].connection.socket.fileno()].append(number)
+            os.sched_yield()
 
     def receive(self) -> None:
         wait_s = max(self.due[0][0] - time.monotonic(), 0) if self.due else BACKOFF_S
-        for descriptor, _ in self.poll.poll(wait_s * 1000):
+        for descriptor, _ in self.poll.poll(wait_s):
             if not self.in_flight[descriptor]:
                 raise HarnessError("the broker closed a member's connection")
             number = self.in_flight[descriptor].popleft()
@@ -114,6 +119,7 @@ class Group:
             pause_s = member.receive()
             self.epochs[member.epoch] += 1
             heapq.heappush(self.due, (time.monotonic() + pause_s, number))
+            os.sched_yield()
 
     def is_stable(self) -> bool:
         """All members are at one epoch, have acknowledged an even share, and own each partition once."""
