@@ -270,13 +270,10 @@ fn hidden(name: &str, sources: impl IntoIterator<Item = ConfigSource>) -> Descri
 }
 
 /// Every topic key, and the unknown keys that were set.
-pub fn describe_topic(broker: &BrokerConfig, topic: &TopicConfig) -> Vec<Described> {
-    describe_topic_with(broker, topic, |_| false)
-}
-
-/// As [`describe_topic`]. A key that Kafka 3.2.0 lacks is described if it is set for the topic or the broker, or if a request names
-/// it. So a tool that copies all settings of a topic to a Kafka 3.2.0 broker does not send it keys that it would refuse.
-pub fn describe_topic_with(
+///
+/// A key that Kafka 3.2.0 lacks is described if it is set for the topic or the broker, or if it
+/// `is_named`. So a tool that copies all settings of a topic to a Kafka 3.2.0 broker does not send it keys that it would refuse.
+pub fn describe_topic(
     broker: &BrokerConfig,
     topic: &TopicConfig,
     is_named: impl Fn(&str) -> bool,
@@ -445,7 +442,7 @@ mod tests {
     fn a_topics_override_comes_before_the_brokers_values() {
         let broker = config(&[("log.segment.bytes", "2000000")]);
         let topic = broker.topic_defaults.with_overrides([("segment.bytes", "1048576")]).unwrap();
-        let key = find(describe_topic(&broker, &topic), "segment.bytes");
+        let key = find(describe_topic(&broker, &topic, |_| false), "segment.bytes");
         assert_eq!(key.value.as_deref(), Some("1048576"));
         assert_eq!(key.source, ConfigSource::Topic);
         assert_eq!(
@@ -463,7 +460,7 @@ mod tests {
         let broker = config(&[]);
         let stored = [("gone", "secret"), ("retention.ms", "x")];
         let topic = broker.topic_defaults.with_stored_overrides(stored, |_, _| {});
-        let described = describe_topic(&broker, &topic);
+        let described = describe_topic(&broker, &topic, |_| false);
         let key = find(described.clone(), "retention.ms");
         assert_eq!((key.value.as_deref(), key.source), (Some("x"), ConfigSource::Topic));
         let gone = find(described, "gone");
@@ -473,11 +470,11 @@ mod tests {
     #[test]
     fn coarser_keys_show_only_behind_the_finest_as_in_kafka() {
         let coarse = config(&[("log.retention.hours", "1")]);
-        let key = find(describe_topic(&coarse, &coarse.topic_defaults), "retention.ms");
+        let key = find(describe_topic(&coarse, &coarse.topic_defaults, |_| false), "retention.ms");
         assert_eq!((key.value.as_deref(), key.source), (Some("3600000"), ConfigSource::Default));
         assert!(key.synonyms.is_empty());
         let fine = config(&[("log.retention.hours", "1"), ("log.retention.ms", "5")]);
-        let key = find(describe_topic(&fine, &fine.topic_defaults), "retention.ms");
+        let key = find(describe_topic(&fine, &fine.topic_defaults, |_| false), "retention.ms");
         assert_eq!(
             shown(&key),
             [
@@ -494,14 +491,14 @@ mod tests {
         let (rate, local) = ("leader.replication.throttled.rate".to_owned(), "local.retention.ms".to_owned());
         let bare = config(&[("broker.id", "3")]);
         assert!(!names(describe_broker(&bare, 3)).contains(&rate));
-        assert!(!names(describe_topic(&bare, &bare.topic_defaults)).contains(&local));
+        assert!(!names(describe_topic(&bare, &bare.topic_defaults, |_| false)).contains(&local));
         let dynamic =
             DynamicConfig { broker: [(rate.clone(), "7".into())].into(), ..DynamicConfig::default() };
         let key = find(describe_broker(&bare.with_dynamic(dynamic).unwrap(), 3), &rate);
         assert_eq!((key.value.as_deref(), key.sensitive, key.read_only), (Some("7"), false, false));
         let topic = bare.topic_defaults.with_overrides([(local.as_str(), "100")]).unwrap();
         assert_eq!(
-            shown(&find(describe_topic(&bare, &topic), &local)),
+            shown(&find(describe_topic(&bare, &topic, |_| false), &local)),
             [("local.retention.ms", "100", ConfigSource::Topic)]
         );
         let node = find(describe_broker(&bare, 3), "node.id");
@@ -524,7 +521,7 @@ mod tests {
         let is_named = |name: &str| name == "compression.gzip.level";
         let gzip = "compression.gzip.level=-1 Default";
         assert_eq!(
-            later(describe_topic_with(&broker, &topic, is_named)),
+            later(describe_topic(&broker, &topic, is_named)),
             [gzip, "compression.zstd.level=7 Topic", "message.timestamp.after.max.ms=5 StaticBroker"]
         );
         assert_eq!(

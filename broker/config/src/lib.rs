@@ -54,7 +54,7 @@ pub use connect_string::{ConnectString, InvalidConnectString};
 pub use delegation::DelegationConfig;
 pub use describe::{
     ConfigSource, Described, Synonym, describe_broker, describe_broker_with, describe_cluster_default,
-    describe_group, describe_subscription, describe_topic, describe_topic_with, reveal_unknown,
+    describe_group, describe_subscription, describe_topic, reveal_unknown,
 };
 pub use environment::{ClusterIdVariable, Environment, Origins, VariableError};
 pub use error::ConfigError;

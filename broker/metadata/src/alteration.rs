@@ -15,6 +15,7 @@ use crate::bounds::{CONFIG_TEXT_BYTES_MAX, DYNAMIC_SETTINGS_MAX};
 use crate::dialect::{Dialect, ErrorMessage};
 use crate::error::{ChangeError, ForwardError};
 use crate::image::MetadataImage;
+use crate::name::check_topic_name;
 use crate::replay::ImageBuilder;
 
 /// The resource whose configuration is altered.
@@ -82,7 +83,7 @@ pub enum AlterationError {
     #[error("Null value not supported for : {0}")]
     Null(String),
     #[error("Config value {verb} is not allowed for config key: {key}")]
-    NotAList { verb: &'static str, key: String },
+    NotAList { verb: &'static str, key: String, is_topic: bool },
     #[error("The topic '{0}' does not exist.")]
     NoTopic(String),
     /// An unknown key, or two settings that contradict each other.
@@ -105,13 +106,22 @@ pub enum AlterationError {
 impl AlterationError {
     /// Kafka's code and message.
     pub fn worded(self, dialect: Dialect) -> (ResponseError, String) {
-        let code = self.code();
+        let (code, text) = (self.code(), self.to_string());
         match self {
-            AlterationError::TopicValue { why, .. } if dialect == Dialect::Kafka4 => {
-                (ResponseError::InvalidConfig, why)
+            _ if dialect == Dialect::Kafka3 => (code, text),
+            AlterationError::TopicValue { why, .. } => (ResponseError::InvalidConfig, why),
+            AlterationError::NotAList { is_topic: false, .. } => (ResponseError::InvalidConfig, text),
+            AlterationError::NotAList { verb, key, .. } => {
+                let message =
+                    format!("Can't {} to key {key} because its type is not LIST.", verb.to_uppercase());
+                (ResponseError::InvalidConfig, message)
             }
+            AlterationError::NoTopic(name) => match check_topic_name(&name) {
+                Ok(()) => (code, text),
+                Err(message) => (ResponseError::InvalidTopicException, message.worded(dialect)),
+            },
             AlterationError::Dynamic(message) => (code, message.worded(dialect)),
-            _ => (code, self.to_string()),
+            _ => (code, text),
         }
     }
 
@@ -308,7 +318,8 @@ fn edited(
             EditKind::Delete => drop(wanted.remove(name)),
             EditKind::Set => drop(wanted.insert(name.clone(), value)),
             EditKind::Append | EditKind::Subtract => {
-                let list = edited_list(key(name)?, wanted.get(name), &value, *kind)?;
+                let is_topic = matches!(alteration.resource, ConfigResource::Topic(_));
+                let list = edited_list(key(name)?, wanted.get(name), &value, *kind, is_topic)?;
                 if list.len() > CONFIG_TEXT_BYTES_MAX {
                     return Err(too_long(name));
                 }
@@ -324,11 +335,12 @@ fn edited_list(
     set: Option<&String>,
     value: &str,
     kind: EditKind,
+    is_topic: bool,
 ) -> Result<String, AlterationError> {
     let appends = kind == EditKind::Append;
     if key.kind != Kind::List {
         let verb = if appends { "append" } else { "subtract" };
-        return Err(AlterationError::NotAList { verb, key: key.name.to_owned() });
+        return Err(AlterationError::NotAList { verb, key: key.name.to_owned(), is_topic });
     }
     let current = set.map_or(key.default.unwrap_or_default(), String::as_str);
     let mut items: Vec<&str> = current.split(',').filter(|item| !item.is_empty()).collect();

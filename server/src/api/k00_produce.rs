@@ -17,6 +17,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_coordinator::transaction::{self, Producer};
+use thalweg_engine::bounds::REFUSED_RECORDS_MAX;
 use thalweg_engine::error::{AppendError, ProduceError, RecordError, Rejection};
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::log::{AppendOptions, Appended, LogOptions, Origin, TransactionPass, is_old};
@@ -79,8 +80,10 @@ impl Refusal {
         let quote = |record: &RecordError| {
             format!("RecordError(batchIndex={}, message='{}')", record.index, record.message)
         };
+        let bound = if records.len() < REFUSED_RECORDS_MAX { "" } else { "at least " };
         self.message = Some(format!(
-            "{RECORDS_REJECTED} due to {} record errors in total, and only showing the first three errors at most: [{}]",
+            "{RECORDS_REJECTED} due to {bound}{} record errors in total, and only showing the first three errors at \
+             most: [{}]",
             records.len(),
             Vec::from_iter(records.iter().take(3).map(quote)).join(", ")
         ));

@@ -148,7 +148,7 @@ fn result(
             .with_error_message(None)
             .with_num_partitions(i32::try_from(creation.partitions).unwrap_or(i32::MAX))
             .with_replication_factor(replicas)
-            .with_configs(Some(configs(config, &creation.config))),
+            .with_configs(Some(configs(config, &creation.config, dialect))),
         Err(error) => result
             .with_error_code(error.code().code())
             .with_error_message(Some(StrBytes::from_string(match error.code() {
@@ -162,7 +162,7 @@ fn result(
     }
 }
 
-fn configs(broker: &BrokerConfig, topic: &TopicConfig) -> Vec<CreatableTopicConfigs> {
+fn configs(broker: &BrokerConfig, topic: &TopicConfig, dialect: Dialect) -> Vec<CreatableTopicConfigs> {
     let shown = |key: thalweg_config::Described| {
         CreatableTopicConfigs::default()
             .with_name(StrBytes::from_string(key.name))
@@ -171,7 +171,7 @@ fn configs(broker: &BrokerConfig, topic: &TopicConfig) -> Vec<CreatableTopicConf
             .with_config_source(key.source.code())
             .with_is_sensitive(key.sensitive)
     };
-    describe_topic(broker, topic).into_iter().map(shown).collect()
+    describe_topic(broker, topic, |_| dialect == Dialect::Kafka4).into_iter().map(shown).collect()
 }
 
 /// For who may create the topic and not see how it is configured.

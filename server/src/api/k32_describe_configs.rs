@@ -15,7 +15,7 @@ use kafka_protocol::messages::describe_configs_response::{
 use kafka_protocol::protocol::StrBytes;
 use thalweg_config::{
     ConfigSource, Described, GroupOverrides, Synonym, describe_broker_with, describe_cluster_default,
-    describe_group, describe_subscription, describe_topic_with, reveal_unknown,
+    describe_group, describe_subscription, describe_topic, reveal_unknown,
 };
 use thalweg_metadata::{Dialect, MetadataImage, check_topic_name, durability_key};
 
@@ -145,13 +145,12 @@ fn describe(
                 .map_err(|message| (ResponseError::InvalidTopicException, message.worded(dialect)))?;
             match services.metadata.image().topic(name) {
                 Some(topic) if forwards => {
-                    let keys =
-                        describe_topic_with(&services.metadata.image().config, &topic.config, |_| true);
+                    let keys = describe_topic(&services.metadata.image().config, &topic.config, |_| true);
                     Ok(reveal_unknown(keys, &topic.config.unusable))
                 }
                 Some(topic) => {
                     let is_expected = |key: &str| dialect == Dialect::Kafka4 || is_named(key);
-                    Ok(describe_topic_with(&services.metadata.image().config, &topic.config, is_expected))
+                    Ok(describe_topic(&services.metadata.image().config, &topic.config, is_expected))
                 }
                 None => Err((ResponseError::UnknownTopicOrPartition, String::new())),
             }

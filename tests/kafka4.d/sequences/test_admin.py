@@ -4,6 +4,7 @@ import wire
 from script import TOPIC_RESOURCE
 
 BROKER_RESOURCE = 4
+SET, APPEND, SUBTRACT = 0, 2, 3
 
 
 def negotiate(s):
@@ -93,18 +94,32 @@ def test_quotas(s):
 def test_invalid_settings(s):
     negotiate(s)
     topic, broker, defaults = (TOPIC_RESOURCE, s.topic()), (BROKER_RESOURCE, "0"), (BROKER_RESOURCE, "")
-    for (kind, name), key, value in ((topic, "retention.ms", "1d"), (topic, "cleanup.policy", "compacted"), (topic, "no", "1"),
-                                     (broker, "num.partitions", "3"), (broker, "ssl.keystore.type", "JKS"),
-                                     (defaults, "log.retention.ms", "7d"), (defaults, "listeners", "PLAINTEXT://127.0.0.1:0")):
-        resource = {"ResourceType": kind, "ResourceName": name, "Configs": [{"Name": key, "Value": value}]}
-        s.ask("IncrementalAlterConfigs", 1, ValidateOnly=True, Resources=[resource])
+
+    def alter(resource, key, value, operation=SET):
+        edit = {"Name": key, "Value": value, "ConfigOperation": operation}
+        s.ask("IncrementalAlterConfigs", 1, ValidateOnly=True,
+              Resources=[{"ResourceType": resource[0], "ResourceName": resource[1], "Configs": [edit]}])
+
+    for operation in (SET, APPEND, SUBTRACT):
+        alter(topic, "retention.ms", "1d", operation)
+    for name in ("a/b", s.name("none")):
+        alter((TOPIC_RESOURCE, name), "retention.ms", "1")
+    alter(topic, "cleanup.policy", "compacted")
+    alter(topic, "mistyped", "1")
+    alter(broker, "num.partitions", "3")
+    alter(broker, "ssl.keystore.type", "JKS")
+    alter(broker, "log.retention.ms", "1", APPEND)
+    alter(defaults, "log.retention.ms", "7d")
+    alter(defaults, "listeners", "PLAINTEXT://127.0.0.1:0")
 
 
 def test_newer_topic_keys_are_described_by_default(s):
     negotiate(s)
     resource = {"ResourceType": TOPIC_RESOURCE, "ResourceName": s.topic(), "ConfigurationKeys": None}
-    keys = s.call("DescribeConfigs", 4, Resources=[resource])["Results"][0]["Configs"]
-    s.observe("compression", sorted((key["Name"], key["Value"]) for key in keys if "compress" in key["Name"]))
+    new = {"Name": s.name("new"), "NumPartitions": 1, "ReplicationFactor": 1}
+    for topic in (s.call("DescribeConfigs", 4, Resources=[resource])["Results"][0],
+                  s.call("CreateTopics", 7, validateOnly=True, Topics=[new])["Topics"][0]):
+        s.observe("compression", sorted((key["Name"], key["Value"]) for key in topic["Configs"] if "compress" in key["Name"]))
 
 
 def test_classic_group_outlives_its_last_offset(s):

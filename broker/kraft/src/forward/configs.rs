@@ -316,7 +316,8 @@ fn take_durability(
     image: &MetadataImage,
 ) -> Result<Option<Choice>, AlterationError> {
     let Some(place) = edits.iter().position(|edit| edit.name == durability::KEY) else { return Ok(None) };
-    let not_a_list = |verb| Err(AlterationError::NotAList { verb, key: durability::KEY.to_owned() });
+    let not_a_list =
+        |verb| Err(AlterationError::NotAList { verb, key: durability::KEY.to_owned(), is_topic: true });
     let value = match edits[place].kind {
         EditKind::Set => Some(durability::parse(edits.remove(place).value.as_deref())?),
         // The controller gets this edit too, in case a migration has copied the setting as a topic key.
