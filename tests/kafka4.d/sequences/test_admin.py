@@ -72,7 +72,8 @@ def test_elections(s):
     t = s.topic()
     for kind in (0, 1):
         for name, index in ((t, 0), (t, 9), (s.name("none"), 0)):
-            s.ask("ElectLeaders", 2, ElectionType=kind, TimeoutMs=30_000, TopicPartitions=[{"Topic": name, "Partitions": [index]}])
+            s.ask("ElectLeaders", 2, ElectionType=kind, TimeoutMs=30_000,
+                  TopicPartitions=[{"Topic": name, "Partitions": [index]}])
 
 
 def test_quotas(s):
