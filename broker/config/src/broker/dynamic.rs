@@ -1,21 +1,21 @@
-//! Dynamic broker configuration (KIP-226): which keys can change at runtime, and how a change is validated.
+//! Dynamic broker configuration (KIP-226): which keys can change at runtime, and how their values are applied.
 //!
 //! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
 //! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus the
 //! keys of Kafka 4.4.0 for topics, groups and log directories. Of listeners' settings only names and types are checked here, and nothing is read from
 //! them: [`crate::StoredListeners`] resolves them.
 
+mod check;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub use self::check::InvalidDynamicConfig;
+use self::check::{check_change, check_names};
+use crate::BrokerConfig;
 use crate::broker::resolve;
 use crate::error::ConfigError;
-use crate::keys::broker_keys;
-use crate::keys::listener_keys::{
-    base_key, is_listener_setting, is_security_setting, is_store_key, split_prefix,
-};
-use crate::keys::unsupported_keys;
-use crate::{BrokerConfig, Properties};
+use crate::keys::listener_keys::{is_listener_setting, split_prefix};
 
 /// By name.
 const DYNAMIC_KEYS: &[&str] = &[
@@ -80,21 +80,6 @@ const DYNAMIC_KEYS: &[&str] = &[
     "unclean.leader.election.enable",
 ];
 
-/// Keys that Kafka lets change by at most a factor of two at a time.
-const THREAD_KEYS: &[&str] = &[
-    "background.threads",
-    "num.io.threads",
-    "num.network.threads",
-    "num.recovery.threads.per.data.dir",
-    "num.replica.fetchers",
-];
-
-/// Bounded like them, in other words.
-const CLEANER_THREADS: &str = "log.cleaner.threads";
-
-/// Keys that may be 0 in `server.properties` and not later.
-const POSITIVE_KEYS: &[&str] = &["max.connection.creation.rate", "max.connections"];
-
 /// Whether `name` can be changed while the server runs.
 pub fn is_dynamic(name: &str) -> bool {
     DYNAMIC_KEYS.binary_search(&name).is_ok() || is_listener_setting(name) || split_prefix(name).is_some()
@@ -114,48 +99,13 @@ pub struct DynamicConfig {
     pub cluster: BTreeMap<String, String>,
 }
 
-/// Why a dynamic configuration is refused. The texts are Kafka's.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum InvalidDynamicConfig {
-    #[error("Cannot update these configs dynamically: Set({0})")]
-    NotDynamic(String),
-    #[error("Cannot update these configs at default cluster level, broker id must be specified: Set({0})")]
-    PerBroker(String),
-    #[error(
-        "These security configs can be dynamically updated only per-listener using the listener prefix: Set({0})"
-    )]
-    NoListenerPrefix(String),
-    #[error(
-        "Invalid value org.apache.kafka.common.config.ConfigException: Dynamic thread count update validation failed for \
-         {key}={value}, value {rule} the current value {current} for configuration Invalid dynamic configuration"
-    )]
-    Threads { key: String, value: i64, current: i64, rule: &'static str },
-    #[error(
-        "Invalid value org.apache.kafka.common.config.ConfigException: Log cleaner threads {0} for configuration Invalid \
-         dynamic configuration"
-    )]
-    CleanerThreads(String),
-    #[error(
-        "Invalid value org.apache.kafka.common.config.ConfigException: Invalid {0} 0 for configuration Invalid dynamic \
-         configuration"
-    )]
-    Zero(String),
-    #[error(transparent)]
-    Value(#[from] ConfigError),
-}
-
 impl BrokerConfig {
     /// This configuration with `dynamic` over it, in place of what was dynamic before.
     ///
     /// # Errors
     /// [`InvalidDynamicConfig`], for any of the keys in it.
     pub fn with_dynamic(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
-        check_names(self, &dynamic)?;
-        check_listener_types(&dynamic)?;
-        check_overridden_defaults(self, &dynamic)?;
-        let (before, after) = (merge(&self.properties, &self.dynamic), merge(&self.properties, &dynamic));
-        check_positive(&before, &after)?;
-        check_threads(&before, &after)?;
+        check_change(self, &dynamic)?;
         self.resolved(dynamic)
     }
 
@@ -255,122 +205,11 @@ impl DynamicConfig {
     }
 }
 
-fn check_names(config: &BrokerConfig, dynamic: &DynamicConfig) -> Result<(), InvalidDynamicConfig> {
-    check_names_of(config, &dynamic.broker, false)?;
-    check_names_of(config, &dynamic.cluster, true)
-}
-
-/// Unknown keys are kept, as Kafka keeps them for its plug-ins.
-fn check_names_of(
-    config: &BrokerConfig,
-    settings: &BTreeMap<String, String>,
-    is_cluster: bool,
-) -> Result<(), InvalidDynamicConfig> {
-    let is_known = |name: &str| config.key(name).is_some();
-    let named = |is_wrong: &dyn Fn(&str) -> bool| {
-        let names: Vec<&str> = settings.keys().map(String::as_str).filter(|name| is_wrong(name)).collect();
-        (!names.is_empty()).then(|| names.join(", "))
-    };
-    if let Some(names) = named(&|name| (is_known(name) || is_security_setting(name)) && !is_dynamic(name)) {
-        return Err(InvalidDynamicConfig::NotDynamic(names));
-    }
-    if let Some(names) = named(&is_store_key) {
-        return Err(InvalidDynamicConfig::NoListenerPrefix(names));
-    }
-    match named(&|name| is_cluster && is_per_broker(name)) {
-        Some(names) => Err(InvalidDynamicConfig::PerBroker(names)),
-        None => Ok(()),
-    }
-}
-
-/// Also for a listener that does not exist yet. A placeholder is checked when it is resolved.
-fn check_listener_types(dynamic: &DynamicConfig) -> Result<(), ConfigError> {
-    for (name, text) in dynamic.broker.iter().chain(&dynamic.cluster).filter(|(_, text)| !text.contains("${"))
-    {
-        base_key(name).map(|key| key.parse(text)).transpose()?;
-    }
-    Ok(())
-}
-
-/// Validates new cluster-wide defaults as if this broker did not override them, because other brokers will use them. Placeholders are
-/// skipped: another set of them would have to be read from their providers.
-fn check_overridden_defaults(
-    config: &BrokerConfig,
-    dynamic: &DynamicConfig,
-) -> Result<(), InvalidDynamicConfig> {
-    let mut exposed = dynamic.clone();
-    exposed.broker.retain(|name, own| {
-        let changed = dynamic.cluster.get(name).filter(|text| config.dynamic.cluster.get(name) != Some(text));
-        changed.is_none_or(|text| !is_dynamic(name) || text.contains("${") || own.contains("${"))
-    });
-    if exposed == *dynamic {
-        return Ok(());
-    }
-    check_positive(&merge(&config.properties, dynamic), &merge(&config.properties, &exposed))?;
-    config.resolved(exposed).map(drop)
-}
-
-fn check_positive(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
-    let is_limit = |name: &str| POSITIVE_KEYS.contains(&split_prefix(name).map_or(name, |(_, key)| key));
-    let is_zero = |text: &str| text.trim().parse() == Ok(0);
-    let becomes_zero = |(name, text): &(&str, &str)| {
-        is_limit(name) && is_zero(text) && !before.get(name).is_some_and(is_zero)
-    };
-    after
-        .iter()
-        .find(becomes_zero)
-        .map_or(Ok(()), |(name, _)| Err(InvalidDynamicConfig::Zero(name.to_owned())))
-}
-
-fn merge(file: &Properties, dynamic: &DynamicConfig) -> Properties {
-    let mut merged = file.clone();
-    let settings = dynamic.cluster.iter().chain(&dynamic.broker);
-    for (name, value) in settings.filter(|(name, _)| !is_listener_setting(name)) {
-        merged.set(name.clone(), value.clone());
-    }
-    merged
-}
-
-fn check_threads(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
-    for name in THREAD_KEYS {
-        let (Some(current), Some(value)) = (number(before, name), number(after, name)) else { continue };
-        let rule = match value {
-            _ if value < current / 2 => "should be at least half",
-            _ if value > current.saturating_mul(2) => "should not be greater than double",
-            _ => continue,
-        };
-        return Err(InvalidDynamicConfig::Threads { key: (*name).to_owned(), value, current, rule });
-    }
-    check_cleaner_threads(before, after)
-}
-
-fn check_cleaner_threads(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
-    let (Some(current), Some(value)) = (number(before, CLEANER_THREADS), number(after, CLEANER_THREADS))
-    else {
-        return Ok(());
-    };
-    let rule = match value {
-        _ if value == current => return Ok(()),
-        0 => "should be at least 1".to_owned(),
-        _ if value < current / 2 => {
-            format!("cannot be reduced to less than half the current value {current}")
-        }
-        _ if value > current.saturating_mul(2) => {
-            format!("cannot be increased to more than double the current value {current}")
-        }
-        _ => return Ok(()),
-    };
-    Err(InvalidDynamicConfig::CleanerThreads(rule))
-}
-
-fn number(properties: &Properties, name: &str) -> Option<i64> {
-    let key = broker_keys::find(name).or_else(|| unsupported_keys::find(name))?;
-    properties.get(name).or(key.default)?.trim().parse().ok()
-}
-
 #[cfg(test)]
 mod tests {
+    use super::check::THREAD_KEYS;
     use super::*;
+    use crate::keys::{broker_keys, unsupported_keys};
     use crate::resolve;
 
     fn config() -> BrokerConfig {
