@@ -2,7 +2,7 @@
 //!
 //! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
 //! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus the
-//! keys of Kafka 4.4.0 for topics, groups and log directories. Of listeners' settings only names and types are checked here, and nothing is read from
+//! keys of Kafka 4.4.0 for topics, producers, groups and log directories. Of listeners' settings only names and types are checked here, and nothing is read from
 //! them: [`crate::StoredListeners`] resolves them.
 
 mod check;
@@ -75,6 +75,7 @@ const DYNAMIC_KEYS: &[&str] = &[
     "num.network.threads",
     "num.recovery.threads.per.data.dir",
     "num.replica.fetchers",
+    "producer.id.expiration.ms",
     "replica.alter.log.dirs.io.max.bytes.per.second",
     "share.coordinator.cached.buffer.max.bytes",
     "unclean.leader.election.enable",
@@ -194,6 +195,15 @@ impl DynamicConfig {
         if is_cluster { &mut self.cluster } else { &mut self.broker }
     }
 
+    /// These settings without the broker's overrides of the defaults that differ from `before`. None if there are no such overrides.
+    pub(super) fn exposing_new_defaults(&self, before: &DynamicConfig) -> Option<DynamicConfig> {
+        let is_new =
+            |name: &str| self.cluster.get(name).is_some_and(|text| before.cluster.get(name) != Some(text));
+        let mut exposed = self.clone();
+        exposed.broker.retain(|name, _| !(is_dynamic(name) && is_new(name)));
+        (exposed != *self).then_some(exposed)
+    }
+
     fn len(&self) -> usize {
         self.broker.len() + self.cluster.len()
     }
@@ -260,6 +270,14 @@ mod tests {
         ] {
             assert_eq!(refusal(&[(key, valid)], &[(key, invalid)]), refusal(&[], &[(key, invalid)]));
         }
+    }
+
+    #[test]
+    fn the_expiration_of_producer_ids_reaches_topics_with_settings_of_their_own() {
+        let cluster = settings(&[("producer.id.expiration.ms", "5000")]);
+        let config = config().with_dynamic(DynamicConfig { cluster, ..Default::default() }).unwrap();
+        let topic = config.topic_config(&settings(&[("retention.ms", "7")])).unwrap();
+        assert_eq!(topic.log.producer_id_expiration_ms, 5000);
     }
 
     #[test]

@@ -34,7 +34,8 @@ impl std::fmt::Debug for Provided {
 impl Provided {
     /// `dynamic` over `file`, with placeholders resolved.
     pub(crate) fn merge(&self, file: &Properties, dynamic: &DynamicConfig) -> Resolution {
-        let (inputs, plain): (Inputs, Inputs) = settings(dynamic).into_iter().partition(is_input);
+        let (inputs, plain): (Inputs, Inputs) =
+            BTreeMap::from_iter(settings(dynamic)).into_iter().partition(is_input);
         let known = self.lock().iter().find(|(known, _)| *known == inputs).map(|(_, result)| result.clone());
         let mut merged = known.unwrap_or_else(|| self.read(file, inputs))?;
         plain.into_iter().for_each(|(name, value)| merged.set(name, value));
@@ -66,10 +67,10 @@ impl Provided {
     }
 }
 
-/// Those that count, except the listeners'.
-fn settings(dynamic: &DynamicConfig) -> BTreeMap<String, String> {
+/// All except the listeners'. The broker's own come after the defaults that they override.
+fn settings(dynamic: &DynamicConfig) -> impl Iterator<Item = (String, String)> {
     let all = dynamic.cluster.iter().chain(&dynamic.broker).filter(|(name, _)| !is_listener_setting(name));
-    all.map(|(name, value)| (name.clone(), value.clone())).collect()
+    all.map(|(name, value)| (name.clone(), value.clone()))
 }
 
 fn is_input((name, value): &(String, String)) -> bool {
@@ -77,9 +78,9 @@ fn is_input((name, value): &(String, String)) -> bool {
 }
 
 impl DynamicConfig {
-    /// Whether applying these settings may need a config provider.
+    /// Whether validating or applying these settings may need a config provider.
     pub fn uses_providers(&self) -> bool {
-        settings(self).into_iter().any(|setting| is_input(&setting))
+        settings(self).any(|setting| is_input(&setting))
     }
 }
 
@@ -87,7 +88,10 @@ impl BrokerConfig {
     /// Reads again what the placeholders in `stored` stand for, so that validating and applying these settings reads no file. It blocks.
     pub fn read_providers(&self, stored: DynamicConfig) {
         let fresh = Provided { records: true, ..Provided::default() };
-        BrokerConfig { provided: fresh.clone(), ..self.clone() }.with_stored_dynamic(stored, |_, _| {});
+        let recording = BrokerConfig { provided: fresh.clone(), ..self.clone() };
+        for settings in stored.exposing_new_defaults(&self.dynamic).into_iter().chain([stored]) {
+            recording.with_stored_dynamic(settings, |_, _| {});
+        }
         for (inputs, result) in fresh.lock().drain(..).rev() {
             self.provided.keep(inputs, result);
         }
@@ -99,15 +103,35 @@ mod tests {
     use super::*;
     use crate::resolve;
 
-    #[test]
-    fn settings_whose_providers_were_read_are_applied_without_a_file() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = folder.path().join("values");
+    fn config() -> BrokerConfig {
         let providers = [
             ("config.providers", "file"),
             ("config.providers.file.class", "org.apache.kafka.common.config.provider.FileConfigProvider"),
         ];
-        let config = resolve(providers.into_iter().collect(), 1).unwrap().0;
+        resolve(providers.into_iter().collect(), 1).unwrap().0
+    }
+
+    #[test]
+    fn a_provided_default_is_validated_although_this_broker_overrides_it() {
+        let (config, folder) = (config(), tempfile::tempdir().unwrap());
+        let file = folder.path().join("values");
+        let retention = |value: String| [("log.retention.ms".to_owned(), value)].into();
+        let cluster = retention(format!("${{file:{}:ms}}", file.display()));
+        let stored = DynamicConfig { broker: retention("5".to_owned()), cluster };
+        assert!(stored.uses_providers());
+        for (ms, is_valid) in [("7", true), ("7d", false)] {
+            std::fs::write(&file, format!("ms={ms}")).unwrap();
+            config.read_providers(stored.clone());
+            std::fs::remove_file(&file).unwrap();
+            assert_eq!(config.with_dynamic(stored.clone()).is_ok(), is_valid, "{ms}");
+        }
+    }
+
+    #[test]
+    fn settings_whose_providers_were_read_are_applied_without_a_file() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("values");
+        let config = config();
         let broker = [("log.retention.ms".to_owned(), format!("${{file:{}:ms}}", file.display()))].into();
         let stored = DynamicConfig { broker, ..DynamicConfig::default() };
         assert!(stored.uses_providers() && !DynamicConfig::default().uses_providers());

@@ -108,20 +108,13 @@ fn check_listener_types(dynamic: &DynamicConfig) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// Validates new cluster-wide defaults as if this broker did not override them, because other brokers will use them. Placeholders are
-/// skipped: another set of them would have to be read from their providers.
+/// Validates new cluster-wide defaults as if this broker did not override them, because other brokers will use them. The rule on
+/// thread counts does not apply: it depends on the current value of each broker.
 fn check_overridden_defaults(
     config: &BrokerConfig,
     dynamic: &DynamicConfig,
 ) -> Result<(), InvalidDynamicConfig> {
-    let mut exposed = dynamic.clone();
-    exposed.broker.retain(|name, own| {
-        let changed = dynamic.cluster.get(name).filter(|text| config.dynamic.cluster.get(name) != Some(text));
-        changed.is_none_or(|text| !is_dynamic(name) || text.contains("${") || own.contains("${"))
-    });
-    if exposed == *dynamic {
-        return Ok(());
-    }
+    let Some(exposed) = dynamic.exposing_new_defaults(&config.dynamic) else { return Ok(()) };
     check_positive(&merge(&config.properties, dynamic), &merge(&config.properties, &exposed))?;
     config.resolved(exposed).map(drop)
 }
