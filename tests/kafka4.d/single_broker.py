@@ -37,6 +37,8 @@ SINGLE: Settings = {
 # A sequence names the profile that it needs. `secured` also has an authorizer and a SASL listener.
 PROFILES: dict[str, Settings] = {
     "plain": {},
+    # For one sequence, which leaves the broker unable to create topics.
+    "cordoned": {},
     "secured": {"group.consumer.migration.policy": "disabled", "group.consumer.max.size": 2, "group.share.max.size": 2},
     "upgrade": {"group.consumer.migration.policy": "upgrade", "group.consumer.assignors": "range", "group.consumer.max.size": 2,
                 "errors.deadletterqueue.auto.create.topics.enable": "true"},

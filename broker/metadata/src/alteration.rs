@@ -86,16 +86,17 @@ pub enum AlterationError {
     NotAList { verb: &'static str, key: String, is_topic: bool },
     #[error("The topic '{0}' does not exist.")]
     NoTopic(String),
+    /// APPEND or SUBTRACT on an unknown key.
+    #[error("Unknown {} config name: {key}", if *is_topic { "topic" } else { "broker" })]
+    UnknownList { verb: &'static str, key: String, is_topic: bool },
     /// An unknown key, or two settings that contradict each other.
     #[error("{0}")]
     Config(String),
     /// An invalid value.
     #[error("{0}")]
-    Value(String),
+    Value(ErrorMessage),
     #[error("Invalid config value for resource ConfigResource(type=TOPIC, name='{topic}'): {why}")]
     TopicValue { topic: String, why: String },
-    #[error("{0}")]
-    Dynamic(ErrorMessage),
     /// From a controller that is another process, or from the way to it.
     #[error("{1}")]
     Controller(ResponseError, String),
@@ -111,16 +112,16 @@ impl AlterationError {
             _ if dialect == Dialect::Kafka3 => (code, text),
             AlterationError::TopicValue { why, .. } => (ResponseError::InvalidConfig, why),
             AlterationError::NotAList { is_topic: false, .. } => (ResponseError::InvalidConfig, text),
-            AlterationError::NotAList { verb, key, .. } => {
-                let message =
-                    format!("Can't {} to key {key} because its type is not LIST.", verb.to_uppercase());
-                (ResponseError::InvalidConfig, message)
+            AlterationError::NotAList { verb, key, .. }
+            | AlterationError::UnknownList { verb, key, is_topic: true } => {
+                (ResponseError::InvalidConfig, not_a_list(verb, &key))
             }
+            AlterationError::UnknownList { key, .. } => (code, format!("Unknown config name: {key}")),
             AlterationError::NoTopic(name) => match check_topic_name(&name) {
                 Ok(()) => (code, text),
                 Err(message) => (ResponseError::InvalidTopicException, message.worded(dialect)),
             },
-            AlterationError::Dynamic(message) => (code, message.worded(dialect)),
+            AlterationError::Value(message) => (code, message.worded(dialect)),
             _ => (code, text),
         }
     }
@@ -129,7 +130,7 @@ impl AlterationError {
     pub fn code(&self) -> ResponseError {
         match self {
             AlterationError::NoTopic(_) => ResponseError::UnknownTopicOrPartition,
-            AlterationError::Config(_) => ResponseError::InvalidConfig,
+            AlterationError::Config(_) | AlterationError::UnknownList { .. } => ResponseError::InvalidConfig,
             AlterationError::Controller(error, _) => *error,
             AlterationError::Change(error) => error.code(),
             _ => ResponseError::InvalidRequest,
@@ -137,11 +138,16 @@ impl AlterationError {
     }
 }
 
+/// The message of Kafka 4 for a topic or a group.
+fn not_a_list(verb: &str, key: &str) -> String {
+    format!("Can't {} to key {key} because its type is not LIST.", verb.to_uppercase())
+}
+
 impl From<InvalidDynamicConfig> for AlterationError {
     fn from(error: InvalidDynamicConfig) -> AlterationError {
         use InvalidDynamicConfig::{NoListenerPrefix, NotDynamic, PerBroker};
         let text = error.to_string();
-        AlterationError::Dynamic(match error {
+        AlterationError::Value(match error {
             // Kafka 3 prints a Scala set, and Kafka 4 a Java one.
             NotDynamic(keys) | PerBroker(keys) | NoListenerPrefix(keys) => {
                 ErrorMessage::new(&text, text.replace(&format!("Set({keys})"), &format!("[{keys}]")))
@@ -242,8 +248,7 @@ fn plan_topic(
     let topic = image.topic(name);
     let stored = topic.map(|topic| topic.config.stored());
     let set = stored.into_iter().flatten().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-    let unknown = |name: &str| AlterationError::Config(format!("Unknown topic config name: {name}"));
-    let mut wanted = edited(&set, alteration, |name| config::topic_key(name).ok_or_else(|| unknown(name)))?;
+    let mut wanted = edited(&set, alteration)?;
     let topic = topic.ok_or_else(|| AlterationError::NoTopic(name.to_owned()))?;
     let unusable = untouched(&topic.config.unusable, alteration);
     wanted.retain(|name, _| !unusable.contains_key(name));
@@ -295,12 +300,11 @@ fn edited_broker(
     set: &BTreeMap<String, String>,
     alteration: &Alteration,
 ) -> Result<BTreeMap<String, String>, AlterationError> {
-    let unknown = |name: &str| AlterationError::Config(format!("Unknown broker config name: {name}"));
-    let wanted = edited(set, alteration, |name| config::broker_key(name).ok_or_else(|| unknown(name)))?;
+    let wanted = edited(set, alteration)?;
     if wanted.len() > DYNAMIC_SETTINGS_MAX {
-        return Err(AlterationError::Value(format!(
-            "More than {DYNAMIC_SETTINGS_MAX} settings of one broker are not kept"
-        )));
+        return Err(AlterationError::Value(
+            format!("More than {DYNAMIC_SETTINGS_MAX} settings of one broker are not kept").into(),
+        ));
     }
     Ok(wanted)
 }
@@ -309,7 +313,6 @@ fn edited_broker(
 fn edited(
     set: &BTreeMap<String, String>,
     alteration: &Alteration,
-    key: impl Fn(&str) -> Result<&'static Key, AlterationError>,
 ) -> Result<BTreeMap<String, String>, AlterationError> {
     let mut wanted = if alteration.replaces { BTreeMap::new() } else { set.clone() };
     for ConfigEdit { name, kind, value } in &alteration.edits {
@@ -318,8 +321,8 @@ fn edited(
             EditKind::Delete => drop(wanted.remove(name)),
             EditKind::Set => drop(wanted.insert(name.clone(), value)),
             EditKind::Append | EditKind::Subtract => {
-                let is_topic = matches!(alteration.resource, ConfigResource::Topic(_));
-                let list = edited_list(key(name)?, wanted.get(name), &value, *kind, is_topic)?;
+                let key = list_key(&alteration.resource, name, *kind)?;
+                let list = edited_list(key, wanted.get(name), &value, *kind);
                 if list.len() > CONFIG_TEXT_BYTES_MAX {
                     return Err(too_long(name));
                 }
@@ -330,21 +333,28 @@ fn edited(
     Ok(wanted)
 }
 
-fn edited_list(
-    key: &Key,
-    set: Option<&String>,
-    value: &str,
-    kind: EditKind,
-    is_topic: bool,
-) -> Result<String, AlterationError> {
-    let appends = kind == EditKind::Append;
-    if key.kind != Kind::List {
-        let verb = if appends { "append" } else { "subtract" };
-        return Err(AlterationError::NotAList { verb, key: key.name.to_owned(), is_topic });
+/// The key that an APPEND or a SUBTRACT names.
+fn list_key(resource: &ConfigResource, name: &str, kind: EditKind) -> Result<&'static Key, AlterationError> {
+    let found = match resource {
+        ConfigResource::Topic(_) => config::topic_key(name),
+        ConfigResource::Broker | ConfigResource::Cluster => config::broker_key(name),
+        ConfigResource::Group(_) => config::group_key(name),
+    };
+    let verb = if kind == EditKind::Append { "append" } else { "subtract" };
+    let is_topic = matches!(resource, ConfigResource::Topic(_));
+    match (found, resource) {
+        (Some(key), _) if key.kind == Kind::List => Ok(key),
+        // Kafka 3 has no group settings.
+        (_, ConfigResource::Group(_)) => Err(AlterationError::Config(not_a_list(verb, name))),
+        (Some(key), _) => Err(AlterationError::NotAList { verb, key: key.name.to_owned(), is_topic }),
+        (None, _) => Err(AlterationError::UnknownList { verb, key: name.to_owned(), is_topic }),
     }
+}
+
+fn edited_list(key: &Key, set: Option<&String>, value: &str, kind: EditKind) -> String {
     let current = set.map_or(key.default.unwrap_or_default(), String::as_str);
     let mut items: Vec<&str> = current.split(',').filter(|item| !item.is_empty()).collect();
-    if appends {
+    if kind == EditKind::Append {
         let mut there: HashSet<&str> = items.iter().copied().collect();
         items.extend(value.split(',').filter(|item| there.insert(item)));
     } else {
@@ -359,7 +369,7 @@ fn edited_list(
             Some(0) | None => true,
         });
     }
-    Ok(items.join(","))
+    items.join(",")
 }
 
 /// What changes from `before` to `after`.

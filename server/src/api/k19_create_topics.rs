@@ -90,7 +90,8 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
     results.extend(twice);
     results.extend(refused.into_iter().map(|topic| {
         let refused = refusal(&topic.name, ResponseError::TopicAuthorizationFailed, "Authorization failed.");
-        if shows_config(&topic.name) { refused } else { without_config(refused) }
+        let has_config_error = request.dialect() == Dialect::Kafka3 && !shows_config(&topic.name);
+        if has_config_error { without_config(refused) } else { refused }
     }));
     reply(&request, &CreateTopicsResponse::default().with_topics(results))
 }

@@ -130,7 +130,7 @@ async fn alter(
             let why = format!(
                 "{name} would have no effect: with dynamic.listener.config.enable=false it can only be deleted"
             );
-            return Err(AlterationError::Value(why));
+            return Err(AlterationError::Value(why.into()));
         }
         return store(listeners, caller, encoded, validate_only).await;
     }
@@ -148,9 +148,9 @@ async fn alter(
     let outcome = apply(listeners, Arc::new(setup), applied.blocking).await;
     listeners.stored_settings_changed();
     outcome.map(drop).map_err(|error| {
-        AlterationError::Value(format!(
-            "The change is stored, and the broker keeps trying to apply it: {error}"
-        ))
+        AlterationError::Value(
+            format!("The change is stored, and the broker keeps trying to apply it: {error}").into(),
+        )
     })
 }
 
@@ -210,7 +210,7 @@ fn check_addresses(listeners: &Listeners, setup: &Setup) -> Result<(), SetupErro
 }
 
 fn refused(error: SetupError) -> AlterationError {
-    AlterationError::Value(format!("Invalid dynamic configuration: {error}"))
+    AlterationError::Value(format!("Invalid dynamic configuration: {error}").into())
 }
 
 async fn store(

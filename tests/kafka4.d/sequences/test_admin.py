@@ -1,15 +1,15 @@
 """The errors of administrative requests, whose messages Kafka's tools print."""
 
 import wire
-from script import TOPIC_RESOURCE
+from script import GROUP_RESOURCE, TOPIC_RESOURCE
 
 BROKER_RESOURCE = 4
 SET, APPEND, SUBTRACT = 0, 2, 3
 
 
-def negotiate(s):
+def negotiate(s, via=None):
     """Like the tools of Kafka 4.4.0. Older clients get the messages of 3.2.0, which tests/interop/administration.py checks."""
-    s.call("ApiVersions", 5, ClientSoftwareName="test", ClientSoftwareVersion="1")
+    s.call("ApiVersions", 5, via, ClientSoftwareName="test", ClientSoftwareVersion="1")
 
 
 def create(s, name, partitions=-1, factor=-1, assignments=(), times=1):
@@ -107,6 +107,10 @@ def test_invalid_settings(s):
         alter((TOPIC_RESOURCE, name), "retention.ms", "1")
     alter(topic, "cleanup.policy", "compacted")
     alter(topic, "mistyped", "1")
+    for resource in (topic, broker, (GROUP_RESOURCE, s.group)):
+        alter(resource, "mistyped", "1", APPEND)
+    for ms in ("0", "60000"):
+        alter(defaults, "producer.id.expiration.ms", ms)
     alter(broker, "num.partitions", "3")
     alter(broker, "ssl.keystore.type", "JKS")
     alter(broker, "log.retention.ms", "1", APPEND)
@@ -139,3 +143,26 @@ def test_rejected_records(s):
         data = [{"Name": name, "PartitionData": [{"Index": 0, "Records": wire.batch([b"value"] * count)}]}]
         response = s.call("Produce", 12, Acks=1, TimeoutMs=30_000, TopicData=data)
         s.observe(f"{count} records without a key", response["Responses"][0]["PartitionResponses"])
+
+
+def test_unauthorized_topic_changes(s):
+    t, al = s.topic(), s.connect(as_user=True)
+    negotiate(s, al)
+    s.ask("CreateTopics", 7, al, Topics=[{"Name": s.name("new"), "NumPartitions": 1, "ReplicationFactor": 1}])
+    s.ask("CreatePartitions", 3, al, TimeoutMs=30_000, Topics=[{"Name": t, "Count": 2, "Assignments": None}])
+    s.ask("DeleteTopics", 6, al, Topics=[{"Name": t}], TimeoutMs=30_000)
+
+
+def test_cordoned_broker(s):
+    negotiate(s)
+    t, edit = s.topic(), {"Name": "cordoned.log.dirs", "Value": "*", "ConfigOperation": SET}
+    s.prepare("IncrementalAlterConfigs", 1, Resources=[{"ResourceType": BROKER_RESOURCE, "ResourceName": "0", "Configs": [edit]}])
+    # Kafka's controller learns of it in the broker's next heartbeat.
+    s.ask("CreateTopics", 7, until=lambda response: response["Topics"][0]["ErrorCode"], validateOnly=True,
+          Topics=[{"Name": s.name("new"), "NumPartitions": 1, "ReplicationFactor": 1}])
+    create(s, s.name("new"), assignments=[(0, [0])])
+    for assignments in (None, [{"BrokerIds": [0]}]):
+        s.ask("CreatePartitions", 3, TimeoutMs=30_000, Topics=[{"Name": t, "Count": 2, "Assignments": assignments}])
+
+
+PROFILES = {test_unauthorized_topic_changes: "secured", test_cordoned_broker: "cordoned"}

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use thalweg_config::{Kind, group_key};
+use thalweg_config::group_key;
 use thalweg_engine::format::metadata_record::MetadataRecord;
 
-use super::{Alteration, AlterationError, ConfigEdit, EditKind, edited, records, untouched};
+use super::{Alteration, AlterationError, edited, records, untouched};
 use crate::bounds::{CONFIGURED_GROUPS_MAX, GROUP_CONFIG_TEXT_BYTES_MAX};
 use crate::groups::GROUP_RESOURCE;
 use crate::image::MetadataImage;
@@ -15,10 +15,8 @@ pub(super) fn plan(
     alteration: &Alteration,
     image: &MetadataImage,
 ) -> Result<Vec<MetadataRecord>, AlterationError> {
-    alteration.edits.iter().try_for_each(check_list)?;
     let set = image.stored_group_settings(group);
-    let unknown = |name: &str| AlterationError::Config(format!("Unknown group config name: {name}"));
-    let wanted = edited(&set, alteration, |name| group_key(name).ok_or_else(|| unknown(name)))?;
+    let wanted = edited(&set, alteration)?;
     // What another version has stored must not fail the edits of other keys.
     let mut foreign = untouched(&set, alteration);
     foreign.retain(|name, text| group_key(name).is_none_or(|key| key.parse(text).is_err()));
@@ -27,16 +25,6 @@ pub(super) fn plan(
     check_bounds(group, &checked, image)?;
     image.config.check_group(&checked).map_err(|error| AlterationError::Config(error.to_string()))?;
     Ok(records(GROUP_RESOURCE, group, &set, &wanted))
-}
-
-fn check_list(ConfigEdit { name, kind, .. }: &ConfigEdit) -> Result<(), AlterationError> {
-    let verb = match kind {
-        EditKind::Set | EditKind::Delete => return Ok(()),
-        _ if group_key(name).is_some_and(|key| key.kind == Kind::List) => return Ok(()),
-        EditKind::Append => "APPEND",
-        EditKind::Subtract => "SUBTRACT",
-    };
-    Err(AlterationError::Config(format!("Can't {verb} to key {name} because its type is not LIST.")))
 }
 
 fn check_bounds(
@@ -69,6 +57,7 @@ mod tests {
     use thalweg_config::OffsetReset;
 
     use super::*;
+    use crate::alteration::{ConfigEdit, EditKind};
     use crate::{ConfigResource, alteration, groups, snapshot};
 
     const RESET: &str = "share.auto.offset.reset";
