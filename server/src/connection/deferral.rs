@@ -1,7 +1,7 @@
 //! Lets other connections go first while one serves the heartbeats of a consumer group.
 //!
 //! A large group that rebalances sends a thousand heartbeats at once, and one write releases their responses. Receiving, decoding and
-//! sending cost more than the coordinator's work, so every poll of the connection's task is deferred, until it starts another kind of
+//! sending them would delay producers too, so every poll of the connection's task is deferred, until it starts another kind of
 //! request. Clients keep a separate connection to their coordinator, so their fetches are not affected.
 
 use std::future::Future;
@@ -56,13 +56,44 @@ impl Deferral {
 
 #[cfg(test)]
 mod tests {
+    use std::cell::Cell;
+    use std::rc::Rc;
     use std::task::Waker;
 
+    use kafka_protocol::messages::{
+        ApiVersionsRequest, ApiVersionsResponse, ConsumerGroupHeartbeatRequest,
+        ConsumerGroupHeartbeatResponse,
+    };
     use thalweg_engine::io::Park;
-    use thalweg_engine::io::sim::{SimOptions, SimRunner, SimWorld};
+    use thalweg_engine::io::sim::{Delay, SimOptions, SimRunner, SimWorld};
 
     use super::*;
     use crate::api::k00_produce;
+    use crate::broker::rig;
+
+    #[test]
+    fn a_broker_serves_a_heartbeat_after_deferred_tasks_and_other_requests_before_them() {
+        let world = SimWorld::new(SimOptions { network_delay: Delay::micros(0, 0), ..SimOptions::new(1) });
+        rig::run_on(&world, &[], &[], async |rig| {
+            rig.tell_metadata(1, &[]).await;
+            let (io, mut peer) = (&rig.shard.io, rig.connect().await);
+            // More turns than two round trips take.
+            let waiting = Rc::new(Cell::new(100_000));
+            for (own, waiting) in std::iter::repeat_n((io.clone(), Rc::clone(&waiting)), waiting.get()) {
+                let wait = async move {
+                    own.defer().await;
+                    waiting.set(waiting.get() - 1);
+                };
+                io.spawn("deferred", wait).detach();
+            }
+            let _: ApiVersionsResponse =
+                peer.client_request(18, 0, &ApiVersionsRequest::default()).await.unwrap();
+            assert!(waiting.get() > 50_000);
+            let heartbeat = ConsumerGroupHeartbeatRequest::default();
+            let _: ConsumerGroupHeartbeatResponse = peer.client_request(68, 1, &heartbeat).await.unwrap();
+            assert_eq!(waiting.get(), 0);
+        });
+    }
 
     #[test]
     fn polls_are_deferred_from_a_heartbeat_until_the_next_other_request() {

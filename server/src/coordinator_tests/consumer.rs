@@ -1,5 +1,7 @@
 //! Consumer groups (KIP-848) in a whole broker: their members, offsets and timers.
 
+use thalweg_engine::log::{Isolation, ReadRequest};
+
 use super::member::{Consumer, SESSION_OVER, TOPIC, nobody};
 use super::*;
 
@@ -38,6 +40,28 @@ fn a_heartbeat_that_changes_nothing_writes_nothing_and_a_refused_one_creates_no_
     let message = "SubscribedTopicRegex `(a` is not a valid regular expression: missing closing ).";
     assert_eq!(invalid.beat(&rig), Err(GroupError::InvalidRegex.with(message)));
     assert_eq!(testing::group_count(&rig.shard.groups), 1);
+}
+
+#[test]
+fn a_burst_of_deferred_joins_is_stored_in_one_batch() {
+    start().run(async |shard| {
+        let join = |id| {
+            let own = Rc::clone(&shard);
+            shard.io.spawn("join", async move {
+                own.io.defer().await;
+                consumer_heartbeat(&own.groups, text("g"), Consumer::new("g", id).request(), None).await
+            })
+        };
+        for joined in ["a", "b", "c", "d"].map(join) {
+            joined.await.unwrap();
+        }
+        let log = testing::log_of(&shard.groups, "g").unwrap();
+        let first_batch = ReadRequest { offset: 0, max_bytes: 1, at_least_one: true, once: true };
+        assert_eq!(
+            log.read_isolated(first_batch, Isolation::Replica).await.unwrap().next_offset,
+            log.committed()
+        );
+    });
 }
 
 #[test]

@@ -74,6 +74,7 @@ impl StateMachine for Groups {
     const TOPIC: InternalTopic = InternalTopic::Offsets;
     const CONTENTS: &'static str = "offsets and group metadata";
     const CHECKS_MIN_ISR: bool = false;
+    const HAS_DEFERRED_REQUESTS: bool = true;
 
     type Error = GroupError;
     type Slot = Slot;

@@ -41,6 +41,8 @@ pub trait StateMachine: Sized + 'static {
     const CONTENTS: &'static str;
     /// Whether a batch fails before it is appended if the ISR is smaller than `min.insync.replicas`.
     const CHECKS_MIN_ISR: bool;
+    /// Whether some of its requests are deferred. A batch then lingers for their records.
+    const HAS_DEFERRED_REQUESTS: bool = false;
 
     /// The error of its requests.
     type Error: From<Unavailable> + Send;

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use thalweg_engine::error::{AppendError, Rejection};
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{Log, Origin, TransactionPass};
-use thalweg_metadata::InternalTopic;
 use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES};
 
 use super::{CoordinatorRuntime, RecordSet, StateMachine, load};
@@ -199,7 +198,7 @@ impl<S: StateMachine> Partition<S> {
     /// A burst of heartbeats runs one at a time, and would cause a durable write for every few. So their batch lingers.
     async fn next_batch(&self, runtime: &CoordinatorRuntime<S>) -> Option<Batch<S::Effect>> {
         let is_filling = self.queue.borrow().len() == 1;
-        if S::TOPIC == InternalTopic::Offsets && is_filling && runtime.io.has_deferred() {
+        if S::HAS_DEFERRED_REQUESTS && is_filling && runtime.io.has_deferred() {
             let _elapsed = runtime.io.timeout(DEFERRED_LINGER_MAX, runtime.io.defer()).await;
         }
         let batch = self.queue.borrow_mut().pop_front();
