@@ -107,14 +107,7 @@ impl StateMachine for Groups {
         for partition in removed {
             for slots in partition.all_slots().chunks(GROUPS_PER_YIELD) {
                 for slot in slots {
-                    if slot.kind() != Kind::Classic {
-                        // A task that still holds the slot finds a dead group.
-                        let previous =
-                            slot.group.replace(Group::Classic(classic::Group::new(groups.limits())));
-                        groups.state.member_bytes.replace_part(previous.held_bytes(), 0);
-                    }
-                    let _classic = groups.apply(&partition, slot, classic::Group::unload);
-                    groups.remove(&partition, slot);
+                    groups.unload_group(&partition, slot);
                 }
                 groups.io.yield_now().await;
             }
@@ -273,6 +266,21 @@ impl GroupCoordinator {
             state.member_bytes.replace_part(slot.group.borrow().held_bytes(), 0);
         }
         state.timers.set(slot, None);
+    }
+
+    /// Removes a group from memory. A task that still holds its slot finds a dead classic group.
+    fn unload_group(self: &Rc<Self>, partition: &Rc<GroupPartition>, slot: &Rc<Slot>) {
+        if slot.kind() == Kind::Classic {
+            let _classic = self.apply(partition, slot, classic::Group::unload);
+        } else {
+            let mut dead = classic::Group::new(self.limits());
+            dead.unload(self.clock(), &mut Vec::new());
+            let group = slot.group.replace(Group::Classic(dead));
+            self.state.member_bytes.replace_part(group.held_bytes(), 0);
+            let (kind, epoch, members) = (group.kind().name(), group.epoch(), group.member_count());
+            tracing::info!(group = slot.name, kind, epoch, members, "Unloading group metadata");
+        }
+        self.remove(partition, slot);
     }
 
     /// Changes the offsets of a group and accounts for their memory.

@@ -18,6 +18,7 @@ use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::expiry;
 use super::machine::Output;
 use super::record::{decode_group, decode_offset};
+use super::slot::Group;
 use super::stored::StoredGroup;
 use super::{unsupported, write};
 use crate::bounds::GROUPS_PER_YIELD;
@@ -94,6 +95,15 @@ fn install_group(
     let Some((group, offsets)) = stored.finish(groups.limits(), &environment, &mut repair) else {
         return false;
     };
+    if matches!(&group, Group::Share(group) if group.is_initializing()) {
+        tracing::info!(
+            event = "share_initialization_interrupted",
+            group = name,
+            "The initialization of share group state was interrupted. Its partitions are not assigned until it is retried in {:?} \
+             (group.share.initialize.retry.interval.ms).",
+            environment.share().settings.initialize_retry_interval
+        );
+    }
     let slot = groups.insert(partition, name, group, offsets);
     write::submit_change(groups, partition, &slot, &repair.records);
     expiry::remove_orphans(groups, partition, &slot);

@@ -57,6 +57,11 @@ impl ShareGroup {
         !self.missing(context).is_empty()
     }
 
+    /// Whether an initialization has begun and has not succeeded yet.
+    pub(crate) fn is_initializing(&self) -> bool {
+        self.ledger.as_ref().is_some_and(|ledger| !ledger.initializing.is_empty())
+    }
+
     /// A partition that is added to a topic of the group starts at 0, so that the group gets all of its records.
     fn missing(&self, context: &Context<'_>) -> StartOffsets {
         let none = Ledger::default();

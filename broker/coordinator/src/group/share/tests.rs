@@ -336,7 +336,7 @@ fn after_a_failover_an_initialization_is_repeated_after_the_retry_interval() {
     let begun = fixture.begin();
     fixture.reload();
     fixture.advance(29_999);
-    assert!(!fixture.lacks_state());
+    assert!(fixture.group.is_initializing() && !fixture.lacks_state());
     fixture.advance(1);
     assert_eq!(fixture.begin(), begun);
 }
