@@ -29,7 +29,7 @@ pub mod path {
     pub const ISR_CHANGES: &str = "/isr_change_notification";
     pub const LOG_DIR_EVENTS: &str = "/log_dir_event_notification";
     pub const FEATURE: &str = "/feature";
-    /// The parent of the nodes that Kafka does not have.
+    /// The parent of the nodes that Kafka does not have. Its version counts the registrations that declare the newer groups.
     pub const THALWEG: &str = "/thalweg";
     /// Which brokers can read the records of consumer groups (KIP-848) and share groups.
     pub const GROUP_SUPPORT: &str = "/thalweg/group_support";

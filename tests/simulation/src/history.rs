@@ -57,8 +57,6 @@ pub struct History {
     pub settings: BTreeMap<(String, &'static str), Setting>,
     /// Whether a topic has to exist, for those whose last creation or deletion was acknowledged.
     pub topics: BTreeMap<String, bool>,
-    /// A ZooKeeper session was expired before any broker had noted its registration.
-    pub has_unnoted_registration: bool,
 }
 
 impl History {

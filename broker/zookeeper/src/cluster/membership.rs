@@ -476,13 +476,18 @@ async fn update_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<(), Z
 
 async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Registration, ZkError> {
     let path = path::broker(id);
-    let ops = [Op::ephemeral(&path, ""), Op::set(&path, node::write(node), 0)];
+    let mut ops = vec![Op::ephemeral(&path, ""), Op::set(&path, node::write(node), 0)];
+    // Proves that this was not Kafka, even if the node is gone before any broker has read it.
+    let counter_at = ops.len();
+    ops.extend(node.reads_group_records().then(|| Op::set(path::THALWEG, "", -1)));
     loop {
         match zk.multi(&ops).await {
-            Ok(replies) => match replies.last() {
+            Ok(replies) => match replies.get(1) {
                 Some(OpReply::Set(stat)) => return Ok(Registration::Own(stat.czxid)),
                 _ => return Err(ZkError::Malformed),
             },
+            // A missing or protected counter must not keep the broker out of its cluster.
+            Err(failure) if failure.at == Some(counter_at) => ops.truncate(counter_at),
             // An earlier attempt of this session may have created it without a response.
             Err(failure) if failure.error == ZkError::NodeExists => {
                 if let Some(stat) = zk.exists(&path, false).await? {

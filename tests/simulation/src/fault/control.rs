@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use thalweg_controller_model::Failover;
-use thalweg_zookeeper::testing::node::path;
 
 use super::Schedule;
 use crate::control::Control;
@@ -17,9 +16,6 @@ impl Schedule {
     pub(super) fn expire_session(&self, victim: i32) {
         match self.cluster.control() {
             Control::ZooKeeper(zookeeper) => {
-                let noted = zookeeper.tree.borrow().get(path::GROUP_SUPPORT).map(|(_, stat)| stat.mzxid);
-                self.cluster.history.borrow_mut().has_unnoted_registration |=
-                    self.cluster.observer.registration(victim) > noted;
                 self.cluster.znodes().session(victim).into_iter().for_each(|id| zookeeper.end_session(id));
             }
             Control::KRaft(quorum) => quorum.expire_session(victim),

@@ -279,7 +279,7 @@ impl Member<'_> {
             self.assigned.clear();
         } else {
             assert!(
-                super::may_fail_heartbeat(&self.client.cluster, error),
+                error.is_retriable(),
                 "the heartbeat of {:?} fails with {error:?}, which ends a consumer",
                 self.identity
             );

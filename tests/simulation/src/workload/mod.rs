@@ -10,7 +10,6 @@ mod transaction;
 use std::cell::Cell;
 use std::rc::Rc;
 
-use kafka_protocol::error::ResponseError;
 use thalweg_engine::reactor::Task;
 
 pub use consumer_group::ConsumerGroup;
@@ -18,7 +17,6 @@ pub use share_group::ShareGroup;
 
 use crate::client::{Acks, Client, Isolation, Reply};
 use crate::cluster::Cluster;
-use crate::fault::Fault;
 use crate::history::{Partition, Promises};
 
 /// Keeps its records for ever.
@@ -133,15 +131,6 @@ pub async fn create_topic(
     let mut history = cluster.history.borrow_mut();
     history.partitions.extend(partitions.clone().map(|partition| (partition, Promises::default())));
     partitions.collect()
-}
-
-/// Whether a member of a consumer group or share group may get this error. With ZooKeeper, a registration that ends before any broker
-/// has noted it, as when all lose power, could have been Kafka's. That disables these groups until the stopped brokers are back.
-fn may_fail_heartbeat(cluster: &Cluster, error: ResponseError) -> bool {
-    let may_be_disabled = cluster.plan.quorum.is_none()
-        && cluster.plan.faults.contains(&Fault::PowerLossEverywhere)
-        || cluster.history.borrow().has_unnoted_registration;
-    error.is_retriable() || may_be_disabled && error == ResponseError::UnsupportedVersion
 }
 
 /// Repeats a request that has to succeed in a cluster without faults.

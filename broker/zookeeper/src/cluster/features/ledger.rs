@@ -1,8 +1,9 @@
 //! Which brokers can read the records of consumer groups (KIP-848) and share groups, also while they are stopped. Pure.
 //!
 //! A live broker says so in its registration. The ledger remembers what each broker said last. It also counts the changes of
-//! `/brokers/ids` that it has seen: if ZooKeeper has counted more, a broker has come and gone unobserved. That may have been Kafka
-//! under any id, so the ledger forgets every stopped broker.
+//! `/brokers/ids` that it has seen: if ZooKeeper has counted more, a broker has come and gone unobserved. Capable brokers count
+//! their registrations. If that count does not explain it, it may have been Kafka under any id, and the ledger forgets every stopped
+//! broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,6 +26,8 @@ pub(super) struct Registrations {
     pub brokers: BTreeMap<i32, Registration>,
     /// How many children were ever created or deleted.
     pub changes: i32,
+    /// How often capable brokers have registered. It may be too low, and is never too high.
+    pub capable_registrations: i32,
 }
 
 /// `/thalweg/group_support`
@@ -37,25 +40,40 @@ pub(super) struct Ledger {
     registered: BTreeMap<i32, i64>,
     /// [`Registrations::changes`] at that time.
     changes: i32,
+    /// [`Registrations::capable_registrations`] at that time.
+    capable_registrations: Option<i32>,
 }
 
 impl Ledger {
     /// The ledger for `now`, which was read after this ledger.
     pub(super) fn updated(&self, now: &Registrations) -> Ledger {
         let registered: BTreeMap<i32, i64> = now.brokers.iter().map(|(id, it)| (*id, it.epoch)).collect();
-        let only_in = |one: &BTreeMap<i32, i64>, other: &BTreeMap<i32, i64>| {
-            one.iter().filter(|(id, epoch)| other.get(id) != Some(epoch)).count()
-        };
-        let observed = only_in(&registered, &self.registered) + only_in(&self.registered, &registered);
-        let has_seen_all = usize::try_from(now.changes.wrapping_sub(self.changes)) == Ok(observed);
-        let stopped = self.capable.iter().filter(|id| has_seen_all && !registered.contains_key(id));
+        let is_explained = self.explains(now);
+        let stopped = self.capable.iter().filter(|id| is_explained && !registered.contains_key(id));
         let live = now.brokers.iter().filter(|(_, it)| it.is_capable).map(|(id, _)| id);
         Ledger {
             version: VERSION,
             capable: stopped.chain(live).copied().collect(),
             registered,
             changes: now.changes,
+            capable_registrations: Some(now.capable_registrations),
         }
+    }
+
+    /// Whether every broker that has come and gone between this ledger and `now` was capable.
+    fn explains(&self, now: &Registrations) -> bool {
+        let came = || now.brokers.iter().filter(|(id, it)| self.registered.get(id) != Some(&it.epoch));
+        let went = self.registered.len() + came().count() - now.brokers.len();
+        let unobserved = |before: i32, after: i32, observed: usize| {
+            usize::try_from(after.wrapping_sub(before)).ok()?.checked_sub(observed)
+        };
+        let came_capable = came().filter(|(_, it)| it.is_capable).count();
+        let capable = self
+            .capable_registrations
+            .and_then(|before| unobserved(before, now.capable_registrations, came_capable));
+        // Each of them has created and deleted a node.
+        unobserved(self.changes, now.changes, came().count() + went)
+            .is_some_and(|changes| changes == 0 || Some(changes) == capable.map(|count| 2 * count))
     }
 
     /// The live brokers, and the stopped ones among `replicas`, that are not known to be capable. Broker `own` is, whatever an

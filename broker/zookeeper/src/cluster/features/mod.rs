@@ -128,6 +128,8 @@ impl Cluster {
             Ok::<_, ZkError>(stat.ok_or(ZkError::NoNode)?.child_changes)
         };
         let mut found = Registrations { changes: changes().await?, ..Registrations::default() };
+        let counter = self.zk.with_retries(|zk| zk.exists(path::THALWEG, false)).await?;
+        found.capable_registrations = counter.map_or(0, |stat| stat.version);
         let names = self.zk.with_retries(|zk| zk.children(path::BROKERS, true)).await?;
         let ids: Vec<i32> = names.iter().filter_map(|name| name.parse().ok()).collect();
         let paths: Vec<String> = ids.iter().map(|id| path::broker(*id)).collect();

@@ -16,15 +16,22 @@ struct Brokers {
 }
 
 impl Brokers {
-    async fn join(io: &Io) -> Rc<Cluster> {
+    async fn join(io: &Io, id: i32) -> Rc<Cluster> {
         let config = ClusterConfig { may_control: false, ..config() };
-        Cluster::join(io, &config, member(Some(1), None, None)).await.unwrap()
+        Cluster::join(io, &config, member(Some(id), None, None)).await.unwrap()
     }
 
     fn start(&self, id: i32, is_capable: bool) {
         let mut node = broker();
         node.features.retain(|_, _| is_capable);
         self.server.change(&[Op::create(format!("/k{}", path::broker(id)), node::write(&node))]);
+    }
+
+    /// Unlike [`start`](Self::start), through a real session.
+    async fn register(&self, id: i32) -> Rc<Cluster> {
+        let cluster = Brokers::join(&self.io, id).await;
+        cluster.register(broker()).await;
+        cluster
     }
 
     fn stop(&self, id: i32) {
@@ -48,7 +55,7 @@ impl Brokers {
         self.observer.leave().await;
         (2..=3).for_each(|id| self.stop(id));
         meanwhile(self);
-        self.observer = Brokers::join(&self.io).await;
+        self.observer = Brokers::join(&self.io, 1).await;
     }
 }
 
@@ -59,7 +66,7 @@ fn with_three(test: impl AsyncFnOnce(Brokers) + 'static) {
     let rig = Rig::new(1);
     let (io, server) = (rig.runner.io(0).clone(), Rc::clone(&rig.server));
     rig.run(async move {
-        let brokers = Brokers { observer: Brokers::join(&io).await, io, server };
+        let brokers = Brokers { observer: Brokers::join(&io, 1).await, io, server };
         brokers.observer.register(broker()).await;
         (2..=3).for_each(|id| brokers.start(id, THALWEG));
         brokers.create(OFFSETS_TOPIC, &[1, 2, 3]);
@@ -135,6 +142,36 @@ fn kafka_that_ran_while_nobody_looked_makes_every_stopped_broker_suspect() {
         brokers.start(2, THALWEG);
         assert_eq!(brokers.obstacles().await, [vec![], vec![3]]);
     });
+}
+
+/// A broker that stopped right after it had registered could have been Kafka. That switched the features off in a cluster without
+/// Kafka, and UNSUPPORTED_VERSION ends a consumer.
+#[test]
+fn a_capable_broker_that_comes_and_goes_unobserved_does_not_switch_them_off() {
+    with_three(async |brokers| {
+        (2..=3).for_each(|id| brokers.stop(id));
+        for _ in 0..2 {
+            brokers.register(3).await.leave().await;
+        }
+        brokers.register(2).await;
+        assert_eq!(brokers.obstacles().await, NONE);
+    });
+}
+
+#[test]
+fn the_registration_of_a_capable_broker_does_not_hide_an_unobserved_one_of_kafka() {
+    for stays in [false, true] {
+        with_three(async move |brokers| {
+            let capable = brokers.register(4).await;
+            if !stays {
+                capable.leave().await;
+            }
+            brokers.stop(3);
+            brokers.start(3, KAFKA);
+            brokers.stop(3);
+            assert_eq!(brokers.obstacles().await, [vec![], vec![3]]);
+        });
+    }
 }
 
 #[test]
