@@ -103,12 +103,11 @@ impl StateMachine for ShareStates {
         replay: Replay,
     ) -> String {
         let (state, summary) = (&partition.state, format!("{} share partitions", replay.states.len()));
-        let image = coordinator.metadata.snapshot();
+        let image = coordinator.metadata.image();
         replay.states.topics().for_each(|topic| coordinator.state.topic_names.note(&image, topic));
         state.memory.set(replay.states.bytes());
         state.states.replace(replay.states);
         state.retention.replace(replay.retention);
-        coordinator.truncate_to_logs(partition).await;
         summary
     }
 
@@ -252,17 +251,6 @@ impl ShareCoordinator {
             );
             return Err(StateError::new(ResponseError::CoordinatorNotAvailable, message));
         }
-        self.apply_and_queue(partition, key, record, done)
-    }
-
-    /// Like [`submit`](Self::submit), also while the partition loads.
-    pub(super) fn apply_and_queue(
-        self: &Rc<Self>,
-        partition: &Rc<SharePartition>,
-        key: &ShareKey,
-        record: StateRecord,
-        done: Option<Done>,
-    ) -> Result<(), StateError> {
         let records = record.encode(key);
         if records.batch_bytes() > partition.record_set_bytes_max() {
             return Err(StoreError::TooLarge.into());

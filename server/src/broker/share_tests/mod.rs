@@ -7,4 +7,3 @@ pub(super) mod member;
 mod monitoring;
 mod rig;
 mod session;
-mod truncation;
