@@ -12,10 +12,10 @@ use std::sync::Arc;
 
 pub use self::check::InvalidDynamicConfig;
 use self::check::{check_change, check_names};
-use crate::BrokerConfig;
 use crate::broker::resolve;
 use crate::error::ConfigError;
 use crate::keys::listener_keys::{is_listener_setting, split_prefix};
+use crate::{BrokerConfig, Properties};
 
 /// By name.
 const DYNAMIC_KEYS: &[&str] = &[
@@ -182,10 +182,14 @@ impl BrokerConfig {
         stored
     }
 
+    fn merged(&self, dynamic: &DynamicConfig) -> Result<Properties, ConfigError> {
+        Ok(self.provided.merge(&self.properties, dynamic)?)
+    }
+
     fn resolved(&self, dynamic: DynamicConfig) -> Result<BrokerConfig, InvalidDynamicConfig> {
-        let merged = self.provided.merge(&self.properties, &dynamic).map_err(ConfigError::from)?;
+        let merged = self.merged(&dynamic)?;
         let config = resolve::reconfigured(self, &merged).map_err(|error| error.redacted(&merged))?;
-        Ok(BrokerConfig { dynamic, ..config })
+        Ok(BrokerConfig { dynamic, effective: Arc::new(merged), ..config })
     }
 }
 

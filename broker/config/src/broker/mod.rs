@@ -149,6 +149,8 @@ pub struct BrokerConfig {
     pub properties: Properties,
     /// Dynamic settings, which override `properties`. Passwords are encoded.
     pub dynamic: DynamicConfig,
+    /// `dynamic` over `properties`, with placeholders resolved and without the dynamic settings of listeners.
+    pub effective: Arc<Properties>,
     /// Dynamic settings that are invalid in this version or with this file. Kept, without effect.
     pub unusable: DynamicConfig,
 }

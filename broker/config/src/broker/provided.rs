@@ -128,6 +128,32 @@ mod tests {
     }
 
     #[test]
+    fn a_provided_value_obeys_the_rules_for_a_change_and_stays_out_of_the_error() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("values");
+        let alter = |config: &BrokerConfig, key: &str, value: u32| {
+            let broker = [(key.to_owned(), format!("${{file:{}:n}}", file.display()))].into();
+            let stored = DynamicConfig { broker, ..DynamicConfig::default() };
+            std::fs::write(&file, format!("n={value}")).unwrap();
+            config.read_providers(stored.clone());
+            std::fs::remove_file(&file).unwrap();
+            config.with_dynamic(stored).map_err(|error| error.to_string())
+        };
+        let limited = alter(&config(), "max.connections", 5).unwrap();
+        for config in [config(), limited] {
+            assert!(alter(&config, "max.connections", 0).unwrap_err().contains("Invalid max.connections 0"));
+        }
+        let doubled = alter(&config(), "num.io.threads", 16).unwrap();
+        assert!(alter(&doubled, "num.io.threads", 32).is_ok());
+        let refusal = alter(&doubled, "num.io.threads", 33).unwrap_err();
+        assert!(
+            refusal.contains("num.io.threads=${file:")
+                && refusal.contains("double the current value ${file:"),
+            "{refusal}"
+        );
+    }
+
+    #[test]
     fn settings_whose_providers_were_read_are_applied_without_a_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("values");

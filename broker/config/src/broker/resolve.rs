@@ -167,6 +167,7 @@ fn broker_config(
         topic_defaults: Arc::new(topic_defaults(&reader)?),
         properties: Properties::default(),
         dynamic: DynamicConfig::default(),
+        effective: Arc::new(properties.clone()),
         unusable: DynamicConfig::default(),
     };
     Ok(BrokerConfig { properties, ..config })

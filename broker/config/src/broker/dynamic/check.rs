@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use super::{DynamicConfig, is_dynamic, is_per_broker};
 use crate::error::ConfigError;
-use crate::keys::listener_keys::{
-    base_key, is_listener_setting, is_security_setting, is_store_key, split_prefix,
-};
+use crate::keys::listener_keys::{base_key, is_security_setting, is_store_key, split_prefix};
 use crate::keys::{broker_keys, unsupported_keys};
 use crate::{BrokerConfig, Properties};
 
@@ -55,6 +53,15 @@ pub enum InvalidDynamicConfig {
     Value(#[from] ConfigError),
 }
 
+impl InvalidDynamicConfig {
+    /// This error without the text that config providers have supplied to `properties`.
+    fn redacted(self, properties: &Properties) -> Self {
+        let message = self.to_string();
+        let redacted = properties.redact(&message);
+        if redacted == message { self } else { ConfigError::Conflict(redacted).into() }
+    }
+}
+
 /// Validates that `dynamic` may replace the dynamic settings of `config`.
 pub(super) fn check_change(
     config: &BrokerConfig,
@@ -63,9 +70,9 @@ pub(super) fn check_change(
     check_names(config, dynamic)?;
     check_listener_types(dynamic)?;
     check_overridden_defaults(config, dynamic)?;
-    let (before, after) = (merge(&config.properties, &config.dynamic), merge(&config.properties, dynamic));
-    check_positive(&before, &after)?;
-    check_threads(&before, &after)
+    let (before, after) = (&config.effective, config.merged(dynamic)?);
+    check_positive(before, &after)?;
+    check_threads(before, &after).map_err(|error| error.redacted(&after).redacted(before))
 }
 
 pub(super) fn check_names(
@@ -115,7 +122,7 @@ fn check_overridden_defaults(
     dynamic: &DynamicConfig,
 ) -> Result<(), InvalidDynamicConfig> {
     let Some(exposed) = dynamic.exposing_new_defaults(&config.dynamic) else { return Ok(()) };
-    check_positive(&merge(&config.properties, dynamic), &merge(&config.properties, &exposed))?;
+    check_positive(&config.merged(dynamic)?, &config.merged(&exposed)?)?;
     config.resolved(exposed).map(drop)
 }
 
@@ -129,15 +136,6 @@ fn check_positive(before: &Properties, after: &Properties) -> Result<(), Invalid
         .iter()
         .find(becomes_zero)
         .map_or(Ok(()), |(name, _)| Err(InvalidDynamicConfig::Zero(name.to_owned())))
-}
-
-fn merge(file: &Properties, dynamic: &DynamicConfig) -> Properties {
-    let mut merged = file.clone();
-    let settings = dynamic.cluster.iter().chain(&dynamic.broker);
-    for (name, value) in settings.filter(|(name, _)| !is_listener_setting(name)) {
-        merged.set(name.clone(), value.clone());
-    }
-    merged
 }
 
 fn check_threads(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
