@@ -29,6 +29,7 @@ pub(super) const PURGATORY: &str =
 pub(super) const THREADS: &str = "No effect: the shards do this work (num.shards).";
 const REQUESTS: &str =
     "No effect: queued requests are limited by size (queued.max.request.bytes) and per connection.";
+const PRODUCERS: &str = "No effect: expired producers are removed every log.retention.check.interval.ms.";
 const FORMAT: &str = "No effect: records are stored in format 2.";
 const CHECKPOINTS: &str = "No effect: checkpoints are written as journal space is needed.";
 
@@ -88,6 +89,8 @@ static UNSUPPORTED_KEYS: &[Key] = &[
     Key::new("offsets.topic.compression.codec", Kind::Int, Some("0"), OFFSETS_CODEC),
     Key::new("process.roles", Kind::List, Some(""), KRAFT_BROKER)
         .check(Check::EachOneOf(&["broker", "controller"])),
+    Key::new("producer.id.expiration.check.interval.ms", Kind::Int, Some("600000"), PRODUCERS)
+        .check(Check::Min(1)),
     Key::new("producer.purgatory.purge.interval.requests", Kind::Int, Some("1000"), PURGATORY),
     Key::new("queued.max.requests", Kind::Int, Some("500"), REQUESTS).check(Check::Min(1)),
     Key::new("remote.log.index.file.cache.total.size.bytes", Kind::Long, Some("1073741824"), TIERED)
