@@ -144,6 +144,7 @@ pub(crate) async fn start(
         }
         let created = logs.create(&topic, missing.clone()).await;
         summary.created += created.len();
+        created.iter().for_each(|(id, _)| warn_about_missing_log(&topic.name, id.index));
         // A partition whose directory name is taken has no log until the operator resolves that and restarts the broker.
         if created.len() < missing.len() && !withheld.contains(&topic.name) {
             unfinished.push(topic.id);
@@ -209,6 +210,14 @@ pub(crate) fn missing_log(image: &MetadataImage) -> Option<String> {
         let missing = topic.missing_logs(0).next()?;
         Some(format!("partition {}-{} was not found in any log directory", topic.name, missing.index))
     })
+}
+
+fn warn_about_missing_log(topic: &str, index: i32) {
+    tracing::warn!(
+        event = "log_recreated",
+        "Created an empty log for {topic}-{index}, which was not found in log.dirs. If its directory exists elsewhere, stop the broker, \
+         move the new directory out of log.dirs, and restore the old one."
+    );
 }
 
 /// Warns about stored settings that another version wrote, or that `server.properties` contradicts.
