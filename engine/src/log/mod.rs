@@ -235,6 +235,7 @@ pub struct Log {
     place: RefCell<Place>,
     cold: Rc<ColdCache>,
     tails: Rc<TailCache>,
+    end_at_open: Option<i64>,
     /// What appends are stamped with.
     leader_epoch: Cell<i32>,
     /// Producers append here, and not at another broker.
@@ -311,6 +312,7 @@ impl Log {
             // The process that created the file may have been killed before it synced the directory.
             unsynced.note_name();
         }
+        let end_at_open = (seed.corruption.is_none() && seed.left_out.is_none()).then_some(seed.end_offset);
         let state = LogState {
             options: volume.options.copy_of(options),
             status: seed.corruption.map_or(Status::Open, Status::Corrupt),
@@ -340,6 +342,7 @@ impl Log {
             place: RefCell::new(Place { directory: seed.directory, volume }),
             cold,
             tails,
+            end_at_open,
             leader_epoch: Cell::new(leader_epoch),
             is_leading: Cell::new(seed.told.is_none()),
             replicates_early: Cell::new(false),
@@ -402,6 +405,11 @@ impl Log {
     /// The offset after the last one that consumers may see.
     pub fn high_watermark(&self) -> i64 {
         self.state.borrow().reach.high_watermark()
+    }
+
+    /// The log end offset when this process opened or created the log. None if recovery could not restore the whole log.
+    pub fn end_at_open(&self) -> Option<i64> {
+        self.end_at_open
     }
 
     /// The offset after the last batch, committed or not.

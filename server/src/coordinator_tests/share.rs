@@ -5,6 +5,7 @@ use thalweg_coordinator::group::share;
 use thalweg_coordinator::share_state::{ShareKey, StateBatch, StateError, StateUpdate};
 use thalweg_engine::log::{Log, LogOptions};
 use thalweg_metadata::SHARE_STATE_TOPIC;
+use thalweg_protocol::batch::BatchBuilder;
 use thalweg_runtime::join_all;
 
 use super::member::TOPIC;
@@ -23,9 +24,13 @@ fn start(world: &SimWorld) -> Rig {
     rig
 }
 
-/// A broker on which the group `g` has one member, and state for all partitions of [`TOPIC`].
+/// A broker on which the group `g` has one member, and state for all partitions of [`TOPIC`]. The first has 100 records.
 fn joined(world: &SimWorld) -> Rig {
     let rig = start(world);
+    let log = rig.shard.storage.log(rig.shard.metadata.image().partition(TOPIC, 0).unwrap()).unwrap();
+    let batch =
+        (0..100).fold(BatchBuilder::new(), |batch, _| batch.record(rig.shard.io.wall_clock_ms(), None, None));
+    rig.run(async move |_| log.append(batch.build().into()).await.unwrap());
     assert_eq!(rig.share_beat(0).map(|response| response.assignment), Ok(Some(Vec::new())));
     rig.wait(Duration::from_secs(2));
     rig
@@ -101,6 +106,7 @@ fn concurrent_writes_wait_for_the_disk_once() {
     assert_eq!((results, waited.as_secs()), (vec![Ok(()); 50], 1));
 }
 
+/// The reload must also keep the earlier acceptance, although the topic was empty when its log was opened.
 #[test]
 fn a_failed_write_is_not_acknowledged_and_leaves_the_memory() {
     let rig = joined(&world());

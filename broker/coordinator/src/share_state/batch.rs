@@ -24,8 +24,11 @@ pub(super) enum Precedence {
 impl StateBatch {
     /// Where ranges overlap, the higher rank wins.
     fn rank(&self, precedence: Precedence) -> (bool, i16, i8) {
-        let is_finished = matches!(self.delivery_state, 2 | 4);
-        (is_finished && precedence == Precedence::Finished, self.delivery_count, self.delivery_state)
+        (self.is_finished() && precedence == Precedence::Finished, self.delivery_count, self.delivery_state)
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        matches!(self.delivery_state, 2 | 4)
     }
 
     pub(super) fn is_valid(&self) -> bool {

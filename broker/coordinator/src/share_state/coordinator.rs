@@ -1,6 +1,7 @@
 //! The share coordinator of one shard: loads its partitions, and executes operations on them.
 
 use std::cell::RefCell;
+use std::collections::HashSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -49,6 +50,8 @@ pub struct ShareStates {
 pub struct PartitionState {
     pub(super) states: RefCell<States>,
     pub(super) retention: RefCell<Retention>,
+    /// Share partitions whose state is truncated at the first append to their empty log.
+    pub(super) deferred_truncations: RefCell<HashSet<ShareKey>>,
     memory: Charge,
 }
 
@@ -80,8 +83,13 @@ impl StateMachine for ShareStates {
     type Effect = Effect;
 
     fn partition_state(coordinator: &ShareCoordinator) -> PartitionState {
-        let (states, retention) = Default::default();
-        PartitionState { states, retention, memory: Charge::new(&coordinator.budget.offsets) }
+        let (states, retention, deferred_truncations) = Default::default();
+        PartitionState {
+            states,
+            retention,
+            deferred_truncations,
+            memory: Charge::new(&coordinator.budget.offsets),
+        }
     }
 
     fn replay(replay: &mut Replay, batch: &BatchView<'_>, body: Option<&[u8]>) -> Result<(), String> {
@@ -103,11 +111,12 @@ impl StateMachine for ShareStates {
         replay: Replay,
     ) -> String {
         let (state, summary) = (&partition.state, format!("{} share partitions", replay.states.len()));
-        let image = coordinator.metadata.image();
+        let image = coordinator.metadata.snapshot();
         replay.states.topics().for_each(|topic| coordinator.state.topic_names.note(&image, topic));
         state.memory.set(replay.states.bytes());
         state.states.replace(replay.states);
         state.retention.replace(replay.retention);
+        coordinator.truncate_to_logs(partition).await;
         summary
     }
 
@@ -187,6 +196,7 @@ impl ShareCoordinator {
         operation: &Operation,
     ) -> Result<Outcome, StateError> {
         let partition = self.partition(id)?;
+        self.truncate_if_due(&partition, key).await;
         let context = Context {
             now_ms: self.io.wall_clock_ms(),
             updates_per_snapshot: self.config.share_coordinator.updates_per_snapshot,
@@ -251,6 +261,17 @@ impl ShareCoordinator {
             );
             return Err(StateError::new(ResponseError::CoordinatorNotAvailable, message));
         }
+        self.apply_and_queue(partition, key, record, done)
+    }
+
+    /// Like [`submit`](Self::submit), also while the partition loads.
+    pub(super) fn apply_and_queue(
+        self: &Rc<Self>,
+        partition: &Rc<SharePartition>,
+        key: &ShareKey,
+        record: StateRecord,
+        done: Option<Done>,
+    ) -> Result<(), StateError> {
         let records = record.encode(key);
         if records.batch_bytes() > partition.record_set_bytes_max() {
             return Err(StoreError::TooLarge.into());

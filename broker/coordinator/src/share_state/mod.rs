@@ -30,6 +30,7 @@ mod simulation;
 mod state;
 #[cfg(test)]
 mod tests;
+mod truncation;
 
 pub use batch::StateBatch;
 pub use coordinator::ShareCoordinator;

@@ -4,11 +4,12 @@
 //! changes the state, for new and replayed records alike.
 
 use std::collections::HashMap;
+use std::ops::Range;
 
 use kafka_protocol::error::ResponseError;
 use uuid::Uuid;
 
-use super::batch::{Precedence, combine, combine_by};
+use super::batch::{Precedence, StateBatch, combine, combine_by};
 use super::error::StateError;
 use super::key::ShareKey;
 use super::operation::{Operation, Outcome, StateUpdate, Summary, UNSET};
@@ -114,6 +115,30 @@ impl States {
         })
     }
 
+    /// From the start offset to the end of the last stored range.
+    pub(super) fn extent(&self, key: &ShareKey) -> Option<Range<i64>> {
+        let Snapshot { start_offset, batches, .. } = &self.by_key.get(key)?.current;
+        let ends = batches.iter().map(|batch| batch.last_offset.saturating_add(1));
+        Some(*start_offset..ends.fold(*start_offset, i64::max))
+    }
+
+    /// A snapshot without the state from offset `end` on, if there is any such state.
+    pub(super) fn truncation(&self, key: &ShareKey, end: i64, now_ms: i64) -> Option<StateRecord> {
+        let current = &self.by_key.get(key)?.current;
+        if self.extent(key)?.end <= end {
+            return None;
+        }
+        let kept = current.batches.iter().filter(|batch| batch.first_offset < end);
+        let batches: Vec<_> =
+            kept.map(|batch| StateBatch { last_offset: batch.last_offset.min(end - 1), ..*batch }).collect();
+        let finished = batches.iter().filter(|batch| batch.is_finished());
+        let count: i64 =
+            finished.map(|batch| (batch.last_offset + 1).max(0) - batch.first_offset.max(0)).sum();
+        let delivery_complete_count = i32::try_from(count).unwrap_or(i32::MAX);
+        let start_offset = current.start_offset.min(end);
+        Some(next_snapshot(Snapshot { start_offset, delivery_complete_count, batches, ..*current }, now_ms))
+    }
+
     pub(super) fn contains(&self, key: &ShareKey) -> bool {
         self.by_key.contains_key(key)
     }
@@ -159,14 +184,9 @@ fn initialize(
     }))
 }
 
-fn next_snapshot(state: Snapshot, context: Context) -> StateRecord {
+fn next_snapshot(state: Snapshot, now_ms: i64) -> StateRecord {
     let snapshot_epoch = state.snapshot_epoch.wrapping_add(1);
-    StateRecord::Snapshot(Snapshot {
-        snapshot_epoch,
-        created_ms: context.now_ms,
-        written_ms: context.now_ms,
-        ..state
-    })
+    StateRecord::Snapshot(Snapshot { snapshot_epoch, created_ms: now_ms, written_ms: now_ms, ..state })
 }
 
 impl State {
@@ -201,7 +221,7 @@ impl State {
             return Ok(self.record(update, context));
         }
         // The update would make a finished record unfinished again. A snapshot means the same to Kafka and to this broker.
-        Ok(next_snapshot(Snapshot { batches: combined, ..replayed }, context))
+        Ok(next_snapshot(Snapshot { batches: combined, ..replayed }, context.now_ms))
     }
 
     fn check_leader_epoch(&self, epoch: i32) -> Result<(), StateError> {
@@ -224,7 +244,7 @@ impl State {
         if self.updates_since_snapshot < context.updates_per_snapshot {
             return StateRecord::Update(update);
         }
-        next_snapshot(self.updated(&update), context)
+        next_snapshot(self.updated(&update), context.now_ms)
     }
 
     fn apply_update(&mut self, update: &Update) {

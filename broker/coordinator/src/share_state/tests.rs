@@ -286,3 +286,26 @@ fn a_record_that_is_not_understood_fails_the_load() {
     assert!(StateRecord::decode(&with_prefix(1, key), None).is_err(), "the tombstone of an update");
     assert!((0..value.len()).all(|length| StateRecord::decode(key, Some(&value[..length])).is_err()));
 }
+
+#[test]
+fn a_truncation_keeps_the_state_below_the_log_end_and_recounts_the_finished_records() {
+    let stored = [batch(12, 14, AVAILABLE, 2), batch(15, 19, ACKNOWLEDGED, 1)];
+    let truncated = |end| {
+        let mut fixture = Fixture::initialized();
+        fixture.write(StateUpdate { delivery_complete_count: 5, ..update(10, &stored) });
+        let record = fixture.states.truncation(&key(0), end, 2000)?;
+        fixture.states.apply(&key(0), record);
+        assert!(fixture.states.truncation(&key(0), end, 3000).is_none());
+        let Summary { start_offset, delivery_complete_count, .. } = fixture.summary();
+        Some((
+            start_offset,
+            delivery_complete_count,
+            fixture.run(Operation::Read { leader_epoch: 0 }).unwrap().batches,
+        ))
+    };
+    assert_eq!(truncated(20), None);
+    assert_eq!(truncated(19), Some((10, 4, vec![stored[0], batch(15, 18, ACKNOWLEDGED, 1)])));
+    assert_eq!(truncated(15), Some((10, 0, vec![stored[0]])));
+    assert_eq!(truncated(3), Some((3, 0, Vec::new())));
+    assert!(Fixture::initialized().states.truncation(&key(0), 0, 2000).is_none());
+}

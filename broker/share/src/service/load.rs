@@ -5,9 +5,11 @@ use std::sync::Arc;
 
 use kafka_protocol::error::ResponseError;
 use thalweg_config::OffsetReset;
-use thalweg_coordinator::share_state::{StateBatch, StateError, StateUpdate, StoredState};
+use thalweg_coordinator::share_state::{StateError, StateUpdate, StoredState};
 use thalweg_engine::canary::Canary;
 use thalweg_engine::id::PartitionId;
+use thalweg_engine::log::Isolation;
+use thalweg_runtime::first_of;
 
 use super::SharePartitions;
 use super::partition::{Phase, SharePartition};
@@ -77,7 +79,7 @@ impl SharePartitions {
     }
 
     async fn load(&self, partition: &SharePartition) -> Result<Window, Failure> {
-        let stored = self.share_state.read(&partition.key, partition.leader_epoch).await.map_err(explain)?;
+        let stored = self.read_state(partition).await.map_err(explain)?;
         partition.state_epoch.set(stored.state_epoch);
         partition.stored_start.set(stored.start_offset);
         let start = match stored.start_offset {
@@ -85,36 +87,22 @@ impl SharePartitions {
             0.. => stored.start_offset,
             _ => self.choose_start(partition).await?,
         };
-        let window = self.restore(partition, start, &stored.batches)?;
-        let log_end = partition.log.end();
-        // An initialization is not fenced by the leader epoch, so in a cluster a replaced leader could undo its successor's work.
-        if self.replicas.membership().is_none() && can_rewind(&window, &stored.batches, log_end) {
-            return self.rewind(partition, window.end_offset(), log_end).await;
-        }
-        Ok(window)
-    }
-
-    fn restore(
-        &self,
-        partition: &SharePartition,
-        start: i64,
-        batches: &[StateBatch],
-    ) -> Result<Window, Failure> {
-        Window::load(start, batches, &self.rules(&partition.group).0).map_err(|error| Failure {
+        Window::load(start, &stored.batches, &self.rules(&partition.group).0).map_err(|error| Failure {
             error: ResponseError::UnknownServerError,
             message: Some(error.to_string().into()),
         })
     }
 
-    /// Discards the state of records that the log has lost, so that new records at their offsets are delivered.
-    async fn rewind(&self, partition: &SharePartition, end: i64, log_end: i64) -> Result<Window, Failure> {
-        self.share_state.initialize(&partition.key, partition.state_epoch.get(), log_end).await?;
-        partition.stored_start.set(log_end);
-        let problem = format_args!(
-            "The share group had state up to offset {end}, but the log ends at {log_end}. The group continues from there."
-        );
-        self.warn("share_state_rewound", partition, problem);
-        self.restore(partition, log_end, &[])
+    /// A standalone broker truncates the state of an empty log at its first append. Until then there is nothing to deliver.
+    async fn read_state(&self, partition: &SharePartition) -> Result<StoredState, StateError> {
+        let read = || self.share_state.read(&partition.key, partition.leader_epoch);
+        let may_be_truncated = self.replicas.membership().is_none() && partition.log.end() == 0;
+        let stored = read().await?;
+        if may_be_truncated && (stored.start_offset > 0 || !stored.batches.is_empty()) {
+            first_of(partition.log.wait_past(0, Isolation::Uncommitted), partition.closed.wait()).await;
+            return read().await;
+        }
+        Ok(stored)
     }
 
     fn finish_load(self: &Rc<Self>, partition: &Rc<SharePartition>, loaded: Result<Window, Failure>) {
@@ -205,12 +193,6 @@ fn is_replaced(stored: &Result<StoredState, StateError>, epoch: i32, start: i64)
     stored.as_ref().map_or_else(fences, |stored| stored.state_epoch != epoch || stored.start_offset < start)
 }
 
-/// Whether records beyond the log's end were delivered, and all before it are finished. Then one initialization, which discards all
-/// ranges, loses no acceptance. A start offset alone proves no delivery: an operator may have set it.
-fn can_rewind(window: &Window, stored: &[StateBatch], log_end: i64) -> bool {
-    window.start_offset() >= log_end && stored.last().is_some_and(|batch| batch.last_offset >= log_end)
-}
-
 /// The share coordinator refuses a read as invalid only if it has no state. Members fetch only what has state, unless it was lost.
 fn explain(mut error: StateError) -> StateError {
     if error.error == ResponseError::InvalidRequest {
@@ -224,7 +206,6 @@ fn explain(mut error: StateError) -> StateError {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::window::tests::RULES;
 
     #[test]
     fn dead_letters_are_given_up_for_a_deleted_or_reset_state_but_not_for_an_unavailable_one() {
@@ -233,20 +214,5 @@ mod tests {
         let (deleted, unavailable) = (ResponseError::InvalidRequest, ResponseError::CoordinatorNotAvailable);
         let reads = [Err(deleted.into()), state(4, 10), state(3, -1), state(3, 10), Err(unavailable.into())];
         assert_eq!(reads.map(|read| is_replaced(&read, 3, 10)), [true, true, true, false, false]);
-    }
-
-    #[test]
-    fn state_beyond_the_log_is_discarded_only_if_no_acceptance_of_a_remaining_record_is_lost() {
-        let accepted =
-            [StateBatch { first_offset: 10, last_offset: 19, delivery_state: 2, delivery_count: 1 }];
-        let rewinds = |start, stored: &[StateBatch], log_end| {
-            can_rewind(&Window::load(start, stored, &RULES).unwrap(), stored, log_end)
-        };
-        assert_eq!(
-            [0, 15, 19, 20, 21].map(|end| rewinds(10, &accepted, end)),
-            [true, true, true, false, false]
-        );
-        assert!(!rewinds(5, &accepted, 15), "5 to 9 are unfinished, and 10 to 14 must stay accepted");
-        assert!(!rewinds(50, &[], 15), "an operator's start offset");
     }
 }

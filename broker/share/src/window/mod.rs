@@ -18,7 +18,7 @@ mod range;
 #[cfg(test)]
 mod simulation;
 #[cfg(test)]
-pub(crate) mod tests;
+mod tests;
 
 use std::time::Duration;
 
@@ -105,6 +105,7 @@ impl Window {
         Ok(window)
     }
 
+    #[cfg(test)]
     pub(crate) fn start_offset(&self) -> i64 {
         self.start
     }

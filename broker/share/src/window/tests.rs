@@ -7,7 +7,7 @@ use super::*;
 use crate::bounds::RANGES_MAX;
 use crate::failure::Failure;
 
-pub(crate) const RULES: Rules = Rules {
+pub(super) const RULES: Rules = Rules {
     lock_duration: Duration::from_secs(30),
     deliveries_max: 5,
     locks_max: 100,

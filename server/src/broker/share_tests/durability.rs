@@ -5,7 +5,6 @@ use std::time::Duration;
 use kafka_protocol::error::ResponseError;
 use nix::errno::Errno;
 use thalweg_engine::io::sim::{Fault, OpKind};
-use thalweg_metadata::ConfigResource;
 
 use super::member::{ACCEPT, RELEASE, got};
 use super::rig::{Rig, crash_after, run, run_on};
@@ -48,26 +47,6 @@ fn a_group_that_starts_at_the_latest_offset_loses_nothing_in_a_crash() {
         assert_eq!(member.fetch(10).await, [(10, 19, 1)]);
     });
     run_on(&crashed, &[], async |rig| assert_eq!(rig.member("b").await.fetch(500).await, [(10, 19, 1)]));
-}
-
-/// With a `durability` below `disk` an acceptance can outlive its record, whose offset the next record then gets.
-#[test]
-fn a_group_whose_log_lost_its_end_gets_the_new_records_at_those_offsets() {
-    let crashed = crash_after(async |rig| {
-        rig.set(ConfigResource::Topic("work".to_owned()), "durability", "memory").await;
-        let mut member = rig.member("a").await;
-        assert_eq!(member.fetch(10).await, []);
-        rig.produce(2).await;
-        assert_eq!(member.fetch(20).await, [(0, 19, 1)]);
-        assert_eq!(member.acknowledge(0, 19, ACCEPT).await, None);
-    });
-    run_on(&crashed, &[], async |rig| {
-        assert_eq!(rig.with_log(("work", 0), async |log| log.end()).await, 0);
-        let mut member = rig.member("b").await;
-        assert_eq!(member.fetch(500).await, []);
-        rig.produce(1).await;
-        assert_eq!(member.fetch(500).await, [(0, 9, 1)]);
-    });
 }
 
 #[test]

@@ -7,3 +7,4 @@ pub(super) mod member;
 mod monitoring;
 mod rig;
 mod session;
+mod truncation;
