@@ -487,7 +487,15 @@ async fn create_node(zk: &ZooKeeper, id: i32, node: &BrokerNode) -> Result<Regis
                 _ => return Err(ZkError::Malformed),
             },
             // A missing or protected counter must not keep the broker out of its cluster.
-            Err(failure) if failure.at == Some(counter_at) => ops.truncate(counter_at),
+            Err(failure) if failure.at == Some(counter_at) => {
+                tracing::warn!(
+                    "Failed to count the registration in {}: {}. If this broker restarts quickly, consumer groups with \
+                     group.protocol=consumer and share groups may be disabled while any broker is stopped. Check that node's ACL.",
+                    path::THALWEG,
+                    failure.error
+                );
+                ops.truncate(counter_at);
+            }
             // An earlier attempt of this session may have created it without a response.
             Err(failure) if failure.error == ZkError::NodeExists => {
                 if let Some(stat) = zk.exists(&path, false).await? {

@@ -26,7 +26,7 @@ pub(super) struct Registrations {
     pub brokers: BTreeMap<i32, Registration>,
     /// How many children were ever created or deleted.
     pub changes: i32,
-    /// How often capable brokers have registered. It may be too low, and is never too high.
+    /// How often capable brokers have registered. A registration that could not be counted looks like one of Kafka.
     pub capable_registrations: i32,
 }
 
@@ -82,5 +82,21 @@ impl Ledger {
         let all: BTreeSet<i32> = self.registered.keys().chain(replicas).copied().collect();
         let incapable = all.into_iter().filter(|id| *id != own && !self.capable.contains(id));
         incapable.partition(|id| self.registered.contains_key(id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_ledger_without_the_registration_count_explains_only_observed_changes() {
+        let older: Ledger =
+            serde_json::from_str(r#"{"version":1,"capable":[2],"registered":{},"changes":2}"#).unwrap();
+        let keeps_broker_2 = |changes| {
+            let now = Registrations { changes, capable_registrations: 1, ..Registrations::default() };
+            older.updated(&now).capable.contains(&2)
+        };
+        assert_eq!([2, 4].map(keeps_broker_2), [true, false]);
     }
 }
