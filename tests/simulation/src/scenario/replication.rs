@@ -65,6 +65,10 @@ async fn decide(
 pub async fn aborted_records_stay_hidden_after_a_truncation(mut stage: Stage) {
     let partition = stage.partition(&[1, 2]).await;
     decide(&mut stage, &partition, Outcome::NotCommitted, |stage| stage.block(1, 2)).await;
+    let end = |broker| stage.cluster.log(broker, &partition).map(|log| log.end());
+    assert!(stage.cluster.within_ms(1_000, || end(1) > end(2)).await, "the leader gets no marker");
+    // Time to store it.
+    stage.cluster.sleep_ms(200).await;
     stage.cluster.kill(1);
     stage.wait_for_leader(&partition, 2).await;
     stage.cluster.sleep_ms(5_000).await;
