@@ -28,6 +28,7 @@ async fn simulate(cluster: Rc<Cluster>) -> String {
         if plan.has_consumer_group { Some(ConsumerGroup::start(&cluster, KEPT).await) } else { None };
     let clients = workload.start();
     fault::inject(&cluster).await;
+    let _operator = cluster.io.spawn("operator", fault::clear_stale_elr(Rc::clone(&cluster)));
     workload.stop();
     for client in clients {
         client.await;

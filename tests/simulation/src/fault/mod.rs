@@ -1,6 +1,7 @@
 //! Faults, and their schedule. Each fault repairs what it broke, as an operator would, and up to two overlap.
 
 mod control;
+mod stale_elr;
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use nix::errno::Errno;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::io::sim::{Fault as DiskFault, OpKind};
 
+pub use self::stale_elr::clear_stale_elr;
 use crate::client::Client;
 use crate::cluster::Cluster;
 use crate::machine::Host;

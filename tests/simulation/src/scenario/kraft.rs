@@ -8,9 +8,10 @@ use thalweg_controller_model::Failover;
 use super::Stage;
 use crate::check;
 use crate::client::{Acks, Isolation, Route};
+use crate::fault::clear_stale_elr;
 use crate::history::Partition;
 use crate::machine::Host;
-use crate::workload::{create_topic, producer};
+use crate::workload::{create_topic, eventually, producer};
 
 impl Stage {
     async fn wait_for_isr(&self, partition: &Partition, isr: &[i32]) {
@@ -149,4 +150,26 @@ pub async fn an_empty_disk_waits_for_an_eligible_replica(mut stage: Stage) {
     assert!(cluster.observer.state(&partition).is_some_and(|state| state.leader == -1));
     cluster.start(2);
     stage.wait_for_leader(&partition, 2).await;
+}
+
+/// Kafka 4.4.0's own brokers and controllers go through the same states.
+pub async fn a_removed_replica_in_the_elr_blocks_elections_until_it_crashes(mut stage: Stage) {
+    let cluster = Rc::clone(&stage.cluster);
+    let settings = [("retention.ms", "-1"), ("min.insync.replicas", "2")];
+    let partition = create_topic(&cluster, "t", &[vec![1, 2]], &settings).await.remove(0);
+    stage.write(&partition).await;
+    cluster.kill(2);
+    stage.wait_for_isr(&partition, &[1]).await;
+    eventually(&mut stage.client, "a reassignment", async |client| {
+        client.reassign(&partition, Some(&[3, 2])).await
+    })
+    .await;
+    stage.wait_for_leader(&partition, 3).await;
+    cluster.kill(3);
+    stage.wait_for_leader(&partition, -1).await;
+    cluster.brokers().for_each(|id| cluster.start(id));
+    cluster.sleep_ms(8_000).await;
+    assert!(cluster.observer.state(&partition).is_some_and(|state| state.leader == -1 && state.elr == [1]));
+    let _operator = cluster.io.spawn("operator", clear_stale_elr(Rc::clone(&cluster)));
+    stage.wait_for_leader(&partition, 3).await;
 }

@@ -14,6 +14,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
+use kafka_protocol::error::ResponseError;
 use thalweg_engine::canary::Canary;
 
 use crate::check;
@@ -91,6 +92,7 @@ scenarios! {
         kraft::a_snapshot_removes_what_it_lacks => None,
         kraft::brokers_follow_the_quorum_to_its_next_leader => None,
         kraft::a_clean_shutdown_keeps_a_replica_electable => None,
+        kraft::a_removed_replica_in_the_elr_blocks_elections_until_it_crashes => None,
         kraft::an_empty_disk_waits_for_an_eligible_replica => None,
         replication::a_former_leader_of_an_idle_partition_follows_again => None,
         replication::an_empty_replica_joins_the_isr_only_by_its_own_fetch => None,
@@ -137,6 +139,7 @@ impl Scenario {
             stage.transactional_producer().await;
             cluster.brokers().for_each(|id| cluster.start(id));
             check::settle(&cluster).await;
+            stage.wait_for_broker_metadata().await;
             let _watch = cluster.io.spawn("invariants", check::watch_replicas(Rc::clone(&cluster)));
             (self.script)(stage).await;
             cluster.brokers().for_each(|id| cluster.start(id));
@@ -146,6 +149,18 @@ impl Scenario {
 }
 
 impl Stage {
+    /// Waits until every broker knows all others. That comes later than their registration.
+    async fn wait_for_broker_metadata(&mut self) {
+        let count = self.cluster.brokers().count();
+        for broker in self.cluster.brokers() {
+            let knows_all = async |client: &mut Client| {
+                let known = client.metadata(broker, "t").await?.brokers.len();
+                if known == count { Ok(()) } else { Err(ResponseError::BrokerNotAvailable) }
+            };
+            eventually(&mut self.client, "metadata with all brokers", knows_all).await;
+        }
+    }
+
     /// A partition with some segments of records, which it keeps for ever.
     async fn partition(&mut self, replicas: &[i32]) -> Partition {
         let settings =

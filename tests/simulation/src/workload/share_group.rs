@@ -135,7 +135,12 @@ impl Group {
                 let delivery = deliveries.get(&(index, *offset)).copied().unwrap_or_default();
                 let is_due =
                     !delivery.may_be_finished && delivery.count + lost.unwrap_or(0) < self.deliveries_max;
-                is_due.then(|| format!("offset {offset} of {partition} has {delivery:?}"))
+                is_due.then(|| {
+                    format!(
+                        "offset {offset} of {partition} has {delivery:?}, and the partition {:?}",
+                        self.cluster.observer.state(&partition)
+                    )
+                })
             })
         })
     }
