@@ -191,7 +191,7 @@ fn report(report: &RecoveryReport, leader_epoch: i32) {
         tracing::info!(
             event = "recovery_completed",
             "Recovered {} partitions after an unclean shutdown: replayed {} batches ({} bytes) from the \
-             journals and skipped {} batches of deleted partitions. Leader epoch {leader_epoch}",
+             journals and skipped {} batches of deleted or missing partitions. Leader epoch {leader_epoch}",
             report.partitions,
             report.replayed_batches,
             report.replayed_bytes,

@@ -40,6 +40,7 @@ mod refused_starts;
 mod relocation;
 mod removal;
 mod replica;
+mod restore;
 mod retention;
 mod seeds;
 mod set_aside;
