@@ -100,7 +100,11 @@ impl SharePartitions {
         let stored = read().await?;
         if may_be_truncated && (stored.start_offset > 0 || !stored.batches.is_empty()) {
             first_of(partition.log.wait_past(0, Isolation::Uncommitted), partition.closed.wait()).await;
-            return read().await;
+            if partition.log.end() > 0 {
+                return read().await;
+            }
+            // It or its log was closed. The state must not be served, or reported as beyond the log.
+            partition.closed.wait().await;
         }
         Ok(stored)
     }
