@@ -55,6 +55,8 @@ pub enum Canary {
     AcknowledgedBeforeStored,
     /// A share partition's new leader starts behind the records that were in flight.
     InFlightRecordsSkipped,
+    /// An initialization of share state is repeated with the same state epoch.
+    InitializationKeepsEpoch,
     /// The high watermark advances while the ISR is below `min.insync.replicas`, so an eligible leader replica lacks records.
     HighWatermarkIgnoresMinIsr,
     /// A replica joins the ISR on a fetch of its broker's previous incarnation.

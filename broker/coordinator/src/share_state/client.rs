@@ -28,6 +28,14 @@ enum Route {
     Remote(i32),
 }
 
+/// When an operation is sent again to a coordinator that was unavailable.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Retry {
+    Always,
+    /// Not after a request without a response, which could take effect after its retry has succeeded.
+    AfterResponse,
+}
+
 impl ShareCoordinator {
     /// Creates the state of a share partition, or resets it. With `start_offset` -1 its leader chooses where it starts.
     ///
@@ -75,13 +83,14 @@ impl ShareCoordinator {
     pub(crate) async fn call_all(
         self: &Rc<Self>,
         operations: Vec<(ShareKey, Operation)>,
+        retry: Retry,
     ) -> Vec<Result<Outcome>> {
         let mut results: Vec<Result<Outcome>> = Vec::with_capacity(operations.len());
         for some in operations.chunks(STATE_OPERATIONS_AT_ONCE) {
             if results.iter().any(|result| result.as_ref().is_err_and(StateError::is_unavailable)) {
                 break;
             }
-            let calls = some.iter().map(|(key, operation)| self.call(key, operation.clone()));
+            let calls = some.iter().map(|(key, operation)| self.call_with(key, operation.clone(), retry));
             results.extend(join_in_batches(calls, STATE_OPERATIONS_AT_ONCE).await);
         }
         results.resize(operations.len(), Err(Unavailable::NotAvailable.into()));
@@ -98,11 +107,23 @@ impl ShareCoordinator {
     }
 
     async fn call(self: &Rc<Self>, key: &ShareKey, operation: Operation) -> Result<Outcome> {
+        self.call_with(key, operation, Retry::Always).await
+    }
+
+    async fn call_with(
+        self: &Rc<Self>,
+        key: &ShareKey,
+        operation: Operation,
+        retry: Retry,
+    ) -> Result<Outcome> {
         // Checked here too, so that an invalid write cannot fail those that share a request with it.
         operation.validate(key.partition)?;
         let (started, mut backoff) = (self.io.recent(), STATE_BACKOFF_MIN);
         loop {
             let error = match self.attempt(key, operation.clone()).await {
+                Err(error) if retry == Retry::AfterResponse && error == StateError::NO_RESPONSE => {
+                    return Err(error);
+                }
                 Err(error) if self.is_retriable(key, &error) => error,
                 result => return result,
             };

@@ -15,6 +15,12 @@ pub struct StateError {
 }
 
 impl StateError {
+    /// The request may still be on its way, and take effect later.
+    pub(super) const NO_RESPONSE: StateError = StateError {
+        error: ResponseError::CoordinatorNotAvailable,
+        message: Cow::Borrowed("The share coordinator has not responded."),
+    };
+
     pub fn new(error: ResponseError, message: impl Into<Cow<'static, str>>) -> StateError {
         StateError { error, message: message.into() }
     }

@@ -33,6 +33,7 @@ mod tests;
 mod truncation;
 
 pub use batch::StateBatch;
+pub(crate) use client::Retry;
 pub use coordinator::ShareCoordinator;
 pub use error::{StateError, standard_message};
 pub use key::ShareKey;

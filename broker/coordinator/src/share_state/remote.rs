@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::mem::{Discriminant, discriminant};
 use std::rc::Rc;
 
-use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::reactor::sync::{OneshotSender, oneshot};
 use thalweg_net::LogLimiter;
@@ -128,7 +127,7 @@ impl ShareCoordinator {
                 });
             for (partition, reply) in replies {
                 let result = results.get(&partition).cloned();
-                reply.send(result.unwrap_or_else(|| Err(ResponseError::CoordinatorNotAvailable.into())));
+                reply.send(result.unwrap_or(Err(StateError::NO_RESPONSE)));
             }
         }
     }

@@ -1,7 +1,16 @@
 //! Consumer groups (KIP-848) and share groups.
 
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+
 use super::Stage;
-use crate::workload::{ConsumerGroup, ShareGroup, create_topic};
+use crate::cluster::Cluster;
+use crate::machine::Host;
+use crate::workload::{ConsumerGroup, ShareGroup, create_topic, eventually};
+
+const INITIALIZE_SHARE_GROUP_STATE: u8 = 83;
 
 pub async fn a_partition_moves_to_a_member_only_after_its_revocation(stage: Stage) {
     let cluster = &stage.cluster;
@@ -44,4 +53,54 @@ async fn fail_over_a_queue(mut stage: Stage) {
     links.iter().for_each(|(from, to)| stage.unblock(*from, *to));
     cluster.start(1);
     group.finish().await;
+}
+
+pub async fn a_late_initialization_of_a_replaced_coordinator_undoes_no_acceptance(stage: Stage) {
+    repeat_an_initialization(stage, |cluster, sender, _| cluster.kill(sender)).await;
+}
+
+pub async fn a_late_initialization_of_a_lost_connection_undoes_no_acceptance(stage: Stage) {
+    repeat_an_initialization(stage, |cluster, sender, receiver| {
+        cluster.network.borrow_mut().reset_senders(Host::broker(sender), receiver);
+    })
+    .await;
+}
+
+/// The group coordinator gets no response to its first initialization. That request arrives again when the group has accepted records.
+async fn repeat_an_initialization(mut stage: Stage, interrupt: fn(&Cluster, i32, Host)) {
+    let cluster = &Rc::clone(&stage.cluster);
+    for partition in create_topic(cluster, "t", &vec![vec![1, 2, 3]; 10], &[("retention.ms", "-1")]).await {
+        stage.write(&partition).await;
+    }
+    let sender = eventually(&mut stage.client, "a coordinator", async |client| {
+        client.group_coordinator(ShareGroup::ID).await
+    })
+    .await;
+    let group = ShareGroup::start_stable(cluster, "t").await;
+    let sent = cluster.io.timeout(Duration::from_secs(30), first_initialization(cluster));
+    let (receiver, request) = sent.await.expect("an initialization between brokers");
+    interrupt(cluster, sender, receiver);
+    cluster.sleep_ms(15_000).await;
+    assert!(group.finished() >= 10, "the share group does not start");
+    for id in cluster.brokers().filter(|id| cluster.is_running(*id)) {
+        stage.client.exchange(id, request.clone()).await.expect("a response");
+    }
+    // The leaders read the state again.
+    cluster.brokers().for_each(|id| cluster.kill(id));
+    cluster.brokers().for_each(|id| cluster.start(id));
+    cluster.sleep_ms(15_000).await;
+    group.finish().await;
+}
+
+/// Returns as soon as it is sent, with its receiver.
+async fn first_initialization(cluster: &Cluster) -> (Host, Bytes) {
+    loop {
+        let requests = cluster.network.borrow().recent_requests();
+        if let Some(sent) =
+            requests.into_iter().find(|(_, frame)| frame[4..6] == [0, INITIALIZE_SHARE_GROUP_STATE])
+        {
+            return sent;
+        }
+        cluster.io.sleep(Duration::from_micros(100)).await;
+    }
 }

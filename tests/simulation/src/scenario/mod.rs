@@ -83,6 +83,8 @@ scenarios! {
         late::late_metadata_restores_no_old_leader_and_hides_no_broker => Some(Canary::LateRequestApplied),
         group::a_partition_moves_to_a_member_only_after_its_revocation => Some(Canary::PartitionAssignedBeforeRevoked),
         group::an_acknowledged_acceptance_outlasts_its_leader => Some(Canary::AcknowledgedBeforeStored),
+        group::a_late_initialization_of_a_replaced_coordinator_undoes_no_acceptance => Some(Canary::InitializationKeepsEpoch),
+        group::a_late_initialization_of_a_lost_connection_undoes_no_acceptance => Some(Canary::InitializationKeepsEpoch),
         group::a_new_leader_delivers_what_its_predecessor_has_left => Some(Canary::InFlightRecordsSkipped),
     }
     Kraft {

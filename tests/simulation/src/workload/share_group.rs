@@ -54,6 +54,8 @@ pub struct ShareGroup {
 }
 
 impl ShareGroup {
+    pub const ID: &str = GROUP;
+
     pub async fn start(cluster: &Rc<Cluster>, topic: &str) -> ShareGroup {
         let client = &mut Client::new(cluster);
         let (deliveries_max, reads_committed) =
@@ -75,6 +77,14 @@ impl ShareGroup {
         });
         let members = (0..MEMBERS).map(|_| cluster.io.spawn("member", run(Rc::clone(&group)))).collect();
         ShareGroup { group, members }
+    }
+
+    /// One member that never crashes, so that no join or leave raises the group epoch.
+    pub async fn start_stable(cluster: &Rc<Cluster>, topic: &str) -> ShareGroup {
+        let mut started = ShareGroup::start(cluster, topic).await;
+        started.group.is_calm.set(true);
+        started.members.truncate(1);
+        started
     }
 
     /// How many offsets were accepted or rejected with an acknowledgement.

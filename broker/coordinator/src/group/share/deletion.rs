@@ -19,7 +19,7 @@ use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::Output;
 use crate::group::slot::{Group, Slot};
 use crate::group::topics::TopicInfo;
-use crate::share_state::{Operation, StateError};
+use crate::share_state::{Operation, Retry, StateError};
 
 /// The outcome of DeleteShareGroupOffsets for one topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -148,7 +148,7 @@ async fn delete_while_disabled(
     let topics = ids.iter().filter_map(|id| image.topic_by_id(*id));
     let partitions =
         topics.flat_map(|topic| (0..).take(topic.partitions.len()).map(|index| (topic.id, index)));
-    let results = group.call(partitions.map(|partition| (partition, Operation::Delete))).await;
+    let results = group.call(partitions.map(|partition| (partition, Operation::Delete)), Retry::Always).await;
     if results.iter().any(Result::is_err) {
         return Err(GroupError::NotAvailable);
     }
@@ -163,7 +163,7 @@ async fn delete_while_disabled(
 /// Deletes the state of all partitions of `topics`, and updates the ledger. Returns an error for each topic that has failed.
 async fn delete(group: &Locked, topics: &[TopicInfo]) -> Result<BTreeMap<Uuid, StateError>, Refusal> {
     let all = || topics.iter().flat_map(|topic| (0..topic.partitions).map(|index| (topic.id, index)));
-    let results = group.call(all().map(|partition| (partition, Operation::Delete))).await;
+    let results = group.call(all().map(|partition| (partition, Operation::Delete)), Retry::Always).await;
     let failures: BTreeMap<_, _> =
         all().zip(results).filter_map(|((id, _), result)| Some((id, result.err()?))).collect();
     let deleted: Vec<Uuid> =

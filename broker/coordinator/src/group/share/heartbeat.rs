@@ -209,7 +209,7 @@ impl ShareGroup {
         metadata_hash(context.topics, self.subscribed.iter().map(StrBytes::as_str))
     }
 
-    fn raise_epoch(&mut self, context: &Context<'_>, out: &mut Output) {
+    pub(super) fn raise_epoch(&mut self, context: &Context<'_>, out: &mut Output) {
         self.epoch = self.epoch.saturating_add(1);
         self.metadata_hash = self.hash(context);
         out.rebalances += 1;

@@ -1,11 +1,15 @@
 //! Creates the share state of a group's partitions: for the topics that its members subscribe to, and for AlterShareGroupOffsets.
 //!
 //! The ledger stores the intent, the share coordinator creates the state, and the ledger stores the outcome.
+//!
+//! An initialization discards the state unless that has a higher epoch. So an attempt that may still arrive, from a replaced
+//! coordinator or over a stalled connection, is repeated only with a higher group epoch.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
+use thalweg_engine::canary::Canary;
 use thalweg_net::LogLimiter;
 use uuid::Uuid;
 
@@ -17,7 +21,7 @@ use crate::bounds::LOGGED_BYTES_MAX;
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::Output;
-use crate::share_state::{Operation, StateError};
+use crate::share_state::{Operation, Retry, StateError};
 
 /// Start offsets by topic id and partition.
 pub type StartOffsets = BTreeMap<Uuid, BTreeMap<i32, i64>>;
@@ -114,6 +118,10 @@ impl ShareGroup {
     }
 
     fn begin(&mut self, offsets: StartOffsets, context: &Context<'_>, out: &mut Output) -> Initialization {
+        let is_repeated = |ledger: &Ledger| offsets.keys().any(|id| ledger.initializing.contains_key(id));
+        if self.ledger.as_ref().is_some_and(is_repeated) && !Canary::InitializationKeepsEpoch.is_active() {
+            self.raise_epoch(context, out);
+        }
         let until = context.clock.now.after(context.settings.initialize_retry_interval);
         let begin = |ledger: &mut Ledger| {
             for (id, offsets) in &offsets {
@@ -179,7 +187,7 @@ pub(super) async fn initialize_subscribed(group: Locked) {
         let begun =
             group.step(false, |group, context, out| Ok(group.begin_initialization(context, out))).await;
         let Some(begun) = begun.ok().filter(|begun| !begun.offsets.is_empty()) else { return };
-        let Ok(failures) = initialize(&group, &begun).await else { return };
+        let Ok(failures) = initialize(&group, &begun, Retry::AfterResponse).await else { return };
         let Some(error) = failures.values().next() else { continue };
         if let Some(suppressed) = FAILURES.due(error.to_string(), group.now()) {
             let name = group.name.as_str();
@@ -205,12 +213,17 @@ pub async fn alter_offsets(
     let alter = async move |group: Locked| {
         let begun =
             group.step(true, |group, context, out| group.begin_alteration(offsets, context, out)).await?;
-        if begun.offsets.is_empty() { Ok(Failures::new()) } else { initialize(&group, &begun).await }
+        // No heartbeat repeats a reset, so it has to outlast a failover of the share coordinator.
+        if begun.offsets.is_empty() {
+            Ok(Failures::new())
+        } else {
+            initialize(&group, &begun, Retry::Always).await
+        }
     };
     with_lock(groups, group, alter).await
 }
 
-async fn initialize(group: &Locked, begun: &Initialization) -> Result<Failures, Refusal> {
+async fn initialize(group: &Locked, begun: &Initialization, retry: Retry) -> Result<Failures, Refusal> {
     let state_epoch = begun.state_epoch;
     let all = || {
         begun
@@ -220,7 +233,7 @@ async fn initialize(group: &Locked, begun: &Initialization) -> Result<Failures, 
     };
     let operation =
         |(partition, start_offset)| (partition, Operation::Initialize { state_epoch, start_offset });
-    let results = group.call(all().map(operation)).await;
+    let results = group.call(all().map(operation), retry).await;
     let failures = all().zip(results).filter_map(|((partition, _), result)| Some((partition, result.err()?)));
     let failures = begun.failures_by_topic(failures.collect());
     let completed = group.step(false, |group, context, out| {

@@ -8,7 +8,7 @@ use uuid::Uuid;
 
 use crate::group::coordinator::GroupCoordinator;
 use crate::group::error::{GroupError, Refusal};
-use crate::share_state::{Operation, Outcome, ShareKey, StateError, Summary};
+use crate::share_state::{Operation, Outcome, Retry, ShareKey, StateError, Summary};
 
 /// The position of a group in one partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -47,7 +47,7 @@ pub async fn describe_offsets(
     let share_state = &groups.state.share_state;
     let read =
         |&(topic, partition)| (ShareKey { group: group.clone(), topic, partition }, Operation::ReadSummary);
-    let results = share_state.call_all(partitions.iter().map(read).collect()).await;
+    let results = share_state.call_all(partitions.iter().map(read).collect(), Retry::Always).await;
     let summary = |result: Result<Outcome, StateError>| match result {
         Ok(outcome) => Ok(outcome.summary),
         // A partition that does not exist has no offset.

@@ -12,7 +12,7 @@ use super::state::{Context, ShareGroup};
 use crate::group::coordinator::{GroupCoordinator, GroupPartition};
 use crate::group::error::{GroupError, Refusal};
 use crate::group::machine::{Output, own};
-use crate::share_state::{GroupLock, Operation, Outcome, ShareKey, StateError};
+use crate::share_state::{GroupLock, Operation, Outcome, Retry, ShareKey, StateError};
 
 /// A share group on its owning shard, locked against other changes of its share state. Heartbeats go on meanwhile.
 pub(super) struct Locked {
@@ -85,10 +85,11 @@ impl Locked {
     pub(super) async fn call(
         &self,
         operations: impl Iterator<Item = ((Uuid, i32), Operation)>,
+        retry: Retry,
     ) -> Vec<Result<Outcome, StateError>> {
         let keyed = |((topic, partition), operation)| {
             (ShareKey { group: self.name.clone(), topic, partition }, operation)
         };
-        self.groups.state.share_state.call_all(operations.map(keyed).collect()).await
+        self.groups.state.share_state.call_all(operations.map(keyed).collect(), retry).await
     }
 }

@@ -317,7 +317,7 @@ fn a_recreated_topic_starts_afresh_even_if_the_ledger_still_has_the_old_one() {
 }
 
 #[test]
-fn a_failed_initialization_is_repeated_at_once_with_the_same_start() {
+fn a_failed_initialization_is_repeated_at_once_with_the_same_start_and_a_higher_epoch() {
     let mut fixture = Fixture::new();
     let topic = fixture.topics.set("t", 2);
     fixture.join("a", &["t"]);
@@ -325,9 +325,10 @@ fn a_failed_initialization_is_repeated_at_once_with_the_same_start() {
     assert!(!fixture.lacks_state());
     fixture.complete(&begun, &Failures::from([((topic, 1), ResponseError::NotCoordinator.into())]));
     assert_eq!(told(fixture.beat("a")), (2, None));
-    assert_eq!(fixture.begin(), begun);
+    assert_eq!(fixture.begin(), Initialization { state_epoch: begun.state_epoch + 1, ..begun });
 }
 
+/// The higher epoch fences the request of the replaced coordinator, which would discard the acceptances since.
 #[test]
 fn after_a_failover_an_initialization_is_repeated_after_the_retry_interval() {
     let mut fixture = Fixture::new();
@@ -338,7 +339,7 @@ fn after_a_failover_an_initialization_is_repeated_after_the_retry_interval() {
     fixture.advance(29_999);
     assert!(fixture.group.is_initializing() && !fixture.lacks_state());
     fixture.advance(1);
-    assert_eq!(fixture.begin(), begun);
+    assert_eq!(fixture.begin(), Initialization { state_epoch: begun.state_epoch + 1, ..begun });
 }
 
 #[test]
