@@ -98,6 +98,21 @@ impl PeerPool {
         }
     }
 
+    /// Like [`request`](Self::request), but never sends twice. It uses a connection of its own, since an idle one may be broken.
+    ///
+    /// # Errors
+    /// Also if the connection breaks.
+    pub async fn request_once<A: Decodable>(
+        &self,
+        directory: &impl BrokerDirectory,
+        broker: i32,
+        (api_key, version): (i16, i16),
+        request: &impl Encodable,
+    ) -> io::Result<A> {
+        let _permit = self.connections(broker).permits.acquire(1).await;
+        connect(directory, broker).await?.client_request(api_key, version, request).await
+    }
+
     /// The highest version of an API that `broker` supports; -1 if it supports none.
     ///
     /// # Errors

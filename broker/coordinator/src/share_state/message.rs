@@ -90,7 +90,10 @@ impl Request<'_> {
         let request = InitializeShareGroupStateRequest::default()
             .with_group_id(self.group.clone())
             .with_topics(self.by_topic(partition).map(topic).collect());
-        let response: InitializeShareGroupStateResponse = self.send((83, 0), &request).await?;
+        // The pool must not resend it: a late first copy would reset the state.
+        let pool = &self.coordinator.state.coordinators;
+        let response: InitializeShareGroupStateResponse =
+            pool.request_once(self.coordinator, self.broker, (83, 0), &request).await?;
         results!(response, partition => Outcome::default())
     }
 
