@@ -411,6 +411,9 @@ pub const DISK_SPACE_EVERY_MS: u64 = 500;
 pub const DISK_SPACE_EVERY_MS_WHEN_SHORT: u64 = 10;
 pub const DISK_SHORT_BYTES: u64 = 2 << 30;
 
+/// While a query of the free space takes longer than this, the last sample stands as it is.
+pub const DISK_SPACE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// One segment is allocated ahead by at most this share of the room that is left: many may be growing.
 pub const ALLOCATE_SHARE_OF_ROOM: u64 = 16;
 

@@ -3,7 +3,7 @@
 //! Acknowledged records must fit when they are flushed to segments, so appends are rejected while less than a
 //! reserve is free, or after a segment write found the disk full. Some appends are still accepted then,
 //! depending on their [`Claim`], because freeing space depends on them. Free space is queried off the shard's
-//! thread, so decisions use the latest result.
+//! thread, so decisions use the latest result, less what this shard has flushed since it asked.
 
 use std::cell::{Cell, RefCell};
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::bounds::{
     COLD_READS_IDLE_AFTER, DISK_FULL_FOR, DISK_RESERVE_BYTES, DISK_SHORT_BYTES, DISK_SPACE_EVERY_MS,
-    DISK_SPACE_EVERY_MS_WHEN_SHORT,
+    DISK_SPACE_EVERY_MS_WHEN_SHORT, DISK_SPACE_TIMEOUT,
 };
 use crate::error::AppendError;
 use crate::io::{Monotonic, Query};
@@ -66,6 +66,14 @@ pub enum Claim {
     All,
 }
 
+/// A query of the free space that has not returned.
+struct PendingQuery {
+    result: Query<(u64, u64)>,
+    began: Monotonic,
+    /// Flushed since it began, so its result may not include them.
+    flushed_bytes: u64,
+}
+
 /// The room on the disk, as one shard sees it.
 pub struct DiskRoom {
     io: Io,
@@ -75,7 +83,9 @@ pub struct DiskRoom {
     /// When an append last asked for a look, and when one was last made for any reason.
     looked: Cell<Option<Monotonic>>,
     refreshed: Cell<Option<Monotonic>>,
-    query: RefCell<Option<Query<(u64, u64)>>>,
+    query: RefCell<Option<PendingQuery>>,
+    /// Flushed bytes that `free_bytes` may not include.
+    unsampled_bytes: Cell<u64>,
     /// The last look failed; said once.
     is_unknown: Cell<bool>,
     /// Bytes acknowledged and not yet in segments.
@@ -111,6 +121,7 @@ impl DiskRoom {
             looked: Cell::new(None),
             refreshed: Cell::new(None),
             query: RefCell::new(None),
+            unsampled_bytes: Cell::new(0),
             is_unknown: Cell::new(false),
             unwritten_bytes: Cell::new(0),
             appended_bytes: Cell::new(0),
@@ -186,7 +197,7 @@ impl DiskRoom {
 
     /// What is free once everything acknowledged is written.
     fn free_bytes(&self) -> u64 {
-        self.free_bytes.get().saturating_sub(self.unwritten_bytes.get())
+        self.free_bytes.get().saturating_sub(self.unwritten_bytes.get() + self.unsampled_bytes.get())
     }
 
     /// A small disk keeps a smaller reserve.
@@ -220,7 +231,7 @@ impl DiskRoom {
     }
 
     fn is_due(&self, last: Option<Monotonic>) -> bool {
-        let is_short = self.free_bytes.get() < DISK_SHORT_BYTES;
+        let is_short = self.free_bytes() < DISK_SHORT_BYTES;
         let every_ms = if is_short { DISK_SPACE_EVERY_MS_WHEN_SHORT } else { DISK_SPACE_EVERY_MS };
         last.is_none_or(|at| self.io.recent().since(at).as_millis() >= u128::from(every_ms))
     }
@@ -232,13 +243,23 @@ impl DiskRoom {
             return self.note_space(self.io.driver().disk_space(&self.dir));
         }
         self.take_result();
-        self.query.borrow_mut().get_or_insert_with(|| self.io.driver().query_space(&self.dir));
+        self.query.borrow_mut().get_or_insert_with(|| PendingQuery {
+            result: self.io.driver().query_space(&self.dir),
+            began: self.io.recent(),
+            flushed_bytes: 0,
+        });
     }
 
+    /// Only a sample shows freed space, so a disk would appear to fill up if flushes kept adding up while queries fail or hang.
     fn take_result(&self) {
         let mut query = self.query.borrow_mut();
-        let polled = query.as_mut().map(|query| query.as_mut().poll(&mut Context::from_waker(Waker::noop())));
-        if let Some(Poll::Ready(space)) = polled {
+        let Some(pending) = query.as_mut() else { return };
+        if self.io.recent().since(pending.began) > DISK_SPACE_TIMEOUT {
+            pending.flushed_bytes = 0;
+            self.unsampled_bytes.set(0);
+        }
+        if let Poll::Ready(space) = pending.result.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            self.unsampled_bytes.set(pending.flushed_bytes);
             *query = None;
             self.note_space(space);
         }
@@ -277,7 +298,16 @@ impl DiskRoom {
         self.appended_bytes.get()
     }
 
-    /// `bytes` were written to segments, or dropped with their log.
+    /// `bytes` were written to segments. They count as used until a sample includes them.
+    pub(crate) fn flushed(&self, bytes: u64) {
+        self.unsampled_bytes.set(self.unsampled_bytes.get() + bytes);
+        if let Some(pending) = self.query.borrow_mut().as_mut() {
+            pending.flushed_bytes += bytes;
+        }
+        self.written(bytes);
+    }
+
+    /// `bytes` no longer wait to be written: they were flushed, or dropped with their log.
     pub fn written(&self, bytes: u64) {
         self.unwritten_bytes.set(self.unwritten_bytes.get().saturating_sub(bytes));
     }
@@ -317,5 +347,43 @@ impl DiskRoom {
 
     pub fn unwritten_bytes(&self) -> u64 {
         self.unwritten_bytes.get()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::{pending, ready};
+
+    use super::*;
+    use crate::io::sim::{SimOptions, SimRunner, SimWorld};
+
+    const DISK_BYTES: u64 = 100 << 20;
+
+    /// A disk to which its whole size was flushed during a query.
+    fn filled_during(result: Query<(u64, u64)>) -> (SimRunner, DiskRoom) {
+        let world = SimWorld::new(SimOptions { disk_bytes: DISK_BYTES, ..SimOptions::new(1) });
+        world.make_dirs("/data").unwrap();
+        let runner = SimRunner::new(&world, 1);
+        let room = DiskRoom::new(runner.io(0), "/data".as_ref());
+        room.check().unwrap();
+        room.query.replace(Some(PendingQuery { result, began: room.io.recent(), flushed_bytes: 0 }));
+        room.flushed(DISK_BYTES);
+        (runner, room)
+    }
+
+    #[test]
+    fn a_sample_does_not_free_what_was_flushed_during_its_query() {
+        let (_runner, room) = filled_during(Box::pin(ready(Ok((DISK_BYTES, DISK_BYTES)))));
+        assert!(room.check().is_err());
+    }
+
+    #[test]
+    fn a_query_that_hangs_rejects_appends_only_until_its_timeout() {
+        let (runner, room) = filled_during(Box::pin(pending()));
+        assert!(room.check().is_err());
+        runner.run_for(2 * DISK_SPACE_TIMEOUT).unwrap();
+        // Updates the shard's cached time.
+        room.io.now();
+        room.check().unwrap();
     }
 }

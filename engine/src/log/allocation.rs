@@ -44,14 +44,14 @@ impl Log {
 
     /// The next size of a file that has `allocated` bytes and needs `end`.
     fn allocation_target(&self, base_offset: i64, allocated: u64, end: u64) -> u64 {
-        let share = self.volume().room.spare_bytes() / ALLOCATE_SHARE_OF_ROOM;
+        let spare = self.volume().room.spare_bytes();
         let state = self.state.borrow();
         let full = u64::from(state.options.segment_bytes);
-        let ahead = if state.options.preallocate {
+        let ahead = if state.options.preallocate && full.saturating_sub(allocated) <= spare {
             full
         } else {
             let expected = state.expected_bytes(base_offset);
-            let step_max = share.clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
+            let step_max = (spare / ALLOCATE_SHARE_OF_ROOM).clamp(ALLOCATE_BYTES_MIN, ALLOCATE_BYTES_MAX);
             let step = allocated.max(expected).clamp(ALLOCATE_BYTES_MIN, step_max);
             (allocated + step).min(expected.max(2 * end)).min(full)
         };

@@ -281,7 +281,7 @@ impl Log {
 
     fn note_written(&self, write: &Write) {
         let mut state = self.state.borrow_mut();
-        self.volume().room.written(write.fresh_bytes);
+        self.volume().room.flushed(write.fresh_bytes);
         let is_it = |chunk: &&mut Chunk| chunk.first_offset() == write.first_offset;
         let Some(chunk) = state.tail.chunks_mut().iter_mut().find(is_it) else { return };
         chunk.written = chunk.written.max(write.to);

@@ -63,6 +63,44 @@ fn a_disk_that_it_filled_itself_lets_groups_work_and_it_stop_and_start() {
     }
 }
 
+/// Free space is sampled, and this producer writes more than the reserve between two samples.
+#[test]
+fn a_fast_producer_leaves_groups_their_half_of_the_reserve() {
+    for seed in 0..6 {
+        let disk_bytes = (100 + seed) << 20;
+        let world = SimWorld::new(SimOptions { disk_bytes, ..SimOptions::new(seed) });
+        let server = Server::start(&world, &engine_options(1));
+        let [records, groups] = [1, 2].map(|topic| create(&server, topic));
+        let large = LogOptions { segment_bytes: 1 << 30, ..small_options() };
+        server.log(records).unwrap().set_options(large.into());
+        server.log(groups).unwrap().set_options(LogOptions { uses_reserve: true, ..small_options() }.into());
+        let refusal = (1..1_000).find_map(|number| append(&server, records, numbered(number, 500_000)).err());
+        assert!(matches!(refusal, Some(AppendError::NoSpace { .. })), "seed {seed}: {refusal:?}");
+        server.runner.run_for(Duration::from_secs(2)).unwrap();
+        let commit = append(&server, groups, numbered(1, 1_000));
+        assert!(commit.is_ok(), "seed {seed}: {commit:?}");
+    }
+}
+
+#[test]
+fn a_segment_is_not_preallocated_from_the_reserve() {
+    let world = SimWorld::new(SimOptions { disk_bytes: 100 << 20, ..SimOptions::new(1) });
+    let server = Server::start(&world, &engine_options(1));
+    let id = create(&server, 1);
+    server.runner.run_for(Duration::from_secs(2)).unwrap();
+    let free_bytes = || server.runner.io(0).driver().disk_space("/data".as_ref()).unwrap().0;
+    let segment_bytes = u32::try_from(free_bytes()).unwrap() - (1 << 20);
+    server
+        .log(id)
+        .unwrap()
+        .set_options(LogOptions { segment_bytes, preallocate: true, ..small_options() }.into());
+    for number in 1..=4 {
+        append(&server, id, numbered(number, 500_000)).unwrap();
+    }
+    server.runner.run_for(Duration::from_secs(2)).unwrap();
+    assert!(free_bytes() > 2 << 20, "{} bytes are free", free_bytes());
+}
+
 /// A deletion takes a checkpoint, and a checkpoint takes room: lower retention freed nothing.
 #[test]
 fn records_can_be_deleted_on_a_disk_that_others_filled() {

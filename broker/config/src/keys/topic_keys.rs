@@ -34,7 +34,7 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("min.cleanable.dirty.ratio", Kind::Double, Some("0.5"), "A log is compacted when more than this fraction of its bytes has been written since the last compaction.").check(Check::Fraction(0.0, 1.0)).synonym("log.cleaner.min.cleanable.ratio"),
     Key::new("min.compaction.lag.ms", Kind::Long, Some("0"), "The minimum age of a record before it can be compacted.").check(Check::Min(0)).synonym("log.cleaner.min.compaction.lag.ms"),
     Key::new("min.insync.replicas", Kind::Int, Some("1"), "The minimum size of the ISR for a write with acks=all; with a smaller ISR the write is rejected. A standalone broker has one replica.").check(Check::Min(1)).synonym("min.insync.replicas"),
-    Key::new("preallocate", Kind::Boolean, Some("false"), "Whether the full size of a segment is allocated when it is created.").synonym("log.preallocate"),
+    Key::new("preallocate", Kind::Boolean, Some("false"), "Whether the full size of a segment is allocated when it is created, if the disk has room.").synonym("log.preallocate"),
     Key::new("retention.bytes", Kind::Long, Some("-1"), "The size of a partition above which its oldest segments are deleted. -1 disables the limit.").synonym("log.retention.bytes"),
     Key::new("retention.ms", Kind::Long, Some("604800000"), "The age at which segments are deleted. -1 disables the limit.").check(Check::Min(-1)).synonym("log.retention.ms"),
     Key::new("segment.bytes", Kind::Int, Some("1073741824"), "The size at which a new segment is rolled.").check(Check::Min(14)).synonym("log.segment.bytes"),
