@@ -23,6 +23,8 @@ pub const GUARD_NAME: &str = "thalweg.running.stop.thalweg.cleanly.before.starti
 
 /// The guard of every other broker. Earlier releases take [`GUARD_NAME`] for the mark of a KRaft cluster.
 pub const PLAIN_GUARD_NAME: &str = "thalweg.not.shut.down.stop.thalweg.cleanly.before.starting.kafka";
+/// A log directory with either of these has not been shut down cleanly.
+pub const GUARD_NAMES: [&str; 2] = [GUARD_NAME, PLAIN_GUARD_NAME];
 
 /// A file that says that Thalweg's last run in this directory was as a broker of a KRaft cluster.
 pub const KRAFT_MARK_NAME: &str = "thalweg.kraft";

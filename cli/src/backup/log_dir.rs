@@ -16,7 +16,7 @@ use thalweg_engine::format::offset_checkpoint::{
     self, CLEANER_FILE_NAME, HIGH_WATERMARK_FILE_NAME, LOG_START_FILE_NAME, PartitionOffset,
     RECOVERY_POINT_FILE_NAME,
 };
-use thalweg_engine::handover::{GUARD_NAME, KRAFT_MARK_NAME, PLAIN_GUARD_NAME};
+use thalweg_engine::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
 use thalweg_engine::journal::held::HeldId;
 use thalweg_lifecycle::backup::{PartitionCut, check_startable};
 use thalweg_metadata::METADATA_LOG;
@@ -153,7 +153,7 @@ pub(super) fn is_used(dir: &Path) -> Result<bool> {
 }
 
 fn is_guarded(dir: &Path) -> bool {
-    [GUARD_NAME, PLAIN_GUARD_NAME].iter().any(|name| dir.join(name).exists())
+    GUARD_NAMES.iter().any(|name| dir.join(name).exists())
 }
 
 /// The held files in the directories, with their paths.

@@ -377,7 +377,7 @@ impl ScannedFile {
     }
 }
 
-pub(super) fn in_words(fault: CommitFault) -> String {
+pub(crate) fn in_words(fault: CommitFault) -> String {
     match fault {
         CommitFault::Absent => "a commit is missing".to_owned(),
         CommitFault::Damaged(what) => what,

@@ -10,7 +10,7 @@ use crate::canary::Canary;
 use crate::error::{IoFailure, StartError};
 use crate::format::clean_shutdown;
 use crate::format::offset_checkpoint::RECOVERY_POINT_FILE_NAME;
-use crate::handover::{GUARD_NAME, PLAIN_GUARD_NAME};
+use crate::handover::GUARD_NAMES;
 use crate::io::DirEntry;
 use crate::journal::{JournalFileId, Lane};
 use crate::reactor::Io;
@@ -28,7 +28,7 @@ pub(super) struct LastUse {
 }
 
 pub(super) fn is_guarded(entries: &[DirEntry]) -> bool {
-    entries.iter().any(|entry| [GUARD_NAME, PLAIN_GUARD_NAME].contains(&&*entry.name))
+    entries.iter().any(|entry| GUARD_NAMES.contains(&&*entry.name))
 }
 
 impl LastUse {

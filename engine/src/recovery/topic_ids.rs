@@ -66,16 +66,14 @@ impl TopicIds {
             }
         }
         // Without a segment, they may be an unfinished creation of the next topic with that name.
-        let has_segment =
-            |path: &Path| list(io, path).is_ok_and(|files| !segments_on_disk(&files).is_empty());
-        let is_unmarked = |partitions: &[(PathBuf, i32, Option<Uuid>)]| {
-            partitions.iter().all(|it| it.2.is_none()) && partitions.iter().any(|it| has_segment(&it.0))
+        let has_lost_id = |partitions: &[(PathBuf, i32, Option<Uuid>)]| {
+            partitions.iter().all(|it| it.2.is_none()) && partitions.iter().any(|it| has_segments(io, &it.0))
         };
-        let has_unmarked = topics.values().any(|partitions| is_unmarked(partitions));
-        let checkpointed = if has_unmarked { ids_before_crash(io, dirs).await } else { HashMap::new() };
+        let is_any_lost = topics.values().any(|partitions| has_lost_id(partitions));
+        let checkpointed = if is_any_lost { ids_before_crash(io, dirs).await } else { HashMap::new() };
         for (topic, partitions) in topics {
             let agreed =
-                match checkpointed.get(&topic).filter(|ids| ids.len() == 1 && is_unmarked(&partitions)) {
+                match checkpointed.get(&topic).filter(|ids| ids.len() == 1 && has_lost_id(&partitions)) {
                     Some(ids) => ids.first().copied(),
                     None => agreed(&topic, partitions.iter().map(|(_, index, stored)| (*index, *stored))),
                 };
@@ -105,7 +103,7 @@ impl TopicIds {
     pub fn check_no_duplicates(&self, io: &Io) -> Result<(), StartError> {
         let is_partition = |path: &&PathBuf| {
             matches!(self.0.borrow().get(*path), Some(Ok(TopicId { stored: Some(_), .. })))
-                || list(io, path).is_ok_and(|files| !segments_on_disk(&files).is_empty())
+                || has_segments(io, path)
         };
         let mut found = self.partitions();
         found.sort_by_key(|partition| partition.id);
@@ -128,6 +126,10 @@ impl TopicIds {
             }
         }
     }
+}
+
+fn has_segments(io: &Io, directory: &Path) -> bool {
+    list(io, directory).is_ok_and(|files| !segments_on_disk(&files).is_empty())
 }
 
 /// The ids that each topic name has in the checkpoints of guarded directories. Kafka cannot have recreated a topic there, so

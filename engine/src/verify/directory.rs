@@ -17,7 +17,7 @@ use crate::checkpoint::BASE_NAME;
 use crate::format::clean_shutdown;
 use crate::format::meta_properties::{self, MetaVersion};
 use crate::format::names::{DirectoryStage, PartitionDirectory, SegmentFile};
-use crate::handover::{GUARD_NAME, KRAFT_MARK_NAME, PLAIN_GUARD_NAME};
+use crate::handover::{GUARD_NAMES, KRAFT_MARK_NAME};
 use crate::id::{PartitionId, TopicPartition};
 use crate::relocation::ARRIVAL_NAME;
 use crate::sidecar::Tombstone;
@@ -164,7 +164,7 @@ fn traces(dir: &Path, names: &BTreeSet<String>, report: &mut Report<'_>) -> Trac
         marker.as_deref().and_then(clean_shutdown::decode).is_some_and(|marker| marker.is_kafkas);
     // A KRaft broker leaves its guard or its marker, and only Kafka removes the marker.
     let has_lost_marker = names.contains(KRAFT_MARK_NAME) && marker.is_none();
-    let is_guarded = names.contains(GUARD_NAME) || names.contains(PLAIN_GUARD_NAME);
+    let is_guarded = GUARD_NAMES.iter().any(|name| names.contains(*name));
     Traces {
         has_clean_marker: marker.is_some() && !is_guarded,
         kafka_has_run: !is_guarded && (is_dated || is_kafkas_marker || has_lost_marker),

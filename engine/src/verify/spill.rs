@@ -11,7 +11,7 @@ use super::source::Source;
 use crate::bounds::CHECKPOINT_BYTES_MAX;
 use crate::checkpoint::{self, Checkpoint};
 use crate::io::PAGE_BYTES;
-use crate::journal::commit::CommitFault;
+use crate::journal::scan::in_words;
 
 /// Reads the consecutive commits of such a file.
 pub(super) struct Chain {
@@ -31,8 +31,7 @@ impl Chain {
     pub fn next(&mut self) -> io::Result<Result<Option<Commit>, String>> {
         let commit = match commit_at(&mut self.source, self.position, self.journal)? {
             Ok(commit) => commit,
-            Err(CommitFault::Damaged(why)) => return Ok(Err(why)),
-            Err(CommitFault::Absent) => return Ok(Err("a commit is missing".to_owned())),
+            Err(fault) => return Ok(Err(in_words(fault))),
         };
         let header = commit.header;
         if (header.id.sequence, header.previous_crc) != (self.sequence, self.previous_crc) {
