@@ -29,7 +29,7 @@ pub struct FoundCommit {
     /// Why it cannot be used; None when header and table are sound.
     pub damage: Option<String>,
     /// The header that it has to have, where the one on the disk is damaged.
-    mended: Option<Bytes>,
+    repaired: Option<Bytes>,
 }
 
 /// A journal file opened for reading.
@@ -109,22 +109,22 @@ impl Scan {
             scan.files.push(file);
         }
         scan.commits.sort_by_key(|found| found.header.id);
-        scan.mend_headers(journal, &observer).await?;
+        scan.repair_headers(journal, &observer).await?;
         Ok(scan)
     }
 
     /// Finds commits of which only the header is damaged, between two that are sound.
-    async fn mend_headers(&mut self, journal: Uuid, observer: &TableObserver) -> Result<(), IoFailure> {
+    async fn repair_headers(&mut self, journal: Uuid, observer: &TableObserver) -> Result<(), IoFailure> {
         let sound: Vec<&FoundCommit> = self.commits.iter().filter(|found| found.damage.is_none()).collect();
-        let mut mended = Vec::new();
+        let mut repaired = Vec::new();
         for pair in sound.windows(2) {
             if let [before, after] = pair
                 && after.header.id.sequence == before.header.id.sequence + 2
             {
-                mended.extend(self.mend_between(before, after, journal, observer).await?);
+                repaired.extend(self.repair_between(before, after, journal, observer).await?);
             }
         }
-        for found in mended {
+        for found in repaired {
             tracing::warn!(
                 "Journal file {}: the header of commit {} at byte {} is damaged. Reconstructed it from the \
                  surrounding data",
@@ -141,7 +141,7 @@ impl Scan {
         Ok(())
     }
 
-    async fn mend_between(
+    async fn repair_between(
         &self,
         before: &FoundCommit,
         after: &FoundCommit,
@@ -167,8 +167,8 @@ impl Scan {
             if let Ok(header) = commit::decode_header(&rebuilt, journal, len as u64) {
                 let whole = [&rebuilt[..], &bytes[rebuilt.len()..header.table_end()]].concat();
                 observer(&header, &commit::decode_table(&header, &whole).unwrap_or_default());
-                let mended = Some(Bytes::copy_from_slice(&rebuilt));
-                return Ok(Some(FoundCommit { file, position, header, damage: None, mended }));
+                let repaired = Some(Bytes::copy_from_slice(&rebuilt));
+                return Ok(Some(FoundCommit { file, position, header, damage: None, repaired }));
             }
         }
         Ok(None)
@@ -288,7 +288,7 @@ impl<'s> SoundCommits<'s> {
         let Some((found, reading)) = self.coming.pop_front() else { return Ok(None) };
         let bytes = reading.await?;
         self.coming_bytes -= padded_len(found);
-        let bytes = match &found.mended {
+        let bytes = match &found.repaired {
             Some(header) => Bytes::from([&header[..], &bytes[header.len()..]].concat()),
             None => bytes,
         };
@@ -369,7 +369,7 @@ impl ScannedFile {
             let table = commit::decode_table(&header, table);
             let damage = table.map(|entries| observer(&header, &entries)).err().map(in_words);
             let sound = damage.is_none();
-            found.push(FoundCommit { file: index, position, header, damage, mended: None });
+            found.push(FoundCommit { file: index, position, header, damage, repaired: None });
             // What a damaged header says of its length is not believed.
             position += if sound { header.padded_bytes() } else { PAGE_BYTES as u64 };
         }
