@@ -266,6 +266,19 @@ fn a_directory_without_its_topic_id_gets_its_journal() {
     assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
 }
 
+/// The checkpoint still has the removed topic, and the next one with its name has only a directory when the broker is killed.
+#[test]
+fn an_unfinished_creation_does_not_bring_a_removed_topic_back() {
+    let mut machine = machine();
+    produce(&mut machine, &[1, 2], Stop::Clean);
+    let server = machine.start().unwrap();
+    let storage = Rc::clone(server.storage_of(id()));
+    server.run(id(), async move { storage.remove(id()).await }).unwrap().unwrap();
+    machine.stop(server, Stop::Kill);
+    machine.world.make_dirs(DIRECTORY).unwrap();
+    assert!(Server::start(&machine.world, &machine.options).log(id()).is_none());
+}
+
 #[test]
 fn a_missing_journal_prevents_the_start_until_its_loss_is_accepted() {
     for prefix in ["thalweg-journal.", "thalweg-"] {
