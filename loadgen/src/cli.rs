@@ -11,7 +11,7 @@ use crate::compress::Codec;
 use crate::driver::DriverChoice;
 use crate::page::ReportOptions;
 use crate::payload::PROVED_HEAD;
-use crate::plan::{From, Traffic};
+use crate::plan::{From, Goal, Traffic};
 use crate::sweep::options::SweepOptions;
 use crate::units::{self, Rate};
 
@@ -136,6 +136,14 @@ pub struct RunOptions {
     /// Consumers start over at the end of the log, until the window ends; needs --from earliest
     #[arg(long)]
     pub replay: bool,
+    /// Consumers start behind: this many bytes of record values are written first, also with --producers 0.
+    /// The measurement ends when they have caught up, or after --duration
+    #[arg(long, value_name = "SIZE", value_parser = units::bytes,
+          conflicts_with_all = ["replay", "share_group", "verify", "ledger"])]
+    pub lag: Option<u64>,
+    /// With --lag: the backlog is read once before the measurement, as by another consumer group
+    #[arg(long, requires = "lag")]
+    pub reread: bool,
     /// Maximum bytes of one Fetch response
     #[arg(long, default_value = "8MiB", value_parser = units::bytes)]
     pub fetch_max_bytes: u64,
@@ -277,6 +285,7 @@ impl RunOptions {
             rate: self.rate,
             warmup: self.warmup,
             duration: self.duration,
+            goal: Goal::None,
             drain: self.drain,
             from: self.from,
             replay: self.replay,
@@ -344,6 +353,12 @@ impl RunOptions {
             (
                 self.share_group.as_ref().is_some_and(|name| name.trim().is_empty() || name.len() > 240),
                 "--share-group must have 1 to 240 characters".into(),
+            ),
+            (self.lag.is_some() && self.consumers == 0, "--lag needs --consumers above 0".into()),
+            (self.lag.is_some() && self.transaction > 0, "--lag cannot be used with --transaction".into()),
+            (
+                self.lag == Some(0) && self.from == From::Latest,
+                "--lag 0 leaves nothing to read: give a size, or add --from earliest for the existing records".into(),
             ),
             (self.duration.is_zero(), "--duration must be above 0".into()),
             (

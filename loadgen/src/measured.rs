@@ -4,6 +4,7 @@
 use std::time::SystemTime;
 
 use crate::audit::Audit;
+use crate::catch_up::CatchUp;
 use crate::driver::Driver;
 use crate::over_time::Interval;
 use crate::pause::Pauses;
@@ -32,6 +33,8 @@ pub struct Measured {
     pub driver: Driver,
     pub pauses: Pauses,
     pub interrupted: bool,
+    /// With `--lag`, one for each repeat.
+    pub catch_ups: Vec<CatchUp>,
     pub errors: Vec<String>,
     pub record_bytes: usize,
     /// That were written to or read, over all topics: of one that was there already,
@@ -71,8 +74,15 @@ impl Measured {
         self.over_time = intervals;
     }
 
+    /// Whether the consumers of every repeat with `--lag` have caught up.
+    pub fn is_caught_up(&self) -> bool {
+        self.catch_ups.iter().all(|catch_up| catch_up.seconds.is_some())
+    }
+
+    /// The records that CPU time is divided by. During a catch-up, reads are most of the broker's work.
     fn records_in_window(&self) -> u64 {
         match self.stats.window_acked_records {
+            n if !self.catch_ups.is_empty() => n + self.stats.window_consumed_records,
             0 => self.stats.window_consumed_records,
             n => n,
         }
@@ -142,6 +152,11 @@ impl Measured {
                 ),
             ),
             (
+                !self.is_caught_up() && !self.interrupted,
+                "the consumers did not catch up within --duration; raise it, or lower the producers' --rate"
+                    .into(),
+            ),
+            (
                 s.censored_records > 0,
                 format!(
                     "{} records had no response when the run ended; their latency is a lower bound",
@@ -157,7 +172,10 @@ impl Measured {
             ),
             (self.interrupted, "interrupted: the window is shorter than requested".to_string()),
             (
-                self.broker.is_none() && s.window_acked_records > 0 && s.commit.histogram().is_empty(),
+                self.broker.is_none()
+                    && s.window_acked_records > 0
+                    && s.commit.histogram().is_empty()
+                    && self.catch_ups.is_empty(),
                 "throughput from acknowledgements: the broker's end offsets could not be read".to_string(),
             ),
         ];
@@ -198,6 +216,7 @@ impl Measured {
             out.server_resident_bytes_peak = out.server_resident_bytes_peak.max(m.server_resident_bytes_peak);
             out.finished = m.finished;
             out.pauses.0.extend_from_slice(&m.pauses.0);
+            out.catch_ups.extend_from_slice(&m.catch_ups);
             out.interrupted |= m.interrupted;
             out.errors.extend(m.errors.iter().cloned());
             for (a, b) in out.worker_busy.iter_mut().zip(&m.worker_busy) {

@@ -12,12 +12,14 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 
 use crate::cli::RunOptions;
 use crate::over_time::{Interval, Sampler};
-use crate::plan::{Plan, Window};
+use crate::plan::{Goal, Plan, Window};
 use crate::progress::ProgressLine;
 use crate::prometheus::Exporter;
 use crate::screen::Screen;
 
 const STEP_NS_MAX: u64 = 100_000_000;
+/// For a window that ends with its goal, so that the readings at its end follow soon.
+const GOAL_STEP_NS_MAX: u64 = 5_000_000;
 
 /// SIGINT and SIGTERM as readable events; blocked in every thread started after this.
 #[derive(Debug)]
@@ -96,6 +98,7 @@ impl<'a> Observer<'a> {
 
     /// Watches until `time`; true if the user asked to stop, which ends the window.
     pub fn until(&mut self, plan: &Plan, window: &Window, time: impl Fn() -> u64) -> io::Result<bool> {
+        let step_max = if plan.traffic.goal == Goal::None { STEP_NS_MAX } else { GOAL_STEP_NS_MAX };
         loop {
             let now = plan.clock.now();
             if now >= time() {
@@ -103,7 +106,7 @@ impl<'a> Observer<'a> {
             }
             let sample = self.sampler.as_ref().map_or(u64::MAX, Sampler::next_ns);
             let due = time().min(sample).min(self.next_draw_ns.max(now + 1));
-            let step = due.saturating_sub(now).min(STEP_NS_MAX);
+            let step = due.saturating_sub(now).min(step_max);
             if self.wait(Duration::from_nanos(step))? {
                 window.cut(plan.clock.now());
                 return Ok(true);

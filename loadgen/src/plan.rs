@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::access::Access;
 use crate::buckets::LiveHistogram;
+use crate::catch_up::Lagging;
 use crate::clock::Clock;
 use crate::cluster::Placed;
 use crate::compress::Codec;
@@ -23,6 +24,18 @@ use crate::units::Rate;
 pub enum From {
     Earliest,
     Latest,
+}
+
+/// What ends the window before its duration is over.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Goal {
+    None,
+    /// The producers have written this many records in total.
+    Backlog {
+        records: u64,
+    },
+    /// The consumers have reached the high watermark of every partition. They start with the window.
+    CatchUp,
 }
 
 /// Everything about the traffic itself; sizes in bytes.
@@ -42,6 +55,7 @@ pub struct Traffic {
     pub rate: Rate,
     pub warmup: Duration,
     pub duration: Duration,
+    pub goal: Goal,
     /// How long answers are waited for after the last send.
     pub drain: Duration,
     pub from: From,
@@ -154,6 +168,8 @@ pub struct Plan {
     pub producers_left: AtomicUsize,
     /// End offsets after the last acknowledgement: consumers stop there.
     pub targets: OnceLock<Vec<i64>>,
+    /// Empty unless the goal is to catch up.
+    pub lagging: Lagging,
     pub ledger: Option<LedgerWriter>,
     pub failed: AtomicBool,
 }

@@ -4,7 +4,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::over_time::Totals;
-use crate::plan::Plan;
+use crate::plan::{Goal, Plan};
 use crate::status_line::StatusLine;
 
 #[derive(Debug)]
@@ -71,6 +71,7 @@ impl Default for ProgressLine {
 
 pub fn phase(plan: &Plan, now: u64) -> &'static str {
     match plan.window.get() {
+        Some(_) if matches!(plan.traffic.goal, Goal::Backlog { .. }) => "backlog",
         Some(w) if now < w.start_ns => "warm-up",
         Some(w) if now < w.end_ns() => "measure",
         Some(_) => "drain  ",

@@ -12,6 +12,7 @@ use hdrhistogram::serialization::{Serializer, V2DeflateSerializer, V2Serializer}
 use serde_json::{Value, json};
 
 use crate::audit::Audit;
+use crate::catch_up::CatchUp;
 use crate::consumer::share_group::ShareStats;
 use crate::host::Host;
 use crate::measured::Measured;
@@ -63,6 +64,9 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
             ),
         );
     }
+    if let Some(catch_up) = CatchUp::mean(&m.catch_ups) {
+        row("caught up", catch_up.describe(m.record_bytes));
+    }
     if let Some(share) = &s.share {
         row("share group", share.describe());
     }
@@ -86,7 +90,11 @@ pub fn table(m: &Measured, repeats: &[Measured]) -> String {
     }
     let cores: Vec<String> = m.core_busy.iter().map(|b| format!("{:.0} %", b * 100.0)).collect();
     row("cores busy", cores.join("  "));
-    let rates: Vec<f64> = repeats.iter().map(Measured::records_per_second).collect();
+    let rate = |one: &Measured| match s.sent_records == 0 || !m.catch_ups.is_empty() {
+        true => one.stats.window_consumed_records as f64 / one.window_seconds.max(1e-9),
+        false => one.records_per_second(),
+    };
+    let rates: Vec<f64> = repeats.iter().map(rate).collect();
     if let (true, Some((low, high))) = (rates.len() > 1, range(&rates)) {
         row("repeats, records/s", format!("min {low:.0}  median {:.0}  max {high:.0}", median(&rates)));
     }
@@ -182,6 +190,7 @@ pub fn measured_json(m: &Measured) -> Value {
         "produce_errors": s.produce_errors,
         "fetch_errors": s.fetch_errors,
         "share_group": s.share.as_ref().map(ShareStats::json),
+        "catch_up": CatchUp::mean(&m.catch_ups).as_ref().map(CatchUp::json),
         "own_cpu_us_per_record": m.us_per_record(m.own_cpu_ns),
         "own_cpu_seconds": m.own_cpu_ns as f64 / 1e9,
         "server_cpu_us_per_record": m.server_cpu_ns.map(|c| m.us_per_record(c)),

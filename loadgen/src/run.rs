@@ -1,5 +1,8 @@
 //! The course of `run`: topics, workers, window, readings around it, drain, proof, report.
 
+mod lag;
+
+use std::cell::Cell;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Barrier, OnceLock};
@@ -10,6 +13,7 @@ use serde_json::json;
 
 use crate::access::{Access, REPLY_TIMEOUT};
 use crate::audit::{Audit, Seen, audit};
+use crate::catch_up::{CatchUp, Lagging};
 use crate::cli::RunOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, ClusterError, Placed, by_leader};
@@ -21,7 +25,7 @@ use crate::measured::Measured;
 use crate::observer::{Interrupts, Observer};
 use crate::pause::Pauses;
 use crate::payload::SplitMix;
-use crate::plan::{From, Plan, ProducerId, Progress, Traffic, Window};
+use crate::plan::{From, Goal, Plan, ProducerId, Progress, Traffic, Window};
 use crate::producer::Transactional;
 use crate::report;
 use crate::stats::Stats;
@@ -109,11 +113,14 @@ fn repeat(
     let mut observer = Observer::new(options, interrupts)?;
     let mut repeats: Vec<Measured> = Vec::new();
     for _ in 0..options.repeats {
-        let spec = if traffic.from == From::Earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest };
-        let begin = cluster.offsets_once_led(topics, &mut placed, spec, LEADER_PATIENCE);
-        cluster.expect_failover();
-        let one = Repeat { options, traffic, topics, placed: &placed };
-        match begin.map_err(RunError::from).and_then(|begin| one.measure(begin, cluster, &mut observer)) {
+        let (placed, observer) = (&mut placed, &mut observer);
+        let measured = match options.lag {
+            Some(bytes) => lag::Phases { options, traffic, topics, placed, cluster, observer }.measure(bytes),
+            None => offsets(cluster, topics, placed, traffic.from).and_then(|begin| {
+                Repeat { options, traffic, topics, placed }.measure(begin, cluster, observer)
+            }),
+        };
+        match measured {
             // What was measured before counts.
             Err(RunError::Cluster(ClusterError::Interrupted)) if !repeats.is_empty() => break,
             measured => repeats.push(measured?),
@@ -124,6 +131,24 @@ fn repeat(
     }
     observer.finish();
     Ok(repeats)
+}
+
+/// Of each partition, once it has a leader.
+fn offsets(
+    cluster: &mut Cluster<'_>,
+    topics: &[String],
+    placed: &mut [Placed],
+    from: From,
+) -> Result<Vec<i64>, RunError> {
+    let spec = if from == From::Earliest { OffsetSpec::Earliest } else { OffsetSpec::Latest };
+    let offsets = cluster.offsets_once_led(topics, placed, spec, LEADER_PATIENCE);
+    cluster.expect_failover();
+    Ok(offsets?)
+}
+
+/// The records between two offsets of each partition.
+fn growth(before: &[i64], after: &[i64]) -> u64 {
+    before.iter().zip(after).map(|(before, after)| after.saturating_sub(*before).max(0) as u64).sum()
 }
 
 /// A broker closes connections that do not authenticate anew in time, and this program never does.
@@ -154,7 +179,7 @@ fn config(o: &RunOptions, access: &Access, partitions: usize) -> serde_json::Val
         "duration_seconds": o.duration.as_secs_f64(), "repeats": o.repeats, "verify": o.verify,
         "idempotent": o.idempotent, "from": o.from, "replay": o.replay, "replication_factor": o.replication_factor,
         "fetch_max_bytes": o.fetch_max_bytes, "partition_fetch_bytes": o.partition_fetch_bytes, "ledger": o.ledger.is_some(),
-        "transaction": o.transaction, "abort_every": o.abort_every,
+        "lag_bytes": o.lag, "reread": o.reread, "transaction": o.transaction, "abort_every": o.abort_every,
         "share_group": o.share_group, "share_max_records": o.share_group.as_ref().map(|_| o.share_max_records),
         "security_protocol": access.protocol().name(), "sasl_mechanism": access.mechanism(),
     })
@@ -222,6 +247,12 @@ impl Repeat<'_> {
         cluster: &mut Cluster<'_>,
         observer: &mut Observer<'_>,
     ) -> Result<Measured, RunError> {
+        let lag_records = match self.traffic.goal {
+            Goal::CatchUp => {
+                Some(growth(&begin, &offsets(cluster, self.topics, &mut self.placed.to_vec(), From::Latest)?))
+            }
+            _ => None,
+        };
         let join = |name| Membership::join(name, self.options, self.placed, cluster);
         let mut membership = self.options.share_group.as_deref().map(join).transpose()?;
         let group = membership.as_ref().map(|membership| membership.group.clone());
@@ -241,7 +272,7 @@ impl Repeat<'_> {
         let stopped = observer.until(&plan, window, || window.start_ns.min(window.end_ns()))?;
         let (before, started) = (self.edge(cluster, &plan), SystemTime::now());
         observer.open_window(&plan, window);
-        let interrupted = stopped || observer.until(&plan, window, || window.end_ns())?;
+        let interrupted = stopped || observer.until(&plan, window, window_end(&plan, window))?;
         let over_time = observer.close_window(&plan);
         let after = self.edge(cluster, &plan);
         self.drain(cluster, &plan, &workers, observer)?;
@@ -250,6 +281,8 @@ impl Repeat<'_> {
         (measured.interrupted, measured.started) = (interrupted, started);
         measured.pauses = pauses(&plan, window, &measured.stats);
         measured.keep_over_time(over_time);
+        let seconds = plan.lagging.is_empty().then_some(measured.window_seconds);
+        measured.catch_ups.extend(lag_records.map(|lag_records| CatchUp { lag_records, seconds }));
         measured.errors.extend(membership.as_mut().and_then(Membership::leave));
         if self.options.verify {
             measured.audit = Some(self.prove(&plan, outcomes)?);
@@ -303,6 +336,7 @@ impl Repeat<'_> {
             progress: (0..workers).map(|_| Progress::default()).collect(),
             producers_left: AtomicUsize::new(lanes),
             targets: OnceLock::new(),
+            lagging: Lagging::all(if self.traffic.goal == Goal::CatchUp { self.placed.len() } else { 0 }),
             ledger,
             failed: AtomicBool::new(false),
         })
@@ -314,6 +348,8 @@ impl Repeat<'_> {
             0 => None,
             // The end of a transaction takes an offset, too.
             _ if self.traffic.transaction_records > 0 => None,
+            // The window ends at a moment that this thread learns of later.
+            _ if self.traffic.goal != Goal::None => None,
             // Throughput falls back to acknowledgements, and the report says so.
             _ => end_offsets(cluster, plan).ok(),
         };
@@ -370,15 +406,12 @@ impl Repeat<'_> {
             worker_starved.push(o.starved);
             errors.extend(o.errors.iter().cloned());
         }
-        let grown = |(a, b): (&Vec<i64>, &Vec<i64>)| {
-            a.iter().zip(b).map(|(a, b)| b.saturating_sub(*a).max(0) as u64).sum()
-        };
         let ticks = host::ticks_per_second() as f64 * seconds.max(1e-9);
         let cores = before.cpu.busy_ticks.iter().zip(&after.cpu.busy_ticks);
         Measured {
             stats,
             window_seconds: window.end_ns().saturating_sub(window.start_ns) as f64 / 1e9,
-            broker: before.offsets.as_ref().zip(after.offsets.as_ref()).map(|pair| (grown(pair), seconds)),
+            broker: before.offsets.as_ref().zip(after.offsets.as_ref()).map(|(a, b)| (growth(a, b), seconds)),
             own_cpu_ns: after.cpu.own_cpu_ns.saturating_sub(before.cpu.own_cpu_ns),
             server_cpu_ns: before
                 .cpu
@@ -394,6 +427,7 @@ impl Repeat<'_> {
             driver: self.traffic.driver,
             pauses: Pauses::default(),
             interrupted: false,
+            catch_ups: Vec::new(),
             errors,
             record_bytes: self.traffic.record_bytes,
             partitions: self.placed.len(),
@@ -432,6 +466,26 @@ impl Repeat<'_> {
         let acceptances = group.acceptances();
         acceptances.keep_accepted(&mut seen);
         Ok(acceptances.add_repeats(judge(seen)))
+    }
+}
+
+/// Returns a function for the end of the window. It ends a backlog that is complete, or that has made no progress for
+/// the time of the drain.
+fn window_end<'p>(plan: &'p Plan, window: &'p Window) -> impl Fn() -> u64 + 'p {
+    let progress = Cell::new((0, window.start_ns));
+    move || {
+        if matches!(plan.traffic.goal, Goal::Backlog { .. }) {
+            let now = plan.clock.now();
+            let settled: u64 = plan.progress.iter().map(|p| p.settled_batches.load(Ordering::Relaxed)).sum();
+            if settled > progress.get().0 {
+                progress.set((settled, now));
+            }
+            let is_stalled = now.saturating_sub(progress.get().1) > plan.traffic.drain.as_nanos() as u64;
+            if is_stalled || plan.producers_left.load(Ordering::Acquire) == 0 {
+                window.cut(now);
+            }
+        }
+        window.end_ns()
     }
 }
 

@@ -10,6 +10,7 @@ use serde_json::json;
 
 use crate::access::Access;
 use crate::audit::{Audit, Seen, audit};
+use crate::catch_up::Lagging;
 use crate::cli::VerifyOptions;
 use crate::clock::Clock;
 use crate::cluster::{Cluster, Placed, by_leader};
@@ -17,7 +18,7 @@ use crate::compress::Codec;
 use crate::driver::{Driver, DriverChoice};
 use crate::leaders::Leaders;
 use crate::ledger::{self, Ledger};
-use crate::plan::{From, Plan, Progress, Traffic, Window};
+use crate::plan::{From, Goal, Plan, Progress, Traffic, Window};
 use crate::report;
 use crate::run::{RunError, collect};
 use crate::units::Rate;
@@ -43,6 +44,7 @@ fn reading(driver: Driver, timeout: Duration, committed: bool) -> Traffic {
         rate: Rate::Max,
         warmup: Duration::ZERO,
         duration: timeout,
+        goal: Goal::None,
         drain: Duration::ZERO,
         from: From::Earliest,
         replay: false,
@@ -98,6 +100,7 @@ pub fn read_back(
         progress: vec![Progress::default()],
         producers_left: AtomicUsize::new(0),
         targets: OnceLock::new(),
+        lagging: Lagging::default(),
         ledger: None,
         failed: AtomicBool::new(false),
     });

@@ -203,6 +203,9 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
         };
         unlike.push(format!("A has {} and B has {}", consumers(a), consumers(b)));
     }
+    if catch_up(a) != catch_up(b) {
+        unlike.push(format!("A has {} and B has {}", catch_up(a), catch_up(b)));
+    }
     if searched && a.searches[0]["p99_us_max"] != b.searches[0]["p99_us_max"] {
         let bound = |point: &Point| {
             let us = point.searches[0]["p99_us_max"].as_f64();
@@ -214,6 +217,13 @@ fn check_workload(a: &Point, b: &Point) -> Result<(), String> {
         return Ok(());
     }
     Err(format!("cannot compare different workloads: {} ({})", unlike.join(", "), a.name()))
+}
+
+/// A result that does not record a lag had none.
+fn catch_up(point: &Point) -> String {
+    let read = if point.config["reread"] == true { "a repeated read" } else { "a first read" };
+    let lag = point.config["lag_bytes"].as_u64();
+    lag.map_or("no lag".to_string(), |bytes| format!("{read} with a lag of {bytes} bytes"))
 }
 
 fn is_said_by_both(a: &Point, b: &Point, key: &str) -> bool {
@@ -385,6 +395,14 @@ mod tests {
         shared.config["share_max_records"] = json!(500);
         let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[shared]).err().unwrap();
         assert!(refused.contains("A has no share group and B has a share group"), "{refused}");
+    }
+
+    #[test]
+    fn a_lag_is_part_of_the_workload() {
+        let mut behind = point("b", 1, "h", &[1.0]);
+        behind.config["lag_bytes"] = json!(1000);
+        let refused = Comparison::of(&[point("a", 1, "h", &[1.0])], &[behind]).err().unwrap();
+        assert!(refused.contains("A has no lag and B has a first read"), "{refused}");
     }
 
     #[test]

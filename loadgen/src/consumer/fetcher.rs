@@ -226,7 +226,11 @@ impl<'a> Fetcher<'a> {
         }
         self.positions[at].high_watermark = f.high_watermark;
         self.take_records(at, f, now, window);
-        if self.share.plan.traffic.replay && self.positions[at].offset >= f.high_watermark {
+        let is_at_end = self.positions[at].offset >= f.high_watermark;
+        if is_at_end && window.contains(now) && self.share.plan.lagging.caught_up(self.positions[at].index) {
+            window.cut(self.share.plan.clock.now());
+        }
+        if is_at_end && self.share.plan.traffic.replay {
             self.positions[at].offset = self.share.plan.begin[self.positions[at].index as usize];
             self.positions[at].is_stale = true;
         }

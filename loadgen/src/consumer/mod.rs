@@ -10,11 +10,12 @@ use std::collections::HashMap;
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::future::join_all;
 
 use crate::audit::Seen;
-use crate::plan::{Plan, Progress, Window};
+use crate::plan::{Goal, Plan, Progress, Window};
 use crate::route::{Disruption, Route, Router};
 use crate::stats::Stats;
 use fetcher::Fetcher;
@@ -35,7 +36,7 @@ impl Share {
     }
 
     /// With producers in the run: everything they had acknowledged has been read.
-    /// Without, or replaying: time is up, and a pause that outlasted the window has ended.
+    /// Without, replaying or catching up: time is up, and a pause that outlasted the window has ended.
     fn is_finished(
         &self,
         window: &Window,
@@ -43,7 +44,7 @@ impl Share {
         mut offsets: impl Iterator<Item = (u32, i64)>,
     ) -> bool {
         let time_is_up = self.plan.clock.now() >= window.end_ns() && !router.is_paused();
-        if self.plan.traffic.replay {
+        if self.plan.traffic.replay || self.plan.traffic.goal == Goal::CatchUp {
             return time_is_up;
         }
         match self.plan.targets.get() {
@@ -74,6 +75,10 @@ impl Consumer {
 
     /// `route` was opened before the start.
     pub async fn run(mut self, mut route: Route, window: &Window) -> io::Result<()> {
+        if self.share.plan.traffic.goal == Goal::CatchUp {
+            let early_ns = window.start_ns.saturating_sub(self.share.plan.clock.now());
+            tokio::time::sleep(Duration::from_nanos(early_ns)).await;
+        }
         while let Some(disruption) = self.session(route, window).await {
             let has_work =
                 || !self.share.is_finished(window, &self.router, self.offsets.iter().map(|(i, o)| (*i, *o)));

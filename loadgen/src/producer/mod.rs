@@ -27,7 +27,7 @@ use crate::batch::{Builder, REQUEST_ROOM, Shape, Stamp};
 use crate::ledger::{Acked, Transacted};
 use crate::pace::{Alarm, Schedule};
 use crate::payload::{Proved, Timed};
-use crate::plan::{Plan, ProducerId, Progress, Window};
+use crate::plan::{Goal, Plan, ProducerId, Progress, Window};
 use crate::route::{Disruption, Route, Router};
 use crate::stats::Stats;
 use crate::wire::request::{self, ProduceHead};
@@ -62,6 +62,13 @@ pub struct Assignment {
 impl Assignment {
     fn progress(&self) -> &Progress {
         &self.plan.progress[self.worker]
+    }
+
+    /// The records that this producer may send in total.
+    fn quota(&self) -> u64 {
+        let Goal::Backlog { records } = self.plan.traffic.goal else { return u64::MAX };
+        let (number, of) = (u64::from(self.number), u64::from(self.of));
+        records / of + u64::from(number < records % of)
     }
 
     fn router(&self, partitions: &[u32]) -> Router {
@@ -164,7 +171,7 @@ impl Producer {
             Some(schedule) => schedule.at(self.flight.next_record.get()),
             None => self.assignment.plan.clock.now(),
         };
-        next_ns < window.end_ns()
+        (next_ns < window.end_ns() && self.flight.next_record.get() < self.assignment.quota())
             || self.router.is_paused()
             || !self.flight.resend.borrow().is_empty()
             || self.transactions.as_ref().is_some_and(Transactions::is_open)
@@ -306,7 +313,8 @@ impl Producer {
         let transaction_max = u32::try_from(traffic.transaction_records).ok().filter(|records| *records > 0);
         let max = self.builder.records_max().min(transaction_max.unwrap_or(u32::MAX));
         let Some(schedule) = self.flight.schedule.get() else {
-            return if now >= end { Next::Finished } else { batch(max, now) };
+            let count = (self.assignment.quota() - self.flight.next_record.get()).min(max.into()) as u32;
+            return if now >= end || count == 0 { Next::Finished } else { batch(count, now) };
         };
         let first = self.flight.next_record.get();
         let first_due = schedule.at(first);

@@ -142,9 +142,14 @@ impl<'a> Sweep<'a> {
                 continue;
             };
             run.traffic().map_err(refused)?;
-            if run.producers == 0 {
-                let empty =
-                    "a sweep creates empty topics, so consumers need producers; set --producers to 1 or more";
+            if run.lag.is_some() && self.options.search_max {
+                return Err(refused("--search-max cannot be used with a lag: remove one of them".into()));
+            }
+            if run.lag == Some(0) {
+                return Err(refused("a sweep creates empty topics, so the lag must be above 0".into()));
+            }
+            if run.producers == 0 && run.lag.is_none() {
+                let empty = "a sweep creates empty topics, so consumers need producers; set --producers to 1 or more, or a lag";
                 return Err(refused(empty.to_string()));
             }
         }

@@ -12,7 +12,7 @@ use serde_json::Value;
 use crate::{text_file, units};
 
 /// Options that a point can set, by the name that `run` gives them.
-const RUN_OPTIONS: [&str; 20] = [
+const RUN_OPTIONS: [&str; 21] = [
     "topics",
     "partitions",
     "producers",
@@ -26,6 +26,7 @@ const RUN_OPTIONS: [&str; 20] = [
     "keys",
     "rate",
     "from",
+    "lag",
     "fetch-max-bytes",
     "partition-fetch-bytes",
     "threads",
@@ -34,7 +35,7 @@ const RUN_OPTIONS: [&str; 20] = [
     "transaction",
     "abort-every",
 ];
-const RUN_SWITCHES: [&str; 3] = ["replay", "verify", "idempotent"];
+const RUN_SWITCHES: [&str; 4] = ["replay", "reread", "verify", "idempotent"];
 
 macro_rules! shipped {
     ($($name:literal),* $(,)?) => {
@@ -51,6 +52,7 @@ shipped!(
     "large-records",
     "durability",
     "tail-and-replay",
+    "catch-up",
     "transactions",
     "end-to-end",
     "many-connections",

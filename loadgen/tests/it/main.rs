@@ -5,6 +5,7 @@
 
 mod driver;
 mod failover;
+mod lag;
 mod output;
 mod pauses;
 mod preparation;
