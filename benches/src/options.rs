@@ -48,9 +48,17 @@ impl Options {
     /// # Errors
     /// As sched_setaffinity(2).
     pub fn pin(&self) -> io::Result<()> {
-        let Some(cpu) = self.cpu else { return Ok(()) };
-        let mut set = CpuSet::new();
-        set.set(cpu)?;
-        Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
+        pin(self.cpu)
     }
+}
+
+/// As [`Options::pin`], for any CPU.
+///
+/// # Errors
+/// As sched_setaffinity(2).
+pub fn pin(cpu: Option<usize>) -> io::Result<()> {
+    let Some(cpu) = cpu else { return Ok(()) };
+    let mut set = CpuSet::new();
+    set.set(cpu)?;
+    Ok(sched_setaffinity(Pid::from_raw(0), &set)?)
 }

@@ -1,7 +1,7 @@
 """Benchmark disks without noisy neighbours: ext4 on a loop device backed by a file in memory.
 
     fast    not throttled
-    cloud   throttled like a default cloud volume: 125 MB/s and 3,000 writes/s
+    cloud   throttled like a default cloud volume: 125 MB/s each way, and 3,000 writes/s
 
 A cloud volume counts writes after the kernel has merged adjacent ones, such as the blocks of the ext4 journal. The kernel's
 throttle counts them before merging. So `cloud` stacks two loop devices and throttles the lower one.
@@ -51,10 +51,10 @@ def _unmount(directory: Path) -> None:
         time.sleep(0.1)
 
 
-def _throttle(device: str, bytes_per_s: int, writes_per_s: int) -> None:
-    """Holds the whole machine's writes to the device back; 0 lifts it."""
+def _throttle(device: str, limits: dict[str, int]) -> None:
+    """Limits the whole machine's use of the device. A limit of 0 lifts it."""
     number = Path(device).stat().st_rdev
-    for name, limit in (("write_bps", bytes_per_s), ("write_iops", writes_per_s)):
+    for name, limit in limits.items():
         file = BLOCK_GROUP / f"blkio.throttle.{name}_device"
         file.write_text(f"{os.major(number)}:{os.minor(number)} {limit}\n", encoding="ascii")
 
@@ -67,8 +67,8 @@ def _loop(undo: contextlib.ExitStack, below: str) -> str:
 
 
 @contextlib.contextmanager
-def mounted(name: str, gigabytes: int) -> Iterator[Path]:
-    """The disk's directory, for the time of the block."""
+def mounted(name: str, gigabytes: int, limits_writes: bool = True) -> Iterator[Path]:
+    """The disk's directory, for the time of the block. Without `limits_writes`, `cloud` limits only reads."""
     if os.geteuid() != 0:
         raise HarnessError(f"--disk {name} creates a file system and requires root: run it with sudo, or without --disk")
     if name == "cloud" and not (BLOCK_GROUP / "blkio.throttle.write_bps_device").exists():
@@ -92,8 +92,10 @@ def mounted(name: str, gigabytes: int) -> Iterator[Path]:
         _run("mount", device, str(directory))
         undo.callback(_unmount, directory)
         if name == "cloud":
-            _throttle(lower, CLOUD_BYTES_PER_S, CLOUD_WRITES_PER_S)
-            undo.callback(_throttle, lower, 0, 0)
+            writes = {"write_bps": CLOUD_BYTES_PER_S, "write_iops": CLOUD_WRITES_PER_S} if limits_writes else {}
+            limits = {"read_bps": CLOUD_BYTES_PER_S, **writes}
+            undo.callback(_throttle, lower, dict.fromkeys(limits, 0))
+            _throttle(lower, limits)
         yield directory
 
 

@@ -1,8 +1,9 @@
 """Measures the table of docs/performance.md and draws the README's chart: Kafka 3.2.0 and 4.4.0, Thalweg with durability=os
 and disk, and the bare io_uring floor, on this machine's disk while retention deletes segments.
 
-    bench-kafka                                  the whole table, in about 25 minutes
+    bench-kafka                                  the rows that have targets, in about 20 minutes
     bench-kafka --write-docs                     the same, written to docs/performance.md and docs/charts
+    bench-kafka --all-rows                       also clusters, groups, the Java client and more: 30 minutes
     bench-kafka --row 64k --skip-kafka           one row, without the JVMs
     bench-kafka --row tls --update               measures one row again, and keeps the other stored rows
     bench-kafka --render --write-docs            writes the stored results without measuring
@@ -21,6 +22,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
 from broker import ROOT, HarnessError, program
@@ -32,14 +34,16 @@ from .procedures import PROCEDURES
 from .report import Report
 from .run import Run
 from .servers import Floor, cpu_set
-from .targets import COLUMNS, FLOOR, KAFKAS, OS, ROWS
+from .targets import COLUMNS, FLOOR, KAFKAS, OS, ROWS, ROWS_WITH_TARGETS
 from .testbed import Deployment, Testbed
 
-SELECTING = ("--table", "--row", "--scale", "--render", "--write-docs")
+SELECTING = ("--table", "--row", "--all-rows", "--scale", "--render", "--write-docs")
 PAGE = ROOT / "docs/performance.md"
 CHART = ROOT / "docs/charts/kafka-comparison.svg"
-# The row `partitions` deletes nothing, and writes about 20 GB.
-FREE_GB_MIN = 40
+FREE_GB_MIN = 20
+# The row `partitions` deletes nothing, and writes about this much.
+PARTITIONS_GB = 20
+MINUTES = 20
 # For the last row, which may take longer than estimated.
 RESERVE_S = 45
 SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
@@ -68,13 +72,14 @@ def parse(arguments: list[str]) -> argparse.Namespace:
     option = parser.add_argument
     option("--table", action="store_true", help="selects this mode if no other option does")
     option("--row", action="append", choices=ROWS, metavar="NAME", help=f"only this row; may be repeated: {', '.join(ROWS)}")
+    option("--all-rows", dest="row", action="store_const", const=list(ROWS), help="also the rows without a target")
     option("--column", action="append", choices=COLUMNS, metavar="NAME", help=f"only this column, likewise: {', '.join(COLUMNS)}")
     option("--skip-kafka", action="store_true", help="leave both Kafka columns out")
     option("--skip-floor", action="store_true", help="leave the floor out")
     option("--rounds", type=int, default=3, choices=range(1, 100), metavar="N", help="rounds of each row (3)")
     option("--scale", type=positive, default=1, metavar="FACTOR", help="multiplies all measurement and warm-up times (1)")
-    option("--minutes", type=positive, help="a late run shortens its windows to end in time (25, or none for longer runs)")
-    option("--tail-rate", type=positive, metavar="MB/S", help="rate of the row `tail` (Kafka's highest, or 300 without Kafka)")
+    option("--minutes", type=positive, help="a late run shortens its windows to end in time (20, or none for longer runs)")
+    option("--tail-rate", type=positive, metavar="MB/S", help="rate of the `tail` rows (Kafka's highest, or 300 without Kafka)")
     option("--io-driver", choices=("auto", "uring", "epoll"), default="auto", help="auto uses epoll if uring fails, and says so")
     option("--server-cpus", type=cpu_list, default="0", metavar="LIST", help="cores of the server (0)")
     option("--load-cpus", type=cpu_list, default="1", metavar="LIST", help="cores of the load (1)")
@@ -118,12 +123,12 @@ def choose_driver(bed: Testbed, wanted: str) -> None:
 def make_plan(options: argparse.Namespace, without_floor: bool) -> Plan:
     left_out = [*KAFKAS] * options.skip_kafka + [FLOOR] * (options.skip_floor or without_floor)
     columns = [column for column in options.column or COLUMNS if column not in left_out]
-    wanted = [row for row in PROCEDURES if row in (options.row or ROWS)]
+    wanted = [row for row in PROCEDURES if row in (options.row or ROWS_WITH_TARGETS)]
     rows = [row for row in wanted if set(columns) & set(PROCEDURES[row].columns)]
     if not rows:
         raise HarnessError("none of the chosen rows has one of the chosen columns")
-    minutes = options.minutes or (25 if options.scale <= 1 and options.rounds <= 3 else math.inf)
-    return Plan(rows, columns, options.rounds, options.scale, minutes * 60 - RESERVE_S, options.tail_rate)
+    plan = Plan(rows, columns, options.rounds, options.scale, (options.minutes or MINUTES) * 60 - RESERVE_S, options.tail_rate)
+    return plan if options.minutes or plan.remaining_s() <= plan.limit_s else replace(plan, limit_s=math.inf)
 
 
 def install_kafka(plan: Plan) -> None:
@@ -144,8 +149,9 @@ def check_requirements(options: argparse.Namespace) -> None:
         raise HarnessError("openssl is missing; install it")
     options.data.mkdir(parents=True, exist_ok=True)
     options.json.parent.mkdir(parents=True, exist_ok=True)
-    if (free := shutil.disk_usage(options.data).free / 1e9) < FREE_GB_MIN:
-        raise HarnessError(f"{options.data} has {free:.0f} GB free, and the run needs {FREE_GB_MIN}; use --data")
+    needed = FREE_GB_MIN + PARTITIONS_GB * ("partitions" in (options.row or ()))
+    if (free := shutil.disk_usage(options.data).free / 1e9) < needed:
+        raise HarnessError(f"{options.data} has {free:.0f} GB free, and the run needs {needed}; use --data")
 
 
 def run_rows(options: argparse.Namespace, bed: Testbed) -> tuple[Report, list[str]]:

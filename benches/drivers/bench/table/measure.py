@@ -14,7 +14,7 @@ import wire
 from broker import HarnessError, Load
 
 from bench import brokers
-from bench.workloads import BATCHES, COLD_READERS, ONE, others_cpu
+from bench.workloads import BATCHES, ONE, others_cpu
 
 from . import groups, targets, topics
 from .report import Metrics
@@ -31,7 +31,6 @@ LOAD_TIMEOUT_S = 40
 # Requests per connection.
 IN_FLIGHT = 4
 JAVA_VERSION = "4.4.0"
-READERS = (*COLD_READERS, "--record-size", RECORD_BYTES)
 # A consumer that falls behind retention never reaches the end.
 SHORT_DRAIN = ("--drain", "2s")
 
@@ -118,8 +117,8 @@ def at_rate(subject: Subject, window: Window, arguments: Arguments) -> Metrics:
     return {**metrics, targets.RATE_REACHED: metrics[THROUGHPUT] / subject.rate}
 
 
-def fixed_rate(subject: Subject, window: Window) -> Metrics:
-    return at_rate(subject, window, BATCHES["16k"])
+def fixed_rate(batches: str, *arguments: object) -> Measure:
+    return lambda subject, window: at_rate(subject, window, (*BATCHES[batches], *arguments))
 
 
 def with_groups(count: int) -> Measure:
@@ -145,25 +144,6 @@ def tls(subject: Subject, window: Window) -> Metrics:
     result = run(subject, window, arguments, may_lag=True)
     consumed = result["consumed_records_per_second"] * result["window_seconds"]
     return {**produced(result), targets.CONSUMED: consumed / max(result["window_acked_records"], 1)}
-
-
-def replay(subject: Subject, window: Window) -> Metrics:
-    """Counts record values, because Kafka's responses end with a partial batch that is sent again."""
-    result = run(subject, window, (*READERS, "--replay"))
-    return {THROUGHPUT: result["consumed_records_per_second"] * RECORD_BYTES / 1e6, CPU: result["server_cpu_seconds_per_gb"],
-            targets.LOAD_BUSY: max(result["worker_busy"])}
-
-
-def cold_replay(subject: Subject, window: Window) -> Metrics:
-    """One pass over the topic. Its last interval is left out, because the consumers finish within it."""
-    DROP_CACHES.write_text("1\n", encoding="ascii")
-    intervals = run(subject, window, READERS)["over_time"]
-    last = max((index for index, one in enumerate(intervals) if one["consumed_records"]), default=0)
-    reading = intervals[:max(last, 1)]
-    records, seconds, cpu = (sum(one[key] for one in reading) for key in ("consumed_records", "seconds", "server_cpu_seconds"))
-    if not records:
-        raise HarnessError("the measurement was too short for a replay; raise --scale")
-    return {THROUGHPUT: records * RECORD_BYTES / seconds / 1e6, CPU: cpu * 1e9 / (records * RECORD_BYTES)}
 
 
 def partitions(subject: Subject, window: Window) -> Metrics:

@@ -14,6 +14,8 @@ WARM_SHARE = 0.6
 KAFKA_START_S = 10
 CLUSTER_START_S = 25
 CLEANUP_S = 10
+# On average, until a rate is found that Kafka sustains.
+PROBES = 3
 
 
 def family(row: str) -> Deployment:
@@ -42,17 +44,18 @@ class Plan:
         kafkas = sum(column in KAFKAS for column in columns)
         measurement = (procedure.window.run_in_s + procedure.window.seconds * pace) * self.scale + procedure.overhead_s
         warm = kafkas * (procedure.warm_s * WARM_SHARE * self.scale + procedure.overhead_s) if procedure.warm_s else 0
-        probes = 2 * (warm_up.PROBE.seconds * self.scale + procedure.overhead_s) if procedure.at_kafkas_limit and kafkas else 0
+        probes = PROBES * (warm_up.PROBE.seconds * self.scale + procedure.overhead_s) if procedure.full_load_row and kafkas else 0
         return len(columns) * (procedure.setup_s + self.rounds * measurement) + warm + probes
 
     def start_s(self, deployment: Deployment) -> float:
         """To start and warm up the servers of a family."""
-        kafkas = {column for row in self.rows if family(row) is deployment for column in self.columns_of(row) if column in KAFKAS}
+        rows = [row for row in self.rows if family(row) is deployment and not PROCEDURES[row].lacks()]
+        kafkas = {column for row in rows for column in self.columns_of(row) if column in KAFKAS}
         if not kafkas:
             return 0
-        if deployment is Deployment.CLUSTER:
-            return CLUSTER_START_S + warm_up.duration_s(warm_up.CLUSTER) * self.scale
-        return KAFKA_START_S * len(kafkas) + warm_up.duration_s(warm_up.SINGLE) * self.scale
+        steps = (*warm_up.STEPS[deployment], *(warm_up.FETCHES if any(PROCEDURES[row].replays for row in rows) else ()))
+        start_s = CLUSTER_START_S if deployment is Deployment.CLUSTER else KAFKA_START_S * len(kafkas)
+        return start_s + warm_up.duration_s(steps) * self.scale
 
     def remaining_s(self, first: int = 0, pace: float = 1) -> float:
         """From the row with this index on."""

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 
 from bench import disks
 
-from . import groups, measure
+from . import groups, measure, reads
 from .measure import Measure, Window
 from .targets import COLUMNS, KAFKA_3, KAFKA_4, KAFKAS, THALWEGS
 from .testbed import Deployment
@@ -14,6 +14,7 @@ from .topics import Layout
 
 BROKERS = (*KAFKAS, *THALWEGS)
 REPLAY_BYTES = 1_200_000_000
+WARM_UP_BYTES = 100_000_000
 
 
 def churning(partitions: int) -> tuple[Layout]:
@@ -43,9 +44,12 @@ class Procedure:
     warm_s: float = 8
     warm_up: Measure | None = None
     deployment: Deployment = Deployment.SINGLE
-    # In MB/s. With `at_kafkas_limit` it applies only if Kafka is left out.
+    # Kafka's fetch path is warmed up too, once for each JVM.
+    replays: bool = False
+    # In MB/s. With `full_load_row` it applies only if Kafka is left out.
     rate: float = 0
-    at_kafkas_limit: bool = False
+    # The rate is the highest that Kafka sustains, up to its throughput in this row.
+    full_load_row: str = ""
     floor_writes_once: bool = False
     lacks: Callable[[], str] = str
 
@@ -59,8 +63,20 @@ class Procedure:
         return self.deployment in (Deployment.UNPINNED, Deployment.CLUSTER)
 
 
+def longest_pause(full_load_row: str, *arguments: object) -> Procedure:
+    """Follows the row with the same batches at full speed, so Kafka needs no further warm-up."""
+    partitions = 16 if full_load_row == "16k" else 4
+    return Procedure(measure.fixed_rate(full_load_row, *arguments), COLUMNS, churning(partitions), Window(0.5, 3), 1, warm_s=0,
+                     rate=300, full_load_row=full_load_row, floor_writes_once=full_load_row != "16k")
+
+
 FULL_LOAD = Window(0.5, 3)
 REPLAYED = (Layout(4, fill_bytes=REPLAY_BYTES),)
+# For a measurement that reads a fixed amount, however long that takes.
+NO_WINDOW = Window(0, 0)
+REPLAY = Window(0.3, 1.5)
+# Large batches fill at a fixed rate only if they may wait.
+FULL_BATCHES = ("--linger", "100ms")
 FEW_AND_MANY = (Layout(256, is_unbounded=True), Layout(2000, is_unbounded=True))
 
 # In the order of the run: rows that share topics or servers are neighbours. The Java client and TLS come after the rows
@@ -68,17 +84,23 @@ FEW_AND_MANY = (Layout(256, is_unbounded=True), Layout(2000, is_unbounded=True))
 PROCEDURES = {
     "1k": Procedure(measure.full_load("1k"), COLUMNS, churning(64), FULL_LOAD, 0.8, setup_s=4),
     "16k": Procedure(measure.full_load("16k"), COLUMNS, churning(16), FULL_LOAD, 1, setup_s=4),
-    "tail": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 4), 1, rate=300, at_kafkas_limit=True),
-    "steady": Procedure(measure.fixed_rate, COLUMNS, churning(16), Window(0.5, 3), 0.7, rate=40),
+    "tail": longest_pause("16k"),
+    "steady": Procedure(measure.fixed_rate("16k"), COLUMNS, churning(16), Window(0.5, 2), 0.7, rate=40),
     "64k": Procedure(measure.full_load("64k"), COLUMNS, churning(4), FULL_LOAD, 1, setup_s=3, floor_writes_once=True),
+    "tail-64k": longest_pause("64k", *FULL_BATCHES),
     "1m": Procedure(measure.full_load("1m", in_flight=1), COLUMNS, churning(4), FULL_LOAD, 1, floor_writes_once=True),
+    "tail-1m": longest_pause("1m", *FULL_BATCHES, "--in-flight", 1),
     "one-group": Procedure(measure.with_groups(1), BROKERS, churning(4), Window(0.5, 2), 1.3, rate=100, lacks=groups.lacks),
     "three-groups": Procedure(measure.with_groups(3), BROKERS, churning(4), Window(0.5, 2), 1.3, rate=100, lacks=groups.lacks),
     "tls": Procedure(measure.tls, (KAFKA_4, *THALWEGS), churning(4), FULL_LOAD, 1, warm_s=28),
     "java": Procedure(measure.java, BROKERS, churning(4), Window(1.5, 3), 2, setup_s=1.5, warm_s=16,
                       warm_up=measure.java_warm_up, deployment=Deployment.UNPINNED, rate=10),
-    "replay": Procedure(measure.replay, BROKERS, REPLAYED, Window(1, 2), 0.4, setup_s=5),
-    "cold-replay": Procedure(measure.cold_replay, BROKERS, REPLAYED, Window(0, 2), 0.8, warm_s=0, lacks=cold_replay_lacks),
+    "replay": Procedure(reads.from_memory(), BROKERS, REPLAYED, REPLAY, 1.3, setup_s=6, warm_s=0, replays=True),
+    "replay-16k": Procedure(reads.from_memory(*reads.SMALL_FETCHES), BROKERS, REPLAYED, REPLAY, 1.3, warm_s=0, replays=True),
+    "cold-replay": Procedure(reads.from_disk, COLUMNS, REPLAYED, NO_WINDOW, 2.2, warm_s=0, replays=True, lacks=cold_replay_lacks),
+    "replay-tls": Procedure(reads.from_memory(tls=True), (KAFKA_4, *THALWEGS), REPLAYED, REPLAY, 1.3, warm_s=24, replays=True),
+    "behind": Procedure(reads.behind, BROKERS, (Layout(4, fill_bytes=WARM_UP_BYTES),), NO_WINDOW, 7, setup_s=3, warm_s=0,
+                        replays=True, deployment=Deployment.SLOW_READS, lacks=cloud_lacks),
     "replicated": Procedure(measure.replicated, (KAFKA_3, *THALWEGS), churning(6), Window(0.5, 3), 1.5, setup_s=7,
                             warm_s=16, deployment=Deployment.CLUSTER),
     "replicated-latency": Procedure(measure.one_request, (KAFKA_3, *THALWEGS), (Layout(1),), Window(0.5, 1.5), 0.4, setup_s=2,

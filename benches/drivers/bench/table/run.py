@@ -3,6 +3,7 @@
 import contextlib
 import time
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 
 from bench.results import figure as number
 
@@ -13,7 +14,7 @@ from .procedures import PROCEDURES, Procedure
 from .report import Report, Result
 from .servers import Server
 from .targets import FLOOR, KAFKAS, THROUGHPUT
-from .testbed import Deployment, Subject, Testbed
+from .testbed import Subject, Testbed
 
 # A row in which a broker failed is repeated once, if the remaining rows then keep this share of their windows.
 RETRY_PACE_MIN = 0.7
@@ -24,6 +25,7 @@ class Run:
         self.plan, self.bed, self.report, self.save = plan, bed, report, save
         self.began, self.name = time.monotonic(), time.strftime("%Y-%m-%dT%H:%M:%S%z")
         self.warm: set[Server] = set()
+        self.warm_fetches: set[Server] = set()
 
     def elapsed_s(self) -> float:
         return time.monotonic() - self.began
@@ -84,8 +86,10 @@ class Run:
             with self.guarded(result, column):
                 subjects.append(self.bed.subject(column, server, procedure.layouts, procedure.shares_cores))
         kafkas = [subject for subject in subjects if subject.column in KAFKAS]
-        if procedure.at_kafkas_limit:
-            self.choose_rate(kafkas, result)
+        if procedure.replays:
+            self.warm_fetch_paths(kafkas, result)
+        if procedure.full_load_row:
+            self.choose_rate(procedure, kafkas, result)
         for subject in subjects:
             subject.rate = result.rate
         for subject in kafkas if procedure.warm_s else ():
@@ -97,21 +101,31 @@ class Run:
         cold = {column: server for column, server in servers.items() if server.is_jvm and server not in self.warm}
         if not cold:
             return
-        steps = warm_up.CLUSTER if procedure.deployment is Deployment.CLUSTER else warm_up.SINGLE
+        steps = warm_up.STEPS[procedure.deployment]
         self.say(f"warming up {' and '.join(cold)} for {warm_up.duration_s(steps) * self.plan.scale:.0f} s")
         with self.guarded(result, *cold):
             subjects = [self.bed.subject(column, server, (warm_up.LAYOUT,), shares_cores=True) for column, server in cold.items()]
             warm_up.warm(subjects, steps, self.plan.scale)
             self.warm.update(cold.values())
 
-    def choose_rate(self, kafkas: list[Subject], result: Result) -> None:
+    def warm_fetch_paths(self, kafkas: list[Subject], result: Result) -> None:
+        cold = [subject for subject in kafkas if subject.server not in self.warm_fetches]
+        if not cold:
+            return
+        self.say(f"warming up Kafka's fetch path for {warm_up.duration_s(warm_up.FETCHES) * self.plan.scale:.0f} s")
+        with self.guarded(result, *(subject.column for subject in cold)):
+            warm_up.warm([replace(subject, load_cpus=self.bed.all_cpus) for subject in cold], warm_up.FETCHES, self.plan.scale)
+            self.warm_fetches.update(subject.server for subject in cold)
+
+    def choose_rate(self, procedure: Procedure, kafkas: list[Subject], result: Result) -> None:
         if self.plan.tail_rate or not kafkas:
             result.rate = self.plan.tail_rate or result.rate
             return
-        full_load = self.report.rows.get("16k", Result())
+        full_load = self.report.rows.get(procedure.full_load_row, Result())
         maxima = {column: verdict.figure(full_load, column, THROUGHPUT) for column in KAFKAS}
         with self.guarded(result, *(subject.column for subject in kafkas)):
-            result.rate, result.is_rate_sustained = warm_up.sustained_rate(kafkas, maxima, self.plan.scale)
+            result.rate, result.is_rate_sustained = warm_up.sustained_rate(
+                kafkas, maxima, self.plan.scale, PROCEDURES[procedure.full_load_row].measure, procedure.measure)
             self.say(f"Kafka {'sustains' if result.is_rate_sustained else 'does not even sustain'} {result.rate} MB/s")
 
     def rounds(self, name: str, subjects: list[Subject], window: Window, result: Result) -> None:

@@ -112,6 +112,11 @@ class Server(ABC):
         """Of all threads, including ended ones and io_uring workers. The clock id is that of clock_getcpuclockid(3)."""
         return sum(time.clock_gettime(~pid << 3 | 2) for pid in self.pids)
 
+    def disk_read_bytes(self) -> int:
+        """What it has read from block devices, with read-ahead and direct I/O. Hits in the page cache do not count."""
+        lines = (line for pid in self.pids for line in Path(f"/proc/{pid}/io").read_text(encoding="ascii").splitlines())
+        return sum(int(line.split()[1]) for line in lines if line.startswith("read_bytes:"))
+
     def jit_threads(self) -> list[Path]:
         found = []
         for thread in self.threads() if self.is_jvm else ():

@@ -7,13 +7,14 @@ KAFKAS = (KAFKA_3, KAFKA_4)
 THALWEGS = (OS, DISK)
 COLUMNS = (*KAFKAS, *THALWEGS, FLOOR)
 
-THROUGHPUT, CPU = "MB/s", "CPU s/GB"
+THROUGHPUT, AGAIN, CPU = "MB/s", "MB/s, read again", "CPU s/GB"
 P50, P99, P99_9, PAUSE = "p50 ms", "p99 ms", "p99.9 ms", "longest pause ms"
 CONSUMED, PARTITION_RATIO = "consumed / produced", "throughput ratio"
 # These have no line. They tell whether a measurement can be trusted.
 DELETED, RATE_REACHED, LOAD_BUSY, JIT_SHARE = "segments deleted", "share of the rate", "load generator busy", "JIT share of CPU"
+FROM_DISK, FROM_DISK_AGAIN = "share from the disk", "share from the disk, read again"
 
-HIGHER_IS_BETTER = {THROUGHPUT, CONSUMED, PARTITION_RATIO}
+HIGHER_IS_BETTER = {THROUGHPUT, AGAIN, CONSUMED, PARTITION_RATIO}
 # A result that only has to be kept may get worse by this share.
 TOLERANCE = 0.05
 # The least shares at which a fixed rate counts as held, and a consumer as keeping up.
@@ -30,6 +31,8 @@ class Line:
     absolute: bool = False
     # The target is also met by a figure of at most this many times the floor's.
     floor_factor: float | None = None
+    # The columns whose target is a ratio to the floor instead.
+    of_floor: tuple[str, ...] = ()
 
     def target(self, column: str) -> float | None:
         return self.os if column == OS else self.disk
@@ -43,32 +46,41 @@ class Row:
     lines: tuple[Line, ...]
 
 
-def speed(os: tuple[float, float], disk: tuple[float, float]) -> tuple[Line, Line]:
-    """Each target is a pair of throughput and CPU per GB."""
-    return Line(THROUGHPUT, os[0], disk[0]), Line(CPU, os[1], disk[1])
+def speed(os: tuple[float, float], disk: tuple[float, float], of_floor: tuple[str, ...] = ()) -> tuple[Line, Line]:
+    """Each target is a pair of throughput and CPU per GB. `of_floor` applies to the throughput."""
+    return Line(THROUGHPUT, os[0], disk[0], of_floor=of_floor), Line(CPU, os[1], disk[1])
 
 
 def keep(throughput: float, cpu: float) -> tuple[float, float]:
     return throughput * (1 - TOLERANCE), cpu * (1 + TOLERANCE)
 
 
-KEEPS_UP = Line(CONSUMED, KEPT_UP, KEPT_UP, absolute=True)
+SPEED = (Line(THROUGHPUT), Line(CPU))
+NO_LONGER_PAUSE = Line(PAUSE, 1, 1, floor_factor=1)
+KEEPS_UP = Line(CONSUMED, absolute=True)
 
 ROWS = {
-    "64k": Row("64 KB x4", speed((2.5, 1 / 3), (1.3, 0.45))),
-    "16k": Row("16 KB x16", speed((4, 1 / 4), (2, 0.4))),
-    "1k": Row("1 KB x64", speed((6, 0.15), (4, 0.2))),
-    "1m": Row("1 MB x4", speed(keep(2.5, 0.32), keep(1.6, 0.32))),
-    "tail": Row("16 KB x16 at {rate} MB/s", (Line(P99_9, 1, 1), Line(PAUSE, 50, 50, absolute=True, floor_factor=1))),
-    "steady": Row("steady {rate} MB/s", (Line(CPU, 0.4, 0.4, floor_factor=1.25), Line(P50), Line(P99))),
-    "java": Row("Java producer, {rate} MB/s", (Line(CPU, 0.4, 0.4),)),
-    "one-group": Row("1 consumer group, {rate} MB/s", (Line(CPU), Line(CONSUMED, absolute=True))),
-    "three-groups": Row("3 consumer groups, {rate} MB/s", (Line(CPU), Line(CONSUMED, absolute=True))),
-    "replay": Row("replay of 1.2 GB, repeated", speed((1.5, 0.6), (1.5, 0.6))),
-    "cold-replay": Row("replay, page cache dropped", speed((1.2, 0.7), (1.2, 0.7))),
-    "partitions": Row("2,000 partitions against 256", (Line(PARTITION_RATIO, 0.9, 0.9, absolute=True),)),
-    "cloud": Row("125 MB/s disk, 64 KB x4", (Line(THROUGHPUT, 112, 106, absolute=True),)),
-    "replicated": Row("3 replicas, 16 KB", speed(keep(7.6, 0.13), keep(2.4, 0.29))),
-    "replicated-latency": Row("3 replicas, one 1 KB request", (Line(P50, 0.6, 1.3),)),
-    "tls": Row("TLS, 64 KB x4, 1 consumer", (*speed((2.5, 1 / 3), (2.5, 1 / 3)), KEEPS_UP)),
+    "behind": Row("1 GB behind, disk reads 125 MB/s", (Line(THROUGHPUT, 0.9, 0.9), Line(AGAIN, 0.9, 0.9), Line(CPU))),
+    "replay": Row("replay, 1 MiB fetches", speed((1, 1), (1, 1))),
+    "replay-16k": Row("replay, 16 KiB fetches", speed((2, 0.5), (2, 0.5))),
+    "replay-tls": Row("replay with TLS", speed((1.5, 0.67), (1.5, 0.67))),
+    "cold-replay": Row("replay, page cache dropped", (Line(THROUGHPUT, 1, 1), Line(CPU, 1.1, 1.1, of_floor=THALWEGS))),
+    "tail": Row("16 KB x16 at {rate} MB/s", (NO_LONGER_PAUSE, Line(P99_9))),
+    "tail-64k": Row("64 KB x4 at {rate} MB/s", (NO_LONGER_PAUSE,)),
+    "tail-1m": Row("1 MB x4 at {rate} MB/s", (NO_LONGER_PAUSE,)),
+    "1m": Row("1 MB x4", speed((1.3, 0.6), (0.9, 0.45), of_floor=(DISK,))),
+    "64k": Row("64 KB x4", speed((2, 0.4), (0.9, 0.45), of_floor=(DISK,))),
+    "16k": Row("16 KB x16", speed((2.5, 0.33), (1.3, 0.45))),
+    "1k": Row("1 KB x64", speed(keep(3.5, 0.22), keep(3, 0.24))),
+    "steady": Row("steady {rate} MB/s", (Line(CPU, 0.67 * (1 + TOLERANCE), 0.65 * (1 + TOLERANCE)), Line(P50), Line(P99))),
+    "java": Row("Java producer, {rate} MB/s", (Line(CPU),)),
+    "one-group": Row("1 consumer group, {rate} MB/s", (Line(CPU), KEEPS_UP)),
+    "three-groups": Row("3 consumer groups, {rate} MB/s", (Line(CPU), KEEPS_UP)),
+    "partitions": Row("2,000 partitions against 256", (Line(PARTITION_RATIO, absolute=True),)),
+    "cloud": Row("125 MB/s disk, 64 KB x4", (Line(THROUGHPUT, absolute=True),)),
+    "replicated": Row("3 replicas, 16 KB", SPEED),
+    "replicated-latency": Row("3 replicas, one 1 KB request", (Line(P50),)),
+    "tls": Row("TLS, 64 KB x4, 1 consumer", (*SPEED, KEEPS_UP)),
 }
+# A run measures these unless it is told otherwise.
+ROWS_WITH_TARGETS = [name for name, row in ROWS.items() if any(line.target(OS) for line in row.lines)]

@@ -24,12 +24,14 @@ from .targets import (
     DELETED,
     DISK,
     FLOOR,
+    FROM_DISK,
     KAFKA_3,
     KAFKA_4,
     OS,
     PAUSE,
     RATE_REACHED,
     ROWS,
+    ROWS_WITH_TARGETS,
     THROUGHPUT,
     Line,
 )
@@ -78,49 +80,49 @@ class Verdicts(unittest.TestCase):
 
     def test_a_failed_kafka_leaves_no_verdict_and_no_bar(self):
         rows = {"64k": result(THROUGHPUT, SPEEDS, errors={KAFKA_4: "gone"})}
-        self.assertEqual(cells(rows, THROUGHPUT)[7:9], ["", "≥ 2.5x: no verdict (Kafka failed)"])
+        self.assertEqual(cells(rows, THROUGHPUT)[7:9], ["", "≥ 2x: no verdict (Kafka failed)"])
         self.assertNotIn("64 KB", chart.svg(report(rows)))
-        self.assertIsNone(verdict.is_met(result(PAUSE, {OS: [5]}, errors={KAFKA_3: "gone"}), OS, ROWS["tail"].lines[1]))
+        self.assertIsNone(verdict.is_met(result(PAUSE, {OS: [5]}, errors={KAFKA_3: "gone"}), OS, ROWS["tail"].lines[0]))
 
-    def test_a_fixed_rate_must_be_held_even_near_the_floor(self):
-        rows = {"steady": Result([{KAFKA_3: {CPU: 10}, FLOOR: {CPU: 1}, OS: {CPU: 1, RATE_REACHED: 0.98},
+    def test_a_fixed_rate_must_be_held(self):
+        rows = {"steady": Result([{KAFKA_3: {CPU: 10}, OS: {CPU: 1, RATE_REACHED: 0.98},
                                    DISK: {CPU: 2, RATE_REACHED: 0.97}}], rate=40)}
         self.assertEqual([cell.partition(": ")[2] for cell in cells(rows, CPU)[8::2]], ["met", "**missed** (rate not held)"])
         drawing = chart.svg(report(rows))
         self.assertEqual([words in drawing for words in ("0.10x<", "0.20x", "rate not held")], [True, False, True])
 
     def test_a_kafka_below_the_rate_is_flagged(self):
-        rows = {"java": Result([{KAFKA_3: {CPU: 10, RATE_REACHED: 0.9}, OS: {CPU: 1, RATE_REACHED: 1}}], rate=10)}
-        self.assertEqual(cells(rows, CPU)[8], "≤ 0.4x: met (Kafka: rate not held)")
+        rows = {"steady": Result([{KAFKA_3: {CPU: 10, RATE_REACHED: 0.9}, OS: {CPU: 1, RATE_REACHED: 1}}], rate=10)}
+        self.assertEqual(cells(rows, CPU)[8], "≤ 0.704x: met (Kafka: rate not held)")
         self.assertIn("0.10x*", chart.svg(report(rows)))
 
-    def test_tls_is_not_met_while_the_consumer_falls_behind(self):
+    def test_no_target_is_met_while_the_consumer_falls_behind(self):
         fast = {THROUGHPUT: 900, CPU: 1}
         tls = Result([{KAFKA_4: {THROUGHPUT: 100, CPU: 9}, OS: {**fast, CONSUMED: 0.94}, DISK: {**fast, CONSUMED: 0.95}}])
-        for line in ROWS["tls"].lines:
+        for line in ROWS["16k"].lines:
             self.assertEqual([verdict.is_met(tls, column, line) for column in (OS, DISK)], [False, True])
 
-    def test_the_floor_is_a_second_way_to_meet_the_steady_target(self):
-        costs = result(CPU, {KAFKA_3: [10], OS: [5], DISK: [5.1], FLOOR: [4]})
-        self.assertEqual([verdict.is_met(costs, column, ROWS["steady"].lines[0]) for column in (OS, DISK)], [True, False])
+    def test_a_target_of_the_floor_ignores_kafka(self):
+        costs = result(CPU, {KAFKA_3: [1], OS: [4.4], DISK: [4.5], FLOOR: [4]})
+        self.assertEqual([verdict.is_met(costs, column, ROWS["cold-replay"].lines[1]) for column in (OS, DISK)], [True, False])
+        self.assertIsNone(verdict.is_met(result(THROUGHPUT, SPEEDS), DISK, ROWS["64k"].lines[0]))
 
-    def test_one_long_pause_misses_the_target_unless_the_floor_has_it_too(self):
-        line = ROWS["tail"].lines[1]
-        self.assertFalse(verdict.is_met(result(PAUSE, {OS: [5, 80, 5], FLOOR: [60, 5, 5]}), OS, line))
-        self.assertTrue(verdict.is_met(result(PAUSE, {OS: [5, 80, 5], FLOOR: [90, 5, 5]}), OS, line))
-        self.assertTrue(verdict.is_met(result(PAUSE, {OS: [5, 50, 5], FLOOR: [5, 5, 5]}), OS, line))
+    def test_one_long_pause_misses_the_target_unless_kafka_or_the_floor_has_it_too(self):
+        for kafka, floor, expected in ((50, 60, False), (50, 90, True), (80, 5, True)):
+            pauses = result(PAUSE, {KAFKA_3: [500, 5, 5], KAFKA_4: [5, 5, kafka], OS: [5, 80, 5], FLOOR: [floor, 5, 5]})
+            self.assertEqual(verdict.is_met(pauses, OS, ROWS["tail"].lines[0]), expected)
 
 
 class Rendering(unittest.TestCase):
     def test_a_line_has_figures_ratios_ranges_and_verdicts(self):
-        expected = ["64 KB x4", "MB/s", "100", "200", "500", "250", "",
-                    "2.50x (2.40–4.00)", "≥ 2.5x: met", "1.25x (1.00–2.50)", "≥ 1.3x: **missed**"]
-        self.assertEqual(cells({"64k": result(THROUGHPUT, SPEEDS)}, THROUGHPUT), expected)
+        expected = ["64 KB x4", "MB/s", "100", "200", "500", "250", "500",
+                    "2.50x (2.40–4.00)", "≥ 2x: met", "1.25x (1.00–2.50)", "≥ 0.9x floor (is 0.50x): **missed**"]
+        self.assertEqual(cells({"64k": result(THROUGHPUT, {**SPEEDS, FLOOR: [500] * 3})}, THROUGHPUT), expected)
 
     def test_failed_and_skipped_cells_say_so(self):
         self.assertEqual(cells({"64k": result(THROUGHPUT, SPEEDS, errors={OS: "gone"})}, THROUGHPUT)[4], "**failed**")
-        skipped = cells({"cloud": Result(skipped="needs root")}, THROUGHPUT)
-        self.assertEqual((skipped[4], skipped[8]), ("needs root", "≥ 112: not measured"))
+        skipped = cells({"behind": Result(skipped="needs root")}, THROUGHPUT)
+        self.assertEqual((skipped[4], skipped[8]), ("needs root", "≥ 0.9x: not measured"))
 
     def test_epoll_is_named_in_the_header(self):
         self.assertIn("`os` on epoll", text.markdown(report({}, "epoll")))
@@ -130,8 +132,11 @@ class Rendering(unittest.TestCase):
         rows = {"64k": result(DELETED, {OS: [0, 1], DISK: [0, 0]}, expects_deletes=True)}
         self.assertEqual(list(text.notes(report(rows))), ["- Retention deleted no segment: 64 KB x4 (thalweg disk)."])
 
-    def test_the_notes_name_thalwegs_cache_and_a_rate_that_kafka_did_not_sustain(self):
-        self.assertIn("256 MiB", text.markdown(report({"cold-replay": Result()})))
+    def test_the_notes_tell_what_a_replay_read_from(self):
+        for share, expected in ((0, "every broker read from memory"), (0.5, "0% of the bytes for kafka 3.2.0, 50% for thalweg os")):
+            self.assertIn(expected, text.markdown(report({"replay": result(FROM_DISK, {KAFKA_3: [0], OS: [share]})})))
+
+    def test_the_notes_name_a_rate_that_kafka_did_not_sustain(self):
         self.assertIn("none of the probed rates", text.markdown(report({"tail": Result(is_rate_sustained=False)})))
 
     def test_only_the_text_between_the_markers_is_replaced(self):
@@ -174,7 +179,7 @@ class Measuring(unittest.TestCase):
                 return {RATE_REACHED: min(limit / subject.rate, 1)}
 
             with mock.patch.object(measure, "observed", observed):
-                self.assertEqual(warm_up.sustained_rate([mock.Mock(column=KAFKA_3)], {KAFKA_3: 1000}, 1), expected)
+                self.assertEqual(warm_up.sustained_rate([mock.Mock(column=KAFKA_3)], {KAFKA_3: 1000}, 1, None, None), expected)
 
     def test_a_creation_may_time_out_but_not_fail(self):
         with mock.patch("wire.Connection"), mock.patch("wire.create_topic", side_effect=[servers.REQUEST_TIMED_OUT, 37]):
@@ -196,7 +201,8 @@ class Measuring(unittest.TestCase):
 
 
 class Planning(unittest.TestCase):
-    PLAN = Plan(list(PROCEDURES), list(COLUMNS), rounds=3, scale=1, limit_s=25 * 60 - cli.RESERVE_S)
+    PLAN = Plan([row for row in PROCEDURES if row in ROWS_WITH_TARGETS], list(COLUMNS), rounds=3, scale=1,
+                limit_s=cli.MINUTES * 60 - cli.RESERVE_S)
 
     def test_every_row_has_a_procedure(self):
         self.assertEqual(set(ROWS), set(PROCEDURES))
@@ -215,7 +221,7 @@ class Planning(unittest.TestCase):
         self.assertEqual(missing, [16 << 20, 48 << 20, 80 << 20, 112 << 20])
 
     def test_the_other_options_of_bench_kafka_do_not_select_the_table(self):
-        for arguments in ([], ["--row=64k"], ["--skip-kafka", "--table"], ["--write-docs"]):
+        for arguments in ([], ["--row=64k"], ["--skip-kafka", "--table"], ["--write-docs"], ["--all-rows"]):
             self.assertTrue(cli.is_selected(arguments), arguments)
         for arguments in (["--skip-kafka"], ["--rounds", "1"], ["--help"], ["--scenario", "x", "--", "--table"]):
             self.assertFalse(cli.is_selected(arguments), arguments)

@@ -8,11 +8,13 @@ import shutil
 import sys
 import time
 from collections.abc import Iterator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from broker import HarnessError
 from keys import Keys
+
+from bench import disks
 
 from . import servers, topics
 from .servers import Server, wait_for
@@ -24,6 +26,7 @@ FREE_BYTES_MIN = 4_000_000_000
 DELETES_DEADLINE_S = 5
 IDLE_DISK_DEADLINE_S = 0.5
 IDLE_DISK_S = 0.1
+SLOW_READS_DISK_GB = 6
 
 
 class Deployment(enum.Enum):
@@ -33,6 +36,7 @@ class Deployment(enum.Enum):
     UNPINNED = "one broker that shares all cores with the client"
     CLUSTER = "three brokers that share all cores with the client"
     CLOUD = "a broker for each column, on a throttled disk"
+    SLOW_READS = "one broker on the server's cores, on a disk whose reads are throttled"
     MANY_FILES = "a broker for each column, with thousands of partitions"
 
 
@@ -50,6 +54,9 @@ class Subject:
     load_cpus: str
     rate: float = 0
     round: int = 0
+
+    def on_topic(self, topic: str) -> "Subject":
+        return replace(self, topics=[topic])
 
     @contextlib.contextmanager
     def active(self) -> Iterator[None]:
@@ -94,9 +101,11 @@ class Testbed:
     # Rows with the same layout share a topic.
     filled: dict[tuple[Server, str], dict[Layout, str]] = field(default_factory=dict)
     disk_bytes_peak: int = 0
+    slow_disk: Path | None = None
 
     def __post_init__(self) -> None:
         self.numbers = itertools.count(1)
+        self.mounts = contextlib.ExitStack()
         self.all_cpus = f"{self.server_cpus},{self.load_cpus}"
         self.free_bytes = shutil.disk_usage(self.work).free
         self.keys = self.work / "keys"
@@ -131,7 +140,9 @@ class Testbed:
         return self.running[key]
 
     def make(self, column: str, deployment: Deployment, once: bool) -> Server:
-        home = self.work / f"{column.replace(' ', '-')}-{next(self.numbers)}"
+        if deployment is Deployment.SLOW_READS and not self.slow_disk:
+            self.slow_disk = self.mounts.enter_context(disks.mounted("cloud", SLOW_READS_DISK_GB, limits_writes=False))
+        home = (self.slow_disk or self.work) / f"{column.replace(' ', '-')}-{next(self.numbers)}"
         if deployment is Deployment.CLUSTER:
             return servers.Cluster(home, self.all_cpus, None if column in KAFKAS else self.driver)
         if column in KAFKAS:
@@ -177,3 +188,5 @@ class Testbed:
                 print(f"bench-kafka: {error}", file=sys.stderr)
             del self.running[key]
         self.filled.clear()
+        self.slow_disk = None
+        self.mounts.close()

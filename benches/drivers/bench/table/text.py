@@ -13,6 +13,8 @@ from .targets import (
     CONSUMED,
     DELETED,
     FLOOR,
+    FROM_DISK,
+    FROM_DISK_AGAIN,
     HIGHER_IS_BETTER,
     JIT_SHARE,
     KEPT_UP,
@@ -25,6 +27,8 @@ from .targets import (
 
 BEGIN, END = "<!-- bench-kafka: begin -->", "<!-- bench-kafka: end -->"
 DRIVERS = {"uring": "io_uring", "epoll": "epoll"}
+# A share of the consumed bytes that came from the disk.
+FROM_MEMORY_BELOW = 0.01
 DOUBTS: tuple[tuple[str, str, Callable[[float], bool]], ...] = (
     ("The load generator used over 90 % of its core", LOAD_BUSY, lambda share: share > 0.9),
     ("The rate was more than 2 % off the fixed rate", RATE_REACHED, lambda share: abs(share - 1) > 0.02),
@@ -71,6 +75,9 @@ def target_cell(result: Result, column: str, line: Line) -> str:
     if target is None:
         return ""
     stated = f"{'≥' if line.metric in HIGHER_IS_BETTER else '≤'} {target:.3g}{'' if line.absolute else 'x'}"
+    if column in line.of_floor:
+        found = verdict.target_score(result, column, line)
+        stated += f" floor (is {ratio(found.value)}x)" if found else " floor"
     if line.floor_factor:
         stated += " or floor" if line.floor_factor == 1 else f" or {line.floor_factor:g}x floor"
     return f"{stated}: {outcome(result, column, line)}"
@@ -83,7 +90,7 @@ def outcome(result: Result, column: str, line: Line) -> str:
     word = "met" if met else "**missed**"
     if reason := verdict.shortfall(result, column):
         return f"{word} ({reason})"
-    reason = "" if line.absolute else kafkas_shortfall(result, line.metric)
+    reason = "" if line.absolute or column in line.of_floor else kafkas_shortfall(result, line.metric)
     return f"{word} ({reason})" if reason else word
 
 
@@ -132,6 +139,17 @@ def deleted_nothing(result: Result, column: str) -> bool:
     return result.expects_deletes and column != FLOOR and bool(counts) and not any(counts)
 
 
+def read_source(result: Result, metric: str) -> str:
+    """Where the consumed bytes came from. Empty for a row that does not tell."""
+    shares = {column: share for column in COLUMNS if (share := verdict.figure(result, column, metric)) is not None}
+    if not shares:
+        return ""
+    if max(shares.values()) < FROM_MEMORY_BELOW:
+        return "every broker read from memory"
+    return "the disk supplied " + ", ".join(f"{share:.0%} of the bytes for {column}" if not index else f"{share:.0%} for {column}"
+                                            for index, (column, share) in enumerate(shares.items()))
+
+
 def notes(report: Report) -> Iterator[str]:
     """What limits the meaning of a figure."""
     checks = [(text, is_doubtful(metric, is_bad)) for text, metric, is_bad in DOUBTS]
@@ -143,8 +161,10 @@ def notes(report: Report) -> Iterator[str]:
     for name, result in measured(report):
         if not result.is_rate_sustained:
             yield f"- Kafka held none of the probed rates, and this is the lowest: {title(name, result)}."
-        if name == "cold-replay" and not result.skipped:
-            yield f"- Only the kernel's cache is dropped, and Thalweg keeps its own cache of 256 MiB: {title(name, result)}."
+    for name, result in measured(report):
+        for metric, which in ((FROM_DISK, ""), (FROM_DISK_AGAIN, ", read again")):
+            if source := read_source(result, metric):
+                yield f"- {title(name, result)}{which}: {source}."
 
 
 def markdown(report: Report) -> str:

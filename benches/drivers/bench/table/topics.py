@@ -18,7 +18,7 @@ RECORD_BYTES = 1000
 RETENTION_BYTES = 512 << 20
 # More partitions than these do not reach the end of a segment within a row.
 STAGGERED_PARTITIONS_MAX = 16
-FILL_REQUESTS_IN_FLIGHT = 4
+FILL_REQUESTS_IN_FLIGHT = 16
 SERVED_DEADLINE_S = 60
 DELETED_DEADLINE_S = 10
 
@@ -58,8 +58,8 @@ def create(server: Server, topic: str, layout: Layout, settings: dict[str, str])
         if not wait_for(lambda: is_served(connection, topic, layout.partitions), SERVED_DEADLINE_S):
             raise HarnessError(f"{topic} is not served {SERVED_DEADLINE_S} s after its creation")
         leaders = wire.leaders(connection, topic)
-    # Large batches fill faster, but what is read later has batches of 64 KB.
-    records = batch(960 if layout.staggered else 64)
+    # Large batches fill faster, but what is read later has batches that fit into a fetch of 16 KiB.
+    records = batch(960 if layout.staggered else 16)
     with contextlib.ExitStack() as stack:
         connections = {address: stack.enter_context(wire.Connection(address, 60)) for address in set(leaders.values())}
         for partition, address in leaders.items():

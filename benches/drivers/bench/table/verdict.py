@@ -48,25 +48,30 @@ def better_kafka(result: Result, metric: str) -> str | None:
 
 
 def score(result: Result, column: str, line: Line) -> Score | None:
-    """What the target of a line applies to: the figure itself, or its ratio to the better Kafka's."""
-    ours = figure(result, column, line.metric)
-    if ours is None:
+    """The figure itself, or its ratio to the better Kafka's."""
+    if not line.absolute:
+        return ratio_to(better_kafka(result, line.metric), result, column, line.metric)
+    ours, values = figure(result, column, line.metric), result.values(column, line.metric)
+    return None if ours is None else Score(ours, min(values), max(values))
+
+
+def target_score(result: Result, column: str, line: Line) -> Score | None:
+    """What the target of a line applies to."""
+    return ratio_to(FLOOR, result, column, line.metric) if column in line.of_floor else score(result, column, line)
+
+
+def ratio_to(base: str | None, result: Result, column: str, metric: str) -> Score | None:
+    ours, theirs = figure(result, column, metric), figure(result, base, metric) if base else None
+    if ours is None or not base or not theirs:
         return None
-    if line.absolute:
-        values = result.values(column, line.metric)
-        return Score(ours, min(values), max(values))
-    kafka = better_kafka(result, line.metric)
-    theirs = figure(result, kafka, line.metric) if kafka else None
-    if not kafka or not theirs:
-        return None
-    pairs = zip(result.values(column, line.metric), result.values(kafka, line.metric), strict=False)
+    pairs = zip(result.values(column, metric), result.values(base, metric), strict=False)
     ratios = [one / other for one, other in pairs if other] or [ours / theirs]
     return Score(ours / theirs, min(ratios), max(ratios))
 
 
 def meets_target(result: Result, column: str, line: Line) -> bool | None:
     """None without a target, or without the measurements that it needs."""
-    target, found = line.target(column), score(result, column, line)
+    target, found = line.target(column), target_score(result, column, line)
     if target is None or found is None:
         return None
     return found.value >= target if line.metric in HIGHER_IS_BETTER else found.value <= target

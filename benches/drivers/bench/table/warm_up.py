@@ -5,10 +5,10 @@ from collections.abc import Iterator, Sequence
 
 from bench.workloads import BATCHES
 
-from . import measure
+from . import measure, reads
 from .measure import Arguments, Measure, Window
 from .targets import RATE_HELD, RATE_REACHED, THROUGHPUT
-from .testbed import Subject
+from .testbed import Deployment, Subject
 from .topics import Layout
 
 Steps = Sequence[tuple[Arguments, float]]
@@ -23,6 +23,11 @@ SINGLE: Steps = (
     (BATCHES["1k"], 6),
 )
 CLUSTER: Steps = ((("--producers", 6, "--batch-bytes", "1KiB", "--record-size", 900), 30), (measure.REPLICATED, 25))
+# Where only reads are measured, the compiler must not be busy with the code for writes.
+BEFORE_READS: Steps = ((BATCHES["1k"], 12),)
+STEPS = {Deployment.SINGLE: SINGLE, Deployment.UNPINNED: SINGLE, Deployment.CLUSTER: CLUSTER, Deployment.SLOW_READS: BEFORE_READS}
+# The fetch path, on a filled topic. Small fetches come first, because they are the most requests.
+FETCHES: Steps = (((*reads.READERS, "--replay", *reads.SMALL_FETCHES), 15), ((*reads.READERS, "--replay"), 7))
 
 # Among a dozen busy threads, the compiler would get too little of a core to finish within minutes.
 JIT_NICE = -15
@@ -32,7 +37,7 @@ COMPILED_SHARE = 0.05
 
 # The shares of the rate at full load that are probed, in this order.
 PROBED_SHARES = (1, 0.9, 0.81, 0.73, 0.66, 0.55, 0.45, 0.33)
-PROBE = Window(0.5, 2.5)
+PROBE = Window(0.5, 2)
 
 
 def duration_s(steps: Steps) -> float:
@@ -73,15 +78,16 @@ def warm(subjects: Sequence[Subject], steps: Steps, scale: float) -> None:
                     process.wait(window.seconds + measure.LOAD_TIMEOUT_S)
 
 
-def sustained_rate(kafkas: Sequence[Subject], maxima: dict[str, float | None], scale: float) -> tuple[float, bool]:
+def sustained_rate(kafkas: Sequence[Subject], maxima: dict[str, float | None], scale: float,
+                   full_load: Measure, fixed_rate: Measure) -> tuple[float, bool]:
     """The highest probed rate in MB/s that the faster Kafka holds, and True. If it holds none, the lowest and False.
 
     `maxima` has the rates at full load that are already known, by column."""
     window = Window(PROBE.run_in_s * scale, PROBE.seconds * scale)
-    rates = [maxima.get(one.column) or measure.observed(one, window, measure.full_load("16k"))[THROUGHPUT] for one in kafkas]
+    rates = [maxima.get(one.column) or measure.observed(one, window, full_load)[THROUGHPUT] for one in kafkas]
     fastest = kafkas[rates.index(max(rates))]
     for share in PROBED_SHARES:
         fastest.rate = max(round(max(rates) * share), 1)
-        if measure.observed(fastest, window, measure.fixed_rate)[RATE_REACHED] >= RATE_HELD:
+        if measure.observed(fastest, window, fixed_rate)[RATE_REACHED] >= RATE_HELD:
             return fastest.rate, True
     return fastest.rate, False

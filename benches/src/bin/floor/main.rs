@@ -13,6 +13,7 @@ mod buffer_ring;
 mod checkpoint;
 mod connection;
 mod log;
+mod replay;
 mod ring;
 mod segment;
 mod technique;
@@ -22,6 +23,7 @@ mod tests;
 use std::error::Error;
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
+use std::num::NonZeroUsize;
 use std::os::fd::AsRawFd;
 
 use clap::{ArgAction, Parser};
@@ -54,6 +56,12 @@ struct Cli {
     host: IpAddr,
     #[command(flatten)]
     techniques: Techniques,
+    /// Serve nothing: read a file of this size from the disk, validate and send it, and print the cost
+    #[arg(long, value_name = "BYTES")]
+    replay_bytes: Option<NonZeroUsize>,
+    /// CPU of the thread that receives that replay
+    #[arg(long, value_name = "CPU", requires = "replay_bytes")]
+    reader_cpu: Option<usize>,
 }
 
 fn segment_bytes(text: &str) -> Result<u64, String> {
@@ -75,6 +83,9 @@ struct Floor {
 fn main() -> Result<(), Box<dyn Error>> {
     let cli = Cli::parse();
     cli.options.pin()?;
+    if let Some(bytes) = cli.replay_bytes {
+        return Ok(replay::measure(&cli.options, bytes.get(), cli.reader_cpu)?);
+    }
     report::print_on_signal()?;
     let mut floor = Floor::new(&cli)?;
     report::print_listening(floor.listener.local_addr()?);
@@ -86,7 +97,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
 impl Floor {
     fn new(cli: &Cli) -> io::Result<Floor> {
-        let Cli { ref options, segments, once, segment_bytes, host, techniques } = *cli;
+        let Cli { ref options, segments, once, segment_bytes, host, techniques, .. } = *cli;
         let path = journal::prepare(&options.dir, options.journal_bytes)?;
         let mut ring = Ring::new(techniques)?;
         let log = Log::new(&mut ring, options, &path, (segments && !once).then_some(segment_bytes), once)?;
