@@ -133,7 +133,8 @@ class Rendering(unittest.TestCase):
         self.assertEqual(list(text.notes(report(rows))), ["- Retention deleted no segment: 64 KB x4 (thalweg disk)."])
 
     def test_the_notes_tell_what_a_replay_read_from(self):
-        for share, expected in ((0, "every broker read from memory"), (0.5, "0% of the bytes for kafka 3.2.0, 50% for thalweg os")):
+        notes = {0: "every broker read from memory", 0.5: "0% of the bytes for kafka 3.2.0, 50% for thalweg os"}
+        for share, expected in notes.items():
             self.assertIn(expected, text.markdown(report({"replay": result(FROM_DISK, {KAFKA_3: [0], OS: [share]})})))
 
     def test_the_notes_name_a_rate_that_kafka_did_not_sustain(self):
