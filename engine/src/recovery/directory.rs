@@ -381,7 +381,13 @@ impl Directory {
             return Ok(());
         }
         let mut broken = Vec::new();
-        for (id, log) in self.logs.iter().filter(|(id, _)| !self.refused.contains_key(id)) {
+        // In a log without `durability=disk`, a power loss explains the gap.
+        let may_have_hole = |id| {
+            self.may_have_holes() && self.checkpoints.partitions.get(id).is_some_and(|stored| stored.leads)
+        };
+        for (id, log) in
+            self.logs.iter().filter(|(id, _)| !self.refused.contains_key(id) && !may_have_hole(*id))
+        {
             let end = log.end();
             let beyond = self.found.get(id).into_iter().flatten().filter(|segment| segment.base_offset > end);
             for segment in beyond {

@@ -191,14 +191,17 @@ impl Directory {
             (Trust::Clean, Some(Fit::Exact | Fit::Ahead), Some(stored)) => {
                 self.seed_clean(seed, partition, &stored).await?
             }
-            (_, Some(Fit::Exact), Some(stored)) => self.seed_unclean(seed, on_disk, &stored, false).await?,
+            (_, Some(Fit::Exact), Some(stored)) => {
+                self.seed_unclean(seed, on_disk, &after_deletions(stored, on_disk, plan), plan).await?
+            }
             (_, Some(Fit::Ahead), stored) => {
                 let stored = stored.unwrap_or_else(|| Stored::empty(partition.id, String::new()));
-                self.seed_unclean(seed, on_disk, &stored, true).await?;
+                self.seed_unclean(seed, on_disk, &stored, plan).await?;
             }
             // Created after the last checkpoint: the journal has all of it, and nothing of the segments is synced.
             (Trust::Unclean, Some(Fit::Exact), None)
-                if on_disk.first().is_none_or(|first| first.base_offset == 0) =>
+                if plan.journal_start == Some(0)
+                    || on_disk.first().is_none_or(|first| first.base_offset == 0) =>
             {
                 self.unexplained.push(partition.id)
             }
@@ -235,21 +238,22 @@ impl Directory {
         Ok(())
     }
 
-    /// `is_ahead`: the segments have batches that the journal lacks, although the checkpoint does not announce that.
     async fn seed_unclean(
         &mut self,
         seed: &mut LogSeed,
         on_disk: &[SegmentSeed],
         stored: &Stored,
-        is_ahead: bool,
+        plan: &Plan,
     ) -> Result<(), IoFailure> {
         self.seed_from(seed, stored, on_disk);
         if seed.corruption.is_some() {
             return Ok(());
         }
+        // The segments have batches that the journal lacks, although the checkpoint does not announce that.
+        let is_ahead = plan.comparison.as_ref().is_some_and(|comparison| comparison.fit == Fit::Ahead);
         if is_ahead || stored.leads {
             let remains = match stored.leads {
-                true if !self.is_overtaken() => Remains::Leading,
+                true if !self.is_overtaken() || plan.is_held && !self.has_kafka_run => Remains::Leading,
                 false if self.may_have_holes() => Remains::Journaled,
                 _ => Remains::Kafkas,
             };
@@ -272,17 +276,19 @@ impl Directory {
 
     /// Whether a power loss may have left a gap in a log, which then has to end there. That takes a topic without `disk`. Otherwise
     /// what follows a gap is served, as by Kafka.
-    fn may_have_holes(&self) -> bool {
+    pub(super) fn may_have_holes(&self) -> bool {
         !self.is_overtaken() && self.journal_files.iter().any(|file| file.lane == Lane::Cached)
     }
 
     /// Recovers a directory by itself, as Kafka would.
     async fn adopt_partition(&mut self, seed: &mut LogSeed, partition: &Partition) -> Result<(), IoFailure> {
+        // One that was absent at the last shutdown may be as a crash has left it.
+        let was_present = self.checkpoints.base.is_none() || self.recovery_point(seed).await?.is_some();
         if !self.has_kafka_written(seed, partition).await? {
             // They are of the log that had this name at the last shutdown, and would hide the records of another.
             self.ignored_kafka_offsets.insert(partition.name.clone());
         }
-        self.adopt(seed, &partition.on_disk, self.is_closed(partition)).await
+        self.adopt(seed, &partition.on_disk, was_present && self.is_closed(partition)).await
     }
 
     /// Whether the entries of Kafka's offset checkpoints for this partition are not those of Thalweg's last clean shutdown.
@@ -343,6 +349,24 @@ fn with_restored(stored: &Stored, partition: &Partition) -> Stored {
         );
         stored.checkpoint.log_start = first.base_offset;
         // It says nothing of their transactions.
+        stored.identity.aborted_checksum = None;
+    }
+    stored
+}
+
+/// The checkpoint of a log that is ahead of its journal, moved to the first segment if the one that it names has been deleted.
+/// A segment's name is durable before the next is created, so a power loss does not explain that.
+fn after_deletions(mut stored: Stored, on_disk: &[SegmentSeed], plan: &Plan) -> Stored {
+    let Some(first) = on_disk.first().map(|first| first.base_offset) else { return stored };
+    let is_unexplained =
+        plan.comparison.as_ref().is_some_and(|comparison| !comparison.unexplained.is_empty());
+    let is_journaled = stored.log_start < first && plan.journal_start == Some(stored.synced.offset);
+    if stored.leads && first > stored.synced.segment && is_unexplained && !is_journaled {
+        let checkpoint = &mut stored.checkpoint;
+        checkpoint.synced = LogPosition::start_of(first);
+        // The deleted segments may have ended them, or had later batches of theirs.
+        checkpoint.open.clear();
+        checkpoint.producers.clear();
         stored.identity.aborted_checksum = None;
     }
     stored

@@ -30,6 +30,10 @@ pub(super) struct Plan {
     pub mismatch: Option<Fit>,
     /// Why the partition is offline.
     pub conflict: Option<Corruption>,
+    /// The checkpoint is that of a held file, so later runs have not seen the directory.
+    pub is_held: bool,
+    /// The offset at which the log has to end for the journal's first batch to follow.
+    pub journal_start: Option<i64>,
     /// What the journal has of the partition.
     journaled: Batches,
 }
@@ -97,7 +101,18 @@ impl Directory {
                 let comparison =
                     if is_known { Some(compare_or_trust(&segments, &claim).await) } else { None };
                 let mismatch = comparison.as_ref().map(|it| it.fit).filter(|fit| !fit.allows_replay());
-                Plan { stored, trust, comparison, mismatch, conflict: None, journaled: claim.batches }
+                let (journal_start, journaled) =
+                    (claim.batches.first.map(|first| first.follows), claim.batches);
+                Plan {
+                    stored,
+                    trust,
+                    comparison,
+                    mismatch,
+                    conflict: None,
+                    is_held: false,
+                    journal_start,
+                    journaled,
+                }
             };
             running.push_back(self.io.spawn("comparison of a log", compare));
         }
@@ -167,6 +182,7 @@ impl Directory {
             // The directory's own checkpoint may be of a log that stood in for this one.
             self.not_replayed.insert(partition.id);
             (plan.stored, plan.trust, plan.comparison) = (Some(stored), Trust::Unclean, Some(comparison));
+            (plan.is_held, plan.journal_start) = (true, claim.batches.first.map(|first| first.follows));
         }
         self.applied.push((held.clone(), claim.batches.end));
         self.applied_batches.retain(|(id, _)| *id == partition.id);

@@ -236,8 +236,8 @@ impl Directory {
         let report = |what: String| {
             tracing::warn!(
                 event = "checkpoint_outdated",
-                "{what} in {} is missing or does not match the journal, as after a restore of single files. Scanning the \
-                 segments instead",
+                "{what} in log directory {} is missing or does not match the journal, as after a restore of single files. \
+                 Scanning the segments instead. The offsets of records that are in no segment will be assigned again",
                 self.path.display()
             );
         };

@@ -16,17 +16,17 @@ use std::path::{Path, PathBuf};
 
 use uuid::Uuid;
 
-use super::checkpoints::Checkpoints;
+use super::checkpoints::{Checkpoints, Stored};
 use super::completeness::is_guarded;
 use super::directory::{Directory, is_left_alone, list, segments_on_disk};
 use super::preview::FoundPartition;
 use crate::error::StartError;
 use crate::format::names::{DirectoryStage, FileStage, PartitionDirectory, SegmentFile, SegmentFileKind};
 use crate::format::topic_id;
-use crate::handover::Handover;
-use crate::id::PartitionId;
+use crate::handover::{Handover, METADATA_LOG_NAME};
+use crate::id::{METADATA_TOPIC_ID, PartitionId};
 use crate::io::DirEntry;
-use crate::log::purge;
+use crate::log::{FileKind, SegmentScan, purge};
 use crate::partition_mark::{is_unmarked, mark_with_id, topic_of, unmark};
 use crate::reactor::Io;
 use crate::sidecar::Tombstone;
@@ -69,11 +69,14 @@ impl TopicIds {
         let has_lost_id = |partitions: &[(PathBuf, i32, Option<Uuid>)]| {
             partitions.iter().all(|it| it.2.is_none()) && partitions.iter().any(|it| has_segments(io, &it.0))
         };
-        let is_any_lost = topics.values().any(|partitions| has_lost_id(partitions));
-        let checkpointed = if is_any_lost { ids_before_crash(io, dirs).await } else { HashMap::new() };
+        let lost = topics.values().filter(|partitions| has_lost_id(partitions)).flatten();
+        let checkpointed = checkpointed_ids(io, dirs, &lost.map(|it| &it.0).collect()).await;
         for (topic, partitions) in topics {
             let agreed =
                 match checkpointed.get(&topic).filter(|ids| ids.len() == 1 && has_lost_id(&partitions)) {
+                    _ if partitions.iter().all(|it| it.0.ends_with(METADATA_LOG_NAME) && it.2.is_none()) => {
+                        Some(METADATA_TOPIC_ID)
+                    }
                     Some(ids) => ids.first().copied(),
                     None => agreed(&topic, partitions.iter().map(|(_, index, stored)| (*index, *stored))),
                 };
@@ -132,23 +135,45 @@ fn has_segments(io: &Io, directory: &Path) -> bool {
     list(io, directory).is_ok_and(|files| !segments_on_disk(&files).is_empty())
 }
 
-/// The ids that each topic name has in the checkpoints of guarded directories. Kafka cannot have recreated a topic there, so
-/// directories without an id have lost their `partition.metadata`, and the journals still know them by that id.
-async fn ids_before_crash(io: &Io, dirs: &[&PathBuf]) -> HashMap<String, BTreeSet<Uuid>> {
+/// The ids that the checkpoints have for the topics of the directories that have `lost` their `partition.metadata`. The journals and
+/// the topic's configuration still know them by that id.
+///
+/// A Kafka without topic ids may have recreated a topic, unless the log directory is guarded. So the records have to confirm the id.
+async fn checkpointed_ids(
+    io: &Io,
+    dirs: &[&PathBuf],
+    lost: &BTreeSet<&PathBuf>,
+) -> HashMap<String, BTreeSet<Uuid>> {
     let mut ids: HashMap<String, BTreeSet<Uuid>> = HashMap::new();
-    for dir in dirs {
+    for dir in dirs.iter().filter(|_| !lost.is_empty()) {
         let entries = list(io, dir).unwrap_or_default();
-        if is_guarded(&entries)
-            && let Ok(checkpoints) = Checkpoints::read(io, dir, &entries).await
-        {
-            let mut removed = checkpoints.superseded.clone();
-            removed.extend(entries.iter().filter_map(|it| Tombstone::parse(&it.name)).map(|it| it.partition));
-            for stored in checkpoints.partitions.values().filter(|it| !removed.contains(&it.id)) {
+        let Ok(checkpoints) = Checkpoints::read(io, dir, &entries).await else { continue };
+        let mut removed = checkpoints.superseded.clone();
+        removed.extend(entries.iter().filter_map(|it| Tombstone::parse(&it.name)).map(|it| it.partition));
+        let is_guarded = is_guarded(&entries);
+        for stored in checkpoints.partitions.values().filter(|it| !removed.contains(&it.id)) {
+            let directory = dir.join(stored.name.to_string());
+            if is_guarded || lost.contains(&directory) && is_log_of(io, &directory, stored).await {
                 ids.entry(stored.name.topic.clone()).or_default().insert(stored.id.topic);
             }
         }
     }
     ids
+}
+
+/// Whether the directory has the last batch that the checkpoint knows, or is as empty as the checkpoint says.
+async fn is_log_of(io: &Io, directory: &Path, stored: &Stored) -> bool {
+    let on_disk = segments_on_disk(&list(io, directory).unwrap_or_default());
+    let Some(segment) = on_disk.iter().find(|it| it.base_offset == stored.synced.segment) else {
+        return false;
+    };
+    let Some(anchor) = stored.identity.anchor else {
+        return stored.synced.position == 0 && segment.bytes == 0 && on_disk.last() == Some(segment);
+    };
+    let path = FileKind::Log.path(directory, segment.base_offset);
+    let Ok(mut scan) = SegmentScan::open_at(io, &path, segment.bytes).await else { return false };
+    scan.position = anchor.position;
+    matches!(scan.next_header(anchor.base_offset).await, Ok(Some(header)) if header.crc == anchor.crc)
 }
 
 /// The id of all partitions of a topic, of which some say one; None if they are of several topics.

@@ -69,6 +69,22 @@ pub fn batches_in(world: &SimWorld, files: &[PathBuf]) -> BTreeSet<Batch> {
     files.iter().flat_map(|path| valid_prefix(&world.read_file(path).unwrap_or_default()).0).collect()
 }
 
+/// The batches of a partition that an offset leads to. A segment from before a rewind of the log may have others, at or above the
+/// base offset of the next. Kafka neither serves nor keeps those.
+pub fn reachable_batches(world: &SimWorld, directory: &Path) -> BTreeSet<Batch> {
+    let all = segments(world, directory);
+    let ends = all.iter().skip(1).map(|next| base_offset(next)).chain([i64::MAX]);
+    let of_segment = |(segment, end): (&PathBuf, i64)| {
+        batches_in(world, std::slice::from_ref(segment)).into_iter().filter(move |batch| batch.offset < end)
+    };
+    all.iter().zip(ends).flat_map(of_segment).collect()
+}
+
+/// The other batches of a partition.
+pub fn shadowed_batches(world: &SimWorld, directory: &Path) -> BTreeSet<Batch> {
+    &batches_in(world, &segments(world, directory)) - &reachable_batches(world, directory)
+}
+
 /// The batches in all segments below a directory, and in what was moved aside of them.
 pub fn batches_below(world: &SimWorld, dir: &Path) -> BTreeSet<Batch> {
     let mut files = files(world, dir);

@@ -15,12 +15,16 @@ use action::Action;
 
 #[test]
 fn no_operator_action_loses_data() {
-    let (name, search) = ("operator::no_operator_action_loses_data", |seed| search::run(seed, None));
-    // New seeds still find rare failures, so they run only on request.
-    match std::env::var_os("THALWEG_SEEDS") {
-        Some(_) => seeds::run(name, 300, search),
-        None => seeds::run_numbered(name, 900, search),
+    seeds::run("operator::no_operator_action_loses_data", 300, |seed| search::run(seed, None));
+}
+
+/// Cases that a search of 20,000 seeds has found, and that few seeds reach.
+#[test]
+fn rare_operator_actions_lose_no_data() {
+    for seed in [586, 5616, 6589, 9926, 14291, 15907, 17664] {
+        search::run(seed, None);
     }
+    search::run(586, Some(Action::RestoreCheckpoints));
 }
 
 /// Each fix, and the action with which the search has to fail when the fix is taken out.

@@ -4,8 +4,9 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use thalweg_engine::error::StorageError;
+use thalweg_engine::format::topic_id;
 use thalweg_engine::handover::{Handover, PLAIN_GUARD_NAME};
-use thalweg_engine::id::{PartitionId, TopicPartition};
+use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId, TopicPartition};
 use thalweg_engine::io::sim::{CrashPoint, SimOptions, SimWorld};
 use thalweg_engine::log::Durability;
 use thalweg_engine::recovery::resolve::{accept_journal_loss, inspect, keep_directory, keep_journal};
@@ -264,6 +265,36 @@ fn a_directory_without_its_topic_id_gets_its_journal() {
     let mut machine = crashed();
     machine.world.remove("/data/orders-0/partition.metadata").unwrap();
     assert_eq!(served(&mut machine), Some(vec![1, 2, 3, 4]));
+}
+
+/// The topic's configuration is stored under its id.
+#[test]
+fn a_directory_without_its_topic_id_keeps_it_after_a_clean_shutdown() {
+    let mut machine = machine();
+    produce(&mut machine, &[1, 2], Stop::Clean);
+    machine.world.remove("/data/orders-0/partition.metadata").unwrap();
+    assert_eq!(ids(&Server::start(&machine.world, &machine.options), id()), [1, 2]);
+    assert!(exists(&machine.world, Path::new("/data/orders-0/partition.metadata")));
+}
+
+/// The retention of the old topic must not apply to it.
+#[test]
+fn a_topic_that_a_kafka_without_topic_ids_has_recreated_gets_another_id() {
+    let mut machine = machine();
+    produce(&mut machine, &[1, 2], Stop::Clean);
+    machine.world.remove("/data/orders-0/partition.metadata").unwrap();
+    put_segment(&machine, &[11, 12]);
+    let server = Server::start(&machine.world, &machine.options);
+    assert!(server.log(id()).is_none());
+    assert_eq!(ids(&server, PartitionId { topic: topic_id::of_name("orders"), index: 0 }), [11, 12]);
+}
+
+#[test]
+fn the_metadata_log_keeps_its_id_without_any_file_that_has_it() {
+    let (machine, id) = (machine(), PartitionId { topic: METADATA_TOPIC_ID, index: 0 });
+    machine.world.make_dirs("/data/__cluster_metadata-0").unwrap();
+    put(&machine.world, Path::new("/data/__cluster_metadata-0/00000000000000000000.log"), &numbered(1, 100));
+    assert_eq!(ids(&Server::start(&machine.world, &machine.options), id), [1]);
 }
 
 /// The checkpoint still has the removed topic, and the next one with its name has only a directory when the broker is killed.

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use thalweg_engine::checkpoint;
+use thalweg_engine::handover::Handover;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::Prng;
 use thalweg_engine::journal::{JournalFileId, Lane};
@@ -15,7 +16,9 @@ use thalweg_engine::recovery::resolve::{accept_journal_loss, inspect, keep_direc
 
 use super::action::{Action, Operator};
 use super::events::Events;
-use super::files::{Batch, Copy, batches_below, batches_in, entries, exists, name_of, own_batches, segments};
+use super::files::{
+    Batch, Copy, batches_below, entries, exists, name_of, own_batches, reachable_batches, shadowed_batches,
+};
 use super::machine::{Contents, Machine, Stop, Topic, append};
 use crate::harness::Server;
 
@@ -45,6 +48,8 @@ struct Round {
     /// By partition name: the valid batches in its segments before the actions, and after them.
     stored_before: BTreeMap<String, BTreeSet<Batch>>,
     stored: BTreeMap<String, BTreeSet<Batch>>,
+    /// Batches that the actions have made unreachable, as they would on Kafka. See [`reachable_batches`].
+    shadowed: BTreeSet<Batch>,
     /// By partition: the offset up to which a checkpoint proves that it had records.
     checkpointed: BTreeMap<PartitionId, i64>,
     /// Partitions whose directory is now that of an earlier topic with the same name.
@@ -129,8 +134,8 @@ fn stored(machine: &Machine) -> BTreeMap<String, BTreeSet<Batch>> {
     let of_topic = |topic: &Topic| {
         let name = topic.name.to_string();
         let places = machine.options.dirs.iter().map(|dir| dir.join(&name));
-        let files = Vec::from_iter(places.flat_map(|directory| segments(&machine.world, &directory)));
-        (name, batches_in(&machine.world, &files))
+        let batches = places.flat_map(|directory| reachable_batches(&machine.world, &directory)).collect();
+        (name, batches)
     };
     machine.topics.iter().map(of_topic).collect()
 }
@@ -170,8 +175,11 @@ impl Round {
         let twin = machine.fork(prng);
         let reference = twin.contents(&twin.start().expect("a start without any action"));
         assert_eq!(reference.len(), machine.topics.len(), "a partition is offline without any action");
-        let may_lose = stop == Stop::PowerLoss
-            && machine.topics.iter().any(|topic| topic.durability != Durability::Disk);
+        let may_lose = machine.topics.iter().any(|topic| match topic.durability {
+            Durability::Disk => false,
+            Durability::Os => stop == Stop::PowerLoss,
+            Durability::Memory => stop != Stop::Clean,
+        });
         assert!(
             may_lose || held_files(&twin).len() <= held_files(machine).len(),
             "records are held without any action"
@@ -200,7 +208,10 @@ impl Round {
             files.filter_map(|file| machine.world.read_file(file)).any(|id| id != own)
         };
         let of_other_topic = machine.topics.iter().filter(is_of_other_topic).map(|topic| topic.id).collect();
+        let directories = machine.options.dirs.iter().flat_map(|dir| entries(&machine.world, dir));
+        let shadowed = directories.flat_map(|(path, _)| shadowed_batches(&machine.world, &path)).collect();
         Round {
+            shadowed,
             actions,
             stop,
             has_cached_journal,
@@ -306,8 +317,10 @@ impl Round {
             // After Kafka has run, its records go before those of the journal, which are set aside.
             let keeps_journal = !self.has(|action| action.takes_journals() || action == Action::RunKafka);
             let stored_before = &self.stored_before[&name.to_string()];
-            let journaled =
-                reference.batches.iter().filter(|batch| keeps_journal && !stored_before.contains(batch));
+            let synced = self.checkpointed.get(&topic.id).copied().unwrap_or(0);
+            let follows_damage = |batch: &Batch| !reference.failures.is_empty() && batch.offset < synced;
+            let is_journaled = |batch: &&Batch| !stored_before.contains(batch) && !follows_damage(batch);
+            let journaled = reference.batches.iter().filter(|_| keeps_journal).filter(is_journaled);
             // Files of different moments may have two batches for one offset.
             let is_answered = |batch: &&Batch| {
                 let is_rival = |other: &Batch| other.offset < batch.end && batch.offset < other.end;
@@ -364,16 +377,18 @@ impl Round {
             let lost = reference
                 .batches
                 .difference(&served.batches)
-                .filter(|batch| batch.offset >= topic.deleted_below);
+                .filter(|batch| batch.offset >= topic.deleted_below && !self.shadowed.contains(batch));
             // The journal was replayed into the files that the operator now discards.
             let stored_before = &self.stored_before[&name.to_string()];
             let was_served = |batch| meanwhile.get(&topic.id).is_some_and(|it| it.batches.contains(batch));
             let lost = lost.filter(|batch| stored_before.contains(batch) || !was_served(*batch));
-            // To an older checkpoint, segments that retention has deleted look like a hole. What follows it is kept as `.torn`.
+            // A hole looks like the result of a power loss. What follows it is kept as `.torn`.
             let leaves_hole = self.has(|it| {
                 matches!(it, Action::RemoveSegments | Action::RestoreSegment | Action::RemoveOwnFiles)
-                    || matches!(it, Action::RestoreCheckpoints | Action::RemoveCheckpoints)
             });
+            let had_hole_below = |offset| reference.failures.iter().any(|failure| *failure < offset);
+            let is_put_back = self.has_cached_journal && self.has(Action::changes_segments);
+            let lost = lost.filter(|batch| !(is_put_back && had_hole_below(batch.offset)));
             let lost = Vec::from_iter(
                 lost.filter(|batch| !(leaves_hole && self.is_unproven(&machine, topic, batch.offset))),
             );
@@ -439,8 +454,11 @@ impl Round {
         for (topic, has_warned_before) in machine.topics.iter().zip(has_warned_before) {
             let offset = append(server, topic.id, prng);
             let is_reused = offset < self.reference[&topic.id].end;
-            let has_evidence =
-                !self.has(Action::restores_log_dir) && !self.is_unproven(machine, topic, offset);
+            // A KRaft broker's truncations are its own business: it may have been a follower.
+            let is_kafkas = self.has(|it| it == Action::RunKafka) && machine.handover == Handover::KRaft;
+            let has_evidence = !self.has(Action::restores_log_dir)
+                && !(is_kafkas && self.stop == Stop::Clean)
+                && !self.is_unproven(machine, topic, offset);
             let has_warned = *has_warned_before || has_warned(machine, topic, events);
             assert!(
                 !is_reused || has_warned || !has_evidence,
