@@ -106,7 +106,7 @@ document.addEventListener("DOMContentLoaded", () => {
   };
   const metrics = [
     ["bytes_per_second", "Throughput, MB/s", 1e-6], ["records_per_second", "Throughput, records/s", 1],
-    ["consumed_bytes_per_second", "Consumed, MB/s", 1e-6], ["p99_us", "p99", 1], ["server_cpu_seconds_per_gb", "Server CPU, s/GB", 1],
+    ["consumed_bytes_per_second", "Consumed, MB/s", 1e-6], ["catch_up_seconds", "Seconds to catch up", 1], ["p99_us", "p99", 1], ["server_cpu_seconds_per_gb", "Server CPU, s/GB", 1],
     ["server_resident_bytes_peak", "Server memory, peak MiB", 1 / 1048576],
   ];
   const lines = ["solid", "dashed", "dotted", [12, 3, 2, 3]];
@@ -119,7 +119,7 @@ document.addEventListener("DOMContentLoaded", () => {
     const series = [...groups].flatMap(([name, points]) => {
       const broker = points[0].broker, c = colors[(plain ? data.brokers.indexOf(broker) : [...all.keys()].indexOf(name)) % colors.length];
       const type = plain ? lines[of(broker).indexOf(name)] : "solid", at = (v) => points.filter((p) => p.varied[parameter] === v);
-      const values = (v) => at(v).flatMap((p) => p.metrics[metric]).map((n) => n * factor);
+      const values = (v) => at(v).flatMap((p) => p.metrics[metric]).map((n) => (metric === "p99_us" ? Math.max(n, 1) : n * factor));
       return [
         { name, type: "line", color: c, lineStyle: { type, width: 2 }, symbolSize: 7, data: x.map((v) => median(values(v))), connectNulls: true },
         { name, type: "scatter", color: c, symbolSize: 4, itemStyle: { opacity: 0.55 }, data: x.flatMap((v, xi) => values(v).map((n) => [xi, n])) },
@@ -128,7 +128,10 @@ document.addEventListener("DOMContentLoaded", () => {
     const option = base(title, [...groups.keys()]);
     return { ...option, legend: { ...option.legend, show: groups.size > 1 || several },
       xAxis: axis({ type: "category", name: parameter, data: x }),
-      yAxis: axis({ type: "value", min: 0, axisLabel: { color: dim(), formatter: metric === "p99_us" ? time : count } }),
+      // On a linear axis, one slow point would flatten all other latencies.
+      yAxis: axis(metric === "p99_us" ? { type: "log", minorTick: { splitNumber: 9 },
+        minorSplitLine: { show: true, lineStyle: { color: line(), opacity: 0.3 } }, axisLabel: { color: dim(), formatter: time } }
+        : { type: "value", min: 0, axisLabel: { color: dim(), formatter: count } }),
       tooltip: { ...option.tooltip, valueFormatter: (v) => (metric === "p99_us" ? time : count)(Array.isArray(v) ? v[1] : v) }, series };
   };
   // With records of one size, records/s is MB/s with other numbers.
@@ -170,7 +173,8 @@ document.addEventListener("DOMContentLoaded", () => {
   const cardOf = (p) => cards.findIndex((points) => points.includes(p));
   const ofAll = { name: legendName, kinds: (p) => [[p.latencies.latency ? "latency" : "end_to_end", lines[cardOf(p)]]] };
   const wholeElement = $("percentiles");
-  if (!several) builders.push({ id: "percentiles", element: wholeElement, build: percentileChart("", data.points, ofCard) });
+  if (data.points.every((p) => !Object.keys(p.latencies).length)) wholeElement.parentElement.hidden = true;
+  else if (!several) builders.push({ id: "percentiles", element: wholeElement, build: percentileChart("", data.points, ofCard) });
   else if (cards.length > 1 && cards.length <= lines.length && data.points.length <= 12) {
     builders.push({ id: "percentiles", element: wholeElement, build: percentileChart("", data.points, ofAll) });
   } else wholeElement.parentElement.hidden = true;
@@ -184,7 +188,7 @@ document.addEventListener("DOMContentLoaded", () => {
       data: p.over_time.at.map((t, i) => [+t.toFixed(3), axisIndex && p.over_time[field][i] <= 0 ? null : p.over_time[field][i]]),
       markArea: field === "p99_us" || !axisIndex ? { silent: true, itemStyle: { color: color(p), opacity: 0.15 }, label: { show: !axisIndex, position: "insideTop", color: ink(), opacity: 1, fontSize: 10 }, data: p.over_time.pauses.map(([from, to]) => [{ name: "paused", xAxis: from }, { xAxis: to }]) } : undefined,
       markLine: field === "p99_us" || field === "records_per_second" ? { silent: true, symbol: "none", label: { show: false }, lineStyle: { color: dim(), type: "dotted" }, data: p.over_time.repeats_at.map((t) => ({ xAxis: t })) } : undefined });
-    const rate = (p) => (p.metrics.records_per_second ? "records_per_second" : "consumed_per_second");
+    const rate = (p) => (p.metrics.records_per_second && !p.has_lag ? "records_per_second" : "consumed_per_second");
     // Both one below the other, whatever their labels and the legend take.
     const top = points.length > 1 ? option.grid.top : 36, upper = Math.round((own + grown - top - 44 - 26) * 0.46);
     const grid = (place) => ({ left: 76, right: 22, outerBoundsMode: "none", ...place });
@@ -222,7 +226,7 @@ document.addEventListener("DOMContentLoaded", () => {
   // ---- words and tables ----
   document.title = data.title;
   $("title").textContent = data.title;
-  $("subtitle").textContent = `${data.points.length} points, ${data.brokers.join(", ")}; latency of every record, histograms of all repeats merged`;
+  $("subtitle").textContent = `${data.points.length} point${data.points.length === 1 ? "" : "s"}, ${data.brokers.join(", ")}; latency of every record, histograms of all repeats merged`;
   if (several) for (const broker of data.brokers) {
     const label = make($("brokers"), "label"), box = make(label, "input");
     box.type = "checkbox"; box.checked = true; box.value = broker;
@@ -236,12 +240,38 @@ document.addEventListener("DOMContentLoaded", () => {
     for (const text of data.warnings) make(list, "li", text);
   }
   const row = (table, cells, tag = "td") => { const r = make(table, "tr"); cells.forEach((c) => make(r, tag, c)); return r; };
+  const table = (parent, rows, head) => {
+    const element = make(make(parent, "div", undefined, "scroll"), "table");
+    if (head) row(element, head, "th");
+    for (const cells of rows) row(element, cells);
+  };
+  for (const answer of data.answers) {
+    const box = make($("answers"), "div", undefined, "answer");
+    make(box, "h2", answer.title);
+    for (const note of answer.notes) make(box, "p", note, "hint");
+    for (const choice of answer.choices) {
+      make(box, "h3", choice.heading);
+      make(box, "p", choice.figures);
+      for (const doubt of choice.doubts) make(box, "p", doubt, "warn");
+      const blocks = make(box, "div", undefined, "grid");
+      for (const { title, lines } of choice.blocks) {
+        const block = make(blocks, "div");
+        make(block, "h4", title);
+        make(block, "pre", lines.join("\n"));
+      }
+      make(box, "p", choice.verdict);
+      table(box, choice.equals);
+    }
+    if (!answer.effects.length) continue;
+    make(box, "h3", "How much each parameter matters (its best value against its worst)");
+    table(box, answer.effects.map((e) => [e.parameter, e.average, e.largest, e.verdict]), ["parameter", "on average", "at most", ""]);
+  }
   const cells = [["point", "repeats", "records/s", "spread", "MB/s", "requests/s", "p50", "p99", "p99.9", "p99.99", "max", "service p99", "end to end p99", "CPU s/GB", "peak MiB"]];
   for (const p of data.points) {
     const m = (k) => median(p.metrics[k] ?? []), l = (kind, k) => time(p.latencies[kind]?.percentiles[k]);
-    const produced = m("records_per_second"), rates = p.metrics[produced == null ? "consumed_records_per_second" : "records_per_second"] ?? [];
+    const produced = p.has_lag ? null : m("records_per_second"), rates = p.metrics[produced == null ? "consumed_records_per_second" : "records_per_second"] ?? [];
     const spread = rates.length > 1 ? `${count(Math.min(...rates))}..${count(Math.max(...rates))}` : "-";
-    cells.push([legendName(p), rates.length, count(median(rates)), spread, count((m("bytes_per_second") ?? m("consumed_bytes_per_second") ?? 0) / 1e6), count(m("requests_per_second")),
+    cells.push([legendName(p), rates.length, count(median(rates)), spread, count((m(produced == null ? "consumed_bytes_per_second" : "bytes_per_second") ?? 0) / 1e6), count(m("requests_per_second")),
       l("latency", "p50"), l("latency", "p99"), l("latency", "p99_9"), l("latency", "p99_99"), l("latency", "max"), l("service", "p99"), l("end_to_end", "p99"),
       count(m("server_cpu_seconds_per_gb")), m("server_resident_bytes_peak") == null ? "-" : count(m("server_resident_bytes_peak") / 1048576)]);
   }

@@ -19,6 +19,7 @@ macro_rules! tell {
 }
 
 pub mod access;
+pub mod answer;
 pub mod audit;
 pub mod batch;
 pub mod buckets;

@@ -60,6 +60,11 @@ impl Point {
         self.varied.iter().all(|(name, value)| other.varied.get(name) == Some(value))
     }
 
+    /// Whether its consumers started behind. Their rate is then its throughput.
+    pub fn has_lag(&self) -> bool {
+        self.config["lag_bytes"].is_u64()
+    }
+
     /// A number of each repeat, by JSON pointer; absent ones are left out.
     pub fn values(&self, pointer: &str) -> Vec<f64> {
         self.repeats.iter().filter_map(|r| r.pointer(pointer)?.as_f64()).collect()

@@ -38,13 +38,19 @@ try {
   const drawn = await page.evaluate(() => Object.fromEntries(Object.entries(window.thalweg.charts).map(([id, chart]) => {
     const option = chart.getOption();
     const paths = chart.getDom().querySelectorAll("svg path").length;
-    return [id, { paths, x: option.xAxis?.[0]?.data, series: option.series.map((s) => ({ id: s.id, name: s.name, type: s.type, data: s.data })) }];
+    return [id, { paths, yType: option.yAxis?.[0]?.type, x: option.xAxis?.[0]?.data, series: option.series.map((s) => ({ id: s.id, name: s.name, type: s.type, data: s.data })) }];
   })));
   const data = await page.evaluate(() => window.thalweg.data);
   // A color that the library does not understand is drawn, and gone when the mouse is over it.
   const colors = await page.evaluate(() => Object.values(window.thalweg.charts).flatMap((chart) => chart.getOption().series.map((s) => s.color)));
   for (const color of new Set(colors.filter(Boolean))) check(await page.evaluate((c) => Boolean(echarts.color.parse(c)), color), `the color ${color} is not understood`);
   for (const [id, chart] of Object.entries(drawn)) check(chart.paths > 10, `chart ${id} is empty (${chart.paths} paths)`);
+
+  for (const [id, chart] of Object.entries(drawn)) check(!id.endsWith("p99_us") || chart.yType === "log", `chart ${id} has a linear latency axis`);
+  const top = await page.locator("main > :first-child").innerText();
+  check(data.answers.length > 0 || data.points.every((p) => !Object.keys(p.varied).length), "the sweep has no answer");
+  const lines = data.answers.flatMap((a) => a.choices).flatMap((c) => c.blocks).flatMap((b) => b.lines);
+  for (const line of lines) check(top.includes(line), `${line} is not at the top of the page`);
 
   // Repeats of a sweep's point are files of their own, DIR/results/POINT-REPEAT.json.
   const points = new Map();

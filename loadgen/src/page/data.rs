@@ -9,10 +9,12 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::commands;
+use crate::answer::{self, Answer};
 use crate::over_time::Interval;
 use crate::report::PERCENTILES;
 use crate::stored::Point;
 use crate::sweep::search;
+use crate::sweep::store::Plan;
 use crate::warnings::Folded;
 use crate::{buckets, compare};
 
@@ -24,6 +26,7 @@ const COLUMNS_MAX: usize = 160;
 #[derive(Debug, Serialize)]
 pub struct Page {
     pub title: String,
+    pub answers: Vec<Answer>,
     pub brokers: Vec<String>,
     /// What a reader must know before believing the figures.
     pub warnings: Vec<String>,
@@ -53,6 +56,8 @@ pub struct PointData {
     pub server_command: String,
     pub topic_config: Value,
     pub is_open_loop: bool,
+    /// Its throughput is that of its consumers.
+    pub has_lag: bool,
     /// `name -> one value of each repeat`.
     pub metrics: BTreeMap<&'static str, Vec<f64>>,
     /// `kind -> curve`, of latency, service and end_to_end.
@@ -94,7 +99,7 @@ pub struct Heat {
     pub cells: Vec<(usize, usize, u64)>,
 }
 
-const METRICS: [(&str, &str); 9] = [
+const METRICS: [(&str, &str); 10] = [
     ("records_per_second", "/records_per_second"),
     ("bytes_per_second", "/bytes_per_second"),
     ("consumed_records_per_second", "/consumed_records_per_second"),
@@ -103,6 +108,7 @@ const METRICS: [(&str, &str); 9] = [
     ("server_cpu_seconds_per_gb", "/server_cpu_seconds_per_gb"),
     ("server_cpu_us_per_record", "/server_cpu_us_per_record"),
     ("server_resident_bytes_peak", "/server_resident_bytes_peak"),
+    ("catch_up_seconds", "/catch_up/seconds"),
     ("p99_us", "/latencies/latency/p99"),
 ];
 
@@ -122,11 +128,12 @@ impl Page {
             }
         }
         let warnings = warnings(points, &brokers);
+        let answers = answer::answers(points, |point| Plan::read(&point.origin));
         let points = side_by_side(points);
         let cards = Card::of(&points);
         let mut points = points.into_iter().map(PointData::of).collect::<Result<Vec<_>, _>>()?;
         let heat_rows_us = Heat::share_rows(points.iter_mut().map(|p| &mut p.heat));
-        Ok(Self { title: title.to_string(), brokers, warnings, hosts, heat_rows_us, points, cards })
+        Ok(Self { title: title.to_string(), answers, brokers, warnings, hosts, heat_rows_us, points, cards })
     }
 }
 
@@ -203,6 +210,7 @@ impl PointData {
             server_command: commands::server(p),
             topic_config: p.config["topic_config"].clone(),
             is_open_loop: p.config["rate"].as_str().is_some_and(|r| r != "Max"),
+            has_lag: p.has_lag(),
             metrics: metrics.filter(|(_, v)| v.iter().any(|v| *v > 0.0)).collect(),
             latencies,
             over_time: OverTime { pauses: pauses(p, &series), ..OverTime::of(&series) },

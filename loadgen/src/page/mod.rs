@@ -71,6 +71,7 @@ mod tests {
     fn a_page_holds_everything_and_asks_the_network_for_nothing() {
         let page = Page {
             title: "</script><b>".into(),
+            answers: vec![],
             brokers: vec![],
             warnings: vec![],
             hosts: vec![],

@@ -1,7 +1,8 @@
 //! The report for a terminal: a line of figures for each point, with a bar for its throughput and a
-//! sparkline of its p99 over time.
+//! sparkline of its p99 over time. The answer of a sweep comes last.
 
 use super::data::{Page, PointData};
+use crate::answer;
 use crate::compare::figure;
 use crate::screen::time;
 use crate::stats::{median, range};
@@ -42,14 +43,17 @@ pub fn summary(page: &Page) -> String {
     let searched =
         page.points.iter().filter_map(|p| Some(format!("{}: {}\n", label(page, p), p.search.as_ref()?)));
     let warned = page.warnings.iter().map(|w| format!("warning: {w}\n"));
-    out.extend(searched.chain(warned));
+    out.extend(searched.chain(warned).chain(page.answers.iter().map(answer::text)));
     out
 }
 
 /// From the lowest to the highest repeat, as a share of their median.
 fn spread(p: &PointData) -> String {
     let names = ["records_per_second", "consumed_records_per_second"];
-    let rates = names.iter().find_map(|name| p.metrics.get(name)).filter(|rates| rates.len() > 1);
+    let rates = names[usize::from(p.has_lag)..]
+        .iter()
+        .find_map(|name| p.metrics.get(name))
+        .filter(|rates| rates.len() > 1);
     let spread =
         rates.and_then(|rates| range(rates).map(|(low, high)| (high - low) / median(rates).max(1e-9)));
     spread.map_or("-".into(), |share| format!("{:.0} %", 100.0 * share))
@@ -66,8 +70,8 @@ fn label(page: &Page, p: &PointData) -> String {
 fn throughput(p: &PointData) -> (f64, f64) {
     let of = |name: &str| p.metrics.get(name).map_or(0.0, |v| median(v));
     match of("records_per_second") {
-        0.0 => (of("consumed_records_per_second"), of("consumed_bytes_per_second")),
-        records => (records, of("bytes_per_second")),
+        records if records > 0.0 && !p.has_lag => (records, of("bytes_per_second")),
+        _ => (of("consumed_records_per_second"), of("consumed_bytes_per_second")),
     }
 }
 

@@ -23,8 +23,9 @@ use serde_json::{Value, json};
 
 use crate::host::{self, Disk, Host};
 use crate::observer::Interrupts;
-use crate::report;
+use crate::page::{self, data::Page};
 use crate::run::RunError;
+use crate::{report, stored};
 use bar::{Bar, minutes};
 use measure::{Measurement, Outcome};
 use options::SweepOptions;
@@ -260,6 +261,9 @@ impl<'a> Sweep<'a> {
                 None => {}
                 Some(Outcome::Failed(why)) => {
                     bar.say(&format!("{}, repeat {}: {why}", point.name(), one.0));
+                    if let Err(error) = store.put_failure(point, one.0, &why) {
+                        bar.say(&error);
+                    }
                     failures.push(point.name());
                 }
                 Some(_) => {
@@ -271,6 +275,11 @@ impl<'a> Sweep<'a> {
         bar.finish();
         if let Some((_, server)) = broker.own.take() {
             server.stop().map_err(RunError::Options)?;
+        }
+        if !interrupted && store.has_results() {
+            let points = stored::load(&self.out).map_err(RunError::Options)?;
+            let page = Page::of("", &points).map_err(RunError::Options)?;
+            report::print(&format!("{}\n", page::terminal::summary(&page)))?;
         }
         report::print(&self.end(interrupted, &failures))?;
         Ok(!interrupted && failures.is_empty())

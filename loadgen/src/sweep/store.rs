@@ -1,7 +1,8 @@
 //! What a sweep leaves on disk: `sweep.json` says what it is, `results/POINT-REPEAT.json`
 //! holds each measurement. A result appears whole or not at all, so a sweep that was
-//! interrupted goes on where it stopped.
+//! interrupted goes on where it stopped. `results/POINT-REPEAT.failed` marks a failure until a retry succeeds.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,6 +13,7 @@ use super::scenario::Point;
 
 pub const PLAN_FILE: &str = "sweep.json";
 const FORMAT: u32 = 1;
+const FAILED: &str = "failed";
 
 #[derive(Debug)]
 pub struct Store {
@@ -53,7 +55,11 @@ impl Store {
 
     /// Frees the directory for a corrected command, unless it holds a result.
     pub fn discard_if_empty(self) {
-        if fs::remove_dir(self.directory.join("results")).is_ok() {
+        if self.has_results() {
+            return;
+        }
+        let markers = files(&self.directory, FAILED).try_for_each(fs::remove_file);
+        if markers.is_ok() && fs::remove_dir(self.directory.join("results")).is_ok() {
             // If it stays, the next sweep asks for --fresh.
             let _kept = fs::remove_file(self.directory.join(PLAN_FILE));
         }
@@ -68,8 +74,50 @@ impl Store {
     }
 
     pub fn put(&self, point: &Point, repeat: u32, document: &Value) -> Result<(), String> {
+        let marker = self.path(point, repeat).with_extension(FAILED);
+        if marker.exists() {
+            fs::remove_file(&marker).map_err(at(&marker))?;
+        }
         write(&self.path(point, repeat), document)
     }
+
+    pub fn put_failure(&self, point: &Point, repeat: u32, reason: &str) -> Result<(), String> {
+        let marker = self.path(point, repeat).with_extension(FAILED);
+        fs::write(&marker, format!("{reason}\n")).map_err(at(&marker))
+    }
+
+    pub fn has_results(&self) -> bool {
+        files(&self.directory, "json").next().is_some()
+    }
+}
+
+/// What a sweep's results do not show.
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub points: Vec<Point>,
+    /// The ids of the points that have a failed measurement.
+    pub failed: BTreeSet<String>,
+}
+
+impl Plan {
+    /// Without points for results that were copied without their plan.
+    pub fn read(directory: &Path) -> Self {
+        let points = || {
+            let mut plan: Value = serde_json::from_slice(&fs::read(directory.join(PLAN_FILE)).ok()?).ok()?;
+            serde_json::from_value(plan.get_mut("points")?.take()).ok()
+        };
+        let id = |marker: PathBuf| Some(marker.file_stem()?.to_str()?.rsplit_once('-')?.0.to_string());
+        Self {
+            points: points().unwrap_or_default(),
+            failed: files(directory, FAILED).filter_map(id).collect(),
+        }
+    }
+}
+
+fn files(directory: &Path, extension: &'static str) -> impl Iterator<Item = PathBuf> + use<> {
+    let paths =
+        fs::read_dir(directory.join("results")).into_iter().flatten().flatten().map(|entry| entry.path());
+    paths.filter(move |path| path.extension().is_some_and(|found| found == extension))
 }
 
 /// Names what differs: a part of the identity, or all else.
@@ -94,6 +142,28 @@ fn write(path: &Path, value: &Value) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_failure_is_remembered_until_its_retry_succeeds() {
+        let directory = tempfile::tempdir().unwrap();
+        let points = super::super::scenario::Scenario::load("segments").unwrap().points().unwrap();
+        let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
+        store.put_failure(&points[1], 2, "refused").unwrap();
+        store.put(&points[1], 1, &json!({})).unwrap();
+        assert_eq!(Plan::read(directory.path()).failed, [points[1].id.clone()].into());
+        store.put(&points[1], 2, &json!({})).unwrap();
+        assert!(Plan::read(directory.path()).failed.is_empty());
+    }
+
+    #[test]
+    fn failures_alone_do_not_keep_a_directory_from_a_corrected_command() {
+        let directory = tempfile::tempdir().unwrap();
+        let points = super::super::scenario::Scenario::load("segments").unwrap().points().unwrap();
+        let store = Store::open(directory.path(), &points, &json!({}), false).unwrap();
+        store.put_failure(&points[0], 1, "refused").unwrap();
+        store.discard_if_empty();
+        Store::open(directory.path(), &points[1..], &json!({}), false).unwrap();
+    }
 
     #[test]
     fn a_sweep_of_another_build_or_host_is_not_gone_on_with() {

@@ -48,7 +48,9 @@ fn sink() -> FakeBroker {
 fn a_sweep_that_is_interrupted_and_resumed_has_the_same_points_as_one_that_was_not() {
     let (broker, directory) = (sink(), tempfile::tempdir().unwrap());
     let (whole, parts) = (directory.path().join("whole"), directory.path().join("parts"));
-    assert!(command(&broker, &whole, "").status().unwrap().success());
+    let done = command(&broker, &whole, "").stdout(Stdio::piped()).output().unwrap();
+    let said = String::from_utf8_lossy(&done.stdout);
+    assert!(done.status.success() && said.contains("Best for producers=2: batch-bytes="), "{said}");
     let expected = results(&whole);
     assert_eq!(expected.len(), 8);
 
