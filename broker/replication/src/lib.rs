@@ -13,7 +13,7 @@
 //! - A follower fetches from the end of the part of its log that survives a crash. The leader counts only that, and only what was
 //!   reported in its current epoch.
 //! - A leader never assigns an offset twice in one epoch, although followers fetch batches before it has committed them (`early`).
-//! - Short of an unclean election, an ISR member never replaces a lost log with an empty one while another replica may have records.
+//! - Short of an unclean election, an ISR member never leads with an empty log or an older copy while another replica may have more.
 //! - Under KRaft controllers the high watermark stands still while the ISR is below `min.insync.replicas`, so that every eligible
 //!   leader replica (KIP-966) has all records below it.
 //!

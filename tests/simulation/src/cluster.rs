@@ -278,6 +278,12 @@ impl Cluster {
         self.logs(id).into_iter().find(|log| log.name() == partition)
     }
 
+    /// Whether a running broker knows that its log is an older copy, and has not taken a role with it.
+    pub fn is_rewound(&self, id: i32, log: &Log) -> bool {
+        let shards = self.machine(id).borrow().process.as_ref().map(BrokerProcess::shards);
+        shards.iter().flatten().any(|shard| shard.storage.is_rewound(log.id()))
+    }
+
     /// Of how many partitions another broker has fetched batches that `leader` has not committed.
     pub fn partitions_replicated_early(&self, leader: i32) -> usize {
         let is_fetched_early = |log: &Rc<Log>| {

@@ -27,7 +27,7 @@ pub enum Outcome {
 }
 
 /// The promises about one partition.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub struct Promises {
     /// Acknowledged with `acks=all`, or shown to a consumer.
     pub committed: BTreeMap<i64, RecordId>,

@@ -28,7 +28,7 @@ pub(super) enum Obstacle {
     Damaged(String),
     /// Applies to a leader while another ISR member is alive, and to a truncation that waits for disk space.
     DiskFull,
-    /// The controller may elect it, and it has no log or has not rebuilt all of it yet.
+    /// The controller may elect it, and it has no log, an older copy of it, or has not rebuilt all of it yet.
     LogLost,
     NotCreated(String),
     /// The topic has `remote.storage.enable`.
@@ -265,7 +265,7 @@ impl fmt::Display for Obstacle {
             }
             Obstacle::LogLost => write!(
                 f,
-                "the controller may elect it, but its log is missing or incomplete, for example after a disk replacement. It rejoins as a follower once another replica is elected"
+                "the controller may elect it, but its log is missing or incomplete, for example after a disk replacement or the restore of an older copy. It rejoins as a follower once another replica is elected"
             ),
             Obstacle::EpochUsed { epoch, .. } => write!(
                 f,

@@ -1,9 +1,9 @@
-//! Recovery of an ISR member that has lost its log, in a partition that has no other leader.
+//! Recovery of an ISR member that has lost its log, or has an older copy of it, in a partition that has no other leader.
 //!
-//! If it led, all other replicas would truncate to nothing. So it asks every other replica where its log ends:
-//! - If all are empty, nothing is lost, and it creates its log. That is also the case of a new partition whose first
-//!   LeaderAndIsr never arrived.
-//! - If a member of the ISR has records, that one is elected when it can serve.
+//! If it led, all other replicas would truncate to its log. So it asks every other replica where its log ends ([`choice`]):
+//! - If no log is more complete than its own, it goes on with that. If all are empty, it creates its log. That is also the case of a
+//!   new partition whose first LeaderAndIsr never arrived.
+//! - If another member of the ISR has more, it waits. That one is elected, or lacks records too and decides in the same way.
 //! - Otherwise it lets itself be elected, serves nothing, adds the most complete replica to the ISR, and reports a storage
 //!   error, so that this replica leads (the unclean recovery of KIP-966). Kafka 3.2.0's controller holds that
 //!   election only when some broker starts or stops, or on request, so the log tells the operator when to ask.
@@ -12,6 +12,8 @@
 //!
 //! Under KRaft controllers the same applies to an eligible leader replica or last known leader, and to a log that is only partly
 //! rebuilt. `unclean.leader.election.enable` ends the wait for replicas that do not respond.
+
+mod choice;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -30,6 +32,7 @@ use crate::bounds::{DISK_CHECK_INTERVAL, LOG_RECOVERY_TIMEOUT, LOST_LOG_ELECTION
 use crate::fetcher::{LATEST_TIMESTAMP, LIST_OFFSETS};
 use crate::leadership::Assignment;
 use crate::standing::Standing;
+use choice::{Choice, LogEnd};
 
 /// What a replica without its log does next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,9 +43,6 @@ pub(super) enum Remedy {
     /// It accepts leadership in name only.
     HandOver,
 }
-
-/// The last leader epoch of a replica's log, and its end offset. The greater is the more complete.
-type LogEnd = (i32, i64);
 
 /// Starts the task that recovers the shard's lost logs, unless it is running. It ends when none is left.
 pub(super) fn start(replicas: &Rc<ReplicaManager>) {
@@ -86,16 +86,12 @@ async fn survey(
     }
     let mut handovers = Vec::new();
     for (id, name, now) in lost {
-        let complete = known_complete(replicas, id, &now);
+        let members = members(replicas, id, &now);
         let found = all_ends(replicas, id, &now, |broker| ends.get(&(name.clone(), broker)).copied());
-        // The other members of the ISR may have older copies too, and would all wait for each other.
-        let own = (replicas.storage.is_rewound(id) && now.isr.contains(&broker_id)).then_some(broker_id);
-        let preferred: Vec<i32> = complete.iter().copied().chain(own).collect();
-        let remedy = match found.map(|ends| most_complete(&ends, &preferred, now.leader_epoch)) {
-            Ok(None) => Remedy::Create,
-            Ok(Some(best)) if best == broker_id => Remedy::Create,
-            Ok(Some(best)) if complete.contains(&best) => Remedy::Wait,
-            Ok(Some(best)) => {
+        let remedy = match found.map(|ends| Choice::of(broker_id, &ends, &members, now.leader_epoch)) {
+            Ok(Choice::Lead) => Remedy::Create,
+            Ok(Choice::Wait) => Remedy::Wait,
+            Ok(Choice::HandOverTo(best)) => {
                 if now.leader == broker_id {
                     tracing::warn!(
                         "No ISR member of partition {name} has its log. Leadership moves to broker {best}, which has the most complete log. \
@@ -137,12 +133,12 @@ async fn survey(
     join_all(proposals.collect()).await;
 }
 
-/// The other replicas that have all acknowledged records, as far as the controller knows.
-fn known_complete(replicas: &ReplicaManager, id: PartitionId, now: &Assignment) -> Vec<i32> {
+/// The replicas that have all acknowledged records as far as the controller knows: the ISR and the eligible leader replicas.
+fn members(replicas: &ReplicaManager, id: PartitionId, now: &Assignment) -> Vec<i32> {
     let image = replicas.metadata.image();
     let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
     let elr = state.iter().flat_map(|state| &state.placement.elr);
-    now.isr.iter().chain(elr).copied().filter(|id| *id != image.broker.id).collect()
+    now.isr.iter().chain(elr).copied().collect()
 }
 
 /// The log end of each replica, this broker's included if it has a log. The error is a broker that must be waited for.
@@ -189,18 +185,6 @@ fn leaderless(replicas: &ReplicaManager, broker_id: i32) -> Vec<(PartitionId, To
     lost
 }
 
-/// The replica that is to lead, one of `complete` if such a replica has records. None: all logs are empty.
-fn most_complete(ends: &[(i32, LogEnd)], complete: &[i32], leader_epoch: i32) -> Option<i32> {
-    // Kafka responds with the partition's current epoch, which says nothing about its log.
-    let has_epochs = ends.iter().all(|(_, (epoch, _))| *epoch < leader_epoch);
-    // Retention takes the last epoch with the last record, and deletes only what was committed.
-    let committed = ends.iter().filter(|(_, (epoch, _))| *epoch < 0).map(|(_, (_, end))| *end).max();
-    let rank = |(id, (epoch, end)): &&(i32, LogEnd)| {
-        (complete.contains(id), Some(*end) >= committed, has_epochs.then_some(*epoch), *end)
-    };
-    ends.iter().filter(|(_, (_, end))| *end > 0).max_by_key(rank).map(|(id, _)| *id)
-}
-
 async fn log_ends(
     replicas: &ReplicaManager,
     broker: i32,
@@ -236,24 +220,4 @@ async fn log_ends(
         })
     });
     Ok(ends.collect())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_isr_counts_before_the_epoch_and_the_epoch_before_the_length() {
-        assert_eq!(most_complete(&[(2, (-1, 0)), (3, (-1, 0))], &[], 9), None);
-        assert_eq!(most_complete(&[(2, (4, 10)), (3, (4, 12))], &[], 9), Some(3));
-        assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 12))], &[], 9), Some(2));
-        assert_eq!(most_complete(&[(2, (5, 10)), (3, (4, 8))], &[3], 9), Some(3));
-        assert_eq!(most_complete(&[(2, (9, 10)), (3, (4, 12))], &[], 9), Some(3), "2 is a Kafka broker");
-    }
-
-    #[test]
-    fn a_log_that_retention_has_emptied_counts_before_a_shorter_one() {
-        assert_eq!(most_complete(&[(2, (6, 7)), (3, (-1, 10))], &[], 9), Some(3));
-        assert_eq!(most_complete(&[(2, (6, 12)), (3, (-1, 10))], &[], 9), Some(2));
-    }
 }

@@ -178,7 +178,9 @@ fn track_rebuilding(replicas: &ReplicaManager, role: &RoleAssignment, arrival: A
         || role.assignment.replicas.len() == 1
         || !is_in_isr && !standing.is_reserve
         || eligibility::remedy(replicas, id) == Remedy::Create;
-    let may_be_partial = arrival == Arrival::AtStart || replicas.storage.log(id).is_none() && !role.is_new;
+    let may_be_partial = arrival == Arrival::AtStart
+        || replicas.storage.log(id).is_none() && !role.is_new
+        || replicas.storage.is_rewound(id);
     let begins = may_be_partial && standing.is_marked_lost && standing.is_reserve;
     let mut rebuilding = replicas.restrictions.rebuilding.borrow_mut();
     let has_changed = if is_done { rebuilding.remove(&id) } else { begins && rebuilding.insert(id) };

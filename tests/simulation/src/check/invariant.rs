@@ -38,7 +38,7 @@ pub async fn watch_replicas(cluster: Rc<Cluster>) {
     }
 }
 
-/// A replica that has lost its log, or knows that it is damaged, may stay in the ISR until the controller has heard of it.
+/// A replica that has lost its log, or knows that it is damaged or an older copy, may stay in the ISR until the controller has heard of it.
 fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
     let history = cluster.history.borrow();
     let Some(promises) = history.partitions.get(partition) else { return };
@@ -49,7 +49,8 @@ fn replicas(cluster: &Cluster, partition: &Partition, state: &State) {
             start <= promises.deletable_below,
             "{partition}: broker {id} has deleted records below {start} that are to be kept"
         );
-        if state.isr.contains(&id) || state.elr.contains(&id) && !state.lost.contains(&id) {
+        let is_electable = state.isr.contains(&id) || state.elr.contains(&id) && !state.lost.contains(&id);
+        if is_electable && !cluster.is_rewound(id, &log) {
             assert!(
                 end >= committed,
                 "{partition}: broker {id} is in the ISR or ELR with {end} of {committed} committed records"

@@ -7,6 +7,7 @@ mod early;
 mod group;
 mod kraft;
 mod late;
+mod older_copy;
 mod replication;
 
 use std::fmt;
@@ -68,6 +69,9 @@ scenarios! {
         disk::a_topic_is_deleted_only_when_its_logs_are_gone => None,
         disk::a_damaged_replica_does_not_lead => Some(Canary::DamagedReplicaLeads),
         disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
+        older_copy::the_last_isr_member_hands_over_when_its_log_is_an_older_copy => None,
+        older_copy::two_older_copies_hand_over_to_the_complete_replica => None,
+        older_copy::one_replica_leads_when_all_are_older_copies => None,
         early::a_leader_that_lost_replicated_batches_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
         early::a_leader_gives_up_its_epoch_after_several_restarts => Some(Canary::RestartedLeaderKeepsEpoch),
         early::the_first_batch_of_an_epoch_is_committed_before_it_is_replicated => Some(Canary::FirstBatchReplicatedEarly),
@@ -106,6 +110,10 @@ scenarios! {
         replication::a_topic_deleted_during_a_pause_is_forgotten => None,
         disk::a_damaged_replica_does_not_lead => None,
         disk::a_leader_with_a_full_disk_hands_over => Some(Canary::FullDiskLeads),
+        older_copy::the_last_isr_member_hands_over_when_its_log_is_an_older_copy => None,
+        older_copy::two_older_copies_hand_over_to_the_complete_replica => None,
+        older_copy::one_replica_leads_when_all_are_older_copies => None,
+        older_copy::an_older_copy_in_the_elr_is_not_elected_before_it_has_caught_up => None,
         early::a_leader_that_registers_before_it_is_fenced_gives_up_its_epoch => Some(Canary::RestartedLeaderKeepsEpoch),
     }
 }
