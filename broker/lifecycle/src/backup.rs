@@ -34,6 +34,9 @@ pub const INCOMPLETE_NAME: &str = "thalweg.incomplete";
 pub struct Cut {
     /// The broker is a member of a cluster, which has the metadata and the other partitions.
     pub is_member: bool,
+    /// The broker's metadata is current, so a partition that is neither in `partitions` nor `offline` was deleted or reassigned.
+    #[serde(default)]
+    pub has_metadata: bool,
     pub partitions: Vec<PartitionCut>,
     /// What the cut lacks, and why: partitions and log directories that are offline.
     pub offline: Vec<String>,

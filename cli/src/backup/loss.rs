@@ -1,9 +1,9 @@
 //! Finds records of the previous backup that the broker has lost, so that an update does not destroy their only copy.
 //!
 //! Retention and `DeleteRecords` raise the log start offset, a recreated topic has another id, and compaction keeps the log end
-//! offset. None of them is a loss.
+//! offset. None of them is a loss. Nor is a partition that was deleted or reassigned, but only the metadata tells that from a lost one.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::Path;
 
 use thalweg_engine::format::names::{FileStage, SegmentFile, SegmentFileKind};
@@ -15,12 +15,12 @@ use super::manifest::Manifest;
 use super::source::{self, Partition, Segment, Source};
 use super::{Result, batches, files, log_dir, partition};
 
-/// One sentence for each partition of `source` that lacks records of the backup in `dir`.
+/// One sentence for each partition of which `source` lacks records that the backup in `dir` has.
 pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<Vec<String>> {
     let log = source.partitions.iter().find(|partition| partition.cut.topic == METADATA_TOPIC);
     // The copy reports a damaged metadata log.
     let image = batches::metadata(log, &source.identity).ok();
-    let mut losses = Vec::new();
+    let mut losses = if source.has_metadata { Vec::new() } else { missing(source, manifest) };
     for partition in &source.partitions {
         let (cut, name) = (&partition.cut, partition.cut.name());
         let (Some(files), dir) = (manifest.partitions.get(&name), dir.join(&name)) else { continue };
@@ -43,6 +43,21 @@ pub(super) fn find(source: &Source, dir: &Path, manifest: &Manifest) -> Result<V
         }
     }
     Ok(losses)
+}
+
+/// One sentence for each partition that has records in the backup, and that `source` lacks altogether.
+fn missing(source: &Source, manifest: &Manifest) -> Vec<String> {
+    let present: HashSet<String> = source.partitions.iter().map(|partition| partition.cut.name()).collect();
+    let has_records = |files| segment_sizes(files).values().any(|bytes| *bytes > 0);
+    let missing =
+        manifest.partitions.iter().filter(|(name, files)| !present.contains(*name) && has_records(files));
+    let describe = |(name, _)| {
+        format!(
+            "{name} is missing. A cluster member can tell whether it was deleted, reassigned or lost only while it runs and is ready, \
+             so update the backup then."
+        )
+    };
+    missing.map(describe).collect()
 }
 
 /// By base offset.

@@ -31,13 +31,19 @@ pub(super) fn read(dirs: &LogDirs) -> Result<Source> {
     let mut cuts = 0;
     loop {
         let broker = wait_for_broker(first, &dir)?;
-        let Cut { is_member, partitions, mut offline } = receive(&broker)?;
+        let Cut { is_member, has_metadata, partitions, mut offline } = receive(&broker)?;
         let opened = partitions.into_iter().map(|cut| open(cut, dirs)).collect::<Result<Vec<_>>>();
         cuts += 1;
         match opened.and_then(|partitions| confirm(&broker).map(|()| partitions)) {
             Ok(partitions) => {
                 offline.extend(dirs.offline.iter().cloned());
-                return Ok(Source { identity: dirs.identity.clone(), is_member, partitions, offline });
+                return Ok(Source {
+                    identity: dirs.identity.clone(),
+                    is_member,
+                    has_metadata,
+                    partitions,
+                    offline,
+                });
             }
             Err(failure) if cuts == BACKUP_CUTS_MAX => return Err(failure),
             // A partition has been deleted or moved since the cut.

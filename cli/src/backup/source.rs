@@ -22,6 +22,8 @@ use crate::failure::Failure;
 pub(super) struct Source {
     pub identity: MetaProperties,
     pub is_member: bool,
+    /// It is known which partitions the broker should have, so `offline` is complete. Not so for a stopped cluster member.
+    pub has_metadata: bool,
     pub partitions: Vec<Partition>,
     /// What is missing, and why.
     pub offline: Vec<String>,

@@ -1,7 +1,7 @@
 //! Reads the cut from the files of a broker that has shut down cleanly, or of a backup.
 
 use std::collections::hash_map::Entry;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 
@@ -48,11 +48,7 @@ pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<S
             let all = image
                 .topics()
                 .flat_map(|topic| topic.partition_ids().map(|id| (topic.name.clone(), id.index)));
-            offline.extend(all.filter(|name| is_read(&name.0) && !found.contains_key(name)).map(
-                |(topic, index)| {
-                    format!("partition {topic}-{index}: it is in none of the given log directories")
-                },
-            ));
+            offline.extend(all.filter(|name| is_read(&name.0) && !found.contains_key(name)).map(not_found));
             // Their directories are missing. A standalone broker does not need those of a deleted topic.
             for (id, path) in &reader.held {
                 let name = match image.topic_by_id(id.topic) {
@@ -65,7 +61,16 @@ pub(super) fn read(dirs: &LogDirs, is_wanted: impl Fn(&str) -> bool) -> Result<S
         }
         Err(failure) => offline.push(format!("the metadata: {}", failure.text())),
     }
-    Ok(Source { identity: dirs.identity.clone(), is_member, partitions, offline })
+    if is_member {
+        let mut missing = reader.checkpointed(&dirs.dirs)?;
+        missing.retain(|name| is_read(&name.0) && !found.contains_key(name));
+        offline.extend(missing.into_iter().map(not_found));
+    }
+    Ok(Source { identity: dirs.identity.clone(), is_member, has_metadata: !is_member, partitions, offline })
+}
+
+fn not_found((topic, index): (String, i32)) -> String {
+    format!("partition {topic}-{index}: it is in none of the given log directories")
 }
 
 fn is_member(dirs: &LogDirs) -> Result<bool> {
@@ -97,6 +102,8 @@ struct Checkpoints {
     cleaned: HashMap<(String, i32), i64>,
     /// From Thalweg's own: the log start and end offset, and the checksum of the aborted transactions between them.
     closed: HashMap<PartitionId, (Range<i64>, Option<u64>)>,
+    /// The names of the partitions in `closed`.
+    names: Vec<(String, i32)>,
 }
 
 impl Reader {
@@ -170,6 +177,15 @@ impl Reader {
         Partition::open(cut, dir)
     }
 
+    /// The partitions that the broker had in `dirs` when it shut down.
+    fn checkpointed(&mut self, dirs: &[PathBuf]) -> Result<BTreeSet<(String, i32)>> {
+        let mut names = BTreeSet::new();
+        for dir in dirs {
+            names.extend(self.checkpoints(dir)?.names.iter().cloned());
+        }
+        Ok(names)
+    }
+
     fn checkpoints(&mut self, log_dir: &Path) -> Result<&Checkpoints> {
         Ok(match self.checkpoints.entry(log_dir.to_owned()) {
             Entry::Occupied(known) => known.into_mut(),
@@ -186,7 +202,7 @@ impl Checkpoints {
                 .map(|it| ((it.topic, it.partition), it.offset))
                 .collect())
         };
-        let mut closed = HashMap::new();
+        let (mut closed, mut names) = (HashMap::new(), Vec::new());
         // Kafka may have compacted the logs since.
         let is_current = !log_dir::is_kafkas(dir)?;
         for name in
@@ -200,6 +216,7 @@ impl Checkpoints {
                 for (place, partition) in partitions.into_iter().enumerate() {
                     let checksum = identities.as_ref().and_then(|all| all.get(place)?.aborted_checksum);
                     closed.insert(partition.id, (partition.log_start..partition.synced.offset, checksum));
+                    names.push((partition.name.topic, partition.name.partition));
                 }
             }
         }
@@ -207,6 +224,7 @@ impl Checkpoints {
             log_starts: offsets(LOG_START_FILE_NAME)?,
             cleaned: offsets(CLEANER_FILE_NAME)?,
             closed,
+            names,
         })
     }
 }

@@ -7,7 +7,7 @@
 //! A cluster member cannot pause its cluster, so its cut is consistent only within each partition.
 
 use std::cell::RefCell;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Deref;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use thalweg_engine::id::{METADATA_TOPIC_ID, PartitionId};
 use thalweg_engine::log::Log;
 use thalweg_engine::reactor::sync::OwnedPermit;
 use thalweg_lifecycle::backup::{Cut, PartitionCut};
-use thalweg_metadata::{InternalTopic, Metadata};
+use thalweg_metadata::{InternalTopic, Metadata, MetadataImage};
 use thalweg_runtime::{Shard, join_in_batches, on_all_shards};
 
 use crate::bounds::{BACKUP_FLUSHES_MAX, BACKUP_LOGS_PER_TURN, BACKUP_PAUSE_TIMEOUT};
@@ -74,11 +74,15 @@ pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cu
     if !service.metrics.is_serving() {
         return Err("the broker is starting or shutting down. Try again later".to_owned());
     }
+    // Before the cut: the replicas that are assigned later may have no log in it.
+    let has_metadata = service.metrics.not_ready().is_none();
+    let image = service.metadata.snapshot();
     // First, since it may wait for a disk.
     on_all_shards(service, |there| async move { there.pin_all().await }).await;
     let cut = cut_all(service, is_member).await;
     on_all_shards(service, |there| async move { there.pauses.borrow_mut().clear() }).await;
     cut?;
+    let with_logs = on_all_shards(service, |there| async move { there.cut_partitions() }).await;
     let parts = on_all_shards(service, |there| async move { there.flush().await }).await;
     // A shard that has shut down is missing, and one that is about to has refused to flush.
     if parts.len() < usize::from(service.shards) || !service.metrics.is_serving() {
@@ -86,7 +90,10 @@ pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cu
     }
     let (partitions, offline): (Vec<_>, Vec<_>) = parts.into_iter().unzip();
     let mut offline = offline.concat();
-    if !is_member {
+    if is_member {
+        let with_logs = with_logs.into_iter().flatten().collect();
+        offline.extend(replicas_without_logs(&image, &service.metadata.snapshot(), &with_logs));
+    } else {
         for topic in service.metadata.snapshot().topics() {
             offline.extend(topic.missing_logs(0).map(|id| {
                 format!(
@@ -99,7 +106,30 @@ pub(super) async fn take(service: &Rc<CutService>, is_member: bool) -> Result<Cu
     }
     offline.sort_unstable();
     offline.dedup();
-    Ok(Cut { is_member, partitions: partitions.into_iter().flatten().collect(), offline })
+    Ok(Cut { is_member, has_metadata, partitions: partitions.into_iter().flatten().collect(), offline })
+}
+
+/// Describes the replicas that a cluster member was assigned both `before` and `after` the cut, and that are not among `with_logs`.
+fn replicas_without_logs(
+    before: &MetadataImage,
+    after: &MetadataImage,
+    with_logs: &HashSet<PartitionId>,
+) -> Vec<String> {
+    let is_assigned = |image: &MetadataImage, id: PartitionId| {
+        let state = image.topic_by_id(id.topic).and_then(|topic| topic.state(id.index));
+        state.is_some_and(|state| state.placement.replicas.contains(&image.broker.id))
+    };
+    let all = before.topics().flat_map(|topic| topic.partition_ids().map(move |id| (&topic.name, id)));
+    let missing =
+        all.filter(|(_, id)| !with_logs.contains(id) && is_assigned(before, *id) && is_assigned(after, *id));
+    let describe = |(topic, id): (&String, PartitionId)| {
+        format!(
+            "partition {topic}-{}: this broker is one of its replicas, and has no log of it. The broker's log has the cause. Try again \
+             when the replica is online",
+            id.index
+        )
+    };
+    missing.map(describe).collect()
 }
 
 pub(super) async fn release(service: &Rc<CutService>) {
@@ -186,6 +216,10 @@ impl CutService {
             }
             self.io.yield_now().await;
         }
+    }
+
+    fn cut_partitions(&self) -> Vec<PartitionId> {
+        self.cuts.borrow().iter().map(|(log, _)| log.id()).collect()
     }
 
     /// Returns the partitions whose cut is in their segment files, and what is offline.
