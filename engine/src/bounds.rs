@@ -193,7 +193,15 @@ pub const WRITE_BEHIND_SHARE: u64 = 16;
 /// Of that, the cached journal has at most one in so many.
 pub const CACHED_JOURNAL_SHARE: u64 = 4;
 
-const _: () = assert!(10 * (CACHED_JOURNAL_SHARE + 1) < WRITE_BEHIND_SHARE * CACHED_JOURNAL_SHARE);
+/// The same while it overflows, because the disk has stalled.
+pub(crate) const JOURNAL_OVERFLOW_SHARE: u64 = 2;
+
+/// It does not start to overflow with less than one in so many bytes of the write-behind limit left: then the disk is too slow, and
+/// producers have to wait.
+pub(crate) const WRITE_BEHIND_EXHAUSTED_SHARE: usize = 8;
+
+const _: () = assert!(JOURNAL_OVERFLOW_SHARE <= CACHED_JOURNAL_SHARE);
+const _: () = assert!(10 * (JOURNAL_OVERFLOW_SHARE + 1) < WRITE_BEHIND_SHARE * JOURNAL_OVERFLOW_SHARE);
 
 /// The disk lags while the kernel has more than one in so many of it to write, and while what it has written last had been there for
 /// longer: who writes past it waits as long.
@@ -361,7 +369,8 @@ pub const ALLOCATE_BYTES_MAX: u64 = 64 << 20;
 /// After a segment that filled within this time, the next one is expected to become as large.
 pub const SEGMENT_FILLED_QUICKLY: Duration = Duration::from_secs(30);
 
-/// Segments per shard and directory that are closed at the same time beside appends: each takes its indexes' memory once more.
+/// Segments per shard and directory that are closed or synced at the same time beside appends, of one log or of several: each
+/// takes a worker, and its indexes' memory once more.
 pub const SEGMENT_CLOSINGS_MAX: usize = 8;
 
 /// After a segment could not be closed, milliseconds.

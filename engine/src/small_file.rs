@@ -16,14 +16,22 @@ const FILE_BYTES_MAX: u64 = 256 << 20;
 /// # Errors
 /// The step that failed; the old content is still there.
 pub async fn replace_file(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
+    rename_into_place(io, path, content).await?;
+    let parent = path.parent().unwrap_or(Path::new("."));
+    io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+}
+
+/// As [`replace_file`], but the old content may come back until the caller has synced the directory.
+///
+/// # Errors
+/// The step that failed; the old content is still there.
+pub(crate) async fn rename_into_place(io: &Io, path: &Path, content: Bytes) -> Result<(), IoFailure> {
     let mut beside = path.as_os_str().to_owned();
     beside.push(".tmp");
     let beside = Path::new(&beside);
     let file = create_with(io, beside, content).await?;
     file.sync().await.map_err(|error| IoFailure::new("sync", beside, error))?;
-    io.rename(beside, path).await.map_err(|error| IoFailure::new("rename", beside, error))?;
-    let parent = path.parent().unwrap_or(Path::new("."));
-    io.sync_dir(parent).await.map_err(|error| IoFailure::new("sync", parent, error))
+    io.rename(beside, path).await.map_err(|error| IoFailure::new("rename", beside, error))
 }
 
 /// Writes a file without making it durable: for what can be made again.

@@ -250,6 +250,11 @@ impl Journal {
         self.space.gathered(logs, bytes);
     }
 
+    /// Lets a cached journal exceed its usual size for a while, to a total of at most `bytes_max`.
+    pub(crate) fn allow_overflow(&self, bytes_max: u64) {
+        self.space.allow_overflow(bytes_max);
+    }
+
     /// Gives back a little of what a cached journal had to grow by, once it is calm.
     pub async fn shrink(&self) {
         self.space.shrink().await;

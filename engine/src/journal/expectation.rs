@@ -20,14 +20,16 @@ pub(super) struct Expectations {
     dir: PathBuf,
     generation: u64,
     files: RefCell<BTreeSet<JournalFileId>>,
+    /// Those whose names no sync has begun to make durable.
+    unsynced: RefCell<Vec<JournalFileId>>,
     /// A removal must not overtake the creation.
     lock: Semaphore,
 }
 
 impl Expectations {
     pub fn new(io: &Io, dir: PathBuf, generation: u64) -> Rc<Expectations> {
-        let (files, lock) = (RefCell::default(), Semaphore::new(1));
-        Rc::new(Expectations { io: io.clone(), dir, generation, files, lock })
+        let (files, unsynced, lock) = (RefCell::default(), RefCell::default(), Semaphore::new(1));
+        Rc::new(Expectations { io: io.clone(), dir, generation, files, unsynced, lock })
     }
 
     fn path(&self, file: JournalFileId) -> PathBuf {
@@ -42,13 +44,24 @@ impl Expectations {
         let _ = self.io.sync_dir(&self.dir).await;
     }
 
-    /// For a journal file whose name is not durable yet. No commit waits for that.
-    pub fn add_in_background(self: &Rc<Self>, file: JournalFileId) {
+    /// For a journal file whose name is not durable yet. It is expected after [`sync_in_background`](Self::sync_in_background).
+    pub fn add_unsynced(&self, file: JournalFileId) {
         self.files.borrow_mut().insert(file);
+        self.unsynced.borrow_mut().push(file);
+    }
+
+    /// Makes the names of those files durable, and then creates their empty files. No commit waits for that.
+    pub fn sync_in_background(self: &Rc<Self>) {
+        let unsynced = self.unsynced.take();
+        if unsynced.is_empty() {
+            return;
+        }
         let this = Rc::clone(self);
         let add = async move {
             if this.io.sync_dir(&this.dir).await.is_ok() {
-                this.create(file).await;
+                for file in unsynced {
+                    this.create(file).await;
+                }
             }
         };
         self.io.spawn("journal file marker", add).detach();

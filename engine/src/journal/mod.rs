@@ -19,6 +19,7 @@ pub mod file;
 mod gathering;
 mod group;
 pub mod held;
+mod overflow;
 pub mod rest;
 pub mod scan;
 mod space;

@@ -22,6 +22,7 @@ use super::demand::Demand;
 use super::expectation::Expectations;
 use super::file::{self, FIRST_COMMIT, JournalFileId, Lane};
 use super::gathering::Gathering;
+use super::overflow::Overflow;
 use crate::bounds::{
     CACHED_JOURNAL_FILES, GATHERING_PRESSED_PERCENT, JOURNAL_FILE_BYTES, JOURNAL_FIRST_FILE_BYTES,
     JOURNAL_PRESSED_PERCENT, JOURNAL_PREWRITE_BYTES, JOURNAL_RETRY_MS, JOURNAL_SHORT_PERCENT,
@@ -61,6 +62,7 @@ pub(super) struct Space {
     lane: Lane,
     demand: Demand,
     gathering: Gathering,
+    overflow: Overflow,
     checkpoint_wanted: Notify,
     room: Rc<DiskRoom>,
     files: RefCell<Vec<JournalFile>>,
@@ -90,6 +92,7 @@ impl Space {
             lane: settings.lane,
             demand: Demand::new(settings.bytes_max),
             gathering: Gathering::new(settings.bytes_max),
+            overflow: Overflow::default(),
             checkpoint_wanted: settings.checkpoint_wanted.clone(),
             room: Rc::clone(&settings.room),
             files: RefCell::new(Vec::new()),
@@ -212,8 +215,14 @@ impl Space {
     }
 
     fn find(&self, bytes: u64, sequence: u64) -> Option<Slot> {
+        let has_room =
+            |(index, position): &(usize, u64)| position + bytes <= self.files.borrow()[*index].bytes;
+        let here = self.active.get().filter(has_room);
+        // The files that a stall has added remain for a while, but only another stall may fill them.
+        if here.is_none() && self.lane == Lane::Cached && self.used_bytes() > self.bytes_max() {
+            return None;
+        }
         let mut files = self.files.borrow_mut();
-        let here = self.active.get().filter(|(index, position)| position + bytes <= files[*index].bytes);
         let (index, position) = match here {
             Some(place) => place,
             None => {
@@ -291,11 +300,18 @@ impl Space {
         self.expectations.remove(idle.id).await && self.io.unlink(&*idle.path).await.is_ok()
     }
 
-    /// Removes a file of a cached journal that had to grow, once segments keep up again.
+    /// Lets a cached journal [overflow](Overflow), to a total of at most `bytes_max`.
+    pub fn allow_overflow(&self, bytes_max: u64) {
+        self.overflow.note_stall(self.used_bytes(), bytes_max);
+        self.changed.notify_all();
+    }
+
+    /// Removes a file of a cached journal that had to grow, once segments keep up again or its overflow has ended.
     pub async fn shrink(&self) {
         self.gathering.relax();
         let has_grown = self.lane == Lane::Cached && self.total_bytes() > self.gathering.bytes();
-        let idle = if has_grown && !self.is_pressed() { self.drop_idle() } else { None };
+        let has_overflowed = self.total_bytes() > self.bytes_max() + self.next_file_bytes();
+        let idle = if has_grown && (has_overflowed || !self.is_pressed()) { self.drop_idle() } else { None };
         if let Some(idle) = idle
             && self.expectations.remove(idle.id).await
         {
@@ -331,7 +347,7 @@ impl Space {
         let most = match self.lane {
             Lane::Durable => JOURNAL_FILE_BYTES,
             // Nothing is written beforehand, and small files are free again soon.
-            Lane::Cached => (self.bytes_max() / CACHED_JOURNAL_FILES).max(2 * PAGE_BYTES as u64),
+            Lane::Cached => (self.gathering.bytes_max() / CACHED_JOURNAL_FILES).max(2 * PAGE_BYTES as u64),
         };
         bytes.clamp(JOURNAL_FIRST_FILE_BYTES.min(most), most).next_multiple_of(PAGE_BYTES as u64)
     }
@@ -340,7 +356,7 @@ impl Space {
     fn bytes_max(&self) -> u64 {
         match self.lane {
             Lane::Durable => self.demand.bytes_max(),
-            Lane::Cached => self.gathering.bytes_max(),
+            Lane::Cached => self.gathering.bytes_max().max(self.overflow.bytes_max()),
         }
     }
 
@@ -399,7 +415,12 @@ impl Space {
                 self.io.open(&*path, OpenMode::BufferedCreate).await.map_err(|e| failed("create", e))?;
             file.allocate(0, bytes, true).await.map_err(|e| failed("allocate", e))?;
             file.write_at(header, 0, false).await.map_err(|e| failed("write", e))?;
-            self.expectations.add_in_background(id);
+            self.expectations.add_unsynced(id);
+            // Otherwise flushes lag, and the next release does it. On a stalled disk, a sync of the directory would block the creation
+            // of the next file: ext4 locks a directory block while it is written.
+            if self.used_bytes() <= self.gathering.bytes() {
+                self.expectations.sync_in_background();
+            }
             return Ok(JournalFile { id, file, path, bytes, last_sequence: 0 });
         }
         let file = self.io.open(&*path, OpenMode::DirectCreate).await.map_err(|e| failed("create", e))?;
@@ -440,11 +461,13 @@ impl Space {
         for (index, file) in self.files.borrow_mut().iter_mut().enumerate() {
             if file.last_sequence != 0 && file.last_sequence < needed {
                 file.last_sequence = 0;
+                self.overflow.note_released(file.bytes);
                 if Some(index) == active {
                     self.active.set(None);
                 }
             }
         }
+        self.expectations.sync_in_background();
         self.changed.notify_all();
     }
 
@@ -501,7 +524,8 @@ impl Space {
     /// So much is in use that appends would soon have to wait.
     pub fn is_short(&self) -> bool {
         // The cached lane's files are there in no time.
-        let capacity_bytes = if self.lane == Lane::Cached { self.bytes_max() } else { self.capacity_bytes() };
+        let capacity_bytes =
+            if self.lane == Lane::Cached { self.gathering.bytes_max() } else { self.capacity_bytes() };
         self.uses_more_than(JOURNAL_SHORT_PERCENT, capacity_bytes)
     }
 

@@ -4,16 +4,18 @@
 //! The size is set before anything is written to the next segment, because it shows recovery that nothing is
 //! missing between the two. The remaining steps take seconds on a slow disk, so appends continue meanwhile.
 //! Until they finish, a stale index may exist that recovery would trust, so the log does not count as synced
-//! beyond that segment.
+//! beyond that segment. Small segments are closed in groups, whose cache flushes the device merges.
 
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
 use super::index_writer::Occasion;
 use super::segment::Phase;
 use super::{Log, LogPosition, LogState, Segment};
-use crate::bounds::CLOSING_RETRY_MS;
+use crate::bounds::{CLOSING_RETRY_MS, SEGMENT_CLOSINGS_MAX};
 use crate::error::IoFailure;
+use crate::reactor::sync::OwnedPermit;
 
 impl Log {
     /// Gives segments that were rolled and are written to their end their true size. The caller has the turn to write.
@@ -44,14 +46,18 @@ impl Log {
         // As of now: with appends that keep pace there would be no end.
         let written = self.state.borrow().reach.written().offset;
         while !self.is_removed() {
-            let next = self.state.borrow().rolled(Phase::Whole).filter(|(_, end)| *end <= written);
-            let Some((segment, end)) = next else { break };
-            self.close_segment(segment, end).await.inspect_err(|_| self.failing.set(true))?;
+            let mut group = self.state.borrow().ready_to_close(written);
+            if group.is_empty() {
+                break;
+            }
+            let permits = self.permits_for_group(group.len());
+            group.truncate(1 + permits.len());
+            self.close_group(group).await.inspect_err(|_| self.failing.set(true))?;
         }
         Ok(())
     }
 
-    /// The same beside whatever else the log does, until it succeeds.
+    /// The same beside whatever else the log does, until none is left.
     pub(super) fn close_beside(self: &Rc<Self>) {
         if self.state.borrow().rolled(Phase::Whole).is_none() || self.closes_beside.replace(true) {
             return;
@@ -61,9 +67,15 @@ impl Log {
             loop {
                 let volume = log.volume();
                 let turn = volume.closings.acquire(1).await;
-                let Err(failure) = log.close_segments().await else { break };
-                // Others may have no such trouble.
+                let closed = log.close_segments().await;
+                // Other logs go first.
                 drop(turn);
+                let Err(failure) = closed else {
+                    if log.is_removed() || log.state.borrow().rolled(Phase::Whole).is_none() {
+                        break;
+                    }
+                    continue;
+                };
                 if volume.failure().is_some() {
                     break;
                 }
@@ -78,19 +90,55 @@ impl Log {
         self.io.spawn("segment closing", closing).detach();
     }
 
-    /// The snapshot is a shortcut and need not be durable.
-    async fn close_segment(self: &Rc<Self>, base_offset: i64, end: i64) -> Result<(), IoFailure> {
-        self.write_index(base_offset, Occasion::Closing).await?;
-        if !self.state.borrow().transactions.markers_in(base_offset..end).is_empty() {
-            self.write_aborted(base_offset..end).await?;
+    /// Closes consecutive segments, given by their offsets, with one sync of the directory. A snapshot need not be durable, but
+    /// recovery takes it as proof that the index before it is.
+    async fn close_group(self: &Rc<Self>, group: Vec<Range<i64>>) -> Result<(), IoFailure> {
+        self.concurrently(group.clone(), async |log, segment| {
+            log.write_index(segment.start, Occasion::Closing).await
+        })
+        .await?;
+        // This covers the name of the active segment too, which the next roll would otherwise wait for.
+        let names = self.state.borrow().unsynced.names();
+        self.sync_directory().await?;
+        self.state.borrow_mut().unsynced.names_synced(names);
+        for segment in &group {
+            if !self.state.borrow().transactions.markers_in(segment.clone()).is_empty() {
+                self.write_aborted(segment.clone()).await?;
+            }
         }
-        self.write_snapshot(end).await?;
-        if let Some(segment) = self.state.borrow_mut().segment_mut(base_offset) {
-            segment.phase = Phase::Closed;
+        self.concurrently(group.clone(), async |log, segment| log.write_snapshot(segment.end).await).await?;
+        for closed in group {
+            if let Some(segment) = self.state.borrow_mut().segment_mut(closed.start) {
+                segment.phase = Phase::Closed;
+            }
+            self.complete_index_beside(closed.start);
         }
         self.count_open_index_entries();
-        self.complete_index_beside(base_offset);
         Ok(())
+    }
+
+    /// The free permits for working on up to `segments` at once. The first segment needs none, so that a checkpoint never waits for
+    /// other logs.
+    pub(super) fn permits_for_group(&self, segments: usize) -> Vec<OwnedPermit> {
+        let volume = self.volume();
+        (1..segments).map_while(|_| volume.closings.try_acquire(1)).collect()
+    }
+
+    /// Runs `work` for all items at once. Each is seen to its end, also after another has failed.
+    pub(super) async fn concurrently<T: 'static>(
+        self: &Rc<Self>,
+        items: impl IntoIterator<Item = T>,
+        work: impl AsyncFn(Rc<Log>, T) -> Result<(), IoFailure> + Copy + 'static,
+    ) -> Result<(), IoFailure> {
+        let start = |item| {
+            let log = Rc::clone(self);
+            self.io.spawn("segment files", async move { work(log, item).await })
+        };
+        let mut outcome = Ok(());
+        for task in items.into_iter().map(start).collect::<Vec<_>>() {
+            outcome = outcome.and(task.await);
+        }
+        outcome
     }
 }
 
@@ -106,6 +154,13 @@ impl LogState {
         let written = self.reach.written().offset;
         let is_ready = |pair: &&[Segment]| pair[0].phase == phase && written >= pair[1].base_offset;
         self.open_segments().windows(2).find(is_ready).map(|pair| (pair[0].base_offset, pair[1].base_offset))
+    }
+
+    /// The offsets of the oldest [`Phase::Whole`] segments that end by offset `end`, as many as can be closed together.
+    fn ready_to_close(&self, end: i64) -> Vec<Range<i64>> {
+        let is_ready = |pair: &&[Segment]| pair[0].phase == Phase::Whole && pair[1].base_offset <= end;
+        let ready = self.open_segments().windows(2).take_while(is_ready).take(SEGMENT_CLOSINGS_MAX);
+        ready.map(|pair| pair[0].base_offset..pair[1].base_offset).collect()
     }
 
     /// Up to where everything is written, with nothing behind a segment that is yet to be closed.

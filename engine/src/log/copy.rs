@@ -204,8 +204,9 @@ impl Log {
         }
         if has_gaps && self.state.borrow().needs_gapless_segments() {
             // A start that looks through its segments would take a gap for a loss.
-            let reached = self.settle().await?;
-            self.note_synced(reached);
+            let turn = self.placing.acquire(1).await;
+            self.note_synced(self.settle().await?);
+            drop(turn);
             self.volume().try_checkpointed().await?;
         }
         outcome.map(|()| self.end()).map_err(AppendError::from)

@@ -331,7 +331,7 @@ impl Log {
             }
             segment.phase == Phase::Closed
         };
-        if is_closed && let Err(failure) = self.write_index(base_offset, Occasion::Closing).await {
+        if is_closed && let Err(failure) = self.write_index(base_offset, Occasion::Closed).await {
             tracing::warn!("Failed to write the index of {}, segment {base_offset}: {failure}", self.name);
         }
         self.count_all_index_entries();

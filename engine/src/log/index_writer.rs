@@ -19,7 +19,7 @@ use crate::format::time_index::{TimeIndexView, TimestampOffset};
 use crate::format::{index, time_index};
 use crate::handover::unlink;
 use crate::io::OpenMode;
-use crate::small_file::{create_with, read_file, replace_file};
+use crate::small_file::{create_with, read_file, rename_into_place, replace_file};
 
 const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 
@@ -28,10 +28,18 @@ const KINDS: [FileKind; 2] = [FileKind::Index, FileKind::TimeIndex];
 pub(super) enum Occasion {
     /// To free their memory. Nothing is synced.
     Spill,
-    /// The segment is complete. The files and their names are synced.
+    /// The segment is complete. The files are synced, and the caller syncs their names.
     Closing,
+    /// The segment was closed earlier. The files and their names are synced.
+    Closed,
     /// The files are synced, and their names with the log's next sync.
     Shutdown,
+}
+
+impl Occasion {
+    fn is_final(self) -> bool {
+        matches!(self, Occasion::Closing | Occasion::Closed)
+    }
 }
 
 impl Log {
@@ -65,7 +73,7 @@ impl Log {
             held.map(|segment| (segment.base_offset, segment.phase)).collect()
         });
         for (base_offset, phase) in held {
-            let occasion = if phase == Phase::Closed { Occasion::Closing } else { Occasion::Spill };
+            let occasion = if phase == Phase::Closed { Occasion::Closed } else { Occasion::Spill };
             self.write_index(base_offset, occasion).await?;
         }
         self.count_all_index_entries();
@@ -108,7 +116,7 @@ impl Log {
         }
         let state = &mut *self.state.borrow_mut();
         let Some(segment) = state.segment_mut(base_offset) else { return Ok(()) };
-        if occasion == Occasion::Closing {
+        if occasion.is_final() {
             // What was seen of it since the start may not be all there is.
             let verified = stored.filter(|stored| stored.is_verified);
             (segment.index, segment.max_timestamp) = (Index::Files, verified.and_then(|s| s.max_timestamp));
@@ -133,8 +141,8 @@ impl Log {
     ) -> Result<StoredIndex, IoFailure> {
         for (kind, content) in KINDS.into_iter().zip([&entries.offset_index, &entries.time_index]) {
             let (path, bytes) = (kind.path(&self.directory(), base_offset), Bytes::copy_from_slice(content));
-            if occasion == Occasion::Closing {
-                replace_file(&self.io, &path, bytes).await?;
+            if occasion.is_final() {
+                rename_into_place(&self.io, &path, bytes).await?;
                 continue;
             }
             // Not truncated: a backup may have a hard link to it.
@@ -239,8 +247,8 @@ impl Log {
 
     async fn settle_index_names(&self, occasion: Occasion) -> Result<(), IoFailure> {
         match occasion {
-            Occasion::Spill => Ok(()),
-            Occasion::Closing => self.sync_directory().await,
+            Occasion::Spill | Occasion::Closing => Ok(()),
+            Occasion::Closed => self.sync_directory().await,
             Occasion::Shutdown => {
                 self.state.borrow_mut().unsynced.note_name();
                 Ok(())

@@ -293,6 +293,8 @@ pub struct Log {
     options_unknown: Cell<bool>,
     /// The options ask for a more durable lane than the one in use; the next append changes over first.
     lane_stale: Cell<bool>,
+    /// One [`sync`](Self::sync) at a time. Taken before `flushing`.
+    syncing: Semaphore,
     /// One writer of index files at a time: who closes segments, or a reader that found them wrong.
     indexing: Semaphore,
     /// One index is rebuilt at a time. Taken before `indexing`.
@@ -402,6 +404,7 @@ impl Log {
             placing: Semaphore::new(1),
             options_unknown: Cell::new(false),
             lane_stale: Cell::new(false),
+            syncing: Semaphore::new(1),
             indexing: Semaphore::new(1),
             rebuilding: Semaphore::new(1),
             last_damage: Cell::new(None),
@@ -754,10 +757,12 @@ impl LogState {
         self.lane == Lane::Cached && !self.leads && self.reach.end() > self.reach.checkpointed().offset
     }
 
-    /// Whether the segments have everything from a position on that a checkpoint names, as far as they are written: none
-    /// was deleted since.
+    /// Whether a start that scans from a checkpoint's position finds all that is written, after the failures that the lane covers.
+    /// A deleted segment is never synced, so a power loss can leave a hole in it. It is complete in the page cache, though, and its
+    /// file stays until a later checkpoint is durable.
     fn is_joined_to(&self, position: LogPosition) -> bool {
-        self.segments.first().is_none_or(|first| first.base_offset <= position.segment)
+        self.lane == Lane::Cached
+            || self.segments.first().is_none_or(|first| first.base_offset <= position.segment)
     }
 
     /// Everything below this offset is found without the journal after what its lane is proof against. The kernel keeps

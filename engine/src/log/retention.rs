@@ -226,7 +226,7 @@ impl Log {
             state.epochs.trim_below(log_start);
             state.transactions.trim(log_start);
             state.raise_to(LogPosition { segment: next, position: 0, offset: next });
-            // What was only in memory of them leaves a hole in front of the next segment.
+            // They are not synced any more, so a power loss can leave a hole in front of the next segment.
             state.leads &= state.is_joined_to(state.reach.checkpointed());
             self.volume().checkpoint_stale.set(true);
             self.volume().checkpoint_wanted.notify_one();

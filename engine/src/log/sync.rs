@@ -32,27 +32,47 @@ impl Log {
         self.sync().await
     }
 
-    /// Makes what was written durable. Returns up to where.
+    /// Makes what was written durable. Returns up to where. Writes wait only for the sync of the last segment: closing and syncing
+    /// the earlier ones can take seconds if they are small. The caller keeps truncations and moves away, for example with the turn to
+    /// place.
     ///
     /// # Errors
     /// After a failed sync the volume is fenced: what it covered may be lost.
     pub(crate) async fn sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
-        let _one = self.flushing.acquire(1).await;
-        // Another one may have been rolled and written by now.
-        self.cut_to_size().await?;
-        self.close_segments().await?;
-        let (written, has_names) = {
+        // A failure is reported to only one of the syncs that overlap on a file, so the others must wait until it has fenced the volume.
+        let _sync = self.syncing.acquire(1).await;
+        let (written, mut rolled) = {
+            let _one = self.flushing.acquire(1).await;
+            // Another one may have been rolled and written by now.
+            self.cut_to_size().await?;
             let state = self.state.borrow();
-            (state.reach.written(), state.unsynced.has_names())
+            (state.reach.written(), state.unsynced.marks())
         };
-        if self.is_removed() {
-            return Ok(written);
+        self.close_segments().await?;
+        let last = rolled.split_off(rolled.partition_point(|mark| mark.segment < written.segment));
+        while !rolled.is_empty() {
+            let permits = self.permits_for_group(rolled.len());
+            let group: Vec<Mark> = rolled.drain(..=permits.len()).collect();
+            self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
         }
-        self.sync_segments().await?;
-        if has_names {
+        // For the same reason, this excludes the sync of a direct append.
+        let _one = self.flushing.acquire(1).await;
+        for mark in last {
+            self.sync_unless_gone(mark).await?;
+        }
+        if self.state.borrow().unsynced.has_names() && !self.is_removed() {
             self.sync_names().await?;
         }
         Ok(written)
+    }
+
+    /// Retention may have deleted the segment since its mark was taken.
+    async fn sync_unless_gone(&self, mark: Mark) -> Result<(), IoFailure> {
+        let is_gone = || self.is_removed() || !self.has_segment(mark.segment);
+        if is_gone() {
+            return Ok(());
+        }
+        self.sync_segment(mark).await.or_else(|failure| if is_gone() { Ok(()) } else { Err(failure) })
     }
 
     /// As [`sync`](Self::sync), but the log goes on meanwhile: the kernel may have much to bring onto the disk. Where it has too

@@ -14,7 +14,7 @@ use crate::bounds::{
     WRITE_BACKS_MAX,
 };
 use crate::error::IoFailure;
-use crate::journal::Lane;
+use crate::journal::{Journal, Lane};
 use crate::log::{Goal, Log};
 use crate::volume::Volume;
 
@@ -30,7 +30,10 @@ impl Storage {
     async fn free_cached_journal(self: Rc<Self>, volume: Rc<Volume>) {
         while !volume.closed.get() {
             volume.cached_journal_filled.notified().await;
-            while self.free_some(&volume).await {}
+            let mut freeing = pin!(async { while self.free_some(&volume).await {} });
+            while self.io.timeout(CACHED_RELEASE_EVERY, freeing.as_mut()).await.is_err() {
+                volume.absorb_stall();
+            }
         }
     }
 
@@ -41,9 +44,9 @@ impl Storage {
             return false;
         };
         let Some(last) = journal.oldest_full().filter(|_| journal.is_pressed()) else { return false };
-        let (began, next) = (journal.committed_bytes(), journal.committed_sequence() + 1);
-        let first = |log: &Log| log.first_needed_sequence(Lane::Cached);
-        let holds_file = |log: &Log| first(log).is_some_and(|first| first <= last);
+        let began = journal.committed_bytes();
+        let holds_file =
+            |log: &Log| log.first_needed_sequence(Lane::Cached).is_some_and(|first| first <= last);
         let holding = self.some_logs(volume, holds_file);
         let bytes = holding.iter().map(|log| log.with_state(|state| state.unwritten_bytes())).sum();
         journal.gathered(holding.len(), bytes);
@@ -56,30 +59,33 @@ impl Storage {
                 Ok(written) => break written,
                 // From the back, since they are written in order: thousands of logs need no look while the last one waits.
                 Err(_) if holding.iter().rev().any(|log| holds_file(log)) => (),
-                // Appends may wait for the first file that is free, and a slow disk takes seconds for all. Other logs need
-                // nothing of what these files had when it began.
-                Err(_) => journal.release(next.min(last + 1), began),
+                // Appends may wait for the first file that is free, and a slow disk takes seconds for all.
+                Err(_) => journal.release(self.first_needed(volume, journal), began),
             }
         };
         self.spare_journal(volume, &failed_of(written)).await;
-        let (mut awaits_checkpoint, mut needed) = (false, next);
-        for log in self.logs.borrow().values().filter(|log| Rc::ptr_eq(&log.volume(), volume)) {
-            awaits_checkpoint |= log.with_state(|state| state.awaits_checkpoint());
-            needed = needed.min(first(log).unwrap_or(next));
-        }
+        let needed = self.first_needed(volume, journal);
+        journal.release(needed, began);
         // Some logs have more to lose than a start would find, until a checkpoint says where to look.
-        if awaits_checkpoint {
+        if !self.some_logs(volume, |log| log.with_state(|state| state.awaits_checkpoint())).is_empty() {
             if volume.try_checkpointed().await.is_err() {
                 self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
             }
             return true;
         }
-        journal.release(needed, began);
         if needed <= last {
             // A log that cannot be written, or is being written: others go on in what there is.
             self.io.sleep(Duration::from_millis(JOURNAL_RETRY_MS)).await;
         }
         true
+    }
+
+    /// The first commit of the cached journal that a log still needs.
+    fn first_needed(&self, volume: &Rc<Volume>, journal: &Journal) -> u64 {
+        let logs = self.logs.borrow();
+        let logs = logs.values().filter(|log| Rc::ptr_eq(&log.volume(), volume));
+        let needed = logs.filter_map(|log| log.first_needed_sequence(Lane::Cached));
+        needed.fold(journal.committed_sequence() + 1, u64::min)
     }
 
     /// The logs of the volume that are `wanted`, in order.

@@ -11,8 +11,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use crate::bounds::{
-    WRITE_BACK_BYTES, WRITE_BACK_QUEUED, WRITE_BACK_QUEUED_BYTES, WRITE_BEHIND_LAG, WRITE_BEHIND_LAG_SHARE,
-    WRITE_BEHIND_SYNC_SHARE,
+    WRITE_BACK_BYTES, WRITE_BACK_QUEUED, WRITE_BACK_QUEUED_BYTES, WRITE_BEHIND_EXHAUSTED_SHARE,
+    WRITE_BEHIND_LAG, WRITE_BEHIND_LAG_SHARE, WRITE_BEHIND_SYNC_SHARE,
 };
 use crate::error::IoFailure;
 use crate::io::{Monotonic, OpenMode};
@@ -149,6 +149,12 @@ impl WriteBehind {
     pub fn lags(&self) -> bool {
         let bytes = self.bytes_max - self.room.available();
         bytes > self.bytes_max / WRITE_BEHIND_LAG_SHARE || bytes > 0 && self.kept.get() > WRITE_BEHIND_LAG
+    }
+
+    /// Whether flushes wait for room, or soon will, or have more files than can be taken.
+    pub fn is_exhausted(&self) -> bool {
+        self.room.available() < self.bytes_max / WRITE_BEHIND_EXHAUSTED_SHARE
+            || self.open_files.get() >= self.files_max
     }
 
     /// Waits for room, since a direct write would queue up behind all that the kernel has given to the disk. None where there

@@ -40,9 +40,9 @@ pub use sharing::SharedSyncs;
 
 use crate::bounds::{
     BALLAST_BYTES, BALLAST_UNUSED_BYTES, CACHED_JOURNAL_BYTES_MAX, CACHED_JOURNAL_SHARE, CHUNK_BYTES_MAX,
-    DEPARTURES_MAX, DISK_SPACE_EVERY_MS, OPEN_SEGMENTS_MAX, OPEN_SEGMENTS_MIN, RECOVERY_LOGS_MAX,
-    SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES, SEGMENT_WRITES_BYTES_MAX,
-    SEGMENT_WRITES_PACED, SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX, UNPACKING_MAX,
+    DEPARTURES_MAX, DISK_SPACE_EVERY_MS, JOURNAL_OVERFLOW_SHARE, OPEN_SEGMENTS_MAX, OPEN_SEGMENTS_MIN,
+    RECOVERY_LOGS_MAX, SEGMENT_BACKLOG_BYTES, SEGMENT_CLOSINGS_MAX, SEGMENT_WRITE_BYTES,
+    SEGMENT_WRITES_BYTES_MAX, SEGMENT_WRITES_PACED, SHARED_BYTES_MIN, UNCOMMITTED_BYTES_MAX, UNPACKING_MAX,
 };
 use crate::disk::{Claim, DiskRoom, FailedMark, ProducerActivity};
 use crate::error::{AppendError, IoFailure};
@@ -517,6 +517,17 @@ impl Volume {
         self.core_use.look(&self.io);
         let is_short = self.cached.get().is_some_and(|journal| journal.is_short());
         self.behind.lags() || is_short && !self.core_use.is_busy()
+    }
+
+    /// Lets the cached journal overflow if it is filling up because flushes are stalled. If they are limited by the core or by the
+    /// disk's bandwidth instead, a full journal is the backpressure that producers need.
+    pub(crate) fn absorb_stall(&self) {
+        self.core_use.look(&self.io);
+        let Some(journal) = self.cached.get().filter(|journal| journal.is_short()) else { return };
+        if !self.core_use.is_busy() && !self.behind.is_exhausted() {
+            let share = self.limits.write_behind_bytes / JOURNAL_OVERFLOW_SHARE;
+            journal.allow_overflow(share.min(self.limits.journal_bytes));
+        }
     }
 
     /// Files below a directory, or one file, were renamed or removed, or are about to be.

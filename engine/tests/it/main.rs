@@ -54,6 +54,7 @@ mod shard_panic;
 mod shards;
 mod shortage;
 mod shutdown;
+mod stalls;
 mod topic_ids;
 mod transactions;
 mod truncation;
