@@ -386,6 +386,9 @@ impl Round {
             let leaves_hole = self.has(|it| {
                 matches!(it, Action::RemoveSegments | Action::RestoreSegment | Action::RemoveOwnFiles)
             });
+            // Only the latest checkpoint may say that the segments have what a power loss took from the journal.
+            let takes_checkpoint = |it| matches!(it, Action::RestoreCheckpoints | Action::RemoveCheckpoints);
+            let leaves_hole = leaves_hole || self.stop == Stop::PowerLoss && self.has(takes_checkpoint);
             let had_hole_below = |offset| reference.failures.iter().any(|failure| *failure < offset);
             let is_put_back = self.has_cached_journal && self.has(Action::changes_segments);
             let lost = lost.filter(|batch| !(is_put_back && had_hole_below(batch.offset)));
