@@ -74,8 +74,8 @@ impl Directory {
             if !end.is_empty() {
                 seed.producers = end;
             }
-            if !stored_epochs.starts().is_empty() {
-                // Compaction may have taken the batches with which an epoch began.
+            if stored_epochs.latest() >= seed.epochs.latest() {
+                // Compaction may have taken the batches with which an epoch began. But the file may be older than the last segment.
                 seed.epochs = stored_epochs;
             }
         }
