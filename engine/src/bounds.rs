@@ -395,8 +395,9 @@ pub const DISK_RESERVE_BYTES: u64 = 64 << 20;
 pub const DISK_CREDIT_SHARE: u64 = 128;
 pub const DISK_CREDIT_BYTES_MAX: u64 = 1 << 20;
 
-/// Bytes of a removed file that are freed at a time: usually, and at most.
-pub const DISCARD_STEP_BYTES: u64 = 1 << 20;
+/// Bytes of a removed file that are freed at a time: usually, and at most. A truncation within a folio would zero the rest of it,
+/// which a socket may still hold.
+pub const DISCARD_STEP_BYTES: u64 = FOLIO_BYTES_MAX;
 pub const DISCARD_STEP_BYTES_MAX: u64 = 64 << 20;
 
 /// A file that is open elsewhere is looked at this many times, with this pause: the broker's own descriptors close in the background.
@@ -443,6 +444,45 @@ pub const PRODUCERS_PER_PARTITION_MAX: usize = 10_000;
 /// Batches remembered per producer to answer duplicates (as Kafka's
 /// `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`).
 pub const PRODUCER_BATCHES_MAX: usize = 5;
+
+/// The largest unit of the page cache where pages have 4 KiB. Each starts at a multiple of its size.
+pub const FOLIO_BYTES_MAX: u64 = 2 << 20;
+
+/// How far beyond a read the kernel is assumed to read ahead: twice a `read_ahead_kb` of 16 MiB.
+pub const KERNEL_READAHEAD_BYTES_MAX: u64 = 32 << 20;
+
+/// Fewer bytes are copied into the socket: sendfile takes three more packets and system calls than one send.
+pub const SEND_FILE_BYTES_MIN: usize = 64 << 10;
+
+/// Bytes of one sendfile call, for which the shard does nothing else.
+pub const SEND_FILE_STEP_BYTES: u64 = 1 << 20;
+
+/// Batches are described together up to this size. A response from a file may fall short of its limit by as much.
+pub const SPAN_BYTES_MAX: usize = 64 << 10;
+
+/// Spans take at most one part in this many of the cold cache. A gigabyte of segments needs 0.7 to 1.3 MB.
+pub const SPAN_MEMORY_SHARE: usize = 8;
+
+/// Cached bytes are validated again after this long, and expired spans are looked for this often.
+pub const SPAN_LIFETIME: Duration = Duration::from_secs(600);
+pub const SPAN_EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Beside producers, a byte from the page cache counts as this fraction of one from the disk against the read rate.
+pub const CACHED_READ_COST_SHARE: usize = 4;
+
+/// Up to this many bytes and batches per second, a shard has CPU to spare for writing through the page cache.
+pub const MODERATE_BYTE_RATE_MAX: f64 = 160e6;
+pub const MODERATE_BATCH_RATE_MAX: f64 = 20_000.0;
+
+/// It does so for logs that get at least this many bytes per second.
+pub const CACHED_LOG_RATE_MIN: f64 = 100e3;
+
+/// A log's writes go through the page cache for this long after a fetch below its tail.
+pub const READER_BEHIND_FOR: Duration = Duration::from_secs(10);
+
+/// They also do while its last fetch is between these ages, and has not seen the end of the log.
+pub const READER_SILENT_AFTER: Duration = Duration::from_millis(100);
+pub const READER_FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 
 /// Bytes of one cold chunk, the unit of reading and caching segments.
 pub const COLD_CHUNK_BYTES: usize = 256 << 10;

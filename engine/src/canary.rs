@@ -97,6 +97,12 @@ pub enum Canary {
     StaleCheckpointTrusted,
     /// Recovery deletes restored segments below the log start offset.
     RestoredSegmentsDeleted,
+    /// Pages that the kernel has evicted and read ahead again count as validated.
+    EvictedPagesTrusted,
+    /// A response whose pages were evicted is read again and sent without validation.
+    EvictedRangeNotValidated,
+    /// A truncation changes a segment in place although sockets may hold its pages.
+    SentPagesTruncated,
 }
 
 thread_local! {

@@ -10,6 +10,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{AlignedBuf, FileUsers, PathStatus, PinnedBuffers, RecordType, Symlink, TlsKey};
+use super::{AlignedBuf, FileUsers, PathStatus, PinnedBuffers, RecordType, SharedFile, Symlink, TlsKey};
 
 /// Names one operation in flight; chosen by the reactor: a dense slab index (low 32 bits), which a driver may
 /// use to index storage of its own, and above it a generation of 31 bits. The highest bit is the driver's,
@@ -84,7 +85,7 @@ pub enum OpenMode {
     /// Create or truncate through the page cache; for small cold files (they go to a
     /// kernel worker, never the shard).
     BufferedCreate,
-    /// Existing file through the page cache, to be written: the kernel takes the bytes at once and writes them later.
+    /// Existing file through the page cache, to be read and written: the kernel takes the bytes at once and writes them later.
     /// In a kernel worker, too.
     WriteBehind,
 }
@@ -284,6 +285,43 @@ pub trait Driver {
     /// driver keeps `buffers` until the kernel reads them no more, and then [releases](PinnedBuffers::release) them.
     fn submit_zero_copy(&self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
         self.submit(id, buffers.into_plain_send(socket));
+    }
+
+    /// Starts an operation that completes when the socket can take bytes, or has failed. It counts as a [`Send`](Op::Send).
+    fn submit_writable(&self, id: OpId, socket: SocketId) {
+        self.submit(id, Op::Send { socket, data: Vec::new(), more: false, record: None });
+    }
+
+    /// Whether the page cache has all of a range that is not empty. False if that is unknown. It neither blocks nor reads.
+    fn is_cached(&self, _file: FileId, _range: Range<u64>) -> bool {
+        false
+    }
+
+    /// Another descriptor of a file that was not opened for direct I/O, for [`send_file`](Self::send_file).
+    ///
+    /// # Errors
+    /// As dup(2); `Unsupported` where sending from files is not safe.
+    fn share_file(&self, _file: FileId) -> io::Result<SharedFile> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// Gives the socket the pages of a prefix of the range, and returns its length. The range must be [cached](Self::is_cached), or
+    /// this waits for the disk. The socket reads the pages until the peer has them, so they must not be changed or zeroed.
+    ///
+    /// # Errors
+    /// As sendfile(2); `WouldBlock` if the socket is full.
+    fn send_file(&self, _socket: SocketId, _file: &SharedFile, _range: Range<u64>) -> io::Result<usize> {
+        Err(io::ErrorKind::Unsupported.into())
+    }
+
+    /// A count that grows whenever a call of this thread starts a read from a disk, also as readahead.
+    fn blocks_read(&self) -> u64 {
+        0
+    }
+
+    /// Reads all of a range without blocking this thread. `path` is where the file was opened.
+    fn read_shared(&self, _path: &Path, _file: &SharedFile, _range: Range<u64>) -> Query<Vec<u8>> {
+        Box::pin(std::future::ready(Err(io::ErrorKind::Unsupported.into())))
     }
 
     /// Asks for an early end of an operation in flight; it still completes (as

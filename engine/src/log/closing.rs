@@ -98,9 +98,7 @@ impl Log {
         })
         .await?;
         // This covers the name of the active segment too, which the next roll would otherwise wait for.
-        let names = self.state.borrow().unsynced.names();
-        self.sync_directory().await?;
-        self.state.borrow_mut().unsynced.names_synced(names);
+        self.sync_names().await?;
         for segment in &group {
             if !self.state.borrow().transactions.markers_in(segment.clone()).is_empty() {
                 self.write_aborted(segment.clone()).await?;

@@ -1,4 +1,4 @@
-//! Segments' bytes in memory for readers that are behind: fixed chunks, read directly, shared by all readers
+//! Segments' bytes in memory for readers that are behind: fixed chunks, read through the page cache, shared by all readers
 //! of a shard, bounded (`cold_size`). Reading ahead and the number of reads in flight are bounded too, so that a replay at
 //! full speed leaves the disk to the journal.
 
@@ -14,12 +14,13 @@ use super::cold_pace::ColdPace;
 use super::cold_size::ColdSize;
 use super::index_cache::IndexCache;
 use super::large::LargeBatches;
+use super::trusted::{SegmentKey, TrustedSpans};
 use crate::bounds::{
-    COLD_CHUNK_BYTES, IDLE_READ_AHEAD_CHUNKS_MAX, IDLE_READ_AHEAD_LOADS_MAX, IDLE_READ_AHEAD_READS,
-    READ_AHEAD_CHUNKS,
+    CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, IDLE_READ_AHEAD_CHUNKS_MAX, IDLE_READ_AHEAD_LOADS_MAX,
+    IDLE_READ_AHEAD_READS, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS, SPAN_MEMORY_SHARE,
 };
 use crate::error::IoFailure;
-use crate::io::{AlignedBuf, OpenMode};
+use crate::io::AlignedBuf;
 use crate::reactor::Io;
 use crate::reactor::sync::{Notify, OwnedPermit};
 use crate::volume::{ColdReads, Volume};
@@ -61,6 +62,12 @@ pub struct ColdTotals {
     pub read_bytes: u64,
     /// Bytes of batches whose CRC was computed.
     pub validated_bytes: u64,
+    /// Bytes for consumers and followers from the tail, this cache or the page cache.
+    pub fetched_from_memory_bytes: u64,
+    /// Bytes for them that had to be read from the disk.
+    pub fetched_from_disk_bytes: u64,
+    /// Bytes of either kind that were left to sendfile.
+    pub sent_from_file_bytes: u64,
 }
 
 /// See the module. One per shard.
@@ -79,6 +86,7 @@ pub struct ColdCache {
     wanted: Cell<(u64, u64)>,
     totals: RefCell<ColdTotals>,
     large: LargeBatches,
+    pub(super) trusted: TrustedSpans,
 }
 
 /// Which bytes are wanted.
@@ -90,13 +98,15 @@ pub(super) struct ColdSource<'a> {
     pub segment: i64,
     /// Bytes of the segment that are written.
     pub valid: u64,
-    /// The kernel may have some in its memory alone.
-    pub is_behind: bool,
     /// How long a read may give way to appends.
     pub patience: Duration,
 }
 
 impl ColdSource<'_> {
+    pub fn key(&self) -> SegmentKey {
+        (self.log, self.segment)
+    }
+
     /// Those of the chunks that the segment has.
     fn existing(&self, indexes: Range<u64>) -> Range<u64> {
         indexes.start..indexes.end.min(self.valid.div_ceil(COLD_CHUNK_BYTES as u64))
@@ -119,6 +129,7 @@ impl ColdCache {
             wanted: Cell::default(),
             totals: RefCell::default(),
             large: LargeBatches::default(),
+            trusted: TrustedSpans::new(bytes_max / SPAN_MEMORY_SHARE),
         })
     }
 
@@ -151,6 +162,14 @@ impl ColdCache {
             self.io.sleep(wait).await;
         }
         self.read_turn(source.volume).await
+    }
+
+    /// Gives way to appends before `bytes` are sent from the page cache.
+    pub(super) async fn pace_cached(&self, bytes: usize, patience: Duration) {
+        let wait = self.pace.take_turn(bytes / CACHED_READ_COST_SHARE, patience, self.io.now());
+        if !wait.is_zero() {
+            self.io.sleep(wait).await;
+        }
     }
 
     /// Each directory has turns of its own: a disk that hangs keeps all that it gets.
@@ -188,7 +207,7 @@ impl ColdCache {
         self.wanted.set((hits + u64::from(was_here), misses + u64::from(!was_here)));
     }
 
-    /// How often a reader found a chunk here, and how often it had to wait for the disk.
+    /// How often a reader found a chunk here, and how often it had to wait for a read.
     pub fn hits_and_misses(&self) -> (u64, u64) {
         self.wanted.get()
     }
@@ -202,9 +221,19 @@ impl ColdCache {
         self.totals.borrow_mut().validated_bytes += bytes as u64;
     }
 
-    /// Bytes held by chunks and indexes.
+    pub(super) fn count_fetched(&self, bytes: usize, disk_bytes: usize) {
+        let mut totals = self.totals.borrow_mut();
+        totals.fetched_from_memory_bytes += (bytes - disk_bytes) as u64;
+        totals.fetched_from_disk_bytes += disk_bytes as u64;
+    }
+
+    pub(super) fn count_sent_from_file(&self, bytes: usize) {
+        self.totals.borrow_mut().sent_from_file_bytes += bytes as u64;
+    }
+
+    /// Bytes held by chunks, indexes and spans.
     pub fn memory_bytes(&self) -> usize {
-        self.contents.borrow().bytes + self.indexes.memory_bytes()
+        self.contents.borrow().bytes + self.indexes.memory_bytes() + self.trusted.memory_bytes()
     }
 
     fn lookup(&self, key: Key, wanted: usize) -> Option<ColdChunk> {
@@ -234,17 +263,19 @@ impl ColdCache {
         wanted: usize,
     ) -> Result<ColdChunk, IoFailure> {
         let loading = Loading { cache: self, key };
-        let _turn = self.paced_turn(source, wanted).await;
-        let file = if source.is_behind {
-            // A direct read would wait for the disk.
-            let opened = self.io.open(source.path, OpenMode::Buffered).await;
-            opened.map_err(|error| IoFailure::new("open", source.path, error))?
-        } else {
-            source.volume.files.open(source.path).await?
-        };
-        let (offset, began) = (key.2 * COLD_CHUNK_BYTES as u64, self.io.recent());
-        let (read, buf) =
-            file.read_at(AlignedBuf::recycled(COLD_CHUNK_BYTES), COLD_CHUNK_BYTES, offset).await;
+        let offset = key.2 * COLD_CHUNK_BYTES as u64;
+        let range = offset..offset + wanted as u64;
+        let is_cached = !self.trusted.is_missing(source.key(), offset)
+            && source.volume.files.is_cached(source.path, range.clone());
+        let _turn =
+            self.paced_turn(source, if is_cached { wanted / CACHED_READ_COST_SHARE } else { wanted }).await;
+        let file = source.volume.files.open_buffered(source.path).await?;
+        let began = self.io.recent();
+        let origin = self.trusted.before_read(source.key(), &file, range, source.valid, began);
+        if origin.is_disk {
+            self.detach_later_chunks(key);
+        }
+        let (read, buf) = file.read_at(AlignedBuf::recycled(COLD_CHUNK_BYTES), wanted, offset).await;
         let read = read.map_err(|error| IoFailure::new("read", source.path, error))?;
         self.reads(source.volume).note_latency(self.io.recent().since(began));
         self.totals.borrow_mut().read_bytes += read as u64;
@@ -253,10 +284,19 @@ impl ColdCache {
                 std::io::Error::other(format!("unexpected end of file: {} bytes are missing", wanted - read));
             return Err(IoFailure::new("read", source.path, error));
         }
-        let chunk = ColdChunk::new(buf.freeze().slice(..wanted));
+        let chunk = ColdChunk::new(buf.freeze().slice(..wanted), origin, began);
         self.insert(key, chunk.clone());
         drop(loading);
         Ok(chunk)
+    }
+
+    /// The kernel's readahead may replace the pages that they were copied from.
+    fn detach_later_chunks(&self, (log, segment, index): Key) {
+        let contents = self.contents.borrow();
+        let later = index + 1..=index + KERNEL_READAHEAD_BYTES_MAX / COLD_CHUNK_BYTES as u64;
+        for cached in later.filter_map(|index| contents.chunks.get(&(log, segment, index))) {
+            cached.chunk.detach_from_page_cache();
+        }
     }
 
     fn insert(&self, key: Key, chunk: ColdChunk) {
@@ -273,16 +313,23 @@ impl ColdCache {
         self.shrink();
     }
 
-    /// Drops the oldest chunks while they exceed their size, or what the indexes leave.
+    /// Drops the oldest chunks while they exceed their size, or what indexes and spans leave.
     pub(crate) fn shrink(&self) {
         let (mut contents, mut size) = (self.contents.borrow_mut(), self.size.borrow_mut());
         // Entries above their share are on their way to files, and readers need some chunks meanwhile.
         let left = self.bytes_max - self.indexes.memory_bytes().min(self.bytes_max / 2);
+        let left = left.saturating_sub(self.trusted.memory_bytes());
         while contents.bytes > size.bytes().min(left) {
             let Some((_, oldest)) = contents.by_use.pop_first() else { break };
             size.note_dropped(oldest);
             contents.remove(oldest);
         }
+    }
+
+    /// Regular upkeep.
+    pub(crate) fn trim(&self) {
+        self.trusted.expire(self.io.now());
+        self.shrink();
     }
 
     /// Reads the chunks after `index` in the background, for a reader that moves forward.
@@ -327,10 +374,9 @@ impl ColdCache {
         }
         self.contents.borrow_mut().unread.insert(key);
         let (cache, volume, path) = (Rc::clone(self), Rc::clone(source.volume), source.path.to_path_buf());
-        let ColdSource { log, segment, valid, is_behind, patience, .. } = source;
+        let ColdSource { log, segment, valid, patience, .. } = source;
         let load = async move {
-            let source =
-                ColdSource { volume: &volume, path: &path, log, segment, valid, is_behind, patience };
+            let source = ColdSource { volume: &volume, path: &path, log, segment, valid, patience };
             // The reader that comes for it will see the error itself.
             if cache.load(source, key, wanted).await.is_err() {
                 cache.contents.borrow_mut().unread.remove(&key);
@@ -349,7 +395,9 @@ impl ColdCache {
     pub(crate) fn forget(&self, log: u64, before: Option<i64>) {
         let mut contents = self.contents.borrow_mut();
         let contents = &mut *contents;
-        let gone = |key: &Key| key.0 == log && before.is_none_or(|before| key.1 < before);
+        let is_gone = |key: &SegmentKey| key.0 == log && before.is_none_or(|before| key.1 < before);
+        self.trusted.forget(is_gone);
+        let gone = |key: &Key| is_gone(&(key.0, key.1));
         contents.unread.retain(|key| !gone(key));
         contents.chunks.retain(|key, cached| {
             let keep = !gone(key);

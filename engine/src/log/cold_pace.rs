@@ -10,7 +10,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use crate::bounds::{CATCH_UP_FACTOR, COLD_CHUNK_BYTES, COLD_PACED_FOR, COLD_WAIT_MAX, PRODUCED_RATE_WINDOW};
+use crate::bounds::{
+    CATCH_UP_FACTOR, COLD_CHUNK_BYTES, COLD_PACED_FOR, COLD_WAIT_MAX, MODERATE_BATCH_RATE_MAX,
+    MODERATE_BYTE_RATE_MAX, PRODUCED_RATE_WINDOW,
+};
 use crate::io::Monotonic;
 
 /// See the module. One per shard.
@@ -20,10 +23,11 @@ pub(super) struct ColdPace {
     bytes_per_second: Option<f64>,
     /// Until then the last append counts.
     paced_until: Cell<Monotonic>,
-    /// Since when so many bytes were appended.
-    window: Cell<(Monotonic, u64)>,
-    /// Bytes in a second, in the window before that.
+    /// Since when so many bytes and batches were appended.
+    window: Cell<(Monotonic, u64, u64)>,
+    /// Bytes and batches in a second, in the window before that.
     produced_rate: Cell<f64>,
+    batch_rate: Cell<f64>,
     /// When the reads that have their turn will have had their time.
     next_turn: Cell<Monotonic>,
 }
@@ -35,13 +39,19 @@ impl ColdPace {
 
     pub fn note_appended(&self, bytes: usize, now: Monotonic) {
         self.paced_until.set(now.after(COLD_PACED_FOR));
-        let (began, before) = self.window.get();
-        let (passed, bytes) = (now.since(began), before + bytes as u64);
+        let (began, before, batches) = self.window.get();
+        let (passed, bytes, batches) = (now.since(began), before + bytes as u64, batches + 1);
         if passed < PRODUCED_RATE_WINDOW {
-            return self.window.set((began, bytes));
+            return self.window.set((began, bytes, batches));
         }
         self.produced_rate.set(bytes as f64 / passed.as_secs_f64());
-        self.window.set((now, 0));
+        self.batch_rate.set(batches as f64 / passed.as_secs_f64());
+        self.window.set((now, 0, 0));
+    }
+
+    /// Whether appends leave the shard CPU to spare.
+    pub fn is_load_moderate(&self) -> bool {
+        self.produced_rate.get() <= MODERATE_BYTE_RATE_MAX && self.batch_rate.get() <= MODERATE_BATCH_RATE_MAX
     }
 
     /// Bytes in a second; None while nothing waits.

@@ -40,6 +40,13 @@ pub(crate) enum Written {
     GaveWay,
 }
 
+/// The way that a write has taken to the disk.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Route {
+    Direct,
+    PageCache,
+}
+
 /// One write of a chunk.
 struct Write {
     segment: i64,
@@ -57,6 +64,26 @@ struct Write {
     fresh_bytes: u64,
     /// On stable storage when it ends. Otherwise a sync is to follow.
     is_durable: bool,
+}
+
+impl Write {
+    /// On either route, the device has taken each piece before the next starts, so no dirty pages pile up.
+    async fn perform(&self, file: &File, route: Route, piece_bytes: usize) -> std::io::Result<()> {
+        let (mut rest, mut position) = (self.pages.clone(), self.file_start + self.from as u64);
+        loop {
+            let piece = rest.split_to(piece_bytes.min(rest.len()));
+            let last_page = if rest.is_empty() { self.last_page.clone() } else { Bytes::new() };
+            let len = (piece.len() + last_page.len()) as u64;
+            file.write_both(piece, last_page, position, self.is_durable).await?;
+            if route == Route::PageCache && !self.is_durable {
+                file.write_back(position, len).await?;
+            }
+            if rest.is_empty() {
+                return Ok(());
+            }
+            position += len;
+        }
+    }
 }
 
 impl Log {
@@ -122,8 +149,7 @@ impl Log {
             let Some(write) = next else { return Ok(Written::AsWanted) };
             let outcome = self.write(&write, goal).await;
             self.note_disk(&outcome);
-            outcome?;
-            self.note_written(&write);
+            self.note_written(&write, outcome?);
             self.cut_to_size().await.inspect_err(|_| self.failing.set(true))?;
             if goal == Goal::Sealed && self.flushing.is_awaited() {
                 return Ok(Written::GaveWay);
@@ -145,8 +171,7 @@ impl Log {
             write.is_durable = company.is_none();
             let outcome = self.write(&write, Goal::Appended).await;
             self.note_disk(&outcome);
-            outcome?;
-            self.note_written(&write);
+            self.note_written(&write, outcome?);
         }
         if let Some(company) = &mut company {
             company.wait_written().await;
@@ -168,7 +193,7 @@ impl Log {
         Ok(())
     }
 
-    fn note_disk(&self, outcome: &Result<(), IoFailure>) {
+    fn note_disk(&self, outcome: &Result<Route, IoFailure>) {
         self.failing.set(outcome.is_err());
         // Another failure says no more of a full disk, and this log may be the only one that would find out.
         self.room().set_full(outcome.as_ref().is_err_and(IoFailure::is_no_space));
@@ -181,7 +206,7 @@ impl Log {
         state.tail.chunks().iter().find_map(|chunk| plan(chunk, committed, goal))
     }
 
-    async fn write(&self, write: &Write, goal: Goal) -> Result<(), IoFailure> {
+    async fn write(&self, write: &Write, goal: Goal) -> Result<Route, IoFailure> {
         // First, since it may take long, and logs that wait for the disk need the rest too.
         let room = if goal == Goal::Appended { None } else { self.room_behind(write).await };
         let is_paced = goal == Goal::Sealed && room.is_none();
@@ -195,44 +220,45 @@ impl Log {
         let _slot = self.volume().writes.acquire(bytes.min(SEGMENT_WRITES_BYTES_MAX)).await;
         // Not before: the log may have been moved while it waited.
         let (file, path) = self.file_for(write.segment, end).await?;
-        let position = write.file_start + write.from as u64;
-        let failed = |error| IoFailure::new("write", &path, error);
-        let last_page = write.last_page.clone();
         if !write.is_durable {
             self.state.borrow_mut().unsynced.note(write.segment);
         }
-        if goal == Goal::Appended {
-            let pages = write.pages.clone();
-            return file.write_both(pages, last_page, position, write.is_durable).await.map_err(failed);
-        }
-        if room.is_some() && self.state.borrow().true_sized == Some(write.segment) {
-            // Before the kernel has so much of it that a sync takes long.
-            self.sync_growth().await?;
-        }
         if let Some(room) = room {
-            return self.write_behind(write, &path, room).await;
+            if self.state.borrow().true_sized == Some(write.segment) {
+                // Before the kernel has so much of it that a sync takes long.
+                self.sync_growth().await?;
+            }
+            return self.write_behind(write, &path, room).await.map(|()| Route::PageCache);
         }
-        // One piece after the other: a large write would hold up the journal's commits
-        // on their way to the device.
+        let is_commit = goal == Goal::Appended;
+        let (file, route) = self.choose_route(file, &path, is_commit).await;
+        // One piece after the other: a large write would hold up the journal's commits on their way to the device.
+        let piece_bytes = if is_commit { usize::MAX } else { self.volume().piece_bytes() };
         let began = self.io.now();
-        let mut rest = write.pages.clone();
-        let mut at = position;
-        while rest.len() > self.volume().piece_bytes() {
-            let piece = rest.split_to(self.volume().piece_bytes());
-            let end = at + piece.len() as u64;
-            file.write_at(piece, at, false).await.map_err(failed)?;
-            at = end;
+        let written = write.perform(&file, route, piece_bytes).await;
+        written.map_err(|error| IoFailure::new("write", &path, error))?;
+        if !is_commit {
+            self.volume().sharing.note_behind(bytes as u64, began, self.io.now());
         }
-        file.write_both(rest, last_page, at, false).await.map_err(failed)?;
-        self.volume().sharing.note_behind(bytes as u64, began, self.io.now());
-        Ok(())
+        Ok(route)
     }
 
-    /// Where the disk lags behind a log that does not wait for it, the kernel may take the bytes: up to the directory's
-    /// bound, and while a sync has not brought them onto the disk.
+    /// A write goes past the page cache if there is no descriptor for the other way.
+    async fn choose_route(&self, direct: File, path: &Path, is_commit: bool) -> (File, Route) {
+        if self.should_cache_write(is_commit)
+            && let Ok(buffered) = self.volume().files.open_buffered(path).await
+        {
+            return (buffered, Route::PageCache);
+        }
+        (direct, Route::Direct)
+    }
+
+    /// For a log that does not wait for the disk, the kernel takes the bytes if the disk lags or readers will want them cached: up to
+    /// the directory's bound, and until they are written back.
     async fn room_behind(&self, write: &Write) -> Option<OwnedPermit> {
         let volume = self.volume();
-        if self.state.borrow().lane == Lane::Durable || !volume.disk_lags() {
+        if self.state.borrow().lane == Lane::Durable || !volume.disk_lags() && !self.should_cache_write(false)
+        {
             return None;
         }
         let path = FileKind::Log.path(&self.directory(), write.segment);
@@ -280,11 +306,12 @@ impl Log {
         Ok(file)
     }
 
-    fn note_written(&self, write: &Write) {
+    fn note_written(&self, write: &Write, route: Route) {
         let state = &mut *self.state.borrow_mut();
         self.room().flushed(write.fresh_bytes);
         let is_it = |chunk: &&mut Chunk| chunk.first_offset() == write.first_offset;
         let Some(chunk) = state.tail.chunks_mut().iter_mut().find(is_it) else { return };
+        self.note_caching(chunk, write.from, write.to, route == Route::PageCache);
         chunk.written = chunk.written.max(write.to);
         let (byte, offset) = chunk.boundary_at(chunk.written);
         let position =

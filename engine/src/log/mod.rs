@@ -8,6 +8,7 @@
 
 mod allocation;
 mod append;
+mod caching;
 mod closing;
 mod cold;
 mod cold_chunk;
@@ -19,6 +20,8 @@ mod cut;
 mod direct;
 mod early;
 pub mod epoch;
+mod fetch;
+mod file_range;
 mod flush;
 mod gathering;
 mod identity;
@@ -55,6 +58,7 @@ mod seek;
 mod segment;
 mod shared_segment;
 mod shutdown;
+mod span;
 mod spill;
 mod stretch;
 mod sync;
@@ -64,6 +68,7 @@ mod tombstone;
 mod traffic;
 mod transactions;
 mod truncation;
+mod trusted;
 mod unpack;
 mod unsynced;
 mod walk;
@@ -82,6 +87,7 @@ pub(crate) use compact::SegmentInfo;
 pub use copy::LogRole;
 pub use cut::LogCut;
 pub use epoch::{EpochEnd, EpochHistory, EpochStart};
+pub use file_range::FileRange;
 pub(crate) use flush::{Goal, Written};
 pub use identity::{Anchor, LogIdentity};
 pub(crate) use large::check_memory;
@@ -319,6 +325,9 @@ pub struct Log {
     relocation: RefCell<Option<Rc<Relocation>>>,
     traffic: Cell<Traffic>,
     pin: cut::SegmentPin,
+    readers: caching::Readers,
+    /// Sockets may hold pages of the batches below this offset.
+    sent_from_files: Cell<i64>,
 }
 
 impl Log {
@@ -417,6 +426,8 @@ impl Log {
             relocation: RefCell::new(None),
             traffic: Cell::default(),
             pin: cut::SegmentPin::new(),
+            readers: caching::Readers::default(),
+            sent_from_files: Cell::new(0),
         })
     }
 

@@ -1,8 +1,8 @@
 //! Serving reads: from the tail's chunks without a copy, from segments through the cold cache.
 //!
 //! Only whole batches leave, the first one being the batch that contains the offset asked for. What comes
-//! from a segment is checked on the way (`stretch`), header against neighbours and every byte against its CRC: a damaged
-//! medium is reported with file, position and offset, and never served.
+//! from a segment is checked on the way (`stretch`), header against neighbours and, unless it is `trusted`, every byte against its CRC:
+//! a damaged medium is reported with file, position and offset, and never served.
 
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -81,7 +81,6 @@ impl ColdSegment {
             log: self.content,
             segment: self.base_offset,
             valid: self.valid,
-            is_behind: self.volume.behind.has(&self.path),
             patience: self.patience,
         }
     }
@@ -107,12 +106,25 @@ impl Log {
         request: ReadRequest,
         isolation: Isolation,
     ) -> Result<LogSlice, ReadError> {
+        let slice = self.read_below(request, isolation, i64::MAX).await?;
+        self.count_read(isolation, slice.total_bytes);
+        Ok(slice)
+    }
+
+    /// Only batches below the offset `end`.
+    pub(super) async fn read_below(
+        self: &Rc<Self>,
+        request: ReadRequest,
+        isolation: Isolation,
+        end: i64,
+    ) -> Result<LogSlice, ReadError> {
         let slice = loop {
             self.check_readable()?;
-            if let Some(slice) = self.read_tail(&request, isolation)? {
+            if let Some(slice) = self.read_tail(&request, isolation, end)? {
                 break slice;
             }
-            if let Some(slice) = self.attempt(async || self.read_cold(&request, isolation).await).await? {
+            if let Some(slice) = self.attempt(async || self.read_cold(&request, isolation, end).await).await?
+            {
                 break slice;
             }
         };
@@ -123,7 +135,6 @@ impl Log {
                 high_watermark: self.high_watermark(),
             });
         }
-        self.count_read(isolation, slice.total_bytes);
         Ok(slice)
     }
 
@@ -136,6 +147,11 @@ impl Log {
             return Some(0);
         }
         state.tail.bytes_from(offset, end)
+    }
+
+    /// The files change, so reads under way start again, and what is cached or trusted of them is dropped.
+    pub(super) fn renew_content(&self) {
+        self.cold.forget(self.content.replace(self.cold.new_key()), None);
     }
 
     /// Reads from segment files, again if they have changed meanwhile.
@@ -189,14 +205,19 @@ impl Log {
         (base_offset > segment || base_offset == segment && at >= synced_pages).then_some(failure)
     }
 
-    fn read_tail(&self, request: &ReadRequest, isolation: Isolation) -> Result<Option<LogSlice>, ReadError> {
+    fn read_tail(
+        &self,
+        request: &ReadRequest,
+        isolation: Isolation,
+        end: i64,
+    ) -> Result<Option<LogSlice>, ReadError> {
         let state = self.state.borrow();
         let (log_start, high_watermark) = (state.reach.log_start(), state.reach.high_watermark());
         if request.offset < log_start || request.offset > state.reach.end() {
             return Err(ReadError::OutOfRange { log_start, high_watermark });
         }
         let mut slice = state.empty_slice(request.offset, isolation);
-        let end = state.visible_end(isolation);
+        let end = end.min(slice.visible_end);
         if request.offset >= end {
             return Ok(Some(slice));
         }
@@ -207,6 +228,9 @@ impl Log {
             slice.next_offset = part.next_offset;
             slice.bytes.push(part.bytes);
         }
+        if !request.once {
+            self.cold.count_fetched(slice.total_bytes, 0);
+        }
         Ok(Some(slice))
     }
 
@@ -214,6 +238,7 @@ impl Log {
         self: &Rc<Self>,
         request: &ReadRequest,
         isolation: Isolation,
+        end: i64,
     ) -> Result<LogSlice, ReadError> {
         let mut offset = request.offset;
         loop {
@@ -221,7 +246,7 @@ impl Log {
             let segment = ColdSegment { patience: self.patience(request, isolation), ..segment };
             let start = self.seek(&segment, offset).await?;
             if let Some(first) = start {
-                return self.collect(&segment, first, request, isolation).await;
+                return self.collect(&segment, first, request, isolation, end).await;
             }
             // Nothing at or above the offset in this segment: on to the next, or to the tail.
             let next = self
@@ -243,14 +268,14 @@ impl Log {
                 }
             }
             let again = ReadRequest { offset, ..*request };
-            if let Some(slice) = self.read_tail(&again, isolation)? {
+            if let Some(slice) = self.read_tail(&again, isolation, end)? {
                 return Ok(slice);
             }
         }
     }
 
     /// Consumers give way to appends. Followers have a pace of their own, and clients wait for what the server reads for itself.
-    fn patience(&self, request: &ReadRequest, isolation: Isolation) -> Duration {
+    pub(super) fn patience(&self, request: &ReadRequest, isolation: Isolation) -> Duration {
         if request.once || isolation == Isolation::Replica {
             return Duration::ZERO;
         }
@@ -281,15 +306,16 @@ impl Log {
         first: Found,
         request: &ReadRequest,
         isolation: Isolation,
+        end_offset: i64,
     ) -> Result<LogSlice, ReadError> {
-        let (mut slice, visible_end) = {
-            let state = self.state.borrow();
-            (state.empty_slice(request.offset, isolation), state.visible_end(isolation))
-        };
-        if !request.once {
+        let mut slice = self.state.borrow().empty_slice(request.offset, isolation);
+        let visible_end = slice.visible_end.min(end_offset);
+        // Otherwise the rest is sent from the file.
+        let reads_on = end_offset == i64::MAX;
+        if !request.once && reads_on {
             self.cold.read_ahead_if_idle(segment.source(), first.position, request.max_bytes);
         }
-        let mut stretch = Stretch::new(self, segment, first.position);
+        let mut stretch = Stretch::new(self, segment, first.position).for_request(request);
         let mut next = Some(first);
         let mut end = first.position;
         while let Some(found) = next.filter(|found| found.last_offset < visible_end) {
@@ -302,7 +328,7 @@ impl Log {
                 if slice.total_bytes > 0 {
                     break;
                 }
-                return self.collect_large(segment, &found, slice).await;
+                return self.collect_large(segment, &found, request, slice).await;
             }
             next = match stretch.check(&found).await {
                 Ok(following) => following,
@@ -314,11 +340,11 @@ impl Log {
             slice.next_offset = found.last_offset + 1;
             end = found.end();
         }
-        slice.bytes = stretch.slices(first.position..end);
+        slice.bytes = stretch.into_slices(first.position..end);
         let chunks = first.position / COLD_CHUNK_BYTES as u64..end / COLD_CHUNK_BYTES as u64;
         if request.once {
             self.pass_on(segment, chunks);
-        } else {
+        } else if reads_on {
             self.cold.read_ahead(segment.source(), chunks.end);
         }
         Ok(slice)

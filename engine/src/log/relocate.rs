@@ -105,7 +105,7 @@ impl Log {
         // From here on nothing is deleted or read from the files, either, and the move cannot be called off.
         self.replacing.set(true);
         // Who was reading reads again: a file may be gone under it.
-        self.content.set(self.cold.new_key());
+        self.renew_content();
         let outcome = self.change_place(copy, relocation, head, &source).await;
         self.replacing.set(false);
         self.replaced.notify_all();
@@ -239,8 +239,7 @@ impl Log {
         let first_open = state.open_segments().first().map_or(i64::MAX, |segment| segment.base_offset);
         state.stored_indexes.retain(|base_offset, _| *base_offset >= first_open);
         drop(guard);
-        self.cold.forget(self.content.get(), None);
-        self.content.set(self.cold.new_key());
+        self.renew_content();
         source.checkpoint_stale.set(true);
         target.checkpoint_stale.set(true);
         // Until then, only a file in the partition's own directory says what it has.

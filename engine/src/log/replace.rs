@@ -103,7 +103,7 @@ impl Log {
         }
         // From here on no segment is dropped, either.
         self.replacing.set(true);
-        self.content.set(self.cold.new_key());
+        self.renew_content();
         let outcome = self.swap_files(group, cleaned.base_offset).await;
         match &outcome {
             Ok(_) => self.swap_state(group, &cleaned),
@@ -196,8 +196,7 @@ impl Log {
         for base in group {
             self.volume().forget_files(&FileKind::Log.path(&self.directory(), *base));
         }
-        self.cold.forget(self.content.get(), None);
-        self.content.set(self.cold.new_key());
+        self.renew_content();
         self.replacing.set(false);
     }
 

@@ -179,7 +179,8 @@ impl Log {
             return Ok(joined(slices.into_iter().map(|slice| slice.bytes).collect()));
         }
         let request = ReadRequest { offset, max_bytes: COMMIT_BYTES_MAX, at_least_one: true, once: true };
-        let slice = self.consistent(async || self.read_cold(&request, Isolation::Replica).await).await?;
+        let slice =
+            self.consistent(async || self.read_cold(&request, Isolation::Replica, i64::MAX).await).await?;
         Ok(joined(slice.bytes))
     }
 

@@ -10,9 +10,10 @@ use thalweg_protocol::batch::HEADER_BYTES;
 
 use super::Log;
 use super::cold_chunk::ColdChunk;
-use super::read::{ColdSegment, OFFSETS_GO_BACK};
+use super::read::{ColdSegment, OFFSETS_GO_BACK, ReadRequest};
+use super::span::Span;
 use crate::batch::BatchHeader;
-use crate::bounds::COLD_CHUNK_BYTES;
+use crate::bounds::{COLD_CHUNK_BYTES, SPAN_EXPIRY_INTERVAL};
 use crate::error::ReadError;
 
 const CHUNK_BYTES: u64 = COLD_CHUNK_BYTES as u64;
@@ -43,12 +44,28 @@ pub(super) struct Stretch<'a> {
     first: u64,
     /// All are whole but the segment's last.
     chunks: Vec<ColdChunk>,
+    /// It is read for a consumer or follower.
+    is_fetch: bool,
+    /// For a fetch: the batches that it has validated, and that the page cache has as well.
+    validated: Vec<Span>,
 }
 
 impl<'a> Stretch<'a> {
     /// Nothing before `position` may be asked of it.
     pub fn new(log: &'a Log, segment: &'a ColdSegment, position: u64) -> Stretch<'a> {
-        Stretch { log, segment, first: position / CHUNK_BYTES, chunks: Vec::new() }
+        Stretch {
+            log,
+            segment,
+            first: position / CHUNK_BYTES,
+            chunks: Vec::new(),
+            is_fetch: false,
+            validated: Vec::new(),
+        }
+    }
+
+    /// A fetch skips the CRC of trusted bytes. The broker's own reads, such as those of compaction, do not.
+    pub fn for_request(self, request: &ReadRequest) -> Stretch<'a> {
+        Stretch { is_fetch: !request.once, ..self }
     }
 
     /// The header at `position`; None at the end of the segment, or at zeros in a closed one. Checks everything that can be told of a header without its body.
@@ -104,13 +121,23 @@ impl<'a> Stretch<'a> {
             self.confirm_header(found).await?;
         }
         self.reach(found.end()).await?;
-        self.check_crc(found)?;
-        match self.header(found.end()).await {
-            Ok(Some(next)) if next.base_offset <= found.last_offset => {
-                Err(self.log.damage(self.segment, next.position, next.base_offset, OFFSETS_GO_BACK))
-            }
-            following => Ok(following.unwrap_or(None)),
+        let range = found.position..found.end();
+        let is_trusted =
+            self.is_fetch && self.pieces(range.clone()).all(|(chunk, _)| chunk.is_trusted(&range));
+        if !is_trusted {
+            self.check_crc(found)?;
         }
+        let following = self.header(found.end()).await.unwrap_or(None);
+        if let Some(next) = following.filter(|next| next.base_offset <= found.last_offset) {
+            return Err(self.log.damage(self.segment, next.position, next.base_offset, OFFSETS_GO_BACK));
+        }
+        if self.is_fetch
+            && !is_trusted
+            && let Some(Some(copied)) = self.pieces(range).map(|(chunk, _)| chunk.copied()).min()
+        {
+            self.validated.push(Span::of_batch(found.position, &found.header, copied));
+        }
+        Ok(following)
     }
 
     /// The first batch was found in other memory, and its chunk may have been read again since. No CRC covers the start of a header.
@@ -141,7 +168,18 @@ impl<'a> Stretch<'a> {
     }
 
     /// Batches that were checked, without a copy.
-    pub fn slices(&self, range: Range<u64>) -> Vec<Bytes> {
+    pub fn into_slices(mut self, range: Range<u64>) -> Vec<Bytes> {
+        let Log { cold, io, .. } = self.log;
+        if self.is_fetch {
+            let from_disk =
+                self.pieces(range.clone()).map(|(chunk, within)| chunk.take_disk_bytes(within.len()));
+            cold.count_fetched((range.end - range.start) as usize, from_disk.sum());
+        }
+        let is_recent =
+            |chunk: &ColdChunk| chunk.copied().is_some_and(|at| io.recent().since(at) < SPAN_EXPIRY_INTERVAL);
+        if !self.validated.is_empty() && self.chunks.iter().all(is_recent) {
+            cold.trusted.add(self.segment.source().key(), std::mem::take(&mut self.validated), io.recent());
+        }
         self.pieces(range).map(|(chunk, within)| chunk.bytes.slice(within)).collect()
     }
 

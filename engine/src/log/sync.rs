@@ -39,7 +39,6 @@ impl Log {
     /// # Errors
     /// After a failed sync the volume is fenced: what it covered may be lost.
     pub(crate) async fn sync(self: &Rc<Self>) -> Result<LogPosition, IoFailure> {
-        // A failure is reported to only one of the syncs that overlap on a file, so the others must wait until it has fenced the volume.
         let _sync = self.syncing.acquire(1).await;
         let (written, mut rolled) = {
             let _one = self.flushing.acquire(1).await;
@@ -55,7 +54,7 @@ impl Log {
             let group: Vec<Mark> = rolled.drain(..=permits.len()).collect();
             self.concurrently(group, async |log, mark| log.sync_unless_gone(mark).await).await?;
         }
-        // For the same reason, this excludes the sync of a direct append.
+        // No direct append is under way meanwhile.
         let _one = self.flushing.acquire(1).await;
         for mark in last {
             self.sync_unless_gone(mark).await?;
@@ -135,7 +134,7 @@ impl Log {
     async fn sync_file(&self, segment: i64) -> Result<(), IoFailure> {
         let path = FileKind::Log.path(&self.directory(), segment);
         let file = self.volume().files.open(&path).await?;
-        self.synced_or_fenced(file.sync().await.map_err(|error| IoFailure::new("sync", &path, error)))
+        self.synced_or_fenced(file.sync_alone().await.map_err(|error| IoFailure::new("sync", &path, error)))
     }
 
     pub(super) async fn sync_names(&self) -> Result<(), IoFailure> {

@@ -5,6 +5,7 @@
 //! writer. Bytes of a chunk never change once appended.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 
 use bytes::Bytes;
 
@@ -111,6 +112,20 @@ impl Chunk {
         let start = self.marks.get(after.checked_sub(1)?)?.start;
         let header = BatchHeader::decode(&self.region.filled_bytes()[start as usize..]).ok()?;
         Some((self.file_start + u64::from(start), header))
+    }
+
+    /// The batches that start within these region bytes, each with its byte of the segment.
+    pub(super) fn batches_starting_in(
+        &self,
+        range: Range<usize>,
+    ) -> impl Iterator<Item = (u64, BatchHeader)> {
+        let first = self.marks.partition_point(|mark| (mark.start as usize) < range.start);
+        self.marks[first..].iter().take_while(move |mark| (mark.start as usize) < range.end).filter_map(
+            |mark| {
+                let header = BatchHeader::decode(&self.region.filled_bytes()[mark.start as usize..]).ok()?;
+                Some((self.file_start + u64::from(mark.start), header))
+            },
+        )
     }
 
     /// Up to where this chunk is the one to write: a continued one leaves its last

@@ -17,6 +17,7 @@ use super::retention::unlink_all;
 use super::segment::FileKind;
 use super::{EpochHistory, Log, LogPosition, LogState, Producers, Segment, Transactions, staged};
 use crate::bounds::JOURNAL_RETRY_MS;
+use crate::canary::Canary;
 use crate::error::{AppendError, IoFailure, ReadError};
 use crate::format::names::FileStage;
 use crate::io::Monotonic;
@@ -155,7 +156,7 @@ impl Log {
         let _index = self.indexing.acquire(1).await;
         self.check_appendable()?;
         // Who was reading reads again.
-        self.content.set(self.cold.new_key());
+        self.renew_content();
         let mut guard = self.state.borrow_mut();
         let state = &mut *guard;
         while self.drop_front(state) {}
@@ -197,7 +198,8 @@ impl Log {
             volume.fence(failure.clone());
             return Err(failure.into());
         }
-        self.content.set(self.cold.new_key());
+        self.renew_content();
+        self.sent_from_files.set(self.sent_from_files.get().min(at.offset));
         self.state.borrow_mut().is_being_cut = false;
         volume.checkpoint_stale.set(true);
         Ok(())
@@ -208,7 +210,11 @@ impl Log {
         let is_created = self.state.borrow().active().created;
         if is_created {
             let path = FileKind::Log.path(&directory, at.segment);
-            let file = self.volume().truncate_unshared(&path, at.position).await?;
+            let file = if at.offset < self.sent_from_files.get() && !Canary::SentPagesTruncated.is_active() {
+                self.volume().open_copy(&path, at.position).await?
+            } else {
+                self.volume().truncate_unshared(&path, at.position).await?
+            };
             self.state.borrow_mut().linked_end = super::shared_segment::if_linked(&self.io, &directory, at);
             file.sync().await.map_err(|error| IoFailure::new("sync", &path, error))?;
         }

@@ -1,6 +1,8 @@
 //! Files: open, read, write, sync, and the names in directories.
 
+use std::cell::OnceCell;
 use std::io;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
@@ -8,6 +10,7 @@ use std::time::Duration;
 use bytes::{Buf, Bytes};
 
 use super::op::unexpected;
+use super::sync::Semaphore;
 use super::turn::Io;
 use crate::error::is_out_of_descriptors;
 use crate::io::{AlignedBuf, Buffer, DirEntry, FileId, FileUsers, Op, OpenMode, Outcome, PAGE_BYTES};
@@ -27,6 +30,8 @@ struct OpenFile {
     /// Transfers that go on after a short one start at a multiple of this: a page for
     /// direct I/O, a byte otherwise.
     unit: usize,
+    /// For [`File::sync_alone`].
+    syncing: OnceCell<Semaphore>,
 }
 
 impl Drop for OpenFile {
@@ -45,7 +50,9 @@ impl Io {
         let direct = matches!(mode, OpenMode::Direct | OpenMode::DirectCreate);
         let unit = if direct { PAGE_BYTES } else { 1 };
         match self.submit(Op::Open { path, mode }).await.result? {
-            Outcome::File(id) => Ok(File { open: Rc::new(OpenFile { io: self.clone(), id, unit }) }),
+            Outcome::File(id) => {
+                Ok(File { open: Rc::new(OpenFile { io: self.clone(), id, unit, syncing: OnceCell::new() }) })
+            }
             other => Err(unexpected(other)),
         }
     }
@@ -236,6 +243,13 @@ impl File {
         self.open.io.run(Op::Sync { file: self.open.id }).await
     }
 
+    /// As [`sync`](Self::sync), after other such calls have returned. The kernel reports a failure to only one of the syncs that
+    /// overlap, so another could otherwise succeed before that one is known to have failed.
+    pub(crate) async fn sync_alone(&self) -> io::Result<()> {
+        let _one = self.open.syncing.get_or_init(|| Semaphore::new(1)).acquire(1).await;
+        self.sync().await
+    }
+
     /// Has the kernel write what it holds of a range in its memory, and waits until the device has taken it.
     ///
     /// # Errors
@@ -296,6 +310,11 @@ impl File {
     /// As fstat(2).
     pub fn len(&self) -> io::Result<u64> {
         self.open.io.driver().file_len(self.open.id)
+    }
+
+    /// See [`Driver::is_cached`](crate::io::Driver::is_cached).
+    pub fn is_cached(&self, range: Range<u64>) -> bool {
+        self.open.io.driver().is_cached(self.open.id, range)
     }
 
     /// Who else can see the file.

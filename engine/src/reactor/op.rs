@@ -172,6 +172,13 @@ impl Io {
         Pending { io: self.clone(), id, endless: true, finished: false }
     }
 
+    /// The same for the wait until a socket can take bytes.
+    pub(super) fn submit_writable(&self, socket: SocketId) -> Pending {
+        let id = self.operations().start(State::Waiting(None));
+        self.driver().submit_writable(id, socket);
+        Pending { io: self.clone(), id, endless: true, finished: false }
+    }
+
     /// Submits an operation whose end nobody waits for.
     pub(super) fn submit_detached(&self, op: Op) {
         let id = self.operations().start(State::Orphan);

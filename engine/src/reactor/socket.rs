@@ -3,6 +3,7 @@
 use std::cell::OnceCell;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::{Buf, Bytes, BytesMut};
@@ -11,7 +12,9 @@ use super::file::count;
 use super::op::unexpected;
 use super::turn::Io;
 use crate::bounds::{ZERO_COPY_BYTES_MIN, ZERO_COPY_RESPONSE_BYTES_MAX};
-use crate::io::{Buffer, ListenerId, Op, Outcome, RecordType, SocketId, TlsKey, ZeroCopyConnection};
+use crate::io::{
+    Buffer, ListenerId, Op, Outcome, RecordType, SharedFile, SocketId, TlsKey, ZeroCopyConnection,
+};
 
 /// A connection of this shard; dropping it closes it.
 pub struct Socket {
@@ -119,6 +122,21 @@ impl Socket {
             }
         }
         self.send(data, false, self.record, sent_bytes).await
+    }
+
+    /// See [`Driver::send_file`](crate::io::Driver::send_file). Returns 0 if the socket is full.
+    pub(crate) fn send_file(&self, file: &SharedFile, range: Range<u64>) -> io::Result<usize> {
+        match self.io.driver().send_file(self.id(), file, range) {
+            // Somebody else has truncated the file.
+            Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+            sent => sent,
+        }
+    }
+
+    /// Waits until the socket can take bytes.
+    pub(crate) async fn writable(&self) -> io::Result<()> {
+        self.io.submit_writable(self.id()).await.result.map(drop)
     }
 
     /// None if all of `data` is to be copied. Kernel TLS always copies, as it encrypts.

@@ -525,7 +525,7 @@ impl Storage {
     fn trim(&self) {
         self.tails.trim(|id| self.log(id));
         trim_recycled(self.tails.memory_bytes() == 0);
-        self.cold.shrink();
+        self.cold.trim();
         let is_idle = self.tails.memory_bytes() == 0;
         for volume in &self.volumes {
             if self.cold.indexes.is_over() || is_idle && !self.cold.indexes.is_half_free() {

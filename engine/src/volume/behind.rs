@@ -210,8 +210,8 @@ impl WriteBehind {
         self.queue.borrow().files.get(path).is_some_and(|file| file.bytes > most)
     }
 
-    /// Whether a direct read of the file may have to wait for the disk.
-    pub fn has(&self, path: &Path) -> bool {
+    /// Whether the kernel has something of the file.
+    fn has(&self, path: &Path) -> bool {
         let files = &self.queue.borrow().files;
         !files.is_empty() && files.contains_key(path)
     }

@@ -137,14 +137,14 @@ mod tests {
     use super::*;
     use crate::io::sim::{Fault, OpKind, SimOptions, SimRunner, SimWorld};
 
-    const MIB: u64 = 1 << 20;
-    const FILE_BYTES: u64 = 6 * MIB + 123;
+    const STEP: u64 = DISCARD_STEP_BYTES;
+    const FILE_BYTES: u64 = 6 * STEP + 123;
 
     #[test]
     fn with_few_appends_deletion_takes_a_quarter_of_the_time() {
         let pause = Duration::from_millis(3);
         for append_rate in [0.0, 1e6, 100e6] {
-            assert_eq!(Pace::after(Duration::from_millis(1), append_rate), Pace { pause, step_bytes: MIB });
+            assert_eq!(Pace::after(Duration::from_millis(1), append_rate), Pace { pause, step_bytes: STEP });
         }
     }
 
@@ -155,7 +155,7 @@ mod tests {
                 let Pace { pause, step_bytes } = Pace::after(took, append_rate);
                 let rate = |bytes, time: Duration| bytes as f64 / time.as_secs_f64();
                 assert!(rate(step_bytes, took + pause) > 1.9 * append_rate, "{took:?}, {append_rate}");
-                assert!(rate(step_bytes - MIB, took) < 2.0 * append_rate, "{took:?}, {append_rate}");
+                assert!(rate(step_bytes - STEP, took) < 2.0 * append_rate, "{took:?}, {append_rate}");
             }
         }
     }
@@ -194,9 +194,12 @@ mod tests {
         for (named, used) in usage_while_discarding(&world) {
             // The last step of the previous file may not be closed yet.
             let unnamed = used - named * whole;
-            assert!(unnamed <= whole + MIB && [0, whole % MIB].contains(&(unnamed % MIB)), "{named} {used}");
+            assert!(
+                unnamed <= whole + STEP && [0, whole % STEP].contains(&(unnamed % STEP)),
+                "{named} {used}"
+            );
         }
-        assert_eq!(world.freed_bytes_max(), MIB);
+        assert_eq!(world.freed_bytes_max(), STEP);
     }
 
     #[test]
@@ -243,19 +246,19 @@ mod tests {
         let discarder = Discarder::new(io, &Rc::new(DiskRoom::new(io, dir)));
         for number in 0..8 {
             let (path, discarder) = (dir.join(number.to_string()), discarder.clone());
-            world.put_file(&path, &vec![1; 2 * MIB as usize]).unwrap();
+            world.put_file(&path, &vec![1; 2 * STEP as usize]).unwrap();
             io.spawn("discard", async move { discarder.discard_file(&path).await.unwrap() }).detach();
             runner.run_for(Duration::from_millis(100)).unwrap();
         }
         runner.run_for(Duration::from_secs(60)).unwrap();
         // A file that could not be opened would have been freed at once.
-        assert_eq!((world.freed_bytes_max(), io.driver().list_dir(dir).unwrap().len()), (MIB, 0));
+        assert_eq!((world.freed_bytes_max(), io.driver().list_dir(dir).unwrap().len()), (STEP, 0));
     }
 
     #[test]
     fn a_disk_that_is_short_of_space_gets_it_back_at_once() {
-        let world = SimWorld::new(SimOptions { disk_bytes: 3 * FILE_BYTES + MIB / 4, ..SimOptions::new(1) });
+        let world = SimWorld::new(SimOptions { disk_bytes: 3 * FILE_BYTES + STEP / 4, ..SimOptions::new(1) });
         usage_while_discarding(&world);
-        assert_eq!(world.freed_bytes_max(), 6 * MIB);
+        assert_eq!(world.freed_bytes_max(), 6 * STEP);
     }
 }

@@ -3,16 +3,32 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
 use crate::error::IoFailure;
-use crate::io::OpenMode;
+use crate::io::{OpenMode, SharedFile};
 use crate::reactor::{File, Io};
 
+/// The descriptors of one file.
+#[derive(Default)]
 struct Opened {
-    file: File,
+    /// Dropped first, so that the last close is that of `buffered`, in the background.
+    shared: Option<SharedFile>,
+    buffered: Option<File>,
+    direct: Option<File>,
     used: u64,
+}
+
+impl Opened {
+    fn slot(&mut self, mode: OpenMode) -> &mut Option<File> {
+        if mode == OpenMode::Direct { &mut self.direct } else { &mut self.buffered }
+    }
+
+    fn descriptors(&self) -> usize {
+        [self.shared.is_some(), self.buffered.is_some(), self.direct.is_some()].map(usize::from).iter().sum()
+    }
 }
 
 /// Closes the eighth that was not used for longest: to look for one alone each time would
@@ -31,6 +47,7 @@ pub struct SegmentFiles {
     /// Segment files that others have open.
     beside: Rc<Cell<usize>>,
     opened: RefCell<HashMap<PathBuf, Opened>>,
+    descriptors: Cell<usize>,
     clock: Cell<u64>,
     /// How often something was forgotten: an open that began before may name a file that is gone since.
     forgets: Cell<u64>,
@@ -44,6 +61,7 @@ impl SegmentFiles {
             opened_max,
             beside,
             opened: RefCell::default(),
+            descriptors: Cell::new(0),
             clock: Cell::new(0),
             forgets: Cell::new(0),
         }
@@ -54,14 +72,41 @@ impl SegmentFiles {
     /// # Errors
     /// As open(2), with the path.
     pub async fn open(&self, path: &Path) -> Result<File, IoFailure> {
-        if let Some(file) = self.lookup(path) {
+        self.open_as(path, OpenMode::Direct).await
+    }
+
+    /// The file at `path`, to be read and written through the page cache.
+    pub(crate) async fn open_buffered(&self, path: &Path) -> Result<File, IoFailure> {
+        self.open_as(path, OpenMode::WriteBehind).await
+    }
+
+    /// Whether the page cache has this part of the file. False also if the file is not open.
+    pub(crate) fn is_cached(&self, path: &Path, range: Range<u64>) -> bool {
+        self.lookup(path, OpenMode::WriteBehind).is_some_and(|file| file.is_cached(range))
+    }
+
+    /// A descriptor for all shards of a `file` that [`open_buffered`](Self::open_buffered) has returned. None if the path may name
+    /// another file by now, or there is no descriptor.
+    pub(crate) fn share(&self, path: &Path, file: &File) -> Option<SharedFile> {
+        let mut opened = self.opened.borrow_mut();
+        let entry =
+            opened.get_mut(path).filter(|entry| entry.buffered.as_ref().map(File::id) == Some(file.id()))?;
+        if entry.shared.is_none() {
+            entry.shared = Some(self.io.driver().share_file(file.id()).ok()?);
+            self.descriptors.set(self.descriptors.get() + 1);
+        }
+        entry.shared.clone()
+    }
+
+    async fn open_as(&self, path: &Path, mode: OpenMode) -> Result<File, IoFailure> {
+        if let Some(file) = self.lookup(path, mode) {
             return Ok(file);
         }
         let forgets = self.forgets.get();
-        let opened = self.io.open(path, OpenMode::Direct).await;
+        let opened = self.io.open(path, mode).await;
         let file = opened.map_err(|error| IoFailure::new("open", path, error))?;
         if forgets == self.forgets.get() {
-            self.keep(path, &file);
+            self.keep(path, mode, &file);
         }
         Ok(file)
     }
@@ -73,23 +118,32 @@ impl SegmentFiles {
     pub async fn create(&self, path: &Path) -> Result<File, IoFailure> {
         let created = self.io.open(path, OpenMode::DirectCreate).await;
         let file = created.map_err(|error| IoFailure::new("create", path, error))?;
-        self.keep(path, &file);
+        if let Some(replaced) = self.opened.borrow_mut().remove(path) {
+            self.descriptors.set(self.descriptors.get() - replaced.descriptors());
+        }
+        self.keep(path, OpenMode::Direct, &file);
         Ok(file)
     }
 
-    fn lookup(&self, path: &Path) -> Option<File> {
+    fn lookup(&self, path: &Path, mode: OpenMode) -> Option<File> {
         let mut opened = self.opened.borrow_mut();
         let entry = opened.get_mut(path)?;
         entry.used = self.tick();
-        Some(entry.file.clone())
+        entry.slot(mode).clone()
     }
 
-    fn keep(&self, path: &Path, file: &File) {
+    fn keep(&self, path: &Path, mode: OpenMode, file: &File) {
         let mut opened = self.opened.borrow_mut();
-        if !opened.is_empty() && opened.len() + self.beside.get() >= self.opened_max {
+        while !opened.is_empty() && self.descriptors.get() + self.beside.get() >= self.opened_max {
             close_some(&mut opened);
+            self.descriptors.set(opened.values().map(Opened::descriptors).sum());
         }
-        opened.insert(path.to_path_buf(), Opened { file: file.clone(), used: self.tick() });
+        let entry = opened.entry(path.to_path_buf()).or_default();
+        entry.used = self.tick();
+        if entry.slot(mode).is_none() {
+            *entry.slot(mode) = Some(file.clone());
+            self.descriptors.set(self.descriptors.get() + 1);
+        }
     }
 
     fn tick(&self) -> u64 {
@@ -100,7 +154,9 @@ impl SegmentFiles {
     /// Forgets the files below a directory, or one file: it was renamed or removed.
     pub fn forget(&self, path: &Path) {
         self.forgets.set(self.forgets.get() + 1);
-        self.opened.borrow_mut().retain(|opened, _| !opened.starts_with(path));
+        let mut opened = self.opened.borrow_mut();
+        let gone = opened.extract_if(|opened, _| opened.starts_with(path));
+        self.descriptors.set(self.descriptors.get() - gone.map(|(_, it)| it.descriptors()).sum::<usize>());
     }
 }
 

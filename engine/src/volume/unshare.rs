@@ -27,7 +27,16 @@ impl Volume {
             return Ok(file);
         }
         tracing::info!("{} has another hard link or reader. Replacing it with a copy", path.display());
-        let beside = path.with_added_extension(UNSHARED_EXTENSION);
+        drop(file);
+        self.open_copy(path, kept).await
+    }
+
+    /// Replaces a segment with a copy of its first `kept` bytes, whoever sees it.
+    ///
+    /// # Errors
+    /// The step that failed. The segment is unchanged.
+    pub(crate) async fn open_copy(&self, path: &Path, kept: u64) -> Result<File, IoFailure> {
+        let (file, beside) = (self.files.open(path).await?, path.with_added_extension(UNSHARED_EXTENSION));
         let replaced = self.replace_with_copy(&file, path, &beside, kept).await;
         self.forget_files(path);
         if replaced.is_err() {

@@ -5,8 +5,8 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use thalweg_engine::bounds::{
-    COLD_CACHE_FIRST_BYTES, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_IDLE_AFTER, COLD_READS_MAX,
-    LARGE_BATCH_BYTES, LARGE_BATCHES_BYTES_MAX,
+    CACHED_READ_COST_SHARE, COLD_CACHE_FIRST_BYTES, COLD_CHUNK_BYTES, COLD_READ_SLOW, COLD_READS_IDLE_AFTER,
+    COLD_READS_MAX, LARGE_BATCH_BYTES, LARGE_BATCHES_BYTES_MAX,
 };
 use thalweg_engine::error::ReadError;
 use thalweg_engine::id::PartitionId;
@@ -99,6 +99,9 @@ fn beside_producers_a_replay_gets_the_rate_that_is_set() {
     let (server, id) = with_old_records(Some(RATE));
     assert!(replay(&server, id, 1, Isolation::Uncommitted) > 5.0, "nobody produces");
     produce(&server, another_log(&server, false), RATE / 100);
+    let cached = replay(&server, id, 1, Isolation::Uncommitted) / CACHED_READ_COST_SHARE as f64;
+    assert!((0.8..1.3).contains(&cached), "{cached}");
+    server.runner.world().drop_page_cache();
     let paced = replay(&server, id, 1, Isolation::Uncommitted);
     assert!((0.8..1.3).contains(&paced), "{paced}");
     assert!(replay(&server, id, 1, Isolation::Replica) > 5.0, "followers have a pace of their own");

@@ -268,7 +268,7 @@ fn replaced_segments_give_back_their_space_little_by_little() {
     let left = machine.server.read_all(ID).unwrap().unwrap().len();
     assert!(left < 50, "nothing was compacted");
     let freed = machine.world.freed_bytes_max();
-    assert!(freed <= 1 << 20, "{freed} bytes at once");
+    assert!(freed <= thalweg_engine::bounds::DISCARD_STEP_BYTES, "{freed} bytes at once");
 }
 
 /// Appends while the cleaner works, until the machine goes down.

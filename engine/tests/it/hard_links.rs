@@ -229,5 +229,5 @@ fn a_segment_that_only_the_broker_has_read_is_still_freed_in_steps() {
     let storage = Rc::clone(server.storage_of(id));
     server.run(id, async move { storage.remove(id).await }).unwrap().unwrap();
     server.runner.run_for(Duration::from_secs(20)).unwrap();
-    assert_eq!(world.freed_bytes_max(), 1 << 20);
+    assert_eq!(world.freed_bytes_max(), thalweg_engine::bounds::DISCARD_STEP_BYTES);
 }

@@ -103,7 +103,8 @@ fn idle_logs_keep_their_indexes_within_the_cache() {
     rest(&server, 30);
     let in_logs: usize = ids.iter().map(|id| server.log(*id).unwrap().memory_bytes()).sum();
     assert!(in_logs <= CACHE_BYTES / 8, "{in_logs} bytes");
-    assert_eq!(server.storages[0].cache_bytes(), in_logs);
+    // The rest is a few spans.
+    assert!((in_logs..in_logs + 1_000).contains(&server.storages[0].cache_bytes()));
     ids.iter().for_each(|id| check(&server, *id, &times, &mut Prng::new(1)));
     rest(&server, 30);
     assert!(server.storages[0].cache_bytes() <= CACHE_BYTES);

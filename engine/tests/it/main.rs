@@ -49,6 +49,7 @@ mod removal;
 mod replica;
 mod retention;
 mod seeds;
+mod send_file;
 mod set_aside;
 mod shard_panic;
 mod shards;

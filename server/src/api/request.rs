@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine::io::Monotonic;
+use thalweg_engine::log::FileRange;
 use thalweg_engine::reactor::sync::Latch;
 use thalweg_metadata::{Caller, Dialect};
 use thalweg_protocol::wire::WireError;
@@ -77,22 +78,41 @@ pub enum RequestError {
 }
 
 /// A complete response frame: length prefix, response header, body; in pieces so that
-/// record bytes are not copied.
+/// record bytes are not copied. Several frames that are sent together have the same form.
 #[derive(Debug, Default)]
 pub(crate) struct Frame {
     pub pieces: Vec<Bytes>,
+    /// Records that are sent from their segment, in order, each with the number of pieces before it.
+    pub files: Vec<(usize, FileRange)>,
+}
+
+impl From<Vec<Bytes>> for Frame {
+    fn from(pieces: Vec<Bytes>) -> Frame {
+        Frame { pieces, files: Vec::new() }
+    }
 }
 
 impl From<Bytes> for Frame {
     fn from(frame: Bytes) -> Frame {
-        Frame { pieces: vec![frame] }
+        vec![frame].into()
     }
 }
 
 impl Frame {
     /// Bytes on the wire.
     pub(crate) fn len(&self) -> usize {
-        self.pieces.iter().map(Bytes::len).sum()
+        self.pieces.iter().map(Bytes::len).chain(self.files.iter().map(|(_, range)| range.bytes())).sum()
+    }
+
+    /// A frame starts with a piece.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pieces.is_empty()
+    }
+
+    pub(crate) fn append(&mut self, next: Frame) {
+        let before = self.pieces.len();
+        self.files.extend(next.files.into_iter().map(|(at, range)| (before + at, range)));
+        self.pieces.extend(next.pieces);
     }
 }
 

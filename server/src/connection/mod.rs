@@ -19,6 +19,7 @@ mod login;
 mod pipeline;
 mod relocation;
 mod request_waker;
+mod send;
 mod serve;
 
 use std::cell::{Cell, RefCell};

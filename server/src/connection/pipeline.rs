@@ -8,11 +8,10 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use bytes::Bytes;
 use thalweg_engine::io::Monotonic;
 
 use super::request_waker::RequestWaker;
-use crate::api::{Api, HandlerFuture, Reply, RequestError};
+use crate::api::{Api, Frame, HandlerFuture, Reply, RequestError};
 use crate::bounds::{OVERLAPPING_BYTES_MAX, OVERLAPPING_REQUESTS_MAX};
 use crate::counters::Stopwatch;
 
@@ -153,7 +152,7 @@ impl Pipeline {
     }
 
     /// Moves the responses that may leave now behind `out`; returns their bytes.
-    pub(super) fn drain(&mut self, out: &mut Vec<Bytes>) -> usize {
+    pub(super) fn drain(&mut self, out: &mut Frame) -> usize {
         let mut bytes = 0;
         while let Some(Slot { state: State::Done(_), round, .. }) = self.slots.front() {
             self.drained_round = Some(*round);
@@ -167,7 +166,7 @@ impl Pipeline {
                 _ => continue,
             };
             bytes += frame.len();
-            out.extend(frame.pieces);
+            out.append(frame);
         }
         bytes
     }
@@ -199,10 +198,11 @@ mod tests {
     use std::rc::Rc;
     use std::task::Waker;
 
+    use bytes::Bytes;
     use thalweg_engine::reactor::sync::Latch;
 
     use super::*;
-    use crate::api::{Frame, k00_produce, k03_metadata};
+    use crate::api::{k00_produce, k03_metadata};
 
     /// A handler that answers `byte` once its gate is open.
     fn gated(byte: u8) -> (Latch, HandlerFuture) {
@@ -210,16 +210,16 @@ mod tests {
         let open = gate.clone();
         let handler = async move {
             open.wait().await;
-            Ok(Reply::Frame(Frame { pieces: vec![Bytes::copy_from_slice(&[byte])] }))
+            Ok(Reply::Frame(Bytes::copy_from_slice(&[byte]).into()))
         };
         (gate, Box::pin(handler))
     }
 
     fn run(pipeline: &mut Pipeline) -> Vec<u8> {
         pipeline.poll(&mut Context::from_waker(Waker::noop())).unwrap();
-        let mut out = Vec::new();
+        let mut out = Frame::default();
         pipeline.drain(&mut out);
-        out.concat()
+        out.pieces.concat()
     }
 
     #[test]

@@ -27,7 +27,8 @@ use super::inbox::{Inbox, Loan};
 use super::login::{LoginExcess, PendingLogin};
 use super::pipeline::Pipeline;
 use super::relocation::PendingInput;
-use crate::api::{Client, k36_sasl_authenticate};
+use super::send::send;
+use crate::api::{Client, Frame, k36_sasl_authenticate};
 use crate::bounds::{
     HELD_REQUEST_MAX, LARGE_REQUEST_BYTES, RECEIVE_BYTES_BETWEEN_MAX, RECEIVE_BYTES_MIN, STALLED_REQUEST_MAX,
     TAKEN_BYTES_MIN, UNSENT_BYTES_MAX,
@@ -64,7 +65,7 @@ struct Connection {
     /// The client id of the latest request, shortened.
     client_id: String,
     /// Replies that are ready and not yet given to the socket.
-    ready: Vec<Bytes>,
+    ready: Frame,
     unsent: Unsent,
     /// Bytes that the socket took since they were last counted.
     taken: Rc<Cell<usize>>,
@@ -92,6 +93,7 @@ pub(super) async fn serve(
     client: Rc<Client>,
     input: PendingInput,
 ) -> Outcome {
+    let shard = Rc::clone(&connections);
     let mut connection = Connection::new(connections, client, input);
     let closing = connection.client.gone.clone();
     let mut closing = pin!(closing.wait());
@@ -167,8 +169,7 @@ pub(super) async fn serve(
                 && coalescing.should_send(&connection.pipeline, &connection.connections.io, cx)
             {
                 let taken = Rc::clone(&connection.taken);
-                let zero_copy = connection.connections.config.socket_zero_copy;
-                sending.set(Some(send(socket, std::mem::take(&mut connection.ready), taken, zero_copy)));
+                sending.set(Some(send(&shard, socket, std::mem::take(&mut connection.ready), taken)));
             }
             let sent = ready(sending.as_mut(), cx);
             connection.count_taken();
@@ -232,20 +233,6 @@ async fn receive(
     socket.recv(buffer, room).await
 }
 
-async fn send(
-    socket: &Transport,
-    pieces: Vec<Bytes>,
-    taken: Rc<Cell<usize>>,
-    zero_copy: bool,
-) -> io::Result<()> {
-    let count = |bytes| taken.set(taken.get() + bytes);
-    if zero_copy {
-        socket.send_zero_copy(pieces, count).await
-    } else {
-        socket.send_counting(pieces, count).await
-    }
-}
-
 impl Connection {
     fn new(connections: Rc<Connections>, client: Rc<Client>, input: PendingInput) -> Connection {
         let PendingInput { inbox, client_id } = input;
@@ -261,7 +248,7 @@ impl Connection {
             charge: Charge::new(connections.budget(login.is_none())),
             login,
             client_id,
-            ready: Vec::new(),
+            ready: Frame::default(),
             unsent: Unsent::new(connections.response_memory()),
             taken: Rc::default(),
             progress: SendProgress { since: connections.io.now(), bytes: 0 },
@@ -476,7 +463,7 @@ impl Connection {
             }
             if self.is_broken {
                 self.unsent.reset_to(0);
-                self.ready.clear();
+                self.ready = Frame::default();
             }
             self.recharge();
         }
@@ -500,11 +487,11 @@ impl Connection {
     }
 
     fn sent(&mut self, result: io::Result<()>) {
-        self.unsent.reset_to(self.ready.iter().map(Bytes::len).sum());
+        self.unsent.reset_to(self.ready.len());
         self.active = self.connections.io.recent();
         if let Err(error) = result {
             self.end_with(End::Send(error));
-            self.ready.clear();
+            self.ready = Frame::default();
             self.unsent.reset_to(0);
         }
         self.recharge();

@@ -178,7 +178,7 @@ fn logs(out: &mut Exposition, view: &View<'_>) {
     let mut family = out.family(
         Kind::Counter,
         "thalweg_cache_reads_total",
-        "Segment reads by lagging consumers, served from the cache (hit) or from disk (miss).",
+        "Segment reads by lagging consumers, served from the cache (hit) or from the file (miss).",
     );
     family.sample(&[("outcome", "hit")], view.sum(|sample| sample.cache_hits_and_misses.0));
     family.sample(&[("outcome", "miss")], view.sum(|sample| sample.cache_hits_and_misses.1));
@@ -186,6 +186,15 @@ fn logs(out: &mut Exposition, view: &View<'_>) {
     out.counter("thalweg_segment_read_bytes_total", "Bytes read from segments into the cache.", read);
     let validated = view.sum(|sample| sample.cold.validated_bytes);
     out.counter("thalweg_segment_validated_bytes_total", "Bytes of those whose CRC was checked.", validated);
+    let mut family = out.family(
+        Kind::Counter,
+        "thalweg_fetch_source_bytes_total",
+        "Record bytes read for consumers and followers. The source memory includes the page cache.",
+    );
+    family.sample(&[("source", "memory")], view.sum(|sample| sample.cold.fetched_from_memory_bytes));
+    family.sample(&[("source", "disk")], view.sum(|sample| sample.cold.fetched_from_disk_bytes));
+    let sent = view.sum(|sample| sample.cold.sent_from_file_bytes);
+    out.counter("thalweg_sendfile_bytes_total", "Bytes of those that are sent with sendfile.", sent);
 }
 
 fn topics_by_name(out: &mut Exposition, view: &View<'_>) {

@@ -132,6 +132,10 @@ impl Backend for Epoll {
         }
     }
 
+    fn submit_writable(&mut self, id: OpId, socket: SocketId) {
+        self.enqueue(socket.0, id, Op::Send { socket, data: Vec::new(), more: false, record: None });
+    }
+
     fn offer(&mut self, ready: Ready) -> Option<Ready> {
         Some(ready)
     }

@@ -135,6 +135,7 @@ fn attempt(descriptor: RawFd, op: &mut Op, message: &mut Message) -> io::Result<
     let room = room_of(op);
     match op {
         Op::Recv { buf, .. } => receive(descriptor, buf, room).map(Outcome::Count),
+        Op::Send { data, .. } if data.is_empty() => check_writable(descriptor).map(|()| Outcome::Done),
         Op::Send { data, more, record, .. } => {
             send(descriptor, data, *more, *record, message).map(Outcome::Count)
         }
@@ -168,6 +169,14 @@ fn send(
     let header = message.describe(data, record);
     // SAFETY: the header points into the message and to the bytes, which outlive the call.
     uninterrupted(|| unsafe { libc::sendmsg(socket, header, flags) })
+}
+
+/// After a poll that finds the socket full, the kernel sends an event when it has room.
+fn check_writable(socket: RawFd) -> io::Result<()> {
+    let mut watched = libc::pollfd { fd: socket, events: libc::POLLOUT, revents: 0 };
+    // SAFETY: the entry outlives the call.
+    let ready = uninterrupted(|| unsafe { libc::poll(&raw mut watched, 1, 0) } as isize)?;
+    if ready > 0 { Ok(()) } else { Err(Errno::EAGAIN.into()) }
 }
 
 fn accept(listener: RawFd) -> io::Result<Outcome> {

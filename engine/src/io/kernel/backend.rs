@@ -26,6 +26,9 @@ pub trait Backend: Sized + 'static {
         self.submit(id, buffers.into_plain_send(socket));
     }
 
+    /// See [`Driver::submit_writable`](crate::io::Driver::submit_writable).
+    fn submit_writable(&mut self, id: OpId, socket: SocketId);
+
     /// Takes an operation on a file or path, or gives it back for a thread to perform.
     fn offer(&mut self, ready: Ready) -> Option<Ready>;
 

@@ -17,12 +17,15 @@ mod link;
 mod mapped;
 pub(super) mod message;
 mod offload;
+mod page_cache;
 mod pool;
 mod scheduling;
+mod send_file;
 
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,11 +37,13 @@ use self::crowding::Manner;
 use self::event_loop::EventLoop;
 use self::linger::Linger;
 use self::mapped::MappedFiles;
+use self::page_cache::PageCache;
 use super::{
     Capabilities, Completion, DirEntry, Doorbell, Driver, FileId, FileUsers, ListenOptions, ListenerId,
-    Monotonic, Op, OpId, Park, PathStatus, PinnedBuffers, Query, RecordType, SocketId, Symlink, TlsKey,
+    Monotonic, Op, OpId, Park, PathStatus, PinnedBuffers, Query, RecordType, SharedFile, SocketId, Symlink,
+    TlsKey,
 };
-use super::{buf, tls};
+use super::{PAGE_BYTES, buf, tls};
 
 /// One thread's driver: [`UringDriver`](super::UringDriver) or [`EpollDriver`](super::EpollDriver).
 pub struct KernelDriver<B: Backend> {
@@ -46,6 +51,7 @@ pub struct KernelDriver<B: Backend> {
     doorbell: Arc<dyn Doorbell>,
     entropy: RefCell<blocking::Entropy>,
     mapped: RefCell<MappedFiles>,
+    page_cache: PageCache,
     open_files_max: usize,
 }
 
@@ -62,6 +68,7 @@ impl<B: Backend> KernelDriver<B> {
             event_loop: RefCell::new(event_loop),
             entropy: RefCell::new(blocking::Entropy::new()),
             mapped: RefCell::default(),
+            page_cache: PageCache::probe(),
             open_files_max: usize::try_from(capabilities.open_files_max).unwrap_or(usize::MAX),
         })
     }
@@ -93,7 +100,11 @@ impl<B: Backend> KernelDriver<B> {
         }
     }
 
-    fn query<T: Send + 'static>(&self, path: &Path, call: fn(&Path) -> io::Result<T>) -> Query<T> {
+    fn query<T: Send + 'static>(
+        &self,
+        path: &Path,
+        call: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
+    ) -> Query<T> {
         let (mut event_loop, owned) = (self.event_loop.borrow_mut(), path.to_path_buf());
         let directory = event_loop.isolation.directory_of(path);
         event_loop.offload.query(directory, move || call(&owned))
@@ -118,6 +129,35 @@ impl<B: Backend> Driver for KernelDriver<B> {
 
     fn submit_zero_copy(&self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
         self.event_loop.borrow_mut().backend.submit_zero_copy(id, socket, buffers);
+    }
+
+    fn submit_writable(&self, id: OpId, socket: SocketId) {
+        self.event_loop.borrow_mut().backend.submit_writable(id, socket);
+    }
+
+    fn is_cached(&self, file: FileId, range: Range<u64>) -> bool {
+        self.page_cache.has(file, range)
+    }
+
+    fn share_file(&self, file: FileId) -> io::Result<SharedFile> {
+        // With larger pages, a folio may exceed `FOLIO_BYTES_MAX`.
+        if self.page_cache.page_bytes() != PAGE_BYTES as u64 {
+            return Err(io::ErrorKind::Unsupported.into());
+        }
+        send_file::share(file)
+    }
+
+    fn send_file(&self, socket: SocketId, file: &SharedFile, range: Range<u64>) -> io::Result<usize> {
+        send_file::send(socket, file, range)
+    }
+
+    fn blocks_read(&self) -> u64 {
+        send_file::blocks_read()
+    }
+
+    fn read_shared(&self, path: &Path, file: &SharedFile, range: Range<u64>) -> Query<Vec<u8>> {
+        let file = file.clone();
+        self.query(path, move |_| send_file::read(&file, range))
     }
 
     fn cancel(&self, id: OpId) {

@@ -171,9 +171,14 @@ impl Disk {
         if create && self.file(inode).len() > 0 {
             self.change(inode, |file| file.truncate(0));
         }
+        self.duplicate(inode);
+        Ok(inode)
+    }
+
+    /// Another descriptor refers to the file, until it is [closed](Disk::close).
+    pub(super) fn duplicate(&mut self, inode: InodeId) {
         self.hold(inode);
         *self.descriptors.entry(inode).or_default() += 1;
-        Ok(inode)
     }
 
     /// For a file that the caller has not opened.
@@ -349,9 +354,13 @@ impl Disk {
     }
 
     /// Flips bits of one byte of a file.
-    pub(super) fn corrupt(&mut self, path: &Path, offset: u64, bits: u8) -> io::Result<()> {
+    pub(super) fn corrupt(&mut self, path: &Path, offset: u64, bits: u8) -> io::Result<InodeId> {
         let inode = self.names.lookup_file(path)?;
-        if self.change(inode, |file| file.corrupt(offset, bits)) { Ok(()) } else { Err(Errno::ERANGE.into()) }
+        if self.change(inode, |file| file.corrupt(offset, bits)) {
+            Ok(inode)
+        } else {
+            Err(Errno::ERANGE.into())
+        }
     }
 
     /// What survives if nothing unsynced does.

@@ -7,6 +7,7 @@
 use std::cell::RefCell;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -16,7 +17,7 @@ use nix::errno::Errno;
 use super::world::World;
 use crate::io::{
     AlignedBuf, Completion, DirEntry, Doorbell, Driver, FileId, FileUsers, ListenOptions, ListenerId,
-    Monotonic, Op, OpId, Park, PathStatus, PinnedBuffers, SocketId, Symlink,
+    Monotonic, Op, OpId, Park, PathStatus, PinnedBuffers, Query, SharedFile, SocketId, Symlink,
 };
 
 pub struct SimDriver {
@@ -61,6 +62,22 @@ impl Driver for SimDriver {
 
     fn submit_zero_copy(&self, id: OpId, socket: SocketId, buffers: PinnedBuffers) {
         self.world.borrow_mut().submit_zero_copy(self.index, id, socket, buffers);
+    }
+
+    fn is_cached(&self, file: FileId, range: Range<u64>) -> bool {
+        self.world.borrow().is_cached(self.index, file, &range)
+    }
+
+    fn share_file(&self, file: FileId) -> io::Result<SharedFile> {
+        self.world.borrow_mut().share_file(self.index, file)
+    }
+
+    fn send_file(&self, socket: SocketId, file: &SharedFile, range: Range<u64>) -> io::Result<usize> {
+        self.world.borrow_mut().send_file(socket, file, range)
+    }
+
+    fn read_shared(&self, _path: &Path, file: &SharedFile, range: Range<u64>) -> Query<Vec<u8>> {
+        Box::pin(std::future::ready(self.world.borrow_mut().read_shared(file, range)))
     }
 
     fn cancel(&self, id: OpId) {

@@ -143,6 +143,17 @@ impl Extents {
         self.ranges.insert(start, end);
     }
 
+    /// Removes the pages that the byte range touches.
+    pub(super) fn remove(&mut self, offset: u64, len: u64) {
+        let (start, end) = Extents::page_range(offset, len);
+        let overlapping = self.ranges.range(..end).rev().take_while(|(_, to)| **to > start);
+        for (from, to) in Vec::from_iter(overlapping.map(|(from, to)| (*from, *to))) {
+            self.ranges.remove(&from);
+            self.pages -= to.min(end) - from.max(start);
+            self.ranges.extend([(from, start), (end, to)].into_iter().filter(|(from, to)| from < to));
+        }
+    }
+
     /// Gives back the pages that lie wholly at or past this many bytes.
     pub(super) fn cut(&mut self, bytes: u64) {
         let end = bytes.div_ceil(PAGE);

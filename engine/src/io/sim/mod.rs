@@ -21,6 +21,7 @@ mod image;
 mod network;
 mod operator;
 mod options;
+mod page_cache;
 mod perform;
 mod prng;
 mod runner;

@@ -69,6 +69,7 @@ impl World {
             (Op::Sync { .. }, Target::File(handle)) => {
                 let prng = &mut self.prng;
                 self.disk.change(handle.inode, |file| file.fail_sync(flight.mark, prng));
+                self.page_cache.evict(handle.inode);
             }
             (Op::CloseFile { .. }, Target::File(handle)) => self.close(flight.driver, handle.inode),
             (Op::Recv { socket, .. } | Op::Send { socket, .. }, _)
@@ -112,6 +113,7 @@ impl World {
                 self.disk.change(handle.inode, |file| file.allocate(*offset, *len, *extend));
             }
             (Op::Truncate { len, .. }, Target::File(handle)) => {
+                self.note_truncation(handle.inode, *len);
                 self.disk.change(handle.inode, |file| file.truncate(*len));
             }
             (Op::Rename { from, to }, _) => self.disk.rename(from, to)?,
@@ -145,7 +147,11 @@ impl World {
 
     fn read(&mut self, handle: &Handle, offset: u64, target: &mut [u8]) -> usize {
         let len = shortened(target.len(), handle, &self.options, &mut self.prng);
-        self.disk.file(handle.inode).read(offset, &mut target[..len])
+        let count = self.disk.file(handle.inode).read(offset, &mut target[..len]);
+        if !handle.is_direct() {
+            self.note_buffered_read(handle.inode, offset..offset + count as u64);
+        }
+        count
     }
 
     fn write(&mut self, flight: &InFlight) -> io::Result<Outcome> {
@@ -159,6 +165,7 @@ impl World {
             return Err(Errno::ENOSPC.into());
         }
         let durable = *durable && !self.options.lie_about_sync;
+        self.note_write(handle, *offset, &data[..len]);
         self.disk.write(handle.inode, *offset, data.slice(..len), durable);
         self.disk.note_modified(handle.inode, self.clock.wall_ms());
         Ok(Outcome::Count(len))

@@ -154,7 +154,7 @@ impl World {
         self.clock.now().after(delay)
     }
 
-    fn look_at(&mut self, id: i32, when: crate::io::Monotonic) {
+    pub(super) fn look_at(&mut self, id: i32, when: crate::io::Monotonic) {
         let delay = when.since(self.clock.now());
         self.clock.schedule(delay, Event::Socket(id), &mut self.prng);
     }
@@ -303,7 +303,7 @@ impl World {
         }
     }
 
-    fn shortened_stream(&mut self, len: usize) -> usize {
+    pub(super) fn shortened_stream(&mut self, len: usize) -> usize {
         if len > 1 && self.prng.chance(self.options.short_socket_io) {
             return self.prng.between(1, len as u64 - 1) as usize;
         }

@@ -21,6 +21,7 @@ use super::driver::SimDriver;
 use super::fault::{Fault, FaultId, FaultPlan};
 use super::network::Network;
 use super::options::{OnViolation, SimOptions, SimViolation};
+use super::page_cache::PageCache;
 use super::prng::Prng;
 use super::submit::{Handle, InFlight};
 use super::trace::Trace;
@@ -72,6 +73,7 @@ pub(super) struct World {
     pub(super) prng: Prng,
     pub(super) clock: Clock,
     pub(super) disk: Disk,
+    pub(super) page_cache: PageCache,
     pub(super) network: Network,
     pub(super) zero_copy: ZeroCopySends,
     pub(super) faults: FaultPlan,
@@ -97,6 +99,7 @@ impl World {
             options,
             prng,
             disk,
+            page_cache: PageCache::default(),
             network: Network::default(),
             zero_copy: ZeroCopySends::default(),
             faults: FaultPlan::default(),
@@ -147,6 +150,9 @@ impl World {
 
     /// Handles what is due by now.
     pub(super) fn run_due(&mut self) {
+        if !self.dead {
+            self.close_unused_shared_files();
+        }
         while !self.dead
             && let Some(event) = self.clock.take_due()
         {
@@ -336,7 +342,11 @@ impl SimWorld {
     /// # Errors
     /// ENOENT without such a file, ERANGE past its end.
     pub fn corrupt(&self, path: impl AsRef<Path>, offset: u64, bits: u8) -> io::Result<()> {
-        self.world.borrow_mut().disk.corrupt(path.as_ref(), offset, bits)
+        let mut world = self.world.borrow_mut();
+        let inode = world.disk.corrupt(path.as_ref(), offset, bits)?;
+        // The disk has changed, and a process sees that only once the page cache has let the file go.
+        world.page_cache.evict(inode);
+        Ok(())
     }
 
     /// Every file with what is certain to survive a power loss now.

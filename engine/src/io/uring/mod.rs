@@ -73,7 +73,7 @@ impl Uring {
         }
     }
 
-    /// `direct`: an open uses O_DIRECT.
+    /// `direct`: the file uses O_DIRECT, or is opened so.
     fn submit_to_ring(&mut self, id: OpId, op: Op, direct: bool) {
         match self.describe(op, direct) {
             Ok((in_flight, entry)) => self.start(id, in_flight, entry),
@@ -105,7 +105,7 @@ impl Uring {
         Ok(match op {
             Op::Open { path, mode } => slot::open(c_path(&path).map_err(refused)?, mode, direct),
             Op::CloseFile { file } => slot::close_file(file),
-            Op::Read { file, offset, len, buf } => slot::read(file, offset, len, buf),
+            Op::Read { file, offset, len, buf } => slot::read(file, offset, len, buf, direct),
             Op::Write { data, .. } if data.is_empty() => return Err(nothing),
             Op::Write { file, offset, data, durable } => slot::write(file, offset, data, durable),
             Op::WriteBoth { file, offset, data, durable } => slot::write_both(file, offset, data, durable),
@@ -222,6 +222,11 @@ impl Backend for Uring {
         }
         let message = self.spare_messages.pop().unwrap_or_else(Message::empty);
         let (in_flight, entry) = self.zero_copy.start(id, socket, buffers, message);
+        self.start(id, in_flight, entry);
+    }
+
+    fn submit_writable(&mut self, id: OpId, socket: SocketId) {
+        let (in_flight, entry) = slot::writable(socket);
         self.start(id, in_flight, entry);
     }
 

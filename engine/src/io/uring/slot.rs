@@ -116,10 +116,17 @@ pub(super) fn make_dir(path: CString) -> (InFlight, squeue::Entry) {
     (InFlight::Path { _from: path, _to: None }, entry)
 }
 
-pub(super) fn read(file: FileId, offset: u64, len: usize, mut buf: AlignedBuf) -> (InFlight, squeue::Entry) {
+/// A buffered read goes to a kernel worker: starting its readahead can wait for the disk.
+pub(super) fn read(
+    file: FileId,
+    offset: u64,
+    len: usize,
+    mut buf: AlignedBuf,
+    direct: bool,
+) -> (InFlight, squeue::Entry) {
     let len = transfer(len.min(buf.len()));
     let entry = opcode::Read::new(Fd(file.0), buf.as_mut_ptr(), len).offset(offset).build();
-    (InFlight::Read { buf }, entry)
+    (InFlight::Read { buf }, if direct { entry } else { entry.flags(squeue::Flags::ASYNC) })
 }
 
 pub(super) fn write(file: FileId, offset: u64, data: Bytes, durable: bool) -> (InFlight, squeue::Entry) {
@@ -207,6 +214,10 @@ pub(super) fn recv(socket: SocketId, mut buf: BytesMut, max: usize) -> (InFlight
     let len = transfer(spare.len().min(max));
     let entry = opcode::Recv::new(Fd(socket.0), spare.as_mut_ptr().cast(), len).ioprio(poll_first).build();
     (InFlight::Recv { buf }, entry)
+}
+
+pub(super) fn writable(socket: SocketId) -> (InFlight, squeue::Entry) {
+    (InFlight::Plain, opcode::PollAdd::new(Fd(socket.0), libc::POLLOUT as u32).build())
 }
 
 /// `spare` keeps headers of finished sends for the next ones.

@@ -102,7 +102,7 @@ impl Machine {
             (Rc::clone(server.storage_of(topic.id)), topic.clone());
         let options = Arc::new(LogOptions {
             durability,
-            segment_bytes: if self.is_large { 1_500 << 10 } else { 24 << 10 },
+            segment_bytes: if self.is_large { 2_500 << 10 } else { 24 << 10 },
             retention_ms: None,
             ..small_options()
         });
@@ -176,7 +176,7 @@ impl Machine {
             6 | 7 => server.run(id, transaction(log, prng.fork())).unwrap(),
             8..14 if self.is_large => {
                 let batch = |_| {
-                    batch::build(prng.bits() >> 32, 1, 200_000, server.runner.io(0).wall_clock_ms(), None)
+                    batch::build(prng.bits() >> 32, 1, 330_000, server.runner.io(0).wall_clock_ms(), None)
                 };
                 for batch in (0..5).map(batch) {
                     crate::faults::append(server, id, batch).unwrap();

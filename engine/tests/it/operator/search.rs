@@ -459,12 +459,12 @@ impl Round {
             let is_reused = offset < self.reference[&topic.id].end;
             // A KRaft broker's truncations are its own business: it may have been a follower.
             let is_kafkas = self.has(|it| it == Action::RunKafka) && machine.handover == Handover::KRaft;
-            let has_evidence = !self.has(Action::restores_log_dir)
-                && !(is_kafkas && self.stop == Stop::Clean)
-                && !self.is_unproven(machine, topic, offset);
+            let lacks_evidence = self.has(Action::restores_log_dir)
+                || is_kafkas && self.stop == Stop::Clean
+                || self.is_unproven(machine, topic, offset);
             let has_warned = *has_warned_before || has_warned(machine, topic, events);
             assert!(
-                !is_reused || has_warned || !has_evidence,
+                !is_reused || has_warned || lacks_evidence,
                 "requirement 4, {self}: {} reuses offset {offset}",
                 topic.name
             );

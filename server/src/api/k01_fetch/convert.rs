@@ -6,7 +6,7 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::log::Isolation;
 
 use super::entry::{Entry, converts_down, resolve};
-use super::read::{Found, Reader, read_all};
+use super::read::{Found, Reader, Records, read_all};
 use crate::api::DataServices;
 use crate::conversion;
 
@@ -27,15 +27,15 @@ pub(super) async fn convert_down(
     let mut left = bytes_max.max(1);
     for (entry, found) in entries.iter().zip(found).filter(|(_, found)| found.record_bytes() > 0) {
         if left == 0 {
-            found.records.clear();
+            found.records = Records::default();
             continue;
         }
         match convert_one(services, version, entry, found, left).await {
             Ok(set) => {
                 left = left.saturating_sub(set.len());
-                found.records = vec![set.into()];
+                found.records.in_memory = vec![set.into()];
             }
-            Err(error) => (found.records, found.bounds) = (Vec::new(), Err(error)),
+            Err(error) => (found.records, found.bounds) = (Records::default(), Err(error)),
         }
     }
 }
@@ -61,9 +61,10 @@ async fn convert_one(
         broker_epoch: -1,
         from_any: false,
         near: None,
+        takes_files: false,
     };
     loop {
-        let batches = std::mem::take(&mut found.records);
+        let batches = std::mem::take(&mut found.records.in_memory);
         let converted =
             conversion::down(&services.io, &batches, format, onward.fetch_offset, bytes_max).await;
         let set = converted.map_err(|what| {

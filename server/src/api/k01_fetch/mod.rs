@@ -7,8 +7,8 @@
 //! - Only committed offsets leave (high watermark), and with `read_committed` none of an open transaction (last stable offset).
 //! - Only whole batches; `max_bytes` is handed out in request order; the first partition that has something
 //!   returns at least one batch, however large (KIP-74).
-//! - Record bytes are slices of the log's memory, never copied here. Except for versions below 4, whose clients read
-//!   the record formats 0 and 1 only: theirs are converted down.
+//! - Record bytes are slices of the log's memory or ranges of its files, never copied here. Except for versions below 4, whose
+//!   clients read the record formats 0 and 1 only: theirs are converted down.
 //! - A long poll ends early when its client goes; its watches on other shards end with it.
 //!
 //! Other replicas see all that survives here, and say by their offsets what they have. Consumers
@@ -183,6 +183,9 @@ fn reader(services: &DataServices, request: &Request, fetch: &FetchRequest) -> R
         broker_epoch: fetch.replica.replica_epoch,
         from_any,
         near: near(services, fetch.rack_id()),
+        takes_files: services.config.socket_zero_copy
+            && request.version >= FORMAT_2_FROM
+            && request.client.listener.security().tls.is_none(),
     }
 }
 

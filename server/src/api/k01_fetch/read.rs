@@ -12,8 +12,8 @@ use kafka_protocol::error::ResponseError;
 use thalweg_engine::error::ReadError;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
 use thalweg_engine::id::{PartitionId, ShardId};
-use thalweg_engine::log::{Isolation, Log, LogRole, ReadRequest};
-use thalweg_protocol::fetch::EpochEndOffset;
+use thalweg_engine::log::{FileRange, Isolation, Log, LogRole, ReadRequest};
+use thalweg_protocol::fetch::{EpochEndOffset, Payload};
 use thalweg_runtime::{join_in_batches, scatter};
 
 use super::entry::{Entry, Place};
@@ -44,11 +44,25 @@ pub(crate) struct Bounds {
     pub role: LogRole,
 }
 
+/// Whole batches of one partition.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Records {
+    pub in_memory: Vec<Bytes>,
+    /// Those that follow.
+    pub in_file: Option<FileRange>,
+}
+
+impl Payload for Records {
+    fn payload_bytes(&self) -> usize {
+        self.in_memory.payload_bytes() + self.in_file.as_ref().map_or(0, FileRange::bytes)
+    }
+}
+
 /// What is known of one entry.
 #[derive(Debug, Clone)]
 pub(crate) struct Found {
     pub bounds: Result<Bounds, ResponseError>,
-    pub records: Vec<Bytes>,
+    pub records: Records,
     /// Of these records; their readers leave them out if they want committed ones.
     pub aborted: Vec<AbortedTransaction>,
     /// The offset after them.
@@ -60,7 +74,7 @@ pub(crate) struct Found {
 impl Found {
     /// Nothing is read yet.
     pub(crate) fn new(bounds: Result<Bounds, ResponseError>) -> Found {
-        Found { bounds, records: Vec::new(), aborted: Vec::new(), next_offset: -1, has_rest: false }
+        Found { bounds, records: Records::default(), aborted: Vec::new(), next_offset: -1, has_rest: false }
     }
 
     pub(crate) fn error(&self) -> Option<ResponseError> {
@@ -77,7 +91,7 @@ impl Found {
     }
 
     pub(crate) fn record_bytes(&self) -> usize {
-        self.records.iter().map(Bytes::len).sum()
+        self.records.payload_bytes()
     }
 }
 
@@ -93,6 +107,8 @@ pub(super) struct Reader {
     pub from_any: bool,
     /// The brokers where it is, if it is to read from one of those.
     pub near: Option<Arc<[i32]>>,
+    /// Its records may be sent with sendfile.
+    pub takes_files: bool,
 }
 
 /// A probe request that is sent to the owning shard.
@@ -138,7 +154,7 @@ async fn probe_here(services: Rc<DataServices>, probes: Vec<Probe>) -> Vec<Resul
 }
 
 fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseError> {
-    let Reader { isolation, follower, broker_epoch, from_any, near } = &probe.reader;
+    let Reader { isolation, follower, broker_epoch, from_any, near, .. } = &probe.reader;
     let refusal = |error| {
         if let Some(follower) = follower {
             services.replicas.record_refused_fetch(probe.partition, *follower);
@@ -173,6 +189,7 @@ fn probe(services: &Rc<DataServices>, probe: &Probe) -> Result<Bounds, ResponseE
         )?;
         readable = readable && !services.replicas.is_follower_throttled(probe.partition, follower);
     }
+    log.note_fetch(probe.fetch_offset);
     let readable_bytes = if readable { log.readable_bytes(probe.fetch_offset, *isolation) } else { Some(0) };
     let last_stable = log.last_stable();
     let batch_bytes_max = log.options().message_bytes_max as usize;
@@ -222,13 +239,14 @@ struct Read {
     request: ReadRequest,
     isolation: Isolation,
     from_any: bool,
+    takes_files: bool,
     follower: Option<i32>,
     current_leader_epoch: i32,
 }
 
 /// What a read brought.
 struct RecordsRead {
-    records: Vec<Bytes>,
+    records: Records,
     aborted: Vec<AbortedTransaction>,
     next_offset: i64,
     high_watermark: i64,
@@ -255,10 +273,17 @@ pub(super) async fn read_all(
         let leased = lease(entries, waiting, left, any);
         let reads = leased.iter().filter_map(|(at, request)| {
             let partition = places[*at].ok()?;
-            let Reader { isolation, follower, from_any, .. } = *reader;
+            let Reader { isolation, follower, from_any, takes_files, .. } = *reader;
             let current_leader_epoch = entries[*at].current_leader_epoch;
-            let read =
-                Read { partition, request: *request, isolation, from_any, follower, current_leader_epoch };
+            let read = Read {
+                partition,
+                request: *request,
+                isolation,
+                from_any,
+                takes_files,
+                follower,
+                current_leader_epoch,
+            };
             Some((services.owning_shard(partition), read))
         });
         let records_read = scatter(services, reads.collect(), read_records_here).await;
@@ -321,20 +346,23 @@ async fn read_records_here(
 
 async fn read_records(services: Rc<DataServices>, read: Read) -> Result<RecordsRead, ResponseError> {
     let log = services.replicas.readable_log(read.partition, read.from_any)?;
-    match log.read_isolated(read.request, read.isolation).await {
-        Ok(slice) => {
+    let fetched = match read.takes_files {
+        true => log.fetch(read.request, read.isolation).await,
+        false => log.read_isolated(read.request, read.isolation).await.map(|slice| (slice, None)),
+    };
+    match fetched {
+        Ok((slice, in_file)) => {
             // The log may have been truncated and written again since the fetch offset was validated.
             thalweg_replication::check_leader_epoch(read.current_leader_epoch, log.leader_epoch())?;
             if let Some(follower) = read.follower {
-                let bytes = slice.bytes.iter().map(Bytes::len).sum();
-                services.replicas.record_sent_bytes(read.partition, follower, bytes);
+                services.replicas.record_sent_bytes(read.partition, follower, slice.total_bytes);
             }
             Ok(RecordsRead {
                 aborted: match read.isolation {
                     Isolation::Committed => log.aborted_in(read.request.offset..slice.next_offset),
                     Isolation::Uncommitted | Isolation::Replica => Vec::new(),
                 },
-                records: slice.bytes,
+                records: Records { in_memory: slice.bytes, in_file },
                 next_offset: slice.next_offset,
                 high_watermark: slice.high_watermark,
                 last_stable: slice.last_stable,

@@ -5,11 +5,11 @@ use thalweg_engine::format::transaction_index;
 use thalweg_engine::log::Isolation;
 use thalweg_protocol::CurrentLeader;
 use thalweg_protocol::fetch::{
-    AbortedTransaction, FetchRequest, FetchResponse, PartitionFetchResponse, TopicFetchResponse,
+    AbortedTransaction, FetchRequest, FetchResponse, PartitionFetchResponse, Piece, TopicFetchResponse,
 };
 
 use super::entry::Entry;
-use super::read::Found;
+use super::read::{Found, Records};
 use super::session::{Context, Visible};
 use crate::api::{DataServices, Frame, Reply, Request, RequestError, leader_hint};
 use crate::errors;
@@ -45,7 +45,7 @@ pub(super) fn encode(
     visible: &Visible,
     leaders: &[Option<CurrentLeader>],
 ) -> Result<Reply, RequestError> {
-    let mut topics: Vec<TopicFetchResponse<'_, Vec<bytes::Bytes>>> = Vec::new();
+    let mut topics: Vec<TopicFetchResponse<'_, Records>> = Vec::new();
     for (at, (entry, found)) in context.entries.iter().zip(found).enumerate() {
         if !visible.shows(at) {
             continue;
@@ -66,7 +66,7 @@ pub(super) fn encode(
     frame(request, FetchResponse { node_endpoints, ..response })
 }
 
-fn empty<'a>() -> FetchResponse<'a, Vec<bytes::Bytes>> {
+fn empty<'a>() -> FetchResponse<'a, Records> {
     FetchResponse {
         throttle_time_ms: 0,
         error_code: errors::NONE,
@@ -81,7 +81,7 @@ fn partition(
     found: Found,
     isolation_level: i8,
     version: i16,
-) -> PartitionFetchResponse<Vec<bytes::Bytes>> {
+) -> PartitionFetchResponse<Records> {
     let code = match found.error() {
         // The clients of old versions may not know it, as Kafka has it.
         Some(ResponseError::KafkaStorageError) if version < STORAGE_ERROR_FROM => {
@@ -118,8 +118,18 @@ fn partition(
     }
 }
 
-fn frame(request: &Request, response: FetchResponse<'_, Vec<bytes::Bytes>>) -> Result<Reply, RequestError> {
+fn frame(request: &Request, response: FetchResponse<'_, Records>) -> Result<Reply, RequestError> {
     let encoded = response.encode(request.correlation_id, request.version);
     let encoded = encoded.map_err(|error| RequestError::Encode(error.to_string()))?;
-    Ok(Reply::Frame(Frame { pieces: encoded.into_slices() }))
+    let mut frame = Frame::default();
+    for piece in encoded.pieces {
+        match piece {
+            Piece::Encoded(bytes) => frame.pieces.push(bytes),
+            Piece::Payload(Records { in_memory, in_file }) => {
+                frame.pieces.extend(in_memory);
+                frame.files.extend(in_file.map(|range| (frame.pieces.len(), range)));
+            }
+        }
+    }
+    Ok(Reply::Frame(frame))
 }

@@ -345,7 +345,7 @@ mod tests {
     use kafka_protocol::messages::fetch_request::{self, FetchPartition, FetchTopic, ForgottenTopic};
     use kafka_protocol::protocol::{Encodable, StrBytes};
 
-    use super::super::read::Bounds;
+    use super::super::read::{Bounds, Records};
     use super::*;
 
     const NOW: Monotonic = Monotonic(1_000_000_000);
@@ -396,8 +396,8 @@ mod tests {
             nearest: None,
             role: Default::default(),
         };
-        let records = if records.is_empty() { Vec::new() } else { vec![Bytes::from_static(records)] };
-        Found { records, ..Found::new(Ok(bounds)) }
+        let in_memory = if records.is_empty() { Vec::new() } else { vec![Bytes::from_static(records)] };
+        Found { records: Records { in_memory, in_file: None }, ..Found::new(Ok(bounds)) }
     }
 
     fn indexes(context: &Context) -> Vec<i32> {

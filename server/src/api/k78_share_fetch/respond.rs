@@ -82,7 +82,7 @@ fn frame(correlation_id: i32, response: Response) -> Result<Frame, RequestError>
         pieces.extend(delivery.records);
     }
     pieces.push(encoded.slice(start..));
-    Ok(Frame { pieces })
+    Ok(pieces.into())
 }
 
 /// Writes all but the record bytes, which go to `records` with their positions.

@@ -4,14 +4,16 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use thalweg_engine::io::sim::SimDriver;
 use thalweg_engine::io::{
     Buffer, Completion, DirEntry, Doorbell, Driver, FileId, FileUsers, ListenOptions, ListenerId, Monotonic,
-    Op, OpId, Outcome, Park, PathStatus, Symlink,
+    Op, OpId, Outcome, Park, PathStatus, Query, SharedFile, SocketId, Symlink,
 };
 
 use super::network::{Network, Port, Waiter};
@@ -51,6 +53,27 @@ impl Driver for HostDriver {
             }
             op => self.disk.submit(id, op),
         }
+    }
+
+    fn is_cached(&self, file: FileId, range: Range<u64>) -> bool {
+        self.disk.is_cached(file, range)
+    }
+
+    fn share_file(&self, file: FileId) -> io::Result<SharedFile> {
+        self.disk.share_file(file)
+    }
+
+    fn send_file(&self, socket: SocketId, file: &SharedFile, range: Range<u64>) -> io::Result<usize> {
+        assert!(self.is_cached(file.id(), range.clone()), "a sendfile would wait for the disk");
+        let mut read = self.read_shared(Path::new(""), file, range);
+        let Poll::Ready(bytes) = read.as_mut().poll(&mut Context::from_waker(Waker::noop())) else {
+            unreachable!("the simulated disk reads a shared file at once")
+        };
+        Ok(self.network.borrow_mut().write(socket.0, bytes?.into())?)
+    }
+
+    fn read_shared(&self, path: &Path, file: &SharedFile, range: Range<u64>) -> Query<Vec<u8>> {
+        self.disk.read_shared(path, file, range)
     }
 
     fn cancel(&self, id: OpId) {

@@ -245,11 +245,19 @@ impl Network {
     }
 
     pub fn send(&mut self, waiter: Waiter, socket: i32, data: &[Bytes]) {
-        let Some(endpoint) = self.endpoints.get(&socket) else { return waiter.fail(Errno::EBADF) };
-        if let Some(Err(errno)) = endpoint.closed {
-            return waiter.fail(errno);
+        match self.write(socket, data.concat().into()) {
+            Ok(count) => waiter.complete(Ok(Outcome::Count(count)), Buffer::None),
+            Err(errno) => waiter.fail(errno),
         }
-        let (peer, peer_host, data) = (endpoint.peer, endpoint.peer_host, Bytes::from(data.concat()));
+    }
+
+    /// A socket is never full.
+    pub fn write(&mut self, socket: i32, data: Bytes) -> Result<usize, Errno> {
+        let endpoint = self.endpoints.get(&socket).ok_or(Errno::EBADF)?;
+        if let Some(Err(errno)) = endpoint.closed {
+            return Err(errno);
+        }
+        let (peer, peer_host) = (endpoint.peer, endpoint.peer_host);
         let count = data.len();
         self.fingerprint = (self.fingerprint ^ self.now.0 ^ count as u64).wrapping_mul(0x0100_0000_01B3);
         if endpoint.is_client && endpoint.host.is_broker() {
@@ -264,7 +272,7 @@ impl Network {
         } else if !self.powered_off.contains(&peer_host) {
             self.transmit(socket, Segment::Reset);
         }
-        waiter.complete(Ok(Outcome::Count(count)), Buffer::None);
+        Ok(count)
     }
 
     fn transmit(&mut self, to: i32, segment: Segment) {

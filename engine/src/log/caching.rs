@@ -1,0 +1,74 @@
+//! Decides whether a segment write goes through the page cache, where later readers find it, or past it.
+//!
+//! The page cache costs a copy. A log pays for that while one of its readers lags. It also does while its shard has CPU to spare,
+//! for readers that have yet to appear, unless producers wait for the write or the log has too little data to matter.
+
+use std::cell::Cell;
+
+use super::Log;
+use super::span::Span;
+use super::tail::Chunk;
+use crate::bounds::{CACHED_LOG_RATE_MIN, READER_BEHIND_FOR, READER_FORGOTTEN_AFTER, READER_SILENT_AFTER};
+use crate::io::Monotonic;
+
+/// What a log knows of its consumers and followers.
+#[derive(Default)]
+pub(super) struct Readers {
+    /// The time and offset of the latest fetch.
+    last_fetch: Cell<Option<(Monotonic, i64)>>,
+    /// When one last wanted an offset that has left the tail.
+    last_behind: Cell<Option<Monotonic>>,
+}
+
+impl Readers {
+    /// Whether one is behind, or all have stopped fetching before the end of the log.
+    fn lag(&self, log_end: i64, now: Monotonic) -> bool {
+        let is_away = |(at, offset): (Monotonic, i64)| {
+            offset < log_end && (READER_SILENT_AFTER..READER_FORGOTTEN_AFTER).contains(&now.since(at))
+        };
+        self.last_behind.get().is_some_and(|at| now.since(at) < READER_BEHIND_FOR)
+            || self.last_fetch.get().is_some_and(is_away)
+    }
+}
+
+impl Log {
+    /// A consumer or follower asks for the records from `offset` on, whether there are any or not.
+    pub fn note_fetch(&self, offset: i64) {
+        let now = self.io.recent();
+        self.readers.last_fetch.set(Some((now, offset)));
+        if offset < self.end() && !self.is_in_tail(offset) {
+            self.readers.last_behind.set(Some(now));
+        }
+    }
+
+    pub(super) fn is_in_tail(&self, offset: i64) -> bool {
+        self.state.borrow().tail.first_offset().is_some_and(|first| first <= offset)
+    }
+
+    /// `is_commit`: producers wait for this write.
+    pub(super) fn should_cache_write(&self, is_commit: bool) -> bool {
+        let now = self.io.recent();
+        self.readers.lag(self.end(), now)
+            || !is_commit
+                && self.cold.pace.is_load_moderate()
+                && self.state.borrow().tail.growth_rate(now) >= CACHED_LOG_RATE_MIN
+    }
+
+    /// The chunk was written from its byte `from` to its byte `to`. A batch counts from its first byte on: a fetch does not go beyond
+    /// what is written, and a direct write of its rest takes it back.
+    pub(super) fn note_caching(&self, chunk: &Chunk, from: usize, to: usize, is_cached: bool) {
+        let (key, now) = ((self.content.get(), chunk.segment), self.io.recent());
+        if is_cached {
+            // The next chunk writes the last page, but does not know the batches that start in it.
+            let to = if chunk.sealed && to >= chunk.responsibility() { chunk.filled() } else { to };
+            let batches = chunk.batches_starting_in(from..to);
+            self.cold.trusted.add(
+                key,
+                batches.map(|(position, header)| Span::of_batch(position, &header, now)),
+                now,
+            );
+        } else {
+            self.cold.trusted.forget_from(key, chunk.file_start + from as u64);
+        }
+    }
+}

@@ -1,0 +1,139 @@
+//! Answers a fetch with a range of a segment file, where the page cache has batches that need no validation (`trusted`).
+//!
+//! Invariant: a range lies below the high watermark, so only an unclean leader election truncates it. The log remembers how far
+//! its ranges have reached, because a socket may hold their pages for any length of time.
+
+use std::rc::Rc;
+
+use super::file_range::FileRange;
+use super::read::ColdSegment;
+use super::span::{Limit, Span};
+use super::trusted::Trust;
+use super::{Isolation, Log, LogSlice, ReadRequest};
+use crate::bounds::{LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
+use crate::error::ReadError;
+use crate::reactor::File;
+
+/// A range that a fetch may get, if it is still cached.
+struct Candidate {
+    segment: ColdSegment,
+    /// If the fetch offset lies within a span, the batches up to this offset are read into memory.
+    prefix_end: i64,
+    span: Span,
+    trust: Trust,
+}
+
+impl Log {
+    /// As [`read_isolated`](Self::read_isolated), for a reader whose connection has no TLS. The batches of the range, if there is one,
+    /// follow the slice's bytes. The slice's `total_bytes` and `next_offset` include them.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub async fn fetch(
+        self: &Rc<Self>,
+        request: ReadRequest,
+        isolation: Isolation,
+    ) -> Result<(LogSlice, Option<FileRange>), ReadError> {
+        // Boxed, because most fetches read the tail.
+        if let Some(candidate) = self.candidate(&request, isolation)
+            && let Some((slice, range)) = Box::pin(self.fetch_range(candidate, request, isolation)).await?
+        {
+            return Ok((slice, Some(range)));
+        }
+        let (content, is_cold) = (self.content.get(), !self.is_in_tail(request.offset));
+        let mut slice = self.read_isolated(request, isolation).await?;
+        if !is_cold || slice.total_bytes < SEND_FILE_BYTES_MIN {
+            return Ok((slice, None));
+        }
+        let range = Box::pin(self.leave_to_file(&mut slice, request.offset, content)).await;
+        Ok((slice, range))
+    }
+
+    /// Takes the batches that a read has just validated out of its slice, which saves their copy into the socket.
+    async fn leave_to_file(&self, slice: &mut LogSlice, offset: i64, content: u64) -> Option<FileRange> {
+        let segment = self.cold_segment(offset).filter(|segment| segment.content == content)?;
+        let limit = Limit {
+            bytes_max: LARGE_BATCH_BYTES,
+            first_bytes_max: 0,
+            end_offset: slice.next_offset.min(slice.high_watermark),
+            end_position: segment.valid,
+        };
+        let candidate = self.candidate_within(segment, offset, limit)?;
+        let kept_bytes = slice.total_bytes.checked_sub(candidate.span.bytes as usize)?;
+        if candidate.span.next_offset != slice.next_offset {
+            return None;
+        }
+        let file = candidate.segment.volume.files.open_buffered(&candidate.segment.path).await.ok()?;
+        let range = self.confirm(candidate, &file)?;
+        let mut left = kept_bytes;
+        slice.bytes.retain_mut(|piece| {
+            piece.truncate(left);
+            left -= piece.len();
+            !piece.is_empty()
+        });
+        Some(range)
+    }
+
+    fn candidate(&self, request: &ReadRequest, isolation: Isolation) -> Option<Candidate> {
+        if request.max_bytes < SEND_FILE_BYTES_MIN
+            || request.offset >= self.state.borrow().reach.written().offset
+        {
+            return None;
+        }
+        let segment = self.cold_segment(request.offset)?;
+        let limit = Limit {
+            bytes_max: request.max_bytes.min(LARGE_BATCH_BYTES),
+            first_bytes_max: if request.at_least_one { LARGE_BATCH_BYTES } else { 0 },
+            end_offset: self.visible_end(isolation).min(self.high_watermark()),
+            end_position: segment.valid,
+        };
+        self.candidate_within(segment, request.offset, limit)
+    }
+
+    fn candidate_within(&self, segment: ColdSegment, offset: i64, limit: Limit) -> Option<Candidate> {
+        let ((prefix_end, span), trust) =
+            self.cold.trusted.run_from(segment.source().key(), offset, limit)?;
+        (span.bytes as usize >= SEND_FILE_BYTES_MIN).then_some(Candidate { segment, prefix_end, span, trust })
+    }
+
+    /// None: the range cannot be sent from its file after all.
+    async fn fetch_range(
+        self: &Rc<Self>,
+        candidate: Candidate,
+        request: ReadRequest,
+        isolation: Isolation,
+    ) -> Result<Option<(LogSlice, FileRange)>, ReadError> {
+        let Candidate { segment, prefix_end, span, .. } = &candidate;
+        let Ok(file) = segment.volume.files.open_buffered(&segment.path).await else { return Ok(None) };
+        if !self.is_in_tail(request.offset) {
+            self.cold.pace_cached(span.bytes as usize, self.patience(&request, isolation)).await;
+        }
+        let mut slice = self.read_below(request, isolation, *prefix_end).await?;
+        // The tail's offset after a batch is that of the next one, also across a gap.
+        let is_adjacent = (*prefix_end..=span.base_offset).contains(&slice.next_offset);
+        let is_visible = span.next_offset <= slice.visible_end.min(slice.high_watermark);
+        let added = (span.bytes as usize, span.next_offset);
+        let range = (is_adjacent && is_visible).then(|| self.confirm(candidate, &file)).flatten();
+        let Some(range) = range else { return Ok(None) };
+        (slice.total_bytes, slice.next_offset) = (slice.total_bytes + added.0, added.1);
+        self.cold.count_fetched(range.bytes(), 0);
+        self.count_read(isolation, slice.total_bytes);
+        Ok(Some((slice, range)))
+    }
+
+    /// Checks what may have changed since the candidate was found. The caller must send the range.
+    fn confirm(&self, Candidate { segment, span, trust, .. }: Candidate, file: &File) -> Option<FileRange> {
+        let is_stable = !self.replacing.get() && self.half_replaced().is_none();
+        if !is_stable || segment.content != self.content.get() || !trust.holds() {
+            return None;
+        }
+        if !file.is_cached(span.range()) {
+            self.cold.trusted.drop_evicted(segment.source().key(), file, &span.range());
+            return None;
+        }
+        let file = segment.volume.files.share(&segment.path, file)?;
+        self.sent_from_files.set(self.sent_from_files.get().max(span.next_offset));
+        self.cold.count_sent_from_file(span.bytes as usize);
+        Some(FileRange { file, path: segment.path, span, trust })
+    }
+}

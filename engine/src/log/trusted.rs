@@ -1,0 +1,244 @@
+//! Which bytes in the page cache need no validation: those that this broker wrote or validated, and that the kernel has kept since.
+//!
+//! The kernel does not report evictions, so trust is checked where it could go wrong:
+//! - Bytes are used only while they are cached.
+//! - Before each read, the spans that its readahead can reach are dropped unless they are cached.
+//! - A [`FileRange`](super::FileRange) that starts readahead or has to be read again, on whichever shard, revokes all spans of its segment.
+//!
+//! That misses a page which is evicted and then read by another process. So a span expires after [`SPAN_LIFETIME`].
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use super::span::{Limit, Span, Spans, runs};
+use crate::bounds::{COLD_CHUNK_BYTES, KERNEL_READAHEAD_BYTES_MAX, SPAN_EXPIRY_INTERVAL, SPAN_LIFETIME};
+use crate::canary::Canary;
+use crate::io::Monotonic;
+use crate::reactor::File;
+
+/// A log's content, and a segment's base offset.
+pub(super) type SegmentKey = (u64, i64);
+
+/// A claim that a segment's spans are as they were when it was made. Any shard can test or revoke it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Trust {
+    revocations: Arc<AtomicU64>,
+    seen: u64,
+}
+
+impl Trust {
+    pub fn holds(&self) -> bool {
+        self.revocations.load(Ordering::SeqCst) == self.seen
+    }
+
+    pub fn revoke(&self) {
+        self.revocations.fetch_add(1, Ordering::SeqCst);
+    }
+}
+
+#[derive(Default)]
+struct Segment {
+    spans: Spans,
+    trust: Trust,
+    /// What a sequential reader is fetching from the disk. Readahead makes it look cached before the reader gets there.
+    missing: Range<u64>,
+    used: Monotonic,
+    /// Its trust was revoked, and no batch has been added since.
+    is_revoked: bool,
+    /// A check of bytes that were copied before this says nothing about the page cache.
+    copies_count_from: Monotonic,
+}
+
+impl Drop for Segment {
+    /// Nothing watches the reads of the segment any more.
+    fn drop(&mut self) {
+        self.trust.revoke();
+    }
+}
+
+impl Segment {
+    fn memory_bytes(&self) -> usize {
+        2 * size_of::<Segment>() + self.spans.memory_bytes()
+    }
+
+    /// Drops the spans within the range that are not wholly cached.
+    fn drop_evicted(&mut self, file: &File, range: &Range<u64>) {
+        if !runs(self.spans.within(range)).all(|run| file.is_cached(run))
+            && self.spans.retain_within(range, |span| file.is_cached(span.range()))
+        {
+            // For the ranges that are being sent.
+            self.trust.revoke();
+            self.trust.seen += 1;
+        }
+    }
+
+    /// Whether the bytes of this read come from the disk.
+    fn follow_misses(&mut self, file: &File, read: &Range<u64>, is_cached: bool, end: u64) -> bool {
+        if is_cached && !self.missing.contains(&read.start) {
+            return false;
+        }
+        let known =
+            if self.missing.contains(&read.start) { self.missing.end.max(read.end) } else { read.end };
+        self.missing = read.end..known;
+        while self.missing.end < end.min(read.end + KERNEL_READAHEAD_BYTES_MAX) {
+            let next = self.missing.end..end.min(self.missing.end + COLD_CHUNK_BYTES as u64);
+            if file.is_cached(next.clone()) {
+                break;
+            }
+            self.missing.end = next.end;
+        }
+        true
+    }
+}
+
+/// Where a read will get its bytes.
+pub(super) struct ReadOrigin {
+    /// The batches within this range need no validation.
+    pub trusted: Range<u64>,
+    pub is_disk: bool,
+}
+
+/// See the module. One per shard.
+pub(super) struct TrustedSpans {
+    segments: RefCell<HashMap<SegmentKey, Segment>>,
+    bytes: Cell<usize>,
+    bytes_max: usize,
+    next_expiry: Cell<Monotonic>,
+}
+
+impl TrustedSpans {
+    pub fn new(bytes_max: usize) -> TrustedSpans {
+        TrustedSpans {
+            segments: RefCell::default(),
+            bytes: Cell::new(0),
+            bytes_max,
+            next_expiry: Cell::default(),
+        }
+    }
+
+    /// None if nothing is known of the segment.
+    fn with<T>(&self, key: SegmentKey, change: impl FnOnce(&mut Segment) -> T) -> Option<T> {
+        let mut segments = self.segments.borrow_mut();
+        let segment = segments.get_mut(&key)?;
+        let before = segment.memory_bytes();
+        if !segment.trust.holds() {
+            // It keeps the counter, so that ranges from before can revoke again.
+            segment.trust.seen = segment.trust.revocations.load(Ordering::SeqCst);
+            (segment.spans, segment.is_revoked) = (Spans::default(), true);
+        }
+        let result = change(segment);
+        self.bytes.set(self.bytes.get() - before + segment.memory_bytes());
+        Some(result)
+    }
+
+    fn touch(&self, key: SegmentKey, now: Monotonic) {
+        if self.bytes.get() > self.bytes_max {
+            self.drop_least_used();
+        }
+        let mut segments = self.segments.borrow_mut();
+        let segment = segments.entry(key).or_insert_with(|| {
+            let segment = Segment::default();
+            self.bytes.set(self.bytes.get() + segment.memory_bytes());
+            segment
+        });
+        segment.used = now;
+    }
+
+    /// An eighth at a time, because finding them takes a pass over all.
+    fn drop_least_used(&self) {
+        let mut used: Vec<_> = self.segments.borrow().iter().map(|(key, it)| (it.used, *key)).collect();
+        let eighth = used.len() / 8;
+        let last = *used.select_nth_unstable(eighth).1;
+        self.retain(|key, segment| (segment.used, *key) > last);
+    }
+
+    fn retain(&self, wanted: impl FnMut(&SegmentKey, &mut Segment) -> bool) {
+        let mut segments = self.segments.borrow_mut();
+        segments.retain(wanted);
+        self.bytes.set(segments.values().map(Segment::memory_bytes).sum());
+    }
+
+    /// These batches were just written through the page cache, or validated after a read from it.
+    pub fn add(&self, key: SegmentKey, batches: impl IntoIterator<Item = Span>, now: Monotonic) {
+        self.touch(key, now);
+        self.with(key, |segment| {
+            if std::mem::take(&mut segment.is_revoked) {
+                segment.copies_count_from = now;
+            }
+            let from = segment.copies_count_from;
+            batches
+                .into_iter()
+                .filter(|batch| batch.since >= from)
+                .for_each(|batch| segment.spans.add(batch));
+        });
+    }
+
+    /// The segment was written from `position` on, past the page cache.
+    pub fn forget_from(&self, key: SegmentKey, position: u64) {
+        self.with(key, |segment| segment.spans.retain_within(&(position..u64::MAX), |_| false));
+    }
+
+    pub fn forget(&self, is_gone: impl Fn(&SegmentKey) -> bool) {
+        self.retain(|key, _| !is_gone(key));
+    }
+
+    /// To be called right before each read of a segment through the page cache. `end`: the bytes that the segment has.
+    pub fn before_read(
+        &self,
+        key: SegmentKey,
+        file: &File,
+        read: Range<u64>,
+        end: u64,
+        now: Monotonic,
+    ) -> ReadOrigin {
+        let is_cached = file.is_cached(read.clone());
+        if !is_cached {
+            self.touch(key, now);
+        }
+        let origin = self.with(key, |segment| {
+            // Also before a read of cached pages: one may carry the kernel's readahead mark.
+            if !Canary::EvictedPagesTrusted.is_active() {
+                segment.drop_evicted(file, &(read.start..read.end + KERNEL_READAHEAD_BYTES_MAX));
+            }
+            let trusted = segment.spans.first_run_within(&read);
+            let is_known = is_cached && trusted.start <= read.start && read.end <= trusted.end;
+            ReadOrigin { is_disk: !is_known && segment.follow_misses(file, &read, is_cached, end), trusted }
+        });
+        origin.unwrap_or(ReadOrigin { trusted: 0..0, is_disk: false })
+    }
+
+    /// Whether this byte is cached, if at all, only because the kernel has just read ahead.
+    pub fn is_missing(&self, key: SegmentKey, position: u64) -> bool {
+        self.segments.borrow().get(&key).is_some_and(|segment| segment.missing.contains(&position))
+    }
+
+    /// See [`Spans::run_from`]. The caller checks that the run is cached.
+    pub fn run_from(&self, key: SegmentKey, offset: i64, limit: Limit) -> Option<((i64, Span), Trust)> {
+        self.with(key, |segment| Some((segment.spans.run_from(offset, limit)?, segment.trust.clone())))?
+    }
+
+    /// Some of the range has turned out not to be cached.
+    pub fn drop_evicted(&self, key: SegmentKey, file: &File, range: &Range<u64>) {
+        self.with(key, |segment| segment.drop_evicted(file, range));
+    }
+
+    /// Drops the spans that would exceed their lifetime before the next pass.
+    pub fn expire(&self, now: Monotonic) {
+        if now < self.next_expiry.get() {
+            return;
+        }
+        self.next_expiry.set(now.after(SPAN_EXPIRY_INTERVAL));
+        self.retain(|_, segment| {
+            let is_young = |span: &Span| now.since(span.since) + 2 * SPAN_EXPIRY_INTERVAL < SPAN_LIFETIME;
+            segment.spans.retain_within(&(0..u64::MAX), is_young);
+            !segment.spans.is_empty() || now.since(segment.used) < SPAN_EXPIRY_INTERVAL
+        });
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.bytes.get()
+    }
+}
