@@ -493,12 +493,14 @@ pub const COLD_CACHE_FIRST_BYTES: usize = 16 << 20;
 /// Cold chunks read ahead of a reader that moves forward.
 pub const READ_AHEAD_CHUNKS: u64 = 4;
 
-/// In a directory without producers, read-ahead covers this many reads of the reader's size, its current one included, up to
-/// so many chunks. It advances by [`READ_AHEAD_CHUNKS`] adjacent chunks, which the kernel merges into one request.
+/// Without effect.
+#[deprecated = "the kernel reads ahead"]
 pub const IDLE_READ_AHEAD_READS: u64 = 2;
+/// Without effect.
+#[deprecated = "the kernel reads ahead"]
 pub const IDLE_READ_AHEAD_CHUNKS_MAX: u64 = 16;
-
-/// It pauses while a shard is loading this many chunks, so that a reader that waits does not queue for long.
+/// Without effect.
+#[deprecated = "the kernel reads ahead"]
 pub const IDLE_READ_AHEAD_LOADS_MAX: usize = 32;
 
 /// A cold chunk remembers the CRC check of batches from this size on, which takes at most 3 % of its size. Checking a smaller

@@ -3,7 +3,7 @@
 //! full speed leaves the disk to the journal.
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::ops::Range;
 use std::path::Path;
 use std::rc::Rc;
@@ -16,8 +16,8 @@ use super::index_cache::IndexCache;
 use super::large::LargeBatches;
 use super::trusted::{SegmentKey, TrustedSpans};
 use crate::bounds::{
-    CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, IDLE_READ_AHEAD_CHUNKS_MAX, IDLE_READ_AHEAD_LOADS_MAX,
-    IDLE_READ_AHEAD_READS, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS, SPAN_MEMORY_SHARE,
+    CACHED_READ_COST_SHARE, COLD_CHUNK_BYTES, KERNEL_READAHEAD_BYTES_MAX, READ_AHEAD_CHUNKS,
+    SPAN_MEMORY_SHARE,
 };
 use crate::error::IoFailure;
 use crate::io::AlignedBuf;
@@ -40,15 +40,12 @@ struct Contents {
     by_use: BTreeMap<u64, Key>,
     bytes: usize,
     loading: HashMap<Key, Notify>,
-    /// Chunks that were or are being read ahead, and that no reader has asked for yet.
-    unread: HashSet<Key>,
 }
 
 impl Contents {
     fn remove(&mut self, key: Key) {
         if let Some(cached) = self.chunks.remove(&key) {
             self.by_use.remove(&cached.used);
-            self.unread.remove(&key);
             self.bytes -= COLD_CHUNK_BYTES;
         }
     }
@@ -186,7 +183,6 @@ impl ColdCache {
         let key = (source.log, source.segment, index);
         let wanted = valid_in_chunk(source.valid, index);
         self.count_wanted(self.has(key, wanted));
-        self.contents.borrow_mut().unread.remove(&key);
         loop {
             if let Some(chunk) = self.lookup(key, wanted) {
                 return Ok(chunk);
@@ -346,25 +342,6 @@ impl ColdCache {
         }
     }
 
-    /// In a directory without producers (offset commits do not count), starts all that a read of `bytes` at `position` needs, and what its reader needs next.
-    /// Chunks that no reader has reached take at most half of the cache, or they would be evicted before their use.
-    pub(super) fn read_ahead_if_idle(self: &Rc<Self>, source: ColdSource<'_>, position: u64, bytes: usize) {
-        let now = self.io.recent();
-        if source.volume.producers().is_active(now) || self.pace.is_active(now) {
-            return;
-        }
-        let first = position / COLD_CHUNK_BYTES as u64;
-        let chunks = (bytes.div_ceil(COLD_CHUNK_BYTES) as u64).saturating_mul(IDLE_READ_AHEAD_READS);
-        let end = (first + 1 + chunks.min(IDLE_READ_AHEAD_CHUNKS_MAX)).next_multiple_of(READ_AHEAD_CHUNKS);
-        let unread_max = self.size.borrow().bytes() / 2 / COLD_CHUNK_BYTES;
-        let has_room = |contents: &Contents| {
-            contents.unread.len() < unread_max && contents.loading.len() < IDLE_READ_AHEAD_LOADS_MAX
-        };
-        for index in source.existing(first + 1..end).take_while(|_| has_room(&self.contents.borrow())) {
-            self.prefetch(source, index);
-        }
-    }
-
     /// Loads a chunk in the background, unless it is here or on its way.
     fn prefetch(self: &Rc<Self>, source: ColdSource<'_>, index: u64) {
         let key = (source.log, source.segment, index);
@@ -372,15 +349,12 @@ impl ColdCache {
         if self.has(key, wanted) || self.begin(key).is_some() {
             return;
         }
-        self.contents.borrow_mut().unread.insert(key);
         let (cache, volume, path) = (Rc::clone(self), Rc::clone(source.volume), source.path.to_path_buf());
         let ColdSource { log, segment, valid, patience, .. } = source;
         let load = async move {
             let source = ColdSource { volume: &volume, path: &path, log, segment, valid, patience };
             // The reader that comes for it will see the error itself.
-            if cache.load(source, key, wanted).await.is_err() {
-                cache.contents.borrow_mut().unread.remove(&key);
-            }
+            let _ = cache.load(source, key, wanted).await;
         };
         self.io.spawn("read ahead", load).detach();
     }
@@ -398,7 +372,6 @@ impl ColdCache {
         let is_gone = |key: &SegmentKey| key.0 == log && before.is_none_or(|before| key.1 < before);
         self.trusted.forget(is_gone);
         let gone = |key: &Key| is_gone(&(key.0, key.1));
-        contents.unread.retain(|key| !gone(key));
         contents.chunks.retain(|key, cached| {
             let keep = !gone(key);
             if !keep {

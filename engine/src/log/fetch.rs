@@ -10,7 +10,7 @@ use super::read::ColdSegment;
 use super::span::{Limit, Span};
 use super::trusted::Trust;
 use super::{Isolation, Log, LogSlice, ReadRequest};
-use crate::bounds::{LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
+use crate::bounds::{COLD_CHUNK_BYTES, LARGE_BATCH_BYTES, SEND_FILE_BYTES_MIN};
 use crate::error::ReadError;
 use crate::reactor::File;
 
@@ -64,7 +64,11 @@ impl Log {
             return None;
         }
         let file = candidate.segment.volume.files.open_buffered(&candidate.segment.path).await.ok()?;
+        let (segment, span) = (candidate.segment.clone(), candidate.span);
         let range = self.confirm(candidate, &file)?;
+        // The page cache serves other readers, and the next read gets memory that is still in the CPU's cache.
+        let chunk_of = |position| position / COLD_CHUNK_BYTES as u64;
+        self.cold.let_go(segment.source(), chunk_of(span.position)..chunk_of(span.end()));
         let mut left = kept_bytes;
         slice.bytes.retain_mut(|piece| {
             piece.truncate(left);
@@ -124,11 +128,12 @@ impl Log {
     /// Checks what may have changed since the candidate was found. The caller must send the range.
     fn confirm(&self, Candidate { segment, span, trust, .. }: Candidate, file: &File) -> Option<FileRange> {
         let is_stable = !self.replacing.get() && self.half_replaced().is_none();
-        if !is_stable || segment.content != self.content.get() || !trust.holds() {
-            return None;
-        }
-        if !file.is_cached(span.range()) {
-            self.cold.trusted.drop_evicted(segment.source().key(), file, &span.range());
+        // The read that follows drops the spans that were evicted.
+        if !is_stable
+            || segment.content != self.content.get()
+            || !trust.holds()
+            || !file.is_cached(span.range())
+        {
             return None;
         }
         let file = segment.volume.files.share(&segment.path, file)?;

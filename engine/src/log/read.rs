@@ -312,9 +312,6 @@ impl Log {
         let visible_end = slice.visible_end.min(end_offset);
         // Otherwise the rest is sent from the file.
         let reads_on = end_offset == i64::MAX;
-        if !request.once && reads_on {
-            self.cold.read_ahead_if_idle(segment.source(), first.position, request.max_bytes);
-        }
         let mut stretch = Stretch::new(self, segment, first.position).for_request(request);
         let mut next = Some(first);
         let mut end = first.position;

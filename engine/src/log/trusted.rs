@@ -66,9 +66,15 @@ impl Segment {
 
     /// Drops the spans within the range that are not wholly cached.
     fn drop_evicted(&mut self, file: &File, range: &Range<u64>) {
-        if !runs(self.spans.within(range)).all(|run| file.is_cached(run))
-            && self.spans.retain_within(range, |span| file.is_cached(span.range()))
-        {
+        let within = self.spans.within(range);
+        if runs(within).all(|run| file.is_cached(run)) {
+            return;
+        }
+        // The eviction probably goes on. Finding it piece by piece would revoke each response of a reader that moves forward.
+        let last = within[within.len() - 1].range();
+        let goes_on = last.end >= range.end && !file.is_cached(last.clone());
+        let dropped_rest = goes_on && self.spans.retain_within(&(last.start..u64::MAX), |_| false);
+        if self.spans.retain_within(range, |span| file.is_cached(span.range())) || dropped_rest {
             // For the ranges that are being sent.
             self.trust.revoke();
             self.trust.seen += 1;
@@ -218,11 +224,6 @@ impl TrustedSpans {
     /// See [`Spans::run_from`]. The caller checks that the run is cached.
     pub fn run_from(&self, key: SegmentKey, offset: i64, limit: Limit) -> Option<((i64, Span), Trust)> {
         self.with(key, |segment| Some((segment.spans.run_from(offset, limit)?, segment.trust.clone())))?
-    }
-
-    /// Some of the range has turned out not to be cached.
-    pub fn drop_evicted(&self, key: SegmentKey, file: &File, range: &Range<u64>) {
-        self.with(key, |segment| segment.drop_evicted(file, range));
     }
 
     /// Drops the spans that would exceed their lifetime before the next pass.

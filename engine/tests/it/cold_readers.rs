@@ -229,12 +229,17 @@ fn a_batch_is_validated_again_if_any_part_of_it_is_read_again() {
     assert!(matches!(read(spanning), Err(ReadError::Corrupt(_))));
 }
 
+/// Readers at different places of the log.
+fn many_readers(server: &Server, id: PartitionId) -> Vec<Task<usize>> {
+    (0..BATCHES as i64).step_by(25).map(|offset| read_to_end(server, id, offset, 4 << 20)).collect()
+}
+
 /// The most operations in flight during a replay.
 fn replay_depth(server: &Server, id: PartitionId) -> usize {
-    let (reader, mut depth) = (read_to_end(server, id, 0, 4 << 20), 0);
+    let (readers, mut depth) = (many_readers(server, id), 0);
     let is_done = || {
         depth = depth.max(server.runner.io(server.home(id)).operations_in_flight());
-        reader.is_finished()
+        readers.iter().all(Task::is_finished)
     };
     server.runner.run_until(LIMIT, is_done).unwrap();
     depth
@@ -253,6 +258,8 @@ fn a_replay_has_many_reads_in_flight_only_on_a_fast_disk_that_no_shard_appends_t
         .map(|topic| create(&server, topic))
         .find(|other| server.home(*other) != server.home(id))
         .unwrap();
+    // This loads the index.
+    replay_depth(&server, id);
     append(&server, other, numbered(0, 100)).unwrap();
     assert!(replay_depth(&server, id) <= 2 * COLD_READS_MAX, "another shard has appended");
 
@@ -292,7 +299,7 @@ fn a_header_that_is_damaged_after_it_was_found_is_not_served() {
 }
 
 #[test]
-fn queued_read_ahead_is_paced_once_producers_have_returned() {
+fn queued_reads_are_paced_once_producers_have_returned() {
     let (server, id) = with_cache(Some(RATE), 64 << 20);
     let other = another_log(&server, false);
     append(&server, other, numbered(0, 100)).unwrap();
@@ -300,7 +307,7 @@ fn queued_read_ahead_is_paced_once_producers_have_returned() {
     // A slow disk has two reads in flight, so the others queue.
     server.runner.world().inject(Fault::stall(COLD_READ_SLOW + Duration::from_millis(1)).on(OpKind::Read));
     let chunks_read = || server.storage_of(id).cold_totals().read_bytes / COLD_CHUNK_BYTES as u64;
-    let _reader = read_to_end(&server, id, 0, 4 << 20);
+    let _readers = many_readers(&server, id);
     server.runner.run_until(LIMIT, || chunks_read() >= 2).unwrap();
     let (before, until) = (chunks_read(), server.runner.io(0).now().after(Duration::from_millis(35)));
     while server.runner.io(0).now() < until {
