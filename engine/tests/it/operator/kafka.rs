@@ -24,6 +24,10 @@ pub fn run(world: &SimWorld, dir: &Path, handover: Handover, prng: &mut Prng) {
         let Some(parsed) = PartitionDirectory::parse(name_of(&directory)) else { continue };
         if matches!(parsed.stage, DirectoryStage::Live) {
             let end = serve(world, &directory, prng);
+            // A clean shutdown syncs every segment, also those that a killed Thalweg has left in the page cache.
+            for segment in segments(world, &directory).iter().filter(|_| is_clean) {
+                put(world, segment, &world.read_file(segment).unwrap());
+            }
             let offset = if is_clean { end } else { 0 };
             points.push(PartitionOffset { topic: parsed.topic, partition: parsed.partition, offset });
         }

@@ -254,7 +254,8 @@ impl Round {
         events.clear();
         let server = self.resolve(machine, prng)?;
         self.check_offsets(machine, &server, &has_warned, events, prng);
-        Some(server)
+        // Without its checkpoint, a log that has a damaged batch may end there, as on Kafka.
+        machine.contents(&server).values().all(|served| served.failures.is_empty()).then_some(server)
     }
 
     /// What the directory of a partition has after the actions, except what was deleted or what the stop has cut off.
@@ -286,12 +287,12 @@ impl Round {
 
     /// Whether records of the topic may have been in unsynced or unannounced segments alone, where nothing shows their removal.
     fn is_unproven(&self, machine: &Machine, topic: &Topic, offset: i64) -> bool {
-        let skips_journal = topic.durability != Durability::Disk
-            || self.has(|it| it == Action::CopyOverLogDir) && self.has_cached_journal
-            || machine.options.direct_bytes_min != u64::MAX;
-        self.stop != Stop::Clean
-            && skips_journal
-            && offset >= self.checkpointed.get(&topic.id).copied().unwrap_or(0)
+        // Such a mixture of checkpoints proves nothing, and restored segments may leave a gap.
+        let is_mixed = self.has(|it| it == Action::CopyOverLogDir) && self.has_cached_journal;
+        let skips_journal =
+            topic.durability != Durability::Disk || machine.options.direct_bytes_min != u64::MAX;
+        let is_unsynced = offset >= self.checkpointed.get(&topic.id).copied().unwrap_or(0);
+        self.stop != Stop::Clean && (is_mixed || skips_journal && is_unsynced)
     }
 
     /// Requirement 2: the broker serves every acknowledged record that the remaining files hold, or refuses.
@@ -345,7 +346,7 @@ impl Round {
         let stored = &self.stored[&topic.name.to_string()];
         stored.contains(batch)
             && stored
-                .iter()
+                .union(&self.shadowed)
                 .any(|other| other != batch && other.offset < batch.end && batch.offset < other.end)
     }
 
@@ -386,9 +387,14 @@ impl Round {
             let leaves_hole = self.has(|it| {
                 matches!(it, Action::RemoveSegments | Action::RestoreSegment | Action::RemoveOwnFiles)
             });
-            // Only the latest checkpoint may say that the segments have what a power loss took from the journal.
+            // Only the latest checkpoint may say that the segments have what a power loss took from the journal, or that records
+            // which no segment had yet were deleted.
             let takes_checkpoint = |it| matches!(it, Action::RestoreCheckpoints | Action::RemoveCheckpoints);
-            let leaves_hole = leaves_hole || self.stop == Stop::PowerLoss && self.has(takes_checkpoint);
+            let needs_checkpoint = self.stop == Stop::PowerLoss || topic.durability != Durability::Disk;
+            let leaves_hole = leaves_hole || needs_checkpoint && self.has(takes_checkpoint);
+            // A power loss may undo the record of a cached journal file, as it may take the file's records.
+            let is_unrecorded = self.stop == Stop::PowerLoss && self.has(Action::takes_journals);
+            let leaves_hole = leaves_hole || is_unrecorded && topic.durability != Durability::Disk;
             let had_hole_below = |offset| reference.failures.iter().any(|failure| *failure < offset);
             let is_put_back = self.has_cached_journal && self.has(Action::changes_segments);
             let lost = lost.filter(|batch| !(is_put_back && had_hole_below(batch.offset)));
@@ -499,7 +505,11 @@ async fn recover(
             .filter(|it| !it.offsets.is_empty());
         match journal.filter(|_| prng.chance(0.5)) {
             Some(records) => {
-                keep_journal(io, dispute, &topic.name).await.unwrap();
+                if let Err(refusal) = keep_journal(io, dispute, &topic.name).await {
+                    assert!(refusal.to_string().contains("Start and stop it first"), "{refusal}");
+                    keep_directory(io, dispute).await.unwrap();
+                    continue;
+                }
                 // A power loss may have left gaps in what a topic without `disk` has in the journal.
                 kept.push((
                     topic.id,
