@@ -283,6 +283,11 @@ impl Directory {
         let mut file = HeldFile::open(&self.io, path, id).await.map_err(start_error)?;
         while let Some(part) = file.batches.next().await.map_err(start_error)? {
             for (batch, gap) in part.stored_batches() {
+                // The log has gone on without them, and happens to end where they begin.
+                let header = &batch.header;
+                if id.is_aside && header.base_offset >= log.end() && header.leader_epoch < log.last_epoch() {
+                    return Ok(());
+                }
                 let _: Replayed = self.take_back(log, &batch, gap, report).await?;
             }
             self.writeback.bound_memory(self.logs.values()).await?;

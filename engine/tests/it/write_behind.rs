@@ -8,6 +8,7 @@ use thalweg_engine::id::PartitionId;
 use thalweg_engine::io::sim::{Fault, OpKind, Prng, SimOptions, SimWorld};
 use thalweg_engine::log::{Durability, LogOptions};
 use thalweg_engine::runtime::EngineOptions;
+use thalweg_protocol::batch::stamp;
 
 use crate::faults::{append, create, create_named, ids, keep_appending, numbered};
 use crate::harness::{Server, engine_options, small_options};
@@ -199,6 +200,39 @@ fn lose_power_and_go_on(seed: u64) -> bool {
     let expected: Vec<u64> = left.iter().copied().chain(2_001..=2_003).collect();
     assert_eq!(ids(&server, id), expected, "what the power loss had taken came back");
     was_cut
+}
+
+/// The second power loss leaves a new batch in the segment alone, which ends where the batches that were set aside begin.
+#[test]
+fn what_one_power_loss_took_does_not_come_back_after_the_next() {
+    let world = SimWorld::new(SimOptions::new(1));
+    let server = Server::start(&world, &engine_options(1));
+    let id = create_os(&server, 1);
+    fill(&server, id, 1..=2);
+    server.runner.run_for(Duration::from_secs(11)).unwrap();
+    fill(&server, id, 3..=5);
+    drop(server);
+    let world = world.process_kill();
+    let lost = numbered(4, 5_000);
+    for path in world.live_image().into_keys().filter(|path| path.to_string_lossy().contains("journal.0.c."))
+    {
+        let content = world.read_file(&path).unwrap();
+        if let Some(at) = content.windows(100).position(|bytes| bytes == &lost[17..117]) {
+            world.corrupt(&path, at as u64 + 1_000, 1).unwrap();
+        }
+    }
+
+    let server = Server::start(&world, &engine_options(1));
+    assert_eq!(ids(&server, id), [1, 2, 3]);
+    let epoch = server.log(id).unwrap().leader_epoch();
+    // So that there is a cached journal.
+    fill(&server, create_os(&server, 2), 1..=1);
+    drop(server);
+    let (world, mut new) = (world.process_kill(), numbered(100, 5_000).to_vec());
+    stamp(&mut new, 3, epoch);
+    let path = "/data/topic1-0/00000000000000000000.log";
+    world.put_file(path, &[&world.read_file(path).unwrap()[..3 * new.len()], &new].concat()).unwrap();
+    assert_eq!(ids(&Server::start(&world, &engine_options(1)), id), [1, 2, 3, 100]);
 }
 
 #[test]

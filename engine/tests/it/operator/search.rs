@@ -184,7 +184,10 @@ impl Round {
             may_lose || held_files(&twin).len() <= held_files(machine).len(),
             "records are held without any action"
         );
-        assert!(!events.has(&["offsets_reused", "partition_missing"], ""), "a warning without any action");
+        // A second power loss repeats the warning about what the first has set aside.
+        let may_repeat = may_lose && !held_files(machine).is_empty();
+        assert!(may_repeat || !events.has(&["offsets_reused"], ""), "a warning without any action");
+        assert!(!events.has(&["partition_missing"], ""), "a missing partition without any action");
         let (stored_before, mut checkpointed) = (stored(machine), checkpointed(machine));
         let places =
             machine.topics.iter().filter_map(|it| machine.directory_of(&it.name.to_string())).collect();
