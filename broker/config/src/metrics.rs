@@ -11,6 +11,10 @@ pub struct MetricsConfig {
     pub listener: Option<(String, u16)>,
     /// `metrics.topics.max`.
     pub topics_max: usize,
+    /// `metrics.kafka.names.enable`.
+    pub has_kafka_names: bool,
+    /// `metrics.kafka.partitions.max`.
+    pub kafka_partitions_max: usize,
 }
 
 pub(crate) fn resolve(reader: &Reader<'_>) -> Result<MetricsConfig, ConfigError> {
@@ -23,7 +27,12 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<MetricsConfig, ConfigError>
         );
         parse(&text).ok_or(InvalidValue { key, value: text, allowed })
     });
-    Ok(MetricsConfig { listener: listener.transpose()?, topics_max: reader.size("metrics.topics.max")? })
+    Ok(MetricsConfig {
+        listener: listener.transpose()?,
+        topics_max: reader.size("metrics.topics.max")?,
+        has_kafka_names: reader.flag("metrics.kafka.names.enable")?,
+        kafka_partitions_max: reader.size("metrics.kafka.partitions.max")?,
+    })
 }
 
 fn parse(text: &str) -> Option<(String, u16)> {

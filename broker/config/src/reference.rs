@@ -22,6 +22,8 @@ const OWN_KEYS: &[&str] = &[
     "idle.poll.us",
     "io.driver",
     "journal.bytes",
+    "metrics.kafka.names.enable",
+    "metrics.kafka.partitions.max",
     "metrics.listener",
     "metrics.topics.max",
     "num.shards",

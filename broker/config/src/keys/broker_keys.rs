@@ -97,6 +97,8 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("max.incremental.fetch.session.cache.slots", Kind::Int, Some("1000"), "The maximum number of fetch sessions (KIP-227).").check(Check::Min(0)),
     Key::new("message.max.bytes", Kind::Int, Some("1048588"), "Default of max.message.bytes.").check(Check::Range(0, BATCH_BYTES_MAX)),
     Key::new("metadata.log.max.record.bytes.between.snapshots", Kind::Long, Some("20971520"), "The size of the records in the metadata log after which a new snapshot is written.").check(Check::Min(1)),
+    Key::new("metrics.kafka.names.enable", Kind::Boolean, Some("false"), "Whether /metrics also has Kafka's usual metrics, named as by the Prometheus JMX exporter and Strimzi."),
+    Key::new("metrics.kafka.partitions.max", Kind::Int, Some("5000"), "How many partitions, and how many topics, get their own series under Kafka's names.").check(Check::Range(0, 100_000)),
     Key::new("metrics.listener", Kind::String, Some("127.0.0.1:9405"), "HOST:PORT of the HTTP server for the status page, /metrics (Prometheus), /healthz and /readyz. An empty host binds to all interfaces. An empty value disables the server."),
     Key::new("metrics.topics.max", Kind::Int, Some("200"), "How many topics /metrics reports by name (those with the most traffic), and how many pairs of group and topic (those with the highest lag).").check(Check::Range(0, 10_000)),
     Key::new("min.insync.replicas", Kind::Int, Some("1"), "Default of the topic's min.insync.replicas.").check(Check::Min(1)),
