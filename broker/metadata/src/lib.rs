@@ -47,9 +47,9 @@ pub use alteration::{
 pub use broker::{AdvertisedListener, Broker, BrokerInfo};
 pub use catalog::{Catalog, ReplicaLayout, TopicSummary, check_replicas};
 pub use control_plane::{
-    Admin, Caller, ControlPlane, Election, ElectionResult, FeatureRange, Forwarding, InterBroker, IsrOutcome,
-    IsrProposal, LookupError, PartitionName, Pending, Reassignment, ReassignmentError, ReassignmentTarget,
-    SubscriptionChange, TokenUpdate, UserSetting,
+    Admin, Caller, ControlPlane, ControllerStatistics, Election, ElectionResult, FeatureRange, Forwarding,
+    InterBroker, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending, Reassignment,
+    ReassignmentError, ReassignmentTarget, SubscriptionChange, TokenUpdate, UserSetting,
 };
 pub use creation::{
     Creation, CreationError, CreationFault, MetricNames, NewTopic, PartitionBudget, TopicSpec,

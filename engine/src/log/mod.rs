@@ -503,6 +503,11 @@ impl Log {
         self.state.borrow().segments.iter().map(|segment| segment.bytes).sum()
     }
 
+    /// The number of its segments, including the active one.
+    pub fn segment_count(&self) -> usize {
+        self.state.borrow().segments.len()
+    }
+
     /// Heap bytes of tail chunks and indexes.
     pub fn memory_bytes(&self) -> usize {
         let state = self.state.borrow();

@@ -13,7 +13,7 @@ use crate::checkpoint::PartitionCheckpoint;
 use crate::error::{IoFailure, StorageError};
 use crate::format::names::DirectoryStage;
 use crate::id::{PartitionId, TopicPartition};
-use crate::log::{Log, purge};
+use crate::log::{Log, Traffic, purge};
 use crate::volume::Volume;
 
 /// What may be on disk of removed logs.
@@ -27,6 +27,8 @@ pub(super) struct Removals {
     recent: HashMap<PathBuf, HashMap<PartitionId, [u64; 2]>>,
     /// Logs that are being created again, and their log directories.
     declared: HashMap<PartitionId, (PathBuf, PartitionCheckpoint)>,
+    /// See [`Storage::take_removed_traffic`].
+    traffic: Traffic,
 }
 
 impl Removals {
@@ -92,9 +94,15 @@ impl Storage {
 
     fn take_log(&self, id: PartitionId) -> Option<Rc<Log>> {
         let log = self.logs.borrow_mut().remove(&id)?;
+        self.removals.borrow_mut().traffic += log.take_traffic();
         let (volume, recent) = (log.volume(), &mut self.removals.borrow_mut().recent);
         recent.entry(volume.dir().to_path_buf()).or_default().insert(id, volume.next_sequences());
         Some(log)
+    }
+
+    /// The traffic that [`Log::take_traffic`] had not returned yet when logs were removed, since the last call.
+    pub fn take_removed_traffic(&self) -> Traffic {
+        std::mem::take(&mut self.removals.borrow_mut().traffic)
     }
 
     /// Closes a log that nobody appends to or moves, and renames its directory to `TOPIC-N.ID-stray`, where it keeps all its records.

@@ -43,6 +43,11 @@ pub trait ControlPlane: Admin + InterBroker {
     /// Whether this broker is the controller, as far as it knows. A standalone broker always is.
     fn is_controller(&self) -> bool;
 
+    /// What this broker reports as a controller. None if it can never be one. On the controller shard.
+    fn controller_statistics(&self) -> Option<ControllerStatistics> {
+        None
+    }
+
     /// Whether the image always has every topic and partition that exists. If not, it may lag behind the controller, and only
     /// [`existing_partitions`](Self::existing_partitions) proves a deletion.
     fn image_is_authoritative(&self) -> bool;
@@ -92,6 +97,21 @@ pub trait ControlPlane: Admin + InterBroker {
 
     /// Replaces the addresses that clients are given for this broker while it runs. On the controller shard.
     fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()>;
+}
+
+/// A controller's view of its cluster, for metrics. The gauges are 0 unless it is active, so that they add up over all brokers.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ControllerStatistics {
+    pub is_active: bool,
+    pub live_brokers: usize,
+    pub topics: usize,
+    pub partitions: usize,
+    /// Partitions that have lost their leader, except those of topics that are being deleted.
+    pub offline_partitions: usize,
+    /// Partitions that their preferred replica does not lead, with the same exception.
+    pub imbalanced_partitions: usize,
+    /// Since the process started.
+    pub unclean_elections: u64,
 }
 
 /// The ISR that a leader proposes, and the epochs of the partition state that it is based on.
