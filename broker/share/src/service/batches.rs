@@ -1,13 +1,18 @@
 //! Finds the record batches in the slices that a log returns. A slice may end anywhere within a batch.
+//!
+//! A message of record format 0 or 1 counts as a batch. Its header has only its last offset.
 
 use std::ops::Range;
 
 use bytes::Bytes;
 use thalweg_engine::format::transaction_index::AbortedTransaction;
+use thalweg_engine::log::{first_batch, is_old};
+use thalweg_engine::reactor::Io;
 use thalweg_protocol::batch::{
-    ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, ATTRIBUTES_AT, BASE_OFFSET_AT, BATCH_LENGTH_AT, HEADER_BYTES,
-    LAST_OFFSET_DELTA_AT, LOG_OVERHEAD_BYTES, PRODUCER_ID_AT,
+    ATTRIBUTE_CODEC_MASK, ATTRIBUTE_CONTROL, ATTRIBUTE_TRANSACTIONAL, ATTRIBUTES_AT, BASE_OFFSET_AT,
+    BATCH_LENGTH_AT, BatchView, HEADER_BYTES, LAST_OFFSET_DELTA_AT, LOG_OVERHEAD_BYTES, PRODUCER_ID_AT,
 };
+use thalweg_protocol::message_set;
 
 use crate::window::{LogBatch, Span};
 
@@ -18,6 +23,8 @@ pub(super) struct Batches {
     pub batches: Vec<LogBatch>,
     /// The byte position after each batch.
     ends: Vec<usize>,
+    /// The indexes of compressed messages whose first offset is not known yet.
+    compressed: Vec<usize>,
 }
 
 impl Batches {
@@ -30,6 +37,9 @@ impl Batches {
         let mut cursor = Cursor { pieces: &pieces, at: 0 };
         while let Some(header) = cursor.peek_header() {
             let length = u32::from_be_bytes(field(&header, BATCH_LENGTH_AT)) as usize + LOG_OVERHEAD_BYTES;
+            if is_old(&header) && i16::from(header[message_set::ATTRIBUTES_AT]) & ATTRIBUTE_CODEC_MASK != 0 {
+                self.compressed.push(self.batches.len());
+            }
             self.batches.push(describe(&header, aborted));
             self.ends.push(self.bytes() + length);
             cursor.skip(length);
@@ -37,12 +47,30 @@ impl Batches {
         self.pieces.extend(pieces);
     }
 
+    /// Decompresses the compressed messages, to find their first offsets. `from` is the offset at which the first read began.
+    pub(super) async fn resolve_compressed(&mut self, io: &Io, from: i64) {
+        for index in std::mem::take(&mut self.compressed) {
+            let stored = self.cut(self.position(index)..self.ends[index]).concat();
+            let converted = first_batch(io, &stored).await.ok();
+            let first = converted.and_then(|(batch, _)| Some(BatchView::parse(&batch).ok()?.base_offset()));
+            let after_previous = index.checked_sub(1).map(|previous| self.batches[previous].span.last + 1);
+            // One that cannot be decoded may have any offset up to its last. It is delivered, and the consumer reports it.
+            let first = first.unwrap_or(from).max(after_previous.unwrap_or(0));
+            let span = &mut self.batches[index].span;
+            span.first = first.min(span.last);
+            io.yield_now().await;
+        }
+    }
+
+    fn position(&self, index: usize) -> usize {
+        index.checked_sub(1).map_or(0, |previous| self.ends[previous])
+    }
+
     /// The bytes of the batches that have an offset in `span`, without a copy.
     pub(super) fn slice(&self, span: Span) -> Vec<Bytes> {
-        let position = |index: usize| index.checked_sub(1).map_or(0, |before| self.ends[before]);
         let first = self.batches.partition_point(|batch| batch.span.last < span.first);
         let after = self.batches.partition_point(|batch| batch.span.first <= span.last);
-        self.cut(position(first)..position(after))
+        self.cut(self.position(first)..self.position(after))
     }
 
     fn cut(&self, wanted: Range<usize>) -> Vec<Bytes> {
@@ -64,6 +92,7 @@ struct Cursor<'a> {
 }
 
 impl Cursor<'_> {
+    /// The last message may be shorter than the header of format 2. Zeros follow it then.
     fn peek_header(&self) -> Option<[u8; HEADER_BYTES]> {
         let (mut header, mut filled, mut at) = ([0; HEADER_BYTES], 0, self.at);
         for piece in self.pieces {
@@ -71,10 +100,10 @@ impl Cursor<'_> {
             header[filled..filled + count].copy_from_slice(&piece[at..at + count]);
             (filled, at) = (filled + count, 0);
             if filled == HEADER_BYTES {
-                return Some(header);
+                break;
             }
         }
-        None
+        (filled > 0).then_some(header)
     }
 
     fn skip(&mut self, bytes: usize) {
@@ -92,6 +121,9 @@ fn field<const N: usize>(header: &[u8; HEADER_BYTES], at: usize) -> [u8; N] {
 
 fn describe(header: &[u8; HEADER_BYTES], aborted: &[AbortedTransaction]) -> LogBatch {
     let first = i64::from_be_bytes(field(header, BASE_OFFSET_AT));
+    if is_old(header) {
+        return LogBatch { span: Span { first, last: first }, is_aborted: false };
+    }
     let last = first + i64::from(i32::from_be_bytes(field(header, LAST_OFFSET_DELTA_AT)));
     let kind =
         i16::from_be_bytes(field(header, ATTRIBUTES_AT)) & (ATTRIBUTE_TRANSACTIONAL | ATTRIBUTE_CONTROL);

@@ -8,8 +8,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use thalweg_engine::error::ReadError;
-use thalweg_engine::log::{ReadRequest, unpack};
-use thalweg_protocol::batch::{BatchBuilder, BatchHeaderWalker, BatchView, HEADER_BYTES, Header, Records};
+use thalweg_engine::log::{ReadRequest, first_batch, unpack};
+use thalweg_protocol::batch::{
+    BATCH_LENGTH_AT, BatchBuilder, BatchView, HEADER_BYTES, Header, LOG_OVERHEAD_BYTES, Records,
+};
 use thalweg_runtime::first_of;
 
 use super::SharePartitions;
@@ -124,16 +126,22 @@ impl SharePartitions {
             return Err(DeadLetterError::NotReadable(offset));
         }
         let (bytes, mut contents, mut kept_bytes) = (slice.bytes.concat(), BTreeMap::new(), 0);
-        let mut batches = BatchHeaderWalker::headers(&bytes);
-        while let Some(Ok((info, batch))) = batches.next_view() {
-            if letters
-                .iter()
-                .any(|one| one.span.first <= info.last_offset && info.base_offset <= one.span.last)
-            {
+        for stored in stored_batches(&bytes) {
+            let converted = first_batch(&self.io, stored).await.inspect_err(|error| {
+                let problem =
+                    format_args!("Dead letters get no copy of a batch at or after offset {offset}: {error}");
+                self.warn("dead_letter_without_copy", partition, problem);
+            });
+            let Some(batch) = converted.as_ref().ok().and_then(|(batch, _)| BatchView::parse(batch).ok())
+            else {
+                continue;
+            };
+            let (first, last) = (batch.base_offset(), batch.last_offset());
+            if letters.iter().any(|one| one.span.first <= last && first <= one.span.last) {
                 kept_bytes += self.copy_records(partition, batch, letters, &mut contents).await;
             }
-            if kept_bytes >= DEAD_LETTER_BATCH_BYTES {
-                return Ok((contents, info.last_offset));
+            if kept_bytes >= DEAD_LETTER_BATCH_BYTES || letters.iter().all(|one| one.span.last <= last) {
+                return Ok((contents, last));
             }
         }
         Ok((contents, slice.next_offset - 1))
@@ -167,6 +175,14 @@ impl SharePartitions {
         }
         bytes
     }
+}
+
+/// The batches of a read, in any record format.
+fn stored_batches(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
+    std::iter::from_fn(move || {
+        let length = u32::from_be_bytes(*bytes.get(BATCH_LENGTH_AT..)?.first_chunk()?);
+        bytes.split_off(..LOG_OVERHEAD_BYTES + length as usize)
+    })
 }
 
 fn up_to(letters: &[DeadLetters], last: i64) -> impl Iterator<Item = Span> {

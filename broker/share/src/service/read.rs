@@ -7,6 +7,7 @@ use bytes::Bytes;
 use thalweg_engine::error::ReadError;
 use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::{Isolation, ReadRequest};
+use thalweg_engine::reactor::Io;
 
 use super::SharePartitions;
 use super::batches::Batches;
@@ -145,9 +146,8 @@ impl SharePartitions {
             return Ok(None);
         };
         let last = partition.if_active(|window| window.last_offset_needed(from, budget.demand, &rules));
-        let read = match read(partition, Span { first: from, last: last.unwrap_or(from) }, isolation, budget)
-            .await
-        {
+        let wanted = Span { first: from, last: last.unwrap_or(from) };
+        let read = match read(&self.io, partition, wanted, isolation, budget).await {
             Ok(read) => read,
             Err(error) => return self.read_failed(partition, &error),
         };
@@ -183,6 +183,7 @@ impl SharePartitions {
 /// Reads the batches of `wanted`, as far as the budget allows. Clients allow far more bytes than their records take, so the size
 /// of a read follows that of the partition's records.
 async fn read(
+    io: &Io,
     partition: &SharePartition,
     wanted: Span,
     isolation: Isolation,
@@ -209,6 +210,7 @@ async fn read(
             Vec::new()
         };
         read.extend(slice.bytes, &aborted);
+        read.resolve_compressed(io, wanted.first).await;
         offset = slice.next_offset;
         let offsets = read.batches.first().and_then(|batch| usize::try_from(offset - batch.span.first).ok());
         partition.record_bytes.set(read.bytes().div_ceil(offsets.unwrap_or(1).max(1)));

@@ -8,9 +8,9 @@ use thalweg_share::bounds::DEAD_LETTER_BACKOFF_MAX;
 use super::member::{ACCEPT, REJECT, RELEASE};
 use super::rig::{Rig, batch, crash_after, run, run_on, run_with};
 
-const TOPIC: &str = "errors.deadletterqueue.topic.name";
-const COPY: &str = "errors.deadletterqueue.copy.record.enable";
-const ENABLE: &str = "errors.deadletterqueue.group.enable";
+pub(super) const TOPIC: &str = "errors.deadletterqueue.topic.name";
+pub(super) const COPY: &str = "errors.deadletterqueue.copy.record.enable";
+pub(super) const ENABLE: &str = "errors.deadletterqueue.group.enable";
 
 /// The key, the length of the value and the values of the headers.
 fn describe(record: Record<'_>) -> String {
@@ -21,7 +21,7 @@ fn describe(record: Record<'_>) -> String {
 }
 
 /// What is in partition 0 of `topic`, once any retry has had its time.
-async fn letters(rig: &Rig, topic: &str) -> Vec<String> {
+pub(super) async fn letters(rig: &Rig, topic: &str) -> Vec<String> {
     rig.pause(DEAD_LETTER_BACKOFF_MAX.as_secs() + 1).await;
     let request = ReadRequest { offset: 0, max_bytes: 1 << 20, at_least_one: true, once: false };
     let bytes =

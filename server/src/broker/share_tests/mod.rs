@@ -5,6 +5,7 @@ mod durability;
 mod fetch;
 pub(super) mod member;
 mod monitoring;
+mod old_formats;
 mod rig;
 mod session;
 mod truncation;
