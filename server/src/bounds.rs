@@ -157,6 +157,9 @@ pub(crate) const AUTO_CREATIONS_MAX: usize = 1000;
 /// Partitions of one request that a shard reads, or looks into, at the same time.
 pub(crate) const LOOKUPS_MAX: usize = 64;
 
+/// Transactions or groups of one request that are served at the same time.
+pub(crate) const ENTRIES_AT_ONCE: usize = 256;
+
 /// Broker ids in the lists of replicas of such a request, for each partition that it may have.
 pub(crate) const BROKER_IDS_PER_PARTITION: usize = 16;
 

@@ -98,6 +98,9 @@ pub(crate) const TRANSACTIONAL_IDS_PER_SHARD_MAX: usize = 1_000_000;
 pub(crate) const CONCURRENT_TRANSACTION_TIMEOUT: Duration = Duration::from_millis(100);
 pub(crate) const CONCURRENT_TRANSACTION_BACKOFF: Duration = Duration::from_millis(20);
 
+/// How long after a transaction's decision another broker's request still waits for its markers.
+pub(crate) const MARKERS_LATE_AFTER: Duration = Duration::from_millis(100);
+
 /// How long a request waits for the previous transaction to complete before it gets CONCURRENT_TRANSACTIONS.
 pub(crate) const TRANSACTION_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 

@@ -1,7 +1,8 @@
 //! AddPartitionsToTxn (key 24), versions 0 to 5: a producer adds partitions to its transaction.
 //!
 //! If one partition does not exist, none is added, and the others return OPERATION_NOT_ATTEMPTED. From version 4 a
-//! request has several transactions and may only verify them; only brokers may send those versions.
+//! request has several transactions and may only verify them; only brokers may send those versions. The transactions
+//! are independent, and are served concurrently.
 
 use std::rc::Rc;
 
@@ -16,10 +17,12 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
 };
 use thalweg_coordinator::transaction::{self, Producer};
 use thalweg_metadata::Topic;
+use thalweg_runtime::join_in_batches;
 
 use super::shape::{Shape, array, fixed, plain_array, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
+use crate::bounds::ENTRIES_AT_ONCE;
 use crate::errors;
 
 pub(crate) const API: Api = Api {
@@ -54,14 +57,12 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
             let code = ResponseError::ClusterAuthorizationFailed.code();
             return request.reply(&AddPartitionsToTxnResponse::default().with_error_code(code));
         }
-        let mut results = Vec::with_capacity(body.transactions.len());
-        for transaction in body.transactions {
+        let add_one = async |transaction: AddPartitionsToTxnTransaction| {
             let id = transaction.transactional_id.clone();
             let topics = add(&services, transaction, request.version, |_| true).await;
-            results.push(
-                AddPartitionsToTxnResult::default().with_transactional_id(id).with_topic_results(topics),
-            );
-        }
+            AddPartitionsToTxnResult::default().with_transactional_id(id).with_topic_results(topics)
+        };
+        let results = join_in_batches(body.transactions.into_iter().map(&add_one), ENTRIES_AT_ONCE).await;
         return request.reply(&AddPartitionsToTxnResponse::default().with_results_by_transaction(results));
     }
     if !access.allows_transaction(Operation::Write, &body.v3_and_below_transactional_id) {
@@ -108,6 +109,9 @@ async fn add(
     let (id, partitions) = (requested.transactional_id.0, partitions.collect());
     let added = match requested.verify_only {
         true => transaction::verify(&services.transactions, id, producer, partitions).await,
+        false if version >= BATCHED_FROM => {
+            transaction::add_partitions_for_broker(&services.transactions, id, producer, partitions).await
+        }
         false => transaction::add_partitions(&services.transactions, id, producer, partitions).await,
     };
     let code = errors::transaction_code(added.err(), version >= FENCED_FROM);

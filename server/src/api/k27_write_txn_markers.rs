@@ -7,7 +7,8 @@
 use std::rc::Rc;
 
 use kafka_protocol::error::ResponseError;
-use thalweg_coordinator::transaction::{self, MarkerError};
+use kafka_protocol::protocol::StrBytes;
+use thalweg_coordinator::transaction::{self, MarkerError, MarkerRequest};
 use thalweg_engine::log::TransactionMarker;
 use thalweg_messages::write_txn_markers_request::WritableTxnMarker;
 use thalweg_messages::write_txn_markers_response::{
@@ -42,31 +43,35 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
     // Administrators have the first permission, and brokers the second.
     let is_allowed = access.would_allow(Operation::Alter, ResourceKind::Cluster, CLUSTER)
         || access.allows_cluster(Operation::ClusterAction);
-    let mut markers = Vec::with_capacity(requested.markers.len());
-    for marker in requested.markers {
-        markers.push(match is_allowed {
-            true => write(&services, marker).await,
-            false => result(marker, std::iter::repeat(ResponseError::ClusterAuthorizationFailed.code())),
-        });
-    }
+    let codes = if is_allowed { write(&services, &requested.markers).await } else { Vec::new() };
+    let refused = std::iter::repeat(ResponseError::ClusterAuthorizationFailed.code());
+    let mut codes = codes.into_iter().chain(refused);
+    let markers = requested.markers.into_iter().map(|marker| result(marker, &mut codes)).collect();
     request.reply(&WriteTxnMarkersResponse { markers })
 }
 
-async fn write(services: &TransactionServices, requested: WritableTxnMarker) -> WritableTxnMarkerResult {
-    let marker = TransactionMarker {
-        producer_id: requested.producer_id,
-        epoch: requested.producer_epoch,
-        coordinator_epoch: requested.coordinator_epoch,
-        commits: requested.transaction_result,
-    };
-    let partitions: Vec<_> = requested
-        .topics
-        .iter()
+/// Returns an error code for each partition of each marker. A coordinator sends the markers of many producers in one request.
+async fn write(services: &TransactionServices, markers: &[WritableTxnMarker]) -> Vec<i16> {
+    let partitions: Vec<_> = markers.iter().map(partitions_of).collect();
+    let requests = markers.iter().zip(&partitions).map(|(requested, partitions)| MarkerRequest {
+        marker: TransactionMarker {
+            producer_id: requested.producer_id,
+            epoch: requested.producer_epoch,
+            coordinator_epoch: requested.coordinator_epoch,
+            commits: requested.transaction_result,
+        },
+        raises_epoch: requested.transaction_version >= RAISES_EPOCH_FROM,
+        partitions,
+    });
+    let written = transaction::write_markers(&services.transactions, &Vec::from_iter(requests)).await;
+    written.iter().map(|written| written.as_ref().err().map_or(errors::NONE, code_of)).collect()
+}
+
+fn partitions_of(marker: &WritableTxnMarker) -> Vec<(StrBytes, i32)> {
+    let topics = marker.topics.iter();
+    topics
         .flat_map(|topic| topic.partition_indexes.iter().map(|index| (topic.name.clone(), *index)))
-        .collect();
-    let raises_epoch = requested.transaction_version >= RAISES_EPOCH_FROM;
-    let written = transaction::write_markers(&services.transactions, marker, raises_epoch, &partitions).await;
-    result(requested, written.iter().map(|written| written.as_ref().err().map_or(errors::NONE, code_of)))
+        .collect()
 }
 
 /// `codes` has an error code for each partition, in the request's order.

@@ -20,12 +20,14 @@ use thalweg_messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use thalweg_messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
+use thalweg_runtime::join_in_batches;
 use uuid::Uuid;
 
 use super::shape::{Shape, array, check_repeated_names, fixed, plain_array, string};
 use super::share_state::{error_fields, refusal_fields, standard_error};
 use super::{Api, GroupServices, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation};
+use crate::bounds::ENTRIES_AT_ONCE;
 
 pub(crate) const API: Api = Api {
     key: 90,
@@ -46,10 +48,9 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     // A small request could otherwise ask for all partitions of a large group any number of times.
     let mut seen = HashSet::new();
     body.groups.retain(|group| group.topics.is_some() || seen.insert(group.group_id.clone()));
-    let (access, mut groups) = (request.access(&services.authorizer), Vec::new());
-    for requested in body.groups {
-        groups.push(describe(&services, &access, requested).await);
-    }
+    let access = request.access(&services.authorizer);
+    let described = body.groups.into_iter().map(|requested| describe(&services, &access, requested));
+    let groups = join_in_batches(described, ENTRIES_AT_ONCE).await;
     request.reply(&DescribeShareGroupOffsetsResponse { groups, ..Default::default() })
 }
 

@@ -12,6 +12,7 @@ mod leader_and_isr;
 mod leader_epoch;
 mod leader_hint;
 mod list_offsets;
+mod markers;
 mod mock;
 mod monitoring;
 mod newest_versions;

@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 
 use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{OneshotReceiver, OneshotSender, OwnedPermit, Semaphore, oneshot};
@@ -18,7 +19,9 @@ use super::load::{self, Replay};
 use super::state::{Transaction, TransactionError};
 use super::verification::Verifications;
 use super::{completion, expiry, record};
-use crate::bounds::{LOGGED_BYTES_MAX, TRANSACTION_LOCK_TIMEOUT, TRANSACTIONAL_IDS_PER_SHARD_MAX};
+use crate::bounds::{
+    LOGGED_BYTES_MAX, MARKERS_LATE_AFTER, TRANSACTION_LOCK_TIMEOUT, TRANSACTIONAL_IDS_PER_SHARD_MAX,
+};
 use crate::group::GroupCoordinator;
 use crate::runtime::{
     CoordinatorRuntime, Dependencies, Partition, RecordSet, StateMachine, StoreError, Unavailable,
@@ -94,10 +97,30 @@ impl Slot {
     /// # Errors
     /// [`TransactionError::Concurrent`] after a timeout. The client retries.
     pub(super) async fn lock(&self, io: &Io) -> Result<OwnedPermit, TransactionError> {
+        self.lock_within(io, TRANSACTION_LOCK_TIMEOUT).await
+    }
+
+    /// As [`lock`](Self::lock), but it waits for markers only until [`MARKERS_LATE_AFTER`] has passed since the decision.
+    pub(super) async fn lock_unless_markers_are_late(
+        &self,
+        io: &Io,
+    ) -> Result<OwnedPermit, TransactionError> {
+        let Transaction { phase, updated_ms, .. } = *self.state.borrow();
+        let age =
+            Duration::from_millis(io.wall_clock_ms().saturating_sub(updated_ms).try_into().unwrap_or(0));
+        let timeout = if phase.is_prepared() {
+            MARKERS_LATE_AFTER.saturating_sub(age)
+        } else {
+            TRANSACTION_LOCK_TIMEOUT
+        };
+        self.lock_within(io, timeout).await
+    }
+
+    async fn lock_within(&self, io: &Io, timeout: Duration) -> Result<OwnedPermit, TransactionError> {
         if let Some(lock) = self.try_lock() {
             return Ok(lock);
         }
-        let waited = io.timeout(TRANSACTION_LOCK_TIMEOUT, self.lock.acquire(1)).await;
+        let waited = io.timeout(timeout, self.lock.acquire(1)).await;
         waited.map_err(|_elapsed| TransactionError::Concurrent)
     }
 

@@ -19,7 +19,7 @@ use thalweg_metadata::{LookupError, MetadataImage};
 use thalweg_runtime::join_all;
 
 use super::coordinator::TransactionCoordinator;
-use super::marker::{MarkerError, write_markers};
+use super::marker::{MarkerError, MarkerRequest, write_markers};
 
 /// Topic and partition index.
 type PartitionName = (StrBytes, i32);
@@ -99,7 +99,8 @@ async fn write(
     marker: TransactionMarker,
     targets: Vec<PartitionName>,
 ) -> Vec<PartitionName> {
-    let written = write_markers(transactions, marker, false, &targets).await;
+    let request = MarkerRequest { marker, raises_epoch: false, partitions: &targets };
+    let written = write_markers(transactions, &[request]).await;
     targets
         .into_iter()
         .zip(written)

@@ -22,7 +22,7 @@ pub enum MarkerError {
     NoPartition,
     #[error("the partition's log directory is offline")]
     NoLog,
-    /// This broker does not lead the partition, or the marker was not replicated.
+    /// This broker does not lead the partition, its ISR is too small, or the marker was not replicated.
     #[error("{0}")]
     NotLed(ResponseError),
     #[error(transparent)]
@@ -36,17 +36,23 @@ struct Write {
     is_offsets_topic: bool,
 }
 
-/// Writes a marker to each partition, on its owning shard. Returns one result per partition, in order. With `raises_epoch`, a
-/// partition whose open transaction has the marker's epoch rejects it (KIP-1228).
+/// A marker, and the partitions that get it.
+pub struct MarkerRequest<'a> {
+    pub marker: TransactionMarker,
+    /// A partition whose open transaction has the marker's epoch rejects it (KIP-1228).
+    pub raises_epoch: bool,
+    pub partitions: &'a [(StrBytes, i32)],
+}
+
+/// Writes all markers concurrently, on the owning shards; those of one partition in their order. Returns one result per partition
+/// of each request, in order.
 pub async fn write_markers(
     transactions: &Rc<TransactionCoordinator>,
-    marker: TransactionMarker,
-    raises_epoch: bool,
-    partitions: &[(StrBytes, i32)],
+    requests: &[MarkerRequest<'_>],
 ) -> Vec<Result<(), MarkerError>> {
-    let mut known = Vec::with_capacity(partitions.len());
-    let mut writes: Vec<(ShardId, Write)> = Vec::with_capacity(partitions.len());
-    {
+    let mut known = Vec::new();
+    let mut writes: Vec<(ShardId, Write)> = Vec::new();
+    for &MarkerRequest { marker, raises_epoch, partitions } in requests {
         let image = transactions.metadata.image();
         for (topic, index) in partitions {
             let id = image.partition(topic, *index);
@@ -78,6 +84,10 @@ async fn write_local(
 async fn write_one(transactions: Rc<TransactionCoordinator>, write: Write) -> Result<(), MarkerError> {
     let Write { partition, marker, raises_epoch, is_offsets_topic } = write;
     let log = transactions.replicas.leader_log(partition).map_err(MarkerError::NotLed)?;
+    // The response would wait for a high watermark that stands still, and each retry would append the marker again.
+    if transactions.replicas.check_min_isr(partition).is_err() {
+        return Err(MarkerError::NotLed(ResponseError::NotEnoughReplicas));
+    }
     let appended = match raises_epoch {
         true => log.end_transaction_raising_epoch(marker).await,
         false => log.end_transaction(marker).await,

@@ -32,9 +32,9 @@ mod verification;
 pub use admin::{Filter, Listed, Scope, describe, list};
 pub use coordinator::TransactionCoordinator;
 pub use delivery::deliver;
-pub use marker::{MarkerError, write_markers};
+pub use marker::{MarkerError, MarkerRequest, write_markers};
 pub use offset_commit::{OffsetCommitError, TransactionalProducer, commit_offsets};
-pub use request::{add_group, add_partitions, end, initialize, verify};
+pub use request::{add_group, add_partitions, add_partitions_for_broker, end, initialize, verify};
 pub use state::{Phase, Transaction, TransactionError};
 pub use verification::verification_guards;
 

@@ -92,9 +92,36 @@ pub async fn add_partitions(
     producer: Producer,
     added: Vec<(StrBytes, i32)>,
 ) -> Result<()> {
+    add(transactions, id, producer, added, false).await
+}
+
+/// As [`add_partitions`], for a partition's leader. A Kafka broker has one request in flight for all its producers, so this does
+/// not wait for markers that are late.
+///
+/// # Errors
+/// As `add_partitions`.
+pub async fn add_partitions_for_broker(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    producer: Producer,
+    added: Vec<(StrBytes, i32)>,
+) -> Result<()> {
+    add(transactions, id, producer, added, true).await
+}
+
+async fn add(
+    transactions: &Rc<TransactionCoordinator>,
+    id: StrBytes,
+    producer: Producer,
+    added: Vec<(StrBytes, i32)>,
+    is_for_broker: bool,
+) -> Result<()> {
     on_owner(transactions, id, move |owner, partition, id| async move {
         let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
-        let _lock = slot.lock(&owner.io).await?;
+        let _lock = match is_for_broker {
+            true => slot.lock_unless_markers_are_late(&owner.io).await?,
+            false => slot.lock(&owner.io).await?,
+        };
         let changed = slot.state.borrow().add(producer, &added, owner.io.wall_clock_ms())?;
         if let Some(next) = changed {
             if !slot.has_room_for(&owner, &next) {

@@ -16,8 +16,9 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::metadata_response::MetadataResponseBroker;
 use kafka_protocol::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
 use kafka_protocol::messages::{
-    ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse,
-    ListPartitionReassignmentsResponse, MetadataResponse, ProduceRequest, ProduceResponse, RequestHeader,
+    AllocateProducerIdsResponse, ApiKey, FetchRequest, FetchResponse, ListOffsetsRequest,
+    ListOffsetsResponse, ListPartitionReassignmentsResponse, MetadataResponse, ProduceRequest,
+    ProduceResponse, RequestHeader,
 };
 use kafka_protocol::protocol::{Decodable, Encodable};
 use thalweg_engine::io::ListenOptions;
@@ -270,6 +271,13 @@ impl MockController {
             }
             if header.request_api_key == ApiKey::ListPartitionReassignments as i16 {
                 mock.reassignments.borrow().encode(&mut body, 0).unwrap();
+                return Some(body);
+            }
+            if header.request_api_key == ApiKey::AllocateProducerIds as i16 {
+                AllocateProducerIdsResponse::default()
+                    .with_producer_id_len(1000)
+                    .encode(&mut body, 0)
+                    .unwrap();
                 return Some(body);
             }
             let (response, responded) = oneshot();
