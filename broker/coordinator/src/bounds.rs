@@ -101,6 +101,9 @@ pub(crate) const CONCURRENT_TRANSACTION_BACKOFF: Duration = Duration::from_milli
 /// How long after a transaction's decision another broker's request still waits for its markers.
 pub(crate) const MARKERS_LATE_AFTER: Duration = Duration::from_millis(100);
 
+/// The share groups that one request deletes at the same time.
+pub(crate) const SHARE_GROUP_DELETIONS_AT_ONCE: usize = 64;
+
 /// How long a request waits for the previous transaction to complete before it gets CONCURRENT_TRANSACTIONS.
 pub(crate) const TRANSACTION_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 

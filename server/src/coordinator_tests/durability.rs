@@ -81,7 +81,7 @@ fn a_failed_write_is_not_acknowledged_and_the_group_returns_to_what_is_stored() 
 }
 
 /// The last value of each key, under another group id of one letter.
-fn compacted(records: Vec<Record>, group: &str) -> Vec<Record> {
+pub(super) fn compacted(records: Vec<Record>, group: &str) -> Vec<Record> {
     let latest: BTreeMap<_, _> = records.into_iter().collect();
     let mut live = Vec::from_iter(latest.into_iter().filter(|(_, value)| value.is_some()));
     live.iter_mut().for_each(|(key, _)| key[4] = group.as_bytes()[0]);

@@ -2,7 +2,9 @@
 
 use bytes::BufMut;
 use thalweg_coordinator::group::share;
+use thalweg_metadata::{Alteration, ConfigEdit, ConfigResource, EditKind};
 
+use super::durability::compacted;
 use super::member::{Consumer, SESSION_OVER, TOPIC, key_type, nobody};
 use super::*;
 
@@ -163,7 +165,7 @@ fn with_streams_group(world: &SimWorld, key_types: &[u8]) -> Rig {
 
 #[test]
 fn a_streams_group_with_members_is_not_joined_deleted_or_reset() {
-    let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &[19, 23, 17, 21, 20, 22]);
+    let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &WITH_MEMBER);
     let written = rig.records("g");
     assert_eq!(rig.join_classic(StrBytes::new()).error, Some(GroupError::InconsistentProtocol));
     assert_eq!(rig.commit_as("g", nobody(), 0), Err(GroupError::UnknownMember));
@@ -176,14 +178,75 @@ fn a_streams_group_with_members_is_not_joined_deleted_or_reset() {
     assert_eq!((rig.records("g"), rig.fetch("g").unwrap().len()), (written, 1));
 }
 
+const WITH_MEMBER: [u8; 6] = [19, 23, 17, 21, 20, 22];
+
+/// The key type of each record of `g` from `from` on, and whether it has a value.
+fn written_since(rig: &Rig, from: usize) -> Vec<(u8, bool)> {
+    rig.records("g")[from..].iter().map(|record| (key_type(record), record.1.is_some())).collect()
+}
+
+fn delete_g(rig: &Rig) -> Result<(), GroupError> {
+    rig.run(async |shard| delete(&shard.groups, vec![text("g")]).await.remove(0))
+}
+
+/// A streams member cannot send heartbeats here. It never expired, so the application could not return to the classic protocol.
+#[test]
+fn a_classic_member_takes_over_a_streams_group_whose_members_have_expired() {
+    let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &WITH_MEMBER);
+    let before = rig.records("g").len();
+    rig.wait(Duration::from_secs(40));
+    assert_eq!(rig.join_classic(StrBytes::new()).error, Some(GroupError::InconsistentProtocol));
+    rig.wait(Duration::from_secs(6));
+    assert_eq!(written_since(&rig, before), [], "Kafka may still take the group back");
+    rig.rebalance_classic(StrBytes::new());
+    let tombstones = [22, 21, 19, 20, 17, 23].map(|key_type| (key_type, false));
+    assert_eq!(written_since(&rig, before)[..7], [&tombstones[..], &[(2, true)]].concat());
+    assert_eq!(rig.records("g")[before].0, b"\0\x16\0\x01g\0\x01m");
+    assert_eq!(rig.fetch("g").unwrap().len(), 1);
+}
+
+#[test]
+fn a_streams_group_whose_members_have_expired_can_be_reset_and_deleted() {
+    let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &WITH_MEMBER);
+    assert_eq!(delete_g(&rig), Err(GroupError::NonEmpty));
+    rig.wait(SESSION_OVER);
+    assert_eq!((rig.commit_as("g", nobody(), 0), delete_g(&rig)), (Ok(()), Ok(())));
+    assert_eq!((compacted(rig.records("g"), "g"), delete_g(&rig)), (Vec::new(), Err(GroupError::NotFound)));
+}
+
+#[test]
+fn a_streams_groups_own_session_timeout_applies() {
+    let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &WITH_MEMBER);
+    rig.run(async |shard| {
+        let (name, value) = ("streams.session.timeout.ms".to_owned(), Some("60000".to_owned()));
+        let edits = vec![ConfigEdit { name, kind: EditKind::Set, value }];
+        let alteration =
+            Alteration { resource: ConfigResource::Group("g".to_owned()), edits, replaces: false };
+        shard.control_plane.alter_configs(vec![alteration], false).await.remove(0).unwrap();
+    });
+    rig.wait(Duration::from_secs(55));
+    assert_eq!(delete_g(&rig), Err(GroupError::NonEmpty));
+    rig.wait(Duration::from_secs(6));
+    assert_eq!(delete_g(&rig), Ok(()));
+}
+
+#[test]
+fn records_of_a_newer_kafka_keep_their_group_and_those_that_kafka_has_retired_do_not() {
+    for (key_types, deleted) in [([17, 99], Err(GroupError::NonEmpty)), ([17, 18], Ok(())), ([9, 9], Ok(()))]
+    {
+        let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &key_types);
+        rig.wait(SESSION_OVER);
+        assert_eq!(delete_g(&rig), deleted);
+    }
+}
+
 /// Kafka fails to load the partition if the tombstone of type 17 precedes that of type 20, or if either follows the classic record.
 #[test]
 fn a_classic_join_removes_an_empty_streams_group_first_and_in_kafkas_order() {
     let rig = with_streams_group(&SimWorld::new(SimOptions::new(1)), &[23, 17, 20]);
     let before = rig.records("g").len();
     rig.rebalance_classic(StrBytes::new());
-    let written = Vec::from_iter(rig.records("g")[before..].iter().map(|it| (key_type(it), it.1.is_some())));
-    assert_eq!(written[..4], [(20, false), (17, false), (23, false), (2, true)]);
+    assert_eq!(written_since(&rig, before)[..4], [(20, false), (17, false), (23, false), (2, true)]);
     assert_eq!(rig.run(async |shard| positions(&shard.groups).await.unsupported), 0);
     assert_eq!(rig.fetch("g").unwrap().len(), 1);
 }

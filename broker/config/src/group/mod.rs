@@ -41,6 +41,8 @@ pub struct GroupConfig {
     pub topic_replication_factor: i16,
     /// `offsets.topic.segment.bytes`.
     pub topic_segment_bytes: i32,
+    /// `group.streams.session.timeout.ms`.
+    pub streams_session_timeout: Duration,
     pub consumer: ConsumerGroupConfig,
     pub share: ShareGroupConfig,
 }
@@ -58,6 +60,7 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<GroupConfig, ConfigError> {
         topic_replication_factor: i16::try_from(reader.number("offsets.topic.replication.factor")?)
             .unwrap_or(i16::MAX),
         topic_segment_bytes: reader.int("offsets.topic.segment.bytes")?,
+        streams_session_timeout: reader.millis("group.streams.session.timeout.ms")?,
         consumer: consumer::resolve(reader)?,
         share: share::resolve(reader)?,
     })

@@ -15,6 +15,8 @@ use crate::keys::value::Value;
 pub struct GroupSettings {
     pub consumer: ConsumerGroupSettings,
     pub share: ShareGroupSettings,
+    /// `streams.session.timeout.ms`.
+    pub streams_session_timeout: Duration,
 }
 
 /// What applies while the group has the consumer protocol.
@@ -73,6 +75,7 @@ pub struct GroupOverrides {
     stored: BTreeMap<String, String>,
     consumer: Membership,
     share: Membership,
+    streams_session_timeout_ms: Option<i32>,
     lock_duration_ms: Option<i32>,
     delivery_count_limit: Option<i32>,
     record_locks_max: Option<i32>,
@@ -104,6 +107,7 @@ impl GroupOverrides {
         GroupOverrides {
             consumer: membership("consumer"),
             share: membership("share"),
+            streams_session_timeout_ms: int("streams.session.timeout.ms"),
             lock_duration_ms: int("share.record.lock.duration.ms"),
             delivery_count_limit: int("share.delivery.count.limit"),
             record_locks_max: int("share.partition.max.record.locks"),
@@ -152,6 +156,13 @@ impl GroupConfig {
             dead_letter_topic: own.dead_letter_topic.clone(),
             dead_letter_copies_record: own.dead_letter_copies_record,
         };
-        GroupSettings { consumer: own.consumer.within(&self.consumer.membership), share }
+        let streams_session_timeout = own
+            .streams_session_timeout_ms
+            .map_or(self.streams_session_timeout, |ms| Duration::from_millis(ms.unsigned_abs().into()));
+        GroupSettings {
+            consumer: own.consumer.within(&self.consumer.membership),
+            share,
+            streams_session_timeout,
+        }
     }
 }

@@ -20,7 +20,7 @@ fn settings(file: Pairs<'_>, own: Pairs<'_>) -> GroupSettings {
 
 #[test]
 fn a_group_without_settings_has_kafkas_defaults() {
-    let GroupSettings { consumer, share } = GroupSettings::default();
+    let GroupSettings { consumer, share, .. } = GroupSettings::default();
     let seconds = |times: [Duration; 3]| times.map(|time| time.as_secs());
     assert_eq!(
         seconds([consumer.session_timeout, consumer.heartbeat_interval, consumer.assignment_interval]),
@@ -53,7 +53,7 @@ fn a_groups_value_wins_and_is_clamped_to_bounds_that_have_changed_since() {
     let file =
         [("group.share.max.record.lock.duration.ms", "40000"), ("group.share.delivery.count.limit", "3")];
     let own = [("share.record.lock.duration.ms", "60000"), ("consumer.session.timeout.ms", " 50000 ")];
-    let GroupSettings { consumer, share } = settings(&file, &own);
+    let GroupSettings { consumer, share, .. } = settings(&file, &own);
     assert_eq!((share.lock_duration.as_secs(), share.delivery_count_limit), (40, 3));
     assert_eq!((consumer.session_timeout.as_secs(), share.session_timeout.as_secs()), (50, 45));
 }

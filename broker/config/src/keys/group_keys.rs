@@ -30,7 +30,7 @@ pub(crate) static GROUP_KEYS: &[Key] = &[
     int("streams.initial.rebalance.delay.ms", "3000", 0, STREAMS).synonym("group.streams.initial.rebalance.delay.ms"),
     int("streams.num.standby.replicas", "0", 0, STREAMS).synonym("group.streams.num.standby.replicas"),
     Key::new("streams.rack.aware.assignment.tags", Kind::List, Some(""), STREAMS).synonym("group.streams.rack.aware.assignment.tags"),
-    int("streams.session.timeout.ms", "45000", 1, STREAMS).synonym("group.streams.session.timeout.ms"),
+    int("streams.session.timeout.ms", "45000", 1, "How long the stored members of a streams group, which is not served, keep it from being deleted or joined with the classic protocol.").synonym("group.streams.session.timeout.ms"),
 ];
 
 /// Keys that Kafka accepts, and shows only where they are set for the group or the broker.

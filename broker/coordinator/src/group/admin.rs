@@ -9,7 +9,7 @@ use kafka_protocol::protocol::StrBytes;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::reactor::sync::oneshot;
 use thalweg_runtime::budget::Claimant;
-use thalweg_runtime::{detached_call_on, scatter};
+use thalweg_runtime::{detached_call_on, join_in_batches, scatter};
 
 use super::classic::Described;
 use super::commit::{Fetched, OffsetQuery, fetch_local};
@@ -17,9 +17,10 @@ use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::error::{GroupError, Refusal};
 use super::heartbeat::{not_a_consumer_group, not_found};
 use super::slot::{Group, Kind, Slot};
+use super::unsupported::Unsupported;
 use super::write::{Stored, wait_for};
 use super::{consumer, removal, share, unsupported};
-use crate::bounds::{GROUPS_PER_YIELD, GROUPS_RESPONSE_BYTES_MAX};
+use crate::bounds::{GROUPS_PER_YIELD, GROUPS_RESPONSE_BYTES_MAX, SHARE_GROUP_DELETIONS_AT_ONCE};
 use crate::runtime::LoadState;
 
 /// A request about one group, with the partition that stores it.
@@ -58,7 +59,7 @@ async fn read_each<Q, R>(
     bytes: impl Fn(&R) -> usize,
 ) -> Vec<Result<R, GroupError>> {
     let mut room = GROUPS_RESPONSE_BYTES_MAX;
-    let mut results = Vec::with_capacity(requests.len());
+    let (mut results, mut barriers) = (Vec::with_capacity(requests.len()), Vec::new());
     for (id, group, request) in requests {
         if !results.is_empty() {
             groups.io.yield_now().await;
@@ -67,12 +68,21 @@ async fn read_each<Q, R>(
             _ if room == 0 => Err(GroupError::NotAvailable),
             Ok(partition) => {
                 let result = read(&groups, &partition, &group, request);
-                groups.settled(&partition, &group).await.and(result)
+                let barrier = groups.barrier(&partition, &group);
+                barrier
+                    .map(|stored| barriers.extend(stored.map(|stored| (results.len(), stored))))
+                    .and(result)
             }
             Err(unavailable) => Err(unavailable.into()),
         };
         room = room.saturating_sub(result.as_ref().map_or(0, &bytes));
         results.push(result);
+    }
+    // All are queued by now, so their waits overlap.
+    for (index, stored) in barriers {
+        if let Err(error) = wait_for(stored).await {
+            results[index] = Err(error);
+        }
     }
     results
 }
@@ -149,20 +159,15 @@ enum Deletion {
 
 /// Deletes groups with their offsets or their share state. The tombstones are stored when this returns.
 pub async fn delete(groups: &Rc<GroupCoordinator>, names: Vec<StrBytes>) -> Vec<Result<(), GroupError>> {
-    let mut results = Vec::with_capacity(names.len());
-    for deletion in on_owners(groups, names.into_iter().map(|name| (name, ())).collect(), delete_local).await
-    {
-        results.push(match deletion {
-            Ok(Deletion::ShareGroup(id, name)) => {
-                let call = detached_call_on(groups, groups.owning_shard(id), move |owner| {
-                    delete_share_group(owner, id, name)
-                });
-                call.await.unwrap_or(Err(GroupError::NotAvailable))
-            }
-            deletion => deletion.map(drop),
+    let deletions = on_owners(groups, names.into_iter().map(|name| (name, ())).collect(), delete_local).await;
+    let finished = deletions.into_iter().map(|deletion| async move {
+        let Deletion::ShareGroup(id, name) = deletion? else { return Ok(()) };
+        let call = detached_call_on(groups, groups.owning_shard(id), move |owner| {
+            delete_share_group(owner, id, name)
         });
-    }
-    results
+        call.await.unwrap_or(Err(GroupError::NotAvailable))
+    });
+    join_in_batches(finished, SHARE_GROUP_DELETIONS_AT_ONCE).await
 }
 
 async fn delete_local(
@@ -173,8 +178,13 @@ async fn delete_local(
     for (id, group, ()) in requests {
         let submit = || {
             let partition = groups.partition(id)?;
-            if unsupported::owner(&partition, &group).is_some() {
-                return Err(GroupError::NonEmpty);
+            match unsupported::owner(&groups, &partition, &group) {
+                Some(Unsupported::InUse) => return Err(GroupError::NonEmpty),
+                Some(Unsupported::EmptyStreams) => {
+                    let slot = groups.get_or_create(&partition, &group)?;
+                    unsupported::remove_empty_streams_group(&groups, &partition, &slot);
+                }
+                None => (),
             }
             let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
             (slot.kind() != Kind::Share).then(|| submit_deletion(&groups, &partition, &slot)).transpose()

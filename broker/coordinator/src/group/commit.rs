@@ -85,7 +85,7 @@ pub(super) fn check_sender(
 ) -> Result<(), GroupError> {
     let is_anonymous =
         matches!(kind, CommitKind::Transactional) && member.generation < 0 && member.member_id.is_empty();
-    if !is_anonymous && unsupported::owner(partition, &slot.name) == Some(Unsupported::InUse) {
+    if !is_anonymous && unsupported::owner(groups, partition, &slot.name) == Some(Unsupported::InUse) {
         return Err(GroupError::UnknownMember);
     }
     if slot.kind() == Kind::Classic {
@@ -236,7 +236,7 @@ pub async fn delete_offsets(
     }
     let deleted = groups.with_partition(groups.locate_group(&group)?, move |owner, partition| async move {
         let slot = partition.slot(&group).ok_or(GroupError::NotFound)?;
-        if unsupported::owner(&partition, &group) == Some(Unsupported::InUse) {
+        if unsupported::owner(&owner, &partition, &group) == Some(Unsupported::InUse) {
             return Err(GroupError::NonEmpty);
         }
         let mut results = check_deletions(&slot.group.borrow(), &requested)?;

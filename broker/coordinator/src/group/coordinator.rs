@@ -22,7 +22,7 @@ use super::response::{Response, Waiters, respond};
 use super::slot::{Group, Kind, Slot, empty_group_bytes};
 use super::topics::ImageVersions;
 use super::transactional::PendingOffsets;
-use super::unsupported::Unsupported;
+use super::unsupported::UnsupportedGroup;
 use super::write::{self, Effect};
 use crate::ShareCoordinator;
 use crate::bounds::{
@@ -60,7 +60,7 @@ pub struct PartitionState {
     /// Topics that were deleted while the partition was loading.
     pub(super) deleted_topics: RefCell<HashSet<String>>,
     pub(super) pending: PendingOffsets,
-    pub(super) unsupported: RefCell<BTreeMap<String, Unsupported>>,
+    pub(super) unsupported: RefCell<BTreeMap<String, UnsupportedGroup>>,
 }
 
 impl PartitionState {

@@ -20,7 +20,7 @@ use super::machine::{Clock, Context, Output};
 use super::share::{self, ShareGroup};
 use super::slot::{Group, Kind, Slot};
 use super::topics::ImageTopics;
-use super::write::{self, Effect, wait_for};
+use super::write::{self, Effect, Stored, wait_for};
 use crate::bounds::{DISABLED_GROUP_CHECK_INTERVAL, NOTICE_BYTES_MAX, REMOVED_MEMBERS_LOGGED_MAX};
 use crate::runtime::RecordSet;
 
@@ -98,15 +98,27 @@ impl GroupCoordinator {
         partition: &Rc<GroupPartition>,
         name: &str,
     ) -> Result<(), GroupError> {
+        match self.barrier(partition, name)? {
+            Some(stored) => wait_for(stored).await,
+            None => Ok(()),
+        }
+    }
+
+    /// Queues the barrier that [`settled`](Self::settled) waits for, if one is needed.
+    pub(super) fn barrier(
+        self: &Rc<Self>,
+        partition: &Rc<GroupPartition>,
+        name: &str,
+    ) -> Result<Option<Stored>, GroupError> {
         let is_ahead = |slot: Rc<Slot>| {
             slot.unstored.get() > 0 || (slot.kind() != Kind::Classic && partition.has_unreplicated_load())
         };
         if !partition.slot(name).is_some_and(is_ahead) {
-            return if partition.has_failed() { Err(GroupError::NotCoordinator) } else { Ok(()) };
+            return if partition.has_failed() { Err(GroupError::NotCoordinator) } else { Ok(None) };
         }
         let (done, stored) = oneshot();
         partition.write(self, None, &RecordSet::default(), Effect::Barrier { done });
-        wait_for(stored).await
+        Ok(Some(stored))
     }
 
     pub(super) fn environment<'a>(

@@ -87,7 +87,7 @@ fn install_group(
     name: &str,
     stored: StoredGroup,
 ) -> bool {
-    if let Some(unsupported) = stored.unsupported() {
+    if let Some(unsupported) = stored.unsupported(groups.io.now()) {
         partition.state.unsupported.borrow_mut().insert(name.to_owned(), unsupported);
     }
     let (environment, mut repair) =

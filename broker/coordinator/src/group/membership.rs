@@ -78,7 +78,7 @@ fn join_local(
     join: Join,
 ) -> Result<(), GroupError> {
     let partition = groups.partition(id)?;
-    let unsupported = unsupported::owner(&partition, group);
+    let unsupported = unsupported::owner(groups, &partition, group);
     match unsupported {
         Some(Unsupported::InUse) => return Err(GroupError::InconsistentProtocol),
         Some(Unsupported::EmptyStreams) if !join.member_id.is_empty() => {

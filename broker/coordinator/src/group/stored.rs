@@ -3,6 +3,7 @@
 //! After compaction any record may be the first of its group, so each kind of group collects its own records. Records that this
 //! broker does not understand, such as those of streams groups, stay in the log untouched.
 
+use thalweg_engine::io::Monotonic;
 use thalweg_protocol::coordinator::group::Key;
 
 use super::classic::{self, Limits};
@@ -10,7 +11,7 @@ use super::event::Environment;
 use super::machine::Output;
 use super::record::GroupMetadata;
 use super::slot::Group;
-use super::unsupported::{Unsupported, UnsupportedKeys};
+use super::unsupported::{UnsupportedGroup, UnsupportedKeys};
 use super::{consumer, share};
 use crate::offset::Offsets;
 
@@ -59,9 +60,9 @@ impl StoredGroup {
             _ => None,
         };
         if applied == Some(Ok(())) || value.is_none() {
-            newer.unsupported.remove(key);
+            newer.unsupported.remove(key_type, key);
         } else {
-            newer.unsupported.insert(key);
+            newer.unsupported.insert(key_type, key);
         }
         applied.unwrap_or(Ok(()))
     }
@@ -70,8 +71,8 @@ impl StoredGroup {
         self.newer.is_some()
     }
 
-    pub(super) fn unsupported(&self) -> Option<Unsupported> {
-        self.newer.as_ref()?.unsupported.summary()
+    pub(super) fn unsupported(&self, loaded_at: Monotonic) -> Option<UnsupportedGroup> {
+        self.newer.as_ref()?.unsupported.group(loaded_at)
     }
 
     /// The group and its offsets; None if only tombstones are left. `repair` gets the records that leave one kind of group in the log.

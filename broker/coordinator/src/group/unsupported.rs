@@ -1,11 +1,14 @@
 //! Groups whose records this broker does not understand, above all Kafka's streams groups (KIP-1071).
 //!
 //! Only their keys are read. The records stay in the log, and nothing is written that would keep Kafka from loading them again.
+//! A streams member cannot send a heartbeat here, so its session ends one timeout after the load. Its records are removed only
+//! with the group, when a classic member joins or the group is deleted.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::BufMut;
+use thalweg_engine::io::Monotonic;
 
 use super::coordinator::{GroupCoordinator, GroupPartition};
 use super::slot::{Group, Slot};
@@ -13,70 +16,111 @@ use super::write;
 use crate::runtime::RecordSet;
 
 const STREAMS_METADATA: i16 = 17;
+const STREAMS_MEMBER: i16 = 19;
 const STREAMS_TARGET_EPOCH: i16 = 20;
+const STREAMS_TARGET_ASSIGNMENT: i16 = 21;
+const STREAMS_CURRENT_ASSIGNMENT: i16 = 22;
 const STREAMS_TOPOLOGY: i16 = 23;
 
-/// The key types of a streams group without members, in the order in which Kafka removes them. It fails to load the partition if the
-/// metadata's tombstone comes first.
-const EMPTY_STREAMS_GROUP: [i16; 3] = [STREAMS_TARGET_EPOCH, STREAMS_METADATA, STREAMS_TOPOLOGY];
+/// The key types of a streams member and of its group. Kafka fails to load the partition if their tombstones have another order.
+const OF_STREAMS_MEMBER: [i16; 3] = [STREAMS_CURRENT_ASSIGNMENT, STREAMS_TARGET_ASSIGNMENT, STREAMS_MEMBER];
+const OF_STREAMS_GROUP: [i16; 3] = [STREAMS_TARGET_EPOCH, STREAMS_METADATA, STREAMS_TOPOLOGY];
 
-/// The keys of one group whose last value is not understood.
+/// The partition metadata that previews of share groups and streams groups stored. Kafka 4.4 skips these key types.
+const RETIRED: [i16; 2] = [9, 18];
+
+/// The keys of one group whose last value is not understood: the key type, and the bytes after it.
 #[derive(Default)]
-pub(super) struct UnsupportedKeys(BTreeSet<Vec<u8>>);
+pub(super) struct UnsupportedKeys(BTreeSet<(i16, Vec<u8>)>);
 
 impl UnsupportedKeys {
-    pub(super) fn insert(&mut self, key: &[u8]) {
-        self.0.insert(key.to_vec());
+    pub(super) fn insert(&mut self, key_type: i16, key: &[u8]) {
+        if !RETIRED.contains(&key_type) {
+            self.0.insert((key_type, key[size_of::<i16>()..].to_vec()));
+        }
     }
 
-    pub(super) fn remove(&mut self, key: &[u8]) {
-        self.0.remove(key);
+    pub(super) fn remove(&mut self, key_type: i16, key: &[u8]) {
+        if !self.0.is_empty() {
+            self.0.remove(&(key_type, key[size_of::<i16>()..].to_vec()));
+        }
     }
 
     /// None if there are no such keys.
-    pub(super) fn summary(&self) -> Option<Unsupported> {
-        let is_of_empty_group = |key: &Vec<u8>| {
-            EMPTY_STREAMS_GROUP.iter().any(|key_type| key.starts_with(&key_type.to_be_bytes()))
-        };
-        let kind =
-            if self.0.iter().all(is_of_empty_group) { Unsupported::EmptyStreams } else { Unsupported::InUse };
-        (!self.0.is_empty()).then_some(kind)
+    pub(super) fn group(&self, loaded_at: Monotonic) -> Option<UnsupportedGroup> {
+        let mut members = BTreeSet::new();
+        for (key_type, fields) in &self.0 {
+            if OF_STREAMS_MEMBER.contains(key_type) {
+                members.insert(fields.clone());
+            } else if !OF_STREAMS_GROUP.contains(key_type) {
+                return Some(UnsupportedGroup::Unknown);
+            }
+        }
+        (!self.0.is_empty()).then_some(UnsupportedGroup::Streams { members, loaded_at })
     }
 }
 
 /// What the keys say about a group.
+pub(super) enum UnsupportedGroup {
+    /// Each member is the group id and member id, as its keys have them.
+    Streams { members: BTreeSet<Vec<u8>>, loaded_at: Monotonic },
+    /// It has records of a newer Kafka, and nobody here knows how to remove them.
+    Unknown,
+}
+
+/// Whether the id of an unsupported group may be taken over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Unsupported {
-    /// A streams group without members.
+    /// A streams group without members, or whose members' sessions have expired.
     EmptyStreams,
     /// A streams group with members, or an unknown kind of group, which may have some.
     InUse,
 }
 
 /// The unsupported group that has this id. A slot that only holds its offsets does not count as a group of its own.
-pub(super) fn owner(partition: &GroupPartition, name: &str) -> Option<Unsupported> {
-    let unsupported = *partition.state.unsupported.borrow().get(name)?;
+pub(super) fn owner(
+    groups: &GroupCoordinator,
+    partition: &GroupPartition,
+    name: &str,
+) -> Option<Unsupported> {
+    let is_empty = match partition.state.unsupported.borrow().get(name)? {
+        UnsupportedGroup::Streams { members, loaded_at } => {
+            let timeout = groups.metadata.image().group_settings(name).streams_session_timeout;
+            members.is_empty() || groups.io.now().since(*loaded_at) >= timeout
+        }
+        UnsupportedGroup::Unknown => false,
+    };
     let has_only_offsets = |slot: Rc<Slot>| matches!(&*slot.group.borrow(), Group::Classic(group) if group.protocol_type().is_none());
+    let unsupported = if is_empty { Unsupported::EmptyStreams } else { Unsupported::InUse };
     partition.slot(name).is_none_or(has_only_offsets).then_some(unsupported)
 }
 
-/// Removes an [empty streams group](Unsupported::EmptyStreams), so that a classic group can have its id and its offsets.
+/// Removes an [empty streams group](Unsupported::EmptyStreams), so that a classic group has its id and its offsets.
 pub(super) fn remove_empty_streams_group(
     groups: &Rc<GroupCoordinator>,
     partition: &Rc<GroupPartition>,
     slot: &Rc<Slot>,
 ) {
+    let removed = partition.state.unsupported.borrow_mut().remove(&slot.name);
+    let Some(UnsupportedGroup::Streams { members, .. }) = removed else {
+        unreachable!("only a streams group counts as empty")
+    };
+    let group = [&(slot.name.len() as u16).to_be_bytes(), slot.name.as_bytes()].concat();
+    let of_members = members.iter().flat_map(|member| OF_STREAMS_MEMBER.map(|key_type| (key_type, member)));
     let mut records = RecordSet::default();
-    for key_type in EMPTY_STREAMS_GROUP {
+    for (key_type, fields) in of_members.chain(OF_STREAMS_GROUP.map(|key_type| (key_type, &group))) {
         records.push_tombstone(|out| {
             out.put_i16(key_type);
-            out.put_u16(slot.name.len() as u16);
-            out.put_slice(slot.name.as_bytes());
+            out.put_slice(fields);
         });
     }
     write::submit_change(groups, partition, slot, &records);
-    partition.state.unsupported.borrow_mut().remove(&slot.name);
-    tracing::info!(group = slot.name, "Converted the empty streams group to a classic group");
+    let expired_members = members.len();
+    tracing::info!(
+        group = slot.name,
+        expired_members,
+        "Converted the empty streams group to a classic group"
+    );
 }
 
 /// Logs one line for a partition that has been loaded.
