@@ -168,6 +168,9 @@ impl Log {
         if !is_marker && intake::is_needed(&self.options(), append_options, &batch) {
             batch = Box::pin(self.taken_in(batch, append_options)).await?;
         }
+        if append_options.must_fit_segment {
+            self.check_fits_segment(batch.len())?;
+        }
         if self.should_leave_journal() {
             Box::pin(self.leave_journal()).await;
         }
@@ -270,6 +273,11 @@ impl Log {
         let max = usize::try_from(self.state.borrow().options.message_bytes_max).unwrap_or(usize::MAX);
         let max = max.min(BATCH_BYTES_MAX);
         if batch.len() > max { Err(Rejection::TooLarge { bytes: batch.len(), max }) } else { Ok(()) }
+    }
+
+    fn check_fits_segment(&self, bytes: usize) -> Result<(), Rejection> {
+        let max = self.state.borrow().options.segment_bytes as usize;
+        if bytes > max { Err(Rejection::TooLarge { bytes, max }) } else { Ok(()) }
     }
 
     /// A duplicate of a batch that is still on its way to the disk waits for it.

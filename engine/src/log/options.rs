@@ -137,6 +137,9 @@ pub struct AppendOptions {
     /// The largest record of a compressed batch, in bytes after decompression and without its length field
     /// (`max.decompressed.message.bytes`). With None such a batch is not decompressed for that.
     pub decompressed_record_bytes_max: Option<u32>,
+    /// A batch that would be stored with more than [`LogOptions::segment_bytes`] is rejected as too large, with that limit.
+    /// Otherwise it gets a segment of its own, which a Kafka follower cannot replicate.
+    pub must_fit_segment: bool,
 }
 
 impl AppendOptions {
@@ -147,6 +150,7 @@ impl AppendOptions {
         levels: CompressionLevels::DEFAULT,
         is_converted: false,
         decompressed_record_bytes_max: None,
+        must_fit_segment: false,
     };
 }
 

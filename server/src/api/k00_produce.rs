@@ -112,6 +112,10 @@ enum AppendFailure {
         minimum: usize,
         in_sync: usize,
     },
+    ExceedsSegment {
+        bytes: usize,
+        max: usize,
+    },
     /// With the log start offset.
     Engine(ProduceError, i64),
 }
@@ -313,6 +317,7 @@ fn plan(
             results.push(match checked {
                 Ok(mut append) => {
                     append.options.is_converted = is_converted;
+                    append.options.must_fit_segment = services.replicas.replicates();
                     appends.push((services.owning_shard(append.partition), append));
                     PartitionResult::Waiting
                 }
@@ -451,9 +456,15 @@ async fn append_one(services: Rc<DataServices>, append: Append) -> Result<(Appen
     }
     let leader_epoch = log.leader_epoch();
     let appended = log.append_with(Origin::Producer(append.pass), append.batch, &append.options).await;
-    appended
-        .map(|appended| (appended, leader_epoch))
-        .map_err(|error| AppendFailure::Engine(error, log.log_start()))
+    appended.map(|appended| (appended, leader_epoch)).map_err(|failure| match failure.error {
+        AppendError::Rejected(Rejection::TooLarge { bytes, max })
+            if max == log.options().segment_bytes as usize
+                && max < log.options().message_bytes_max as usize =>
+        {
+            AppendFailure::ExceedsSegment { bytes, max }
+        }
+        _ => AppendFailure::Engine(failure, log.log_start()),
+    })
 }
 
 impl From<AppendFailure> for Refusal {
@@ -465,6 +476,10 @@ impl From<AppendFailure> for Refusal {
                 message: Some(too_few(minimum, in_sync)),
                 records: None,
                 log_start: None,
+            },
+            AppendFailure::ExceedsSegment { bytes, max } => Refusal {
+                message: Some(format!("the batch of {bytes} bytes is larger than segment.bytes ({max})")),
+                ..ResponseError::RecordListTooLarge.into()
             },
             AppendFailure::Engine(ProduceError { error, records }, log_start) => {
                 let is_rejected = matches!(&error, AppendError::Rejected(why) if !matches!(why, Rejection::TooLarge { .. }));

@@ -18,6 +18,7 @@ mod monitoring;
 mod newest_versions;
 mod offline;
 mod produce;
+mod segment_size;
 mod share;
 mod stop_replica;
 mod throttle;

@@ -7,9 +7,9 @@ use std::collections::{HashMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use thalweg_engine::error::{AppendError, Rejection};
+use thalweg_engine::error::{AppendError, ProduceError, Rejection};
 use thalweg_engine::id::PartitionId;
-use thalweg_engine::log::{Log, Origin, TransactionPass};
+use thalweg_engine::log::{AppendOptions, Log, Origin, TransactionPass};
 use thalweg_protocol::batch::{BatchBuilder, HEADER_BYTES};
 
 use super::{CoordinatorRuntime, RecordSet, StateMachine, load};
@@ -28,7 +28,7 @@ pub(crate) enum LoadState {
 /// Why records are not stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    #[error("the records exceed max.message.bytes of the internal topic")]
+    #[error("the records exceed max.message.bytes or segment.bytes of the internal topic")]
     TooLarge,
     #[error("the internal topic has been deleted")]
     Deleted,
@@ -61,6 +61,8 @@ pub(crate) struct TransactionalWriter {
 pub struct Partition<S: StateMachine> {
     pub(crate) id: PartitionId,
     pub(crate) log: Rc<Log>,
+    /// See [`AppendOptions::must_fit_segment`].
+    must_fit_segment: bool,
     pub(crate) load_state: Cell<LoadState>,
     /// By group id or transactional id.
     pub(crate) slots: RefCell<HashMap<String, Rc<S::Slot>>>,
@@ -84,10 +86,26 @@ struct Batch<E> {
 }
 
 impl<S: StateMachine> Partition<S> {
-    pub(super) fn new(id: PartitionId, log: Rc<Log>, state: S::PartitionState) -> Partition<S> {
+    pub(super) fn new(
+        id: PartitionId,
+        log: Rc<Log>,
+        must_fit_segment: bool,
+        state: S::PartitionState,
+    ) -> Partition<S> {
         let (slots, queue, is_writing, has_failed, loaded_end) = Default::default();
         let load_state = Cell::new(LoadState::Loading);
-        Partition { id, log, load_state, slots, state, queue, is_writing, has_failed, loaded_end }
+        Partition {
+            id,
+            log,
+            must_fit_segment,
+            load_state,
+            slots,
+            state,
+            queue,
+            is_writing,
+            has_failed,
+            loaded_end,
+        }
     }
 
     /// Call this from [`StateMachine::complete`] when a write has failed whose change is in memory already. The partition stops
@@ -129,7 +147,9 @@ impl<S: StateMachine> Partition<S> {
     }
 
     fn message_bytes_max(&self) -> usize {
-        usize::try_from(self.log.options().message_bytes_max).unwrap_or(usize::MAX)
+        let options = self.log.options();
+        let segment_bytes = if self.must_fit_segment { options.segment_bytes } else { u32::MAX };
+        options.message_bytes_max.min(segment_bytes) as usize
     }
 
     /// The largest [`RecordSet::batch_bytes`] that the log is sure to accept.
@@ -225,7 +245,10 @@ impl<S: StateMachine> Partition<S> {
             return Err(StoreError::Storage);
         }
         let origin = writer.map_or(Origin::Producer(None), |writer| Origin::Group(writer.guard));
-        let appended = self.log.append_for(origin, Bytes::from(records.build())).await.map_err(|error| {
+        let mut options = AppendOptions::DEFAULT;
+        options.must_fit_segment = self.must_fit_segment;
+        let appended = self.log.append_with(origin, Bytes::from(records.build()), &options).await;
+        let appended = appended.map_err(|ProduceError { error, .. }| {
             tracing::error!(partition = %self.log.name(), "Failed to write {contents}: {error}");
             StoreError::from(&error)
         })?;

@@ -138,7 +138,7 @@ impl ReplicaManager {
 
     /// Whether partitions can have replicas on other brokers. If not, this broker leads every partition of which it has a log.
     #[inline]
-    fn replicates(&self) -> bool {
+    pub fn replicates(&self) -> bool {
         self.membership.is_some()
     }
 

@@ -344,8 +344,13 @@ async fn read_records_here(
     join_in_batches(reads.into_iter().map(|read| read_records(Rc::clone(&services), read)), LOOKUPS_MAX).await
 }
 
-async fn read_records(services: Rc<DataServices>, read: Read) -> Result<RecordsRead, ResponseError> {
+async fn read_records(services: Rc<DataServices>, mut read: Read) -> Result<RecordsRead, ResponseError> {
     let log = services.replicas.readable_log(read.partition, read.from_any)?;
+    if read.follower.is_some() {
+        // A Kafka follower gives up a partition for which one response has more. The tail spans segments, and a segment may be older
+        // than the setting.
+        read.request.max_bytes = read.request.max_bytes.min(log.options().segment_bytes as usize);
+    }
     let fetched = match read.takes_files {
         true => log.fetch(read.request, read.isolation).await,
         false => log.read_isolated(read.request, read.isolation).await.map(|slice| (slice, None)),
