@@ -34,6 +34,7 @@ mod replica_manager;
 #[cfg(test)]
 mod simulation;
 mod standing;
+mod statistics;
 mod throttle;
 
 pub use leadership::Assignment;
@@ -42,3 +43,4 @@ pub use replica_manager::{
     Arrival, Awaited, DEBUGGING_REPLICA, Dependencies, ReplicaManager, RoleAssignment, RoleChange, Until,
     check_leader_epoch,
 };
+pub use statistics::{LeaderStatus, Reassigning, ReplicaStatus, ReplicationTotals};

@@ -11,6 +11,7 @@ use thalweg_engine::reactor::sync::{Notify, Semaphore};
 
 use crate::early::EarlyReplication;
 use crate::leadership::{Assignment, Leadership};
+use crate::statistics::Reassigning;
 
 /// The leader id of a partition without a leader.
 pub(crate) const NO_LEADER: i32 = -1;
@@ -21,6 +22,7 @@ pub(crate) struct Replica {
     pub name: TopicPartition,
     pub log: Rc<Log>,
     pub role: RefCell<Role>,
+    pub reassigning: Cell<Reassigning>,
     /// Notified when the role, the ISR or a follower's log start offset changes.
     pub changed: Notify,
     /// How many records a follower is behind the leader's high watermark. It counts as lagging until the first response.
@@ -53,6 +55,7 @@ impl Replica {
             id: log.id(),
             name: log.name().clone(),
             role: RefCell::new(Role::Follower { leader: NO_LEADER, leader_epoch: -1 }),
+            reassigning: Cell::default(),
             changed: Notify::new(),
             lag: Cell::new(1),
             unverified_from: Cell::new(None),

@@ -15,9 +15,10 @@ use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle, ProducerIdLe
 use thalweg_metadata::acl::{Binding, Filter};
 use thalweg_metadata::delegation::TokenError;
 use thalweg_metadata::{
-    Admin, AdvertisedListener, Alteration, AlterationError, ChangeError, ControlPlane, Creation,
-    CreationError, DeletionError, Expansion, ExpansionError, InterBroker, InternalTopic, IsrOutcome,
-    IsrProposal, LookupError, Pending, QuotaChange, TokenUpdate, TopicRef, TopicSpec, UserSetting,
+    Admin, AdvertisedListener, Alteration, AlterationError, ChangeError, ControlPlane, ControllerStatistics,
+    Creation, CreationError, DeletionError, Expansion, ExpansionError, InterBroker, InternalTopic,
+    IsrOutcome, IsrProposal, LookupError, Pending, QuotaChange, TokenUpdate, TopicRef, TopicSpec,
+    UserSetting,
 };
 use thalweg_runtime::{CONTROLLER_SHARD, Shard, call_on};
 use uuid::Uuid;
@@ -106,6 +107,19 @@ impl Lifecycle for StandalonePlane {
 impl ControlPlane for StandalonePlane {
     fn is_controller(&self) -> bool {
         true
+    }
+
+    fn controller_statistics(&self) -> Option<ControllerStatistics> {
+        let image = self.context.metadata.image();
+        Some(ControllerStatistics {
+            is_active: true,
+            live_brokers: 1,
+            topics: image.topics().count(),
+            partitions: image.topics().map(|topic| topic.partitions.len()).sum(),
+            offline_partitions: image.topics().map(|topic| topic.missing_logs(0).count()).sum(),
+            imbalanced_partitions: 0,
+            unclean_elections: 0,
+        })
     }
 
     fn image_is_authoritative(&self) -> bool {

@@ -30,6 +30,7 @@ use self::schedule::{Class, Schedule};
 use crate::bounds::NEW_FOLLOWER_BACKOFF;
 use crate::membership::Membership;
 use crate::replica::{Replica, ReplicaTable};
+use crate::statistics::ReplicationTotals;
 use crate::throttle::Throttle;
 
 pub(crate) use request::{LATEST_TIMESTAMP, LIST_OFFSETS};
@@ -44,6 +45,7 @@ pub(crate) struct Context {
     pub connector: Arc<Connector>,
     pub membership: Option<Arc<Membership>>,
     pub table: Rc<ReplicaTable>,
+    pub totals: Rc<RefCell<ReplicationTotals>>,
 }
 
 /// The replica fetchers of one shard.
@@ -113,6 +115,7 @@ impl Context {
     }
 
     fn record_fetched_bytes(&self, replica: &Replica, bytes: usize) {
+        self.totals.borrow_mut().fetched_bytes += bytes as u64;
         if let Some((throttle, rate)) = self.throttle_of(replica) {
             throttle.record(bytes, rate, self.io.recent());
         }

@@ -15,6 +15,7 @@ use crate::bounds::{ISR_CHECKS_PER_LAG, PROPOSAL_BACKOFF, STALE_PROPOSAL_BACKOFF
 use crate::leadership::Leadership;
 use crate::proposal::Step;
 use crate::replica::{Replica, Role};
+use crate::statistics::ReplicationTotals;
 
 /// Proposes to add the followers that have caught up.
 pub(super) fn maybe_expand(replicas: &Rc<ReplicaManager>, replica: &Rc<Replica>) {
@@ -86,12 +87,22 @@ async fn complete_proposal(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, p
     }
 }
 
+/// Sends a proposal once, and counts its outcome.
+async fn send(replicas: &ReplicaManager, replica: &Replica, proposal: &IsrProposal) -> IsrOutcome {
+    let isr_size = replica.as_leader(|leadership| leadership.assignment().isr.len());
+    let outcome = replicas.control_plane.alter_isr(replica.name.clone(), proposal.clone()).await;
+    if let Some(isr_size) = isr_size {
+        *replicas.totals.borrow_mut() += ReplicationTotals::of_proposal(isr_size, proposal, &outcome);
+    }
+    outcome
+}
+
 /// Repeats a proposal until the controller has written or refused it, or the metadata log has a later state. Only a refusal ends it
 /// here: in all other cases the proposed members go on counting until the log tells.
 async fn repeat_until_recorded(replicas: Rc<ReplicaManager>, replica: Rc<Replica>, proposal: IsrProposal) {
     let is_open = || replica.as_leader(|leadership| leadership.is_based_on(&proposal)) == Some(true);
     while is_open() {
-        let outcome = replicas.control_plane.alter_isr(replica.name.clone(), proposal.clone()).await;
+        let outcome = send(&replicas, &replica, &proposal).await;
         match Step::after(&outcome, &proposal) {
             Step::AwaitRecord => return,
             Step::Repeat(backoff) => replicas.io.sleep(backoff).await,
@@ -128,7 +139,7 @@ async fn repeat_until_confirmed(replicas: Rc<ReplicaManager>, replica: Rc<Replic
         current.filter(|current| current.leader_epoch == proposal.leader_epoch)
     };
     let confirmed = loop {
-        match replicas.control_plane.alter_isr(replica.name.clone(), proposal.clone()).await {
+        match send(&replicas, &replica, &proposal).await {
             IsrOutcome::Current(isr, partition_epoch) => break Some((isr, partition_epoch)),
             IsrOutcome::NotAttempted => break None,
             // An earlier attempt may have succeeded, and the new member may lead by now: it goes on counting until the

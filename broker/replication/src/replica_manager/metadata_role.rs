@@ -23,6 +23,7 @@ use crate::bounds::ROLE_CHANGES_MAX;
 use crate::leadership::{Assignment, Registration};
 use crate::replica::{NO_LEADER, Replica};
 use crate::standing::Standing;
+use crate::statistics::Reassigning;
 
 /// Why a broker looks at a partition of the image.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -159,6 +160,7 @@ fn current_role(replicas: &ReplicaManager, id: PartitionId, arrival: Arrival) ->
             isr: state.placement.isr.clone(),
             replicas: state.placement.replicas.clone(),
         },
+        reassigning: Reassigning::of(&state.placement.adding, &state.placement.removing),
         is_new: arrival == Arrival::Added || is_still_new,
         is_unclean: state.is_recovering,
         leader_endpoint: endpoint(replicas, &image, state.leader),

@@ -9,6 +9,7 @@ mod lookup;
 mod lost_log;
 mod metadata_role;
 mod role;
+mod status;
 mod subscription;
 
 use std::cell::{Cell, RefCell};
@@ -30,6 +31,7 @@ use self::subscription::Subscriptions;
 use crate::fetcher::{self, Fetchers};
 use crate::membership::Membership;
 use crate::replica::ReplicaTable;
+use crate::statistics::ReplicationTotals;
 
 pub use acknowledgement::{Awaited, Until};
 pub use lookup::check_leader_epoch;
@@ -61,6 +63,7 @@ pub struct ReplicaManager {
     membership: Option<Arc<Membership>>,
     table: Rc<ReplicaTable>,
     fetchers: Fetchers,
+    totals: Rc<RefCell<ReplicationTotals>>,
     subscriptions: Subscriptions,
     role_locks: RoleLocks,
     deleted: RefCell<Tombstones>,
@@ -92,6 +95,7 @@ impl ReplicaManager {
     pub fn new(shard: &Rc<Shard>, dependencies: Dependencies) -> Rc<ReplicaManager> {
         let Dependencies { config, metadata, connector, control_plane, membership } = dependencies;
         let table = Rc::<ReplicaTable>::default();
+        let totals = Rc::default();
         let fetchers = Fetchers::new(fetcher::Context {
             io: shard.io.clone(),
             shard_id: shard.id.0,
@@ -100,6 +104,7 @@ impl ReplicaManager {
             connector: Arc::clone(&connector),
             membership: membership.clone(),
             table: Rc::clone(&table),
+            totals: Rc::clone(&totals),
         });
         shard.register(ReplicaManager {
             shard: Rc::clone(shard),
@@ -110,6 +115,7 @@ impl ReplicaManager {
             membership,
             table,
             fetchers,
+            totals,
             subscriptions: Subscriptions::default(),
             role_locks: RoleLocks::default(),
             deleted: RefCell::default(),

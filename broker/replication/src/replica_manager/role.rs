@@ -22,6 +22,7 @@ use crate::bounds::{DISK_CHECK_INTERVAL, REPLICA_TOMBSTONES_KEPT};
 use crate::leadership::{Assignment, Leadership};
 use crate::membership::Membership;
 use crate::replica::{NO_LEADER, Replica};
+use crate::statistics::Reassigning;
 
 /// Stands in place of StopReplica's leader epoch when the topic is being deleted.
 const TOPIC_DELETED: i32 = -2;
@@ -46,6 +47,7 @@ pub struct RoleAssignment {
     pub id: PartitionId,
     pub name: TopicPartition,
     pub assignment: Assignment,
+    pub reassigning: Reassigning,
     /// No replica has any records yet.
     pub is_new: bool,
     /// The leader was elected uncleanly: losing records is accepted.
@@ -159,6 +161,7 @@ impl ReplicaManager {
             }
             let Some(replica) = &known else { break None };
             if is_same_epoch && membership.follows_metadata_log() {
+                replica.reassigning.set(role.reassigning);
                 metadata_role::update_within_epoch(self, replica, role.assignment);
                 return Ok(());
             }
@@ -187,6 +190,7 @@ impl ReplicaManager {
         let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
         let (broker_id, now) = (self.broker_id(), self.io.now());
         replica.is_stopped.set(false);
+        replica.reassigning.set(role.reassigning);
         replica.log.begin_epoch(leader_epoch, leader == broker_id);
         if leader == broker_id {
             replica.become_leader(broker_id, role.assignment, now, membership.lag_max());

@@ -10,6 +10,7 @@ use thalweg_config::ClusterConfig;
 use thalweg_engine::io::Monotonic;
 use thalweg_engine::reactor::Io;
 use thalweg_engine::reactor::sync::{Notified, Notify};
+use thalweg_metadata::ControllerStatistics;
 use thalweg_net::Connector;
 
 use super::acls::AclNotifications;
@@ -172,6 +173,10 @@ impl Cluster {
     /// The active controller, while it is this broker.
     pub fn active(&self) -> Option<Rc<ActiveController>> {
         self.candidate.active()
+    }
+
+    pub(crate) fn controller_statistics(&self) -> ControllerStatistics {
+        self.candidate.statistics()
     }
 
     /// Waits until no other broker advertises one of the addresses of `node`.

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use thalweg_config::ControllerConfig;
 use thalweg_engine::reactor::Io;
+use thalweg_metadata::ControllerStatistics;
 use thalweg_net::Connector;
 use thalweg_runtime::first_of;
 
@@ -24,6 +25,8 @@ pub(crate) struct Candidate {
     /// `unclean.leader.election.enable` of topics that do not set it.
     pub(crate) allows_unclean: Rc<Cell<bool>>,
     active: RefCell<Option<Rc<ActiveController>>>,
+    /// The unclean elections of the controller epochs that have ended.
+    earlier_unclean_elections: Cell<u64>,
 }
 
 impl Candidate {
@@ -33,12 +36,20 @@ impl Candidate {
             vacant: Stale::default(),
             allows_unclean: Rc::default(),
             active: RefCell::default(),
+            earlier_unclean_elections: Cell::new(0),
         }
     }
 
     /// The active controller, while this broker is it.
     pub(crate) fn active(&self) -> Option<Rc<ActiveController>> {
         self.active.borrow().clone()
+    }
+
+    pub(crate) fn statistics(&self) -> ControllerStatistics {
+        let mut statistics =
+            self.active().map(|active| active.state.borrow().statistics()).unwrap_or_default();
+        statistics.unclean_elections += self.earlier_unclean_elections.get();
+        statistics
     }
 
     /// Runs until the ZooKeeper client is closed. `is_member`: whether the broker is registered.
@@ -74,6 +85,7 @@ impl Candidate {
                         }
                     };
                     first_of(active.run(), watch).await;
+                    self.earlier_unclean_elections.set(self.statistics().unclean_elections);
                     self.active.replace(None);
                     tracing::info!(
                         "[Controller id={id}] Resigned in controller epoch {}: {Resigned}",

@@ -5,6 +5,7 @@ mod deletion;
 mod message;
 mod reassignment;
 mod request;
+mod statistics;
 #[cfg(test)]
 mod tests;
 
@@ -62,6 +63,7 @@ pub(super) struct State {
     has_group_records: bool,
     /// All topics have been read. Until then no request is sent to any broker.
     is_loaded: bool,
+    unclean_elections: u64,
 }
 
 impl State {
@@ -78,6 +80,7 @@ impl State {
             reassigning: BTreeSet::new(),
             has_group_records: false,
             is_loaded: false,
+            unclean_elections: 0,
         }
     }
 
@@ -279,6 +282,7 @@ impl State {
 
     /// Applies a change that was written to ZooKeeper, where its node now has `version`.
     pub(super) fn written(&mut self, change: Change, version: i32) {
+        self.count_unclean_election(&change);
         let Change { name, new, is_first, by_leader } = change;
         let Some(partition) = self.partition_mut(&name) else { return };
         if !by_leader {

@@ -12,8 +12,8 @@ use thalweg_lifecycle::{BrokerContext, FatalError, Host, Lifecycle};
 use thalweg_metadata::acl::{Binding, Filter};
 use thalweg_metadata::delegation::TokenError;
 use thalweg_metadata::{
-    Admin, AdvertisedListener, Alteration, AlterationError, ChangeError, ControlPlane, Creation,
-    CreationError, DeletionError, Election, ElectionResult, Expansion, ExpansionError, InterBroker,
+    Admin, AdvertisedListener, Alteration, AlterationError, ChangeError, ControlPlane, ControllerStatistics,
+    Creation, CreationError, DeletionError, Election, ElectionResult, Expansion, ExpansionError, InterBroker,
     InternalTopic, IsrOutcome, IsrProposal, LookupError, PartitionName, Pending, QuotaChange, Reassignment,
     ReassignmentError, ReassignmentTarget, TokenUpdate, TopicRef, TopicSpec, UserSetting,
 };
@@ -89,6 +89,10 @@ impl ControlPlane for ZooKeeperPlane {
     fn is_controller(&self) -> bool {
         let image = self.0.metadata.image();
         image.controller() == Some(image.broker.id)
+    }
+
+    fn controller_statistics(&self) -> Option<ControllerStatistics> {
+        Some(self.cluster().map(|cluster| cluster.controller_statistics()).unwrap_or_default())
     }
 
     /// A controller sends the metadata in parts, and to one broker before another.

@@ -13,7 +13,7 @@ use thalweg_protocol::control::{
     LeaderAndIsrPartition, LeaderAndIsrPartitionError, LeaderAndIsrRequest, LeaderAndIsrTopic,
     LeaderAndIsrTopicErrors,
 };
-use thalweg_replication::{Assignment, RoleAssignment, RoleChange};
+use thalweg_replication::{Assignment, Reassigning, RoleAssignment, RoleChange};
 use thalweg_runtime::bounds::USUAL_NAME_BYTES_MAX;
 use thalweg_runtime::join_in_batches;
 
@@ -85,6 +85,7 @@ fn role_changes(request: &LeaderAndIsrRequest, options: &[Arc<LogOptions>]) -> V
                     isr: partition.isr.clone(),
                     replicas: partition.replicas.clone(),
                 },
+                reassigning: Reassigning::of(&partition.adding_replicas, &partition.removing_replicas),
                 is_new: partition.is_new,
                 is_unclean: partition.leader_recovery_state != 0,
                 leader_endpoint: leader_at(partition.leader),
