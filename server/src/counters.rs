@@ -1,5 +1,6 @@
 //! Per-shard request counters. Only the shard's thread writes them, so a request costs a few plain additions.
 
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,6 +9,8 @@ use thalweg_engine::io::Monotonic;
 use thalweg_engine::meter::{Counter, Histogram};
 use thalweg_engine::reactor::Io;
 use thalweg_metadata::quota::Kind;
+
+use crate::statistics::{RequestKind, Statistics};
 
 /// Kafka's error codes are below; the first place is for -1, and for what is not.
 const ERROR_CODES: usize = 200;
@@ -88,11 +91,12 @@ impl Refusals {
 pub(crate) struct Stopwatch {
     io: Io,
     counters: Arc<Counters>,
+    statistics: Option<Rc<Statistics>>,
 }
 
 impl Stopwatch {
-    pub(crate) fn new(io: &Io, counters: &Arc<Counters>) -> Stopwatch {
-        Stopwatch { io: io.clone(), counters: Arc::clone(counters) }
+    pub(crate) fn new(io: &Io, counters: &Arc<Counters>, statistics: Option<Rc<Statistics>>) -> Stopwatch {
+        Stopwatch { io: io.clone(), counters: Arc::clone(counters), statistics }
     }
 
     /// The moment at which a request begins.
@@ -106,8 +110,11 @@ impl Stopwatch {
     }
 
     /// Its response is ready, or it ends its connection.
-    pub(crate) fn end(&self, api_key: i16, took: Duration, has_response: bool) {
+    pub(crate) fn end(&self, api_key: i16, took: Duration, now: Monotonic, has_response: bool) {
         let Some(requests) = self.counters.requests(api_key) else { return };
+        if let Some(statistics) = &self.statistics {
+            statistics.complete_request(RequestKind::Api(api_key), took, now);
+        }
         if has_response {
             requests.answered.observe(took);
         } else {

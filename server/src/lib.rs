@@ -32,3 +32,4 @@ mod metrics;
 mod quota;
 mod response_memory;
 pub mod security;
+mod statistics;

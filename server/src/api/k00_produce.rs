@@ -150,14 +150,20 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     let (mut results, mut appends) = plan(&services, &request, &produce, &access, converted);
     request.client.affinity.note(services.id, appends.iter().map(|(owner, _)| *owner));
     request.client.affinity.carried(request.frame.len());
+    let mut statistics = services.statistics.as_deref();
     if let Some(id) = produce.transactional_id()
         && let Err(error) = Box::pin(join_transaction(&services, id, request.version, &mut appends)).await
     {
         let waiting = results.iter_mut().filter(|result| matches!(result, PartitionResult::Waiting));
         waiting.for_each(|result| *result = PartitionResult::Refused(error.into()));
         appends.clear();
+        // Kafka counts only what reaches a log.
+        statistics = None;
     }
     let appended = append(&services, appends, &mut results).await;
+    if let Some(statistics) = statistics {
+        statistics.count_produce(&produce, results.iter().map(PartitionResult::error));
+    }
     if !appended.is_empty() {
         wait_for_replicas(&services, appended, produce.timeout_ms(), &mut results).await;
     }
@@ -287,6 +293,12 @@ enum PartitionResult {
     Refused(Refusal),
     Appended(Appended),
     Waiting,
+}
+
+impl PartitionResult {
+    fn error(&self) -> Option<ResponseError> {
+        if let PartitionResult::Refused(refusal) = self { Some(refusal.code) } else { None }
+    }
 }
 
 /// Validates every partition. Returns their states, and the appends of those that wait, in order. `converted`:

@@ -21,6 +21,7 @@ use crate::conversion::Conversions;
 use crate::counters::Counters;
 use crate::response_memory::ResponseMemory;
 use crate::security::LoginPace;
+use crate::statistics::Statistics;
 
 /// For Produce, Fetch and the other APIs that work on partitions. Their handlers call this service on each partition's shard.
 pub(crate) struct DataServices {
@@ -37,6 +38,7 @@ pub(crate) struct DataServices {
     pub(crate) fetch_watches: FetchWatches,
     pub(crate) response_memory: Rc<ResponseMemory>,
     pub(crate) counters: Arc<Counters>,
+    pub(crate) statistics: Option<Rc<Statistics>>,
 }
 
 impl Deref for DataServices {
@@ -62,6 +64,7 @@ pub(crate) struct ShareServices {
     pub(crate) metadata: Arc<Metadata>,
     pub(crate) authorizer: Authorizer,
     pub(crate) partitions: Rc<SharePartitions>,
+    pub(crate) statistics: Option<Rc<Statistics>>,
     pub(crate) response_memory: Rc<ResponseMemory>,
 }
 

@@ -2,6 +2,7 @@
 
 mod admin;
 mod failover;
+mod kafka_metrics;
 mod kraft;
 mod nodes;
 mod zookeeper;

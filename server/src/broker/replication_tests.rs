@@ -6,6 +6,7 @@ mod early;
 mod fetch;
 mod fetcher;
 mod fixture;
+mod kafka_metrics;
 mod kraft;
 mod leader_address;
 mod leader_and_isr;

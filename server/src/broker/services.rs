@@ -33,9 +33,10 @@ use crate::connection::{self, Connections};
 use crate::conversion::Conversions;
 use crate::dispatch::{Dispatcher, Handlers};
 use crate::listener::{self, Listeners};
-use crate::metrics::{Sampler, ShardMetrics, Surveyor};
+use crate::metrics::{KafkaSampler, Sampler, ShardMetrics, Surveyor};
 use crate::quota::{Meters, QuotaManager};
 use crate::security::LoginPace;
+use crate::statistics::Statistics;
 
 /// What a shard shares with other threads.
 pub(crate) struct Shared {
@@ -92,6 +93,8 @@ impl ShardServices {
         let backend = Backend::new(shard, &lifecycle, &shared);
         let handlers = backend.handlers(shard, &shared);
         let admin = Rc::clone(&handlers.admin);
+        let kafka =
+            handlers.data.statistics.clone().map(|statistics| KafkaSampler::new(&shard.io, statistics));
         let connections = connections(shard, &shared, handlers);
         let Backend { control_plane, replicas, groups, transactions, share_state, share_partitions } =
             backend;
@@ -113,6 +116,7 @@ impl ShardServices {
             groups: Rc::clone(&groups),
             share_partitions: Rc::clone(&share_partitions),
             replicas: Rc::clone(&replicas),
+            kafka,
             surveyor: Surveyor {
                 io: shard.io.clone(),
                 config: Arc::clone(&config),
@@ -201,6 +205,7 @@ impl Backend {
     fn handlers(&self, shard: &Rc<Shard>, shared: &Shared) -> Handlers {
         let (config, metadata) = (|| Arc::clone(&shared.config), || Arc::clone(&shared.metadata));
         let response_memory = Rc::default();
+        let statistics = Statistics::if_enabled(&shard.io, &shared.config, &shared.metadata);
         Handlers {
             data: shard.register(DataServices {
                 shard: Rc::clone(shard),
@@ -214,6 +219,7 @@ impl Backend {
                 fetch_watches: FetchWatches::default(),
                 response_memory: Rc::clone(&response_memory),
                 counters: Arc::clone(&shared.metrics.counters),
+                statistics: statistics.clone(),
             }),
             group: Rc::new(GroupServices {
                 io: shard.io.clone(),
@@ -227,6 +233,7 @@ impl Backend {
                 metadata: metadata(),
                 authorizer: authorizer(shared),
                 partitions: Rc::clone(&self.share_partitions),
+                statistics,
                 response_memory,
             }),
             transaction: Rc::new(TransactionServices {
@@ -280,6 +287,7 @@ fn connections(shard: &Rc<Shard>, shared: &Shared, handlers: Handlers) -> Rc<Con
         config: Arc::clone(config),
         metadata: Arc::clone(metadata),
         counters: counters(),
+        statistics: handlers.data.statistics.clone(),
         fetch_sessions: Rc::clone(&handlers.data.fetch_sessions),
         share_partitions: Rc::clone(&handlers.share.partitions),
         response_memory: Rc::clone(&handlers.data.response_memory),

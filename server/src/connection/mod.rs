@@ -23,6 +23,7 @@ mod send;
 mod serve;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::ops::Deref;
 use std::rc::Rc;
@@ -56,6 +57,7 @@ use crate::quota::QuotaState;
 use crate::response_memory::ResponseMemory;
 use crate::security::ActiveListener;
 use crate::security::{Encryption, Transport};
+use crate::statistics::Statistics;
 use thalweg_config::BrokerConfig;
 
 /// Those of all shards, as they have one log.
@@ -68,6 +70,7 @@ pub(crate) struct Connections {
     metadata: Arc<Metadata>,
     dispatcher: Rc<Dispatcher>,
     counters: Arc<Counters>,
+    statistics: Option<Rc<Statistics>>,
     fetch_sessions: Rc<FetchSessions>,
     share_partitions: Rc<SharePartitions>,
     /// Computes the TLS handshakes of this shard's clients.
@@ -128,6 +131,7 @@ pub(crate) struct Dependencies {
     pub metadata: Arc<Metadata>,
     pub dispatcher: Dispatcher,
     pub counters: Arc<Counters>,
+    pub statistics: Option<Rc<Statistics>>,
     pub fetch_sessions: Rc<FetchSessions>,
     pub share_partitions: Rc<SharePartitions>,
     pub response_memory: Rc<ResponseMemory>,
@@ -148,6 +152,7 @@ impl Connections {
             metadata,
             dispatcher,
             counters,
+            statistics,
             fetch_sessions,
             share_partitions,
             response_memory,
@@ -161,6 +166,7 @@ impl Connections {
             metadata,
             dispatcher: Rc::new(dispatcher),
             counters,
+            statistics,
             fetch_sessions,
             share_partitions,
             handshakes: BlockingWorker::new("TLS handshake"),
@@ -209,6 +215,15 @@ impl Connections {
     /// Open connections of this shard.
     pub(crate) fn open(&self) -> usize {
         self.open.members()
+    }
+
+    /// The same by the name of their listener.
+    pub(crate) fn open_by_listener(&self) -> BTreeMap<String, usize> {
+        let (served, mut open) = (self.served.borrow(), BTreeMap::<&str, usize>::new());
+        for (_, served) in served.iter() {
+            *open.entry(&served.client.listener.name).or_default() += 1;
+        }
+        open.into_iter().map(|(listener, count)| (listener.to_owned(), count)).collect()
     }
 
     /// Those with TLS, by who encrypts.

@@ -126,7 +126,7 @@ impl Pipeline {
             progressed = true;
             if let Some(stopwatch) = &self.stopwatch {
                 let now = *now.get_or_insert_with(|| stopwatch.now());
-                stopwatch.end(slot.api.key, now.since(slot.began), result.is_ok());
+                stopwatch.end(slot.api.key, now.since(slot.began), now, result.is_ok());
             }
             match result {
                 Ok(reply) => slot.state = State::Done(reply),

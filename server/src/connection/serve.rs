@@ -243,7 +243,11 @@ impl Connection {
             .map(|sasl| PendingLogin::new(sasl, connections.io.now()));
         let mut connection = Connection {
             inbox,
-            pipeline: Pipeline::timed(Stopwatch::new(&connections.io, &connections.counters)),
+            pipeline: Pipeline::timed(Stopwatch::new(
+                &connections.io,
+                &connections.counters,
+                connections.statistics.clone(),
+            )),
             deferral: Deferral::default(),
             charge: Charge::new(connections.budget(login.is_none())),
             login,

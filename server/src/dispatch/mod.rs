@@ -26,6 +26,7 @@ use crate::api::{
 use crate::authorizer::Authorizer;
 use crate::bounds::LOGGED_BYTES_MAX;
 use crate::quota::QuotaManager;
+use crate::statistics::RequestKind;
 
 /// The services of each family of handlers.
 pub(crate) struct Handlers {
@@ -167,6 +168,9 @@ pub(crate) fn start(
         return Err(DispatchError::Unauthenticated { name: api.name, client_id: client_id_of(&frame) });
     }
     let header = RequestHeader::parse(&frame)?;
+    if let Some(statistics) = &dispatcher.handlers.data.statistics {
+        statistics.start_request(RequestKind::Api(api.key), header.api_version);
+    }
     let request = Request {
         api,
         version: header.api_version,

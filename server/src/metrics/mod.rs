@@ -18,6 +18,7 @@ mod groups;
 mod health;
 mod host;
 mod http;
+mod kafka;
 mod lag;
 mod listener;
 mod process;
@@ -36,6 +37,7 @@ mod view;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
+pub(crate) use kafka::KafkaSampler;
 pub(crate) use listener::listen;
 pub(crate) use sample::{Sampler, serve_samples};
 pub(crate) use survey::Surveyor;

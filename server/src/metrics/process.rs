@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage};
 use nix::sys::time::TimeValLike;
 
 /// Memory that the process has, bytes.
@@ -23,6 +23,25 @@ pub(super) fn cpu_time() -> Option<Duration> {
     Some(Duration::from_micros(u64::try_from(micros).ok()?))
 }
 
+/// Bytes that the process has read from storage devices, and has written to them.
+pub(super) fn disk_bytes() -> Option<(u64, u64)> {
+    of_io(&std::fs::read_to_string("/proc/self/io").ok()?)
+}
+
+/// By proc_pid_io(5).
+fn of_io(io: &str) -> Option<(u64, u64)> {
+    let field = |name| io.lines().find_map(|line| line.strip_prefix(name)?.trim().parse().ok());
+    field("read_bytes:").zip(field("write_bytes:"))
+}
+
+pub(super) fn open_descriptors() -> Option<usize> {
+    Some(std::fs::read_dir("/proc/self/fd").ok()?.count())
+}
+
+pub(super) fn descriptors_max() -> Option<u64> {
+    getrlimit(Resource::RLIMIT_NOFILE).ok().map(|(soft, _)| soft)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -31,6 +50,10 @@ mod tests {
     fn the_kernel_is_understood() {
         assert_eq!(of_status("VmHWM:\t  9 kB\nVmRSS:\t    7 kB\n"), Some(7168));
         assert_eq!(of_status("Threads:\t1\n"), None);
+        assert_eq!(
+            of_io("rchar: 1\nread_bytes: 2\nwrite_bytes: 3\ncancelled_write_bytes: 4\n"),
+            Some((2, 3))
+        );
         assert!(resident_bytes().is_some_and(|bytes| bytes > 0) && cpu_time().is_some());
     }
 }

@@ -22,6 +22,7 @@ use thalweg_share::{SharePartitions, ShareStatistics};
 use uuid::Uuid;
 
 use super::ShardMetrics;
+use super::kafka::{KafkaSample, KafkaSampler, ReplicaSample};
 use super::survey::{Findings, Surveyor};
 use crate::bounds::TOPICS_PER_TURN;
 use crate::connection::Connections;
@@ -48,6 +49,8 @@ pub(super) struct Sample {
     /// Of the whole broker.
     pub share_sessions: usize,
     pub survey: Findings,
+    /// Only with `metrics.kafka.names.enable`.
+    pub kafka: Option<KafkaSample>,
 }
 
 /// What producers and consumers did since the start.
@@ -87,6 +90,7 @@ pub(crate) struct Sampler {
     pub groups: Rc<GroupCoordinator>,
     pub share_partitions: Rc<SharePartitions>,
     pub replicas: Rc<ReplicaManager>,
+    pub kafka: Option<KafkaSampler>,
     pub surveyor: Surveyor,
 }
 
@@ -108,15 +112,19 @@ async fn respond_to_requests(sampler: &Sampler) {
 pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) -> Sample {
     // Before the high watermarks: a commit that is newer than they are would hide lag.
     let groups = group::positions(&sampler.groups).await;
-    let mut partitions = Vec::new();
+    let (mut partitions, mut replicas) = (Vec::new(), Vec::new());
     for some in sampler.shard.storage.logs().chunks(TOPICS_PER_TURN) {
         let users = some.iter().filter(|log| log.id().topic != METADATA_TOPIC_ID);
+        if sampler.kafka.is_some() {
+            replicas.extend(users.clone().map(|log| ReplicaSample::of(log, &sampler.replicas)));
+        }
         partitions.extend(users.map(|log| {
             traffic.add(log);
             partition(log, &sampler.replicas)
         }));
         sampler.shard.io.yield_now().await;
     }
+    traffic.all += sampler.shard.storage.take_removed_traffic();
     {
         let image = sampler.metadata.image();
         traffic.by_topic.retain(|topic, _| image.topic_by_id(*topic).is_some());
@@ -137,6 +145,7 @@ pub(super) async fn take_sample(sampler: &Sampler, traffic: &mut TrafficSums) ->
         share: sampler.share_partitions.statistics(),
         share_sessions: sampler.share_partitions.sessions().count(),
         survey: sampler.surveyor.findings(),
+        kafka: sampler.kafka.as_ref().map(|kafka| kafka.sample(sampler, replicas)),
     }
 }
 

@@ -21,3 +21,37 @@ pub(crate) async fn scrape(sampler: &Sampler, path: &str) -> String {
     };
     http::respond_with(&source, view, path).body
 }
+
+/// The setting that adds Kafka's names.
+pub(crate) const KAFKA_NAMES: (&str, &str) = ("metrics.kafka.names.enable", "true");
+
+/// A response to `/metrics`.
+pub(crate) struct Scraped(pub String);
+
+impl Scraped {
+    pub(crate) async fn of(sampler: &Sampler) -> Scraped {
+        Scraped(scrape(sampler, "/metrics").await)
+    }
+
+    /// The series under Kafka's names, and their values.
+    pub(crate) fn series(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0
+            .lines()
+            .filter(|line| !line.starts_with('#') && !line.starts_with("thalweg_"))
+            .filter_map(|line| line.rsplit_once(' '))
+    }
+
+    /// The value of the one series that ends in `_{suffix}`, if there is one.
+    pub(crate) fn get(&self, suffix: &str) -> Option<u64> {
+        let suffix = format!("_{suffix}");
+        let mut found = self.series().filter(|(series, _)| series.ends_with(&suffix));
+        let value = found.next().map(|(_, value)| value.parse().unwrap());
+        assert_eq!(found.next(), None, "{suffix}");
+        value
+    }
+
+    /// The values of series that must be there.
+    pub(crate) fn all<const N: usize>(&self, suffixes: [&str; N]) -> [u64; N] {
+        suffixes.map(|suffix| self.get(suffix).unwrap_or_else(|| panic!("no series ends in {suffix}")))
+    }
+}

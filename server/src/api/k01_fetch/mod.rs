@@ -65,6 +65,9 @@ const LEADER_HINT_FROM: i16 = 16;
 
 async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, RequestError> {
     let mut fetch = decode(&request)?;
+    let (statistics, replica_id) = (services.statistics.as_deref(), fetch.replica.replica_id);
+    let _timer =
+        statistics.map(|statistics| statistics.time_fetch(replica_id, request.version, request.received));
     if fetch.replica.replica_id < 0 {
         fetch.max_bytes = fetch.max_bytes.min(request.client.quota_state.fetch_bytes_max());
     } else {
@@ -79,10 +82,19 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
         shape::check_repeated_names(context.entries.iter().map(|entry| entry.topic.name_bytes()).sum())?;
     }
     request.client.affinity.note_fetch_session(context.session_id);
-    let (found, _reserved) = find(&services, &request, &fetch, &context.entries).await;
+    let (found, places, _reserved) = find(&services, &request, &fetch, &context.entries).await;
     let bytes = found.iter().map(Found::record_bytes).sum();
     request.client.affinity.carried(bytes);
-    if fetch.replica.replica_id < 0 && !request.client.quota_state.fetch(bytes, services.io.recent()) {
+    let is_throttled = replica_id < 0 && !request.client.quota_state.fetch(bytes, services.io.recent());
+    if let Some(statistics) = statistics {
+        let sent = |found: &Found| {
+            found.error().map_or(Ok(if is_throttled { 0 } else { found.record_bytes() }), Err)
+        };
+        let known =
+            places.iter().zip(&found).filter_map(|(place, found)| Some((place.ok()?.topic, sent(found))));
+        statistics.count_fetch(replica_id >= 0, known);
+    }
+    if is_throttled {
         return respond::without_records(&request, services.fetch_sessions.postpone(&context));
     }
     let refusals = found.iter().filter_map(Found::error);
@@ -130,7 +142,7 @@ async fn find(
     request: &Request,
     fetch: &FetchRequest,
     entries: &[Entry],
-) -> (Vec<Found>, Option<Reservation>) {
+) -> (Vec<Found>, Vec<Place>, Option<Reservation>) {
     let deadline =
         request.received.after(Duration::from_millis(u64::try_from(fetch.max_wait_ms).unwrap_or(0)));
     let bytes_min = usize::try_from(fetch.min_bytes).unwrap_or(0).min(bytes_max(services, fetch));
@@ -161,7 +173,7 @@ async fn find(
             // Only whole batches leave, so what a limit ends may be a little less than was asked for.
             let is_enough = bytes >= bytes_min || found.iter().any(|found| found.has_rest);
             if is_last || is_enough || has_updates(&found) || long_poll.is_over() {
-                return (found, reserved);
+                return (found, places, reserved);
             }
         }
         seen = Some(bounds);

@@ -125,6 +125,11 @@ impl Handling<'_> {
         withhold_fenced(&mut fetched, &acknowledged);
         fetched.extend(refused);
         let fetched = self.select(session, fetched, bytes).await;
+        if let Some(statistics) = &self.services.statistics {
+            let delivered =
+                fetched.iter().flatten().filter_map(|(id, result)| Some((id, result.as_ref().ok()?)));
+            delivered.for_each(|(id, delivery)| statistics.count_delivery(id.topic, delivery.bytes()));
+        }
         if self.fetch.share_session_epoch == CLOSING_EPOCH {
             self.services.partitions.close_session(session).await;
         }

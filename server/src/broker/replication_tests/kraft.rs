@@ -2,6 +2,7 @@
 
 mod fixture;
 mod isr;
+mod kafka_metrics;
 mod offline;
 mod restart;
 mod role;

@@ -1,8 +1,8 @@
 //! What the metrics say about share groups.
 
 use super::member::{ACCEPT, RELEASE};
-use super::rig::{Rig, run};
-use crate::metrics::testing::scrape;
+use super::rig::{Rig, run, run_with};
+use crate::metrics::testing::{KAFKA_NAMES, scrape};
 
 /// The sum of one series over the shards.
 async fn total(rig: &Rig, series: &str) -> u64 {
@@ -27,5 +27,16 @@ fn deliveries_and_acknowledgements_are_counted() {
         assert_eq!(total(&rig, "thalweg_share_acknowledged_records_total{type=\"accept\"}").await, 7);
         assert_eq!(total(&rig, "thalweg_share_acknowledged_records_total{type=\"release\"}").await, 3);
         assert_eq!(total(&rig, "thalweg_share_partitions").await, 1);
+    });
+}
+
+#[test]
+fn deliveries_count_as_bytes_out_under_kafka_names() {
+    run_with(&[KAFKA_NAMES], async |rig| {
+        rig.produce(1).await;
+        rig.shards.iter().for_each(|shard| shard.metrics.set_serving(true));
+        assert_eq!(rig.member("a").await.fetch(500).await, [(0, 9, 1)]);
+        let sent = total(&rig, "kafka_server_brokertopicmetrics_bytesout_total ").await;
+        assert_eq!((sent, sent > 0), (total(&rig, r#"thalweg_topic_size_bytes{topic="work"}"#).await, true));
     });
 }

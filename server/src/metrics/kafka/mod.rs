@@ -1,0 +1,33 @@
+//! Kafka's usual metrics, under the names that the Prometheus JMX exporter gives them with its example rules and with Strimzi's.
+//!
+//! Invariants: a name has Kafka's labels, unit and meaning, or it is left out. Where rules or exporter versions disagree on a name, the
+//! value appears under each of them, so no sum counts it twice. `tests/kafka-metrics` compares them with what real brokers export.
+
+mod controller;
+mod process;
+mod replicas;
+mod requests;
+mod sample;
+mod topics;
+
+pub(crate) use sample::KafkaSampler;
+pub(super) use sample::{KafkaSample, ReplicaSample};
+
+use super::exposition::Exposition;
+use super::view::View;
+
+/// A broker that starts or stops reports nothing: it takes no samples, and other brokers may count its partitions by now.
+pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
+    if !view.is_serving || samples(view).next().is_none() {
+        return;
+    }
+    controller::write(out, view);
+    replicas::write(out, view);
+    topics::write(out, view);
+    requests::write(out, view);
+    process::write(out, view);
+}
+
+fn samples<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a KafkaSample> {
+    view.samples().filter_map(|sample| sample.kafka.as_ref())
+}

@@ -1,0 +1,139 @@
+//! The part of a shard's sample that only Kafka's names need.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use thalweg_engine::id::PartitionId;
+use thalweg_engine::io::Monotonic;
+use thalweg_engine::log::Log;
+use thalweg_engine::reactor::Io;
+use thalweg_metadata::ControllerStatistics;
+use thalweg_replication::{ReplicaManager, ReplicaStatus, ReplicationTotals};
+use thalweg_runtime::CONTROLLER_SHARD;
+
+use crate::metrics::Sampler;
+use crate::statistics::{RequestTable, Statistics, TopicTable};
+
+/// Kafka's default `metrics.sample.window.ms`. A recent rate covers at least one window.
+const WINDOW: Duration = Duration::from_secs(30);
+
+/// See the module.
+pub(in crate::metrics) struct KafkaSample {
+    /// On the controller shard of a broker that can be a controller.
+    pub controller: Option<ControllerStatistics>,
+    pub is_standalone: bool,
+    /// The controller is another process.
+    pub forwards: bool,
+    pub replicas: Vec<ReplicaSample>,
+    /// Replicas that are offline and have no log.
+    pub missing_logs: usize,
+    pub replication: ReplicationTotals,
+    pub topics: TopicTable,
+    pub requests: RequestTable,
+    /// By listener.
+    pub connections: BTreeMap<String, usize>,
+    /// The fraction of the time in which the shard ran no task.
+    pub idle_since_start: f64,
+    pub idle_recently: f64,
+}
+
+/// A replica that has a log.
+#[derive(Clone, Copy)]
+pub(in crate::metrics) struct ReplicaSample {
+    pub id: PartitionId,
+    pub status: ReplicaStatus,
+    pub size_bytes: u64,
+    pub segments: usize,
+    pub start_offset: i64,
+    pub end_offset: i64,
+    /// Offsets between the last stable offset and the high watermark.
+    pub unstable: i64,
+}
+
+impl ReplicaSample {
+    pub(in crate::metrics) fn of(log: &Log, replicas: &ReplicaManager) -> ReplicaSample {
+        ReplicaSample {
+            id: log.id(),
+            status: replicas.status(log),
+            size_bytes: log.size_bytes(),
+            segments: log.segment_count(),
+            start_offset: log.log_start(),
+            end_offset: log.end(),
+            unstable: log.high_watermark() - log.last_stable(),
+        }
+    }
+}
+
+/// How long a shard had been busy at some moment.
+#[derive(Clone, Copy)]
+struct Reading {
+    at: Monotonic,
+    busy: Duration,
+}
+
+impl Reading {
+    fn now(io: &Io) -> Reading {
+        Reading { at: io.now(), busy: io.stalls().busy }
+    }
+
+    fn idle_since(self, earlier: Reading) -> f64 {
+        let (elapsed, busy) = (self.at.since(earlier.at), self.busy.saturating_sub(earlier.busy));
+        if elapsed.is_zero() { 1.0 } else { elapsed.saturating_sub(busy).div_duration_f64(elapsed) }
+    }
+}
+
+/// Takes the [`KafkaSample`] of one shard.
+pub(crate) struct KafkaSampler {
+    statistics: Rc<Statistics>,
+    start: Reading,
+    /// The starts of the previous and the current window.
+    windows: Cell<[Reading; 2]>,
+}
+
+impl KafkaSampler {
+    pub(crate) fn new(io: &Io, statistics: Rc<Statistics>) -> KafkaSampler {
+        let start = Reading::now(io);
+        KafkaSampler { statistics, start, windows: Cell::new([start; 2]) }
+    }
+
+    pub(in crate::metrics) fn sample(&self, sampler: &Sampler, replicas: Vec<ReplicaSample>) -> KafkaSample {
+        let (now, [_, current]) = (Reading::now(&sampler.shard.io), self.windows.get());
+        if now.at.since(current.at) >= WINDOW {
+            self.windows.set([current, now]);
+        }
+        let control_plane = &sampler.surveyor.control_plane;
+        KafkaSample {
+            controller: (sampler.shard.id == CONTROLLER_SHARD)
+                .then(|| control_plane.controller_statistics())
+                .flatten(),
+            is_standalone: sampler.replicas.membership().is_none(),
+            forwards: control_plane.forwarding().is_some(),
+            replicas,
+            missing_logs: sampler.replicas.missing_log_count(),
+            replication: sampler.replicas.totals(),
+            topics: self.statistics.topics(),
+            requests: self.statistics.requests(),
+            connections: sampler.connections.open_by_listener(),
+            idle_since_start: now.idle_since(self.start),
+            idle_recently: now.idle_since(self.windows.get()[0]),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_time_is_a_fraction_as_in_kafka() {
+        let reading = |seconds, busy| Reading {
+            at: Monotonic::default().after(Duration::from_secs(seconds)),
+            busy: Duration::from_secs(busy),
+        };
+        let idle =
+            [reading(50, 11), reading(50, 42), reading(10, 1)].map(|now| now.idle_since(reading(10, 1)));
+        assert_eq!(idle.map(|idle| idle.to_string()), ["0.75", "0", "1"]);
+    }
+}
