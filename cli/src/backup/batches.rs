@@ -3,6 +3,7 @@
 use thalweg_engine::format::epoch_checkpoint;
 use thalweg_engine::format::meta_properties::MetaProperties;
 use thalweg_engine::io::AlignedBuf;
+use thalweg_engine::log::is_old;
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::batch::{BatchView, HEADER_BYTES, Record, Records, stamp};
 use thalweg_standalone::offline::MetadataReader;
@@ -11,7 +12,7 @@ use super::Result;
 use super::scanner::Header;
 use super::source::{Partition, Segment};
 use crate::bounds::COPY_CHUNK_BYTES;
-use crate::dump_log::unpack;
+use crate::dump_log::{legacy, unpack};
 use crate::failure::Failure;
 
 /// Why a batch cannot be used.
@@ -50,7 +51,10 @@ fn for_each_in(
         while let Some((batch, after)) =
             Header::parse(rest).and_then(|it| rest.split_at_checked(usize::try_from(it.bytes).ok()?))
         {
-            let checked = BatchView::parse(batch).and_then(|view| view.check_crc().map(|()| view));
+            let converted = is_old(batch).then(|| legacy::convert(batch, true)).transpose();
+            let converted = converted.map_err(|why| unreadable(position, &why))?;
+            let checked = BatchView::parse(converted.as_deref().unwrap_or(batch))
+                .and_then(|view| view.check_crc().map(|()| view));
             checked
                 .map_err(|error| error.to_string())
                 .and_then(|view| apply(&view))

@@ -12,7 +12,7 @@
 //! | 4 + n | value, -1 for none; of a compressed message the messages inside |
 
 use flate2::Crc;
-use thalweg_protocol::batch::Codec;
+use thalweg_protocol::batch::{BatchBuilder, Codec, stamp_log_append_time};
 use thalweg_protocol::wire::Reader;
 use twox_hash::XxHash32;
 
@@ -117,10 +117,7 @@ impl<'a> Message<'a> {
     pub fn inside<'b>(&self, unpacked: &'b [u8]) -> Result<Vec<Message<'b>>, DumpError> {
         let mut messages = Vec::new();
         let mut rest = unpacked;
-        while let Some(size) = rest.get(8..12) {
-            let size = i32::from_be_bytes([size[0], size[1], size[2], size[3]]);
-            let total = usize::try_from(size).ok().map(|size| size.saturating_add(12));
-            let Some((message, behind)) = total.and_then(|total| rest.split_at_checked(total)) else { break };
+        while let Some((message, behind)) = split_message(rest) {
             messages.push(Message::parse(message)?);
             rest = behind;
         }
@@ -132,6 +129,49 @@ impl<'a> Message<'a> {
         }
         Ok(messages)
     }
+
+    /// Its records as a batch of format 2.
+    ///
+    /// # Errors
+    /// When the messages inside are malformed.
+    fn to_batch(&self) -> Result<Vec<u8>, DumpError> {
+        let unpacked = self.unpacked()?;
+        let inside = match &unpacked {
+            Some(unpacked) => self.inside(unpacked)?,
+            None => vec![self.clone()],
+        };
+        let base_offset = inside.first().ok_or_else(|| corrupt("a compressed message is empty"))?.offset;
+        let (mut batch, mut previous) = (BatchBuilder::new().base_offset(base_offset), -1);
+        for message in inside {
+            let delta = i32::try_from(message.offset.wrapping_sub(base_offset)).ok();
+            let delta = delta.filter(|delta| *delta > previous && (0..i64::MAX).contains(&message.offset));
+            previous = delta.ok_or_else(|| corrupt(format!("invalid message offset {}", message.offset)))?;
+            batch.push_at(previous, message.timestamp, message.key, message.value, &[]);
+        }
+        let mut batch = batch.build();
+        if self.timestamp_type() == "LogAppendTime" {
+            stamp_log_append_time(&mut batch, self.timestamp);
+        }
+        Ok(batch)
+    }
+}
+
+/// Splits the first message off `bytes`. None if it is incomplete.
+pub fn split_message(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
+    let size = usize::try_from(i32::from_be_bytes(*bytes.get(8..)?.first_chunk()?)).ok()?;
+    bytes.split_at_checked(size.saturating_add(12))
+}
+
+/// A stored message as a batch of format 2.
+///
+/// # Errors
+/// When it is malformed, or with `checks_crc` damaged.
+pub fn convert(stored: &[u8], checks_crc: bool) -> Result<Vec<u8>, String> {
+    let message = Message::parse(stored).map_err(|error| error.to_string())?;
+    if checks_crc && !message.is_valid() {
+        return Err(format!("the message at offset {} has a wrong CRC", message.offset));
+    }
+    message.to_batch().map_err(|error| error.to_string())
 }
 
 /// Clients of format 0 compute the checksum of an LZ4 frame's header over its magic number too (KAFKA-3160).

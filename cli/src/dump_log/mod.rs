@@ -13,7 +13,7 @@ mod batch;
 mod decoder;
 mod index;
 mod index_file;
-mod legacy;
+pub(crate) mod legacy;
 mod options;
 pub(crate) mod record;
 mod snapshot;

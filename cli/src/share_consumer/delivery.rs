@@ -5,6 +5,7 @@
 
 use std::ops::ControlFlow;
 
+use thalweg_engine::log::is_old;
 use thalweg_messages::share_fetch_response::{AcquiredRecords, PartitionData};
 use thalweg_protocol::batch::{BatchHeaderWalker, BatchView, Records, TimestampType, WalkStop};
 use uuid::Uuid;
@@ -12,6 +13,7 @@ use uuid::Uuid;
 use super::Partition;
 use crate::client::Address;
 use crate::console_consumer::formatter::{Incoming, Stamp};
+use crate::dump_log::legacy;
 use crate::dump_log::record::{body, timestamp};
 
 /// The acknowledge types of the protocol.
@@ -67,13 +69,26 @@ impl Delivery {
         let corrupt = |why: String| format!("Failed to read the records of partition {index}: {why}");
         let records = self.data.records.clone();
         let walker = if self.checks_crcs { BatchHeaderWalker::checked } else { BatchHeaderWalker::headers };
-        let mut batches = walker(&records);
-        while let Some(batch) = batches.next_view() {
-            let view = match batch {
-                Ok((_, view)) => view,
+        let mut rest = &records[..];
+        while !rest.is_empty() {
+            let converted;
+            let view = if is_old(rest) {
                 // A size limit can truncate the last batch.
-                Err(WalkStop::Incomplete { .. }) => return Ok(()),
-                Err(error) => return Err(corrupt(error.to_string())),
+                let Some((message, after)) = legacy::split_message(rest) else { return Ok(()) };
+                (converted, rest) = (legacy::convert(message, self.checks_crcs).map_err(corrupt)?, after);
+                BatchView::parse(&converted).map_err(|error| corrupt(error.to_string()))?
+            } else {
+                match walker(rest).next_view() {
+                    Some(Ok((info, view))) => {
+                        rest = &rest[info.end()..];
+                        view
+                    }
+                    Some(Err(WalkStop::Corrupt { reason, .. })) => {
+                        let position = records.len() - rest.len();
+                        return Err(corrupt(WalkStop::Corrupt { position, reason }.to_string()));
+                    }
+                    Some(Err(WalkStop::Incomplete { .. })) | None => return Ok(()),
+                }
             };
             if !view.is_control() && self.visit_batch(&view, visitor).map_err(corrupt)?.is_break() {
                 return Ok(());
@@ -156,7 +171,8 @@ impl Ranges {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use thalweg_protocol::batch::BatchBuilder;
+    use thalweg_protocol::batch::{BatchBuilder, Codec};
+    use thalweg_protocol::message_set::{Message, push_message};
 
     use super::Acknowledgement::{Accept, Gap};
     use super::*;
@@ -232,13 +248,44 @@ mod tests {
         assert_eq!(outcome.acknowledged, [(0, 1, Accept)]);
     }
 
+    /// A message of an old format. With `inside`, it is a compressed one of the messages at those offsets.
+    fn message(format: i8, offset: i64, inside: &[i64]) -> Vec<u8> {
+        let set: Vec<u8> = inside.iter().flat_map(|offset| message(format, *offset, &[])).collect();
+        let value = snap::raw::Encoder::new().compress_vec(&set).unwrap();
+        let message = Message {
+            offset,
+            format,
+            codec: Some(if inside.is_empty() { Codec::None } else { Codec::Snappy }),
+            timestamp_type: TimestampType::CreateTime,
+            timestamp: 1,
+            key: None,
+            value: Some(&value),
+        };
+        let mut stored = Vec::new();
+        push_message(&mut stored, &message);
+        stored
+    }
+
+    fn old_formats() -> Vec<u8> {
+        [message(0, 0, &[]), message(0, 2, &[1, 2]), message(1, 5, &[0, 2]), message(1, 6, &[])].concat()
+    }
+
+    #[test]
+    fn records_of_old_formats_are_delivered_and_checked() {
+        let outcome = deliver([old_formats(), batch(7, 1).build()].concat(), &[(0, 7, 1)], 9, true);
+        assert_eq!(outcome.acknowledged, [(0, 3, Accept), (4, 4, Gap), (5, 7, Accept)]);
+        let mut corrupt = old_formats();
+        *corrupt.last_mut().unwrap() ^= 1;
+        assert!(deliver(corrupt, &[(0, 6, 1)], 9, true).result.unwrap_err().contains("wrong CRC"));
+    }
+
     proptest! {
         #[test]
         fn any_response_gives_ascending_acknowledgements(
             acquired in prop::collection::vec((-2..12i64, -2..12i64, Just(1i16)), 0..4),
             damage in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 0..3),
         ) {
-            let mut records = [batch(0, 4).build(), batch(6, 4).build()].concat();
+            let mut records = [batch(0, 4).build(), old_formats(), batch(6, 4).build()].concat();
             for (position, byte) in damage {
                 *position.get_mut(&mut records) = byte;
             }
