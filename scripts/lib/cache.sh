@@ -10,8 +10,8 @@ kafka_versions=(3.2.0 4.1.0)
 # digest FILE...: a short name for the content of these files
 digest() { cat "$@" | sha256sum | cut -c1-12; }
 
-# kafka_pom_of VERSION: the list of a release's jars. Maven has no connect-file for 4.4.0.
-kafka_pom_of() { if [ "$1" = 4.4.0 ]; then echo "${kafka_pom%.xml}-broker.xml"; else echo "$kafka_pom"; fi; }
+# kafka_pom_of VERSION: the list of a release's jars. Of Kafka 4, only the clients' release needs Connect.
+kafka_pom_of() { if [[ $1 = 4.* && $1 != 4.1.0 ]]; then echo "${kafka_pom%.xml}-broker.xml"; else echo "$kafka_pom"; fi; }
 
 # kafka_jars VERSION: the directory with the jars of one Kafka release
 kafka_jars() { echo "$client_cache/kafka-$1-$(digest "$(kafka_pom_of "$1")")"; }

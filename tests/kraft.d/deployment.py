@@ -18,6 +18,8 @@ from single_broker import Settings
 from view import View, create_topic, look
 
 CLEAN_MARK = ".kafka_cleanshutdown"
+# The releases of Kafka that the tests run with.
+VERSIONS = ("3.9.1", "4.0.2", "4.2.2", "4.3.2", "4.4.0")
 
 
 @dataclass
