@@ -211,12 +211,12 @@ fn read_offsets(partition: &GroupPartition, slot: Option<Rc<Slot>>, query: Offse
             .collect(),
         None => {
             let stored = offsets.iter().flat_map(|offsets| offsets.iter());
-            let stable = stored.filter(|(topic, index, _)| !pending.contains(&((*topic).clone(), *index)));
-            let stable =
-                stable.map(|(topic, index, offset)| (topic.clone(), index, Ok(Some(offset.clone()))));
-            stable
-                .chain(pending.iter().map(|(topic, index)| (topic.clone(), *index, Err(Unstable))))
-                .collect()
+            let fetched = |(topic, index, offset): (&StrBytes, i32, &CommittedOffset)| {
+                let key = (topic.clone(), index);
+                let committed = if pending.contains(&key) { Err(Unstable) } else { Ok(Some(offset.clone())) };
+                (key.0, index, committed)
+            };
+            stored.map(fetched).collect()
         }
     }
 }

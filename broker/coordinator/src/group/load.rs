@@ -1,8 +1,9 @@
 //! Replays the groups and offsets of one partition.
 //!
 //! Records apply in log order, so the last one for each key wins, with or without compaction. A transactional offset applies at
-//! its commit marker, unless a later offset has been applied by then. A record that cannot be decoded is logged and skipped, so
-//! that the other offsets stay available. Offsets of deleted topics get their tombstones.
+//! its commit marker, unless a later offset has been applied by then or a tombstone has removed it.
+//! A record that cannot be decoded is logged and skipped, so that the other offsets stay available.
+//! Offsets of deleted topics get their tombstones.
 
 use std::collections::HashMap;
 use std::rc::Rc;
@@ -53,7 +54,7 @@ pub(super) async fn install(
     partition: &Rc<GroupPartition>,
     mut replay: Replay,
 ) -> String {
-    let open = replay.take_open();
+    let mut open = replay.take_open();
     let mut installed = 0;
     for (number, (name, stored)) in replay.groups.into_iter().enumerate() {
         if stored.has_newer_records() {
@@ -66,13 +67,8 @@ pub(super) async fn install(
                 break;
             }
         }
-        installed += usize::from(install_group(groups, partition, &name, stored));
-    }
-    for (producer_id, Pending { key: (group, topic, index), base_offset, committed }) in open {
-        if let Some(slot) = partition.slot(&group) {
-            let commit = (StrBytes::from_string(topic), index, committed);
-            partition.state.pending.restore(groups, &slot, producer_id, commit, base_offset);
-        }
+        let pending = open.remove(&name).unwrap_or_default();
+        installed += usize::from(install_group(groups, partition, &name, stored, pending));
     }
     partition.state.pending.catch_up(groups);
     partition.state.deleted_topics.take();
@@ -86,6 +82,7 @@ fn install_group(
     partition: &Rc<GroupPartition>,
     name: &str,
     stored: StoredGroup,
+    pending: Vec<(i64, Pending)>,
 ) -> bool {
     if let Some(unsupported) = stored.unsupported(groups.io.now()) {
         partition.state.unsupported.borrow_mut().insert(name.to_owned(), unsupported);
@@ -105,6 +102,10 @@ fn install_group(
         );
     }
     let slot = groups.insert(partition, name, group, offsets);
+    for (producer_id, Pending { key: (_, topic, index), base_offset, committed }) in pending {
+        let commit = (StrBytes::from_string(topic), index, committed);
+        partition.state.pending.restore(groups, &slot, producer_id, commit, base_offset);
+    }
     write::submit_change(groups, partition, &slot, &repair.records);
     expiry::remove_orphans(groups, partition, &slot);
     true
@@ -137,9 +138,9 @@ impl Replay {
         self.apply_records(records, Origin { base_offset: view.base_offset(), transaction });
     }
 
-    /// Takes the offsets that have no marker yet, with their producer ids.
-    fn take_open(&mut self) -> Vec<(i64, Pending)> {
-        let mut open = Vec::new();
+    /// Takes the offsets that have no marker yet, by group and with their producer ids.
+    fn take_open(&mut self) -> HashMap<String, Vec<(i64, Pending)>> {
+        let mut open: HashMap<_, Vec<_>> = HashMap::new();
         for (producer_id, offsets) in std::mem::take(&mut self.open) {
             for mut pending in offsets {
                 if self.applied_at.get(&pending.key).is_some_and(|at| *at > pending.base_offset) {
@@ -147,7 +148,7 @@ impl Replay {
                     pending.base_offset = i64::MIN;
                 }
                 self.groups.entry(pending.key.0.clone()).or_default().is_open = true;
-                open.push((producer_id, pending));
+                open.entry(pending.key.0.clone()).or_default().push((producer_id, pending));
             }
         }
         open
@@ -205,8 +206,10 @@ impl Replay {
             if let Some(stored) = self.groups.get_mut(group) {
                 stored.offsets.remove(topic, partition);
             }
-            if !self.applied_at.is_empty() {
-                self.applied_at.remove(&key());
+            if !self.open.is_empty() {
+                let key = key();
+                self.applied_at.remove(&key);
+                self.open.values_mut().for_each(|offsets| offsets.retain(|pending| pending.key != key));
             }
             return Ok(());
         };
@@ -333,10 +336,10 @@ mod tests {
         assert_eq!(loaded(&later), Some(20));
     }
 
-    /// As in Kafka, a tombstone removes only what has been applied so far.
     #[test]
-    fn a_tombstone_leaves_what_waits_for_its_marker() {
-        assert_eq!(loaded(&[Commit(10, Some(1)), Commit(20, None), Tombstone, Marker(1, true)]), Some(10));
+    fn a_tombstone_also_removes_the_offsets_of_open_transactions() {
+        assert_eq!(loaded(&[Commit(10, Some(1)), Commit(20, None), Tombstone, Marker(1, true)]), None);
+        assert_eq!(loaded(&[Commit(10, Some(1)), Tombstone, Commit(20, Some(1)), Marker(1, true)]), Some(20));
         assert_eq!(loaded(&[Commit(10, Some(1)), Marker(1, true), Tombstone]), None);
     }
 }

@@ -126,6 +126,7 @@ impl Removal {
         result: Result<(), StoreError>,
     ) {
         if result.is_ok() {
+            partition.state.pending.remove(groups, &self.slot, keys);
             groups.update_offsets(&self.slot, |offsets| {
                 keys.iter().for_each(|(topic, index)| offsets.remove(topic, *index));
             });

@@ -1,7 +1,7 @@
 //! Offsets that are committed in a transaction. They take effect when its commit marker is in their partition of the offsets topic.
 //!
 //! From the moment a commit is accepted until that marker they are unstable. A consumer that takes over their partitions can ask
-//! to wait for them (KIP-447); otherwise it would process records twice.
+//! to wait for them (KIP-447); otherwise it would process records twice. A tombstone removes them as it removes committed offsets.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, HashSet};
@@ -122,6 +122,24 @@ impl PendingOffsets {
             }
         }
         all.retain(|_, offsets| !offsets.is_empty());
+    }
+
+    /// Discards the pending offsets that precede the tombstones for `keys`, which have just been stored.
+    pub(super) fn remove(&self, groups: &GroupCoordinator, slot: &Rc<Slot>, keys: &[(StrBytes, i32)]) {
+        let mut all = self.by_producer.borrow_mut();
+        if all.is_empty() {
+            return;
+        }
+        let keys: HashSet<(&StrBytes, i32)> = keys.iter().map(|(topic, index)| (topic, *index)).collect();
+        let is_removed = |pending: &mut PendingOffset| {
+            pending.at.is_some()
+                && Rc::ptr_eq(&pending.slot, slot)
+                && keys.contains(&(&pending.topic, pending.index))
+        };
+        all.retain(|_, offsets| {
+            offsets.extract_if(.., is_removed).for_each(|pending| self.resolve(groups, pending, false));
+            !offsets.is_empty()
+        });
     }
 
     fn end(&self, groups: &GroupCoordinator, producer_id: i64, commits: bool) {
