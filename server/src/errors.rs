@@ -135,17 +135,28 @@ pub(crate) fn of_transaction(error: TransactionError) -> ResponseError {
     }
 }
 
-/// The same for who produces or commits offsets: what clients of those requests can go on from. `raises_epoch`: in the newer
-/// protocol, whose clients wait for the end of the transaction before.
-pub(crate) fn in_produce(error: TransactionError, raises_epoch: bool) -> ResponseError {
+/// Why the transaction coordinator refuses a TxnOffsetCommit. `knows_abortable`: the request's version has TRANSACTION_ABORTABLE.
+pub(crate) fn of_verification(error: TransactionError, knows_abortable: bool) -> ResponseError {
     match error {
         TransactionError::Fenced => ResponseError::InvalidProducerEpoch,
-        TransactionError::NotInTransaction if !raises_epoch => ResponseError::InvalidTxnState,
+        TransactionError::NotInTransaction if !knows_abortable => ResponseError::InvalidTxnState,
+        error => of_transaction(error),
+    }
+}
+
+/// The same for Produce, whose clients do not retry a coordinator's errors. Those of transaction version 2 (`raises_epoch`) do
+/// retry CONCURRENT_TRANSACTIONS.
+pub(crate) fn in_produce(
+    error: TransactionError,
+    knows_abortable: bool,
+    raises_epoch: bool,
+) -> ResponseError {
+    match error {
         TransactionError::Concurrent if !raises_epoch => ResponseError::NotEnoughReplicas,
         TransactionError::Loading | TransactionError::NotAvailable | TransactionError::NotCoordinator => {
             ResponseError::NotEnoughReplicas
         }
-        error => of_transaction(error),
+        error => of_verification(error, knows_abortable),
     }
 }
 

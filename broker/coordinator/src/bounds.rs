@@ -106,6 +106,3 @@ pub(crate) const SHARE_GROUP_DELETIONS_AT_ONCE: usize = 64;
 
 /// How long a request waits for the previous transaction to complete before it gets CONCURRENT_TRANSACTIONS.
 pub(crate) const TRANSACTION_LOCK_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The transactions for which a shard caches the partitions that have been added.
-pub(crate) const CACHED_TRANSACTIONS_MAX: usize = 10_000;

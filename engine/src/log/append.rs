@@ -39,7 +39,7 @@ pub struct Appended {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TransactionPass {
     /// None: a late batch has an epoch that is refused.
-    last_marker: Option<i64>,
+    pub(super) last_marker: Option<i64>,
 }
 
 impl TransactionPass {

@@ -71,6 +71,7 @@ mod truncation;
 mod trusted;
 mod unpack;
 mod unsynced;
+mod verification;
 mod walk;
 mod wide_gap;
 

@@ -4,6 +4,9 @@
 //! (KIP-360), a new epoch of a known one begins at 0, and after that each batch must follow on. One of the
 //! last five repeated exactly is a duplicate and gets the original's offsets. State that was unused for
 //! `producer.id.expiration.ms` is dropped, and the number of producers is bounded.
+//!
+//! An unknown producer whose batch has entered verification may not begin above that batch, and with transaction version 2
+//! it begins at 0 (KIP-890). Otherwise a later batch could overtake one that is being retried.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -74,15 +77,30 @@ pub enum Verdict {
     Duplicate(ProducedBatch),
 }
 
+/// The sequence at which an unknown producer may begin, according to its batches that have entered verification.
+#[derive(Clone, Copy, Debug)]
+struct FirstSequence {
+    epoch: i16,
+    /// The lowest base sequence in that epoch.
+    lowest: i32,
+    /// The producer began with transaction version 2.
+    bumps_epoch: bool,
+    /// Broker time of the last verification, ms.
+    used_ms: i64,
+}
+
 /// The producers of a partition.
 #[derive(Clone, Debug, Default)]
 pub struct Producers {
     entries: HashMap<i64, ProducerEntry>,
+    /// Of producers without an entry. It is not stored.
+    first_sequences: HashMap<i64, FirstSequence>,
 }
 
 impl Producers {
     pub fn from_entries(entries: impl IntoIterator<Item = ProducerEntry>) -> Producers {
-        Producers { entries: entries.into_iter().map(|entry| (entry.producer_id, entry)).collect() }
+        let entries = entries.into_iter().map(|entry| (entry.producer_id, entry)).collect();
+        Producers { entries, ..Producers::default() }
     }
 
     /// In order of producer id.
@@ -135,7 +153,7 @@ impl Producers {
     /// An older epoch, or a sequence that does not follow on.
     pub fn check(&self, claim: &ProducerClaim) -> Result<Verdict, Rejection> {
         let ProducerClaim { producer_id, epoch, base_sequence, .. } = *claim;
-        let Some(entry) = self.entries.get(&producer_id) else { return Ok(Verdict::New) };
+        let Some(entry) = self.entries.get(&producer_id) else { return self.check_first(claim) };
         if epoch < entry.epoch {
             return Err(Rejection::InvalidProducerEpoch { producer_id, current: entry.epoch, got: epoch });
         }
@@ -159,6 +177,40 @@ impl Producers {
         }
     }
 
+    fn check_first(&self, claim: &ProducerClaim) -> Result<Verdict, Rejection> {
+        let ProducerClaim { producer_id, base_sequence: got, .. } = *claim;
+        match self
+            .first_sequences
+            .get(&producer_id)
+            .map(|first| if first.bumps_epoch { 0 } else { first.lowest })
+        {
+            Some(expected) if got > expected => {
+                Err(Rejection::OutOfOrderSequence { producer_id, expected, got })
+            }
+            _ => Ok(Verdict::New),
+        }
+    }
+
+    /// Records that a batch has entered verification. A known producer needs no record: its entry has the next sequence.
+    pub(super) fn note_verification(&mut self, claim: &ProducerClaim, bumps_epoch: bool, now_ms: i64) {
+        let ProducerClaim { producer_id, epoch, base_sequence, .. } = *claim;
+        if self.entries.contains_key(&producer_id) {
+            return;
+        }
+        let known = &mut self.first_sequences;
+        if known.len() >= PRODUCERS_PER_PARTITION_MAX
+            && !known.contains_key(&producer_id)
+            && let Some((_, oldest)) = known.iter().map(|(id, first)| (first.used_ms, *id)).min()
+        {
+            known.remove(&oldest);
+        }
+        let new = FirstSequence { epoch, lowest: base_sequence, bumps_epoch, used_ms: now_ms };
+        let first = known.entry(producer_id).or_insert(new);
+        if epoch > first.epoch || epoch == first.epoch && base_sequence <= first.lowest {
+            *first = FirstSequence { bumps_epoch: first.bumps_epoch, ..new };
+        }
+    }
+
     /// Takes note of an appended batch.
     pub fn record(&mut self, claim: &ProducerClaim, batch: ProducedBatch, now_ms: i64) {
         let entry = self.entry(claim.producer_id, claim.epoch, now_ms);
@@ -174,8 +226,11 @@ impl Producers {
     }
 
     fn entry(&mut self, producer_id: i64, epoch: i16, now_ms: i64) -> &mut ProducerEntry {
-        if !self.entries.contains_key(&producer_id) && self.entries.len() >= PRODUCERS_PER_PARTITION_MAX {
-            self.drop_least_recent();
+        if !self.entries.contains_key(&producer_id) {
+            self.first_sequences.remove(&producer_id);
+            if self.entries.len() >= PRODUCERS_PER_PARTITION_MAX {
+                self.drop_least_recent();
+            }
         }
         let entry = self.entries.entry(producer_id).or_insert_with(|| ProducerEntry {
             producer_id,
@@ -224,8 +279,9 @@ impl Producers {
     /// Drops what was unused for `expiration_ms`, unless it is in a transaction.
     pub fn expire(&mut self, now_ms: i64, expiration_ms: u64, is_open: impl Fn(i64) -> bool) {
         let expiration_ms = i64::try_from(expiration_ms).unwrap_or(i64::MAX);
-        let is_fresh = |entry: &ProducerEntry| now_ms.saturating_sub(entry.used_ms) < expiration_ms;
-        self.entries.retain(|_, entry| is_fresh(entry) || is_open(entry.producer_id));
+        let is_fresh = |used_ms: i64| now_ms.saturating_sub(used_ms) < expiration_ms;
+        self.entries.retain(|_, entry| is_fresh(entry.used_ms) || is_open(entry.producer_id));
+        self.first_sequences.retain(|_, first| is_fresh(first.used_ms));
     }
 
     fn drop_least_recent(&mut self) {
@@ -326,6 +382,50 @@ mod tests {
         assert_eq!(producers.last_marker(7), 4, "it is kept without a batch");
         producers.trim_above(4);
         assert!(producers.is_empty());
+    }
+
+    fn out_of_order(expected: i32, got: i32) -> Result<Verdict, Rejection> {
+        Err(Rejection::OutOfOrderSequence { producer_id: 7, expected, got })
+    }
+
+    #[test]
+    fn an_unknown_producer_of_transaction_version_2_begins_at_sequence_0() {
+        let mut producers = Producers::default();
+        producers.note_verification(&claim(0, 1, 1), true, 100);
+        assert_eq!(producers.check(&claim(0, 1, 1)), out_of_order(0, 1));
+        assert_eq!(producers.check(&claim(0, 0, 1)), Ok(Verdict::New));
+    }
+
+    #[test]
+    fn an_unknown_producer_does_not_begin_above_a_batch_that_entered_verification() {
+        let mut producers = Producers::default();
+        for (epoch, sequence) in [(1, 6), (1, 5), (1, 7), (0, 2)] {
+            producers.note_verification(&claim(epoch, sequence, 1), false, 100);
+        }
+        assert_eq!(producers.check(&claim(1, 6, 1)), out_of_order(5, 6));
+        assert_eq!(producers.check(&claim(1, 5, 1)), Ok(Verdict::New));
+        producers.note_verification(&claim(2, 8, 1), false, 100);
+        assert_eq!(producers.check(&claim(2, 9, 1)), out_of_order(8, 9), "a new epoch starts again");
+        producers.expire(150, 50, |_| false);
+        assert_eq!(producers.check(&claim(2, 9, 1)), Ok(Verdict::New));
+    }
+
+    /// Kafka refuses every further batch of the epoch here.
+    #[test]
+    fn a_late_duplicate_does_not_block_a_known_producer() {
+        let mut producers = with(&[(0, 3)]);
+        producers.note_verification(&claim(0, 0, 3), false, 100);
+        assert_eq!(producers.check(&claim(0, 3, 1)), Ok(Verdict::New));
+    }
+
+    #[test]
+    fn producers_that_never_pass_verification_take_bounded_memory() {
+        let mut producers = Producers::default();
+        for producer_id in (0..).take(PRODUCERS_PER_PARTITION_MAX + 2) {
+            producers.note_verification(&ProducerClaim { producer_id, ..claim(0, 0, 1) }, true, producer_id);
+        }
+        assert_eq!(producers.first_sequences.len(), PRODUCERS_PER_PARTITION_MAX);
+        assert_eq!(producers.first_sequences.keys().min(), Some(&2));
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_coordinator::transaction::{self, Producer};
+use thalweg_coordinator::transaction::{self, Producer, VerificationError, Verified};
 use thalweg_engine::bounds::REFUSED_RECORDS_MAX;
 use thalweg_engine::error::{AppendError, ProduceError, RecordError, Rejection};
 use thalweg_engine::id::{PartitionId, ShardId};
@@ -150,19 +150,14 @@ async fn handle(services: Rc<DataServices>, request: Request) -> Result<Reply, R
     let (mut results, mut appends) = plan(&services, &request, &produce, &access, converted);
     request.client.affinity.note(services.id, appends.iter().map(|(owner, _)| *owner));
     request.client.affinity.carried(request.frame.len());
-    let mut statistics = services.statistics.as_deref();
-    if let Some(id) = produce.transactional_id()
-        && let Err(error) = Box::pin(join_transaction(&services, id, request.version, &mut appends)).await
-    {
-        let waiting = results.iter_mut().filter(|result| matches!(result, PartitionResult::Waiting));
-        waiting.for_each(|result| *result = PartitionResult::Refused(error.into()));
-        appends.clear();
-        // Kafka counts only what reaches a log.
-        statistics = None;
+    let mut unverified = Vec::new();
+    if let Some(id) = produce.transactional_id() {
+        unverified =
+            Box::pin(join_transaction(&services, id, request.version, &mut appends, &mut results)).await;
     }
     let appended = append(&services, appends, &mut results).await;
-    if let Some(statistics) = statistics {
-        statistics.count_produce(&produce, results.iter().map(PartitionResult::error));
+    if let Some(statistics) = services.statistics.as_deref() {
+        statistics.count_produce(&produce, results.iter().map(PartitionResult::error), &unverified);
     }
     if !appended.is_empty() {
         wait_for_replicas(&services, appended, produce.timeout_ms(), &mut results).await;
@@ -235,35 +230,71 @@ fn may_write_transaction(access: &Access, produce: &ProduceRequest) -> bool {
 /// First version whose producers get another epoch with each transaction.
 const RAISES_EPOCH_FROM: i16 = 12;
 
-/// Verifies with the coordinator that the producer's transaction may write to the target partitions.
+/// First version that supports TRANSACTION_ABORTABLE.
+const ABORTABLE_FROM: i16 = 11;
+
+/// Verifies that the producer's transaction may write to the target partitions. Gives each append its verification guard, or removes
+/// it and stores its refusal. Returns the indexes of those refusals.
 async fn join_transaction(
     services: &Rc<DataServices>,
     id: &str,
     version: i16,
-    appends: &mut [(ShardId, Append)],
-) -> Result<(), ResponseError> {
-    let mut transactional = Vec::new();
-    for (_, append) in appends.iter_mut() {
-        let Ok(view) = BatchView::parse(&append.batch) else { continue };
-        if view.is_transactional() {
-            let producer = Producer { id: view.producer_id(), epoch: view.producer_epoch() };
-            transactional.push((producer, append));
-        }
-    }
-    let Some((producer, _)) = transactional.first() else { return Ok(()) };
-    let producer = *producer;
-    if transactional.iter().any(|(other, _)| *other != producer) {
-        return Err(ResponseError::InvalidProducerIdMapping);
-    }
+    appends: &mut Vec<(ShardId, Append)>,
+    results: &mut [PartitionResult],
+) -> Vec<usize> {
     let raises_epoch = version >= RAISES_EPOCH_FROM;
-    let partitions: Vec<PartitionId> = transactional.iter().map(|(_, append)| append.partition).collect();
-    let id = StrBytes::from_string(id.to_owned());
-    let joined =
-        transaction::verification_guards(&services.transactions, id, producer, &partitions, raises_epoch)
-            .await;
-    let passes = joined.map_err(|error| errors::in_produce(error, raises_epoch))?;
-    transactional.into_iter().zip(passes).for_each(|((_, append), pass)| append.pass = pass);
-    Ok(())
+    let mut verified = verify(services, id, appends, raises_epoch).await.into_iter();
+    let mut waiting =
+        results.iter_mut().enumerate().filter(|(_, result)| matches!(result, PartitionResult::Waiting));
+    let mut unverified = Vec::new();
+    appends.retain_mut(|(_, append)| {
+        let (Some(verified), Some((place, result))) = (verified.next(), waiting.next()) else {
+            unreachable!("each append has a verification and a result")
+        };
+        let code = match verified {
+            Ok(guard) => {
+                append.pass = guard;
+                return true;
+            }
+            Err(VerificationError::NotLed(code)) => code,
+            Err(VerificationError::Transaction(error)) => {
+                errors::in_produce(error, version >= ABORTABLE_FROM, raises_epoch)
+            }
+        };
+        *result = PartitionResult::Refused(code.into());
+        unverified.push(place);
+        false
+    });
+    unverified
+}
+
+/// One result per append. A batch that is not transactional needs no guard.
+async fn verify(
+    services: &Rc<DataServices>,
+    id: &str,
+    appends: &[(ShardId, Append)],
+    raises_epoch: bool,
+) -> Vec<Verified> {
+    let (mut places, mut batches, mut producer) = (Vec::new(), Vec::new(), None);
+    for (place, (_, append)) in appends.iter().enumerate() {
+        let Some(view) = BatchView::parse(&append.batch).ok().filter(BatchView::is_transactional) else {
+            continue;
+        };
+        let sender = Producer { id: view.producer_id(), epoch: view.producer_epoch() };
+        if *producer.get_or_insert(sender) != sender {
+            return vec![Err(transaction::TransactionError::UnknownProducer.into()); appends.len()];
+        }
+        places.push(place);
+        batches.push((append.partition, view.base_sequence()));
+    }
+    let mut results = vec![Ok(None); appends.len()];
+    if let Some(producer) = producer {
+        let id = StrBytes::from_string(id.to_owned());
+        let guards =
+            transaction::verification_guards(&services.transactions, id, producer, &batches, raises_epoch);
+        places.into_iter().zip(guards.await).for_each(|(place, guard)| results[place] = guard);
+    }
+    results
 }
 
 /// First version that carries record format 2 alone.

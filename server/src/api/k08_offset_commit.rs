@@ -134,7 +134,7 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
         return respond(&request, &requested, &codes, &text);
     }
     let (mut codes, commits) = plan(&services, &access, &requested, &text);
-    if !codes.contains(&None) {
+    if !reaches_coordinator(&codes) {
         return respond(&request, &requested, &codes, &text);
     }
     let who = Identity {
@@ -144,14 +144,23 @@ async fn handle(services: Rc<GroupServices>, request: Request) -> Result<Reply, 
     };
     let outcome = group::commit(&services.groups, text(requested.group), who, commits, request.version).await;
     let code = outcome.err().map_or(errors::NONE, code_of);
-    for planned in &mut codes {
-        // Per-partition errors (too large, unknown) are reported only if the group accepts commits at all.
+    apply_outcome(&mut codes, code);
+    respond(&request, &requested, &codes, &text)
+}
+
+/// Gives the partitions the `code` of their commit. Metadata that is too large is reported only if the group accepts the commit.
+pub(super) fn apply_outcome(codes: &mut [Option<i16>], code: i16) {
+    for planned in codes {
         let refused = code != errors::NONE && !planned.is_some_and(is_settled);
         if refused || planned.is_none() {
             *planned = Some(code);
         }
     }
-    respond(&request, &requested, &codes, &text)
+}
+
+/// Whether the coordinator has to see the request, even if it has no offset to store.
+pub(super) fn reaches_coordinator(codes: &[Option<i16>]) -> bool {
+    codes.iter().any(|planned| !planned.is_some_and(is_settled))
 }
 
 /// Whether a partition has this code whatever becomes of the commit.

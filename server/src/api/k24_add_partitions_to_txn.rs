@@ -15,7 +15,7 @@ use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResponse, AddPartitionsToTxnResult,
     AddPartitionsToTxnTopicResult,
 };
-use thalweg_coordinator::transaction::{self, Producer};
+use thalweg_coordinator::transaction::{self, Missing, Producer, TransactionError};
 use thalweg_metadata::Topic;
 use thalweg_runtime::join_in_batches;
 
@@ -110,12 +110,23 @@ async fn add(
     let added = match requested.verify_only {
         true => transaction::verify(&services.transactions, id, producer, partitions).await,
         false if version >= BATCHED_FROM => {
-            transaction::add_partitions_for_broker(&services.transactions, id, producer, partitions).await
+            transaction::add_partitions_for_broker(&services.transactions, id, producer, partitions)
+                .await
+                .map(|()| Missing::new())
         }
-        false => transaction::add_partitions(&services.transactions, id, producer, partitions).await,
+        false => transaction::add_partitions(&services.transactions, id, producer, partitions)
+            .await
+            .map(|()| Missing::new()),
     };
-    let code = errors::transaction_code(added.err(), version >= FENCED_FROM);
-    build_response(&requested.topics, |_, _| code)
+    build_response(&requested.topics, |topic, index| {
+        let error = match &added {
+            Ok(missing) => {
+                missing.contains(&(topic.name.0.clone(), index)).then_some(TransactionError::NotInTransaction)
+            }
+            Err(error) => Some(*error),
+        };
+        errors::transaction_code(error, version >= FENCED_FROM)
+    })
 }
 
 fn build_response(

@@ -18,7 +18,7 @@ use thalweg_messages::{TxnOffsetCommitRequest, TxnOffsetCommitResponse};
 use thalweg_metadata::MetadataImage;
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 
-use super::k08_offset_commit::readable_topic;
+use super::k08_offset_commit::{apply_outcome, reaches_coordinator, readable_topic};
 use super::shape::{Shape, array, fixed, string};
 use super::{Api, Handler, Reply, Request, RequestError, TransactionServices};
 use crate::authorizer::Operation;
@@ -46,6 +46,8 @@ pub(crate) const SHAPE: &Shape = &[
     array(TOPIC),
 ];
 
+/// First version that supports TRANSACTION_ABORTABLE.
+const ABORTABLE_FROM: i16 = 4;
 /// First version that announces nothing before.
 const RAISES_EPOCH_FROM: i16 = 5;
 /// First version with topic ids, and with the error codes of consumer groups.
@@ -81,9 +83,9 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
             }
         }
     }
-    if !commits.is_empty() {
+    if of_all.is_none() && reaches_coordinator(&codes) {
         let code = commit(&services, &requested, commits, request.version).await;
-        codes.iter_mut().for_each(|planned| *planned = Some(planned.unwrap_or(code)));
+        apply_outcome(&mut codes, code);
     }
     let mut codes = codes.into_iter();
     let topics = requested.topics.into_iter().map(|topic| {
@@ -102,13 +104,21 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
     request.reply(&TxnOffsetCommitResponse { topics: topics.collect(), throttle_time_ms: 0 })
 }
 
-fn group_error(error: GroupError, version: i16) -> ResponseError {
-    match error {
-        GroupError::NotFound | GroupError::StaleMemberEpoch if version < TOPIC_IDS_FROM => {
+fn code_of(error: OffsetCommitError, version: i16) -> ResponseError {
+    let code = match error {
+        OffsetCommitError::Group(GroupError::NotFound | GroupError::StaleMemberEpoch)
+            if version < TOPIC_IDS_FROM =>
+        {
             ResponseError::IllegalGeneration
         }
-        GroupError::Loading if version < LOADING_FROM => ResponseError::CoordinatorNotAvailable,
-        error => errors::of_group(error),
+        OffsetCommitError::Group(error) => errors::of_group(error),
+        OffsetCommitError::Transaction(error) => errors::of_verification(error, version >= ABORTABLE_FROM),
+    };
+    match code {
+        ResponseError::CoordinatorLoadInProgress if version < LOADING_FROM => {
+            ResponseError::CoordinatorNotAvailable
+        }
+        code => code,
     }
 }
 
@@ -139,8 +149,7 @@ async fn commit(
     .await
     {
         Ok(()) => errors::NONE,
-        Err(OffsetCommitError::Group(error)) => group_error(error, version).code(),
-        Err(OffsetCommitError::Transaction(error)) => errors::in_produce(error, bumps_epoch).code(),
+        Err(error) => code_of(error, version).code(),
     }
 }
 
@@ -167,5 +176,26 @@ fn committed(partition: &TxnOffsetCommitRequestPartition, now_ms: i64) -> Commit
         metadata: StrBytes::from_string(metadata),
         commit_ms: now_ms,
         expire_ms: None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use thalweg_coordinator::transaction::TransactionError;
+
+    use super::*;
+
+    /// NOT_ENOUGH_REPLICAS, which Produce gets, is fatal for Java's producer here.
+    #[test]
+    fn a_transaction_coordinator_that_is_away_gives_the_errors_of_a_coordinator() {
+        for (error, version, expected) in [
+            (TransactionError::NotAvailable, 3, ResponseError::CoordinatorNotAvailable),
+            (TransactionError::NotCoordinator, 3, ResponseError::NotCoordinator),
+            (TransactionError::Loading, 2, ResponseError::CoordinatorLoadInProgress),
+            (TransactionError::Loading, 1, ResponseError::CoordinatorNotAvailable),
+            (TransactionError::Concurrent, 5, ResponseError::ConcurrentTransactions),
+        ] {
+            assert_eq!(code_of(error.into(), version), expected, "{error:?} in version {version}");
+        }
     }
 }

@@ -4,14 +4,18 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_coordinator::transaction::{Producer, TransactionError, add_partitions, end, initialize};
+use thalweg_coordinator::group::{self, Identity, OffsetQuery};
+use thalweg_coordinator::transaction::{
+    Producer, TransactionError, TransactionalProducer, add_partitions, commit_offsets, end, initialize,
+    verification_guards,
+};
 use thalweg_engine::error::AppendError;
 use thalweg_engine::io::sim::{SimOptions, SimWorld};
 use thalweg_engine::log::{Appended, Log, Origin, TransactionPass};
-use thalweg_metadata::TopicSpec;
+use thalweg_metadata::{TopicRef, TopicSpec};
 use thalweg_protocol::batch::BatchBuilder;
 
-use super::Rig;
+use super::{Rig, committed, long_topic};
 use crate::broker::ShardServices;
 
 const TOPIC: StrBytes = StrBytes::from_static_str("t");
@@ -43,6 +47,129 @@ async fn begin(shard: &Rc<ShardServices>, durability: &str) -> Producer {
     add_partitions(&shard.transactions, ID, producer, vec![(TOPIC, 0)]).await.unwrap();
     write(shard, producer, 0, b"value").await.unwrap();
     producer
+}
+
+/// The first batch is refused before its append, as while the coordinator is away, and the second one is verified.
+#[test]
+fn a_batch_does_not_overtake_one_whose_verification_failed() {
+    for bumps_epoch in [false, true] {
+        let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
+        rig.run(async move |shard| {
+            begin(&shard, "disk").await;
+            let id = StrBytes::from_static_str("other");
+            let producer = initialize(&shard.transactions, id.clone(), 600_000, None).await.unwrap();
+            let produce = async |id: &StrBytes, sequence| {
+                let batches = [(log(&shard).id(), sequence)];
+                let guards =
+                    verification_guards(&shard.transactions, id.clone(), producer, &batches, bumps_epoch);
+                let guard = guards.await[0].ok()?;
+                let batch =
+                    BatchBuilder::new().producer(producer.id, producer.epoch, sequence).transactional();
+                let batch = batch.record(1, None, None).build();
+                Some(log(&shard).append_for(Origin::Producer(guard), batch.into()).await.is_ok())
+            };
+            add_partitions(&shard.transactions, id.clone(), producer, vec![(TOPIC, 0)]).await.unwrap();
+            assert_eq!(produce(&ID, 0).await, None);
+            for (sequence, is_appended) in [(1, false), (0, true), (1, true)] {
+                assert_eq!(produce(&id, sequence).await, Some(is_appended), "sequence {sequence}");
+            }
+        });
+    }
+}
+
+#[test]
+fn a_producer_continues_after_its_transaction_timed_out() {
+    let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
+    rig.run(async |shard| {
+        begin(&shard, "disk").await;
+        let producer = initialize(&shard.transactions, ID, 1_000, None).await.unwrap();
+        add_partitions(&shard.transactions, ID, producer, vec![(TOPIC, 0)]).await.unwrap();
+        shard.io.sleep(Duration::from_secs(30)).await;
+        let commit = end(&shard.transactions, ID, producer, true, true).await;
+        assert_eq!(commit, Err(TransactionError::InvalidState));
+        let next = end(&shard.transactions, ID, producer, false, true).await.unwrap();
+        assert_eq!(next, Producer { epoch: producer.epoch + 1, ..producer });
+        add_partitions(&shard.transactions, ID, next, vec![(TOPIC, 0)]).await.unwrap();
+        end(&shard.transactions, ID, next, true, true).await.unwrap();
+    });
+}
+
+const GROUP: StrBytes = StrBytes::from_static_str("g");
+
+/// Commits an offset of `TOPIC` and one of the long topic in the producer's transaction.
+async fn commit_pending(shard: &ShardServices, producer: Producer) {
+    let writer = TransactionalProducer { id: ID, producer, bumps_epoch: true };
+    let offsets = vec![(TOPIC, 0, committed("")), (long_topic(), 0, committed(""))];
+    let nobody = Identity { generation: -1, ..Identity::default() };
+    commit_offsets(&shard.transactions, GROUP, nobody, writer, offsets).await.unwrap();
+}
+
+async fn delete_long_topic(shard: &ShardServices) {
+    let topic = TopicRef::Name(long_topic().to_string());
+    shard.control_plane.delete_topics(vec![topic], Duration::ZERO).await.remove(0).unwrap();
+}
+
+/// Commits the transaction, and returns the topics for which the group then has an offset.
+async fn topics_after_commit(shard: Rc<ShardServices>, producer: Producer) -> Vec<StrBytes> {
+    end(&shard.transactions, ID, producer, true, true).await.unwrap();
+    shard.io.sleep(Duration::from_secs(1)).await;
+    let fetched = group::fetch(&shard.groups, GROUP, OffsetQuery::default()).await.unwrap();
+    fetched.into_iter().map(|(topic, ..)| topic).collect()
+}
+
+#[test]
+fn a_deleted_topic_takes_the_offsets_of_open_transactions_with_it() {
+    for (restarts, misses_tombstone) in [(false, false), (true, false), (true, true)] {
+        let world = SimWorld::new(SimOptions::new(1));
+        let mut rig = Rig::start(&world);
+        rig.create_long_topic();
+        let producer = rig.run(async move |shard| {
+            let producer = begin(&shard, "disk").await;
+            commit_pending(&shard, producer).await;
+            delete_long_topic(&shard).await;
+            if misses_tombstone {
+                // As a crash leaves it between the removal of a topic and the tombstones.
+                commit_pending(&shard, producer).await;
+            }
+            producer
+        });
+        if restarts {
+            rig.stop();
+            rig = Rig::start(&world);
+            rig.run(async |shard| shard.transactions.start());
+            rig.runner.run_for(Duration::from_secs(1)).unwrap();
+        }
+        rig.create_long_topic();
+        assert_eq!(
+            rig.run(|shard| topics_after_commit(shard, producer)),
+            [TOPIC],
+            "{restarts}, {misses_tombstone}"
+        );
+    }
+}
+
+#[test]
+fn an_offset_is_not_stored_if_its_topic_was_deleted_during_the_verification() {
+    let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
+    rig.create_long_topic();
+    let topics = rig.run(async |shard| {
+        let producer = begin(&shard, "disk").await;
+        // The end of the first transaction holds the id's lock until the pause ends.
+        let pause = shard.transactions.pause_completions().await;
+        let (ending, committing) = (Rc::clone(&shard), Rc::clone(&shard));
+        let ended =
+            shard.io.spawn("end", async move { end(&ending.transactions, ID, producer, true, true).await });
+        shard.io.sleep(Duration::from_millis(10)).await;
+        let next = Producer { epoch: producer.epoch + 1, ..producer };
+        let committed = shard.io.spawn("commit", async move { commit_pending(&committing, next).await });
+        shard.io.sleep(Duration::from_millis(10)).await;
+        delete_long_topic(&shard).await;
+        drop(pause);
+        assert_eq!(ended.await, Ok(next));
+        committed.await;
+        topics_after_commit(shard, next).await
+    });
+    assert_eq!(topics, [TOPIC]);
 }
 
 /// Consumers of committed records would stand still otherwise, and they make room.

@@ -65,17 +65,23 @@ impl TopicTable {
 
 impl Statistics {
     /// `errors` has the outcome of each partition's append, in the request's order and before the wait for other replicas.
+    /// As in Kafka, those that failed the transaction's verification are not counted; `unverified` has their indexes, ascending.
     pub(crate) fn count_produce(
         &self,
         produce: &ProduceRequest,
-        mut errors: impl Iterator<Item = Option<ResponseError>>,
+        errors: impl Iterator<Item = Option<ResponseError>>,
+        unverified: &[usize],
     ) {
+        let mut errors = errors.enumerate();
         let (image, mut table) = (self.metadata.image(), self.topics.borrow_mut());
         for topic in produce.topics() {
             let mut counts = TopicCounts::default();
             // Only a refused batch needs its size.
             let mut partitions = topic.partitions().enumerate();
-            for (index, error) in errors.by_ref().take(partitions.len()).enumerate() {
+            for (index, (place, error)) in errors.by_ref().take(partitions.len()).enumerate() {
+                if unverified.binary_search(&place).is_ok() {
+                    continue;
+                }
                 counts += of_append(error, || {
                     let partition = partitions.find(|(other, _)| *other == index);
                     partition.and_then(|(_, partition)| partition.records).map_or(0, |records| records.len())

@@ -2,8 +2,8 @@
 
 use std::rc::Rc;
 
-use super::completion;
 use super::coordinator::TransactionCoordinator;
+use super::request::fence;
 
 /// Runs every `transaction.abort.timed.out.transaction.cleanup.interval.ms`.
 pub(super) async fn abort_timed_out(transactions: &Rc<TransactionCoordinator>) {
@@ -15,14 +15,13 @@ pub(super) async fn abort_timed_out(transactions: &Rc<TransactionCoordinator>) {
             }
             // A request that holds the lock is about to change the state.
             let Some(lock) = slot.try_lock() else { continue };
-            let next = slot.state.borrow().fenced(io.wall_clock_ms());
-            let timeout_ms = next.timeout_ms;
+            let timeout_ms = slot.state.borrow().timeout_ms;
             tracing::info!(
                 transactional_id = slot.id,
                 "Aborting an ongoing transaction due to timeout (transaction.timeout.ms={timeout_ms})"
             );
             // A failure has been logged, and the next check tries again.
-            let _result = completion::decide(transactions, &partition, &slot, next, lock).await;
+            let _result = fence(transactions, &partition, &slot, lock).await;
         }
         io.yield_now().await;
     }

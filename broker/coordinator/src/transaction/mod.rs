@@ -35,7 +35,7 @@ pub use delivery::deliver;
 pub use marker::{MarkerError, MarkerRequest, write_markers};
 pub use offset_commit::{OffsetCommitError, TransactionalProducer, commit_offsets};
 pub use request::{add_group, add_partitions, add_partitions_for_broker, end, initialize, verify};
-pub use state::{Phase, Transaction, TransactionError};
-pub use verification::verification_guards;
+pub use state::{Missing, Phase, Transaction, TransactionError};
+pub use verification::{VerificationError, Verified, verification_guards};
 
 pub use crate::producer::Producer;

@@ -3,13 +3,10 @@
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::log::TransactionPass;
 
 use super::coordinator::TransactionCoordinator;
-use super::remote;
-use super::request::offsets_partition;
 use super::state::TransactionError;
-use super::verification::verification_guards;
+use super::verification::{VerificationError, verification_guards};
 use crate::group::{self, Commit, GroupError, Identity};
 use crate::producer::Producer;
 use crate::runtime::TransactionalWriter;
@@ -41,17 +38,22 @@ pub async fn commit_offsets(
     group: StrBytes,
     member: Identity,
     TransactionalProducer { id, producer, bumps_epoch }: TransactionalProducer,
-    offsets: Vec<Commit>,
+    mut offsets: Vec<Commit>,
 ) -> Result<(), OffsetCommitError> {
     let groups = &transactions.state.groups;
     let partition = groups.locate_group(&group)?;
-    let guard = if bumps_epoch {
-        remote::add_partitions(transactions, id, producer, vec![offsets_partition(transactions, &group)?])
-            .await?;
-        Some(TransactionPass::BY_EPOCH)
-    } else {
-        verification_guards(transactions, id, producer, &[partition], false).await?.pop().flatten()
-    };
+    let before = transactions.metadata.snapshot();
+    let guard =
+        match verification_guards(transactions, id, producer, &[(partition, 0)], bumps_epoch).await.pop() {
+            Some(Ok(guard)) => guard,
+            Some(Err(VerificationError::Transaction(error))) => return Err(error.into()),
+            Some(Err(VerificationError::NotLed(_))) | None => return Err(GroupError::NotCoordinator.into()),
+        };
+    // The verification may take seconds. A topic that was deleted meanwhile has had its tombstones, and takes these offsets with it.
+    offsets.retain(|(topic, ..)| {
+        transactions.metadata.image().topic(topic).map(|now| now.id)
+            == before.topic(topic).map(|then| then.id)
+    });
     let writer = TransactionalWriter { producer, guard };
     Ok(group::commit_pending(groups, partition, group, member, writer, offsets).await?)
 }

@@ -18,20 +18,20 @@ use thalweg_metadata::TRANSACTIONS_TOPIC;
 
 use super::coordinator::TransactionCoordinator;
 use super::request as local;
-use super::state::TransactionError;
+use super::state::{Missing, TransactionError};
 use crate::bounds::{CONCURRENT_TRANSACTION_BACKOFF, CONCURRENT_TRANSACTION_TIMEOUT};
 use crate::placement::partition_of;
 use crate::producer::Producer;
 
 type Result<T> = std::result::Result<T, TransactionError>;
 
-/// Verifies that partitions are in the producer's transaction.
+/// Returns those of `partitions` that are not in the producer's transaction.
 pub(super) async fn verify(
     transactions: &Rc<TransactionCoordinator>,
     id: StrBytes,
     producer: Producer,
     partitions: Vec<(StrBytes, i32)>,
-) -> Result<()> {
+) -> Result<Missing> {
     match remote_coordinator(transactions, &id) {
         Some(broker) => send(transactions, broker, &request(id, producer, partitions, true)).await,
         None => local::verify(transactions, id, producer, partitions).await,
@@ -49,7 +49,8 @@ pub(super) async fn add_partitions(
         return local::add_partitions(transactions, id, producer, partitions).await;
     };
     let request = request(id, producer, partitions, false);
-    retry_if_concurrent(&transactions.io, || send(transactions, broker, &request)).await
+    retry_if_concurrent(&transactions.io, || async { send(transactions, broker, &request).await.map(drop) })
+        .await
 }
 
 /// Kafka's coordinator does not wait for the previous transaction's markers, and a client would back off for far longer. Thalweg's
@@ -102,7 +103,7 @@ async fn send(
     transactions: &TransactionCoordinator,
     broker: i32,
     request: &AddPartitionsToTxnRequest,
-) -> Result<()> {
+) -> Result<Missing> {
     let coordinators = &transactions.state.coordinators;
     let sent = async {
         if coordinators.latest_version(transactions, broker, ADD_PARTITIONS).await? < BETWEEN_BROKERS {
@@ -112,9 +113,11 @@ async fn send(
     };
     let response: std::io::Result<Option<AddPartitionsToTxnResponse>> = sent.await;
     match response {
-        Ok(None) if request.transactions.iter().all(|transaction| transaction.verify_only) => Ok(()),
+        Ok(None) if request.transactions.iter().all(|transaction| transaction.verify_only) => {
+            Ok(Missing::new())
+        }
         Ok(None) => Err(TransactionError::NotAvailable),
-        Ok(Some(response)) => outcome(&response).map_or(Ok(()), |error| Err(from_code(error))),
+        Ok(Some(response)) => outcome(&response).map_err(from_code),
         Err(error) => {
             tracing::debug!(
                 "Failed to send AddPartitionsToTxn to the coordinator on broker {broker}: {error}"
@@ -128,21 +131,30 @@ fn from_code(error: ResponseError) -> TransactionError {
     match error {
         ResponseError::InvalidProducerIdMapping => TransactionError::UnknownProducer,
         ResponseError::ProducerFenced | ResponseError::InvalidProducerEpoch => TransactionError::Fenced,
-        ResponseError::InvalidTxnState => TransactionError::InvalidState,
         ResponseError::ConcurrentTransactions => TransactionError::Concurrent,
-        ResponseError::TransactionAbortable => TransactionError::NotInTransaction,
         ResponseError::CoordinatorLoadInProgress => TransactionError::Loading,
         ResponseError::NotCoordinator => TransactionError::NotCoordinator,
         _ => TransactionError::NotAvailable,
     }
 }
 
-/// The first error in a response.
-fn outcome(response: &AddPartitionsToTxnResponse) -> Option<ResponseError> {
-    let topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
-    let codes =
-        topics.flat_map(|topic| &topic.results_by_partition).map(|partition| partition.partition_error_code);
-    std::iter::once(response.error_code).chain(codes).find_map(ResponseError::try_from_code)
+/// The partitions that the transaction lacks, or else the first error in a response.
+fn outcome(response: &AddPartitionsToTxnResponse) -> std::result::Result<Missing, ResponseError> {
+    ResponseError::try_from_code(response.error_code).map_or(Ok(()), Err)?;
+    let mut missing = Missing::new();
+    for topic in response.results_by_transaction.iter().flat_map(|result| &result.topic_results) {
+        for partition in &topic.results_by_partition {
+            match ResponseError::try_from_code(partition.partition_error_code) {
+                // Kafka before 3.8 sends the second.
+                Some(ResponseError::TransactionAbortable | ResponseError::InvalidTxnState) => {
+                    missing.insert((topic.name.0.clone(), partition.partition_index));
+                }
+                Some(error) => return Err(error),
+                None => (),
+            }
+        }
+    }
+    Ok(missing)
 }
 
 #[cfg(test)]
@@ -178,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn one_partition_that_is_refused_keeps_all_out() {
+    fn only_a_partition_that_the_transaction_lacks_fails_alone() {
         let partition = |code| AddPartitionsToTxnPartitionResult::default().with_partition_error_code(code);
         let response = |codes: &[i16]| {
             let partitions = codes.iter().map(|code| partition(*code)).collect();
@@ -186,11 +198,12 @@ mod tests {
             let result = AddPartitionsToTxnResult::default().with_topic_results(vec![topic]);
             AddPartitionsToTxnResponse::default().with_results_by_transaction(vec![result])
         };
-        assert_eq!(outcome(&response(&[0, 0])), None);
-        assert_eq!(outcome(&response(&[0, 16])), Some(ResponseError::NotCoordinator));
+        assert_eq!(outcome(&response(&[0, 0])), Ok(Missing::new()));
+        assert_eq!(outcome(&response(&[0, 120])), Ok([(StrBytes::new(), 0)].into()));
+        assert_eq!(outcome(&response(&[0, 16])), Err(ResponseError::NotCoordinator));
         assert_eq!(
             outcome(&response(&[0]).with_error_code(31)),
-            Some(ResponseError::ClusterAuthorizationFailed)
+            Err(ResponseError::ClusterAuthorizationFailed)
         );
     }
 }

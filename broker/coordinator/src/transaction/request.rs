@@ -5,12 +5,13 @@ use std::future::Future;
 use std::rc::Rc;
 
 use kafka_protocol::protocol::StrBytes;
-use thalweg_metadata::OFFSETS_TOPIC;
+use thalweg_engine::reactor::sync::OwnedPermit;
+use thalweg_metadata::{OFFSETS_TOPIC, feature};
 use thalweg_protocol::coordinator::STRING_BYTES_MAX;
 
 use super::completion;
-use super::coordinator::{TransactionCoordinator, TransactionPartition};
-use super::state::{End, Initialization, Transaction, TransactionError};
+use super::coordinator::{Slot, TransactionCoordinator, TransactionPartition};
+use super::state::{End, Initialization, Missing, Transaction, TransactionError};
 use crate::placement::partition_of;
 use crate::producer::Producer;
 
@@ -35,6 +36,29 @@ async fn allocate_producer_id(transactions: &TransactionCoordinator) -> Result<i
         tracing::error!("Failed to allocate a producer id: {error}");
         TransactionError::NotAvailable
     })
+}
+
+/// A new producer id, if the slot's epochs are exhausted.
+async fn fresh_id(transactions: &TransactionCoordinator, slot: &Slot) -> Result<Option<i64>> {
+    let needs_id = slot.state.borrow().needs_new_id();
+    Ok(if needs_id { Some(allocate_producer_id(transactions).await?) } else { None })
+}
+
+/// Aborts the ongoing transaction of `slot` without a request from its producer. `lock` is that of `slot`.
+pub(super) async fn fence(
+    transactions: &Rc<TransactionCoordinator>,
+    partition: &Rc<TransactionPartition>,
+    slot: &Rc<Slot>,
+    lock: OwnedPermit,
+) -> Result<()> {
+    let bumps_epoch = {
+        // Only KRaft controllers can lower the level.
+        let image = transactions.metadata.image();
+        image.feature_levels().is_none() || image.feature_level(feature::TRANSACTION) >= 2
+    };
+    let fresh_id = if bumps_epoch { fresh_id(transactions, slot).await? } else { None };
+    let next = slot.state.borrow().fenced(bumps_epoch, fresh_id, transactions.io.wall_clock_ms());
+    completion::decide(transactions, partition, slot, next, lock).await
 }
 
 /// InitProducerId: fences earlier producers with the same transactional id and aborts their transaction. `previous` is the id and
@@ -62,8 +86,7 @@ pub async fn initialize(
         };
         loop {
             let lock = slot.lock(&owner.io).await?;
-            let needs_id = slot.state.borrow().needs_new_id();
-            let fresh_id = if needs_id { Some(allocate_producer_id(&owner).await?) } else { None };
+            let fresh_id = fresh_id(&owner, &slot).await?;
             let now_ms = owner.io.wall_clock_ms();
             let step = slot.state.borrow().initialize(timeout_ms, previous, fresh_id, now_ms)?;
             match step {
@@ -73,9 +96,7 @@ pub async fn initialize(
                     slot.set(next);
                     return Ok(producer);
                 }
-                Initialization::Fences(next) => {
-                    completion::decide(&owner, &partition, &slot, next, lock).await?
-                }
+                Initialization::Fences => fence(&owner, &partition, &slot, lock).await?,
             }
         }
     })
@@ -149,30 +170,26 @@ pub async fn add_group(
 }
 
 /// The partition of the offsets topic that stores `group`.
-pub(super) fn offsets_partition(
-    transactions: &TransactionCoordinator,
-    group: &str,
-) -> Result<(StrBytes, i32)> {
+fn offsets_partition(transactions: &TransactionCoordinator, group: &str) -> Result<(StrBytes, i32)> {
     match transactions.metadata.image().topic(OFFSETS_TOPIC).map_or(0, |topic| topic.partitions.len()) {
         0 => Err(TransactionError::NotAvailable),
         count => Ok((StrBytes::from_static_str(OFFSETS_TOPIC), partition_of(group, count))),
     }
 }
 
-/// Verifies that partitions are in the producer's transaction.
+/// Returns those of `written` that are not in the producer's transaction.
 ///
 /// # Errors
-/// Why one of them is not.
+/// Why the producer may write to none of them.
 pub async fn verify(
     transactions: &Rc<TransactionCoordinator>,
     id: StrBytes,
     producer: Producer,
     written: Vec<(StrBytes, i32)>,
-) -> Result<()> {
+) -> Result<Missing> {
     on_owner(transactions, id, move |_, partition, id| async move {
         let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
-        let state = slot.state.borrow();
-        written.iter().try_for_each(|written| state.verify(producer, written))
+        slot.state.borrow().verify(producer, written)
     })
     .await
 }
@@ -192,8 +209,7 @@ pub async fn end(
     on_owner(transactions, id, move |owner, partition, id| async move {
         let slot = partition.slot(&id).ok_or(TransactionError::UnknownProducer)?;
         let lock = slot.lock(&owner.io).await?;
-        let needs_id = bumps_epoch && slot.state.borrow().needs_new_id();
-        let fresh_id = if needs_id { Some(allocate_producer_id(&owner).await?) } else { None };
+        let fresh_id = if bumps_epoch { fresh_id(&owner, &slot).await? } else { None };
         let now_ms = owner.io.wall_clock_ms();
         let step = slot.state.borrow().end(producer, commits, bumps_epoch, fresh_id, now_ms)?;
         let next = match step {

@@ -155,7 +155,7 @@ impl World {
                     Client { producer: Some(next.producer), transaction, wrote: BTreeSet::new() };
                 self.store(next);
             }
-            Ok(Initialization::Fences(next)) => self.store(next),
+            Ok(Initialization::Fences) => self.store(state.fenced(true, fresh_id, self.now_ms)),
             Err(error) => assert_eq!(error, TransactionError::Concurrent),
         }
     }
@@ -194,8 +194,11 @@ impl World {
                 self.store(next);
                 successor
             }
-            // Only a repeated one, of which there is none here.
-            Ok(End::Done) => panic!("it has ended already"),
+            // The coordinator has aborted it already.
+            Ok(End::Done) => {
+                assert!(!commits, "a commit is never repeated here");
+                state.successor()
+            }
             Err(TransactionError::Fenced | TransactionError::UnknownProducer) => {
                 self.clients[client].producer = None;
                 return;
@@ -224,7 +227,7 @@ impl World {
                     .state
                     .as_ref()
                     .filter(|state| state.is_timed_out(self.now_ms))
-                    .map(|s| s.fenced(self.now_ms))
+                    .map(|s| s.fenced(true, None, self.now_ms))
                 {
                     self.store(next);
                 }

@@ -118,7 +118,7 @@ pub enum Initialization {
     /// The producer may begin, once this is stored.
     Done(Transaction),
     /// Another producer's transaction has to be aborted first.
-    Fences(Transaction),
+    Fences,
 }
 
 /// The result of EndTxn.
@@ -128,6 +128,9 @@ pub enum End {
     Done,
     Decided(Transaction),
 }
+
+/// The partitions that a verification did not find in the transaction.
+pub type Missing = BTreeSet<(StrBytes, i32)>;
 
 type Result<T> = std::result::Result<T, TransactionError>;
 
@@ -176,7 +179,7 @@ impl Transaction {
         }
         match self.phase {
             Phase::PrepareCommit | Phase::PrepareAbort => return Err(TransactionError::Concurrent),
-            Phase::Ongoing => return Ok(Initialization::Fences(self.fenced(now_ms))),
+            Phase::Ongoing => return Ok(Initialization::Fences),
             Phase::Empty | Phase::CompleteCommit | Phase::CompleteAbort => (),
         }
         let begun = Transaction {
@@ -208,18 +211,15 @@ impl Transaction {
         Ok(Initialization::Done(Transaction { producer: Producer { id, epoch }, last_epoch, ..begun }))
     }
 
-    /// Aborts the transaction and fences its producer.
-    pub fn fenced(&self, now_ms: i64) -> Transaction {
-        let Producer { id, epoch } = self.producer;
-        Transaction {
-            producer: Producer { id, epoch: epoch.saturating_add(1) },
-            last_epoch: NO_EPOCH,
-            phase: Phase::PrepareAbort,
-            updated_ms: now_ms,
-            next_id: NONE,
-            bumps_epoch: false,
-            ..self.clone()
+    /// Aborts the ongoing transaction on the coordinator's initiative, with a new epoch. `bumps_epoch` says that the cluster has
+    /// transaction version 2. The producer can then abort too, or ask for the new epoch (KIP-360), until another one is initialized.
+    pub fn fenced(&self, bumps_epoch: bool, fresh_id: Option<i64>, now_ms: i64) -> Transaction {
+        let mut next = self.decided(false, bumps_epoch, fresh_id, now_ms);
+        if !bumps_epoch {
+            next.last_epoch = NO_EPOCH;
+            next.producer.epoch = self.producer.epoch.saturating_add(1);
         }
+        next
     }
 
     fn check(&self, producer: Producer) -> Result<()> {
@@ -254,11 +254,11 @@ impl Transaction {
         Ok(Some(next))
     }
 
-    /// Checks that `partition` is in the producer's ongoing transaction.
-    pub fn verify(&self, producer: Producer, partition: &(StrBytes, i32)) -> Result<()> {
+    /// Checks which of `partitions` are in the producer's ongoing transaction.
+    pub fn verify(&self, producer: Producer, partitions: Vec<(StrBytes, i32)>) -> Result<Missing> {
         self.check(producer)?;
-        let is_in = self.phase == Phase::Ongoing && self.partitions.contains(partition);
-        if is_in { Ok(()) } else { Err(TransactionError::NotInTransaction) }
+        let is_in = |partition: &_| self.phase == Phase::Ongoing && self.partitions.contains(partition);
+        Ok(partitions.into_iter().filter(|partition| !is_in(partition)).collect())
     }
 
     /// Commits or aborts. `bumps_epoch` selects transaction version 2.
@@ -289,6 +289,10 @@ impl Transaction {
             _ if !commits => (),
             _ => return Err(TransactionError::InvalidState),
         }
+        Ok(End::Decided(self.decided(commits, bumps_epoch, fresh_id, now_ms)))
+    }
+
+    fn decided(&self, commits: bool, bumps_epoch: bool, fresh_id: Option<i64>, now_ms: i64) -> Transaction {
         let mut next = Transaction {
             phase: Phase::prepared(commits),
             updated_ms: now_ms,
@@ -304,12 +308,12 @@ impl Transaction {
         if self.phase != Phase::Ongoing {
             next.started_ms = now_ms;
         }
-        Ok(End::Decided(next))
+        next
     }
 
     /// Whether `producer` has the id and epoch from before the last EndTxn, which means that it missed the response.
     fn is_retry(&self, producer: Producer) -> bool {
-        // Fencing clears the last epoch.
+        // A new producer clears the last epoch.
         let is_last = self.last_epoch != NO_EPOCH && producer.epoch == self.last_epoch;
         let id = if self.producer.epoch == 0 { self.previous_id } else { self.producer.id };
         is_last && producer.id == id && self.phase != Phase::Ongoing && self.phase != Phase::Empty
@@ -378,7 +382,7 @@ mod tests {
         let fresh_id = transaction.needs_new_id().then_some(99);
         transaction.initialize(100, was, fresh_id, 40).map(|outcome| match outcome {
             Initialization::Done(next) => next.producer,
-            Initialization::Fences(next) => panic!("{next:?}"),
+            Initialization::Fences => panic!("{transaction:?}"),
         })
     }
 
@@ -413,11 +417,39 @@ mod tests {
 
     #[test]
     fn one_in_a_transaction_is_fenced_first() {
-        let Ok(Initialization::Fences(next)) = ongoing(3).initialize(100, None, None, 0) else { panic!() };
-        assert_eq!((next.phase, next.producer.epoch), (Phase::PrepareAbort, 4));
-        assert_eq!(next.partitions.len(), 1);
-        assert_eq!(next.initialize(100, None, None, 0), Err(TransactionError::Concurrent));
-        assert_eq!(initialized(&next.completed(0), None), Ok(Producer { id: 7, epoch: 5 }));
+        assert_eq!(ongoing(3).initialize(100, None, None, 0), Ok(Initialization::Fences));
+        for bumps_epoch in [false, true] {
+            let next = ongoing(3).fenced(bumps_epoch, None, 0);
+            assert_eq!((next.phase, next.producer.epoch), (Phase::PrepareAbort, 4));
+            assert_eq!(next.partitions.len(), 1);
+            assert_eq!(next.initialize(100, None, None, 0), Err(TransactionError::Concurrent));
+            let Ok(Initialization::Done(next)) = next.completed(0).initialize(100, None, None, 0) else {
+                panic!()
+            };
+            assert_eq!(next.producer, Producer { id: 7, epoch: 5 });
+            let old = Producer { id: 7, epoch: 3 };
+            assert_eq!(initialized(&next, Some(old)), Err(TransactionError::Fenced));
+            assert_eq!(next.end(old, false, true, None, 0), Err(TransactionError::Fenced));
+        }
+    }
+
+    #[test]
+    fn a_producer_whose_transaction_timed_out_can_abort_or_ask_for_the_new_epoch() {
+        for (epoch, fresh_id, next) in
+            [(3, None, Producer { id: 7, epoch: 4 }), (EPOCH_MAX, Some(8), Producer { id: 8, epoch: 0 })]
+        {
+            let old = Producer { id: 7, epoch };
+            let aborted = ongoing(epoch).fenced(true, fresh_id, 0).completed(0);
+            assert_eq!(aborted.end(old, true, true, None, 0), Err(TransactionError::InvalidState));
+            assert_eq!(aborted.end(old, false, true, None, 0), Ok(End::Done));
+            assert_eq!((aborted.successor(), initialized(&aborted, Some(old))), (next, Ok(next)));
+        }
+    }
+
+    #[test]
+    fn below_transaction_version_2_a_timeout_fences_the_producer() {
+        let aborted = ongoing(3).fenced(false, None, 0).completed(0);
+        assert_eq!(initialized(&aborted, Some(Producer { id: 7, epoch: 3 })), Err(TransactionError::Fenced));
     }
 
     #[test]
@@ -427,8 +459,7 @@ mod tests {
         assert_eq!(transaction.add(producer, &[partition(0)], 50), Ok(None));
         let more = transaction.add(producer, &[partition(0), partition(1)], 50).unwrap().unwrap();
         assert_eq!((more.partitions.len(), more.started_ms, more.updated_ms), (2, 10, 50));
-        assert_eq!(more.verify(producer, &partition(1)), Ok(()));
-        assert_eq!(more.verify(producer, &partition(2)), Err(TransactionError::NotInTransaction));
+        assert_eq!(more.verify(producer, vec![partition(1), partition(2)]), Ok([partition(2)].into()));
         let old = Producer { epoch: 2, ..producer };
         assert_eq!(more.add(old, &[partition(0)], 50), Err(TransactionError::Fenced));
         let other = Producer { id: 8, ..producer };

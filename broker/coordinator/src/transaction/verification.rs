@@ -4,26 +4,38 @@
 //! A producer has several requests in flight with consecutive sequence numbers. While one is being verified, the next ones wait.
 
 use std::cell::RefCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::rc::Rc;
 
+use kafka_protocol::error::ResponseError;
 use kafka_protocol::protocol::StrBytes;
-use thalweg_engine::id::{PartitionId, ShardId};
+use thalweg_engine::id::PartitionId;
 use thalweg_engine::log::TransactionPass;
+use thalweg_engine::log::producer::ProducerClaim;
 use thalweg_engine::reactor::sync::{OwnedPermit, Semaphore};
 use thalweg_runtime::scatter;
 
 use super::coordinator::TransactionCoordinator;
 use super::remote::{add_partitions, verify};
-use super::state::TransactionError;
-use crate::bounds::CACHED_TRANSACTIONS_MAX;
+use super::state::{Missing, TransactionError};
 use crate::producer::Producer;
 
-/// Caches the partitions that have been added to each transaction, by producer id. It holds only transactions of version 2, where
-/// an epoch identifies one transaction.
+/// Why a batch may not be appended to its partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum VerificationError {
+    /// This broker does not lead the partition.
+    #[error("{0}")]
+    NotLed(ResponseError),
+    #[error(transparent)]
+    Transaction(#[from] TransactionError),
+}
+
+/// The verification guard that a batch needs to start the transaction in its partition; None if it is open there.
+pub type Verified = Result<Option<TransactionPass>, VerificationError>;
+
+/// The verifications of one shard's connections.
 #[derive(Default)]
 pub(super) struct Verifications {
-    by_producer: RefCell<HashMap<i64, (i16, HashSet<PartitionId>)>>,
     /// One for each producer with a verification in flight.
     locks: RefCell<HashMap<i64, Semaphore>>,
 }
@@ -55,74 +67,75 @@ impl Verifications {
         lock.permit = Some(permit);
         lock
     }
-
-    fn has_all(&self, producer: Producer, partitions: &[PartitionId]) -> bool {
-        let known = self.by_producer.borrow();
-        let known = known.get(&producer.id).filter(|(epoch, _)| *epoch == producer.epoch);
-        known.is_some_and(|(_, known)| partitions.iter().all(|partition| known.contains(partition)))
-    }
-
-    fn note(&self, producer: Producer, partitions: &[PartitionId]) {
-        let mut known = self.by_producer.borrow_mut();
-        if known.len() >= CACHED_TRANSACTIONS_MAX {
-            // The partitions are simply added again.
-            known.clear();
-        }
-        let (epoch, added) = known.entry(producer.id).or_default();
-        if *epoch != producer.epoch {
-            *epoch = producer.epoch;
-            added.clear();
-        }
-        added.extend(partitions.iter().copied());
-    }
 }
 
-/// The verification guard that each partition's next batch needs to start the producer's transaction there. `bumps_epoch` selects
+/// Verifies batches, each given by its partition and base sequence, and returns their results in order. `bumps_epoch` selects
 /// transaction version 2. The caller must append before it awaits anything else, because the producer's next request may proceed.
-///
-/// # Errors
-/// Why none of the batches may be appended.
 pub async fn verification_guards(
     transactions: &Rc<TransactionCoordinator>,
     id: StrBytes,
     producer: Producer,
-    partitions: &[PartitionId],
+    batches: &[(PartitionId, i32)],
     bumps_epoch: bool,
-) -> Result<Vec<Option<TransactionPass>>, TransactionError> {
+) -> Vec<Verified> {
     let _lock = transactions.state.verifications.lock(producer.id).await;
-    if bumps_epoch {
-        if !transactions.state.verifications.has_all(producer, partitions) {
-            add_partitions(transactions, id, producer, names(transactions, partitions)).await?;
-            transactions.state.verifications.note(producer, partitions);
+    let mut results = begin(transactions, producer, batches, bumps_epoch).await;
+    let mut starting = Vec::new();
+    for ((partition, _), result) in batches.iter().zip(&mut results) {
+        if matches!(result, Ok(Some(_))) {
+            match name(transactions, *partition) {
+                Some(name) => starting.push((name, result)),
+                None => *result = Err(VerificationError::NotLed(ResponseError::UnknownTopicOrPartition)),
+            }
         }
-        return Ok(vec![Some(TransactionPass::BY_EPOCH); partitions.len()]);
     }
-    let requests: Vec<(ShardId, (PartitionId, i64))> = partitions
-        .iter()
-        .map(|partition| (transactions.owning_shard(*partition), (*partition, producer.id)))
-        .collect();
-    let guards = scatter(transactions, requests, |owner, requests| async move {
-        let guard = |(partition, producer_id)| {
-            owner.replicas.leader_log(partition).ok()?.transaction_pass(producer_id)
-        };
-        requests.into_iter().map(guard).collect()
-    });
-    let guards: Vec<Option<TransactionPass>> = guards.await.into_iter().map(Option::flatten).collect();
-    let new = partitions.iter().zip(&guards).filter(|(_, guard)| guard.is_some());
-    let new: Vec<PartitionId> = new.map(|(partition, _)| *partition).collect();
-    if !new.is_empty() {
-        verify(transactions, id, producer, names(transactions, &new)).await?;
+    if starting.is_empty() {
+        return results;
     }
-    Ok(guards)
+    let names = starting.iter().map(|(name, _)| name.clone()).collect();
+    let missing = match bumps_epoch {
+        true => add_partitions(transactions, id, producer, names).await.map(|()| Missing::new()),
+        false => verify(transactions, id, producer, names).await,
+    };
+    for (name, result) in starting {
+        match &missing {
+            Ok(missing) if missing.contains(&name) => {
+                *result = Err(TransactionError::NotInTransaction.into())
+            }
+            Ok(_) => (),
+            Err(error) => *result = Err((*error).into()),
+        }
+    }
+    results
 }
 
-fn names(transactions: &TransactionCoordinator, partitions: &[PartitionId]) -> Vec<(StrBytes, i32)> {
-    let image = transactions.metadata.image();
-    let name = |id: &PartitionId| {
-        let topic = image.topic_by_id(id.topic)?;
-        Some((StrBytes::from_string(topic.name.clone()), id.index))
+/// Asks each partition's log, on its owning shard.
+async fn begin(
+    transactions: &Rc<TransactionCoordinator>,
+    Producer { id: producer_id, epoch }: Producer,
+    batches: &[(PartitionId, i32)],
+    bumps_epoch: bool,
+) -> Vec<Verified> {
+    let request = |&(partition, base_sequence): &(PartitionId, i32)| {
+        let claim = ProducerClaim { producer_id, epoch, base_sequence, last_sequence: base_sequence };
+        (transactions.owning_shard(partition), (partition, claim, bumps_epoch))
     };
-    partitions.iter().filter_map(name).collect()
+    let results =
+        scatter(transactions, batches.iter().map(request).collect(), |owner, requests| async move {
+            let begin = |(partition, claim, bumps_epoch): (PartitionId, ProducerClaim, bool)| -> Verified {
+                let log = owner.replicas.leader_log(partition).map_err(VerificationError::NotLed)?;
+                log.begin_verification(&claim, bumps_epoch)
+                    .map_err(|_stale_epoch| TransactionError::Fenced.into())
+            };
+            requests.into_iter().map(begin).collect()
+        });
+    let shut_down = Err(VerificationError::NotLed(ResponseError::NotLeaderOrFollower));
+    results.await.into_iter().map(|result| result.unwrap_or(shut_down)).collect()
+}
+
+fn name(transactions: &TransactionCoordinator, partition: PartitionId) -> Option<(StrBytes, i32)> {
+    let image = transactions.metadata.image();
+    Some((StrBytes::from_string(image.topic_by_id(partition.topic)?.name.clone()), partition.index))
 }
 
 #[cfg(test)]

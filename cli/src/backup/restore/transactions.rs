@@ -42,7 +42,7 @@ pub(super) fn abort_open(partitions: &mut [Partition]) -> Result<()> {
             if transaction.phase == Phase::Ongoing {
                 let (mut key, mut value) = (Vec::new(), Vec::new());
                 encode_key(&mut key, &id);
-                record::encode_value(&mut value, &transaction.fenced(now_ms), is_flexible);
+                record::encode_value(&mut value, &transaction.fenced(false, None, now_ms), is_flexible);
                 batches::append(
                     partition,
                     BatchBuilder::new().record(now_ms, Some(&key), Some(&value)).build(),

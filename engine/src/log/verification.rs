@@ -1,0 +1,32 @@
+//! The first step of a transactional append (KIP-890): whether the coordinator has to be asked before the batch may start a
+//! transaction in this partition.
+
+use super::producer::ProducerClaim;
+use super::{Log, TransactionPass};
+use crate::error::Rejection;
+
+impl Log {
+    /// Returns the verification guard with which the batch may start a transaction once the coordinator has agreed, or None if
+    /// the transaction is open in the batch's epoch. `bumps_epoch` selects transaction version 2.
+    ///
+    /// The log remembers the batch's sequence even if the verification fails, so that the producer's next batch cannot overtake it.
+    ///
+    /// # Errors
+    /// The log has seen a newer epoch of the producer.
+    pub fn begin_verification(
+        &self,
+        claim: &ProducerClaim,
+        bumps_epoch: bool,
+    ) -> Result<Option<TransactionPass>, Rejection> {
+        let ProducerClaim { producer_id, epoch, .. } = *claim;
+        let mut state = self.state.borrow_mut();
+        state.producers.check_epochs(producer_id, epoch, None)?;
+        let is_open = state.transactions.of_producer(producer_id).is_some();
+        if is_open && state.producers.epoch(producer_id) == Some(epoch) {
+            return Ok(None);
+        }
+        state.producers.note_verification(claim, bumps_epoch, self.io.wall_clock_ms());
+        let last_marker = (!bumps_epoch).then(|| state.producers.last_marker(producer_id));
+        Ok(Some(TransactionPass { last_marker }))
+    }
+}
