@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use thalweg_security::client::{Security, Stream};
+use thalweg_security::client::{Security, Stream, is_key};
 use thalweg_security::{Protocol, placeholder};
 
 use crate::wire::encode::CLIENT_ID;
@@ -26,6 +26,15 @@ pub struct Access {
     lifetime_ms: AtomicU64,
 }
 
+/// The load is described by options, so that a result records all of it.
+fn unused_warning(settings: &BTreeMap<String, String>) -> Option<String> {
+    let is_unused =
+        |name: &&str| !is_key(name) && !placeholder::is_key(name) && *name != "security.providers";
+    let names: Vec<&str> = settings.keys().map(String::as_str).filter(is_unused).collect();
+    (!names.is_empty())
+        .then(|| format!("only security settings are read, so these have no effect: {}", names.join(", ")))
+}
+
 impl Access {
     /// As a file of Kafka's client settings says, or without any security. The error is a sentence for the user.
     pub fn of(file: Option<&Path>) -> Result<Access, String> {
@@ -38,6 +47,9 @@ impl Access {
         let resolved = placeholder::resolve(&mut settings).map_err(|error| failed(&error))?;
         let security =
             Security::of(&settings).map_err(|error| failed(&resolved.redact(&error.to_string())))?;
+        if let Some(warning) = unused_warning(&settings) {
+            tell!("warning: {}", failed(&warning));
+        }
         Ok(Access { security, ..Access::default() })
     }
 
@@ -114,5 +126,13 @@ mod tests {
         std::fs::write(&path, "ssl.key.password=${file:/secrets:key}\n").unwrap();
         assert!(Access::of(Some(&path)).unwrap_err().contains("config.providers"));
         assert_eq!(Access::of(None).unwrap().protocol(), Protocol::Plaintext);
+    }
+
+    #[test]
+    fn keys_that_are_not_about_security_are_named_in_a_warning() {
+        let warning =
+            |keys: [&str; 2]| unused_warning(&keys.map(|key| (key.to_string(), String::new())).into());
+        assert!(warning(["security.protocol", "linger.ms"]).unwrap().ends_with("no effect: linger.ms"));
+        assert_eq!(warning(["security.protocol", "config.providers"]), None);
     }
 }

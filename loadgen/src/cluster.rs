@@ -89,6 +89,15 @@ pub struct Cluster<'a> {
     rotation: usize,
 }
 
+/// As in Kafka's clients, a protocol in front has no meaning, and an empty host is this machine.
+fn bootstrap_address(text: &str) -> String {
+    let address = text.split_once("://").map_or(text, |(_, rest)| rest).trim();
+    match address.rsplit_once(':') {
+        Some(("" | "[]", port)) => format!("localhost:{port}"),
+        _ => address.to_string(),
+    }
+}
+
 fn resolve(address: &str) -> Result<Vec<SocketAddr>, ClusterError> {
     let failed = |source| ClusterError::Connect { address: address.to_string(), source };
     let found: Vec<_> = address.to_socket_addrs().map_err(failed)?.collect();
@@ -213,7 +222,8 @@ impl<'a> Cluster<'a> {
         }
         let mut last = None;
         for name in self.bootstrap.split(',').filter(|name| !name.trim().is_empty()) {
-            match self.resolve(name.trim()).and_then(|a| self.connect(&a, name)) {
+            let name = bootstrap_address(name);
+            match self.resolve(&name).and_then(|a| self.connect(&a, &name)) {
                 Ok((address, stream)) => {
                     self.connections.insert(address, stream);
                     return Ok(address);
@@ -560,4 +570,15 @@ impl<'a> Cluster<'a> {
 
 pub(crate) fn refused(what: String, code: i16, message: &str) -> ClusterError {
     ClusterError::Refused { what, code, message: message.to_string() }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_bootstrap_address_needs_no_host_and_may_name_a_protocol() {
+        let addresses = [" :1", "PLAINTEXT://:2", "SSL://a:3", "[::1]:4"].map(bootstrap_address);
+        assert_eq!(addresses, ["localhost:1", "localhost:2", "a:3", "[::1]:4"]);
+    }
 }
