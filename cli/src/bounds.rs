@@ -9,6 +9,9 @@ pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 /// How long one attempt to connect to one address may take, whatever the request timeout is.
 pub const CONNECT_MS_MAX: u64 = 10_000;
 
+/// The pause between two lookups of bootstrap hosts that cannot be resolved yet.
+pub const RESOLVE_INTERVAL: Duration = Duration::from_millis(100);
+
 /// How long `kafka-configs.sh --zookeeper` may take, as long as Kafka's tool waits for a connection.
 pub const ZOOKEEPER_MS_MAX: u64 = 30_000;
 

@@ -61,8 +61,18 @@ pub fn settings_or(options: &Parsed, older: &'static str) -> Result<Settings, Fa
 }
 
 fn settings_in(path: Option<&str>) -> Result<Settings, Failure> {
-    match path {
-        Some(path) => Settings::load(Path::new(path)).map_err(|error| Failure::message(error.to_string())),
-        None => Ok(Settings::default()),
-    }
+    let settings = settings_among_others(path)?;
+    settings.unused_warning().iter().for_each(|warning| tell!("WARN {warning}"));
+    Ok(settings)
+}
+
+/// The settings in a file that is not only a client's, so that other keys cause no warning.
+///
+/// # Errors
+/// As [`settings`].
+pub fn settings_among_others(path: Option<&str>) -> Result<Settings, Failure> {
+    let Some(path) = path else { return Ok(Settings::default()) };
+    let settings = Settings::load(Path::new(path)).map_err(|error| Failure::message(error.to_string()))?;
+    settings.warnings.iter().for_each(|warning| tell!("WARN {warning}"));
+    Ok(settings)
 }

@@ -50,14 +50,14 @@ fn perform(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
                 "You must specify one of: --allow-principal, --deny-principal when trying to add ACLs.",
             ));
         }
-        let mut client = session::connect(options)?;
+        let mut client = session::connect_to_either(options, session::settings(options)?)?;
         for (resource, entries) in &wanted {
             writeln!(out, "Adding ACLs for resource `{resource}`: \n {} \n", lines(entries))?;
             acls::create(&mut client, resource, entries)?;
         }
         return list(&mut client, options, out);
     }
-    let mut client = session::connect(options)?;
+    let mut client = session::connect_to_either(options, session::settings(options)?)?;
     if options.has("remove") {
         for (matched, entries) in &wanted::acls(options)? {
             let question = match entries.is_empty() {

@@ -2,14 +2,16 @@
 
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
+use crate::session::BOOTSTRAP_CONTROLLER;
 
 pub const SPEC: Spec = Spec {
     options: &[
         text(
             "bootstrap-server",
             "server to connect to",
-            "REQUIRED: the brokers to connect to, as a comma-separated list of HOST:PORT.",
+            "The brokers to connect to, as a comma-separated list of HOST:PORT.",
         ),
+        BOOTSTRAP_CONTROLLER.newer(),
         text("command-config", "command-config", "A client properties file.").optional(),
         flag("add", "Add ACLs."),
         flag("remove", "Remove the given ACLs, or all ACLs of a resource."),
@@ -19,6 +21,7 @@ pub const SPEC: Spec = Spec {
         flag("cluster", "The cluster resource."),
         text("transactional-id", "transactional-id", "A transactional id."),
         text("delegation-token", "delegation-token", "A delegation token."),
+        text("user-principal", "user-principal", "A user, as the owner of delegation tokens.").newer(),
         text(
             "resource-pattern-type",
             "type",
@@ -33,7 +36,7 @@ pub const SPEC: Spec = Spec {
             "operation",
             "operation",
             "The operation: Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, \
-             AlterConfigs, IdempotentWrite or All.",
+             AlterConfigs, IdempotentWrite, CreateTokens, DescribeTokens, TwoPhaseCommit or All.",
         )
         .or("All"),
         flag("producer", "Shorthand for the ACLs that a producer needs on a topic."),
@@ -62,7 +65,9 @@ pub fn check(options: &Parsed) -> Result<(), Failure> {
              manage ACLs through a broker.",
         ));
     }
-    options.require(&["bootstrap-server"])?;
+    if !options.has("bootstrap-controller") {
+        options.require(&["bootstrap-server"])?;
+    }
     if ["add", "remove", "list"].into_iter().filter(|action| options.has(action)).count() != 1 {
         return Err(Failure::usage("Command must include exactly one action: --list, --add, --remove. "));
     }

@@ -8,7 +8,7 @@ const CLUSTER: &str = "kafka-cluster";
 const EVERYWHERE: &str = "*";
 
 /// What can be done to each kind of resource, in the order in which Kafka's tool names it.
-const SUPPORTED: [(Resource, &[Operation]); 5] = [
+const SUPPORTED: [(Resource, &[Operation]); 6] = [
     (Resource::TOPIC, {
         use Operation as O;
         &[
@@ -23,7 +23,10 @@ const SUPPORTED: [(Resource, &[Operation]); 5] = [
             O::ALL,
         ]
     }),
-    (Resource::GROUP, &[Operation::READ, Operation::DESCRIBE, Operation::DELETE, Operation::ALL]),
+    (Resource::GROUP, {
+        use Operation as O;
+        &[O::READ, O::DESCRIBE, O::DELETE, O::DESCRIBE_CONFIGS, O::ALTER_CONFIGS, O::ALL]
+    }),
     (Resource::CLUSTER, {
         use Operation as O;
         &[
@@ -37,8 +40,12 @@ const SUPPORTED: [(Resource, &[Operation]); 5] = [
             O::ALL,
         ]
     }),
-    (Resource::TRANSACTIONAL_ID, &[Operation::DESCRIBE, Operation::WRITE, Operation::ALL]),
+    (
+        Resource::TRANSACTIONAL_ID,
+        &[Operation::DESCRIBE, Operation::WRITE, Operation::TWO_PHASE_COMMIT, Operation::ALL],
+    ),
     (Resource::DELEGATION_TOKEN, &[Operation::DESCRIBE, Operation::ALL]),
+    (Resource::USER, &[Operation::CREATE_TOKENS, Operation::DESCRIBE_TOKENS, Operation::ALL]),
 ];
 
 /// The resources that are named, in the order of Kafka's tool.
@@ -62,6 +69,7 @@ pub fn resources(options: &Parsed) -> Result<Vec<Pattern>, Failure> {
         ("group", Resource::GROUP),
         ("transactional-id", Resource::TRANSACTIONAL_ID),
         ("delegation-token", Resource::DELEGATION_TOKEN),
+        ("user-principal", Resource::USER),
     ] {
         options.values(option).iter().for_each(|name| add(resource, name, kind));
     }
@@ -235,5 +243,18 @@ mod tests {
                 .starts_with("ResourceType GROUP only")
         );
         assert!(refused("--topic t --resource-pattern-type x").contains("'x'"));
+    }
+
+    #[test]
+    fn the_resources_and_operations_of_kafka_4_are_accepted() {
+        for (resource, operation) in [
+            ("--user-principal User:b", "CreateTokens"),
+            ("--group g", "AlterConfigs"),
+            ("--transactional-id t", "TwoPhaseCommit"),
+        ] {
+            let line = format!("--allow-principal User:a --operation {operation}");
+            assert_eq!(wanted(&format!("{resource} {line}")).unwrap().len(), 1);
+            assert!(wanted(&format!("--delegation-token d {line}")).unwrap_err().contains("only supports"));
+        }
     }
 }

@@ -7,7 +7,7 @@ use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
 use super::{settled, str_bytes};
-use crate::client::{Client, ClientError, Target};
+use crate::client::{Client, ClientError};
 
 /// Something that Kafka names in capitals, and by a number on the wire.
 macro_rules! numbered {
@@ -67,6 +67,7 @@ numbered! {
     IDEMPOTENT_WRITE = 12,
     CREATE_TOKENS = 13,
     DESCRIBE_TOKENS = 14,
+    TWO_PHASE_COMMIT = 15,
 }
 
 numbered! {
@@ -145,7 +146,7 @@ pub fn describe(client: &mut Client, wanted: &Pattern) -> Result<Vec<(Pattern, V
             .with_operation(Operation::ANY.0)
             .with_permission_type(Permission::ANY.0)
     };
-    let answer = client.call_checked(&Target::Any, request, |answer| {
+    let answer = client.call_checked(&client.writer(), request, |answer| {
         settled(answer.error_code, answer.error_message.as_deref())
     })?;
     let found = answer.resources.iter().map(|resource| {
@@ -183,7 +184,7 @@ pub fn create(client: &mut Client, resource: &Pattern, entries: &[Entry]) -> Res
     });
     let creations: Vec<AclCreation> = creations.collect();
     let request = |_| CreateAclsRequest::default().with_creations(creations.clone());
-    client.call_checked(&Target::Any, request, |answer| {
+    client.call_checked(&client.writer(), request, |answer| {
         answer.results.iter().try_for_each(|one| settled(one.error_code, one.error_message.as_deref()))
     })?;
     Ok(())
@@ -209,7 +210,7 @@ pub fn delete(client: &mut Client, matched: &Pattern, entries: &[Entry]) -> Resu
         entries => entries.iter().map(|entry| filter(Some(entry))).collect(),
     };
     let request = |_| DeleteAclsRequest::default().with_filters(filters.clone());
-    client.call_checked(&Target::Any, request, |answer| {
+    client.call_checked(&client.writer(), request, |answer| {
         answer.filter_results.iter().try_for_each(|found| {
             settled(found.error_code, found.error_message.as_deref())?;
             found

@@ -11,6 +11,7 @@ use kafka_protocol::messages::{
 use super::{settled, str_bytes};
 use crate::client::{Client, ClientError, KafkaError, Target};
 
+const CLIENT_METRICS_RESOURCE: i8 = 16;
 const GROUP_RESOURCE: i8 = 32;
 
 /// What has a configuration.
@@ -21,6 +22,8 @@ pub enum Resource {
     Broker(Option<i32>),
     BrokerLogger(i32),
     Group(String),
+    /// A subscription to the metrics of clients (KIP-714).
+    ClientMetrics(String),
 }
 
 impl Resource {
@@ -30,12 +33,13 @@ impl Resource {
             Resource::Broker(_) => 4,
             Resource::BrokerLogger(_) => 8,
             Resource::Group(_) => GROUP_RESOURCE,
+            Resource::ClientMetrics(_) => CLIENT_METRICS_RESOURCE,
         }
     }
 
     fn name(&self) -> String {
         match self {
-            Resource::Topic(name) | Resource::Group(name) => name.clone(),
+            Resource::Topic(name) | Resource::Group(name) | Resource::ClientMetrics(name) => name.clone(),
             Resource::Broker(id) => id.map(|id| id.to_string()).unwrap_or_default(),
             Resource::BrokerLogger(id) => id.to_string(),
         }
@@ -59,6 +63,7 @@ impl Source {
     pub const DYNAMIC_BROKER: Source = Source(2);
     pub const DYNAMIC_DEFAULT_BROKER: Source = Source(3);
     pub const DEFAULT: Source = Source(5);
+    pub const CLIENT_METRICS: Source = Source(7);
     pub const GROUP: Source = Source(8);
 
     /// As Kafka's tools print it.
@@ -70,6 +75,7 @@ impl Source {
             4 => "STATIC_BROKER_CONFIG",
             5 => "DEFAULT_CONFIG",
             6 => "DYNAMIC_BROKER_LOGGER_CONFIG",
+            7 => "DYNAMIC_CLIENT_METRICS_CONFIG",
             8 => "DYNAMIC_GROUP_CONFIG",
             _ => "UNKNOWN",
         }
@@ -179,6 +185,20 @@ pub fn configured_groups(client: &mut Client) -> Result<Option<Vec<String>>, Cli
     }
 }
 
+/// The names of the client metrics subscriptions.
+///
+/// # Errors
+/// The broker's refusal.
+pub fn client_metrics(client: &mut Client) -> Result<Vec<String>, ClientError> {
+    let request = |version| {
+        let types = if version == 0 { Vec::new() } else { vec![CLIENT_METRICS_RESOURCE] };
+        ListConfigResourcesRequest::default().with_resource_types(types)
+    };
+    let response =
+        client.call_checked(&Target::Any, request, |response| settled(response.error_code, None))?;
+    Ok(response.config_resources.iter().map(|one| one.resource_name.to_string()).collect())
+}
+
 /// Changes single keys of a resource and leaves the others alone.
 ///
 /// # Errors
@@ -198,7 +218,9 @@ pub fn alter(client: &mut Client, resource: &Resource, changes: &[Change]) -> Re
         .with_resource_name(str_bytes(&resource.name()))
         .with_configs(configs.collect());
     let request = |_| IncrementalAlterConfigsRequest::default().with_resources(vec![asked.clone()]);
-    client.call_checked(&resource.target(), request, |answer| {
+    let is_for_quorum = client.is_for_controllers() && !matches!(resource, Resource::BrokerLogger(_));
+    let target = if is_for_quorum { client.writer() } else { resource.target() };
+    client.call_checked(&target, request, |answer| {
         let mut results = answer.responses.iter();
         let refused = results.find_map(|one| KafkaError::of(one.error_code, one.error_message.as_deref()));
         refused.map_or(Ok(()), |error| Err(ClientError::Refused(error)))

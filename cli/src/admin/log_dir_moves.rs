@@ -59,6 +59,19 @@ pub fn locate(client: &mut Client, targets: &Targets) -> Result<BTreeMap<Replica
     Ok(found)
 }
 
+/// The directory of each replica on a broker. For a replica that is moving, that is the one that it is leaving.
+///
+/// # Errors
+/// If the broker is down or refuses.
+pub fn current_dirs(client: &mut Client, broker: i32) -> Result<Targets, ClientError> {
+    let mut found = Targets::new();
+    for dir in records::log_dirs(client, broker)? {
+        let current = dir.replicas.into_iter().filter(|replica| !replica.future);
+        found.extend(current.map(|replica| (ReplicaId { broker, place: replica.place }, dir.path.clone())));
+    }
+    Ok(found)
+}
+
 /// Starts the moves, and returns each replica's error, if any. A move to the current directory cancels one in progress.
 ///
 /// # Errors

@@ -3,14 +3,13 @@
 use std::collections::BTreeMap;
 
 use kafka_protocol::error::ResponseError;
-use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestGroup;
-use kafka_protocol::messages::{
-    BrokerId, GroupId, ListOffsetsRequest, OffsetCommitRequest, OffsetFetchRequest,
-};
+use kafka_protocol::messages::{GroupId, OffsetCommitRequest, OffsetFetchRequest};
+use thalweg_messages::ListOffsetsRequest;
+use thalweg_messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 
 use super::leader::leaders;
 use super::{Place, by_topic, str_bytes, topic_name};
@@ -54,8 +53,13 @@ fn at_once(client: &mut Client, places: &[(Place, i64)]) -> Result<BTreeMap<Plac
         unled.into_iter().map(|(place, error)| (place, Err(error))).collect();
     for (leader, asked) in leaders {
         let topics = request_topics(&asked, &times);
-        let request =
-            |_| ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics.clone());
+        let timeout_ms = client.settings().request_timeout_ms();
+        let request = |_| ListOffsetsRequest {
+            replica_id: -1,
+            topics: topics.clone(),
+            timeout_ms,
+            ..Default::default()
+        };
         let answer = client.call(&Target::Broker(leader), request)?;
         for topic in &answer.topics {
             for partition in &topic.partitions {
@@ -71,17 +75,16 @@ fn at_once(client: &mut Client, places: &[(Place, i64)]) -> Result<BTreeMap<Plac
 fn request_topics(asked: &[Place], times: &BTreeMap<&Place, i64>) -> Vec<ListOffsetsTopic> {
     let mut topics: BTreeMap<&str, Vec<ListOffsetsPartition>> = BTreeMap::new();
     for place in asked {
-        let partition = ListOffsetsPartition::default()
-            .with_partition_index(place.partition)
-            .with_current_leader_epoch(-1)
-            .with_timestamp(times[place]);
+        let partition = ListOffsetsPartition {
+            partition_index: place.partition,
+            current_leader_epoch: -1,
+            timestamp: times[place],
+        };
         topics.entry(&place.topic).or_default().push(partition);
     }
     topics
         .into_iter()
-        .map(|(topic, partitions)| {
-            ListOffsetsTopic::default().with_name(topic_name(topic)).with_partitions(partitions)
-        })
+        .map(|(topic, partitions)| ListOffsetsTopic { name: str_bytes(topic), partitions })
         .collect()
 }
 

@@ -187,17 +187,24 @@ pub struct Elr {
     pub last_known: Vec<i32>,
 }
 
-/// The ELR of each partition of these topics. Metadata does not carry it.
+/// The ELR of each partition of these topics, `page` partitions at a time. Metadata does not carry it.
 ///
 /// # Errors
 /// When nobody answers in time, or the broker lacks DescribeTopicPartitions.
-pub fn eligible_leaders(client: &mut Client, names: &[&str]) -> Result<BTreeMap<Place, Elr>, ClientError> {
+pub fn eligible_leaders(
+    client: &mut Client,
+    names: &[&str],
+    page: i32,
+) -> Result<BTreeMap<Place, Elr>, ClientError> {
     let ids = |ids: &Option<Vec<BrokerId>>| ids.iter().flatten().map(|id| id.0).collect();
     let (mut found, mut names, mut cursor) = (BTreeMap::new(), names.to_vec(), None);
     // A request without topics would describe all.
     while !names.is_empty() {
         let topics = names.iter().map(|name| TopicRequest::default().with_name(topic_name(name))).collect();
-        let request = DescribeTopicPartitionsRequest::default().with_topics(topics).with_cursor(cursor);
+        let request = DescribeTopicPartitionsRequest::default()
+            .with_topics(topics)
+            .with_response_partition_limit(page)
+            .with_cursor(cursor);
         let (response, before) = (client.call(&Target::Any, |_| request.clone())?, found.len());
         for topic in &response.topics {
             let name = topic.name.as_ref().map_or("", |name| name.as_str());

@@ -8,8 +8,8 @@ use kafka_protocol::error::ResponseError;
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::{
-    DescribeProducersRequest, DescribeTransactionsRequest, ListTransactionsRequest, ProducerId,
-    TransactionalId, WriteTxnMarkersRequest,
+    DescribeProducersRequest, DescribeTransactionsRequest, InitProducerIdRequest, InitProducerIdResponse,
+    ListTransactionsRequest, ProducerId, TransactionalId, WriteTxnMarkersRequest,
 };
 
 use super::leader::leaders;
@@ -72,13 +72,33 @@ impl fmt::Display for Abortion {
     }
 }
 
-/// The transactional ids that a broker coordinates; with `producers`, only those of these.
+/// Which transactional ids are listed; by default all.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Filter<'a> {
+    pub producers: &'a [i64],
+    /// Only transactions that have been open for longer (KIP-994).
+    pub duration_ms: Option<i64>,
+    /// A regular expression (KIP-1152).
+    pub id_pattern: Option<&'a str>,
+}
+
+/// The transactional ids that a broker coordinates.
 ///
 /// # Errors
 /// The broker's refusal.
-pub fn list(client: &mut Client, broker: i32, producers: &[i64]) -> Result<Vec<Listing>, ClientError> {
-    let filter: Vec<ProducerId> = producers.iter().copied().map(ProducerId).collect();
-    let request = |_| ListTransactionsRequest::default().with_producer_id_filters(filter.clone());
+pub fn list(client: &mut Client, broker: i32, filter: Filter<'_>) -> Result<Vec<Listing>, ClientError> {
+    let needed = if filter.id_pattern.is_some() { 2 } else { i16::from(filter.duration_ms.is_some()) };
+    if client.version_of::<ListTransactionsRequest>(&Target::Broker(broker))? < needed {
+        return Err(ClientError::Unusable(format!(
+            "Broker {broker} does not support this filter, which needs ListTransactions version {needed}"
+        )));
+    }
+    let request = |_| {
+        ListTransactionsRequest::default()
+            .with_producer_id_filters(filter.producers.iter().copied().map(ProducerId).collect())
+            .with_duration_filter(filter.duration_ms.unwrap_or(-1))
+            .with_transactional_id_pattern(filter.id_pattern.map(str_bytes))
+    };
     let answer = client.call_checked(&Target::Broker(broker), request, |answer| {
         let failed = format!("ListTransactions request sent to broker {broker} failed");
         match ResponseError::try_from_code(answer.error_code) {
@@ -86,6 +106,9 @@ pub fn list(client: &mut Client, broker: i32, producers: &[i64]) -> Result<Vec<L
             Some(ResponseError::CoordinatorNotAvailable) => {
                 Err(ClientError::Unusable(format!("{failed} because the coordinator is shutting down")))
             }
+            Some(ResponseError::InvalidRegularExpression) => Err(ClientError::Unusable(
+                "The transactional id pattern is not a valid regular expression".to_owned(),
+            )),
             _ => refusal(answer.error_code, |_| format!("{failed} with an unexpected exception")),
         }
     })?;
@@ -131,6 +154,25 @@ pub fn describe(client: &mut Client, id: &str) -> Result<Description, ClientErro
         start_ms: Some(one.transaction_start_time_ms).filter(|start| *start >= 0),
         partitions: places.collect(),
     })
+}
+
+/// Bumps the producer epoch of a transactional id, for which its coordinator aborts an open transaction.
+///
+/// # Errors
+/// The coordinator's refusal.
+pub fn fence(client: &mut Client, id: &str) -> Result<(), ClientError> {
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(TransactionalId(str_bytes(id))))
+        .with_transaction_timeout_ms(client.settings().request_timeout_ms());
+    let check = |response: &InitProducerIdResponse| match ResponseError::try_from_code(response.error_code) {
+        // The abort is in progress. The client retries the second code, but not the first.
+        Some(ResponseError::ConcurrentTransactions) => Err(ClientError::refused(
+            ResponseError::CoordinatorLoadInProgress.code(),
+            Some("The transaction is still being aborted"),
+        )),
+        _ => super::settled(response.error_code, None),
+    };
+    client.call_checked(&Target::Transaction(id.to_owned()), |_| request.clone(), check).map(drop)
 }
 
 /// Whether a coordinator does not know the id that was asked for.

@@ -2,6 +2,9 @@
 
 use std::fmt;
 use std::net::ToSocketAddrs;
+use std::time::{Duration, Instant};
+
+use crate::bounds::RESOLVE_INTERVAL;
 
 /// Where a broker listens.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -33,8 +36,23 @@ pub fn parse_bootstrap(list: &str) -> Result<Vec<Address>, String> {
     }
 }
 
+/// The same, for a list with a host that can be resolved now, or within `bootstrap.resolve.timeout.ms`.
+///
+/// # Errors
+/// As [`parse_bootstrap`], or if there is no such host.
+pub fn resolvable_bootstrap(list: &str, timeout: Duration) -> Result<Vec<Address>, String> {
+    let (addresses, began) = (parse_bootstrap(list)?, Instant::now());
+    while !addresses.iter().any(Address::is_known) {
+        if began.elapsed() >= timeout {
+            return Err(UNRESOLVABLE.to_owned());
+        }
+        std::thread::sleep(RESOLVE_INTERVAL);
+    }
+    Ok(addresses)
+}
+
 /// What Kafka's clients say when there is no server to try.
-pub const UNRESOLVABLE: &str = "No resolvable bootstrap urls given in bootstrap.servers";
+const UNRESOLVABLE: &str = "No resolvable bootstrap urls given in bootstrap.servers";
 
 impl Address {
     /// A broker's address in a response.
@@ -51,7 +69,7 @@ impl Address {
     }
 
     /// Whether the host's name can be resolved. Blocks for as long as that takes.
-    pub fn is_known(&self) -> bool {
+    fn is_known(&self) -> bool {
         (self.host.as_str(), self.port).to_socket_addrs().is_ok()
     }
 }
@@ -63,9 +81,10 @@ fn parse_one(text: &str) -> Result<Address, String> {
     let invalid = || format!("Invalid url in bootstrap.servers: {text}");
     let (host, port) = split.ok_or_else(invalid)?;
     let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+    // Java resolves an empty host to the loopback address.
+    let host = if host.is_empty() { "localhost" } else { host };
     match u16::try_from(port) {
-        Ok(port) if !host.is_empty() => Ok(Address { host: host.to_owned(), port }),
-        Ok(_) => Err(invalid()),
+        Ok(port) => Ok(Address { host: host.to_owned(), port }),
         Err(_) => Err(format!("Invalid port in bootstrap.servers: {text}")),
     }
 }
@@ -87,5 +106,12 @@ mod tests {
         assert_eq!(parse_bootstrap("localhost").unwrap_err(), "Invalid url in bootstrap.servers: localhost");
         assert!(parse_bootstrap("a:1,b:x").unwrap_err().ends_with("b:x"));
         assert!(parse_bootstrap("").unwrap_err().starts_with("No resolvable"));
+    }
+
+    #[test]
+    fn an_empty_host_is_this_machine() {
+        let parsed = parse_bootstrap(":1,PLAINTEXT://:2,[]:3").unwrap();
+        assert_eq!(crate::java::join(parsed, ","), "localhost:1,localhost:2,localhost:3");
+        assert!(parse_bootstrap(":").is_err());
     }
 }

@@ -12,7 +12,7 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::{Request, StrBytes};
 
-use super::{Address, ClientError, Connection, Settings, UNRESOLVABLE, parse_bootstrap};
+use super::{Address, ClientError, Connection, Settings, resolvable_bootstrap};
 
 /// The endpoint types of DescribeCluster.
 const BROKER_ENDPOINT: i8 = 1;
@@ -66,10 +66,8 @@ impl Client {
     /// # Errors
     /// When an address is none, or no host is known.
     pub fn new(bootstrap: &str, settings: Settings) -> Result<Client, ClientError> {
-        let bootstrap = parse_bootstrap(bootstrap).map_err(ClientError::Bootstrap)?;
-        if !bootstrap.iter().any(Address::is_known) {
-            return Err(ClientError::Bootstrap(UNRESOLVABLE.to_owned()));
-        }
+        let bootstrap =
+            resolvable_bootstrap(bootstrap, settings.resolve_timeout).map_err(ClientError::Bootstrap)?;
         Ok(Client {
             bootstrap,
             settings,
@@ -88,6 +86,15 @@ impl Client {
     /// As [`Client::new`].
     pub fn for_controllers(bootstrap: &str, settings: Settings) -> Result<Client, ClientError> {
         Ok(Client { is_for_controllers: true, ..Client::new(bootstrap, settings)? })
+    }
+
+    pub fn is_for_controllers(&self) -> bool {
+        self.is_for_controllers
+    }
+
+    /// Who takes a change of the cluster's metadata. Every broker forwards it, but a standby controller does not.
+    pub fn writer(&self) -> Target {
+        if self.is_for_controllers { Target::Controller } else { Target::Any }
     }
 
     /// The version in which a request would be sent to `target`.

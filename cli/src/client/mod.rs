@@ -10,8 +10,9 @@ mod cluster;
 mod connection;
 mod error;
 mod settings;
+pub mod unused;
 
-pub use address::{Address, UNRESOLVABLE, parse_bootstrap};
+pub use address::{Address, parse_bootstrap, resolvable_bootstrap};
 pub use cluster::{Client, Node, Target};
 pub use connection::{Connection, connect};
 pub use error::{ClientError, KafkaError, exception};

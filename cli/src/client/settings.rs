@@ -1,14 +1,31 @@
-//! `--command-config`: the properties of a client that mean something here, and a clear no to those that
-//! would change what the tool does and cannot be had.
+//! `--command-config` of the admin tools: each key is applied, causes a warning, or stops the tool.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use thalweg_security::client::{Security, SettingError};
-use thalweg_security::placeholder;
+use thalweg_security::client::{self, Security, SettingError};
+use thalweg_security::placeholder::{self, Resolved};
 
+use super::unused::{self, Unused};
 use crate::java;
+
+/// Keys of the admin client alone. Requests are retried until `default.api.timeout.ms` is over, each time with new metadata.
+const UNUSED: Unused = &[("metadata.max.age.ms", &["300000"]), ("retries", &["2147483647"])];
+
+/// Keys in milliseconds, each with the lowest value that is valid, and the lowest that can be applied.
+const TIMES: [(&str, i64, i64); 7] = [
+    ("request.timeout.ms", 0, 1),
+    ("default.api.timeout.ms", 0, 0),
+    ("retry.backoff.ms", 0, 0),
+    ("retry.backoff.max.ms", 0, 0),
+    ("socket.connection.setup.timeout.ms", i64::MIN, 1),
+    ("socket.connection.setup.timeout.max.ms", i64::MIN, 1),
+    ("bootstrap.resolve.timeout.ms", 0, 0),
+];
+
+/// The longest time, about 25 days: requests carry timeouts in 32 bits.
+const MILLIS_MAX: i64 = i32::MAX as i64;
 
 /// The settings of a client, with the defaults of Kafka's admin client.
 #[derive(Debug, Clone)]
@@ -22,10 +39,14 @@ pub struct Settings {
     pub retry_backoff: Duration,
     /// `socket.connection.setup.timeout.ms`
     pub connect_timeout: Duration,
+    /// `bootstrap.resolve.timeout.ms`: how long to wait for a bootstrap host to become resolvable.
+    pub resolve_timeout: Duration,
     /// `security.protocol`, `ssl.*`, `sasl.*`
     pub security: Security,
     /// Everything in the file, for tools with more to read in it.
     pub properties: BTreeMap<String, String>,
+    /// About numbers that were adjusted, and credentials that are not used.
+    pub warnings: Vec<String>,
 }
 
 impl Default for Settings {
@@ -36,8 +57,10 @@ impl Default for Settings {
             api_timeout: Duration::from_secs(60),
             retry_backoff: Duration::from_millis(100),
             connect_timeout: Duration::from_millis(super::super::bounds::CONNECT_MS_MAX),
+            resolve_timeout: Duration::ZERO,
             security: Security::default(),
             properties: BTreeMap::new(),
+            warnings: Vec::new(),
         }
     }
 }
@@ -69,8 +92,7 @@ impl Settings {
         i32::try_from(self.request_timeout.as_millis()).unwrap_or(i32::MAX)
     }
 
-    /// Reads a file of Java properties on top of the defaults. Keys without meaning
-    /// here are accepted, as in Kafka.
+    /// Reads a file of Java properties on top of the defaults.
     ///
     /// # Errors
     /// When the file cannot be read, a number is none, or what secures the client cannot be had.
@@ -89,28 +111,50 @@ impl Settings {
         let invalid = |message| SettingError::Invalid(message);
         let resolved = placeholder::resolve(&mut given).map_err(|error| invalid(error.to_string()))?;
         let mut settings = Settings { properties: given.clone(), ..Settings::default() };
-        for (key, value) in &given {
-            let millis = || millis(key, value, resolved.written(key).unwrap_or(value));
-            match key.as_str() {
-                "client.id" => settings.client_id.clone_from(value),
-                "request.timeout.ms" => settings.request_timeout = millis()?,
-                "default.api.timeout.ms" => settings.api_timeout = millis()?,
-                "retry.backoff.ms" => settings.retry_backoff = millis()?,
-                "socket.connection.setup.timeout.ms" => settings.connect_timeout = millis()?,
-                _ => {}
-            }
+        if let Some(id) = given.get("client.id") {
+            settings.client_id.clone_from(id);
         }
+        settings.apply_times(&resolved)?;
         settings.security =
             Security::of(&given).map_err(|error| invalid(resolved.redact(&error.to_string())))?;
+        settings.warnings.extend(unused::security_warning(&given, settings.security.protocol()));
         Ok(settings)
     }
-}
 
-fn millis(key: &str, value: &str, written: &str) -> Result<Duration, SettingsError> {
-    let no_number = || SettingsError::NoNumber { key: key.to_owned(), value: written.to_owned() };
-    let millis: u32 =
-        value.trim().parse().ok().filter(|millis| *millis <= i32::MAX as u32).ok_or_else(no_number)?;
-    Ok(Duration::from_millis(u64::from(millis)))
+    /// Backoff and connection timeout do not grow here, so their maximums only cap them.
+    fn apply_times(&mut self, resolved: &Resolved) -> Result<(), SettingsError> {
+        let mut times = [None; TIMES.len()];
+        for (time, (key, valid_min, applied_min)) in times.iter_mut().zip(TIMES) {
+            let Some(value) = self.properties.get(key) else { continue };
+            let written = resolved.written(key).unwrap_or(value).to_owned();
+            let given = value.trim().parse::<i64>().ok().filter(|millis| *millis >= valid_min);
+            let given = given.ok_or(SettingsError::NoNumber { key: key.to_owned(), value: written })?;
+            let applied = given.clamp(applied_min, MILLIS_MAX);
+            self.warnings.extend((applied != given).then(|| unused::adjusted(key, given, applied)));
+            *time = Some(Duration::from_millis(applied.unsigned_abs()));
+        }
+        let [request, api, backoff, backoff_max, connect, connect_max, resolve] = times;
+        self.request_timeout = request.unwrap_or(self.request_timeout);
+        self.api_timeout = api.unwrap_or(self.api_timeout.max(self.request_timeout));
+        self.retry_backoff = backoff.unwrap_or(self.retry_backoff).min(backoff_max.unwrap_or(Duration::MAX));
+        self.connect_timeout =
+            connect.unwrap_or(self.connect_timeout).min(connect_max.unwrap_or(Duration::MAX));
+        self.resolve_timeout = resolve.unwrap_or(self.resolve_timeout);
+        Ok(())
+    }
+
+    /// The warning about the keys that an admin tool does not apply. The command line replaces the bootstrap addresses.
+    pub fn unused_warning(&self) -> Option<String> {
+        let is_used = |name: &str, value: &str| {
+            ["bootstrap.controllers", "bootstrap.servers", "client.id", "security.providers"].contains(&name)
+                || TIMES.iter().any(|(key, ..)| *key == name)
+                || client::is_key(name)
+                || placeholder::is_key(name)
+                || unused::is_quiet(&[unused::COMMON, unused::CONNECTION, UNUSED], name, value) == Some(true)
+        };
+        let names = self.properties.iter().filter(|(name, value)| !is_used(name, value));
+        unused::warning(&names.map(|(name, _)| name.as_str()).collect::<Vec<_>>())
+    }
 }
 
 #[cfg(test)]
@@ -145,6 +189,15 @@ mod tests {
         let settings = from("client.id=me\nrequest.timeout.ms = 5\nbatch.size=9\n").unwrap();
         assert_eq!((settings.client_id.as_str(), settings.request_timeout.as_millis()), ("me", 5));
         assert_eq!(settings.properties["batch.size"], "9");
+        assert!(settings.unused_warning().unwrap().ends_with("no effect in this tool: batch.size"));
+    }
+
+    #[test]
+    fn credentials_without_a_security_protocol_cause_a_warning() {
+        let settings =
+            from("ssl.truststore.location=/no\nsasl.jaas.config=hunter2\nssl.keystore.location=").unwrap();
+        let expected = "These configurations have no effect with security.protocol=PLAINTEXT: sasl.jaas.config, ssl.truststore.location";
+        assert_eq!(settings.warnings, [expected]);
     }
 
     #[test]

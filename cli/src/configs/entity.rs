@@ -16,13 +16,22 @@ pub enum Kind {
     Ip,
     BrokerLogger,
     Group,
+    ClientMetrics,
 }
 
-const KINDS: [Kind; 7] =
-    [Kind::Topic, Kind::Client, Kind::User, Kind::Broker, Kind::Ip, Kind::BrokerLogger, Kind::Group];
+const KINDS: [Kind; 8] = [
+    Kind::Topic,
+    Kind::Client,
+    Kind::User,
+    Kind::Broker,
+    Kind::Ip,
+    Kind::BrokerLogger,
+    Kind::Group,
+    Kind::ClientMetrics,
+];
 
 /// The short options with a name, in the order in which Kafka's tool takes them, and those for defaults.
-const FLAGS: [(&str, Kind); 7] = [
+const FLAGS: [(&str, Kind); 8] = [
     ("topic", Kind::Topic),
     ("client", Kind::Client),
     ("user", Kind::User),
@@ -30,6 +39,7 @@ const FLAGS: [(&str, Kind); 7] = [
     ("broker-logger", Kind::BrokerLogger),
     ("ip", Kind::Ip),
     ("group", Kind::Group),
+    ("client-metrics", Kind::ClientMetrics),
 ];
 const DEFAULT_FLAGS: [(&str, Kind); 4] = [
     ("client-defaults", Kind::Client),
@@ -48,6 +58,7 @@ impl Kind {
             Kind::Ip => "ips",
             Kind::BrokerLogger => "broker-loggers",
             Kind::Group => "groups",
+            Kind::ClientMetrics => "client-metrics",
         }
     }
 
@@ -103,10 +114,11 @@ impl Entities {
 }
 
 fn check_supported(options: &Parsed, kinds: &[Kind], unknown: Option<&String>) -> Result<(), Failure> {
-    let (supported, connection): (&[Kind], _) = match options.has("bootstrap-server") {
-        true => (&KINDS, "--bootstrap-server"),
-        false => (&[Kind::User, Kind::Broker], "--zookeeper"),
-    };
+    let (supported, connection): (&[Kind], _) =
+        match options.has("bootstrap-server") || options.has("bootstrap-controller") {
+            true => (&KINDS, "--bootstrap-server"),
+            false => (&[Kind::User, Kind::Broker], "--zookeeper"),
+        };
     let unsupported = kinds.iter().find(|kind| !supported.contains(kind)).map(|kind| kind.plural());
     let Some(invalid) = unknown.map(String::as_str).or(unsupported) else { return Ok(()) };
     Err(Failure::message(format!(

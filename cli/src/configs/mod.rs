@@ -60,10 +60,10 @@ fn without_passwords(words: &[String]) -> String {
 }
 
 fn perform(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result<(), Failure> {
-    let mut client = session::connect(options)?;
+    let mut client = session::connect_to_either(options, session::settings(options)?)?;
     if options.has("describe") {
         return match entities.first() {
-            Kind::Topic | Kind::Group | Kind::Broker | Kind::BrokerLogger => {
+            Kind::Topic | Kind::Group | Kind::ClientMetrics | Kind::Broker | Kind::BrokerLogger => {
                 resource::describe(&mut client, entities, options.has("all"), out)
             }
             Kind::User | Kind::Client => {
@@ -78,7 +78,7 @@ fn perform(options: &Parsed, entities: &Entities, out: &mut dyn Write) -> Result
     }
     let changes = changes::Changes::of(options, out)?;
     match entities.first() {
-        Kind::Topic | Kind::Group | Kind::Broker | Kind::BrokerLogger => {
+        Kind::Topic | Kind::Group | Kind::ClientMetrics | Kind::Broker | Kind::BrokerLogger => {
             resource::alter(&mut client, entities, &changes)?
         }
         Kind::User | Kind::Client => {

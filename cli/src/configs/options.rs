@@ -5,6 +5,7 @@ use std::net::ToSocketAddrs;
 use super::entity::{Entities, Kind};
 use crate::failure::Failure;
 use crate::options::{HELP, Parsed, Spec, VERSION, flag, text};
+use crate::session::BOOTSTRAP_CONTROLLER;
 
 pub const SPEC: Spec = Spec {
     options: &[
@@ -23,6 +24,7 @@ pub const SPEC: Spec = Spec {
             "server to connect to",
             "The brokers to connect to, as a comma-separated list of HOST:PORT.",
         ),
+        BOOTSTRAP_CONTROLLER,
         text("command-config", "command config property file", "A client properties file."),
         flag("alter", "Change the configuration."),
         flag("describe", "Show the configuration."),
@@ -30,7 +32,7 @@ pub const SPEC: Spec = Spec {
         text(
             "entity-type",
             "entity type",
-            "The entity type: topics, clients, users, brokers, broker-loggers, ips or groups.",
+            "The entity type: topics, clients, users, brokers, broker-loggers, ips, groups or client-metrics.",
         ),
         text(
             "entity-name",
@@ -60,6 +62,7 @@ pub const SPEC: Spec = Spec {
         text("ip", "address", "An IP address."),
         flag("ip-defaults", "The default for all IP addresses."),
         text("group", "group id", "A consumer group or share group."),
+        text("client-metrics", "name", "A subscription to client metrics."),
         HELP,
         VERSION,
     ],
@@ -83,8 +86,14 @@ pub fn check(options: &Parsed, entities: &Entities) -> Result<(), Failure> {
             entities.kinds_text()
         )));
     }
-    if options.has("describe") && entities.has(Kind::Group) && defaulted {
-        return Err(Failure::message("--entity-default must not be specified with --describe of groups"));
+    if options.has("describe")
+        && (entities.has(Kind::Group) || entities.has(Kind::ClientMetrics))
+        && defaulted
+    {
+        let kinds = entities.kinds_text();
+        return Err(Failure::message(format!(
+            "--entity-default must not be specified with --describe of {kinds}"
+        )));
     }
     if options.has("alter") {
         check_alter(options, entities, named, defaulted)?;
@@ -104,7 +113,8 @@ pub fn check_action(options: &Parsed) -> Result<(), Failure> {
 }
 
 fn check_connection(options: &Parsed) -> Result<(), Failure> {
-    let refusal = match (options.has("bootstrap-server"), options.has("zookeeper")) {
+    let has_cluster = options.has("bootstrap-server") || options.has("bootstrap-controller");
+    let refusal = match (has_cluster, options.has("zookeeper")) {
         (false, false) => "One of the required --bootstrap-server or --zookeeper arguments must be specified",
         (true, true) => "Only one of --bootstrap-server or --zookeeper must be specified",
         (false, true) if options.has("all") => "--bootstrap-server must be specified for --all",

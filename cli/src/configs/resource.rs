@@ -22,6 +22,14 @@ pub fn describe(
         Some(name) if kind == Kind::Group && !all && is_unknown_group(client, name)? => {
             return Ok(writeln!(out, "The group '{name}' doesn't exist and doesn't have dynamic config.")?);
         }
+        Some(name)
+            if kind == Kind::ClientMetrics && !all && !configs::client_metrics(client)?.contains(name) =>
+        {
+            return Ok(writeln!(
+                out,
+                "The client-metric '{name}' doesn't exist and doesn't have dynamic config."
+            )?);
+        }
         Some(name) => vec![name.clone()],
         None => every(client, kind)?,
     };
@@ -56,6 +64,9 @@ fn every(client: &mut Client, kind: Kind) -> Result<Vec<String>, Failure> {
     if kind == Kind::Group {
         return every_group(client);
     }
+    if kind == Kind::ClientMetrics {
+        return Ok(configs::client_metrics(client)?);
+    }
     let mut names: Vec<String> = client.nodes()?.iter().map(|node| node.id.to_string()).collect();
     names.push(String::new());
     Ok(names)
@@ -87,9 +98,17 @@ fn own(
     all: bool,
 ) -> Result<Vec<Entry>, Failure> {
     let (resource, source) = resource(kind, name)?;
+    if let Resource::Broker(Some(id)) | Resource::BrokerLogger(id) = resource
+        && client.is_for_controllers()
+        && client.nodes()?.iter().all(|node| node.id != id)
+    {
+        return Err(Failure::message(format!(
+            "Node {id} is not a controller. For a broker, use --bootstrap-server."
+        )));
+    }
     let mut entries = configs::describe(client, &resource, synonyms)?;
     match kind {
-        Kind::Group => entries.sort_by(|a, b| a.name.cmp(&b.name)),
+        Kind::Group | Kind::ClientMetrics => entries.sort_by(|a, b| a.name.cmp(&b.name)),
         _ => java::hash_map_order(&mut entries, |entry| &entry.name),
     }
     entries.retain(|entry| all || source.is_none_or(|source| entry.source == source));
@@ -108,6 +127,7 @@ fn resource(kind: Kind, name: &str) -> Result<(Resource, Option<Source>), Failur
     Ok(match kind {
         Kind::Topic => (Resource::Topic(name.to_owned()), Some(Source::TOPIC)),
         Kind::Group => (Resource::Group(name.to_owned()), Some(Source::GROUP)),
+        Kind::ClientMetrics => (Resource::ClientMetrics(name.to_owned()), Some(Source::CLIENT_METRICS)),
         Kind::Broker if name.is_empty() => (Resource::Broker(None), Some(Source::DYNAMIC_DEFAULT_BROKER)),
         Kind::Broker => (Resource::Broker(Some(id()?)), Some(Source::DYNAMIC_BROKER)),
         _ => (Resource::BrokerLogger(id()?), None),
@@ -118,8 +138,10 @@ fn resource(kind: Kind, name: &str) -> Result<(Resource, Option<Source>), Failur
 /// tool sends all of them anew.
 pub fn alter(client: &mut Client, entities: &Entities, changes: &Changes) -> Result<(), Failure> {
     let (kind, name) = (entities.first(), &entities.names[0]);
-    // Kafka 4 lets a user delete a key that is not set.
-    if kind != Kind::Group {
+    // Controllers cannot describe a broker, and a group or subscription need not exist yet.
+    if kind == Kind::BrokerLogger
+        || matches!(kind, Kind::Topic | Kind::Broker) && !client.is_for_controllers()
+    {
         check_keys(client, kind, name, changes)?;
     }
     let set = changes.set.iter().map(|(key, value)| Change::Set(key.clone(), value.clone()));
@@ -128,17 +150,17 @@ pub fn alter(client: &mut Client, entities: &Entities, changes: &Changes) -> Res
     Ok(configs::alter(client, &resource(kind, name)?.0, &all)?)
 }
 
-/// Rejects the deletion of a key that is not set, and a logger that does not exist.
+/// Rejects a logger that does not exist. As in Kafka 4, deleting a key that is not set is no error.
 fn check_keys(client: &mut Client, kind: Kind, name: &str, changes: &Changes) -> Result<(), Failure> {
     let entries = own(client, kind, name, false, false)?;
     let known = |key: &String| entries.iter().any(|entry| entry.name == *key);
-    let mut invalid: Vec<String> = changes.deleted.iter().filter(|key| !known(key)).cloned().collect();
-    if kind == Kind::BrokerLogger {
-        invalid.extend(changes.set.keys().filter(|key| !known(key)).cloned());
+    let unset = changes.deleted.iter().filter(|key| !known(key));
+    if kind != Kind::BrokerLogger {
+        unset.for_each(|key| tell!("WARN {key} is not set, so deleting it changes nothing."));
+        return Ok(());
     }
-    if !invalid.is_empty() {
-        let what = if kind == Kind::BrokerLogger { "broker logger(s)" } else { "config(s)" };
-        return Err(Failure::message(format!("Invalid {what}: {}", invalid.join(","))));
+    match java::join(unset.chain(changes.set.keys().filter(|key| !known(key))), ",").as_str() {
+        "" => Ok(()),
+        invalid => Err(Failure::message(format!("Invalid broker logger(s): {invalid}"))),
     }
-    Ok(())
 }

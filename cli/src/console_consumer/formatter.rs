@@ -7,7 +7,8 @@ use thalweg_messages::record::{CONSUMER_OFFSETS, SHARE_GROUP_STATE};
 
 use super::deserializer::Deserializer;
 use crate::coordinator_record::{
-    CoordinatorRecordError, format_group, format_offset, format_transaction, is_newer_type, json,
+    CoordinatorRecordError, format_group, format_offset, format_transaction, format_transaction_json,
+    is_newer_type, json,
 };
 use crate::record_client::Properties;
 use crate::record_client::exception::Exception;
@@ -55,6 +56,7 @@ pub enum Formatter {
     Offsets,
     Groups,
     Transactions,
+    TransactionsAsJson,
     /// Kafka 4's formatter for these record types of an internal topic.
     Json(json::Topic, RangeInclusive<i16>),
 }
@@ -94,6 +96,9 @@ impl Formatter {
             "org.apache.kafka.tools.consumer.group.share.ShareGroupStateMessageFormatter" => {
                 Ok(Formatter::Json(SHARE_GROUP_STATE, 0..=1))
             }
+            "org.apache.kafka.tools.consumer.TransactionLogMessageFormatter" => {
+                Ok(Formatter::TransactionsAsJson)
+            }
             other => Err(Exception::new("java.lang.ClassNotFoundException", other)),
         }
     }
@@ -115,9 +120,14 @@ impl Formatter {
                 let Some(key) = record.key else { return Ok(()) };
                 out.write_all(json::format(topic, kinds, key, record.value)?.unwrap_or_default().as_bytes())?;
             }
-            Formatter::Transactions => {
+            Formatter::Transactions | Formatter::TransactionsAsJson => {
                 let Some(key) = record.key else { return Ok(()) };
-                out.write_all(format_transaction(key, record.value)?.as_bytes())?;
+                let format = if matches!(self, Formatter::Transactions) {
+                    format_transaction
+                } else {
+                    format_transaction_json
+                };
+                out.write_all(format(key, record.value)?.as_bytes())?;
             }
         }
         Ok(())

@@ -12,7 +12,6 @@
 mod deserializer;
 pub(crate) mod formatter;
 pub(crate) mod options;
-mod subscription;
 
 use std::io::Write;
 use std::time::{Duration, Instant};
@@ -26,7 +25,6 @@ use thalweg_engine::format::names::check_topic_name;
 
 use self::formatter::{FormatError, Formatter, Incoming, Stamp};
 use self::options::{From, Settings, Source};
-use self::subscription::Subscription;
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::beginning::Beginning;
@@ -34,6 +32,7 @@ use crate::record_client::consumer::{self, Trouble};
 use crate::record_client::exception;
 use crate::record_client::log::{self, Level};
 use crate::record_client::signal::Signals;
+use crate::record_client::subscription::Subscription;
 use crate::tool::Tool;
 
 pub use options::number_below;
@@ -109,7 +108,7 @@ fn begin(
             };
             let mut assignment = TopicPartitionList::new();
             assignment.add_partition_offset(topic, *partition, offset).map_err(failed)?;
-            consumer.assign(&assignment).map_err(failed)?;
+            consumer.context().assign(consumer, assignment).map_err(failed)?;
             Ok(Subscription::fixed(topic))
         }
     }

@@ -32,7 +32,7 @@ const OPTIONS: &[Opt] = &[
          $GroupMetadataMessageFormatter, \
          kafka.coordinator.transaction.TransactionLog$TransactionLogMessageFormatter. In Kafka 4's \
          org.apache.kafka.tools.consumer: the first three, and for JSON OffsetsMessageFormatter, \
-         GroupMetadataMessageFormatter, ShareGroupMessageFormatter and group.share.ShareGroupStateMessageFormatter.",
+         GroupMetadataMessageFormatter, TransactionLogMessageFormatter, ShareGroupMessageFormatter and group.share.ShareGroupStateMessageFormatter.",
     )
     .or("kafka.tools.DefaultMessageFormatter"),
     text(

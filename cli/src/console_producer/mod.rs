@@ -28,7 +28,8 @@ use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::exception::{self, Exception};
 use crate::record_client::log::{self, Level};
-use crate::record_client::producer::{self, Outgoing, Sender};
+use crate::record_client::producer;
+use crate::record_client::sender::{Outgoing, Sender};
 use crate::record_client::signal::Signals;
 use crate::tool::Tool;
 

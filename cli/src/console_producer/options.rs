@@ -1,6 +1,7 @@
 //! The options of `kafka-console-producer.sh` in Kafka 3.2.0, and the producer's
 //! properties that they amount to.
 
+use crate::client::parse_bootstrap;
 use crate::failure::Failure;
 use crate::options::{HELP, Opt, Parsed, Spec, VERSION, flag, integer, long, text};
 use crate::record_client::Properties;
@@ -131,13 +132,7 @@ pub fn servers(options: &Parsed) -> Result<&str, Failure> {
 /// The same, checked for their form.
 fn bootstrap(options: &Parsed) -> Result<String, Failure> {
     let named = servers(options)?;
-    let well_formed = |server: &str| {
-        server
-            .trim()
-            .rsplit_once(':')
-            .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
-    };
-    if !named.split(',').all(well_formed) {
+    if parse_bootstrap(named).is_err() {
         return Err(Failure::usage("Please provide valid host:port like host1:9091,host2:9092\n "));
     }
     Ok(named.to_owned())

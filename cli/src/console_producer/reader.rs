@@ -7,7 +7,7 @@
 
 use crate::record_client::Properties;
 use crate::record_client::exception::Exception;
-use crate::record_client::producer::{Outgoing, RecordHeader};
+use crate::record_client::sender::{Outgoing, RecordHeader};
 
 /// Reads records from lines.
 #[derive(Debug)]

@@ -24,6 +24,7 @@ use crate::record_client::log::{self, Level};
 use crate::record_client::metrics::{self, Metrics, Side};
 use crate::record_client::property;
 use crate::record_client::signal::Signals;
+use crate::record_client::subscription::Subscription;
 use crate::tool::Tool;
 
 pub const TOOL: Tool = Tool {
@@ -42,7 +43,10 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         )?;
     }
     let count = options::count_option(options)?;
-    options.require(&["topic", count])?;
+    if options.has("include") && options.has("topic") {
+        return Err(Failure::usage("Exactly one of the following arguments is required: [topic], [include]"));
+    }
+    options.require(&[if options.has("include") { "include" } else { "topic" }, count])?;
     for option in [count, "threads", "num-fetch-threads", "timeout"] {
         options.checked(option)?;
     }
@@ -59,8 +63,7 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let context = Watch { joining: Mutex::new(Joining::new()), metrics: Metrics::default() };
     let consumer = config.consumer(context)?;
     let client_id = config.given.get("client.id").unwrap_or_default();
-    let portion = Portion::of(&config);
-    let mut test = Test::new(options, consumer, portion, signals, reporter, client_id)?;
+    let mut test = Test::new(options, consumer, &config, signals, reporter, client_id)?;
     test.run(out)?;
     if options.has("print-metrics") {
         let metrics = &test.consumer.context().metrics;
@@ -128,7 +131,7 @@ struct Test<'a> {
     signals: Signals,
     reporter: Reporter,
     client_id: &'a str,
-    topic: String,
+    subscription: Subscription,
     records_wanted: u64,
     patience: Duration,
 }
@@ -137,19 +140,27 @@ impl<'a> Test<'a> {
     fn new(
         options: &Parsed,
         consumer: BaseConsumer<Watch>,
-        portion: Portion,
+        config: &property::Translated,
         signals: Signals,
         reporter: Reporter,
         client_id: &'a str,
     ) -> Result<Test<'a>, Failure> {
         let patience = options.number::<i64>("timeout")?.unwrap_or(10_000);
+        let subscription = match options.value("include")? {
+            Some(pattern) => Subscription::matching(pattern, config)?,
+            None => {
+                let topic = options.value("topic")?.unwrap_or_default();
+                consumer.subscribe(&[topic]).map_err(|error| property::refused(&error))?;
+                Subscription::fixed(topic)
+            }
+        };
         Ok(Test {
             consumer,
-            portion,
+            portion: Portion::of(config),
             signals,
             reporter,
             client_id,
-            topic: options.value("topic")?.unwrap_or_default().to_owned(),
+            subscription,
             records_wanted: options
                 .number::<i64>(options::count_option(options)?)?
                 .and_then(|count| u64::try_from(count).ok())
@@ -162,7 +173,6 @@ impl<'a> Test<'a> {
         let begun = jiff::Zoned::now();
         let started = Instant::now();
         *self.consumer.context().joining() = Joining::new();
-        self.consumer.subscribe(&[&self.topic]).map_err(|error| property::refused(&error))?;
         let read = self.consume(out)?;
         let elapsed = started.elapsed();
         if read.records < self.records_wanted {
@@ -184,12 +194,14 @@ impl<'a> Test<'a> {
             && last_record.elapsed() <= self.patience
             && self.signals.exit_code().is_none()
         {
+            self.subscription.refresh(&self.consumer).map_err(|error| property::refused(&error))?;
             let mut sizes = Vec::new();
             let fault = self.portion.take(&self.consumer, Duration::from_millis(100), |message| {
                 sizes.push(consumer::payload_bytes(&message));
             });
             if let Some(error) = fault
-                && let Trouble::Ends(exception) = consumer::judge(&error, self.client_id, &self.topic)
+                && let Trouble::Ends(exception) =
+                    consumer::judge(&error, self.client_id, self.subscription.name())
             {
                 log::write(Level::Error, "kafka.tools.ConsumerPerformance$", &exception);
                 return Err(Failure::message(exception.to_string()));

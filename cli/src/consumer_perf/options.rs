@@ -12,7 +12,12 @@ pub const SPEC: Spec = Spec { options: OPTIONS, abbreviations: false };
 const OPTIONS: &[Opt] = &[
     text("bootstrap-server", "server to connect to", "REQUIRED unless --broker-list is given: HOST:PORT,..."),
     text("broker-list", "broker-list", "DEPRECATED: use --bootstrap-server, which takes precedence."),
-    text("topic", "topic", "REQUIRED: the topic to read."),
+    text("topic", "topic", "REQUIRED unless --include is given: the topic to read."),
+    text(
+        "include",
+        "Java regex (String)",
+        "A regular expression: every topic whose whole name matches is read.",
+    ),
     long("messages", "count", "REQUIRED: how many records to read."),
     text("group", "gid", "The consumer group to join. Default: a group with a random suffix."),
     integer("fetch-size", "size", "The maximum bytes per partition in one fetch response.").or("1048576"),

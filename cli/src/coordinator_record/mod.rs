@@ -11,7 +11,9 @@ mod scala;
 mod transaction;
 
 pub use group::{dump, format_group, format_offset, is_newer_type};
-pub use transaction::{dump as dump_transaction, format as format_transaction};
+pub use transaction::{
+    dump as dump_transaction, format as format_transaction, format_json as format_transaction_json,
+};
 
 use thalweg_protocol::coordinator::RecordError;
 use thalweg_protocol::wire::WireError;

@@ -80,6 +80,7 @@ struct Settings {
     sanity_only: bool,
     verify_only: bool,
     message_bytes_max: u64,
+    log_bytes_max: Option<u64>,
 }
 
 /// What does not agree, by file, for the end.
@@ -127,7 +128,16 @@ impl Settings {
             message_bytes_max: options
                 .number::<i32>("max-message-size")?
                 .map_or(0, |max| u64::try_from(max).unwrap_or(0)),
+            log_bytes_max: log_bytes_max(options)?,
         })
+    }
+}
+
+fn log_bytes_max(options: &Parsed) -> Result<Option<u64>, Failure> {
+    match options.number::<i32>("max-bytes")? {
+        None | Some(i32::MAX) => Ok(None),
+        Some(max @ 0..) => Ok(Some(max.unsigned_abs().into())),
+        Some(max) => Err(Failure::message(format!("Invalid size: {max}. --max-bytes must not be negative."))),
     }
 }
 
@@ -217,7 +227,7 @@ fn dump_log(
     let segment = Segment::new(&file, path);
     let mut gaps = Vec::new();
     let (mut position, mut last_offset) = (0, None);
-    while let Some(batch) = segment.batch_at(position, file.len())? {
+    while let Some(batch) = segment.batch_at(position, settings.log_bytes_max.unwrap_or(u64::MAX))? {
         writeln!(out, "{}", batch.describe(position)?)?;
         if settings.deep {
             record::show(&batch, settings, &mut last_offset, &mut gaps, out)?;
@@ -228,7 +238,7 @@ fn dump_log(
         findings.gaps.insert(std::path::absolute(path).unwrap_or_else(|_| path.to_path_buf()), gaps);
     }
     let trailing = file.len() - position;
-    if trailing > 0 {
+    if trailing > 0 && settings.log_bytes_max.is_none() {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         writeln!(out, "Found {trailing} invalid bytes at the end of {name}")?;
     }
@@ -273,6 +283,7 @@ impl Findings {
 
 /// Reads bytes as a segment and shows all of it in every decoder's way: for fuzzing, which wants no files.
 pub fn exercise(bytes: &[u8]) {
+    drop(crate::coordinator_record::format_transaction_json(&[0; 4], Some(bytes)));
     let path = Path::new("00000000000000000000.log");
     for decoder in Decoder::all() {
         let settings = Settings {
@@ -283,6 +294,7 @@ pub fn exercise(bytes: &[u8]) {
             sanity_only: false,
             verify_only: false,
             message_bytes_max: u64::MAX,
+            log_bytes_max: None,
         };
         let segment = Segment::new(&bytes, path);
         let (mut position, mut last_offset, mut gaps) = (0, None, Vec::new());
@@ -318,6 +330,7 @@ mod tests {
             sanity_only,
             verify_only,
             message_bytes_max: 0,
+            log_bytes_max: None,
         };
         dump(&path, &settings, &mut Findings::default(), &mut out).unwrap();
         let text = String::from_utf8(out).unwrap();

@@ -14,6 +14,7 @@ const OPTIONS: &[Opt] = &[
     flag("index-sanity-check", "Run only the index sanity check that a broker runs at startup."),
     integer("max-message-size", "size", "The size of the largest batch in bytes, for verifying an index.")
         .or("5242880"),
+    integer("max-bytes", "size", "Print only the batches within this many bytes from the start of each log file."),
     text(
         "value-decoder-class",
         "",

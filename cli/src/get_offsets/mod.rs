@@ -4,9 +4,11 @@ mod filter;
 
 use std::io::Write;
 
+use thalweg_messages::ListOffsetsRequest;
+
 use crate::admin::offsets::{self, EARLIEST, LATEST};
 use crate::admin::{Place, topics};
-use crate::client::Client;
+use crate::client::{Client, Target};
 use crate::failure::Failure;
 use crate::options::{Parsed, Spec, flag, text};
 use crate::session;
@@ -50,7 +52,8 @@ const SPEC: Spec = Spec {
             "time",
             "<timestamp> / -1 or latest / -2 or earliest / -3 or max-timestamp",
             "Get the offset of the first record at or after this timestamp in milliseconds, the latest or \
-             earliest offset, or the offset of the highest timestamp.",
+             earliest offset, or the offset of the highest timestamp. For tiered storage: -4 or earliest-local, \
+             -5 or latest-tiered, -6 or earliest-pending-upload.",
         )
         .or("latest"),
         text("command-config", "config file", "A client properties file."),
@@ -59,8 +62,15 @@ const SPEC: Spec = Spec {
     abbreviations: false,
 };
 
-/// The record with the newest timestamp (KIP-734).
-const MAX_TIMESTAMP: i64 = -3;
+/// The times that have names, each with the first version of ListOffsets that knows it.
+const NAMED_TIMES: [(&str, i64, i16); 6] = [
+    ("latest", LATEST, 0),
+    ("earliest", EARLIEST, 0),
+    ("max-timestamp", -3, 7),
+    ("earliest-local", -4, 8),
+    ("latest-tiered", -5, 9),
+    ("earliest-pending-upload", -6, 11),
+];
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let servers = if options.has("bootstrap-server") { "bootstrap-server" } else { "broker-list" };
@@ -91,6 +101,14 @@ fn print(options: &Parsed, servers: &'static str, out: &mut dyn Write) -> Result
         settings.client_id = "GetOffsetShell".to_owned();
     }
     let mut client = Client::new(bootstrap, settings)?;
+    // An older broker would take the number for a timestamp.
+    if let Some((name, _, version)) = NAMED_TIMES.iter().find(|(_, named, _)| *named == time)
+        && client.version_of::<ListOffsetsRequest>(&Target::Any)? < *version
+    {
+        return Err(Failure::message(format!(
+            "The broker does not support --time {name}, which needs ListOffsets version {version}"
+        )));
+    }
     let places = places(&mut client, &filter, options.has("exclude-internal-topics"))?;
     if places.is_empty() {
         return Err(Failure::message("Could not match any topic-partitions with the specified filters"));
@@ -123,11 +141,9 @@ fn places(client: &mut Client, filter: &Filter, exclude_internal: bool) -> Resul
 }
 
 fn time(text: &str) -> Result<i64, Failure> {
-    match text {
-        "latest" => Ok(LATEST),
-        "earliest" => Ok(EARLIEST),
-        "max-timestamp" => Ok(MAX_TIMESTAMP),
-        number => number.parse().ok().ok_or_else(|| {
+    match NAMED_TIMES.iter().find(|(name, ..)| *name == text) {
+        Some((_, time, _)) => Ok(*time),
+        None => text.parse().ok().ok_or_else(|| {
             Failure::message(format!(
                 "Malformed time argument {text}, please use -1 or latest / -2 or earliest / -3 or max-timestamp, or a \
                  specified long format timestamp"

@@ -13,7 +13,7 @@ pub(crate) mod reset;
 pub(crate) mod scenario;
 pub(crate) mod scope;
 pub(crate) mod table;
-mod when;
+pub(crate) mod when;
 
 use std::io::Write;
 use std::time::Duration;

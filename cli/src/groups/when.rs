@@ -75,6 +75,14 @@ fn zone_minutes(zone: &str) -> Option<i64> {
 /// # Errors
 /// When it is no such duration; years, months and weeks have no fixed length and are none.
 pub fn before_now(text: &str) -> Result<i64, Failure> {
+    Ok(Timestamp::now().as_millisecond() - duration_ms(text)?)
+}
+
+/// The length of such a duration.
+///
+/// # Errors
+/// As [`before_now`].
+pub fn duration_ms(text: &str) -> Result<i64, Failure> {
     let unparseable = || Failure::message("Text cannot be parsed to a Duration");
     let span: Span =
         text.parse().ok().filter(|_| text.contains('P') || text.contains('p')).ok_or_else(unparseable)?;
@@ -84,7 +92,7 @@ pub fn before_now(text: &str) -> Result<i64, Failure> {
     let millis = span
         .total((Unit::Millisecond, SpanRelativeTo::days_are_24_hours()))
         .map_err(|error| Failure::message(format!("Text cannot be parsed to a Duration: {error}")))?;
-    Ok(Timestamp::now().as_millisecond() - millis as i64)
+    Ok(millis as i64)
 }
 
 #[cfg(test)]

@@ -90,8 +90,14 @@ pub fn parse(words: &[String]) -> Result<Outcome, Failure> {
 }
 
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
-    let mut client = session::connect_to_either(options, session::settings(options)?)?;
-    let outcome = match options.rest.first().map(String::as_str) {
+    let command = options.rest.first().map(String::as_str);
+    let settings = match command {
+        // The file is the new controller's configuration.
+        Some("add-controller") => session::settings_among_others(options.value("command-config")?)?,
+        _ => session::settings(options)?,
+    };
+    let mut client = session::connect_to_either(options, settings)?;
+    let outcome = match command {
         Some("describe") => describe::run(&mut client, options, out),
         Some("add-controller") => voter::add(&mut client, options, out),
         Some("remove-controller") => voter::remove(&mut client, options, out),

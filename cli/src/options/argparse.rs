@@ -214,6 +214,7 @@ fn misfit(kind: Kind, argument: &str) -> Option<(&'static str, String)> {
         Kind::Short => ("Short", argument.parse::<i16>().is_ok()),
         Kind::Integer => ("Integer", argument.parse::<i32>().is_ok()),
         Kind::Long => ("Long", argument.parse::<i64>().is_ok()),
+        Kind::Double => ("Double", argument.parse::<f64>().is_ok_and(f64::is_finite)),
     };
     let why = match kind {
         Kind::Short if argument.parse::<i32>().is_ok() => {
@@ -252,9 +253,7 @@ fn recognize<'a>(
     if let Some(option) = spec.find(name) {
         return Ok(Some((option, attached)));
     }
-    let candidates: Vec<&'static Opt> =
-        spec.options.iter().filter(|option| option.name.starts_with(name)).collect();
-    match candidates.as_slice() {
+    match spec.abbreviated(name).as_slice() {
         [] => Ok(None),
         [option] => Ok(Some((option, attached))),
         several => {

@@ -32,6 +32,8 @@ pub enum Kind {
     Integer,
     /// 64 bits, Java's Long.
     Long,
+    /// Java's Double.
+    Double,
 }
 
 /// One option of a tool.
@@ -44,6 +46,8 @@ pub struct Opt {
     pub placeholder: &'static str,
     pub default: Option<&'static str>,
     pub description: &'static str,
+    /// Kafka 4 added it, so it yields to an older option with the same abbreviation.
+    is_newer: bool,
 }
 
 /// All options of a tool.
@@ -56,7 +60,15 @@ pub struct Spec {
 
 /// An option without argument.
 pub const fn flag(name: &'static str, description: &'static str) -> Opt {
-    Opt { name, argument: Argument::None, kind: Kind::String, placeholder: "", default: None, description }
+    Opt {
+        name,
+        argument: Argument::None,
+        kind: Kind::String,
+        placeholder: "",
+        default: None,
+        description,
+        is_newer: false,
+    }
 }
 
 /// An option with a text as its argument.
@@ -79,8 +91,13 @@ pub const fn long(name: &'static str, placeholder: &'static str, description: &'
     with(name, Kind::Long, placeholder, description)
 }
 
+/// An option with a decimal number.
+pub const fn double(name: &'static str, placeholder: &'static str, description: &'static str) -> Opt {
+    with(name, Kind::Double, placeholder, description)
+}
+
 const fn with(name: &'static str, kind: Kind, placeholder: &'static str, description: &'static str) -> Opt {
-    Opt { name, argument: Argument::Required, kind, placeholder, default: None, description }
+    Opt { argument: Argument::Required, kind, placeholder, ..flag(name, description) }
 }
 
 impl Opt {
@@ -93,11 +110,23 @@ impl Opt {
     pub const fn optional(self) -> Opt {
         Opt { argument: Argument::Optional, ..self }
     }
+
+    /// It does not make the abbreviation of an older option ambiguous.
+    pub const fn newer(self) -> Opt {
+        Opt { is_newer: true, ..self }
+    }
 }
 
 impl Spec {
     pub(crate) fn find(&self, name: &str) -> Option<&'static Opt> {
         self.options.iter().find(|option| option.name == name)
+    }
+
+    /// The options that `prefix` may stand for.
+    fn abbreviated(&self, prefix: &str) -> Vec<&'static Opt> {
+        let matching = self.options.iter().filter(|option| option.name.starts_with(prefix));
+        let (newer, older): (Vec<_>, Vec<_>) = matching.partition(|option| option.is_newer);
+        if older.is_empty() { newer } else { older }
     }
 }
 

@@ -87,13 +87,11 @@ impl Parsed {
         if !self.spec.abbreviations || name.is_empty() {
             return Err(unknown());
         }
-        let mut candidates = self.spec.options.iter().filter(|option| option.name.starts_with(name));
-        match (candidates.next(), candidates.next()) {
-            (Some(option), None) => Ok((option, attached)),
-            (None, _) => Err(unknown()),
-            _ => {
-                let of = self.spec.options.iter().map(|option| option.name);
-                let candidates = of.filter(|option| option.starts_with(name)).collect();
+        match self.spec.abbreviated(name).as_slice() {
+            [option] => Ok((option, attached)),
+            [] => Err(unknown()),
+            several => {
+                let candidates = several.iter().map(|option| option.name).collect();
                 Err(Fault::Ambiguous { given: name.to_owned(), candidates })
             }
         }
@@ -204,6 +202,9 @@ impl Parsed {
             }
             Kind::Long => {
                 self.number::<i64>(name)?;
+            }
+            Kind::Double => {
+                self.number::<f64>(name)?;
             }
         }
         self.value(name)
@@ -344,5 +345,15 @@ mod tests {
         let parsed = parse(&STRICT, "a --list - b -- --topic").unwrap();
         assert_eq!(parsed.rest, ["a", "-", "b", "--topic"]);
         assert!(!parsed.has("topic"));
+    }
+
+    #[test]
+    fn a_newer_option_leaves_older_abbreviations_working() {
+        const SPEC: Spec = Spec {
+            options: &[flag("boot-server", ""), flag("boot-controller", "").newer()],
+            abbreviations: true,
+        };
+        assert!(parse(&SPEC, "--boot").unwrap().has("boot-server"));
+        assert!(parse(&SPEC, "--boot-c").unwrap().has("boot-controller"));
     }
 }

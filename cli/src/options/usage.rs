@@ -24,6 +24,7 @@ fn signature(option: &Opt) -> String {
         Kind::Short => "Short",
         Kind::Integer => "Integer",
         Kind::Long => "Long",
+        Kind::Double => "Double",
     };
     let argument = match option.placeholder {
         "" => kind.to_owned(),

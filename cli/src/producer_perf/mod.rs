@@ -18,13 +18,14 @@ use rdkafka::error::KafkaError;
 use rdkafka::message::DeliveryResult;
 use rdkafka::producer::{NoCustomPartitioner, Producer, ProducerContext};
 
-use self::payload::Payload;
-use self::statistics::Statistics;
+use self::payload::{JavaRandom, Keys, Payload};
+use self::statistics::Phases;
 use crate::failure::Failure;
 use crate::options::Parsed;
 use crate::record_client::metrics::{self, Metrics, Side};
-use crate::record_client::producer::{self, Outgoing, Sender};
+use crate::record_client::producer;
 use crate::record_client::property::Translated;
+use crate::record_client::sender::{Outgoing, Sender};
 use crate::record_client::signal::Signals;
 use crate::record_client::throttle::Throttle;
 use crate::record_client::{Properties, exception, log};
@@ -40,6 +41,10 @@ pub const TOOL: Tool = Tool {
     run,
 };
 
+/// Kafka 4's duration of a transaction, and Kafka 3.2.0's transactional id, if only the other one is given.
+const TRANSACTION_MS: u64 = 3000;
+const TRANSACTIONAL_ID: &str = "performance-producer-default-transactional-id";
+
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     check_sources(options)?;
     let interval = options
@@ -50,15 +55,16 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         interval.ok_or_else(|| PROGRAM.error("--reporting-interval should be greater than zero."))?;
     let payload = match options.value("payload-file")? {
         Some(path) => Payload::of_file(path, options.value("payload-delimiter")?.unwrap_or_default(), out)?,
-        None => Payload::letters(options.number::<usize>("record-size")?.unwrap_or(0)),
+        None if options.has("payload-monotonic") => Payload::Monotonic,
+        None => Payload::Letters(options.number::<usize>("record-size")?.unwrap_or(0)),
     };
     let records: u64 = options.number("num-records")?.unwrap_or(0);
     if records == 0 {
         return Err(Failure::message("java.lang.ArithmeticException: / by zero").uncaught());
     }
-    let transaction =
-        Some(options.number::<u64>("transaction-duration-ms")?.unwrap_or(0)).filter(|&ms| ms > 0);
-    let properties = properties(options, transaction.is_some())?;
+    let (warmup, keys) = (warmup(options, records)?, keys(options)?);
+    let mut properties = properties(options)?;
+    let transaction = enable_transactions(options, &mut properties)?;
     let configured = match transaction {
         Some(_) => producer::configure(properties),
         None => producer::configure_plain(properties),
@@ -68,12 +74,18 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         config.client.set("statistics.interval.ms", metrics::INTERVAL_MS);
     }
     let signals = Signals::watch()?;
-    let statistics = Statistics::new(records, Duration::from_millis(interval));
+    let statistics = Phases::new(records, warmup, Duration::from_millis(interval));
     let context = Deliveries { statistics: Mutex::new(statistics), metrics: Metrics::default() };
     let sender = Sender::new(&config, options.value("topic")?.unwrap_or_default(), context)?;
-    let throttle = Throttle::new(options.number::<i64>("throughput")?.unwrap_or(-1));
-    let transaction = transaction.map(Duration::from_millis);
-    let mut test = Test { sender, payload, throttle, signals, records, transaction };
+    let throttle = Throttle::new(options.number("throughput")?.unwrap_or(-1.0));
+    let random = JavaRandom::new(options.number::<i64>("random-seed")?.unwrap_or(0).cast_unsigned());
+    if warmup > 0 {
+        writeln!(
+            out,
+            "Warmup first {warmup} records. Steady state results will print after the complete test summary."
+        )?;
+    }
+    let mut test = Test { sender, payload, keys, random, throttle, signals, records, transaction };
     test.run(out)?;
     if options.has("print-metrics") {
         test.print_metrics(&config, out)?;
@@ -96,7 +108,43 @@ fn check_sources(options: &Parsed) -> Result<(), Failure> {
     Ok(())
 }
 
-fn properties(options: &Parsed, transactions: bool) -> Result<Properties, Failure> {
+fn warmup(options: &Parsed, records: u64) -> Result<u64, Failure> {
+    let warmup = options.number::<i64>("warmup-records")?.unwrap_or(0).max(0).unsigned_abs();
+    if warmup >= records {
+        return Err(PROGRAM.error(
+            "The value for --warmup-records must be strictly fewer than the number of records in the test, --num-records.",
+        ));
+    }
+    Ok(warmup)
+}
+
+fn keys(options: &Parsed) -> Result<Keys, Failure> {
+    let refusal = match (options.value("key-distribution")?, options.number::<i32>("record-key-range")?) {
+        (_, Some(..=0)) => "--record-key-range should be greater than zero.",
+        (Some("range"), Some(bound)) => return Ok(Keys::InTurn(bound)),
+        (Some("random"), Some(bound)) => return Ok(Keys::Random(bound)),
+        (Some("range" | "random"), None) => {
+            "--record-key-range is required when --key-distribution is 'range' or 'random'."
+        }
+        (_, Some(_)) => {
+            "--key-distribution must be 'range' or 'random' when --record-key-range is specified."
+        }
+        (_, None) => return Ok(Keys::None),
+    };
+    Err(PROGRAM.error(refusal))
+}
+
+/// As in Kafka 4, either a transactional id or a duration enables transactions. Returns the duration.
+fn enable_transactions(options: &Parsed, properties: &mut Properties) -> Result<Option<Duration>, Failure> {
+    let id = options.value("transactional-id")?.or(properties.get("transactional.id")).map(str::to_owned);
+    let duration_ms =
+        options.number::<u64>("transaction-duration-ms")?.or(id.as_ref().map(|_| TRANSACTION_MS));
+    let Some(duration_ms) = duration_ms.filter(|&ms| ms > 0) else { return Ok(None) };
+    properties.set("transactional.id", id.as_deref().unwrap_or(TRANSACTIONAL_ID));
+    Ok(Some(Duration::from_millis(duration_ms)))
+}
+
+fn properties(options: &Parsed) -> Result<Properties, Failure> {
     let mut properties = Properties::of_file(PROGRAM.config_file(options, "producer.config")?)?;
     for pair in options.values(options.spelling("command-property", "producer-props")?) {
         let pieces: Vec<&str> = pair.trim_end_matches('=').split('=').collect();
@@ -113,9 +161,6 @@ fn properties(options: &Parsed, transactions: bool) -> Result<Properties, Failur
     if let Some(servers) = options.value("bootstrap-server")? {
         properties.set("bootstrap.servers", servers);
     }
-    if transactions {
-        properties.set("transactional.id", options.value("transactional-id")?.unwrap_or_default());
-    }
     properties.set_default("client.id", "perf-producer-client");
     properties.set_default("bootstrap.servers", "");
     Ok(properties)
@@ -129,7 +174,7 @@ struct Sent {
 }
 
 struct Deliveries {
-    statistics: Mutex<Statistics>,
+    statistics: Mutex<Phases>,
     metrics: Metrics,
 }
 
@@ -166,6 +211,8 @@ impl ProducerContext<NoCustomPartitioner> for Deliveries {
 struct Test {
     sender: Sender<Deliveries>,
     payload: Payload,
+    keys: Keys,
+    random: JavaRandom,
     throttle: Throttle,
     signals: Signals,
     records: u64,
@@ -199,14 +246,16 @@ impl Test {
         }
         self.sender.flush(&mut || false);
         self.report(out)?;
-        let total = self.statistics().total_report();
+        let total = self.statistics().totals().join("\n");
         Ok(writeln!(out, "{total}")?)
     }
 
     fn send(&mut self, iteration: u64) {
-        let value = self.payload.next().to_vec();
+        let value = self.payload.next(iteration, &mut self.random);
+        let key = self.keys.next(iteration, &mut self.random);
+        self.statistics().sending(iteration);
         let sent = Box::new(Sent { iteration, at: Instant::now(), bytes: value.len() as u64 });
-        let record = Outgoing { value: Some(value), ..Outgoing::default() };
+        let record = Outgoing { key, value: Some(value), ..Outgoing::default() };
         let signals = &mut self.signals;
         if let Err((exception, sent)) = self.sender.send(&record, sent, &mut || signals.exit_code().is_some())
         {
@@ -239,12 +288,12 @@ impl Test {
         step(&self.sender).map_err(|error| Failure::message(exception::of(&error).to_string()))
     }
 
-    fn statistics(&self) -> std::sync::MutexGuard<'_, Statistics> {
+    fn statistics(&self) -> std::sync::MutexGuard<'_, Phases> {
         self.sender.producer.context().statistics.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn report(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
-        let reports = std::mem::take(&mut self.statistics().reports);
+        let reports = self.statistics().reports();
         if reports.is_empty() {
             return Ok(());
         }

@@ -1,7 +1,7 @@
-//! The options of `kafka-producer-perf-test.sh` in Kafka 3.2.0.
+//! The options of `kafka-producer-perf-test.sh` in Kafka 3.2.0, and those that Kafka 4 added.
 
 use crate::options::argparse::Program;
-use crate::options::{Opt, Spec, flag, integer, long, text};
+use crate::options::{Opt, Spec, double, flag, integer, long, text};
 
 pub const SPEC: Spec = Spec { options: OPTIONS, abbreviations: true };
 
@@ -9,10 +9,10 @@ pub const PROGRAM: Program = Program {
     name: "producer-performance",
     // In the order in which argparse4j misses them.
     required: &["throughput", "num-records", "topic"],
-    exclusive: &["record-size", "payload-file"],
+    exclusive: &["record-size", "payload-file", "payload-monotonic"],
     several: &["producer-props", "command-property"],
     appended: &[],
-    choices: None,
+    choices: Some(("key-distribution", &["none", "range", "random"])),
 };
 
 const OPTIONS: &[Opt] = &[
@@ -20,7 +20,7 @@ const OPTIONS: &[Opt] = &[
     long("num-records", "NUM-RECORDS", "The number of records to produce."),
     text("payload-delimiter", "PAYLOAD-DELIMITER", "The delimiter between records in the payload file.")
         .or("\\n"),
-    integer(
+    double(
         "throughput",
         "THROUGHPUT",
         "The approximate maximum number of records per second; -1 for no limit.",
@@ -40,18 +40,25 @@ const OPTIONS: &[Opt] = &[
     text("command-config", "CONFIG-FILE", "Kafka 4's name for --producer.config."),
     long("reporting-interval", "INTERVAL-MS", "Milliseconds between progress reports.").or("5000"),
     flag("print-metrics", "Print the client's metrics at the end."),
-    text("transactional-id", "TRANSACTIONAL-ID", "The transactional id, if transactions are enabled.")
-        .or("performance-producer-default-transactional-id"),
+    text("transactional-id", "TRANSACTIONAL-ID", "The transactional id; enables transactions."),
     long(
         "transaction-duration-ms",
         "TRANSACTION-DURATION",
-        "The duration of each transaction; 0 disables transactions.",
-    )
-    .or("0"),
+        "The duration of each transaction, by default 3000 with a transactional id; 0 disables transactions.",
+    ),
     integer(
         "record-size",
         "RECORD-SIZE",
-        "The record size in bytes. Exactly one of this and --payload-file is required.",
+        "The record size in bytes. Exactly one of this, --payload-file and --payload-monotonic is required.",
     ),
     text("payload-file", "PAYLOAD-FILE", "A file of UTF-8 text with the records to choose from at random."),
+    flag("payload-monotonic", "Write the numbers from 0 upwards.").newer(),
+    long("warmup-records", "WARMUP-RECORDS", "Also report the results without this many first records.")
+        .or("0")
+        .newer(),
+    integer("record-key-range", "KEY-RANGE", "Give records keys from 0 to below this number.").newer(),
+    text("key-distribution", "KEY-DISTRIBUTION", "none, range for keys in turn, or random.")
+        .or("none")
+        .newer(),
+    long("random-seed", "RANDOM-SEED", "The seed of random payloads and keys.").or("0").newer(),
 ];

@@ -1,4 +1,4 @@
-//! What is written: random letters or records from a file, chosen as the Java tool chooses them.
+//! What is written: random letters, records from a file or ascending numbers, and their keys.
 
 use std::io::Write;
 use std::path::Path;
@@ -39,19 +39,35 @@ impl JavaRandom {
     }
 }
 
-/// A source of records.
-#[derive(Debug)]
-pub struct Payload {
-    random: JavaRandom,
-    choices: Vec<Vec<u8>>,
-    letters: Vec<u8>,
+/// The keys of records: decimal numbers below a bound, which is above zero.
+#[derive(Debug, Clone, Copy)]
+pub enum Keys {
+    None,
+    InTurn(i32),
+    Random(i32),
+}
+
+impl Keys {
+    pub fn next(self, iteration: u64, random: &mut JavaRandom) -> Option<Vec<u8>> {
+        let key = match self {
+            Keys::None => return None,
+            Keys::InTurn(bound) => (iteration % u64::from(bound.unsigned_abs())).to_string(),
+            Keys::Random(bound) => random.below(bound).to_string(),
+        };
+        Some(key.into_bytes())
+    }
+}
+
+/// The values of records.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Payload {
+    /// This many random letters.
+    Letters(usize),
+    OneOf(Vec<Vec<u8>>),
+    Monotonic,
 }
 
 impl Payload {
-    pub fn letters(bytes: usize) -> Payload {
-        Payload { random: JavaRandom::new(0), choices: Vec::new(), letters: vec![0; bytes] }
-    }
-
     /// # Errors
     /// When the file is missing, empty or too large, or the delimiter is no regular expression.
     pub fn of_file(path: &str, delimiter: &str, out: &mut dyn Write) -> Result<Payload, Failure> {
@@ -77,20 +93,19 @@ impl Payload {
             choices.pop();
         }
         writeln!(out, "Number of messages read: {}", choices.len())?;
-        Ok(Payload { random: JavaRandom::new(0), choices, letters: Vec::new() })
+        Ok(Payload::OneOf(choices))
     }
 
     /// The next record's value.
-    pub fn next(&mut self) -> &[u8] {
-        if !self.choices.is_empty() {
-            let count = i32::try_from(self.choices.len()).unwrap_or(i32::MAX);
-            let choice = self.random.below(count);
-            return &self.choices[usize::try_from(choice).unwrap_or(0)];
+    pub fn next(&self, iteration: u64, random: &mut JavaRandom) -> Vec<u8> {
+        match self {
+            Payload::Letters(bytes) => (0..*bytes).map(|_| b'A' + random.below(26) as u8).collect(),
+            Payload::OneOf(choices) => {
+                let choice = random.below(i32::try_from(choices.len()).unwrap_or(i32::MAX));
+                choices[usize::try_from(choice).unwrap_or(0)].clone()
+            }
+            Payload::Monotonic => iteration.to_string().into_bytes(),
         }
-        for letter in &mut self.letters {
-            *letter = b'A' + self.random.below(26) as u8;
-        }
-        &self.letters
     }
 }
 
@@ -118,8 +133,19 @@ mod tests {
             std::fs::write(file.path(), text).unwrap();
             let mut out = Vec::new();
             let payload = Payload::of_file(file.path().to_str().unwrap(), "\\n", &mut out).unwrap();
-            assert_eq!(payload.choices, [b"a", b"b"]);
+            assert_eq!(payload, Payload::OneOf(vec![b"a".to_vec(), b"b".to_vec()]));
             assert!(String::from_utf8(out).unwrap().ends_with("Number of messages read: 2\n"));
         }
+    }
+
+    #[test]
+    fn keys_stay_in_their_range() {
+        let keys = |keys: Keys| {
+            let mut random = JavaRandom::new(0);
+            (0..6).filter_map(|iteration| keys.next(iteration, &mut random)).collect::<Vec<_>>().concat()
+        };
+        assert_eq!(keys(Keys::InTurn(4)), b"012301");
+        assert_eq!(keys(Keys::Random(26)), b"18182321139");
+        assert_eq!(keys(Keys::None), b"");
     }
 }

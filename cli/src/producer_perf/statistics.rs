@@ -7,8 +7,62 @@ use crate::record_client::number::fixed;
 /// Latencies that are kept for the percentiles: every one up to so many records, a sample of them beyond.
 const SAMPLES_MAX: u64 = 500_000;
 
+/// The statistics of a whole run, and of its steady state, which begins after `--warmup-records`.
 #[derive(Debug)]
-pub struct Statistics {
+pub struct Phases {
+    whole: Statistics,
+    steady: Option<Statistics>,
+    warmup: u64,
+    records: u64,
+    is_steady_announced: bool,
+}
+
+impl Phases {
+    pub fn new(records: u64, warmup: u64, interval: Duration) -> Phases {
+        Phases {
+            whole: Statistics::new(records, interval),
+            steady: None,
+            warmup,
+            records,
+            is_steady_announced: false,
+        }
+    }
+
+    /// The `iteration`th record is about to be sent.
+    pub fn sending(&mut self, iteration: u64) {
+        if self.warmup > 0 && iteration == self.warmup {
+            self.steady = Some(Statistics::new(self.records - self.warmup, self.whole.interval));
+        }
+    }
+
+    /// It has been acknowledged, or has failed.
+    pub fn record(&mut self, iteration: u64, latency: Duration, bytes: u64) {
+        self.whole.record(iteration, latency, bytes);
+        if let Some((steady, iteration)) = self.steady.as_mut().zip(iteration.checked_sub(self.warmup)) {
+            steady.record(iteration, latency, bytes);
+        }
+    }
+
+    /// The progress lines that are due.
+    pub fn reports(&mut self) -> Vec<String> {
+        let whole = std::mem::take(&mut self.whole.reports);
+        let Some(steady) = &mut self.steady else { return whole };
+        let mut reports = std::mem::take(&mut steady.reports);
+        if !reports.is_empty() && !std::mem::replace(&mut self.is_steady_announced, true) {
+            reports.insert(0, "In steady state.".to_owned());
+        }
+        reports
+    }
+
+    /// The lines at the end.
+    pub fn totals(&mut self) -> Vec<String> {
+        let steady = self.steady.as_mut().map(|steady| steady.total_report("steady state records"));
+        [self.whole.total_report("records")].into_iter().chain(steady).collect()
+    }
+}
+
+#[derive(Debug)]
+struct Statistics {
     started: Instant,
     /// The time between two reports.
     interval: Duration,
@@ -18,7 +72,7 @@ pub struct Statistics {
     sampling: u64,
     latencies: Vec<u32>,
     /// Lines that are due on stdout.
-    pub reports: Vec<String>,
+    reports: Vec<String>,
 }
 
 #[derive(Debug, Default)]
@@ -51,7 +105,7 @@ impl Sum {
 }
 
 impl Statistics {
-    pub fn new(records: u64, interval: Duration) -> Statistics {
+    fn new(records: u64, interval: Duration) -> Statistics {
         let sampling = records / records.clamp(1, SAMPLES_MAX);
         let now = Instant::now();
         Statistics {
@@ -67,7 +121,7 @@ impl Statistics {
     }
 
     /// The `iteration`th record has been acknowledged, or has failed.
-    pub fn record(&mut self, iteration: u64, latency: Duration, bytes: u64) {
+    fn record(&mut self, iteration: u64, latency: Duration, bytes: u64) {
         let latency_ms = u64::try_from(latency.as_millis()).unwrap_or(u64::MAX);
         self.total.add(latency_ms, bytes);
         self.window.add(latency_ms, bytes);
@@ -93,14 +147,14 @@ impl Statistics {
         )
     }
 
-    /// The line at the end.
-    pub fn total_report(&mut self) -> String {
+    /// The line at the end, about these `records`.
+    fn total_report(&mut self, records: &str) -> String {
         let elapsed = self.started.elapsed();
         self.latencies.sort_unstable();
         let [p50, p95, p99, p999] = [0.5, 0.95, 0.99, 0.999].map(|share| self.percentile(share));
         let total = &self.total;
         format!(
-            "{} records sent, {} records/sec ({} MB/sec), {} ms avg latency, {} ms max latency, {p50} ms 50th, \
+            "{} {records} sent, {} records/sec ({} MB/sec), {} ms avg latency, {} ms max latency, {p50} ms 50th, \
              {p95} ms 95th, {p99} ms 99th, {p999} ms 99.9th.",
             total.records,
             fixed(total.records_per_second(elapsed), 6),
@@ -126,11 +180,26 @@ mod tests {
         for iteration in 0..100 {
             statistics.record(iteration, Duration::from_millis(iteration), 10);
         }
-        let report = statistics.total_report();
+        let report = statistics.total_report("records");
         assert!(report.starts_with("100 records sent, "), "{report}");
         assert!(report.ends_with(
             "49.50 ms avg latency, 99.00 ms max latency, 50 ms 50th, 95 ms 95th, 99 ms 99th, 99 ms 99.9th."
         ));
         assert_eq!(Statistics::new(1_500_000, Duration::MAX).sampling, 3);
+    }
+
+    #[test]
+    fn the_steady_state_leaves_out_warmup_records_that_are_acknowledged_late() {
+        let mut phases = Phases::new(3, 1, Duration::MAX);
+        (0..3).for_each(|iteration| phases.sending(iteration));
+        for (iteration, latency_ms) in [(0, 900), (1, 2), (2, 4)] {
+            phases.record(iteration, Duration::from_millis(latency_ms), 10);
+        }
+        let totals = phases.totals();
+        assert!(totals[0].starts_with("3 records sent") && totals[0].contains("900.00 ms max"), "{totals:?}");
+        assert!(
+            totals[1].starts_with("2 steady state records sent") && totals[1].contains(" 4.00 ms max"),
+            "{totals:?}"
+        );
     }
 }

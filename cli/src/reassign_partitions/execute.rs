@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use kafka_protocol::error::ResponseError;
 
-use super::plan::{self, Plan};
+use super::plan::Plan;
 use super::throttle::{self, Rates};
-use super::{check_log_dir_brokers, existing_replicas, live_brokers, plural};
+use super::{check_log_dir_brokers, existing_replicas, live_brokers, plural, rollback_plan};
 use crate::admin::Place;
 use crate::admin::log_dir_moves::{self, Location, ReplicaId, Targets};
 use crate::admin::reassignments::{self, Rejections};
@@ -35,7 +35,8 @@ pub fn start(client: &mut Client, plan: &Plan, options: &Parsed, out: &mut dyn W
     check_cluster(client, plan, keeps_factor)?;
     let (proposed, mut current) = (plan.assignment(), existing_replicas(client, &plan.topics())?);
     current.retain(|place, _| proposed.contains_key(place));
-    writeln!(out, "Current partition replica assignment\n\n{}\n", plan::to_json(&current))?;
+    let rollback = rollback_plan(client, &current)?;
+    writeln!(out, "Current partition replica assignment\n\n{rollback}\n")?;
     writeln!(out, "Save this to use as the --reassignment-json-file option during rollback")?;
     // Nothing is changed unless the plan for the rollback has been written.
     out.flush()

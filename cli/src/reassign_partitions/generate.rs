@@ -7,8 +7,9 @@ use serde::Deserialize;
 use thalweg_zookeeper::tools::{Origin, place};
 use uuid::Uuid;
 
-use super::{existing_replicas, plan};
+use super::{existing_replicas, plan, rollback_plan};
 use crate::admin::Place;
+use crate::admin::log_dir_moves::Targets;
 use crate::admin::reassignments::{self, Assignment};
 use crate::client::{Client, Node};
 use crate::failure::Failure;
@@ -39,8 +40,12 @@ pub fn run(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result
     let settled = after_running_reassignments(client, &current)?;
     let brokers = brokers(client.nodes()?, &ids, !options.has("disable-rack-aware"))?;
     let proposed = propose(&settled, &brokers)?;
-    writeln!(out, "Current partition replica assignment\n{}\n", plan::to_json(&current))?;
-    Ok(writeln!(out, "Proposed partition reassignment configuration\n{}", plan::to_json(&proposed))?)
+    writeln!(out, "Current partition replica assignment\n{}\n", rollback_plan(client, &current)?)?;
+    Ok(writeln!(
+        out,
+        "Proposed partition reassignment configuration\n{}",
+        plan::to_json(&proposed, &Targets::new())
+    )?)
 }
 
 fn broker_ids(list: &str) -> Result<Vec<i32>, Failure> {

@@ -82,6 +82,22 @@ fn existing_replicas(client: &mut Client, topics: &BTreeSet<String>) -> Result<A
     Err(ClientError::refused(code, Some(&format!("Topic {topic} not found."))))
 }
 
+/// The plan that leads back to `current`, with the log directories that running brokers report.
+fn rollback_plan(client: &mut Client, current: &Assignment) -> Result<String, ClientError> {
+    let (mut dirs, live) = (log_dir_moves::Targets::new(), live_brokers(client)?);
+    let hosts: BTreeSet<i32> = current.values().flatten().copied().collect();
+    for &broker in hosts.intersection(&live) {
+        match log_dir_moves::current_dirs(client, broker) {
+            Ok(found) => dirs.extend(found),
+            // An unresponsive broker is a reason to move replicas, and must not prevent it.
+            Err(error) => {
+                tell!("WARN The current assignment lacks the log directories of broker {broker}: {error}")
+            }
+        }
+    }
+    Ok(plan::to_json(current, &dirs))
+}
+
 fn live_brokers(client: &mut Client) -> Result<BTreeSet<i32>, ClientError> {
     Ok(client.nodes()?.iter().map(|node| node.id).collect())
 }

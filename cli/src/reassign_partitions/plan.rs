@@ -104,10 +104,14 @@ impl Plan {
     }
 }
 
-/// An assignment as a plan on one line, with the fields in Kafka's order.
-pub fn to_json(assignment: &Assignment) -> String {
-    let entries = assignment.iter().map(|(Place { topic, partition }, replicas)| {
-        let (topic, log_dirs) = (Value::from(topic.as_str()), Value::from(vec![ANY_LOG_DIR; replicas.len()]));
+/// An assignment as a plan on one line, with the fields in Kafka's order. A replica that `dirs` lacks may be in any directory.
+pub fn to_json(assignment: &Assignment, dirs: &Targets) -> String {
+    let entries = assignment.iter().map(|(place, replicas)| {
+        let dir = |&broker| {
+            dirs.get(&ReplicaId { broker, place: place.clone() }).map_or(ANY_LOG_DIR, String::as_str)
+        };
+        let log_dirs = Value::from_iter(replicas.iter().map(dir));
+        let (topic, partition) = (Value::from(place.topic.as_str()), place.partition);
         let replicas = java::join(replicas, ",");
         format!(
             r#"{{"topic":{topic},"partition":{partition},"replicas":[{replicas}],"log_dirs":{log_dirs}}}"#
@@ -143,6 +147,15 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_printed_plan_names_the_known_log_directories() {
+        let plan = read(PLAN.as_bytes()).unwrap();
+        assert_eq!(
+            to_json(&plan.assignment(), &plan.log_dirs),
+            r#"{"version":1,"partitions":[{"topic":"t","partition":0,"replicas":[2,1],"log_dirs":["any","/b"]}]}"#
+        );
+    }
+
     /// `--generate` prints the current plan before the proposed one. Kafka's tool reads only the first of them.
     #[test]
     fn two_plans_in_one_file_are_rejected_with_the_line() {
@@ -155,7 +168,7 @@ mod tests {
         fn a_printed_plan_reads_back(partitions in btree_map((".{0,8}", any::<i32>()), vec(any::<i32>(), 0..4), 0..4)) {
             let place = |((topic, partition), replicas)| (Place { topic, partition }, replicas);
             let assignment: Assignment = partitions.into_iter().map(place).collect();
-            let plan = Plan::of(serde_json::from_str(&to_json(&assignment)).unwrap()).unwrap();
+            let plan = Plan::of(serde_json::from_str(&to_json(&assignment, &Targets::new())).unwrap()).unwrap();
             prop_assert!(plan.log_dirs.is_empty());
             prop_assert_eq!(plan.assignment(), assignment);
         }

@@ -4,81 +4,233 @@
 //! it began, and the group goes on from there the next time. librdkafka commits only what follows a record,
 //! so that a group that began at the end and saw nothing would begin at the end again, and miss what was
 //! written in between. So the beginning is looked up here when a partition is assigned, taken as the
-//! position, and stored for the next commit.
+//! position, and stored for the next commit. The same lookup implements `by_duration`, which librdkafka lacks.
 
 use std::time::Duration;
 
+use jiff::Timestamp;
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext, RebalanceProtocol};
 use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset, TopicPartitionList};
 
 use super::log::{self, Level};
-use super::property::Translated;
+use super::property::{Translated, invalid};
+use crate::failure::Failure;
+use crate::groups::when;
 
-/// For each of the two lookups. When it is over, librdkafka finds the beginning
-/// itself, and does not commit it.
+/// For each lookup. When it is over, librdkafka finds the beginning itself, and does not commit it.
 const LOOKUP_WAIT: Duration = Duration::from_secs(5);
+
+/// `auto.offset.reset`
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reset {
+    Earliest,
+    Latest,
+    None,
+    /// The first record that is at most this many milliseconds old (KIP-1106).
+    ByDuration(i64),
+}
+
+impl Reset {
+    /// # Errors
+    /// The Java client's.
+    pub fn of(config: &Translated) -> Result<Reset, Failure> {
+        let value = config.text("auto.offset.reset");
+        let why = match (value, value.strip_prefix("by_duration:").map(when::duration_ms)) {
+            ("earliest", _) => return Ok(Reset::Earliest),
+            ("latest", _) => return Ok(Reset::Latest),
+            ("none", _) => return Ok(Reset::None),
+            (_, Some(Ok(millis @ 0..))) => return Ok(Reset::ByDuration(millis)),
+            _ if value.starts_with("by_duration") => {
+                "Expected a duration that is not negative, such as by_duration:PT1H"
+            }
+            _ => "String must be one of: latest, earliest, none",
+        };
+        Err(config.failure(&invalid("auto.offset.reset", value, why)))
+    }
+
+    /// It knows no durations. If retention overtakes a running consumer, the earliest offset skips nothing.
+    pub fn for_librdkafka(self) -> &'static str {
+        match self {
+            Reset::Earliest | Reset::ByDuration(_) => "earliest",
+            Reset::Latest => "latest",
+            Reset::None => "error",
+        }
+    }
+}
 
 /// The context of a consumer that relays the log, and commits where its group began.
 pub struct Beginning {
-    /// What `auto.offset.reset` says; None if nothing is committed, or if there is no such place.
-    reset: Option<Offset>,
+    reset: Reset,
+    commits: bool,
 }
 
 impl Beginning {
     pub fn of(config: &Translated) -> Beginning {
-        let reset = match config.client.get("auto.offset.reset") {
-            _ if !config.is("enable.auto.commit") => None,
-            Some("earliest") => Some(Offset::Beginning),
-            Some("latest") => Some(Offset::End),
-            _ => None,
-        };
-        Beginning { reset }
+        Beginning { commits: config.is("enable.auto.commit"), ..Beginning::uncommitted(config) }
     }
 
-    /// The partitions that have no committed offset, each with the one that the policy finds.
-    fn find(
-        consumer: &BaseConsumer<Self>,
-        assigned: &TopicPartitionList,
-        reset: Offset,
-    ) -> KafkaResult<TopicPartitionList> {
-        let committed = consumer.committed_offsets(assigned.clone(), LOOKUP_WAIT)?;
-        let mut fresh = TopicPartitionList::new();
-        for partition in committed.elements() {
-            if partition.error().is_ok() && partition.offset() == Offset::Invalid {
-                fresh.add_partition_offset(partition.topic(), partition.partition(), reset)?;
-            }
+    /// For a consumer that does not store offsets itself.
+    pub fn uncommitted(config: &Translated) -> Beginning {
+        Beginning { reset: Reset::of(config).unwrap_or(Reset::None), commits: false }
+    }
+
+    /// Applies a rebalance.
+    pub fn follow<C: ConsumerContext>(
+        &self,
+        consumer: &BaseConsumer<C>,
+        event: RDKafkaRespErr,
+        partitions: &mut TopicPartitionList,
+    ) {
+        let done = match (event, consumer.rebalance_protocol()) {
+            (RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS, _) => self.begin(consumer, partitions),
+            (_, RebalanceProtocol::Cooperative) => consumer.incremental_unassign(partitions),
+            _ => consumer.unassign(),
+        };
+        if let Err(error) = done {
+            log::write(Level::Warn, "librdkafka", format!("{error} [REBALANCE]"));
         }
-        if fresh.count() == 0 {
-            return Ok(fresh);
-        }
+    }
+
+    /// Takes the partitions over, those without a valid committed offset from where the policy says.
+    fn begin<C: ConsumerContext>(
+        &self,
+        consumer: &BaseConsumer<C>,
+        assigned: &mut TopicPartitionList,
+    ) -> KafkaResult<()> {
+        let is_by_duration = matches!(self.reset, Reset::ByDuration(_));
         let mut found = TopicPartitionList::new();
-        for partition in consumer.offsets_for_times(fresh, LOOKUP_WAIT)?.elements() {
-            if partition.error().is_ok() && matches!(partition.offset(), Offset::Offset(_)) {
-                found.add_partition_offset(partition.topic(), partition.partition(), partition.offset())?;
-            }
+        if assigned.count() > 0 && (self.commits || is_by_duration) {
+            let committed = consumer.committed_offsets(assigned.clone(), LOOKUP_WAIT);
+            found =
+                self.or_left_to_librdkafka(committed.and_then(|committed| self.find(consumer, &committed)));
         }
-        Ok(found)
-    }
-
-    /// Takes the partitions over, those without a committed offset from where the policy says.
-    fn begin(&self, consumer: &BaseConsumer<Self>, assigned: &mut TopicPartitionList) -> KafkaResult<()> {
-        let found = match self.reset {
-            Some(reset) if assigned.count() > 0 => Self::find(consumer, assigned, reset).unwrap_or_default(),
-            _ => TopicPartitionList::new(),
-        };
-        for partition in found.elements() {
-            assigned.set_partition_offset(partition.topic(), partition.partition(), partition.offset())?;
-        }
+        place(assigned, &found)?;
         match consumer.rebalance_protocol() {
             RebalanceProtocol::Cooperative => consumer.incremental_assign(assigned)?,
             _ => consumer.assign(assigned)?,
         }
-        consumer.store_offsets(&found)
+        if self.commits { consumer.store_offsets(&found) } else { Ok(()) }
     }
+
+    /// Assigns partitions without a group, each at its offset, or where the policy says if that is out of range.
+    ///
+    /// # Errors
+    /// librdkafka's.
+    pub fn assign<C: ConsumerContext>(
+        &self,
+        consumer: &BaseConsumer<C>,
+        mut positions: TopicPartitionList,
+    ) -> KafkaResult<()> {
+        if matches!(self.reset, Reset::ByDuration(_)) {
+            let found = self.or_left_to_librdkafka(self.find(consumer, &positions));
+            place(&mut positions, &found)?;
+        }
+        consumer.assign(&positions)
+    }
+
+    fn or_left_to_librdkafka(&self, found: KafkaResult<TopicPartitionList>) -> TopicPartitionList {
+        if let (Err(error), Reset::ByDuration(_)) = (&found, self.reset) {
+            let message = format!(
+                "Failed to look up the offsets for auto.offset.reset=by_duration, which start at the earliest instead: {error}"
+            );
+            log::write(Level::Warn, "librdkafka", message);
+        }
+        found.unwrap_or_default()
+    }
+
+    /// The partitions whose position the policy decides, each with that position.
+    fn find<C: ConsumerContext>(
+        &self,
+        consumer: &BaseConsumer<C>,
+        positions: &TopicPartitionList,
+    ) -> KafkaResult<TopicPartitionList> {
+        let time = match self.reset {
+            Reset::Earliest => Offset::Beginning,
+            Reset::Latest => Offset::End,
+            Reset::None => return Ok(TopicPartitionList::new()),
+            Reset::ByDuration(millis) => return find_by_duration(consumer, positions, millis),
+        };
+        let unset = select(positions, |position| position.offset() == Offset::Invalid)?;
+        select(&look_up(consumer, &unset, time)?, has_number)
+    }
+}
+
+/// Also for positions that are out of range. It fails unless every lookup succeeds, which might otherwise skip records.
+fn find_by_duration<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    positions: &TopicPartitionList,
+    millis: i64,
+) -> KafkaResult<TopicPartitionList> {
+    let check =
+        |list: &TopicPartitionList| list.elements().iter().try_for_each(TopicPartitionListElem::error);
+    let look_up = |partitions: &TopicPartitionList, time| {
+        let found = look_up(consumer, partitions, time)?;
+        check(&found).and_then(|()| select(&found, has_number))
+    };
+    check(positions)?;
+    let positions =
+        select(positions, |position| position.offset() == Offset::Invalid || has_number(position))?;
+    // The ends come first: a partition without a recent record starts there, and misses none that arrives meanwhile.
+    let (starts, ends) = (look_up(&positions, Offset::Beginning)?, look_up(&positions, Offset::End)?);
+    let mut found =
+        select(&ends, |end| match (offset_in(&positions, end), offset_in(&starts, end), end.offset()) {
+            (Some(Offset::Offset(position)), Some(Offset::Offset(start)), Offset::Offset(end)) => {
+                !(start..=end).contains(&position)
+            }
+            (position, ..) => position == Some(Offset::Invalid),
+        })?;
+    let time = Timestamp::now().as_millisecond().saturating_sub(millis).max(0);
+    let recent = look_up(&found, Offset::Offset(time))?;
+    place(&mut found, &recent)?;
+    Ok(found)
+}
+
+/// The offsets at `time`.
+fn look_up<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    partitions: &TopicPartitionList,
+    time: Offset,
+) -> KafkaResult<TopicPartitionList> {
+    let mut asked = partitions.clone();
+    if asked.count() == 0 {
+        return Ok(asked);
+    }
+    asked.set_all_offsets(time)?;
+    consumer.offsets_for_times(asked, LOOKUP_WAIT)
+}
+
+fn has_number(partition: &TopicPartitionListElem<'_>) -> bool {
+    matches!(partition.offset(), Offset::Offset(_))
+}
+
+/// The partitions without an error that are `wanted`.
+fn select(
+    list: &TopicPartitionList,
+    wanted: impl Fn(&TopicPartitionListElem<'_>) -> bool,
+) -> KafkaResult<TopicPartitionList> {
+    let mut selected = TopicPartitionList::new();
+    for partition in list.elements().iter().filter(|partition| partition.error().is_ok() && wanted(partition))
+    {
+        selected.add_partition_offset(partition.topic(), partition.partition(), partition.offset())?;
+    }
+    Ok(selected)
+}
+
+fn offset_in(list: &TopicPartitionList, partition: &TopicPartitionListElem<'_>) -> Option<Offset> {
+    list.find_partition(partition.topic(), partition.partition()).map(|found| found.offset())
+}
+
+/// Copies the offsets of `found` into `list`.
+fn place(list: &mut TopicPartitionList, found: &TopicPartitionList) -> KafkaResult<()> {
+    found
+        .elements()
+        .iter()
+        .try_for_each(|one| list.set_partition_offset(one.topic(), one.partition(), one.offset()))
 }
 
 impl ClientContext for Beginning {
@@ -96,13 +248,6 @@ impl ConsumerContext for Beginning {
         event: RDKafkaRespErr,
         partitions: &mut TopicPartitionList,
     ) {
-        let done = match (event, consumer.rebalance_protocol()) {
-            (RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS, _) => self.begin(consumer, partitions),
-            (_, RebalanceProtocol::Cooperative) => consumer.incremental_unassign(partitions),
-            _ => consumer.unassign(),
-        };
-        if let Err(error) = done {
-            log::write(Level::Warn, "librdkafka", format!("{error} [REBALANCE]"));
-        }
+        self.follow(consumer, event, partitions);
     }
 }

@@ -2,21 +2,34 @@
 
 use std::time::Duration;
 
-use rdkafka::config::ClientConfig;
 use rdkafka::consumer::{BaseConsumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::BorrowedMessage;
 
+use super::beginning::Reset;
 use super::exception::{self, Exception};
+use super::key::{COMMON, Key, Kind, Meaning, Table, key};
 use super::log::{self, Level};
-use super::property::{COMMON, Key, Kind, Meaning, Properties, Translated, key, unconstructed};
-use super::{group_protocol, relay};
+use super::property::{Properties, Translated, unconstructed};
+use super::{assignor, group_protocol, relay};
+use crate::client::unused::{self, Unused};
 use crate::failure::Failure;
 
 /// The keys of the Java consumer.
-pub const TABLE: &[&[Key]] = &[COMMON, OWN];
+pub const TABLE: Table = Table {
+    class: "org.apache.kafka.clients.consumer.ConsumerConfig",
+    keys: &[COMMON, OWN],
+    unused: &[unused::COMMON, UNUSED, SHARE],
+};
 
-const CLASS: &str = "org.apache.kafka.clients.consumer.ConsumerConfig";
+/// Also in the share consumer.
+pub const UNUSED: Unused = &[
+    ("default.api.timeout.ms", &["60000"]),
+    ("internal.throw.on.fetch.stable.offset.unsupported", &["false"]),
+];
+
+const SHARE: Unused = &[("share.acknowledgement.mode", &[]), ("share.acquire.mode", &[])];
+
 const NETWORK_CLIENT: &str = "org.apache.kafka.clients.NetworkClient";
 
 const OWN: &[Key] = &[
@@ -44,8 +57,7 @@ const OWN: &[Key] = &[
     )
     .or("300000"),
     key("max.poll.records", Kind::Int { min: 1 }, Meaning::Tool).or("500"),
-    key("partition.assignment.strategy", Kind::Text, Meaning::Rewritten(assignors))
-        .or("org.apache.kafka.clients.consumer.RangeAssignor"),
+    key("partition.assignment.strategy", Kind::Text, Meaning::Tool),
     key("enable.auto.commit", Kind::Boolean, Meaning::As(&["enable.auto.commit"])).or("true"),
     key(
         "auto.commit.interval.ms",
@@ -53,10 +65,14 @@ const OWN: &[Key] = &[
         Meaning::Clamped(&[("auto.commit.interval.ms", 1, 86_400_000)]),
     )
     .or("5000"),
-    key("auto.offset.reset", Kind::OneOf(&["latest", "earliest", "none"]), Meaning::Rewritten(offset_reset))
-        .or("latest"),
+    key("auto.offset.reset", Kind::Text, Meaning::Tool).or("latest"),
     key("fetch.min.bytes", Kind::Int { min: 0 }, Meaning::Clamped(&[("fetch.min.bytes", 1, 100_000_000)])),
-    key("fetch.max.bytes", Kind::Int { min: 0 }, Meaning::Rewritten(fetch_bytes)).or("52428800"),
+    key(
+        "fetch.max.bytes",
+        Kind::Int { min: 0 },
+        Meaning::Clamped(&[("fetch.max.bytes", MESSAGE_BYTES_MIN, i32::MAX as i64 - RESPONSE_OVERHEAD)]),
+    )
+    .or("52428800"),
     key(
         "max.partition.fetch.bytes",
         Kind::Int { min: 0 },
@@ -75,69 +91,40 @@ const OWN: &[Key] = &[
     key("exclude.internal.topics", Kind::Boolean, Meaning::Tool).or("true"),
     key("request.timeout.ms", Kind::Int { min: 0 }, Meaning::Clamped(&[("socket.timeout.ms", 10, 300_000)]))
         .or("30000"),
-    key("default.api.timeout.ms", Kind::Int { min: 0 }, Meaning::Tool).or("60000"),
     key("key.deserializer", Kind::Text, Meaning::Tool),
     key("value.deserializer", Kind::Text, Meaning::Tool),
 ];
 
-/// librdkafka cannot offer eager and cooperative assignors at once, as the Java client's default of range and
-/// cooperative-sticky does; a group of both kinds of clients agrees on range.
-fn assignors(value: &str, config: &mut ClientConfig) -> Result<(), String> {
-    let names: Result<Vec<&str>, String> = value.split(',').map(str::trim).map(assignor).collect();
-    let names = names?;
-    if names.contains(&"cooperative-sticky") && names.len() > 1 {
-        return Err(
-            "the cooperative assignor cannot be combined with other assignors; specify only one".to_owned()
-        );
-    }
-    config.set("partition.assignment.strategy", names.join(","));
-    Ok(())
-}
-
-fn assignor(class: &str) -> Result<&'static str, String> {
-    match class.rsplit('.').next().unwrap_or(class) {
-        "RangeAssignor" => Ok("range"),
-        "RoundRobinAssignor" => Ok("roundrobin"),
-        "CooperativeStickyAssignor" => Ok("cooperative-sticky"),
-        other => Err(format!(
-            "unknown assignor {other}; the built-in assignors are RangeAssignor, RoundRobinAssignor and \
-             CooperativeStickyAssignor"
-        )),
-    }
-}
-
-fn offset_reset(value: &str, config: &mut ClientConfig) -> Result<(), String> {
-    config.set("auto.offset.reset", if value == "none" { "error" } else { value });
-    Ok(())
-}
-
-/// The least that librdkafka takes for message.max.bytes.
+/// The least that librdkafka takes for message.max.bytes, and so for fetch.max.bytes.
 const MESSAGE_BYTES_MIN: i64 = 1000;
 
-/// librdkafka also wants to be allowed a response of that size.
-fn fetch_bytes(value: &str, config: &mut ClientConfig) -> Result<(), String> {
-    let bytes: i64 = value.parse().unwrap_or(0);
-    let bytes = bytes.clamp(1, i64::from(i32::MAX) - 512);
-    config.set("fetch.max.bytes", bytes.max(MESSAGE_BYTES_MIN).to_string());
-    // Its own condition, message.max.bytes <= fetch.max.bytes, is about producing.
-    config.set("message.max.bytes", bytes.clamp(MESSAGE_BYTES_MIN, 1_000_000).to_string());
-    config.set("receive.message.max.bytes", (bytes + 512).max(100_000_000).to_string());
-    Ok(())
-}
+/// What librdkafka allows for the rest of a fetch response.
+const RESPONSE_OVERHEAD: i64 = 512;
 
 /// The consumer's configuration, checked as the Java client does.
 ///
 /// # Errors
 /// In its words.
 pub fn configure(properties: Properties) -> Result<Translated, Failure> {
-    let mut translated = properties.translate(CLASS, TABLE)?;
+    let translated = translate(properties).inspect(Translated::warn)?;
+    group_protocol::check_cluster(&translated)?;
+    Ok(translated)
+}
+
+pub(super) fn translate(properties: Properties) -> Result<Translated, Failure> {
+    let mut translated = properties.translate(&TABLE)?;
+    let reset = Reset::of(&translated)?;
+    assignor::apply(&mut translated)?;
     group_protocol::apply(&mut translated)?;
     if translated.number("heartbeat.interval.ms") >= translated.number("session.timeout.ms") {
         let why = "Heartbeat must be set lower than the session timeout";
         return Err(unconstructed("consumer", &format!("java.lang.IllegalArgumentException: {why}")));
     }
+    fit_limits(&mut translated);
+    translated.cap_intervals();
     translated
         .client
+        .set("auto.offset.reset", reset.for_librdkafka())
         // What a tool has handed on is stored by hand: what was only fetched must not be committed.
         .set("enable.auto.offset.store", "false")
         // A full queue is looked at again after 10 ms and not after a second.
@@ -145,8 +132,24 @@ pub fn configure(properties: Properties) -> Result<Translated, Failure> {
         .set("enable.metrics.push", "false");
     translated.check_servers("consumer")?;
     translated.secure("consumer")?;
-    group_protocol::check_cluster(&translated)?;
     Ok(translated)
+}
+
+/// Meets the conditions that librdkafka has between its keys, and the Java client has not.
+fn fit_limits(config: &mut Translated) {
+    let bytes = config.applied("fetch.max.bytes").unwrap_or(MESSAGE_BYTES_MIN);
+    // Its condition message.max.bytes <= fetch.max.bytes is about producing.
+    config.client.set("message.max.bytes", bytes.min(1_000_000).to_string());
+    config.client.set("receive.message.max.bytes", (bytes + RESPONSE_OVERHEAD).max(100_000_000).to_string());
+    let name = "max.poll.interval.ms";
+    if let Some((interval, session)) = config.applied(name).zip(config.applied("session.timeout.ms"))
+        && interval < session
+    {
+        config.client.set(name, session.to_string());
+        config
+            .warnings
+            .push(format!("The configuration '{name}' is raised to {session}, the session timeout."));
+    }
 }
 
 /// Takes records in the portions of the Java consumer's `poll`: waits for the first, and adds what is there.
@@ -254,20 +257,9 @@ mod tests {
     }
 
     #[test]
-    fn assignors_go_by_their_java_names() {
-        let strategy = |pair: &str| {
-            configured(pair)
-                .map(|config| config.client.get("partition.assignment.strategy").map(str::to_owned))
-        };
-        assert_eq!(strategy("client.id=x").unwrap().as_deref(), Some("range"));
-        let cooperative =
-            "partition.assignment.strategy=org.apache.kafka.clients.consumer.CooperativeStickyAssignor";
-        assert_eq!(strategy(cooperative).unwrap().as_deref(), Some("cooperative-sticky"));
-        assert!(
-            strategy("partition.assignment.strategy=a.StickyAssignor")
-                .unwrap_err()
-                .contains("unknown assignor StickyAssignor")
-        );
+    fn a_poll_interval_below_the_session_timeout_is_raised() {
+        let config = configured("max.poll.interval.ms=30000").unwrap();
+        assert_eq!((config.applied("max.poll.interval.ms"), config.warnings.len()), (Some(45_000), 1));
     }
 
     #[test]

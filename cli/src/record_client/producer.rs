@@ -1,21 +1,32 @@
-//! The Java producer's configuration on librdkafka, and sending with its rules on blocking.
-
-use std::time::{Duration, Instant};
+//! The Java producer's configuration on librdkafka.
 
 use rdkafka::config::ClientConfig;
-use rdkafka::error::{KafkaError, RDKafkaErrorCode};
-use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
 
-use super::exception::{self, Exception};
-use super::log::{self, Level};
-use super::property::{self, COMMON, Key, Kind, Meaning, Properties, Translated, key};
-use super::relay;
+use super::key::{COMMON, Key, Kind, Meaning, Table, key};
+use super::partitioner;
+use super::property::{self, Properties, Translated};
+use crate::client::unused::{self, Unused};
 use crate::failure::Failure;
 
 /// The keys of the Java producer.
-pub const TABLE: &[&[Key]] = &[COMMON, OWN];
+pub const TABLE: Table = Table {
+    class: "org.apache.kafka.clients.producer.ProducerConfig",
+    keys: &[COMMON, OWN],
+    unused: &[unused::COMMON, UNUSED],
+};
 
-const CLASS: &str = "org.apache.kafka.clients.producer.ProducerConfig";
+const UNUSED: Unused = &[
+    ("buffer.memory.allocation.strategy", &["full", "incremental"]),
+    ("client.rack", &[""]),
+    ("metadata.max.idle.ms", &["300000"]),
+    ("partitioner.adaptive.partitioning.enable", &["true", "false"]),
+    ("partitioner.availability.timeout.ms", &["0"]),
+    ("partitioner.rack.aware", &["false"]),
+    ("transaction.two.phase.commit.enable", &["false"]),
+];
+
+/// The highest `compression.level` of librdkafka.
+const COMPRESSION_LEVEL_MAX: i64 = 12;
 
 /// Records in librdkafka's queue at most: beside `buffer.memory`, since each costs memory of its own.
 const QUEUED_RECORDS_MAX: &str = "500000";
@@ -31,6 +42,9 @@ const OWN: &[Key] = &[
     key("linger.ms", Kind::Long { min: 0 }, Meaning::Clamped(&[("linger.ms", 0, 900_000)])).or("0"),
     key("buffer.memory", Kind::Long { min: 0 }, Meaning::Rewritten(buffer_memory)).or("33554432"),
     key("compression.type", Kind::Text, Meaning::As(&["compression.type"])).or("none"),
+    key("compression.gzip.level", Kind::Int { min: -1 }, Meaning::Tool),
+    key("compression.lz4.level", Kind::Int { min: 1 }, Meaning::Tool),
+    key("compression.zstd.level", Kind::Int { min: -131_072 }, Meaning::Tool),
     // Zero is forever to librdkafka.
     key(
         "delivery.timeout.ms",
@@ -62,15 +76,12 @@ const OWN: &[Key] = &[
     key("transactional.id", Kind::Text, Meaning::As(&["transactional.id"])),
     key(
         "transaction.timeout.ms",
-        Kind::Int { min: 0 },
-        Meaning::Clamped(&[("transaction.timeout.ms", 1000, i32::MAX as i64)]),
+        Kind::Int { min: i32::MIN as i64 },
+        // librdkafka adds 100 to it, in 32 bits.
+        Meaning::Clamped(&[("transaction.timeout.ms", 1000, i32::MAX as i64 - 100)]),
     ),
-    key(
-        "metadata.max.idle.ms",
-        Kind::Long { min: 5000 },
-        Meaning::Refused("this tool writes to a single topic, whose metadata never expires; remove it"),
-    ),
-    key("partitioner.class", Kind::Text, Meaning::Rewritten(partitioner)),
+    key("partitioner.ignore.keys", Kind::Boolean, Meaning::Rewritten(partitioner::ignore_keys)).or("false"),
+    key("partitioner.class", Kind::Text, Meaning::Rewritten(partitioner::of_class)),
     key("key.serializer", Kind::Text, Meaning::Tool),
     key("value.serializer", Kind::Text, Meaning::Tool),
 ];
@@ -82,29 +93,17 @@ fn buffer_memory(value: &str, config: &mut ClientConfig) -> Result<(), String> {
     Ok(())
 }
 
-fn partitioner(value: &str, config: &mut ClientConfig) -> Result<(), String> {
-    match value {
-        "org.apache.kafka.clients.producer.internals.DefaultPartitioner" => {
-            config.set("partitioner", "murmur2_random");
-            Ok(())
-        }
-        _ => {
-            Err("only org.apache.kafka.clients.producer.internals.DefaultPartitioner is built in".to_owned())
-        }
-    }
-}
-
 /// The producer's configuration, checked as the Java client does.
 ///
 /// # Errors
 /// In its words.
 pub fn configure(properties: Properties) -> Result<Translated, Failure> {
-    let mut translated = properties.translate(CLASS, TABLE)?;
-    let codec = translated.text("compression.type");
-    if !["none", "gzip", "snappy", "lz4", "zstd"].contains(&codec) {
-        let cause = format!("java.lang.IllegalArgumentException: Unknown compression name: {codec}");
-        return Err(property::unconstructed("producer", &cause));
-    }
+    translate(properties).inspect(Translated::warn)
+}
+
+pub(super) fn translate(properties: Properties) -> Result<Translated, Failure> {
+    let mut translated = properties.translate(&TABLE)?;
+    apply_compression(&mut translated)?;
     translated.check_servers("producer")?;
     translated.secure("producer")?;
     let idempotent = idempotence(&translated).map_err(Failure::message)?;
@@ -113,13 +112,32 @@ pub fn configure(properties: Properties) -> Result<Translated, Failure> {
         .set("enable.idempotence", idempotent.to_string())
         .set("queue.buffering.max.messages", QUEUED_RECORDS_MAX)
         .set("enable.metrics.push", "false");
-    if translated.given.get("transactional.id").is_some() {
-        end_with_transaction(&mut translated.client);
-    }
-    if translated.client.get("partitioner").is_none() {
-        translated.client.set("partitioner", "murmur2_random");
-    }
+    translated.cap_intervals();
+    fit_timeouts(&mut translated);
     Ok(translated)
+}
+
+/// The level of another codec has no effect, as in Java. Java's default level stands for the library's own.
+fn apply_compression(config: &mut Translated) -> Result<(), Failure> {
+    let (name, java_default, max) = match config.text("compression.type") {
+        "none" | "snappy" => return Ok(()),
+        "gzip" => ("compression.gzip.level", -1, 9),
+        "lz4" => ("compression.lz4.level", 9, COMPRESSION_LEVEL_MAX),
+        "zstd" => ("compression.zstd.level", 3, COMPRESSION_LEVEL_MAX),
+        codec => {
+            let cause = format!("java.lang.IllegalArgumentException: Unknown compression name: {codec}");
+            return Err(property::unconstructed("producer", &cause));
+        }
+    };
+    let Some(level) =
+        config.given.get(name).map(|_| config.number(name)).filter(|level| *level != java_default)
+    else {
+        return Ok(());
+    };
+    let applied = level.clamp(1, max);
+    config.warnings.extend((applied != level).then(|| unused::adjusted(name, level, applied)));
+    config.client.set("compression.level", applied.to_string());
+    Ok(())
 }
 
 /// The same for a tool that begins no transactions.
@@ -127,7 +145,10 @@ pub fn configure(properties: Properties) -> Result<Translated, Failure> {
 /// # Errors
 /// Also when there is a transactional id: with one nothing can be written outside of a transaction.
 pub fn configure_plain(properties: Properties) -> Result<Translated, Failure> {
-    let config = configure(properties)?;
+    translate(properties).and_then(without_transactions).inspect(Translated::warn)
+}
+
+pub(super) fn without_transactions(config: Translated) -> Result<Translated, Failure> {
     match config.given.get("transactional.id") {
         None => Ok(config),
         Some(id) => Err(Failure::message(property::refusal(
@@ -138,16 +159,24 @@ pub fn configure_plain(properties: Properties) -> Result<Translated, Failure> {
     }
 }
 
-/// librdkafka refuses to wait longer for a record or an answer than the transaction may take, after which neither
-/// is of use; the Java client's defaults are longer.
-fn end_with_transaction(config: &mut ClientConfig) {
-    let milliseconds =
-        |name, config: &ClientConfig| config.get(name).and_then(|value| value.parse::<i64>().ok());
-    let transaction = milliseconds("transaction.timeout.ms", config).unwrap_or(TRANSACTION_MS);
-    for name in ["delivery.timeout.ms", "socket.timeout.ms"] {
-        if milliseconds(name, config).is_some_and(|timeout| timeout > transaction) {
-            config.set(name, transaction.to_string());
-        }
+/// As in Java, the default delivery timeout covers `linger.ms` and a request. librdkafka also refuses to wait longer
+/// than the transaction may take, and to linger until the delivery times out.
+fn fit_timeouts(config: &mut Translated) {
+    let applied = |config: &Translated, name| config.applied(name).unwrap_or(0);
+    if config.given.get("delivery.timeout.ms").is_none() {
+        let needed = applied(config, "linger.ms") + applied(config, "request.timeout.ms");
+        config
+            .client
+            .set("delivery.timeout.ms", needed.max(config.number("delivery.timeout.ms")).to_string());
+    }
+    if config.given.get("transactional.id").is_some() {
+        let transaction = config.applied("transaction.timeout.ms").unwrap_or(TRANSACTION_MS);
+        config.cap("delivery.timeout.ms", transaction);
+        config.cap("socket.timeout.ms", transaction);
+    }
+    let delivery = applied(config, "delivery.timeout.ms");
+    if applied(config, "linger.ms") >= delivery {
+        config.cap("linger.ms", delivery / 2);
     }
 }
 
@@ -178,183 +207,10 @@ fn misconfigured(why: &str) -> String {
     format!("org.apache.kafka.common.config.ConfigException: {why}")
 }
 
-/// Name and value of a record's header.
-pub type RecordHeader = (String, Option<Vec<u8>>);
-
-/// A record to be sent; keys, values and headers are bytes, as they were read.
-#[derive(Debug, Clone, Default)]
-pub struct Outgoing {
-    pub key: Option<Vec<u8>>,
-    pub value: Option<Vec<u8>>,
-    pub headers: Vec<RecordHeader>,
-    /// ms since the epoch; now if not set.
-    pub timestamp: Option<i64>,
-}
-
-impl Outgoing {
-    /// An upper bound of what the record takes in a batch, as the Java client estimates it.
-    fn size(&self) -> usize {
-        const BATCH_OVERHEAD: usize = 61;
-        const RECORD_OVERHEAD: usize = 21;
-        let field =
-            |bytes: &Option<Vec<u8>>| varint_bytes(bytes.as_ref().map_or(1, Vec::len)) + length(bytes);
-        let headers: usize =
-            self.headers.iter().map(|(key, value)| varint_bytes(key.len()) + key.len() + field(value)).sum();
-        BATCH_OVERHEAD
-            + RECORD_OVERHEAD
-            + field(&self.key)
-            + field(&self.value)
-            + varint_bytes(self.headers.len())
-            + headers
-    }
-}
-
-fn length(bytes: &Option<Vec<u8>>) -> usize {
-    bytes.as_ref().map_or(0, Vec::len)
-}
-
-/// Bytes of a zigzag varint.
-fn varint_bytes(value: usize) -> usize {
-    let bits = usize::BITS - (value << 1).leading_zeros();
-    bits.max(1).div_ceil(7) as usize
-}
-
-/// Sends to one topic: waits for metadata and for room in the buffer, each for `max.block.ms` at most.
-pub struct Sender<C: ProducerContext + 'static> {
-    pub producer: BaseProducer<C>,
-    topic: String,
-    client_id: String,
-    block: Duration,
-    request_bytes_max: usize,
-    known: bool,
-}
-
-impl<C: ProducerContext + 'static> Sender<C> {
-    /// # Errors
-    /// When librdkafka refuses the configuration.
-    pub fn new(config: &Translated, topic: &str, context: C) -> Result<Sender<C>, Failure> {
-        let producer = config.producer(context)?;
-        Ok(Sender {
-            producer,
-            topic: topic.to_owned(),
-            client_id: config.given.get("client.id").unwrap_or("rdkafka").to_owned(),
-            block: Duration::from_millis(u64::try_from(config.number("max.block.ms")).unwrap_or(0)),
-            request_bytes_max: usize::try_from(config.number("max.request.size")).unwrap_or(0),
-            known: false,
-        })
-    }
-
-    /// Hands the record over; its delivery is told to the context later.
-    ///
-    /// # Errors
-    /// What the Java client would throw or pass to the callback at once. The opaque comes back with it.
-    pub fn send(
-        &mut self,
-        record: &Outgoing,
-        opaque: C::DeliveryOpaque,
-        stop: &mut dyn FnMut() -> bool,
-    ) -> Result<(), (Exception, C::DeliveryOpaque)> {
-        if let Err(exception) = self.await_metadata(stop) {
-            return Err((exception, opaque));
-        }
-        let size = record.size();
-        if size > self.request_bytes_max {
-            return Err((exception::record_too_large(size, self.request_bytes_max), opaque));
-        }
-        let deadline = Instant::now() + self.block;
-        let mut base: BaseRecord<'_, [u8], [u8], C::DeliveryOpaque> =
-            BaseRecord::with_opaque_to(&self.topic, opaque);
-        base.key = record.key.as_deref();
-        base.payload = record.value.as_deref();
-        base.timestamp = record.timestamp;
-        base.headers = headers(record);
-        loop {
-            base = match self.producer.send(base) {
-                Ok(()) => return Ok(()),
-                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => back,
-                Err((error, back)) => return Err((exception::of(&error), back.delivery_opaque)),
-            };
-            if Instant::now() >= deadline || stop() {
-                return Err((exception::buffer_exhausted(self.block.as_millis()), base.delivery_opaque));
-            }
-            self.producer.poll(Duration::from_millis(10));
-        }
-    }
-
-    /// The first record waits until the topic is known, which may be created by the asking.
-    fn await_metadata(&mut self, stop: &mut dyn FnMut() -> bool) -> Result<(), Exception> {
-        if self.known {
-            return Ok(());
-        }
-        let deadline = Instant::now() + self.block;
-        loop {
-            // In short rounds, so that Ctrl-C is heeded while no broker answers.
-            let round = deadline.saturating_duration_since(Instant::now()).min(Duration::from_millis(500));
-            if let Some(exception) = relay::refusal() {
-                return Err(exception);
-            }
-            let answer =
-                self.producer.client().fetch_metadata(Some(&self.topic), round.max(Duration::from_millis(1)));
-            let topic = answer.as_ref().ok().and_then(|metadata| metadata.topics().first());
-            let error = topic.and_then(|topic| topic.error()).map(RDKafkaErrorCode::from);
-            match (topic, error) {
-                (Some(topic), None) if !topic.partitions().is_empty() => {
-                    self.known = true;
-                    return Ok(());
-                }
-                (_, Some(RDKafkaErrorCode::InvalidTopic)) => {
-                    return Err(Exception::new(
-                        "org.apache.kafka.common.errors.InvalidTopicException",
-                        format!("Invalid topics: [{}]", self.topic),
-                    ));
-                }
-                (_, Some(RDKafkaErrorCode::TopicAuthorizationFailed)) => {
-                    return Err(exception::of_code(RDKafkaErrorCode::TopicAuthorizationFailed));
-                }
-                (_, Some(code)) => self.warn_of_metadata(code),
-                _ => {}
-            }
-            if Instant::now() >= deadline || stop() {
-                return Err(exception::topic_unknown(&self.topic, self.block.as_millis()));
-            }
-            self.producer.poll(Duration::from_millis(100));
-        }
-    }
-
-    fn warn_of_metadata(&self, code: RDKafkaErrorCode) {
-        let message = format!(
-            "[Producer clientId={}] Error while fetching metadata : {{{}={}}}",
-            self.client_id,
-            self.topic,
-            exception::code_name(code)
-        );
-        log::write(Level::Warn, "org.apache.kafka.clients.NetworkClient", message);
-    }
-
-    /// Waits until everything sent has been acknowledged or has failed; each record
-    /// does one or the other in time.
-    pub fn flush(&self, stop: &mut dyn FnMut() -> bool) {
-        while self.producer.in_flight_count() > 0 {
-            if self.producer.flush(Duration::from_millis(100)).is_ok() || stop() {
-                return;
-            }
-        }
-    }
-}
-
-fn headers(record: &Outgoing) -> Option<rdkafka::message::OwnedHeaders> {
-    if record.headers.is_empty() {
-        return None;
-    }
-    let empty = rdkafka::message::OwnedHeaders::new_with_capacity(record.headers.len());
-    Some(record.headers.iter().fold(empty, |headers, (key, value)| {
-        headers.insert(rdkafka::message::Header { key, value: value.as_ref() })
-    }))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::record_client::sender::Sender;
 
     fn configured(pairs: &[&str]) -> Result<Translated, String> {
         let arguments: Vec<String> = pairs.iter().map(|&pair| pair.to_owned()).collect();
@@ -404,7 +260,23 @@ mod tests {
     }
 
     #[test]
-    fn sizes_count_as_in_java() {
-        assert_eq!([0, 63, 64, 8191, 8192].map(varint_bytes), [1, 1, 2, 2, 3]);
+    fn the_default_delivery_timeout_covers_a_long_linger() {
+        let config = configured(&["linger.ms=200000"]).unwrap();
+        assert_eq!(
+            ["linger.ms", "delivery.timeout.ms"].map(|name| config.applied(name)),
+            [Some(200_000), Some(230_000)]
+        );
+    }
+
+    #[test]
+    fn only_the_level_of_the_chosen_codec_applies_within_librdkafkas_range() {
+        let level = |codec: &str| {
+            let config =
+                configured(&[codec, "compression.zstd.level=22", "compression.gzip.level=4"]).unwrap();
+            (config.applied("compression.level"), config.warnings.len())
+        };
+        assert_eq!(level("compression.type=zstd"), (Some(12), 1));
+        assert_eq!(level("compression.type=gzip"), (Some(4), 0));
+        assert_eq!(level("compression.type=lz4"), (None, 0));
     }
 }

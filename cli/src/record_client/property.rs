@@ -18,75 +18,35 @@ use thalweg_security::Protocol;
 use thalweg_security::client::{Security, is_key};
 use thalweg_security::placeholder::{self, Resolved};
 
+use super::key::Table;
 use super::log::{self, Level};
 use super::relay::{self, Route};
 use crate::bounds::CONNECT_MS_MAX;
-use crate::client::{Address, Settings, UNRESOLVABLE, parse_bootstrap};
+use crate::client::{Settings, resolvable_bootstrap, unused};
 use crate::failure::Failure;
 use crate::java;
+
+/// The default of `retry.backoff.max.ms`, in either client.
+const RETRY_BACKOFF_MS_MAX: i64 = 1000;
+
+/// The lowest `socket.connection.setup.timeout.ms` of librdkafka.
+const CONNECT_MS_MIN: i64 = 1000;
 
 /// Properties by key, as the Java client would be given them.
 #[derive(Debug, Clone, Default)]
 pub struct Properties(BTreeMap<String, String>);
-
-/// What a value must be.
-#[derive(Debug, Clone, Copy)]
-pub enum Kind {
-    Text,
-    Boolean,
-    Int { min: i64 },
-    Long { min: i64 },
-    OneOf(&'static [&'static str]),
-}
-
-/// What becomes of a key.
-#[derive(Debug, Clone, Copy)]
-pub enum Meaning {
-    /// librdkafka has it under these names.
-    As(&'static [&'static str]),
-    /// The same as a number that is first brought into librdkafka's range, which is
-    /// narrower at ends nobody uses.
-    Clamped(&'static [(&'static str, i64, i64)]),
-    /// It has to be put differently.
-    Rewritten(fn(&str, &mut ClientConfig) -> Result<(), String>),
-    /// The tool sees to it.
-    Tool,
-    /// It cannot be had here: why. A value that asks for nothing passes.
-    Refused(&'static str),
-}
-
-/// One key of the Java client.
-#[derive(Debug)]
-pub struct Key {
-    pub name: &'static str,
-    pub kind: Kind,
-    /// What holds without it, where the Java client's default is not librdkafka's.
-    pub default: Option<&'static str>,
-    pub meaning: Meaning,
-}
-
-pub const fn key(name: &'static str, kind: Kind, meaning: Meaning) -> Key {
-    Key { name, kind, default: None, meaning }
-}
-
-impl Key {
-    pub const fn or(self, default: &'static str) -> Key {
-        Key { default: Some(default), ..self }
-    }
-}
 
 /// A client's configuration: what goes to librdkafka, and what was asked for.
 #[derive(Debug)]
 pub struct Translated {
     pub client: ClientConfig,
     pub given: Properties,
+    /// About keys that are not applied as they were given.
+    pub warnings: Vec<String>,
     resolved: Resolved,
     security: Security,
-    table: &'static [&'static [Key]],
+    table: &'static Table,
 }
-
-// By group, since all of them are answered alike.
-const REFUSED_PREFIXES: &[(&str, &str)] = &[("metrics.", "this client has no Java metrics; remove it")];
 
 impl Properties {
     pub fn new() -> Properties {
@@ -141,48 +101,40 @@ impl Properties {
         self.0.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Holds the properties against `table`. `client` is the name of the Java client's
-    /// configuration, for warnings.
+    /// Holds the properties against `table`.
     ///
     /// # Errors
     /// In the words of the Java client where it would refuse too.
-    pub fn translate(
-        mut self,
-        client: &str,
-        table: &'static [&'static [Key]],
-    ) -> Result<Translated, Failure> {
+    pub fn translate(mut self, table: &'static Table) -> Result<Translated, Failure> {
         let resolved =
             placeholder::resolve(&mut self.0).map_err(|error| config_exception(&error.to_string()))?;
         let failed = |message: String| Failure::message(resolved.redact(&message));
-        let mut config = ClientConfig::new();
+        let (mut client, mut warnings) = (ClientConfig::new(), self.unapplied(table));
         // Below its errors there is one thing to tell: see [`log::pass_on`].
-        config.set_log_level(RDKafkaLogLevel::Info);
-        for key in table.iter().copied().flatten() {
+        client.set_log_level(RDKafkaLogLevel::Info);
+        for key in table.keys.iter().copied().flatten() {
             let Some(value) = self.get(key.name).map(str::trim).or(key.default) else { continue };
             key.kind.check(key.name, value).map_err(failed)?;
-            key.apply(value, &mut config).map_err(failed)?;
+            warnings.extend(key.apply(value, &mut client).map_err(failed)?);
         }
+        Ok(Translated { client, given: self, warnings, resolved, security: Security::default(), table })
+    }
+
+    /// The warnings about unknown keys, as in the Java client, and about those without effect.
+    fn unapplied(&self, table: &Table) -> Vec<String> {
+        let (mut warnings, mut names) = (Vec::new(), Vec::new());
         for (name, value) in self.iter() {
-            if find(table, name).is_none() && !is_key(name) && !placeholder::is_key(name) {
-                unknown(client, name, resolved.written(name).unwrap_or(value))?;
+            match unused::is_quiet(table.unused, name, value) {
+                Some(true) => {}
+                Some(false) => names.push(name),
+                None if table.find(name).is_some() || is_key(name) || placeholder::is_key(name) => {}
+                None => warnings
+                    .push(format!("The configuration '{name}' was supplied but isn't a known config.")),
             }
         }
-        Ok(Translated { client: config, given: self, resolved, security: Security::default(), table })
+        warnings.extend(unused::warning(&names));
+        warnings
     }
-}
-
-fn find(table: &[&'static [Key]], name: &str) -> Option<&'static Key> {
-    table.iter().copied().flatten().find(|key| key.name == name)
-}
-
-/// The Java client warns of what it does not know, and goes on.
-fn unknown(client: &str, name: &str, value: &str) -> Result<(), Failure> {
-    if let Some((_, why)) = REFUSED_PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix)) {
-        return Err(Failure::message(refusal(name, value, why)));
-    }
-    let message = format!("The configuration '{name}' was supplied but isn't a known config.");
-    log::write(Level::Warn, client, message);
-    Ok(())
 }
 
 pub(super) fn refusal(name: &str, value: &str, why: &str) -> String {
@@ -194,28 +146,10 @@ pub fn config_exception(message: &str) -> Failure {
     Failure::message(format!("org.apache.kafka.common.config.ConfigException: {message}"))
 }
 
-fn invalid(name: &str, value: &str, why: &str) -> String {
+pub(super) fn invalid(name: &str, value: &str, why: &str) -> String {
     format!(
         "org.apache.kafka.common.config.ConfigException: Invalid value {value} for configuration {name}: {why}"
     )
-}
-
-impl Kind {
-    fn check(self, name: &str, value: &str) -> Result<(), String> {
-        match self {
-            Kind::Text => Ok(()),
-            Kind::Boolean if ["true", "false"].iter().any(|word| value.eq_ignore_ascii_case(word)) => Ok(()),
-            Kind::Boolean => Err(invalid(name, value, "Expected value to be either true or false")),
-            Kind::Int { min } => {
-                check_number(name, value, "INT", value.parse::<i32>().ok().map(i64::from), min)
-            }
-            Kind::Long { min } => check_number(name, value, "LONG", value.parse::<i64>().ok(), min),
-            Kind::OneOf(choices) if choices.contains(&value) => Ok(()),
-            Kind::OneOf(choices) => {
-                Err(invalid(name, value, &format!("String must be one of: {}", choices.join(", "))))
-            }
-        }
-    }
 }
 
 /// What the Java client throws when it cannot come into being: `side` is producer or consumer.
@@ -235,39 +169,6 @@ pub fn refused(error: &KafkaError) -> Failure {
     }
 }
 
-fn check_number(name: &str, value: &str, kind: &str, number: Option<i64>, min: i64) -> Result<(), String> {
-    match number {
-        None => Err(invalid(name, value, &format!("Not a number of type {kind}"))),
-        Some(number) if number < min => Err(invalid(name, value, &format!("Value must be at least {min}"))),
-        Some(_) => Ok(()),
-    }
-}
-
-impl Key {
-    fn apply(&self, value: &str, config: &mut ClientConfig) -> Result<(), String> {
-        match self.meaning {
-            Meaning::As(names) => {
-                for name in names {
-                    config.set(*name, value);
-                }
-            }
-            Meaning::Clamped(targets) => {
-                let number: i64 = value.parse().unwrap_or(0);
-                for (name, min, max) in targets {
-                    config.set(*name, number.clamp(*min, *max).to_string());
-                }
-            }
-            Meaning::Rewritten(rewrite) => {
-                rewrite(value, config).map_err(|why| refusal(self.name, value, &why))?;
-            }
-            Meaning::Tool => {}
-            Meaning::Refused(_) if value.is_empty() => {}
-            Meaning::Refused(why) => return Err(refusal(self.name, value, why)),
-        }
-        Ok(())
-    }
-}
-
 impl Translated {
     /// Reads what secures the client. `side` is producer or consumer.
     ///
@@ -279,6 +180,7 @@ impl Translated {
             let error = self.resolved.redact(&error.to_string());
             unconstructed(side, &format!("org.apache.kafka.common.config.ConfigException: {error}"))
         })?;
+        self.warnings.extend(unused::security_warning(&self.given.0, self.security.protocol()));
         if self.is_relayed() {
             // It gets them later, with another way to connect, whose sockets have no such option.
             self.client.remove("bootstrap.servers").set("socket.nagle.disable", "false");
@@ -323,10 +225,7 @@ impl Translated {
         if !self.is_relayed() {
             return Ok(());
         }
-        let timeout = self
-            .given
-            .get("socket.connection.setup.timeout.ms")
-            .and_then(|millis| millis.trim().parse().ok());
+        let timeout = self.applied("socket.connection.setup.timeout.ms").map(i64::unsigned_abs);
         let timeout = Duration::from_millis(timeout.unwrap_or(CONNECT_MS_MAX));
         let client_id = self.given.get("client.id").unwrap_or("rdkafka").to_owned();
         let servers = self.given.get("bootstrap.servers").unwrap_or_default();
@@ -342,17 +241,59 @@ impl Translated {
     ///
     /// # Errors
     /// In the words of the Java client of this `side`, producer or consumer.
-    pub fn check_servers(&self, side: &str) -> Result<(), Failure> {
+    pub fn check_servers(&mut self, side: &str) -> Result<(), Failure> {
         let Some(servers) = self.given.get("bootstrap.servers") else { return Ok(()) };
-        let misconfigured = |why: String| {
+        let timeout = Duration::from_millis(self.number("bootstrap.resolve.timeout.ms").unsigned_abs());
+        let servers = resolvable_bootstrap(servers, timeout).map_err(|why| {
             let why = self.resolved.redact(&why);
             unconstructed(side, &format!("org.apache.kafka.common.config.ConfigException: {why}"))
-        };
-        let servers = parse_bootstrap(servers).map_err(misconfigured)?;
-        match servers.iter().any(Address::is_known) {
-            true => Ok(()),
-            false => Err(misconfigured(UNRESOLVABLE.to_owned())),
+        })?;
+        // librdkafka reads a protocol in front of an address as its security.protocol.
+        self.client.set("bootstrap.servers", java::join(servers, ","));
+        Ok(())
+    }
+
+    /// Applies the keys that limit others, as the Java client does. librdkafka would reject or ignore them.
+    pub fn cap_intervals(&mut self) {
+        if self.given.get("reconnect.backoff.max.ms").is_none()
+            && self.given.get("reconnect.backoff.ms").is_some()
+        {
+            let constant = self.applied("reconnect.backoff.ms").unwrap_or(0);
+            self.client.set("reconnect.backoff.max.ms", constant.to_string());
         }
+        self.cap("reconnect.backoff.ms", self.applied("reconnect.backoff.max.ms").unwrap_or(i64::MAX));
+        self.cap("retry.backoff.ms", self.applied("retry.backoff.max.ms").unwrap_or(RETRY_BACKOFF_MS_MAX));
+        if self.given.get("socket.connection.setup.timeout.max.ms").is_some() {
+            let name = "socket.connection.setup.timeout.ms";
+            let timeout = self.applied(name).unwrap_or(CONNECT_MS_MAX.cast_signed());
+            self.client.set(name, timeout.to_string());
+            self.cap(name, self.number("socket.connection.setup.timeout.max.ms").max(CONNECT_MS_MIN));
+        }
+    }
+
+    /// The number that librdkafka gets as its key `name`.
+    pub fn applied(&self, name: &str) -> Option<i64> {
+        self.client.get(name)?.parse().ok()
+    }
+
+    /// Lowers librdkafka's key `name` to `max`, with a warning if the user has set it.
+    pub fn cap(&mut self, name: &str, max: i64) {
+        if self.applied(name).is_some_and(|applied| applied > max) {
+            self.client.set(name, max.to_string());
+            let warning =
+                format!("The configuration '{name}' is lowered to {max}, to agree with the other settings.");
+            self.warnings.extend(self.given.get(name).map(|_| warning));
+        }
+    }
+
+    /// Logs the warnings.
+    pub fn warn(&self) {
+        self.warnings.iter().for_each(|warning| log::write(Level::Warn, self.table.class, warning));
+    }
+
+    /// An error that shows placeholders instead of what they stand for.
+    pub fn failure(&self, message: &str) -> Failure {
+        Failure::message(self.resolved.redact(message))
     }
 
     /// The value of a key that the tool honours, or its default.
@@ -360,7 +301,7 @@ impl Translated {
     /// # Panics
     /// When the table has no such key or no default for it, which is a bug of the tool.
     pub fn text(&self, name: &str) -> &str {
-        let default = find(self.table, name).and_then(|key| key.default);
+        let default = self.table.find(name).and_then(|key| key.default);
         match self.given.get(name).map(str::trim).or(default) {
             Some(value) => value,
             None => panic!("{name} has no default in its table"),
@@ -378,81 +319,16 @@ impl Translated {
     }
 }
 
-/// Keys that producer and consumer have in common.
-pub const COMMON: &[Key] = &[
-    key("bootstrap.servers", Kind::Text, Meaning::As(&["bootstrap.servers"])),
-    key("client.id", Kind::Text, Meaning::As(&["client.id"])),
-    key(
-        "client.dns.lookup",
-        Kind::OneOf(&["use_all_dns_ips", "resolve_canonical_bootstrap_servers_only"]),
-        Meaning::As(&["client.dns.lookup"]),
-    ),
-    key(
-        "metadata.max.age.ms",
-        Kind::Long { min: 0 },
-        Meaning::Clamped(&[
-            ("topic.metadata.refresh.interval.ms", 10, 3_600_000),
-            ("metadata.max.age.ms", 1, 86_400_000),
-        ]),
-    )
-    .or("300000"),
-    key(
-        "send.buffer.bytes",
-        Kind::Int { min: -1 },
-        Meaning::Clamped(&[("socket.send.buffer.bytes", 0, 100_000_000)]),
-    ),
-    key(
-        "receive.buffer.bytes",
-        Kind::Int { min: -1 },
-        Meaning::Clamped(&[("socket.receive.buffer.bytes", 0, 100_000_000)]),
-    ),
-    key(
-        "reconnect.backoff.ms",
-        Kind::Long { min: 0 },
-        Meaning::Clamped(&[("reconnect.backoff.ms", 0, 3_600_000)]),
-    )
-    .or("50"),
-    key(
-        "reconnect.backoff.max.ms",
-        Kind::Long { min: 0 },
-        Meaning::Clamped(&[("reconnect.backoff.max.ms", 0, 3_600_000)]),
-    )
-    .or("1000"),
-    key("retry.backoff.ms", Kind::Long { min: 0 }, Meaning::Clamped(&[("retry.backoff.ms", 1, 300_000)])),
-    key(
-        "socket.connection.setup.timeout.ms",
-        Kind::Long { min: 0 },
-        Meaning::Clamped(&[("socket.connection.setup.timeout.ms", 1000, i32::MAX as i64)]),
-    ),
-    key(
-        "socket.connection.setup.timeout.max.ms",
-        Kind::Long { min: 0 },
-        Meaning::Refused(
-            "this client does not increase the connection timeout; set only socket.connection.setup.timeout.ms",
-        ),
-    ),
-    key(
-        "connections.max.idle.ms",
-        Kind::Long { min: -1 },
-        Meaning::Clamped(&[("connections.max.idle.ms", 0, i32::MAX as i64)]),
-    )
-    .or("540000"),
-    key("security.protocol", Kind::Text, Meaning::Tool),
-    key("security.providers", Kind::Text, Meaning::Refused("Java classes cannot be loaded; remove it")),
-    key("interceptor.classes", Kind::Text, Meaning::Refused("Java classes cannot be loaded; remove it")),
-    key("metric.reporters", Kind::Text, Meaning::Refused("Java classes cannot be loaded; remove it")),
-];
-
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const TABLE: &[&[Key]] = &[COMMON];
+    use crate::record_client::{consumer, producer};
 
     fn translate(pairs: &[&str]) -> Result<Translated, String> {
         let arguments: Vec<String> = pairs.iter().map(|&pair| pair.to_owned()).collect();
         Properties::of_arguments(&arguments)
-            .translate("test", TABLE)
+            .translate(&producer::TABLE)
             .map_err(|failure| format!("{failure:?}"))
     }
 
@@ -470,7 +346,7 @@ mod tests {
     #[test]
     fn servers_that_cannot_be_asked_are_refused() {
         let checked = |servers: &str| {
-            let translated = translate(&[&format!("bootstrap.servers={servers}")]).unwrap();
+            let mut translated = translate(&[&format!("bootstrap.servers={servers}")]).unwrap();
             translated.check_servers("producer").map_err(|failure| failure.text())
         };
         let refused = |servers: &str| checked(servers).unwrap_err();
@@ -491,11 +367,30 @@ mod tests {
 
     #[test]
     fn nothing_is_ignored_in_silence() {
-        assert!(translate(&["metric.reporters=a.B"]).unwrap_err().contains("metric.reporters"));
+        assert!(translate(&["interceptor.classes=a.B"]).unwrap_err().contains("interceptor.classes"));
         let mut secured = translate(&["security.protocol=SSL", "ssl.truststore.location=/no/where"]).unwrap();
         assert!(secured.secure("producer").unwrap_err().text().contains("/no/where"));
-        assert!(translate(&["metric.reporters="]).is_ok());
-        assert!(translate(&["no.such.key=1"]).is_ok());
+        for name in ["metric.reporters", "no.such.key"] {
+            assert!(translate(&[&format!("{name}=a.B")]).unwrap().warnings[0].contains(name));
+        }
+    }
+
+    #[test]
+    fn librdkafka_gets_plain_bootstrap_addresses() {
+        let mut translated = translate(&["bootstrap.servers=:1, INTERNAL://127.0.0.1:2"]).unwrap();
+        translated.check_servers("producer").unwrap();
+        assert_eq!(translated.client.get("bootstrap.servers"), Some("localhost:1,127.0.0.1:2"));
+    }
+
+    #[test]
+    fn a_reconnect_backoff_is_constant_without_a_maximum_and_capped_with_one() {
+        let backoffs = |pairs: &[&str]| {
+            let mut translated = translate(pairs).unwrap();
+            translated.cap_intervals();
+            ["reconnect.backoff.ms", "reconnect.backoff.max.ms"].map(|name| translated.applied(name).unwrap())
+        };
+        assert_eq!(backoffs(&["reconnect.backoff.ms=5000"]), [5000, 5000]);
+        assert_eq!(backoffs(&["reconnect.backoff.ms=5000", "reconnect.backoff.max.ms=20"]), [20, 20]);
     }
 
     #[test]
@@ -509,8 +404,10 @@ mod tests {
 
     #[test]
     fn every_key_is_known_once() {
-        for table in [crate::record_client::producer::TABLE, crate::record_client::consumer::TABLE] {
-            let names: Vec<_> = table.iter().copied().flatten().map(|key| key.name).collect();
+        for table in [&producer::TABLE, &consumer::TABLE] {
+            let unused = table.unused.iter().copied().flatten().map(|(name, _)| *name);
+            let names: Vec<_> =
+                table.keys.iter().copied().flatten().map(|key| key.name).chain(unused).collect();
             for (index, name) in names.iter().enumerate() {
                 assert!(!names[..index].contains(name), "{name} twice");
             }

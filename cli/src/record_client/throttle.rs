@@ -11,13 +11,13 @@ const STEP_MAX: Duration = Duration::from_millis(50);
 /// A rate in messages a second: below zero is unbounded, zero sends one and then waits for a signal.
 #[derive(Debug)]
 pub struct Throttle {
-    target: i64,
+    target: f64,
     started: Instant,
     deficit: Duration,
 }
 
 impl Throttle {
-    pub fn new(target: i64) -> Throttle {
+    pub fn new(target: f64) -> Throttle {
         Throttle { target, started: Instant::now(), deficit: Duration::ZERO }
     }
 
@@ -29,14 +29,11 @@ impl Throttle {
 
     fn due(&mut self, sent: u64) -> Option<Duration> {
         let elapsed = self.started.elapsed();
-        let target = u64::try_from(self.target).ok()?;
-        if elapsed.is_zero() || sent as f64 / elapsed.as_secs_f64() <= target as f64 {
+        if self.target < 0.0 || elapsed.is_zero() || sent as f64 / elapsed.as_secs_f64() <= self.target {
             return None;
         }
-        if target == 0 {
-            return Some(Duration::MAX);
-        }
-        self.deficit += Duration::from_secs(1) / u32::try_from(target).unwrap_or(u32::MAX);
+        let interval = Duration::try_from_secs_f64(1.0 / self.target).unwrap_or(Duration::MAX);
+        self.deficit = self.deficit.saturating_add(interval);
         (self.deficit >= SLEEP_MIN).then(|| std::mem::take(&mut self.deficit))
     }
 }
@@ -57,11 +54,19 @@ mod tests {
 
     #[test]
     fn pauses_add_up_to_the_rate() {
-        let mut throttle = Throttle::new(1000);
+        let mut throttle = Throttle::new(1000.0);
         std::thread::sleep(Duration::from_millis(1));
         let pauses: Duration = (1000..1100).filter_map(|sent| throttle.due(sent)).sum();
         assert_eq!(pauses, Duration::from_millis(100));
-        assert_eq!(Throttle::new(-1).due(1_000_000), None);
+        assert_eq!(Throttle::new(-1.0).due(1_000_000), None);
+    }
+
+    #[test]
+    fn a_rate_may_be_a_fraction_or_zero() {
+        let (mut slow, mut stopped) = (Throttle::new(0.5), Throttle::new(0.0));
+        std::thread::sleep(Duration::from_millis(1));
+        assert_eq!(slow.due(1000), Some(Duration::from_secs(2)));
+        assert_eq!(stopped.due(1), Some(Duration::MAX));
     }
 
     #[test]

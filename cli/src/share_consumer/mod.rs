@@ -22,7 +22,7 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use uuid::Uuid;
 
-pub use self::config::Config;
+pub use self::config::{Config, TABLE};
 pub use self::delivery::{Acknowledgement, Delivery};
 use self::membership::Membership;
 use self::session::Session;

@@ -30,6 +30,7 @@ struct Shown<'a> {
 /// # Errors
 /// As the tool.
 pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
+    let page = options.number::<i32>("partition-size-limit-per-response")?.unwrap_or_default().max(1);
     let described = asked_for(client, options)?;
     let resources: Vec<Resource> =
         described.iter().map(|topic| Resource::Topic(topic.name.clone())).collect();
@@ -38,7 +39,7 @@ pub fn describe(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> R
         options,
         live: client.nodes()?.iter().map(|node| node.id).collect(),
         reassignments: reassignments(client),
-        elr: eligible_leaders(client, &described)?,
+        elr: eligible_leaders(client, &described, page)?,
     };
     for (topic, configs) in described.iter().zip(&configs) {
         shown.topic(topic, configs, out)?;
@@ -75,12 +76,16 @@ fn by_id(client: &mut Client, options: &Parsed, id: Uuid) -> Result<Vec<Topic>, 
 }
 
 /// Without the feature, the output stays that of Kafka 3.2.0.
-fn eligible_leaders(client: &mut Client, described: &[Topic]) -> Result<BTreeMap<Place, Elr>, ClientError> {
+fn eligible_leaders(
+    client: &mut Client,
+    described: &[Topic],
+    page: i32,
+) -> Result<BTreeMap<Place, Elr>, ClientError> {
     if features::describe(client, &Target::Any)?.level(feature::ELR) == 0 {
         return Ok(BTreeMap::new());
     }
     let names: Vec<&str> = described.iter().map(|topic| topic.name.as_str()).collect();
-    topics::eligible_leaders(client, &names)
+    topics::eligible_leaders(client, &names, page)
 }
 
 /// A broker that cannot tell still has topics to describe.

@@ -60,6 +60,12 @@ pub const SPEC: Spec = Spec {
         flag("if-not-exists", "Do not fail if the topic to create already exists."),
         flag("disable-rack-aware", "Disable rack-aware replica assignment."),
         flag("exclude-internal", "Exclude internal topics from --list and --describe."),
+        integer(
+            "partition-size-limit-per-response",
+            "maximum number of partitions per response",
+            "The most partitions in one DescribeTopicPartitions response, which --describe uses for eligible leader replicas.",
+        )
+        .or("2000"),
         HELP,
         VERSION,
     ],

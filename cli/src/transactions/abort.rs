@@ -19,6 +19,13 @@ pub fn run(client: &mut Client, options: &Parsed) -> Result<(), Failure> {
         .map_err(|error| failed(format!("Failed to abort transaction {abortion}"), error))
 }
 
+/// `forceTerminateTransaction`: the coordinator aborts it in all its partitions.
+pub fn terminate(client: &mut Client, options: &Parsed) -> Result<(), Failure> {
+    let id = options.value("transactionalId")?.unwrap_or_default();
+    transactions::fence(client, id)
+        .map_err(|error| failed(format!("Failed to force terminate transactionalId `{id}`"), error))
+}
+
 /// The transaction that is open since this offset.
 fn opened_at(client: &mut Client, place: Place, offset: i64) -> Result<Abortion, Failure> {
     let found = check(client, &place)

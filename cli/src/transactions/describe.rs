@@ -12,12 +12,17 @@ use crate::options::Parsed;
 
 const NONE: &str = "None";
 
-pub fn list(client: &mut Client, out: &mut dyn Write) -> Result<(), Failure> {
+pub fn list(client: &mut Client, options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
+    let filter = transactions::Filter {
+        duration_ms: options.number("duration-filter")?.filter(|ms| *ms >= 0),
+        id_pattern: options.value("transactional-id-pattern")?.filter(|pattern| !pattern.is_empty()),
+        producers: &[],
+    };
     let mut brokers: Vec<i32> = client.nodes()?.iter().map(|node| node.id).collect();
     java::hash_order(&mut brokers, 16, |id| *id as u32);
     let mut rows = Vec::new();
     for broker in brokers {
-        let listings = transactions::list(client, broker, &[])
+        let listings = transactions::list(client, broker, filter)
             .map_err(|error| failed("Failed to list transactions", error))?;
         rows.extend(
             listings.into_iter().map(|one| [one.id, broker.to_string(), one.producer.to_string(), one.state]),

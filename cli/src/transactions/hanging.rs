@@ -144,9 +144,12 @@ fn descriptions(client: &mut Client, producers: &[i64]) -> Result<HashMap<i64, D
     let brokers: Vec<i32> = client.nodes()?.iter().map(|node| node.id).collect();
     let mut listings = Vec::new();
     for broker in brokers {
-        listings.extend(transactions::list(client, broker, producers).map_err(|error| {
-            failed(format!("Failed to list transactions for {} producers", producers.len()), error)
-        })?);
+        listings.extend(
+            transactions::list(client, broker, transactions::Filter { producers, ..Default::default() })
+                .map_err(|error| {
+                    failed(format!("Failed to list transactions for {} producers", producers.len()), error)
+                })?,
+        );
     }
     let mut known = HashMap::new();
     for listing in listings {

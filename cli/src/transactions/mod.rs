@@ -31,11 +31,12 @@ pub const TOOL: Tool = Tool {
 fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
     let mut client = session::connect(options)?;
     match options.rest.first().map(String::as_str) {
-        Some("list") => describe::list(&mut client, out),
+        Some("list") => describe::list(&mut client, options, out),
         Some("describe") => describe::transaction(&mut client, options, out),
         Some("describe-producers") => describe::producers(&mut client, options, out),
         Some("abort") => abort::run(&mut client, options),
         Some("find-hanging") => hanging::run(&mut client, options, out),
+        Some("forceTerminateTransaction") => abort::terminate(&mut client, options),
         other => panic!("the command line was read, and {other:?} is no command"),
     }
 }

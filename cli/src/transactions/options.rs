@@ -1,4 +1,4 @@
-//! The options of `kafka-transactions.sh` in Kafka 3.2.0.
+//! The options of `kafka-transactions.sh` in Kafka 3.2.0, and those that Kafka 4 added.
 
 use crate::options::argparse::Program;
 use crate::options::commands::{Command, Commands};
@@ -19,6 +19,9 @@ pub const SPEC: Spec = Spec {
         PRODUCER_EPOCH,
         COORDINATOR_EPOCH,
         MAX_TRANSACTION_TIMEOUT,
+        DURATION_FILTER,
+        ID_PATTERN,
+        TERMINATED_ID,
     ],
     abbreviations: true,
 };
@@ -34,7 +37,7 @@ pub const COMMANDS: Commands = Commands {
                 name: "kafka-transactions.sh --bootstrap-server host:port list",
                 ..Program::PLAIN
             },
-            spec: spec(&[]),
+            spec: spec(&[DURATION_FILTER, ID_PATTERN]),
         },
         Command {
             name: "describe",
@@ -75,6 +78,16 @@ pub const COMMANDS: Commands = Commands {
             },
             spec: spec(&[BROKER_ID, MAX_TRANSACTION_TIMEOUT, TOPIC, PARTITION]),
         },
+        Command {
+            name: "forceTerminateTransaction",
+            summary: "Fence the producer of a transactional id, which aborts its open transaction.",
+            program: Program {
+                name: "kafka-transactions.sh --bootstrap-server host:port forceTerminateTransaction",
+                required: &["transactionalId"],
+                ..Program::PLAIN
+            },
+            spec: spec(&[TERMINATED_ID]),
+        },
     ],
 };
 
@@ -89,6 +102,11 @@ const BOOTSTRAP_SERVER: Opt = text(
     "The brokers to connect to, as a comma-separated list of HOST:PORT.",
 );
 const TRANSACTIONAL_ID: Opt = text("transactional-id", "TRANSACTIONAL_ID", "The transactional id.");
+const TERMINATED_ID: Opt = text("transactionalId", "TRANSACTIONAL_ID", "The transactional id.");
+const DURATION_FILTER: Opt =
+    long("duration-filter", "MS", "List only transactions that have been open for longer than this.");
+const ID_PATTERN: Opt =
+    text("transactional-id-pattern", "PATTERN", "List only the ids that match this regular expression.");
 const BROKER_ID: Opt = integer(
     "broker-id",
     "BROKER_ID",

@@ -4,19 +4,21 @@
 mod options;
 
 use std::io::Write;
-use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::sync::{Mutex, PoisonError, mpsc};
+use std::time::{Duration, Instant};
 
 use rdkafka::client::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext, Rebalance};
+use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer, ConsumerContext};
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
+use rdkafka::types::RDKafkaRespErr;
 use rdkafka::{Offset, TopicPartitionList};
 use serde::Serialize;
 
 use crate::failure::Failure;
 use crate::options::Parsed;
+use crate::record_client::beginning::Beginning;
 use crate::record_client::consumer::{self, Portion, Trouble};
 use crate::record_client::exception::{self, Exception};
 use crate::record_client::log::{self, Level};
@@ -95,7 +97,8 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         config.client.set("enable.auto.offset.store", "true");
     }
     let signals = Signals::watch()?;
-    let consumer = config.consumer(Rebalances::default())?;
+    let consumer = config
+        .consumer(Rebalances { lines: Mutex::default(), beginning: Beginning::uncommitted(&config) })?;
     let verifiable = Verifiable {
         portion: Portion::of(&config),
         client_id: config.given.get("client.id").unwrap_or_default().to_owned(),
@@ -103,6 +106,9 @@ fn run(options: &Parsed, out: &mut dyn Write) -> Result<(), Failure> {
         signals,
         topic: options.value("topic")?.unwrap_or_default().to_owned(),
         left: options.number::<i64>("max-messages")?.and_then(|max| usize::try_from(max).ok()),
+        close_timeout: Duration::from_millis(
+            options.number::<i64>("close-timeout")?.unwrap_or(0).max(0).unsigned_abs(),
+        ),
         verbose: options.has("verbose"),
         commits: !options.has("enable-autocommit"),
     };
@@ -149,9 +155,11 @@ fn set_protocol_properties(options: &Parsed, properties: &mut Properties) -> Res
     Ok(())
 }
 
-/// Lines of rebalances, until the main loop writes them.
-#[derive(Default)]
-struct Rebalances(Mutex<Vec<String>>);
+struct Rebalances {
+    /// Lines of rebalances, until the main loop writes them.
+    lines: Mutex<Vec<String>>,
+    beginning: Beginning,
+}
 
 impl ClientContext for Rebalances {
     fn log(&self, level: RDKafkaLogLevel, facility: &str, message: &str) {
@@ -162,18 +170,24 @@ impl ClientContext for Rebalances {
 }
 
 impl ConsumerContext for Rebalances {
-    fn pre_rebalance(&self, _: &BaseConsumer<Self>, rebalance: &Rebalance<'_>) {
-        let (name, list) = match rebalance {
-            Rebalance::Assign(list) => ("partitions_assigned", list),
-            Rebalance::Revoke(list) => ("partitions_revoked", list),
-            Rebalance::Error(_) => return,
-        };
+    fn rebalance(&self, consumer: &BaseConsumer<Self>, event: RDKafkaRespErr, list: &mut TopicPartitionList) {
+        match event {
+            RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS => self.note("partitions_assigned", list),
+            RDKafkaRespErr::RD_KAFKA_RESP_ERR__REVOKE_PARTITIONS => self.note("partitions_revoked", list),
+            _ => {}
+        }
+        self.beginning.follow(consumer, event, list);
+    }
+}
+
+impl Rebalances {
+    fn note(&self, name: &'static str, list: &TopicPartitionList) {
         let partition = |element: &rdkafka::topic_partition_list::TopicPartitionListElem<'_>| Partition {
             topic: element.topic().to_owned(),
             partition: element.partition(),
         };
         let partitions = list.elements().iter().map(partition).collect();
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(line(name, Partitions { partitions }));
+        self.lines.lock().unwrap_or_else(PoisonError::into_inner).push(line(name, Partitions { partitions }));
     }
 }
 
@@ -185,6 +199,7 @@ struct Verifiable {
     topic: String,
     /// Records to read yet; any number if not set.
     left: Option<usize>,
+    close_timeout: Duration,
     verbose: bool,
     commits: bool,
 }
@@ -207,12 +222,18 @@ impl Verifiable {
         }
         // Leaving the group takes the partitions away, which is told first.
         self.consumer.unsubscribe();
-        while self.consumer.assignment().is_ok_and(|assignment| assignment.count() > 0) {
+        let began = Instant::now();
+        while began.elapsed() < self.close_timeout
+            && self.consumer.assignment().is_ok_and(|assignment| assignment.count() > 0)
+        {
             drop(self.consumer.poll(Duration::from_millis(10)));
         }
         self.tell(out)?;
-        let Verifiable { consumer, mut signals, .. } = self;
-        drop(consumer);
+        let Verifiable { consumer, mut signals, close_timeout, .. } = self;
+        // librdkafka's own close has no timeout. The channel disconnects when the consumer is gone.
+        let (closing, closed) = mpsc::channel::<()>();
+        std::thread::spawn(move || drop((consumer, closing)));
+        let _closed_or_late = closed.recv_timeout(close_timeout.saturating_sub(began.elapsed()));
         writeln!(out, "{}", bare_line("shutdown_complete"))?;
         signals.exit_code().map_or(Ok(()), |code| Err(Failure::Said(code)))
     }
@@ -297,8 +318,9 @@ impl Verifiable {
     }
 
     fn tell(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
-        let lines =
-            std::mem::take(&mut *self.consumer.context().0.lock().unwrap_or_else(PoisonError::into_inner));
+        let lines = std::mem::take(
+            &mut *self.consumer.context().lines.lock().unwrap_or_else(PoisonError::into_inner),
+        );
         if lines.is_empty() {
             return Ok(());
         }

@@ -26,12 +26,15 @@ const OPTIONS: &[Opt] = &[
         "The session timeout: how long the group waits for a heartbeat before removing this member.",
     )
     .or("30000"),
+    integer("close-timeout", "CLOSE-TIMEOUT-MS", "How long to wait for the group when leaving it.")
+        .or("30000")
+        .newer(),
     flag("verbose", "Print a line for each record."),
     flag("enable-autocommit", "Enable automatic offset commits."),
     text(
         "reset-policy",
         "RESETPOLICY",
-        "Where to start without a committed offset: earliest, latest or none.",
+        "Where to start without a committed offset: earliest, latest, none or by_duration:PnDTnHnMnS.",
     )
     .or("earliest"),
     text("assignment-strategy", "ASSIGNMENTSTRATEGY", "The class of the assignor.")

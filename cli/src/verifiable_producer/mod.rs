@@ -20,7 +20,8 @@ use crate::options::Parsed;
 use crate::record_client::Properties;
 use crate::record_client::exception::{self, Exception};
 use crate::record_client::log;
-use crate::record_client::producer::{self, Outgoing, Sender};
+use crate::record_client::producer;
+use crate::record_client::sender::{Outgoing, Sender};
 use crate::record_client::signal::Signals;
 use crate::record_client::throttle::Throttle;
 use crate::tool::Tool;
@@ -189,7 +190,7 @@ impl Verifiable<'_> {
     fn run(&mut self, out: &mut dyn Write) -> Result<(), Failure> {
         writeln!(out, "{}", bare_line("startup_complete"))?;
         out.flush()?;
-        let mut throttle = Throttle::new(self.throughput);
+        let mut throttle = Throttle::new(self.throughput as f64);
         while self.records_max.is_none_or(|max| self.sent < max) && self.signals.exit_code().is_none() {
             self.send(out)?;
             self.tell(out)?;

@@ -88,7 +88,8 @@ def outcome(code, out, err, places, in_order=True, figures=False):
     if not in_order:
         lines.sort()
     said = [THROWN.sub("", line) for line in normalised(err, places).split("\n") if not NOISE.match(line)]
-    said = behind_usage(said)
+    # Kafka 4's console consumer advertises the new group protocol.
+    said = behind_usage([line for line in said if not line.startswith("The consumer rebalance protocol (KIP-848)")])
     # One warning of Kafka's goes on about plans of its own.
     said = [re.sub(r"(--execute option is missing\.).*", r"\1", line) for line in said]
     # Whether a call or the wait for its broker was the last to run out of time, and how often it was tried, is chance.

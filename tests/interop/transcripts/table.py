@@ -11,7 +11,7 @@
     %% differs thalweg: REASON   the same about all command lines up to the next %%, which may stand alone
     % live                       also run with the real tool in the default check, against Thalweg
     topics @ --list              a command line; @ is --bootstrap-server of the broker, {dir} a directory, {broker} HOST:PORT,
-                                 {log} its log directory, {wrote} files that Kafka wrote, {sasl} its SASL listener,
+                                 {port} its port, {log} its log directory, {wrote} files that Kafka wrote, {sasl} its SASL listener,
                                  {hmac} the delegation token that was last printed, {fixtures} segments that Kafka 4.4.0 wrote
 """
 

@@ -121,7 +121,7 @@ def execute(case, tool, broker, directory, names):
         line = line.replace(name, what)
     for name, what in (("{dir}", str(directory)), ("{broker}", broker.bootstrap), ("{log}", broker.log_dir), ("{wrote}", str(WROTE))):
         line = line.replace(name, what)
-    line = line.replace("{fixtures}", str(HERE / "fixtures"))
+    line = line.replace("{fixtures}", str(HERE / "fixtures")).replace("{port}", broker.bootstrap.rpartition(":")[2])
     words = []
     for word in shlex.split(line):
         words += ["--bootstrap-server", broker.bootstrap] if word == "@" else [word]

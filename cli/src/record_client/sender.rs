@@ -1,0 +1,223 @@
+//! Sending records with the Java producer's rules on blocking and on their size.
+
+use std::time::{Duration, Instant};
+
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer, ProducerContext};
+
+use super::exception::{self, Exception};
+use super::log::{self, Level};
+use super::partitioner::RoundRobin;
+use super::property::Translated;
+use super::relay;
+use crate::failure::Failure;
+
+/// How long one lookup of metadata may take.
+const METADATA_ROUND: Duration = Duration::from_millis(500);
+
+/// Name and value of a record's header.
+pub type RecordHeader = (String, Option<Vec<u8>>);
+
+/// A record to be sent; keys, values and headers are bytes, as they were read.
+#[derive(Debug, Clone, Default)]
+pub struct Outgoing {
+    pub key: Option<Vec<u8>>,
+    pub value: Option<Vec<u8>>,
+    pub headers: Vec<RecordHeader>,
+    /// ms since the epoch; now if not set.
+    pub timestamp: Option<i64>,
+}
+
+impl Outgoing {
+    /// An upper bound of what the record takes in a batch, as the Java client estimates it.
+    fn size(&self) -> usize {
+        const BATCH_OVERHEAD: usize = 61;
+        const RECORD_OVERHEAD: usize = 21;
+        let field =
+            |bytes: &Option<Vec<u8>>| varint_bytes(bytes.as_ref().map_or(1, Vec::len)) + length(bytes);
+        let headers: usize =
+            self.headers.iter().map(|(key, value)| varint_bytes(key.len()) + key.len() + field(value)).sum();
+        BATCH_OVERHEAD
+            + RECORD_OVERHEAD
+            + field(&self.key)
+            + field(&self.value)
+            + varint_bytes(self.headers.len())
+            + headers
+    }
+}
+
+fn length(bytes: &Option<Vec<u8>>) -> usize {
+    bytes.as_ref().map_or(0, Vec::len)
+}
+
+/// Bytes of a zigzag varint.
+fn varint_bytes(value: usize) -> usize {
+    let bits = usize::BITS - (value << 1).leading_zeros();
+    bits.max(1).div_ceil(7) as usize
+}
+
+/// Sends to one topic: waits for metadata and for room in the buffer, each for `max.block.ms` at most.
+pub struct Sender<C: ProducerContext + 'static> {
+    pub producer: BaseProducer<C>,
+    topic: String,
+    client_id: String,
+    block: Duration,
+    request_bytes_max: usize,
+    /// When the topic's partitions were last looked up.
+    known: Option<Instant>,
+    metadata_age: Duration,
+    round_robin: Option<RoundRobin>,
+}
+
+impl<C: ProducerContext + 'static> Sender<C> {
+    /// # Errors
+    /// When librdkafka refuses the configuration.
+    pub fn new(config: &Translated, topic: &str, context: C) -> Result<Sender<C>, Failure> {
+        let producer = config.producer(context)?;
+        Ok(Sender {
+            producer,
+            topic: topic.to_owned(),
+            client_id: config.given.get("client.id").unwrap_or("rdkafka").to_owned(),
+            block: Duration::from_millis(u64::try_from(config.number("max.block.ms")).unwrap_or(0)),
+            request_bytes_max: usize::try_from(config.number("max.request.size")).unwrap_or(0),
+            known: None,
+            metadata_age: Duration::from_millis(config.number("metadata.max.age.ms").unsigned_abs())
+                .max(METADATA_ROUND),
+            round_robin: RoundRobin::of(config),
+        })
+    }
+
+    /// Hands the record over; its delivery is told to the context later.
+    ///
+    /// # Errors
+    /// What the Java client would throw or pass to the callback at once. The opaque comes back with it.
+    pub fn send(
+        &mut self,
+        record: &Outgoing,
+        opaque: C::DeliveryOpaque,
+        stop: &mut dyn FnMut() -> bool,
+    ) -> Result<(), (Exception, C::DeliveryOpaque)> {
+        if let Err(exception) = self.await_metadata(stop) {
+            return Err((exception, opaque));
+        }
+        let size = record.size();
+        if size > self.request_bytes_max {
+            return Err((exception::record_too_large(size, self.request_bytes_max), opaque));
+        }
+        let deadline = Instant::now() + self.block;
+        let mut base: BaseRecord<'_, [u8], [u8], C::DeliveryOpaque> =
+            BaseRecord::with_opaque_to(&self.topic, opaque);
+        base.partition = self.round_robin.as_mut().and_then(RoundRobin::next);
+        base.key = record.key.as_deref();
+        base.payload = record.value.as_deref();
+        base.timestamp = record.timestamp;
+        base.headers = headers(record);
+        loop {
+            base = match self.producer.send(base) {
+                Ok(()) => return Ok(()),
+                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), back)) => back,
+                Err((error, back)) => return Err((exception::of(&error), back.delivery_opaque)),
+            };
+            if Instant::now() >= deadline || stop() {
+                return Err((exception::buffer_exhausted(self.block.as_millis()), base.delivery_opaque));
+            }
+            self.producer.poll(Duration::from_millis(10));
+        }
+    }
+
+    /// The first record waits until the topic is known, which may be created by the asking.
+    fn await_metadata(&mut self, stop: &mut dyn FnMut() -> bool) -> Result<(), Exception> {
+        if let Some(since) = self.known {
+            self.refresh_partitions(since);
+            return Ok(());
+        }
+        let deadline = Instant::now() + self.block;
+        loop {
+            // In short rounds, so that Ctrl-C is heeded while no broker answers.
+            let round = deadline.saturating_duration_since(Instant::now()).min(METADATA_ROUND);
+            if let Some(exception) = relay::refusal() {
+                return Err(exception);
+            }
+            let answer =
+                self.producer.client().fetch_metadata(Some(&self.topic), round.max(Duration::from_millis(1)));
+            let topic = answer.as_ref().ok().and_then(|metadata| metadata.topics().first());
+            let error = topic.and_then(|topic| topic.error()).map(RDKafkaErrorCode::from);
+            match (topic, error) {
+                (Some(topic), None) if !topic.partitions().is_empty() => {
+                    self.known = Some(Instant::now());
+                    self.round_robin.iter_mut().for_each(|round_robin| round_robin.update(topic));
+                    return Ok(());
+                }
+                (_, Some(RDKafkaErrorCode::InvalidTopic)) => {
+                    return Err(Exception::new(
+                        "org.apache.kafka.common.errors.InvalidTopicException",
+                        format!("Invalid topics: [{}]", self.topic),
+                    ));
+                }
+                (_, Some(RDKafkaErrorCode::TopicAuthorizationFailed)) => {
+                    return Err(exception::of_code(RDKafkaErrorCode::TopicAuthorizationFailed));
+                }
+                (_, Some(code)) => self.warn_of_metadata(code),
+                _ => {}
+            }
+            if Instant::now() >= deadline || stop() {
+                return Err(exception::topic_unknown(&self.topic, self.block.as_millis()));
+            }
+            self.producer.poll(Duration::from_millis(100));
+        }
+    }
+
+    /// If the lookup fails, the partitions of the last one stay in use.
+    fn refresh_partitions(&mut self, since: Instant) {
+        let Some(round_robin) = self.round_robin.as_mut().filter(|_| since.elapsed() >= self.metadata_age)
+        else {
+            return;
+        };
+        if let Ok(metadata) = self.producer.client().fetch_metadata(Some(&self.topic), METADATA_ROUND)
+            && let Some(topic) = metadata.topics().first().filter(|topic| !topic.partitions().is_empty())
+        {
+            round_robin.update(topic);
+        }
+        self.known = Some(Instant::now());
+    }
+
+    fn warn_of_metadata(&self, code: RDKafkaErrorCode) {
+        let message = format!(
+            "[Producer clientId={}] Error while fetching metadata : {{{}={}}}",
+            self.client_id,
+            self.topic,
+            exception::code_name(code)
+        );
+        log::write(Level::Warn, "org.apache.kafka.clients.NetworkClient", message);
+    }
+
+    /// Waits until everything sent has been acknowledged or has failed; each record
+    /// does one or the other in time.
+    pub fn flush(&self, stop: &mut dyn FnMut() -> bool) {
+        while self.producer.in_flight_count() > 0 {
+            if self.producer.flush(Duration::from_millis(100)).is_ok() || stop() {
+                return;
+            }
+        }
+    }
+}
+
+fn headers(record: &Outgoing) -> Option<rdkafka::message::OwnedHeaders> {
+    if record.headers.is_empty() {
+        return None;
+    }
+    let empty = rdkafka::message::OwnedHeaders::new_with_capacity(record.headers.len());
+    Some(record.headers.iter().fold(empty, |headers, (key, value)| {
+        headers.insert(rdkafka::message::Header { key, value: value.as_ref() })
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sizes_count_as_in_java() {
+        assert_eq!([0, 63, 64, 8191, 8192].map(varint_bytes), [1, 1, 2, 2, 3]);
+    }
+}
