@@ -97,7 +97,7 @@ pub enum IdentityError {
     Malformed { path: PathBuf, what: String },
     #[error(
         "{} belongs to broker.id={stored}, and the configuration says broker.id={configured}. If the data was moved, set \
-         broker.id={stored} (node.id in a KRaft cluster); for a new broker, use empty log.dirs", path.display()
+         broker.id={stored} (node.id in a KRaft cluster), or broker.id=-1 if that id was generated; for a new broker, use empty log.dirs", path.display()
     )]
     Broker { path: PathBuf, stored: i32, configured: i32 },
     #[error(
@@ -155,7 +155,7 @@ pub fn read_with(
     let broker_id = known_id.unwrap_or(config.reserved_broker_id_max.saturating_add(1));
     let cluster_id = stored.as_ref().and_then(|properties| properties.cluster_id.clone());
     let is_new = NewIdentity { broker_id: known_id.is_none(), cluster_id: cluster_id.is_none() };
-    let cluster_id = cluster_id.unwrap_or_else(|| topic_id::format(Uuid::new_v4()));
+    let cluster_id = cluster_id.unwrap_or_else(random_cluster_id);
     let version = stored.map_or(MetaVersion::ZooKeeper, |properties| properties.version);
     let file = MetaProperties {
         version,
@@ -174,6 +174,15 @@ pub fn read_with(
         dirs: dirs.to_vec(),
         foreign_start_ms,
     })
+}
+
+/// Like Kafka's, it never begins with a dash, which a command line would take for an option.
+fn random_cluster_id() -> String {
+    loop {
+        if let Some(id) = topic_id::from_random(Uuid::new_v4().into_bytes()) {
+            return topic_id::format(id);
+        }
+    }
 }
 
 /// Whether the directory's file, if there is one, can be read.
@@ -277,6 +286,16 @@ mod tests {
         assert_eq!(identity.missing.len(), 2);
         assert_eq!(identity.missing[0].1.cluster_id.as_ref(), Some(&identity.cluster_id));
         assert_eq!(Dirs::new(&[]).read(&[("broker.id", "4")]).unwrap().broker_id, 4);
+    }
+
+    /// One random id in 64 begins with one.
+    #[test]
+    fn a_generated_cluster_id_never_begins_with_a_dash() {
+        let config = resolve(std::iter::empty().collect(), 1).unwrap().0;
+        for _ in 0..2000 {
+            let identity = read_with(&config, &config.log_dirs, |_| Ok(None)).unwrap();
+            assert!(!identity.cluster_id.starts_with('-'), "{}", identity.cluster_id);
+        }
     }
 
     #[test]
