@@ -165,7 +165,7 @@ impl Log {
         if self.lane_stale.get() {
             Box::pin(self.change_lane()).await?;
         }
-        if !is_marker && intake::is_needed(&self.options(), append_options, &batch) {
+        if !is_marker && intake::is_needed(&self.io, &self.options(), append_options, &batch) {
             batch = Box::pin(self.taken_in(batch, append_options)).await?;
         }
         if append_options.must_fit_segment {

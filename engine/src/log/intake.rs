@@ -15,14 +15,33 @@ use super::unpack::unpack;
 use super::{AppendOptions, Log, LogOptions, TimestampType};
 use crate::bounds::{LOOKUP_RECORDS_PER_TURN, UNPACK_SLICE_BYTES};
 use crate::error::{ProduceError, Rejection};
+use crate::reactor::Io;
 
 /// Whether the batch has to be looked into.
-pub(super) fn is_needed(options: &LogOptions, append_options: &AppendOptions, batch: &Bytes) -> bool {
+pub(super) fn is_needed(
+    io: &Io,
+    options: &LogOptions,
+    append_options: &AppendOptions,
+    batch: &Bytes,
+) -> bool {
     options.compact
         || options.compression.is_some()
         || append_options.decompressed_record_bytes_max.is_some()
-        || TimestampLimits::of(options, append_options).is_some()
-        || BatchView::parse(batch).is_ok_and(|view| lacks_max_timestamp(options, &view))
+        || BatchView::parse(batch).is_ok_and(|view| {
+            lacks_max_timestamp(options, &view) || record_limits(io, options, append_options, &view).is_some()
+        })
+}
+
+/// The limits against which each record's timestamp has to be checked.
+fn record_limits(
+    io: &Io,
+    options: &LogOptions,
+    append_options: &AppendOptions,
+    view: &BatchView<'_>,
+) -> Option<TimestampLimits> {
+    let limits = TimestampLimits::of(options, append_options)?;
+    let is_trusted = append_options.trusts_max_timestamp && !lacks_max_timestamp(options, view);
+    (!is_trusted || !limits.allow_all_up_to(view.max_timestamp(), io.wall_clock_ms())).then_some(limits)
 }
 
 fn lacks_max_timestamp(options: &LogOptions, view: &BatchView<'_>) -> bool {
@@ -65,7 +84,7 @@ impl Log {
         let Ok(view) = BatchView::parse(&batch) else { panic!("append of bytes that were not validated") };
         let codec = view.codec().unwrap_or(Codec::None);
         let target = recompression(&options, append_options, codec);
-        let limits = TimestampLimits::of(&options, append_options);
+        let limits = record_limits(&self.io, &options, append_options, &view);
         // Retention goes by the header's maximum, so the header must not carry a timestamp past the limits either.
         let corrects_max = limits.is_some() || lacks_max_timestamp(&options, &view);
         let bytes_max = append_options.decompressed_record_bytes_max.filter(|_| codec != Codec::None);

@@ -129,6 +129,8 @@ pub struct AppendOptions {
     pub timestamp_before_max_ms: i64,
     /// The same for a CreateTime after the broker's clock (`message.timestamp.after.max.ms`).
     pub timestamp_after_max_ms: i64,
+    /// Without a limit into the past, a batch passes undecoded if the maximum timestamp in its header is within the limit.
+    pub trusts_max_timestamp: bool,
     /// For recompression to [`LogOptions::compression`].
     pub levels: CompressionLevels,
     /// The batch was converted from message format 0 or 1. Then the broker has compressed it, so the level applies even if the
@@ -147,6 +149,7 @@ impl AppendOptions {
     pub const DEFAULT: AppendOptions = AppendOptions {
         timestamp_before_max_ms: i64::MAX,
         timestamp_after_max_ms: i64::MAX,
+        trusts_max_timestamp: false,
         levels: CompressionLevels::DEFAULT,
         is_converted: false,
         decompressed_record_bytes_max: None,

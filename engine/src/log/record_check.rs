@@ -24,6 +24,11 @@ impl TimestampLimits {
             options.timestamp_type == TimestampType::CreateTime && before_ms.min(after_ms) != i64::MAX;
         applies.then_some(TimestampLimits { before_ms, after_ms })
     }
+
+    /// Whether every timestamp up to `max_timestamp_ms` is within the limits.
+    pub(super) fn allow_all_up_to(self, max_timestamp_ms: i64, now_ms: i64) -> bool {
+        self.before_ms == i64::MAX && max_timestamp_ms <= now_ms.saturating_add(self.after_ms)
+    }
 }
 
 /// Collects the invalid records of one batch.

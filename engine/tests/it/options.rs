@@ -425,6 +425,26 @@ fn a_record_may_not_exceed_the_limit_after_decompression_unless_it_came_uncompre
 }
 
 #[test]
+fn a_trusted_header_spares_decoding_only_while_its_timestamp_is_within_the_limit() {
+    const HOUR_MS: i64 = 3_600_000;
+    let topic = Topic::new(plain());
+    let append = |batch: Vec<u8>, trusts_max_timestamp| {
+        let (log, mut options) = (topic.server.log(ID).unwrap(), AppendOptions::DEFAULT);
+        (options.timestamp_after_max_ms, options.trusts_max_timestamp) = (HOUR_MS, trusts_max_timestamp);
+        let append = async move { log.append_with(Origin::Producer(None), batch.into(), &options).await };
+        topic.server.run(ID, append).unwrap().is_ok()
+    };
+    let at = |timestamp_ms| BatchBuilder::new().record(timestamp_ms, None, Some(b"value")).build();
+    // Only decoding finds that the record's length, which follows the header, is wrong.
+    let mut unreadable = at(NOW_MS);
+    unreadable[61] += 2;
+    assert_eq!([true, false].map(|trusts| append(unreadable.clone(), trusts)), [true, false]);
+    assert!(append(at(NOW_MS + HOUR_MS / 2), true));
+    let future = at(NOW_MS + 2 * HOUR_MS);
+    assert!(!append(future.clone(), true) && !append(without_max_timestamp(future), true));
+}
+
+#[test]
 fn a_log_frees_its_memory_whenever_it_becomes_idle() {
     let mut topic = Topic::new(plain());
     let storage = Rc::clone(topic.server.storage_of(ID));
