@@ -148,9 +148,6 @@ const _: () = assert!(FETCH_RESPONSE_BYTES_MAX < SHARD_UNSENT_BYTES);
 // A response has one large batch at most: two could wait for each other.
 const _: () = assert!(FETCH_RESPONSE_BYTES_MAX <= thalweg_engine::bounds::LARGE_BATCH_BYTES);
 
-/// Partitions of one response to DescribeTopicPartitions (Kafka's `max.request.partition.size.limit`).
-pub(crate) const DESCRIBED_PARTITIONS_MAX: usize = 2000;
-
 /// Topics that one Metadata request creates; a client that asks for more asks again.
 pub(crate) const AUTO_CREATIONS_MAX: usize = 1000;
 

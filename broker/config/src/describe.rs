@@ -120,6 +120,7 @@ pub fn describe_broker_with(
     let known = all_keys()
         .filter(|key| config.control_plane_key(key.name).is_none())
         .filter(|key| !is_hidden(key) || set_value(config, key.name).is_some() || is_requested(key.name))
+        .map(|key| config.kafka4_default(key.name).unwrap_or(key))
         .chain(config.control_plane_keys.iter().copied())
         .map(|key| concealed(describe_broker_key(config, key, broker_id)));
     known.chain(strangers.into_iter().map(|name| unknown_key(config, name))).collect()
@@ -181,6 +182,7 @@ fn is_hidden(key: &Key) -> bool {
         || key.name.ends_with(".throttled.rate")
         || names.contains(&key.name)
         || crate::keys::security_keys::is_later(key.name)
+        || crate::keys::kafka4_keys::is_later(key.name)
         || topic_keys::is_later(key.name)
         || UNSUPPORTED_COORDINATOR_KEYS.iter().any(|other| other.name == key.name)
 }

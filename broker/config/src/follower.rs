@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use crate::bounds::{REPLICA_FETCH_BACKOFF_MIN, REPLICA_FETCH_BYTES_MAX};
 use crate::error::ConfigError;
 use crate::reader::Reader;
 
@@ -26,12 +25,12 @@ pub struct FollowerConfig {
 pub(crate) fn resolve(reader: &Reader<'_>) -> Result<FollowerConfig, ConfigError> {
     let millis = |name| reader.unsigned(name).map(Duration::from_millis);
     let config = FollowerConfig {
-        response_bytes_max: reader.int("replica.fetch.response.max.bytes")?.min(REPLICA_FETCH_BYTES_MAX),
+        response_bytes_max: reader.int("replica.fetch.response.max.bytes")?,
         partition_bytes_max: reader.int("replica.fetch.max.bytes")?,
         bytes_min: reader.int("replica.fetch.min.bytes")?,
         wait_max: millis("replica.fetch.wait.max.ms")?,
         patience: millis("replica.socket.timeout.ms")?,
-        pause: millis("replica.fetch.backoff.ms")?.max(REPLICA_FETCH_BACKOFF_MIN),
+        pause: millis("replica.fetch.backoff.ms")?,
     };
     for limit in ["replica.socket.timeout.ms", "replica.lag.time.max.ms"] {
         if config.wait_max > millis(limit)? {

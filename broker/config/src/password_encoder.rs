@@ -40,6 +40,11 @@ pub(crate) fn resolve(reader: &Reader<'_>) -> Result<PasswordEncoder, ConfigErro
 }
 
 impl PasswordEncoder {
+    /// Whether `password.encoder.secret` is set.
+    pub fn has_secret(&self) -> bool {
+        self.current.is_some()
+    }
+
     /// The text to store. It takes milliseconds.
     ///
     /// # Errors

@@ -25,10 +25,11 @@ impl<'a> Reader<'a> {
         self.properties.get(name).is_some()
     }
 
+    /// The value that applies: one that is set is brought within the key's limit.
     pub(crate) fn value(&self, name: &str) -> Result<Option<Value>, InvalidValue> {
         let Some(key) = broker_keys::find(name) else { unreachable!("{name} is not in the table of keys") };
         match self.properties.get(name) {
-            Some(text) => key.parse(text).map(Some),
+            Some(text) => key.parse(text).map(|value| Some(key.applied(value))),
             None => Ok(key.default_value()),
         }
     }

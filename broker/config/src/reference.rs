@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use crate::broker::dynamic::is_per_broker;
+use crate::keys::key::Limit;
 use crate::keys::topic_keys::{HIDDEN_TOPIC_KEYS, TOPIC_KEYS};
 use crate::keys::{all_keys, group_keys, unsupported_keys};
 use crate::{Check, KRAFT_KEYS, Key, broker_key, group_key, is_dynamic, is_store_key, topic_key};
@@ -36,7 +37,7 @@ const OWN_KEYS: &[&str] = &[
 #[rustfmt::skip]
 const SECTIONS: &[(&str, &[&str])] = &[
     ("Broker identity", &["broker.", "node.id", "reserved.broker."]),
-    ("Listeners and connections", &["advertised.", "connections.max.idle", "dynamic.listener.", "fetch.", "inter.broker.", "listener", "max.connection", "max.incremental.", "security.inter.", "socket."]),
+    ("Listeners and connections", &["advertised.", "connections.max.idle", "dynamic.listener.", "fetch.", "inter.broker.", "listener", "max.connection", "max.incremental.", "max.request.", "security.inter.", "socket."]),
     ("Threads and memory", &["cache.", "coordinator.", "idle.", "io.", "num.io.", "num.shards", "queued."]),
     ("Storage and durability", &["cold.", "cordoned.", "durability", "journal.", "log.dir", "log.flush.", "metadata.log.", "write.behind."]),
     ("Topic creation and defaults", &["auto.create.", "compression.", "default.replication.", "delete.topic.", "log.message.", "max.decompressed.", "message.", "num.partitions"]),
@@ -64,7 +65,7 @@ const RESTRICTIONS: &[&str] =
 
 const INTRODUCTION: &str = "\
 A broker reads `server.properties` with Kafka's setting names and syntax, and `--override KEY=VALUE` takes precedence over the file.
-An invalid value prevents startup. An unknown setting is ignored with a warning.
+An invalid value prevents startup. An unknown setting is ignored with a warning. A value outside the \"applied\" range causes a warning, and the nearest one applies.
 Settings marked **Thalweg** do not exist in Apache Kafka.
 
 The column \"dynamic\" says whether `kafka-configs.sh` can [change a setting at run time](operate.md#change-a-setting-at-run-time):
@@ -154,7 +155,7 @@ fn topic_table() -> String {
 }
 
 fn group_tables() -> String {
-    let (without_effect, keys) = group_keys::all().partition(|key| key.doc.starts_with("No effect"));
+    let (without_effect, keys) = group_keys::all().partition(|key| !key.has_effect());
     format!("{}\n{}", table_with_synonyms(keys), by_description(without_effect))
 }
 
@@ -200,6 +201,17 @@ fn update_mode(name: &str) -> &'static str {
 }
 
 fn type_of(key: &Key) -> String {
+    let applied = match key.limit {
+        Limit::None => return accepted_by(key),
+        Limit::Numbers(i64::MIN, max) => format!("up to {max}"),
+        Limit::Numbers(min, i64::MAX) => format!("from {min}"),
+        Limit::Numbers(min, max) => format!("from {min} to {max}"),
+        Limit::Fractions(min, max) => format!("from {min} to {max}"),
+    };
+    format!("{}; applied {applied}", accepted_by(key))
+}
+
+fn accepted_by(key: &Key) -> String {
     let kind = key.kind.name().to_lowercase();
     match key.check {
         Check::Any | Check::KafkaVersion | Check::ThrottledReplicas | Check::OffsetReset => kind,
@@ -207,6 +219,7 @@ fn type_of(key: &Key) -> String {
         Check::Range(min, max) => format!("{kind}, {min} to {max}"),
         Check::MinusOneOrMin(min) => format!("{kind}, -1 or at least {min}"),
         Check::RangeOrMinusOne(min, max) => format!("{kind}, -1 or {min} to {max}"),
+        Check::Fraction(f64::NEG_INFINITY, f64::INFINITY) => kind,
         Check::Fraction(min, max) => format!("{kind}, {min} to {max}"),
         Check::OneOf(words) | Check::OneOfAnyCase(words) => format!("one of `{}`", words.join("`, `")),
         Check::EachOneOf(words) => format!("list of `{}`", words.join("`, `")),

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use thalweg_engine::log::{AppendOptions, CompressionLevels, Durability, LogOptions, TimestampType};
 use thalweg_protocol::batch::Codec;
 
-use crate::keys::key::{BATCH_BYTES_MAX, Key, RECORD_BYTES_MAX};
+use crate::keys::kafka4_keys::TIMESTAMP_AFTER_MAX_MS;
+use crate::keys::key::{Key, RECORD_BYTES_MAX};
 use crate::keys::topic_keys::{self, TOPIC_KEYS};
 use crate::keys::value::{InvalidValue, Value};
 use crate::throttle::ThrottledReplicas;
@@ -47,20 +48,29 @@ pub struct TopicConfig {
     /// `errors.deadletterqueue.group.enable`: whether share groups may write their dead letters here.
     pub accepts_dead_letters: bool,
     values: BTreeMap<&'static str, Value>,
-    producer_id_expiration_ms: u64,
+    broker: BrokerWide,
 }
+
+/// What topics take from the broker's configuration besides the values of their own keys.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) struct BrokerWide {
+    pub producer_id_expiration_ms: u64,
+    pub has_kafka4_defaults: bool,
+    /// Whether a broker setting says how far ahead a timestamp may be.
+    pub limits_future_timestamps: bool,
+}
+
+const TIMESTAMP_AFTER: &str = "message.timestamp.after.max.ms";
+const TIMESTAMP_DIFFERENCE: &str = "message.timestamp.difference.max.ms";
 
 impl TopicConfig {
     /// The broker's defaults: `values` for the topic keys that its own keys set,
     /// Kafka's defaults for the others.
-    pub(crate) fn defaults(
-        set: BTreeMap<&'static str, Value>,
-        producer_id_expiration_ms: u64,
-    ) -> TopicConfig {
+    pub(crate) fn defaults(set: BTreeMap<&'static str, Value>, broker: BrokerWide) -> TopicConfig {
         let mut values: BTreeMap<_, _> =
             TOPIC_KEYS.iter().filter_map(|key| Some((key.name, key.default_value()?))).collect();
         values.extend(set);
-        TopicConfig::of(values, BTreeMap::new(), producer_id_expiration_ms)
+        TopicConfig::of(values, BTreeMap::new(), broker)
     }
 
     /// The configuration of a topic with `overrides` where `self` holds the defaults.
@@ -92,22 +102,23 @@ impl TopicConfig {
             Ok::<(), std::convert::Infallible>(())
         };
         let Ok(config) = self.with_each(overrides, skip);
-        let config = unusable.iter().fold(config, |config, (name, text)| config.with_substitute(name, text));
+        let config = if unusable.contains_key("durability") { config.with_disk_durability() } else { config };
         TopicConfig { unusable, ..config }
     }
 
-    /// This configuration with the nearest usable value for a stored one that is not, where the default would do harm: it could be
-    /// less durable than was promised, or reject the batches that Kafka's brokers accept.
-    pub(crate) fn with_substitute(mut self, name: &str, text: &str) -> TopicConfig {
-        let is_too_large = || text.trim().parse().is_ok_and(|bytes: i64| bytes > BATCH_BYTES_MAX);
-        match name {
-            "durability" => self.values.insert("durability", Value::Text("disk".to_owned())),
-            "max.message.bytes" if is_too_large() => {
-                self.values.insert("max.message.bytes", Value::Number(BATCH_BYTES_MAX))
-            }
-            _ => return self,
-        };
-        TopicConfig::of(self.values, self.overrides, self.producer_id_expiration_ms)
+    /// For a stored durability that is not understood, where the default could be less durable than was promised.
+    pub(crate) fn with_disk_durability(mut self) -> TopicConfig {
+        self.values.insert("durability", Value::Text("disk".to_owned()));
+        TopicConfig::of(self.values, self.overrides, self.broker)
+    }
+
+    /// For the broker's defaults.
+    pub(crate) fn with_kafka4_defaults(&self, has_kafka4_defaults: bool) -> TopicConfig {
+        TopicConfig::of(
+            self.values.clone(),
+            BTreeMap::new(),
+            BrokerWide { has_kafka4_defaults, ..self.broker },
+        )
     }
 
     /// This configuration, with these in place of what is [`unusable`](Self::unusable).
@@ -137,7 +148,7 @@ impl TopicConfig {
                 Err(error) => invalid(name, text, error)?,
             }
         }
-        Ok(TopicConfig::of(values, kept, self.producer_id_expiration_ms))
+        Ok(TopicConfig::of(values, kept, self.broker))
     }
 
     /// Whether the two bounds on when a record is compacted go together.
@@ -149,9 +160,19 @@ impl TopicConfig {
         }
     }
 
-    /// The effective value of `key`, in canonical spelling.
+    /// The value that `key` has for this topic, in canonical spelling. One beyond the key's limit is returned as it was set.
     pub fn value(&self, key: &Key) -> Option<String> {
+        if key.name == TIMESTAMP_AFTER {
+            return Some(self.append.timestamp_after_max_ms.to_string());
+        }
         self.values.get(key.name).map(Value::to_string)
+    }
+
+    /// Kafka 4's limit yields to a timestamp difference too, which only Kafka 3 has, and which may allow more.
+    fn has_kafka4_timestamp_limit(&self) -> bool {
+        let has_own =
+            [TIMESTAMP_AFTER, TIMESTAMP_DIFFERENCE].iter().any(|key| self.overrides.contains_key(*key));
+        self.broker.has_kafka4_defaults && !self.broker.limits_future_timestamps && !has_own
     }
 
     /// Whether old records may be deleted: without `delete` in its policy, retention
@@ -163,7 +184,7 @@ impl TopicConfig {
     fn of(
         values: BTreeMap<&'static str, Value>,
         overrides: BTreeMap<String, String>,
-        producer_id_expiration_ms: u64,
+        broker: BrokerWide,
     ) -> TopicConfig {
         let mut config = TopicConfig {
             overrides,
@@ -177,7 +198,7 @@ impl TopicConfig {
             converts_down: is_true(&values, "message.downconversion.enable"),
             accepts_dead_letters: is_true(&values, "errors.deadletterqueue.group.enable"),
             values,
-            producer_id_expiration_ms,
+            broker,
         };
         config.log = Arc::new(config.log_options());
         config.append = config.append_options();
@@ -188,20 +209,24 @@ impl TopicConfig {
     fn log_options(&self) -> LogOptions {
         let unsigned = |name| u64::try_from(self.number(name)).unwrap_or(0);
         let small = |name| u32::try_from(self.number(name)).unwrap_or(0);
+        let limited = |name| match topic_keys::find(name)?.applied(self.values.get(name)?.clone()) {
+            Value::Number(number) => u32::try_from(number).ok(),
+            _ => None,
+        };
         let deletes = self.deletes();
         let retention = |name| u64::try_from(self.number(name)).ok().filter(|_| deletes);
         LogOptions {
-            segment_bytes: small("segment.bytes"),
+            segment_bytes: limited("internal.segment.bytes").unwrap_or_else(|| small("segment.bytes")),
             segment_ms: unsigned("segment.ms"),
             segment_jitter_ms: unsigned("segment.jitter.ms"),
             segment_index_bytes: small("segment.index.bytes"),
             index_interval_bytes: small("index.interval.bytes"),
-            message_bytes_max: small("max.message.bytes"),
+            message_bytes_max: limited("max.message.bytes").unwrap_or(0),
             timestamp_type: match self.text("message.timestamp.type") {
                 "LogAppendTime" => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
             },
-            timestamp_difference_max_ms: self.number("message.timestamp.difference.max.ms"),
+            timestamp_difference_max_ms: self.number(TIMESTAMP_DIFFERENCE),
             durability: match self.text("durability") {
                 "os" => Durability::Os,
                 "memory" => Durability::Memory,
@@ -213,7 +238,7 @@ impl TopicConfig {
             retention_bytes: retention("retention.bytes"),
             file_delete_delay_ms: unsigned("file.delete.delay.ms"),
             preallocate: is_true(&self.values, "preallocate"),
-            producer_id_expiration_ms: self.producer_id_expiration_ms,
+            producer_id_expiration_ms: self.broker.producer_id_expiration_ms,
             compact: self.has_policy("compact"),
             delete_retention_ms: unsigned("delete.retention.ms"),
             min_compaction_lag_ms: unsigned("min.compaction.lag.ms"),
@@ -235,7 +260,11 @@ impl TopicConfig {
         let level = |name| i32::try_from(self.number(name)).unwrap_or(0);
         let mut options = AppendOptions::DEFAULT;
         options.timestamp_before_max_ms = self.number("message.timestamp.before.max.ms");
-        options.timestamp_after_max_ms = self.number("message.timestamp.after.max.ms");
+        options.timestamp_after_max_ms = self.number(TIMESTAMP_AFTER);
+        if self.has_kafka4_timestamp_limit() {
+            // A default must not make every batch be decompressed and decoded.
+            (options.timestamp_after_max_ms, options.trusts_max_timestamp) = (TIMESTAMP_AFTER_MAX_MS, true);
+        }
         let bytes_max = u32::try_from(self.number("max.decompressed.message.bytes")).ok();
         options.decompressed_record_bytes_max =
             bytes_max.filter(|bytes| i64::from(*bytes) < RECORD_BYTES_MAX);
@@ -293,7 +322,22 @@ mod tests {
     use super::*;
 
     fn defaults() -> TopicConfig {
-        TopicConfig::defaults(BTreeMap::new(), LogOptions::default().producer_id_expiration_ms)
+        let producer_id_expiration_ms = LogOptions::default().producer_id_expiration_ms;
+        let broker = BrokerWide {
+            producer_id_expiration_ms,
+            has_kafka4_defaults: false,
+            limits_future_timestamps: false,
+        };
+        TopicConfig::defaults(BTreeMap::new(), broker)
+    }
+
+    #[test]
+    fn the_segment_size_for_tests_overrides_the_ordinary_one() {
+        let size = |text| {
+            let settings = [("internal.segment.bytes", text), ("segment.bytes", "2000000")];
+            defaults().with_overrides(settings).unwrap().log.segment_bytes
+        };
+        assert_eq!([size("100"), size("-1")], [100, 14]);
     }
 
     #[test]
@@ -411,7 +455,7 @@ mod tests {
             assert_eq!(topic.stored().collect::<Vec<_>>(), [("max.message.bytes", text)]);
             i64::from(topic.log.message_bytes_max)
         };
-        assert_eq!([limit("2147483647"), limit("x")], [BATCH_BYTES_MAX, 1_048_588]);
+        assert_eq!([limit("2147483647"), limit("x")], [100 << 20, 1_048_588]);
     }
 
     #[test]
@@ -443,7 +487,7 @@ mod tests {
     fn defaults_that_contradict_each_other_drop_no_stored_override() {
         let number = |name, number| (name, Value::Number(number));
         let set = [number("min.compaction.lag.ms", 10), number("max.compaction.lag.ms", 5)];
-        let defaults = TopicConfig::defaults(set.into_iter().collect(), 1);
+        let defaults = TopicConfig::defaults(set.into_iter().collect(), defaults().broker);
         let stored = [("cleanup.policy", "compact"), ("durability", "os"), ("retention.ms", "-1")];
         let config = defaults.with_stored_overrides(stored, |name, error| panic!("{name}: {error}"));
         assert!(config.log.compact && !config.deletes());

@@ -34,8 +34,7 @@ pub(crate) const DEFERRED_LINGER_MAX: Duration = Duration::from_millis(3);
 
 pub(crate) const GROUPS_PER_SHARD_MAX: usize = 200_000;
 
-/// The members and pending member ids of one group, whatever `group.max.size` says.
-pub(crate) const GROUP_MEMBERS_MAX: usize = 100_000;
+pub(crate) use thalweg_config::bounds::GROUP_MEMBERS_MAX;
 
 /// The memory of all members of one group.
 pub(crate) const GROUP_MEMBER_BYTES_MAX: usize = 64 << 20;

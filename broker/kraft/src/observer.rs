@@ -17,6 +17,7 @@ mod wire;
 
 use std::rc::Rc;
 
+use thalweg_config::topic_key;
 use thalweg_lifecycle::FatalError;
 use thalweg_metadata::{MetadataDelta, MetadataImage};
 use thalweg_runtime::first_of;
@@ -61,6 +62,7 @@ async fn follow(
         }
         if let Some((image, delta)) = next_image(member, &mut observer.loader).await? {
             warn_of_unusable_settings(&image, &delta);
+            warn_of_limited_settings(&image, &delta);
             publish(image, delta).await;
         }
         progress.set_published(observer.loader.offset());
@@ -117,6 +119,18 @@ async fn probe(member: &Member, progress: &Progress) {
             Ok(_) => source.pause().await,
             Err(reason) => source.failed(&reason).await,
         }
+    }
+}
+
+/// One line for each image. Only the controller has seen the request that created a topic.
+fn warn_of_limited_settings(image: &MetadataImage, delta: &MetadataDelta) {
+    let mut topics = delta.created.iter().chain(&delta.configured).filter_map(|id| image.topic_by_id(*id));
+    let first = topics.find_map(|topic| {
+        let warning = topic.config.stored().find_map(|(name, text)| topic_key(name)?.limit_warning(text));
+        Some((&topic.name, warning?))
+    });
+    if let Some((topic, warning)) = first {
+        tracing::warn!(topic, event = "config_warning", "{warning}");
     }
 }
 

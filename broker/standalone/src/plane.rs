@@ -178,6 +178,10 @@ impl ControlPlane for StandalonePlane {
         }
     }
 
+    fn metadata_high_watermark(&self) -> Pending<'_, Option<i64>> {
+        Box::pin(async { self.submit(async |controller| controller.source.high_watermark()).await.ok() })
+    }
+
     fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()> {
         Box::pin(async move {
             // A change in progress would publish its image without them.

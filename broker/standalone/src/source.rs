@@ -77,6 +77,10 @@ impl EmbeddedLog {
         Ok(EmbeddedLog { log, io: io.clone(), growth_bytes_max, grown_bytes: Cell::new(0) })
     }
 
+    pub(crate) fn high_watermark(&self) -> i64 {
+        self.log.high_watermark()
+    }
+
     /// Replays all records onto the empty image `nothing`.
     pub(crate) async fn replay(&self, nothing: MetadataImage) -> Result<Replay, SourceError> {
         if let Some(corruption) = self.log.corruption() {

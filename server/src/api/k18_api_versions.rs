@@ -16,6 +16,7 @@ use thalweg_messages::{ApiVersionsRequest, ApiVersionsResponse};
 use thalweg_metadata::{Dialect, FeatureLevel, FeatureRange, Forwarding, MetadataImage};
 
 use super::shape::{Shape, fixed, string};
+use super::table::Quorum;
 use super::{
     APIS, Api, AuthenticationServices, Handler, HandlerFuture, Reply, Request, RequestError, encode_reply,
 };
@@ -96,7 +97,7 @@ fn describe(image: &MetadataImage, forwarding: Option<&dyn Forwarding>, version:
             FinalizedFeatureKey { name: name.into(), min_version_level: level, max_version_level: level }
         });
     ApiVersionsResponse {
-        api_keys: api_keys(forwarding),
+        api_keys: api_keys(Quorum::of(&image.config, forwarding), forwarding),
         supported_features: supported.collect(),
         finalized_features_epoch: image.features_epoch(),
         finalized_features: finalized.collect(),
@@ -112,8 +113,9 @@ fn finalized_levels(image: &MetadataImage) -> Vec<(String, i16)> {
 }
 
 /// Every API that is offered, with its versions.
-pub(super) fn api_keys(forwarding: Option<&dyn Forwarding>) -> Vec<ApiVersion> {
-    APIS.iter().filter_map(|api| Some(advertised(api, api.offered_versions(forwarding)?))).collect()
+pub(super) fn api_keys(quorum: Quorum, forwarding: Option<&dyn Forwarding>) -> Vec<ApiVersion> {
+    let offered = APIS.iter().filter(|api| api.is_offered(quorum));
+    offered.filter_map(|api| Some(advertised(api, api.offered_versions(forwarding)?))).collect()
 }
 
 /// Answers a request of a version that is not known.

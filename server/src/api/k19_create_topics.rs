@@ -19,7 +19,7 @@ use thalweg_config::{BrokerConfig, TopicConfig, describe_topic};
 use thalweg_metadata::{Creation, CreationError, Dialect, TopicSpec};
 
 use super::shape::{Shape, array, fixed, plain_array, string};
-use super::{AdminServices, Api, Handler, Reply, Request, RequestError, oldest};
+use super::{AdminServices, Api, Handler, Reply, Request, RequestError, config_warning, oldest};
 use crate::authorizer::{CLUSTER, Operation, ResourceKind};
 use crate::quota;
 
@@ -78,6 +78,13 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         .iter()
         .zip(outcomes)
         .map(|(topic, outcome)| {
+            for config in topic.configs.iter().filter(|_| outcome.is_ok() && !requested.validate_only) {
+                config_warning::log_of_topic(
+                    &topic.name,
+                    &config.name,
+                    config.value.as_deref().unwrap_or_default(),
+                );
+            }
             let result = result(&services.metadata.image().config, topic, outcome, request.dialect());
             if shows_config(&topic.name) || result.error_code != 0 { result } else { without_config(result) }
         })

@@ -1,7 +1,7 @@
 //! DescribeTopicPartitions (key 75), version 0: topics and their partitions, with pagination (KIP-966).
 //!
 //! Topics are sorted by name and start at the cursor. An empty list means all topics. A response has at most
-//! [`DESCRIBED_PARTITIONS_MAX`] partitions, and the cursor for the next page.
+//! `max.request.partition.size.limit` partitions, and the cursor for the next page.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -20,7 +20,6 @@ use super::k03_metadata::{NO_OPERATIONS, broker_ids};
 use super::shape::{Shape, array, fixed, optional, string};
 use super::{AdminServices, Api, Handler, Reply, Request, RequestError};
 use crate::authorizer::{Access, Operation, ResourceKind};
-use crate::bounds::DESCRIBED_PARTITIONS_MAX;
 
 pub(crate) const API: Api = Api {
     key: 75,
@@ -46,8 +45,9 @@ async fn handle(services: Rc<AdminServices>, request: Request) -> Result<Reply, 
         true => image.topics().map(|topic| topic.name.as_str()).filter(is_seen).collect(),
         false => requested.topics.iter().map(|topic| topic.name.as_str()).collect(),
     };
-    let limit =
-        usize::try_from(requested.response_partition_limit).unwrap_or(0).clamp(1, DESCRIBED_PARTITIONS_MAX);
+    let limit = usize::try_from(requested.response_partition_limit)
+        .unwrap_or(0)
+        .clamp(1, image.config.described_partitions_max);
     let mut page = Page { image: &image, access: &access, left: limit, topics: Vec::new(), next: None };
     for name in names.range(first..) {
         let start = from.filter(|(at, _)| at == name).map_or(0, |(_, index)| index);

@@ -8,6 +8,7 @@
 pub mod acl;
 mod affinity;
 mod config_resource;
+mod config_warning;
 pub(crate) mod control;
 mod control_limits;
 pub(crate) mod k00_produce;
@@ -281,11 +282,11 @@ mod tests {
             .collect();
         let dispatched = APIS.iter().map(|api| (api.key, (api.name.to_owned(), api.versions))).collect();
         assert_eq!(answered, dispatched);
-        let advertised: Vec<_> = k18_api_versions::api_keys(None)
+        let advertised: Vec<_> = k18_api_versions::api_keys(table::Quorum::None, None)
             .iter()
             .map(|api| (api.api_key, (api.min_version, api.max_version)))
             .collect();
-        let offered = APIS.iter().filter(|api| api.is_offered(false));
+        let offered = APIS.iter().filter(|api| api.is_offered(table::Quorum::None));
         assert_eq!(advertised, offered.map(|api| (api.key, api.versions)).collect::<Vec<_>>());
     }
 

@@ -15,6 +15,7 @@ use thalweg_replication::ReplicaManager;
 use thalweg_runtime::Shard;
 use thalweg_share::SharePartitions;
 
+use super::config_warning;
 use super::k01_fetch::{FetchSessions, FetchWatches};
 use crate::authorizer::Authorizer;
 use crate::conversion::Conversions;
@@ -110,10 +111,17 @@ impl AdminServices {
         alterations: Vec<Alteration>,
         validate_only: bool,
     ) -> Vec<Result<(), AlterationError>> {
-        match self.config_writer.get().and_then(Weak::upgrade) {
-            Some(writer) => writer.alter_configs(Some(caller), alterations, validate_only).await,
-            None => alterations.iter().map(|_| Err(ChangeError::Closing.into())).collect(),
+        let Some(writer) = self.config_writer.get().and_then(Weak::upgrade) else {
+            return alterations.iter().map(|_| Err(ChangeError::Closing.into())).collect();
+        };
+        let warnings: Vec<_> =
+            alterations.iter().map(|one| config_warning::of_alteration(&self.config, one)).collect();
+        let results = writer.alter_configs(Some(caller), alterations, validate_only).await;
+        let stored = warnings.iter().zip(&results).filter(|(_, result)| result.is_ok() && !validate_only);
+        for warning in stored.flat_map(|(warnings, _)| warnings) {
+            tracing::warn!(event = "config_warning", "{warning}");
         }
+        results
     }
 }
 

@@ -1,5 +1,6 @@
 //! Which APIs a broker offers, in which versions, and which of them it forwards. That depends on where its controller runs.
 
+use thalweg_config::BrokerConfig;
 use thalweg_metadata::Forwarding;
 
 use super::shape::Shape;
@@ -35,13 +36,35 @@ pub(crate) static FORWARDED: &[(&Api, &Shape)] = &[
     (&k94_unregister_controller::API, k94_unregister_controller::SHAPE),
 ];
 
+/// Where a broker's metadata quorum is.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Quorum {
+    /// The broker is no KRaft node.
+    None,
+    /// A standalone broker in the place of a single KRaft node.
+    Own,
+    /// KRaft controllers, to which the broker forwards. It is never a controller, and takes no requests from one.
+    Remote,
+}
+
+impl Quorum {
+    pub(crate) fn of(config: &BrokerConfig, forwarding: Option<&dyn Forwarding>) -> Quorum {
+        match forwarding {
+            Some(_) => Quorum::Remote,
+            None if config.is_kraft_node => Quorum::Own,
+            None => Quorum::None,
+        }
+    }
+}
+
 impl Api {
-    /// Whether a broker has this API. One that `forwards` is never a controller, and takes no requests from one.
+    /// Whether a broker has this API.
     #[inline]
-    pub(crate) fn is_offered(&self, forwards: bool) -> bool {
+    pub(crate) fn is_offered(&self, quorum: Quorum) -> bool {
         match self.handler {
-            Handler::InterBroker(_) => !forwards,
-            Handler::Controller => forwards,
+            Handler::InterBroker(_) => quorum != Quorum::Remote,
+            Handler::Controller => quorum == Quorum::Remote,
+            Handler::Admin(_) if self.key == k55_describe_quorum::API.key => quorum != Quorum::None,
             _ => true,
         }
     }
@@ -51,13 +74,13 @@ impl Api {
         FORWARDED.iter().find(|(api, _)| api.key == self.key).map(|(_, shape)| *shape)
     }
 
-    /// The first and last version that clients may use. For a forwarded API, the controller must support them too.
+    /// The first and last version that clients may use, if the API is offered. For a forwarded API, the controller must support them too.
     pub(crate) fn offered_versions(&self, forwarding: Option<&dyn Forwarding>) -> Option<(i16, i16)> {
         let (first, last) = match forwarding.filter(|_| self.forwarded_shape().is_some()) {
             Some(forwarding) => forwarding.controller_versions(self.key)?,
             None => self.versions,
         };
         let (first, last) = (first.max(self.versions.0), last.min(self.versions.1));
-        (self.is_offered(forwarding.is_some()) && first <= last).then_some((first, last))
+        (first <= last).then_some((first, last))
     }
 }

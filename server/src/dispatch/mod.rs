@@ -18,6 +18,7 @@ use thalweg_engine::reactor::Io;
 use thalweg_protocol::frame::{HEADER_BYTES_MIN, RequestHeader, RequestPeek};
 use thalweg_protocol::wire::{Reader, WireError};
 
+use crate::api::table::Quorum;
 use crate::api::{
     self, AdminServices, Api, AuthenticationServices, Client, DataServices, GroupServices, Handler,
     HandlerFuture, InterBrokerServices, Request, ShareServices, TransactionServices, k18_api_versions,
@@ -45,8 +46,7 @@ pub(crate) struct Dispatcher {
     authorizer: Authorizer,
     quotas: QuotaManager,
     handlers: Handlers,
-    /// Whether admin requests go to KRaft controllers.
-    forwards: bool,
+    quorum: Quorum,
 }
 
 impl Dispatcher {
@@ -56,8 +56,8 @@ impl Dispatcher {
         quotas: QuotaManager,
         handlers: Handlers,
     ) -> Dispatcher {
-        let forwards = handlers.admin.control_plane.forwarding().is_some();
-        Dispatcher { io, authorizer, quotas, handlers, forwards }
+        let quorum = Quorum::of(&handlers.admin.config, handlers.admin.control_plane.forwarding());
+        Dispatcher { io, authorizer, quotas, handlers, quorum }
     }
 
     /// Handles a SASL token that arrives without a request header, as it does after SaslHandshake version 0.
@@ -72,7 +72,9 @@ impl Dispatcher {
             Handler::Group(handle) => handle(Rc::clone(&handlers.group), request),
             Handler::Share(handle) => handle(Rc::clone(&handlers.share), request),
             Handler::Transaction(handle) => handle(Rc::clone(&handlers.transaction), request),
-            Handler::Admin(handle) if !self.forwards || request.api.forwarded_shape().is_none() => {
+            Handler::Admin(handle)
+                if self.quorum != Quorum::Remote || request.api.forwarded_shape().is_none() =>
+            {
                 handle(Rc::clone(&handlers.admin), request)
             }
             Handler::Admin(_) | Handler::Controller => {
@@ -160,7 +162,7 @@ pub(crate) fn start(
         // The header of an unknown version cannot be trusted beyond its fixed fields, and is not needed.
         return Ok(k18_api_versions::fallback(peek.correlation_id));
     }
-    if !api.is_offered(dispatcher.forwards) {
+    if !api.is_offered(dispatcher.quorum) {
         let (key, version) = (api.key, peek.api_version);
         return Err(DispatchError::Api { key, version, client_id: client_id_of(&frame) });
     }

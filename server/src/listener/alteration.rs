@@ -160,9 +160,12 @@ fn stored_after(listeners: &Listeners, alteration: &Alteration) -> Result<Stored
     Ok(StoredListeners::of(&listeners.config, &DynamicConfig { broker, ..image.config.stored() }))
 }
 
-/// Under KRaft controllers, Kafka stores passwords as they are, and could not read encoded ones.
+/// A KRaft node of Kafka stores passwords as they are, and could not read encoded ones. A standalone broker in the place of one
+/// encodes them only if it has a secret.
 fn encodes_passwords(listeners: &Listeners) -> bool {
+    let config = &listeners.config;
     listeners.control_plane.forwarding().is_none()
+        && (!config.is_kraft_node || config.password_encoder.has_secret())
 }
 
 /// `kafka-configs.sh` sends all passwords again with every change. One that is the same keeps its stored text, and is no change.

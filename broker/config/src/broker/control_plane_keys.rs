@@ -30,8 +30,8 @@ impl BrokerConfig {
         self.control_plane_keys.iter().copied().find(|key| key.name == name)
     }
 
-    /// The row of a broker's key: the control plane's, or else this crate's.
-    pub(crate) fn key(&self, name: &str) -> Option<&'static Key> {
-        self.control_plane_key(name).or_else(|| broker_key(name))
+    /// The row of a broker's key: the control plane's, or else this crate's, with the default that applies to this broker.
+    pub fn key(&self, name: &str) -> Option<&'static Key> {
+        self.control_plane_key(name).or_else(|| self.kafka4_default(name)).or_else(|| broker_key(name))
     }
 }

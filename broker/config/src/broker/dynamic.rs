@@ -1,8 +1,8 @@
 //! Dynamic broker configuration (KIP-226): which keys can change at runtime, and how their values are applied.
 //!
 //! A value set for this broker wins over one set for all brokers (the cluster's default), and both over
-//! `server.properties`. The keys are those of Kafka 3.2.0's `DynamicBrokerConfig`, less metrics reporters, plus the
-//! keys of Kafka 4.4.0 for topics, producers, groups and log directories. Of listeners' settings only names and types are checked here, and nothing is read from
+//! `server.properties`. The keys are those of `DynamicBrokerConfig` in Kafka 3.2.0 and 4.4.0.
+//! Of listeners' settings only names and types are checked here, and nothing is read from
 //! them: [`crate::StoredListeners`] resolves them.
 
 mod check;
@@ -28,6 +28,7 @@ const DYNAMIC_KEYS: &[&str] = &[
     "durability",
     "errors.deadletterqueue.auto.create.topics.enable",
     "errors.deadletterqueue.topic.name.prefix",
+    "follower.fetch.last.tiered.offset.enable",
     "follower.replication.throttled.rate",
     "group.consumer.assignment.interval.ms",
     "group.consumer.assignor.offload.enable",
@@ -52,12 +53,16 @@ const DYNAMIC_KEYS: &[&str] = &[
     "log.flush.interval.ms",
     "log.index.interval.bytes",
     "log.index.size.max.bytes",
+    "log.local.retention.bytes",
+    "log.local.retention.ms",
     "log.message.downconversion.enable",
     "log.message.timestamp.after.max.ms",
     "log.message.timestamp.before.max.ms",
     "log.message.timestamp.difference.max.ms",
     "log.message.timestamp.type",
     "log.preallocate",
+    "log.remote.copy.lag.bytes",
+    "log.remote.copy.lag.ms",
     "log.retention.bytes",
     "log.retention.ms",
     "log.roll.jitter.ms",
@@ -70,14 +75,25 @@ const DYNAMIC_KEYS: &[&str] = &[
     "max.connections.per.ip.overrides",
     "max.decompressed.message.bytes",
     "message.max.bytes",
+    "metric.reporters",
     "min.insync.replicas",
     "num.io.threads",
     "num.network.threads",
     "num.recovery.threads.per.data.dir",
     "num.replica.fetchers",
     "producer.id.expiration.ms",
+    "remote.fetch.max.wait.ms",
+    "remote.list.offsets.request.timeout.ms",
+    "remote.log.index.file.cache.total.size.bytes",
+    "remote.log.manager.copier.thread.pool.size",
+    "remote.log.manager.copy.max.bytes.per.second",
+    "remote.log.manager.expiration.thread.pool.size",
+    "remote.log.manager.fetch.max.bytes.per.second",
+    "remote.log.manager.follower.thread.pool.size",
+    "remote.log.reader.threads",
     "replica.alter.log.dirs.io.max.bytes.per.second",
     "share.coordinator.cached.buffer.max.bytes",
+    "transaction.partition.verification.enable",
     "unclean.leader.election.enable",
 ];
 
@@ -121,18 +137,15 @@ impl BrokerConfig {
         let bare = BrokerConfig { dynamic: DynamicConfig::default(), unusable: stored, ..self.clone() };
         let (config, faults) = bare.taking_up_unusable();
         faults.iter().for_each(|(name, error)| skipped(name, error));
-        config.with_substitutes()
+        config.with_substitute_durability()
     }
 
-    /// Gives topics the substitutes for the unusable defaults that have one.
-    fn with_substitutes(mut self) -> BrokerConfig {
-        for (name, topic_key) in [("durability", "durability"), ("message.max.bytes", "max.message.bytes")] {
-            let inherited =
-                self.unusable.cluster.get(name).filter(|_| !self.dynamic.broker.contains_key(name));
-            if let Some(text) = self.unusable.broker.get(name).or(inherited) {
-                self.topic_defaults =
-                    Arc::new((*self.topic_defaults).clone().with_substitute(topic_key, text));
-            }
+    /// A default durability that is not understood may be stronger than the one that would apply.
+    fn with_substitute_durability(mut self) -> BrokerConfig {
+        const KEY: &str = "durability";
+        let is_inherited = self.unusable.cluster.contains_key(KEY) && !self.dynamic.broker.contains_key(KEY);
+        if is_inherited || self.unusable.broker.contains_key(KEY) {
+            self.topic_defaults = Arc::new((*self.topic_defaults).clone().with_disk_durability());
         }
         self
     }
@@ -270,7 +283,7 @@ mod tests {
             ("max.connections", "1000", "0"),
             ("min.insync.replicas", "1", "0"),
             ("log.cleanup.policy", "delete", "compacted"),
-            ("message.max.bytes", "1000", "200000000"),
+            ("message.max.bytes", "1000", "-1"),
         ] {
             assert_eq!(refusal(&[(key, valid)], &[(key, invalid)]), refusal(&[], &[(key, invalid)]));
         }

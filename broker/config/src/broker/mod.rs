@@ -5,6 +5,7 @@ mod cordon;
 pub(crate) mod credentials;
 pub(crate) mod dynamic;
 pub(crate) mod group_check;
+mod kraft_node;
 pub(crate) mod listener_limits;
 pub(crate) mod provided;
 pub(crate) mod resolve;
@@ -37,6 +38,10 @@ pub struct BrokerConfig {
     pub broker_id_generation: bool,
     /// `reserved.broker.max.id`: generated ids are above this.
     pub reserved_broker_id_max: i32,
+    /// Whether `process.roles` makes this a node of a KRaft cluster, or a standalone broker in the place of a single one.
+    pub is_kraft_node: bool,
+    /// Whether the defaults of Kafka 4 apply where they differ from those of Kafka 3.
+    pub has_kafka4_defaults: bool,
     /// `broker.rack`.
     pub rack: Option<String>,
     /// `listeners` with their advertised addresses; at least one. These come from the file; the server applies the stored listener
@@ -122,6 +127,8 @@ pub struct BrokerConfig {
     pub fetch_bytes_max: usize,
     /// `max.incremental.fetch.session.cache.slots`.
     pub fetch_sessions_max: usize,
+    /// `max.request.partition.size.limit`; at least 1.
+    pub described_partitions_max: usize,
 
     /// Groups of all kinds, and committed offsets.
     pub groups: GroupConfig,

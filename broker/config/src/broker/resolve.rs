@@ -12,17 +12,18 @@ use thalweg_engine::io::DriverChoice;
 use thalweg_security::placeholder;
 
 use crate::broker::dynamic::{DynamicConfig, is_dynamic};
-use crate::broker::{cordon, security_check};
+use crate::broker::{cordon, kraft_node, security_check};
 use crate::error::ConfigError;
-use crate::keys::broker_keys;
 use crate::keys::topic_keys::TOPIC_KEYS;
 use crate::keys::unsupported_keys;
 use crate::keys::value::{InvalidValue, Value, split_list};
+use crate::keys::{broker_keys, limit};
 use crate::listener::controller_listener;
 use crate::listener::security;
 use crate::properties::Properties;
 use crate::reader::Reader;
 use crate::suspicious_values;
+use crate::topic::BrokerWide;
 use crate::{
     BrokerConfig, TopicConfig, authorizer, cluster, delegation, follower, group, listener, metrics,
     transaction,
@@ -90,9 +91,12 @@ fn broker_config(
         }
     }
     security_check::check_broker(&properties)?;
-    let reader = Reader::new(&properties);
+    let cluster = cluster::resolve(&Reader::new(&properties))?;
+    let is_kraft_node = kraft_node::is_configured(&properties, &cluster);
+    let distinct = is_kraft_node.then(|| kraft_node::without_repeated_items(&properties));
+    let reader = Reader::new(distinct.as_ref().unwrap_or(&properties));
     let shards = shards(&reader, cores)?;
-    let (broker_id, broker_id_generation, reserved_broker_id_max) = broker_id(&reader)?;
+    let (broker_id, broker_id_generation, reserved_broker_id_max) = broker_id(&reader, is_kraft_node)?;
     let (listeners, inter_broker_listener) = listeners(&reader, listener_error.is_none())?;
     let mut resolved_hosts = HashMap::new();
     let connections_per_ip_overrides = connections_per_ip_overrides(&reader, |host| {
@@ -107,6 +111,8 @@ fn broker_config(
         broker_id,
         broker_id_generation,
         reserved_broker_id_max,
+        is_kraft_node,
+        has_kafka4_defaults: is_kraft_node,
         rack: reader.text("broker.rack")?,
         listeners,
         inter_broker_listener,
@@ -114,7 +120,7 @@ fn broker_config(
         listener_error,
         applies_stored_listeners: reader.flag("dynamic.listener.config.enable")?,
         password_encoder: crate::password_encoder::resolve(&reader)?,
-        cluster: cluster::resolve(&reader)?,
+        cluster,
         control_plane_keys: Vec::new(),
         authorizer: authorizer::resolve(&reader)?,
         delegation: delegation::resolve(&reader)?.map(Arc::new),
@@ -131,7 +137,7 @@ fn broker_config(
         io_driver: reader.text("io.driver")?.as_deref().and_then(DriverChoice::from_name).unwrap_or_default(),
         kernel_tls: reader.flag("tls.kernel.enable")?,
         partitions_default: reader.int("num.partitions")?,
-        replication_factor_default: i16::try_from(reader.number("default.replication.factor")?)
+        replication_factor_default: i16::try_from(reader.number("default.replication.factor")?.max(0))
             .unwrap_or(i16::MAX),
         auto_create_topics: reader.flag("auto.create.topics.enable")?,
         delete_topics: reader.flag("delete.topic.enable")?,
@@ -152,6 +158,7 @@ fn broker_config(
         queued_request_bytes_max: queued_request_bytes(&reader)?,
         fetch_bytes_max: reader.size("fetch.max.bytes")?,
         fetch_sessions_max: reader.size("max.incremental.fetch.session.cache.slots")?,
+        described_partitions_max: reader.size("max.request.partition.size.limit")?,
         groups: group::resolve(&reader)?,
         share_coordinator: group::share::resolve_coordinator(&reader)?,
         metrics: metrics::resolve(&reader)?,
@@ -164,7 +171,7 @@ fn broker_config(
         replication_rates: throttle::resolve(&reader)?,
         cleaner: cleaner(&reader, shards)?,
         metadata_snapshot_bytes: reader.unsigned("metadata.log.max.record.bytes.between.snapshots")?,
-        topic_defaults: Arc::new(topic_defaults(&reader)?),
+        topic_defaults: Arc::new(topic_defaults(&reader, is_kraft_node)?),
         properties: Properties::default(),
         dynamic: DynamicConfig::default(),
         effective: Arc::new(properties.clone()),
@@ -206,7 +213,7 @@ pub(crate) fn reconfigured(
         cleaner: cleaner(&reader, config.shards)?,
         cordoned_log_dirs: cordon::resolve(&reader, &config.log_dirs)?,
         groups: group::resolve(&reader)?,
-        topic_defaults: Arc::new(topic_defaults(&reader)?),
+        topic_defaults: Arc::new(topic_defaults(&reader, config.has_kafka4_defaults)?),
         ..config.clone()
     })
 }
@@ -215,7 +222,7 @@ fn refuse<T>(key: &str, value: impl ToString, allowed: impl Into<String>) -> Res
     Err(InvalidValue { key: key.to_owned(), value: value.to_string(), allowed: allowed.into() }.into())
 }
 
-fn broker_id(reader: &Reader<'_>) -> Result<(Option<i32>, bool, i32), ConfigError> {
+fn broker_id(reader: &Reader<'_>, is_kraft_node: bool) -> Result<(Option<i32>, bool, i32), ConfigError> {
     let (broker, node) = (reader.int("broker.id")?, reader.int("node.id")?);
     if reader.is_set("broker.id") && reader.is_set("node.id") && broker != node {
         return Err(ConfigError::Conflict(format!(
@@ -225,7 +232,10 @@ fn broker_id(reader: &Reader<'_>) -> Result<(Option<i32>, bool, i32), ConfigErro
     let id = if reader.is_set("broker.id") { broker } else { node };
     let generation = reader.flag("broker.id.generation.enable")?;
     let reserved = reader.int("reserved.broker.max.id")?;
-    if generation && !(-1..=reserved).contains(&id) {
+    if is_kraft_node && id < -1 {
+        return refuse("node.id", id, "Value must be at least 0");
+    }
+    if !is_kraft_node && generation && !(-1..=reserved).contains(&id) {
         return refuse(
             "broker.id",
             id,
@@ -357,25 +367,26 @@ fn queued_request_bytes(reader: &Reader<'_>) -> Result<Option<u64>, ConfigError>
 
 fn cleaner(reader: &Reader<'_>, shards: u16) -> Result<CleanerOptions, ConfigError> {
     let bytes_per_second = reader.fraction("log.cleaner.io.max.bytes.per.second")?;
-    if bytes_per_second.is_nan() || bytes_per_second <= 0.0 {
+    if bytes_per_second.is_nan() || bytes_per_second == 0.0 {
         return refuse(
             "log.cleaner.io.max.bytes.per.second",
             bytes_per_second,
-            "Value must be greater than 0",
+            "Value must be greater than 0, or negative for no limit. To stop compaction, set log.cleaner.enable=false",
         );
     }
     Ok(CleanerOptions {
         enabled: reader.flag("log.cleaner.enable")?,
         dedupe_buffer_bytes: reader.unsigned("log.cleaner.dedupe.buffer.size")?,
         load_factor: reader.fraction("log.cleaner.io.buffer.load.factor")?,
-        io_bytes_per_second: (bytes_per_second < f64::MAX)
+        io_bytes_per_second: (0.0..f64::MAX)
+            .contains(&bytes_per_second)
             .then(|| bytes_per_second / f64::from(shards.max(1))),
         backoff: Duration::from_millis(reader.unsigned("log.cleaner.backoff.ms")?),
     })
 }
 
 /// The broker's keys as defaults of the topic's, through the topic table's synonyms.
-fn topic_defaults(reader: &Reader<'_>) -> Result<TopicConfig, ConfigError> {
+fn topic_defaults(reader: &Reader<'_>, has_kafka4_defaults: bool) -> Result<TopicConfig, ConfigError> {
     let mut set = BTreeMap::new();
     for key in TOPIC_KEYS {
         let Some(synonym) = key.synonym else { continue };
@@ -384,7 +395,17 @@ fn topic_defaults(reader: &Reader<'_>) -> Result<TopicConfig, ConfigError> {
         key.parse(&value.to_string()).map_err(|error| InvalidValue { key: synonym.to_owned(), ..error })?;
         set.insert(key.name, value);
     }
-    let defaults = TopicConfig::defaults(set, reader.unsigned("producer.id.expiration.ms")?);
+    let broker = BrokerWide {
+        producer_id_expiration_ms: reader.unsigned("producer.id.expiration.ms")?,
+        has_kafka4_defaults,
+        limits_future_timestamps: [
+            "log.message.timestamp.after.max.ms",
+            "log.message.timestamp.difference.max.ms",
+        ]
+        .iter()
+        .any(|key| reader.is_set(key)),
+    };
+    let defaults = TopicConfig::defaults(set, broker);
     // Of the topic's own checks this is the only one on two keys; no topic could be altered
     // with defaults that fail it.
     defaults.check_compaction_lag().map_err(|error| {
@@ -410,8 +431,8 @@ fn topic_default(reader: &Reader<'_>, synonym: &str) -> Result<Option<Value>, Co
             reader.first_ms(&[("log.flush.interval.ms", 1), ("log.flush.scheduler.interval.ms", 1)])?,
             0,
         ),
-        _ if broker_keys::find(synonym).is_some() => Ok(reader.value(synonym)?),
-        _ => Ok(match (unsupported_keys::find(synonym), reader.properties.get(synonym)) {
+        // As it is set: the topic's key has the same default, and its own limit.
+        _ => Ok(match (crate::broker_key(synonym), reader.properties.get(synonym)) {
             (Some(key), Some(text)) => Some(key.parse(text)?),
             _ => None,
         }),
@@ -437,16 +458,16 @@ fn warnings(config: &BrokerConfig) -> Vec<String> {
         |name: &str| placeholder::is_key(name) || config.control_plane_key(name).is_some();
     let mut lines = Vec::new();
     let mut unsupported: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
-    for (name, _) in properties.iter().filter(|(name, _)| !is_read_elsewhere(name)) {
+    for (name, text) in properties.iter().filter(|(name, _)| !is_read_elsewhere(name)) {
         let key = listener::key_of_all(name).unwrap_or(name);
         match (broker_keys::find(key), unsupported_keys::find(key)) {
-            (Some(_), _) => {}
+            (Some(key), _) => lines.extend(key.limit_warning(text)),
             (None, Some(key)) => drop(unsupported.entry(key.doc).or_default().insert(name)),
             (None, None) => lines.push(format!("{}: unknown key, ignored", name.escape_debug())),
         }
     }
     let named = |(effect, names): (&str, BTreeSet<&str>)| {
-        format!("{}: {}", names.into_iter().collect::<Vec<_>>().join(", "), lower_first(effect))
+        limit::no_effect(&names.into_iter().collect::<Vec<_>>().join(", "), effect)
     };
     lines.extend(unsupported.into_iter().map(named));
     lines.extend(suspicious_values::warnings(properties));
@@ -459,11 +480,6 @@ fn warnings(config: &BrokerConfig) -> Vec<String> {
         format!("replica.selector.class: no effect: consumers read from the leader. {class} is not supported; use {RACK_AWARE}")
     }));
     lines
-}
-
-fn lower_first(sentence: &str) -> String {
-    let mut letters = sentence.chars();
-    letters.next().map(|first| first.to_lowercase().chain(letters).collect()).unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -491,6 +507,8 @@ mod tests {
         for key in TOPIC_KEYS {
             if let Some(synonym) = key.synonym {
                 assert!(seen.contains(synonym), "{} has the unknown synonym {synonym}", key.name);
+                let default = crate::broker_key(synonym).unwrap().default;
+                assert!(default.is_none() || default == key.default, "{synonym}");
             }
         }
     }
@@ -588,10 +606,7 @@ mod tests {
                 &[("queued.max.request.bytes", "5")],
                 &["queued.max.request.bytes", "5", "socket.request.max.bytes"],
             ),
-            (
-                &[("message.max.bytes", "104857601")],
-                &["message.max.bytes", "104857601", "no more than 104857600"],
-            ),
+            (&[("message.max.bytes", "-1")], &["message.max.bytes", "-1", "at least 0"]),
             (&[("queued.max.requests", "0")], &["queued.max.requests", "0", "at least 1"]),
             (&[("max.connections.per.ip", "0")], &["max.connections.per.ip", "0", "overrides"]),
             (
@@ -630,6 +645,14 @@ mod tests {
             lines[1].starts_with("sasl.kerberos.kinit.cmd, sasl.kerberos.service.name: no effect: GSSAPI")
         );
         assert!(resolve(Properties::default(), 1).unwrap().1.is_empty());
+    }
+
+    #[test]
+    fn a_negative_rate_does_not_limit_the_cleaner() {
+        assert_eq!(
+            resolved(&[("log.cleaner.io.max.bytes.per.second", "-1")]).cleaner.io_bytes_per_second,
+            None
+        );
     }
 
     #[test]

@@ -1,10 +1,13 @@
 //! The keys of `server.properties` that have an effect here.
 //!
-//! Names, types, defaults and bounds are those of Apache Kafka 3.2.0's `KafkaConfig`, so that a file moves
-//! over unchanged; a few keys are Thalweg's own. A key belongs here only if something reads it.
+//! Names, types and defaults are those of Apache Kafka 3.2.0's `KafkaConfig`, and a value is valid if 3.2.0 or 4.4.0 accepts it, so
+//! that a file moves over unchanged. A few keys are Thalweg's own. A key belongs here only if something reads it.
 
+use crate::bounds::{
+    DESCRIBED_PARTITIONS_MAX, GROUP_MEMBERS_MAX, REPLICA_FETCH_BACKOFF_MS_MIN, REPLICA_FETCH_BYTES_MAX,
+};
 use crate::keys::coordinator_keys::COORDINATOR_KEYS;
-use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, RECORD_BYTES_MAX};
+use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, Limit, RECORD_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 /// By name.
 pub(crate) static BROKER_KEYS: &[Key] = &[
@@ -31,7 +34,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("controller.quota.window.size.seconds", Kind::Int, Some("1"), "The length of one sample window for controller_mutation_rate.").check(Check::Min(1)),
     Key::new("coordinator.memory.bytes", Kind::Long, Some("-1"), "Memory for group members, committed offsets and transactions, in total for all shards. Beyond it, new ones are rejected. -1 uses a quarter of the machine's memory or of the container's limit, and at least 128 MiB.").check(Check::MinusOneOrMin(1 << 20)),
     Key::new("cordoned.log.dirs", Kind::List, Some(""), "The log directories that keep their partitions and get no new ones, or * for all. A broker whose directories are all cordoned is left out when new partitions are assigned."),
-    Key::new("default.replication.factor", Kind::Int, Some("1"), "The replication factor of a topic that is created without one. A standalone broker supports only 1.").check(Check::Min(1)),
+    Key::new("default.replication.factor", Kind::Int, Some("1"), "The replication factor of a topic that is created without one. A standalone broker supports only 1."),
     Key::new("delegation.token.expiry.check.interval.ms", Kind::Long, Some("3600000"), "How often expired delegation tokens are removed.").check(Check::Min(1)),
     Key::new("delegation.token.expiry.time.ms", Kind::Long, Some("86400000"), "How long a delegation token is valid before it must be renewed.").check(Check::Min(1)),
     Key::new("delegation.token.master.key", Kind::Password, None, "An older name of delegation.token.secret.key, which takes precedence."),
@@ -44,7 +47,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("follower.replication.throttled.rate", Kind::Long, None, "In a cluster: the total rate in bytes per second at which the replicas in follower.replication.throttled.replicas fetch while they are out of sync.").check(Check::Min(0)),
     Key::new("group.initial.rebalance.delay.ms", Kind::Int, Some("3000"), "How long the first rebalance of an empty classic group waits for more members. Each new member extends the wait, up to the rebalance timeout."),
     Key::new("group.max.session.timeout.ms", Kind::Int, Some("1800000"), "The maximum session timeout that a member of a classic group may request."),
-    Key::new("group.max.size", Kind::Int, Some("2147483647"), "The maximum number of members in a classic group. Values above 100000 are treated as 100000.").check(Check::Min(1)),
+    Key::new("group.max.size", Kind::Int, Some("2147483647"), "The maximum number of members in a classic group.").check(Check::Min(1)).lowered_to(GROUP_MEMBERS_MAX as i64),
     Key::new("group.min.session.timeout.ms", Kind::Int, Some("6000"), "The minimum session timeout that a member of a classic group may request."),
     Key::new("idle.poll.us", Kind::Long, Some("200"), "The maximum time that an idle shard polls for work before its thread sleeps. It polls only while that pays off: waking a thread takes about as long as a disk write. Use 0 on cores that are shared with other processes.").check(Check::Range(0, 10_000)),
     Key::new("inter.broker.listener.name", Kind::String, None, "The listener for communication between brokers. It must be in advertised.listeners."),
@@ -59,8 +62,8 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("log.cleaner.dedupe.buffer.size", Kind::Long, Some("134217728"), "Memory for the keys of one compaction pass, in total for all shards. A log with more keys takes several passes.").check(Check::Min(1_048_576)),
     Key::new("log.cleaner.delete.retention.ms", Kind::Long, Some("86400000"), "Default of delete.retention.ms.").check(Check::Min(0)),
     Key::new("log.cleaner.enable", Kind::Boolean, Some("true"), "Whether the log cleaner runs. If false, compacted topics keep every record."),
-    Key::new("log.cleaner.io.buffer.load.factor", Kind::Double, Some("0.9"), "The maximum load factor of the buffer of log.cleaner.dedupe.buffer.size.").check(Check::Fraction(0.1, 0.95)),
-    Key::new("log.cleaner.io.max.bytes.per.second", Kind::Double, Some("1.7976931348623157E308"), "Limits the bytes per second that compaction reads and writes, in total for all shards. Compaction also slows down by itself while its shard appends batches."),
+    Key::new("log.cleaner.io.buffer.load.factor", Kind::Double, Some("0.9"), "The maximum load factor of the buffer of log.cleaner.dedupe.buffer.size.").check(Check::Fraction(f64::NEG_INFINITY, f64::INFINITY)).limit(Limit::Fractions(0.1, 0.95)),
+    Key::new("log.cleaner.io.max.bytes.per.second", Kind::Double, Some("1.7976931348623157E308"), "Limits the bytes per second that compaction reads and writes, in total for all shards. A negative value disables the limit. Compaction also slows down by itself while its shard appends batches."),
     Key::new("log.cleaner.max.compaction.lag.ms", Kind::Long, Some("9223372036854775807"), "Default of max.compaction.lag.ms.").check(Check::Min(1)),
     Key::new("log.cleaner.min.cleanable.ratio", Kind::Double, Some("0.5"), "Default of min.cleanable.dirty.ratio.").check(Check::Fraction(0.0, 1.0)),
     Key::new("log.cleaner.min.compaction.lag.ms", Kind::Long, Some("0"), "Default of min.compaction.lag.ms.").check(Check::Min(0)),
@@ -73,7 +76,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("log.index.interval.bytes", Kind::Int, Some("4096"), "Default of index.interval.bytes.").check(Check::Min(0)),
     Key::new("log.index.size.max.bytes", Kind::Int, Some("10485760"), "Default of segment.index.bytes.").check(Check::Min(4)),
     Key::new("log.message.downconversion.enable", Kind::Boolean, Some("true"), "Default of message.downconversion.enable."),
-    Key::new("log.message.timestamp.after.max.ms", Kind::Long, Some("9223372036854775807"), "Default of message.timestamp.after.max.ms.").check(Check::Min(0)),
+    Key::new("log.message.timestamp.after.max.ms", Kind::Long, Some("9223372036854775807"), "Default of message.timestamp.after.max.ms. On a Kafka 4 node it is 3600000, unless a timestamp difference is set.").check(Check::Min(0)),
     Key::new("log.message.timestamp.before.max.ms", Kind::Long, Some("9223372036854775807"), "Default of message.timestamp.before.max.ms.").check(Check::Min(0)),
     Key::new("log.message.timestamp.difference.max.ms", Kind::Long, Some("9223372036854775807"), "Default of message.timestamp.difference.max.ms."),
     Key::new("log.message.timestamp.type", Kind::String, Some("CreateTime"), "Default of message.timestamp.type.").check(Check::OneOf(&["CreateTime", "LogAppendTime"])),
@@ -95,7 +98,8 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("max.connections.per.ip.overrides", Kind::String, Some(""), "Overrides of max.connections.per.ip, as a comma-separated list of ADDRESS:LIMIT."),
     Key::new("max.decompressed.message.bytes", Kind::Int, Some("2147483639"), "Default of the topic's max.decompressed.message.bytes.").check(Check::Range(1, RECORD_BYTES_MAX)),
     Key::new("max.incremental.fetch.session.cache.slots", Kind::Int, Some("1000"), "The maximum number of fetch sessions (KIP-227).").check(Check::Min(0)),
-    Key::new("message.max.bytes", Kind::Int, Some("1048588"), "Default of max.message.bytes.").check(Check::Range(0, BATCH_BYTES_MAX)),
+    Key::new("max.request.partition.size.limit", Kind::Int, Some("2000"), "The maximum number of partitions in a DescribeTopicPartitions response.").check(Check::Min(1)).lowered_to(DESCRIBED_PARTITIONS_MAX),
+    Key::new("message.max.bytes", Kind::Int, Some("1048588"), "Default of max.message.bytes.").check(Check::Min(0)).lowered_to(BATCH_BYTES_MAX),
     Key::new("metadata.log.max.record.bytes.between.snapshots", Kind::Long, Some("20971520"), "The size of the records in the metadata log after which a new snapshot is written.").check(Check::Min(1)),
     Key::new("metrics.kafka.names.enable", Kind::Boolean, Some("false"), "Whether /metrics also has Kafka's usual metrics, named as by the Prometheus JMX exporter and Strimzi."),
     Key::new("metrics.kafka.partitions.max", Kind::Int, Some("5000"), "How many partitions, and how many topics, get their own series under Kafka's names.").check(Check::Range(0, 100_000)),
@@ -111,26 +115,26 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("offsets.retention.minutes", Kind::Int, Some("10080"), "How long offsets are kept after their group became empty, or after the commit for consumers without group membership.").check(Check::Min(1)),
     Key::new("offsets.topic.num.partitions", Kind::Int, Some("50"), "The number of partitions with which __consumer_offsets is created.").check(Check::Min(1)),
     Key::new("offsets.topic.replication.factor", Kind::Short, Some("1"), "The replication factor of __consumer_offsets in a cluster. If unset, 3; with ZooKeeper, at most the number of brokers. A standalone broker always uses 1.").check(Check::Min(1)),
-    Key::new("offsets.topic.segment.bytes", Kind::Int, Some("104857600"), "The segment size with which __consumer_offsets is created.").check(Check::Min(14)),
+    Key::new("offsets.topic.segment.bytes", Kind::Int, Some("104857600"), "The segment size with which __consumer_offsets is created.").check(Check::Min(1)).raised_to(SEGMENT_BYTES_MIN),
     Key::new("password.encoder.cipher.algorithm", Kind::String, Some("AES/CBC/PKCS5Padding"), "The cipher for dynamically configured passwords: AES/CBC/PKCS5Padding or AES/GCM/NoPadding."),
     Key::new("password.encoder.iterations", Kind::Int, Some("4096"), "The iteration count of the key derivation for dynamically configured passwords.").check(Check::Min(1024)),
     Key::new("password.encoder.key.length", Kind::Int, Some("128"), "The key length in bits for dynamically configured passwords: 128 or 256, or 192 with CBC.").check(Check::Min(8)),
     Key::new("password.encoder.keyfactory.algorithm", Kind::String, None, "The key derivation for dynamically configured passwords: PBKDF2WithHmacSHA512 (the default), SHA384, SHA256 or SHA1."),
     Key::new("password.encoder.old.secret", Kind::Password, None, "The previous password.encoder.secret. At startup the stored passwords are re-encoded with the current secret."),
-    Key::new("password.encoder.secret", Kind::Password, None, "The secret that encrypts dynamically configured passwords. If unset, no password can be configured dynamically."),
+    Key::new("password.encoder.secret", Kind::Password, None, "The secret that encrypts dynamically configured passwords. If unset, a KRaft node stores them in plain text, and another broker refuses them."),
     Key::new("producer.id.expiration.ms", Kind::Int, Some("86400000"), "How long the state of an idempotent producer is kept after its last batch (Kafka 3.4 and later have this key).").check(Check::Min(1)),
     Key::new("queued.max.request.bytes", Kind::Long, Some("-1"), "The maximum total size of requests that have been received and have no response yet. With -1, only the built-in limit applies."),
     Key::new("quota.window.num", Kind::Int, Some("11"), "The number of sample windows for client quotas.").check(Check::Min(1)),
     Key::new("quota.window.size.seconds", Kind::Int, Some("1"), "The length of one sample window for client quotas.").check(Check::Min(1)),
-    Key::new("replica.fetch.backoff.ms", Kind::Int, Some("200"), "In a cluster: how long a follower waits before it retries after a failed fetch or append. Kafka's default is 1000.").check(Check::Min(0)),
+    Key::new("replica.fetch.backoff.ms", Kind::Int, Some("200"), "In a cluster: how long a follower waits before it retries after a failed fetch or append. Kafka's default is 1000.").check(Check::Min(0)).raised_to(REPLICA_FETCH_BACKOFF_MS_MIN),
     Key::new("replica.fetch.max.bytes", Kind::Int, Some("1048576"), "In a cluster: the maximum bytes that a follower fetches per partition and request. A larger batch is still returned whole.").check(Check::Min(0)),
     Key::new("replica.fetch.min.bytes", Kind::Int, Some("1"), "In a cluster: the leader delays a follower's fetch for up to replica.fetch.wait.max.ms until this many bytes are available. A value above 1 can delay producers with acks=all for as long."),
-    Key::new("replica.fetch.response.max.bytes", Kind::Int, Some("10485760"), "In a cluster: the maximum bytes that a follower fetches per request. Values above 64 MiB are treated as 64 MiB.").check(Check::Min(0)),
+    Key::new("replica.fetch.response.max.bytes", Kind::Int, Some("10485760"), "In a cluster: the maximum bytes that a follower fetches per request.").check(Check::Min(0)).lowered_to(REPLICA_FETCH_BYTES_MAX as i64),
     Key::new("replica.fetch.wait.max.ms", Kind::Int, Some("500"), "In a cluster: how long a leader may delay a follower's fetch while it waits for new records."),
     Key::new("replica.lag.time.max.ms", Kind::Long, Some("30000"), "In a cluster: a follower that has not caught up with its leader for this long is removed from the ISR.").check(Check::Min(1)),
     Key::new("replica.selector.class", Kind::String, None, "In a cluster: org.apache.kafka.common.replica.RackAwareReplicaSelector directs a consumer to a replica whose broker.rack equals its client.rack. If unset, consumers read from the leader."),
     Key::new("replica.socket.timeout.ms", Kind::Int, Some("30000"), "In a cluster: the timeout of a follower's requests to its leader."),
-    Key::new("reserved.broker.max.id", Kind::Int, Some("1000"), "The highest broker.id that can be configured while id generation is enabled. Generated ids are higher.").check(Check::Min(0)),
+    Key::new("reserved.broker.max.id", Kind::Int, Some("1000"), "The highest broker.id that can be configured while id generation is enabled. Generated ids are higher. A KRaft node has no such limit.").check(Check::Min(0)),
     Key::new("sasl.enabled.mechanisms", Kind::List, Some("GSSAPI"), "The mechanisms of SASL listeners: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512, OAUTHBEARER. Others are not supported."),
     Key::new("sasl.jaas.config", Kind::Password, None, "The JAAS login module: CLASS required OPTION=VALUE ...; The options user_NAME=PASSWORD define the users of PLAIN; username and password are this broker's inter-broker credentials. For OAUTHBEARER, clientId and clientSecret obtain this broker's tokens, and further options validate unsecured tokens. Use listener.name.NAME.MECHANISM.sasl.jaas.config for one listener."),
     Key::new("sasl.login.callback.handler.class", Kind::Class, None, "How this broker obtains OAUTHBEARER tokens for inter-broker connections. org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerLoginCallbackHandler requests them from sasl.oauthbearer.token.endpoint.url. If unset, the broker creates unsecured tokens."),
@@ -143,12 +147,12 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("sasl.login.retry.backoff.max.ms", Kind::Long, Some("10000"), "The maximum backoff after a failed token request."),
     Key::new("sasl.login.retry.backoff.ms", Kind::Long, Some("100"), "The initial backoff after a failed token request. It doubles with each failure."),
     Key::new("sasl.mechanism.inter.broker.protocol", Kind::String, Some("GSSAPI"), "The SASL mechanism for inter-broker connections: PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 or OAUTHBEARER."),
-    Key::new("sasl.oauthbearer.clock.skew.seconds", Kind::Int, Some("30"), "The allowed difference between the clocks of this broker and the identity provider.").check(Check::Min(0)),
+    Key::new("sasl.oauthbearer.clock.skew.seconds", Kind::Int, Some("30"), "The allowed difference between the clocks of this broker and the identity provider.").raised_to(0),
     Key::new("sasl.oauthbearer.expected.audience", Kind::List, None, "The accepted audiences; a token must name one of them. If unset, tokens that have an audience are rejected."),
     Key::new("sasl.oauthbearer.expected.issuer", Kind::String, None, "The issuer that tokens must have."),
     Key::new("sasl.oauthbearer.jwks.endpoint.refresh.ms", Kind::Long, Some("3600000"), "How often the JSON Web Key Set is reloaded. A token with an unknown key id also triggers a reload.").check(Check::Min(1)),
-    Key::new("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Kind::Long, Some("10000"), "How long a failed load of the JSON Web Key Set is retried.").check(Check::Min(0)),
-    Key::new("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Kind::Long, Some("100"), "The initial backoff after a failed load of the JSON Web Key Set. It doubles with each failure.").check(Check::Min(0)),
+    Key::new("sasl.oauthbearer.jwks.endpoint.retry.backoff.max.ms", Kind::Long, Some("10000"), "How long a failed load of the JSON Web Key Set is retried.").raised_to(0),
+    Key::new("sasl.oauthbearer.jwks.endpoint.retry.backoff.ms", Kind::Long, Some("100"), "The initial backoff after a failed load of the JSON Web Key Set. It doubles with each failure.").raised_to(0),
     Key::new("sasl.oauthbearer.jwks.endpoint.url", Kind::String, None, "The URL of the JSON Web Key Set that verifies token signatures: https://, http:// or file://."),
     Key::new("sasl.oauthbearer.scope.claim.name", Kind::String, Some("scope"), "The token claim that holds the scopes."),
     Key::new("sasl.oauthbearer.sub.claim.name", Kind::String, Some("sub"), "The token claim that holds the principal."),
@@ -182,7 +186,7 @@ pub(crate) static BROKER_KEYS: &[Key] = &[
     Key::new("transaction.state.log.min.isr", Kind::Int, Some("2"), "In a cluster: the min.insync.replicas with which __transaction_state is created. If unset, 2 with three replicas and 1 with fewer.").check(Check::Min(1)),
     Key::new("transaction.state.log.num.partitions", Kind::Int, Some("50"), "The number of partitions with which __transaction_state is created.").check(Check::Min(1)),
     Key::new("transaction.state.log.replication.factor", Kind::Short, Some("3"), "The replication factor of __transaction_state in a cluster. If unset, 3; with ZooKeeper, at most the number of brokers. A standalone broker always uses 1.").check(Check::Min(1)),
-    Key::new("transaction.state.log.segment.bytes", Kind::Int, Some("104857600"), "The segment size with which __transaction_state is created.").check(Check::Min(14)),
+    Key::new("transaction.state.log.segment.bytes", Kind::Int, Some("104857600"), "The segment size with which __transaction_state is created.").check(Check::Min(1)).raised_to(SEGMENT_BYTES_MIN),
     Key::new("transactional.id.expiration.ms", Kind::Int, Some("604800000"), "How long a transactional id is kept after its last transaction.").check(Check::Min(1)),
     Key::new("unclean.leader.election.enable", Kind::Boolean, Some("false"), "Default of the topic's unclean.leader.election.enable. The value on the active controller applies."),
     Key::new("write.behind.bytes", Kind::Long, Some("-1"), "The maximum amount of data acknowledged with durability os or memory that may wait in the page cache for writeback, in total for all shards. -1 uses a sixteenth of the memory that the machine or container has available at startup.").check(Check::MinusOneOrMin(1_048_576)),

@@ -3,6 +3,9 @@
 /// Largest batch that the engine takes, bytes: more cannot be allowed.
 pub(crate) const BATCH_BYTES_MAX: i64 = thalweg_engine::bounds::BATCH_BYTES_MAX as i64;
 
+/// The smallest `segment.bytes`, as in Kafka 3.2.0.
+pub(crate) const SEGMENT_BYTES_MIN: i64 = 14;
+
 /// The default of `max.decompressed.message.bytes`, which stands for no limit: Java's largest array.
 pub(crate) const RECORD_BYTES_MAX: i64 = 2_147_483_639;
 
@@ -80,6 +83,14 @@ pub enum Check {
     OffsetReset,
 }
 
+/// The range within which a key's value is applied, where that is narrower than what Kafka accepts. Both ends are included.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(crate) enum Limit {
+    None,
+    Numbers(i64, i64),
+    Fractions(f64, f64),
+}
+
 /// A key of `server.properties`, of a topic or of a group.
 #[derive(Debug, Clone, Copy)]
 pub struct Key {
@@ -88,6 +99,7 @@ pub struct Key {
     /// As it would be written in the file; None for no value (Kafka's null).
     pub default: Option<&'static str>,
     pub check: Check,
+    pub(crate) limit: Limit,
     /// What it does, for people; DescribeConfigs returns it as documentation.
     pub doc: &'static str,
     /// For a topic's or a group's key: the broker's key that holds its default.
@@ -101,15 +113,34 @@ impl Key {
         default: Option<&'static str>,
         doc: &'static str,
     ) -> Key {
-        Key { name, kind, default, check: Check::Any, doc, synonym: None }
+        Key { name, kind, default, check: Check::Any, limit: Limit::None, doc, synonym: None }
     }
 
     pub const fn check(self, check: Check) -> Key {
         Key { check, ..self }
     }
 
+    pub(crate) const fn limit(self, limit: Limit) -> Key {
+        Key { limit, ..self }
+    }
+
+    /// A smaller value is accepted, and applied as `min`.
+    pub(crate) const fn raised_to(self, min: i64) -> Key {
+        self.limit(Limit::Numbers(min, i64::MAX))
+    }
+
+    /// A larger value is accepted, and applied as `max`.
+    pub(crate) const fn lowered_to(self, max: i64) -> Key {
+        self.limit(Limit::Numbers(i64::MIN, max))
+    }
+
     pub(crate) const fn synonym(self, broker_key: &'static str) -> Key {
         Key { synonym: Some(broker_key), ..self }
+    }
+
+    /// Whether anything follows from its value.
+    pub(crate) fn has_effect(&self) -> bool {
+        !self.doc.starts_with("No effect")
     }
 
     /// Whether its value must not be shown.

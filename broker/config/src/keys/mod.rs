@@ -3,8 +3,10 @@
 pub(crate) mod broker_keys;
 pub(crate) mod coordinator_keys;
 pub(crate) mod group_keys;
+pub(crate) mod kafka4_keys;
 pub(crate) mod key;
 pub(crate) mod kraft_keys;
+pub(crate) mod limit;
 pub(crate) mod listener_keys;
 pub(crate) mod offset_reset;
 pub(crate) mod security_keys;

@@ -4,7 +4,7 @@
 //! `durability` and the [`LATER_KEYS`]. Keys without an effect here say so; they are checked and kept all the same, so that
 //! tools which set them work.
 
-use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, RECORD_BYTES_MAX};
+use crate::keys::key::{BATCH_BYTES_MAX, Check, Key, Kind, RECORD_BYTES_MAX, SEGMENT_BYTES_MIN};
 
 /// By name.
 pub(crate) static TOPIC_KEYS: &[Key] = &[
@@ -24,7 +24,7 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("leader.replication.throttled.replicas", Kind::List, Some(""), "In a cluster: the leaders that throttle out-of-sync followers to leader.replication.throttled.rate, as * or a list of PARTITION:BROKER.").check(Check::ThrottledReplicas),
     Key::new("max.compaction.lag.ms", Kind::Long, Some("9223372036854775807"), "The maximum time that a record stays ineligible for compaction. The first append after that time rolls its segment.").check(Check::Min(1)).synonym("log.cleaner.max.compaction.lag.ms"),
     Key::new("max.decompressed.message.bytes", Kind::Int, Some("2147483639"), "The maximum size of one record in a compressed batch from a producer, after decompression. With any value below the default, the broker decompresses each such batch to check it.").check(Check::Range(1, RECORD_BYTES_MAX)).synonym("max.decompressed.message.bytes"),
-    Key::new("max.message.bytes", Kind::Int, Some("1048588"), "The maximum size of a record batch, after compression.").check(Check::Range(0, BATCH_BYTES_MAX)).synonym("message.max.bytes"),
+    Key::new("max.message.bytes", Kind::Int, Some("1048588"), "The maximum size of a record batch, after compression.").check(Check::Min(0)).lowered_to(BATCH_BYTES_MAX).synonym("message.max.bytes"),
     Key::new("message.downconversion.enable", Kind::Boolean, Some("true"), "Whether records are down-converted for clients older than Kafka 0.11. If false, such clients get UNSUPPORTED_VERSION.").synonym("log.message.downconversion.enable"),
     Key::new("message.format.version", Kind::String, Some("3.0-IV1"), "No effect: records are stored in format 2.").check(Check::KafkaVersion).synonym("log.message.format.version"),
     Key::new("message.timestamp.after.max.ms", Kind::Long, Some("9223372036854775807"), "How far a record's timestamp may be ahead of the broker's clock. With the default, message.timestamp.difference.max.ms applies. Ignored with LogAppendTime.").check(Check::Min(0)).synonym("log.message.timestamp.after.max.ms"),
@@ -33,7 +33,7 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
     Key::new("message.timestamp.type", Kind::String, Some("CreateTime"), "The source of a record's timestamp: the producer (CreateTime) or the broker (LogAppendTime).").check(Check::OneOf(&["CreateTime", "LogAppendTime"])).synonym("log.message.timestamp.type"),
     Key::new("min.cleanable.dirty.ratio", Kind::Double, Some("0.5"), "A log is compacted when more than this fraction of its bytes has been written since the last compaction.").check(Check::Fraction(0.0, 1.0)).synonym("log.cleaner.min.cleanable.ratio"),
     Key::new("min.compaction.lag.ms", Kind::Long, Some("0"), "The minimum age of a record before it can be compacted.").check(Check::Min(0)).synonym("log.cleaner.min.compaction.lag.ms"),
-    Key::new("min.insync.replicas", Kind::Int, Some("1"), "The minimum size of the ISR for a write with acks=all; with a smaller ISR the write is rejected. A standalone broker has one replica.").check(Check::Min(1)).synonym("min.insync.replicas"),
+    Key::new("min.insync.replicas", Kind::Int, Some("1"), "The minimum size of the ISR for a write with acks=all; with a smaller ISR the write is rejected. A standalone broker has one replica. A KRaft node lowers the minimum to the replication factor.").check(Check::Min(1)).synonym("min.insync.replicas"),
     Key::new("preallocate", Kind::Boolean, Some("false"), "Whether the full size of a segment is allocated when it is created, if the disk has room.").synonym("log.preallocate"),
     Key::new("retention.bytes", Kind::Long, Some("-1"), "The size of a partition above which its oldest segments are deleted. -1 disables the limit.").synonym("log.retention.bytes"),
     Key::new("retention.ms", Kind::Long, Some("604800000"), "The age at which segments are deleted. -1 disables the limit.").check(Check::Min(-1)).synonym("log.retention.ms"),
@@ -46,8 +46,10 @@ pub(crate) static TOPIC_KEYS: &[Key] = &[
 
 const TIERED: &str = "No effect: there is no tiered storage.";
 
-/// The keys of tiered storage. As in Kafka 3.2.0, they are shown only where they are set.
+/// The keys of tiered storage and for tests. As in Kafka, they are shown only where they are set.
 pub(crate) static HIDDEN_TOPIC_KEYS: &[Key] = &[
+    Key::new("internal.segment.bytes", Kind::Int, None, "For tests: overrides segment.bytes.")
+        .raised_to(SEGMENT_BYTES_MIN),
     Key::new("local.retention.bytes", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
     Key::new("local.retention.ms", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
     Key::new("remote.copy.lag.bytes", Kind::Long, Some("-1"), TIERED).check(Check::Min(-1)),
@@ -58,12 +60,13 @@ pub(crate) static HIDDEN_TOPIC_KEYS: &[Key] = &[
 ];
 
 /// The rows that Kafka added after 3.2.0. `message.timestamp.after.max.ms` has the default of Kafka 3.9, because the one hour of
-/// Kafka 4 would reject records of producers that work with 3.2.0.
+/// Kafka 4 would reject records of producers that work with 3.2.0. Only a Kafka 4 node has that one.
 const LATER_KEYS: &[&str] = &[
     "compression.gzip.level",
     "compression.lz4.level",
     "compression.zstd.level",
     "errors.deadletterqueue.group.enable",
+    "internal.segment.bytes",
     "max.decompressed.message.bytes",
     "message.timestamp.after.max.ms",
     "message.timestamp.before.max.ms",
@@ -134,7 +137,7 @@ mod tests {
     #[test]
     fn what_has_no_effect_is_named_in_the_docs() {
         let docs = include_str!("../../../../docs/kafka.md");
-        for key in TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).filter(|key| key.doc.starts_with("No effect")) {
+        for key in TOPIC_KEYS.iter().chain(HIDDEN_TOPIC_KEYS).filter(|key| !key.has_effect()) {
             assert!(docs.contains(&format!("`{}`", key.name)), "{}", key.name);
         }
     }

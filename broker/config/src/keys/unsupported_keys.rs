@@ -4,11 +4,13 @@
 //! implemented, its keys move to the other table.
 
 use crate::keys::coordinator_keys::UNSUPPORTED_COORDINATOR_KEYS;
+use crate::keys::kafka4_keys::UNSUPPORTED_KAFKA4_KEYS;
 use crate::keys::key::{Check, Key, Kind};
 
 const KERBEROS: &str = "No effect: GSSAPI (Kerberos) is not supported.";
-const QUORUM: &str = "No effect: this node is no KRaft controller, and keeps no copy of a quorum's log.";
-const KRAFT_BROKER: &str = "No effect: this broker is not in a KRaft cluster.";
+pub(super) const QUORUM: &str =
+    "No effect: this node is no KRaft controller, and keeps no copy of a quorum's log.";
+pub(super) const KRAFT_BROKER: &str = "No effect: this broker is not in a KRaft cluster.";
 const BETWEEN_BROKERS: &str =
     "No effect: brokers communicate through the inter-broker listener, with fixed timeouts.";
 const FOLLOWERS: &str = "No effect: each shard runs its own replica fetchers, with Kafka's default limits.";
@@ -21,8 +23,8 @@ const COMMITS: &str = "No effect: an offset commit completes when it is on stabl
 const LOADING: &str = "No effect: the offsets topic is loaded with a fixed buffer size.";
 const OFFSETS_CODEC: &str = "No effect: committed offsets are stored uncompressed; compressed ones are read.";
 const CLEANER: &str = "No effect: every shard cleans its own logs, through buffers of a fixed size.";
-const METRICS: &str = "No effect: there are no metrics reporters in this version.";
-const TIERED: &str = "No effect: there is no tiered storage.";
+pub(super) const METRICS: &str = "No effect: there are no metrics reporters in this version.";
+pub(super) const TIERED: &str = "No effect: there is no tiered storage.";
 const TIERED_GUARD: &str = "No effect on topics: there is no tiered storage. Keep it, so that a tiered log is refused also after a crash of Kafka.";
 pub(super) const PURGATORY: &str =
     "No effect: a delayed request is removed when it completes, so there is nothing to purge.";
@@ -138,7 +140,7 @@ static UNSUPPORTED_KEYS: &[Key] = &[
 ];
 
 pub(crate) fn all() -> impl Iterator<Item = &'static Key> {
-    UNSUPPORTED_KEYS.iter().chain(UNSUPPORTED_COORDINATOR_KEYS)
+    UNSUPPORTED_KEYS.iter().chain(UNSUPPORTED_COORDINATOR_KEYS).chain(UNSUPPORTED_KAFKA4_KEYS)
 }
 
 /// The row of `name`.

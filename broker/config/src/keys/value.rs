@@ -217,9 +217,9 @@ mod tests {
                 "Invalid value 1 for configuration segment.bytes: Value must be at least 14",
             ),
             (
-                "max.message.bytes",
-                "104857601",
-                "Invalid value 104857601 for configuration max.message.bytes: Value must be no more than 104857600",
+                "compression.zstd.level",
+                "23",
+                "Invalid value 23 for configuration compression.zstd.level: Value must be no more than 22",
             ),
             (
                 "segment.bytes",
@@ -274,7 +274,7 @@ mod tests {
             ("message.format.version", "3.9-IV0"),
             ("message.format.version", "4.1"),
             ("retention.ms", "-1"),
-            ("max.message.bytes", "104857600"),
+            ("max.message.bytes", "2147483647"),
         ];
         for (key, text) in cases {
             assert!(find(key).unwrap().parse(text).is_ok(), "{key}={text}");

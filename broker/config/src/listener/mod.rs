@@ -160,9 +160,14 @@ fn require_distinct(key: &str, text: &str, listed: &[Address]) -> Result<(), Str
     }
 }
 
+/// An IPv4 and an IPv6 address may share a port (KIP-797).
 fn require_distinct_ports(text: &str, listed: &[Address]) -> Result<(), String> {
+    let is_ipv4 = |address: &Address| address.host.as_ref()?.parse().ok().map(|ip: IpAddr| ip.is_ipv4());
+    let collide = |one: &Address, other: &Address| {
+        one.port == other.port && is_ipv4(one).zip(is_ipv4(other)).is_none_or(|(one, other)| one == other)
+    };
     let repeated = |(at, address): (usize, &Address)| {
-        address.port != 0 && listed[..at].iter().any(|other| other.port == address.port)
+        address.port != 0 && listed[..at].iter().any(|other| collide(address, other))
     };
     match listed.iter().enumerate().any(repeated) {
         true => Err(format!("Each listener must have a different port, listeners: {text}")),
@@ -281,6 +286,16 @@ mod tests {
         assert_eq!(listeners[0].bind.to_string(), "0.0.0.0:9093");
         assert_eq!(listeners[0].advertised, Some((Some("broker.example".to_owned()), 19093)));
         assert_eq!(listeners[1].bind.to_string(), "[::1]:9092");
+    }
+
+    #[test]
+    fn an_ipv4_and_an_ipv6_listener_may_share_a_port() {
+        let map = "PLAINTEXT:PLAINTEXT,B:PLAINTEXT";
+        assert!(resolve(&settings("PLAINTEXT://127.0.0.1:1,B://[::1]:1", None, map)).is_ok());
+        for other in ["127.0.0.2", "localhost", ""] {
+            let listeners = format!("PLAINTEXT://127.0.0.1:1,B://{other}:1");
+            assert!(refusal(&listeners, None, map).contains("different port"), "{other}");
+        }
     }
 
     #[test]

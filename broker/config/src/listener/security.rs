@@ -241,7 +241,10 @@ impl<'a> OfListener<'a> {
         const KEY: &str = "sasl.server.max.receive.size";
         let own: Properties =
             self.own(KEY).or(self.reader.raw(KEY)).map(|text| (KEY, text)).into_iter().collect();
-        Ok(Reader::new(&own).size(KEY)?)
+        Ok(match Reader::new(&own).number(KEY)? {
+            -1 => self.reader.size("socket.request.max.bytes")?,
+            bytes => usize::try_from(bytes).unwrap_or(0),
+        })
     }
 
     pub(crate) fn credentials(&self, listener: &Listener) -> Result<Credentials, ConfigError> {

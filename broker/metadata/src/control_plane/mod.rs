@@ -95,6 +95,11 @@ pub trait ControlPlane: Admin + InterBroker {
     /// calls cost next to nothing.
     fn note_new_group_records(&self) {}
 
+    /// The offset after the last committed record of the metadata log, if this broker writes one and is not shutting down.
+    fn metadata_high_watermark(&self) -> Pending<'_, Option<i64>> {
+        Box::pin(async { None })
+    }
+
     /// Replaces the addresses that clients are given for this broker while it runs. On the controller shard.
     fn advertise(&self, listeners: Vec<AdvertisedListener>) -> Pending<'_, ()>;
 }

@@ -15,6 +15,9 @@ pub(crate) type SettingsByName = BTreeMap<String, BTreeMap<String, String>>;
 /// The level of `share.version` that brings dead-letter topics (KIP-1191).
 const DEAD_LETTER_VERSION: i16 = 2;
 
+/// The first level of `metadata.version` that Kafka 3.9 does not support.
+const KAFKA4_VERSION: i16 = 22;
+
 /// Copying it costs nothing.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct QuorumState {
@@ -44,10 +47,15 @@ impl MetadataImage {
         self.quorum.is_none() || self.feature_level(feature::SHARE) >= DEAD_LETTER_VERSION
     }
 
+    /// Whether the cluster's Kafka brokers are all of version 4. None where no controller has said so.
+    pub(crate) fn is_kafka4_cluster(&self) -> Option<bool> {
+        self.feature_levels()?.get(feature::METADATA).map(|level| *level >= KAFKA4_VERSION)
+    }
+
     /// The fewest in-sync replicas with which a partition takes `acks=all`. KRaft never asks for more than it has replicas.
     pub fn min_isr(&self, topic: &Topic, partition: &Partition) -> i32 {
-        let replicas =
-            i32::try_from(partition.placement.replicas.len()).ok().filter(|_| self.quorum.is_some());
+        let is_kraft = self.quorum.is_some() || self.config.is_kraft_node;
+        let replicas = i32::try_from(partition.placement.replicas.len()).ok().filter(|_| is_kraft);
         topic.config.min_insync_replicas.min(replicas.unwrap_or(i32::MAX))
     }
 

@@ -4,6 +4,7 @@
 
 use super::samples;
 use crate::api::APIS;
+use crate::api::table::Quorum;
 use crate::metrics::exposition::{Exposition, Kind};
 use crate::metrics::view::View;
 use crate::statistics::{RequestCounts, RequestKind};
@@ -46,9 +47,9 @@ pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
 
 /// Every API that this broker offers, also before its first request.
 fn of_all_shards(view: &View<'_>) -> Vec<(&'static str, RequestCounts)> {
-    let forwards = samples(view).any(|sample| sample.forwards);
+    let quorum = samples(view).next().map_or(Quorum::None, |sample| sample.quorum);
     let apis =
-        APIS.iter().filter(|api| api.is_offered(forwards)).map(|api| (api.name, RequestKind::Api(api.key)));
+        APIS.iter().filter(|api| api.is_offered(quorum)).map(|api| (api.name, RequestKind::Api(api.key)));
     let fetches =
         [("FetchConsumer", RequestKind::FetchConsumer), ("FetchFollower", RequestKind::FetchFollower)];
     let sum = |(name, kind)| {

@@ -13,6 +13,7 @@ use thalweg_metadata::ControllerStatistics;
 use thalweg_replication::{ReplicaManager, ReplicaStatus, ReplicationTotals};
 use thalweg_runtime::CONTROLLER_SHARD;
 
+use crate::api::table::Quorum;
 use crate::metrics::Sampler;
 use crate::statistics::{RequestTable, Statistics, TopicTable};
 
@@ -24,8 +25,7 @@ pub(in crate::metrics) struct KafkaSample {
     /// On the controller shard of a broker that can be a controller.
     pub controller: Option<ControllerStatistics>,
     pub is_standalone: bool,
-    /// The controller is another process.
-    pub forwards: bool,
+    pub quorum: Quorum,
     pub replicas: Vec<ReplicaSample>,
     /// Replicas that are offline and have no log.
     pub missing_logs: usize,
@@ -109,7 +109,7 @@ impl KafkaSampler {
                 .then(|| control_plane.controller_statistics())
                 .flatten(),
             is_standalone: sampler.replicas.membership().is_none(),
-            forwards: control_plane.forwarding().is_some(),
+            quorum: Quorum::of(&sampler.surveyor.config, control_plane.forwarding()),
             replicas,
             missing_logs: sampler.replicas.missing_log_count(),
             replication: sampler.replicas.totals(),

@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use super::{DynamicConfig, is_dynamic, is_per_broker};
 use crate::error::ConfigError;
 use crate::keys::listener_keys::{base_key, is_security_setting, is_store_key, split_prefix};
-use crate::keys::{broker_keys, unsupported_keys};
 use crate::{BrokerConfig, Properties};
 
 /// Keys that Kafka lets change by at most a factor of two at a time.
@@ -72,7 +71,7 @@ pub(super) fn check_change(
     check_overridden_defaults(config, dynamic)?;
     let (before, after) = (&config.effective, config.merged(dynamic)?);
     check_positive(before, &after)?;
-    check_threads(before, &after).map_err(|error| error.redacted(&after).redacted(before))
+    check_threads(config, &after).map_err(|error| error.redacted(&after).redacted(before))
 }
 
 pub(super) fn check_names(
@@ -138,9 +137,9 @@ fn check_positive(before: &Properties, after: &Properties) -> Result<(), Invalid
         .map_or(Ok(()), |(name, _)| Err(InvalidDynamicConfig::Zero(name.to_owned())))
 }
 
-fn check_threads(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
+fn check_threads(config: &BrokerConfig, after: &Properties) -> Result<(), InvalidDynamicConfig> {
     for name in THREAD_KEYS {
-        let (Some(current), Some(value)) = (number(before, name), number(after, name)) else { continue };
+        let Some((current, value)) = numbers(config, after, name) else { continue };
         let rule = match value {
             _ if value < current / 2 => "should be at least half",
             _ if value > current.saturating_mul(2) => "should not be greater than double",
@@ -148,14 +147,11 @@ fn check_threads(before: &Properties, after: &Properties) -> Result<(), InvalidD
         };
         return Err(InvalidDynamicConfig::Threads { key: (*name).to_owned(), value, current, rule });
     }
-    check_cleaner_threads(before, after)
+    check_cleaner_threads(config, after)
 }
 
-fn check_cleaner_threads(before: &Properties, after: &Properties) -> Result<(), InvalidDynamicConfig> {
-    let (Some(current), Some(value)) = (number(before, CLEANER_THREADS), number(after, CLEANER_THREADS))
-    else {
-        return Ok(());
-    };
+fn check_cleaner_threads(config: &BrokerConfig, after: &Properties) -> Result<(), InvalidDynamicConfig> {
+    let Some((current, value)) = numbers(config, after, CLEANER_THREADS) else { return Ok(()) };
     let rule = match value {
         _ if value == current => return Ok(()),
         0 => "should be at least 1".to_owned(),
@@ -170,7 +166,9 @@ fn check_cleaner_threads(before: &Properties, after: &Properties) -> Result<(), 
     Err(InvalidDynamicConfig::CleanerThreads(rule))
 }
 
-fn number(properties: &Properties, name: &str) -> Option<i64> {
-    let key = broker_keys::find(name).or_else(|| unsupported_keys::find(name))?;
-    properties.get(name).or(key.default)?.trim().parse().ok()
+/// The value of `name` in `config`, and in `after`.
+fn numbers(config: &BrokerConfig, after: &Properties, name: &str) -> Option<(i64, i64)> {
+    let default = config.key(name)?.default;
+    let number = |properties: &Properties| properties.get(name).or(default)?.trim().parse().ok();
+    number(&config.effective).zip(number(after))
 }

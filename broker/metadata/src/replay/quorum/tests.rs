@@ -164,6 +164,31 @@ fn the_minimum_isr_is_at_most_the_number_of_replicas() {
 }
 
 #[test]
+fn a_single_kraft_node_lowers_the_minimum_isr_and_another_standalone_broker_does_not() {
+    let min_isr = |roles| {
+        let image = MetadataImage::sample(1, &[("process.roles", roles), ("min.insync.replicas", "3")]);
+        let topic = crate::Topic {
+            config: Arc::clone(&image.config.topic_defaults),
+            ..(**with_topic().topic("t").unwrap()).clone()
+        };
+        image.min_isr(&topic, &topic.partitions[0])
+    };
+    assert_eq!(["broker,controller", ""].map(min_isr), [2, 3]);
+}
+
+/// A Kafka 3.9 broker beside this one accepts any timestamp, and one of Kafka 4 does not.
+#[test]
+fn the_default_timestamp_limit_follows_the_metadata_version() {
+    let limit = |image: &MetadataImage| image.topic("t").unwrap().config.append.timestamp_after_max_ms;
+    let file = MetadataImage::sample(1, &[("process.roles", "broker")]).for_quorum();
+    let old = file.after_quorum(&[level(feature::METADATA, 21), topic("t", TOPIC)]);
+    let old = old.after_quorum(&[setting(4, "", "log.retention.ms", Some("5"))]);
+    let (new, delta) = replay(&old, &[level(feature::METADATA, 22)]).unwrap();
+    assert_eq!((limit(&old), limit(&new), delta.configured.contains(&TOPIC)), (i64::MAX, 3_600_000, true));
+    assert_eq!(new.topic("t").unwrap().config.log.retention_ms, Some(5));
+}
+
+#[test]
 fn a_setting_that_cannot_be_used_never_lets_a_default_delete_records() {
     let deletes = |records: &[Record]| {
         let image = with_topic().after_quorum(records).after_quorum(&[topic("later", Uuid::max())]);

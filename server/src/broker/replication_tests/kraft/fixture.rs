@@ -33,13 +33,15 @@ pub(super) const BROKER_EPOCH: i64 = 1_000;
 /// The id of the log directory that works.
 pub(super) const DIRECTORY: Uuid = Uuid::from_u128(1_001);
 
-const SETTINGS: [(&str, &str); 6] = [
+const SETTINGS: [(&str, &str); 7] = [
     ("process.roles", "broker"),
     ("node.id", "1"),
     ("listeners", "PLAINTEXT://127.0.0.1:9092"),
     ("log.dirs", "/data"),
     ("controller.quorum.voters", "7@127.0.0.1:9098"),
     ("controller.listener.names", "CONTROLLER"),
+    // The batches of these tests have a timestamp far in the future.
+    ("log.message.timestamp.after.max.ms", "9223372036854775807"),
 ];
 
 pub(super) type Fixture = fixture::Fixture<Rc<Broker>, SimulatedQuorum>;

@@ -1,0 +1,107 @@
+//! What differs for a broker that is configured as a KRaft node: it follows Kafka 4, and other brokers follow Kafka 3.2.0.
+
+use std::collections::BTreeSet;
+
+use crate::keys::kafka4_keys::KAFKA4_DEFAULTS;
+use crate::keys::value::items;
+use crate::{BrokerConfig, ClusterConfig, Key, Properties};
+
+/// A broker with roles that may still join a ZooKeeper cluster has to follow that cluster's rules.
+pub(super) fn is_configured(properties: &Properties, cluster: &ClusterConfig) -> bool {
+    !properties.list("process.roles").is_empty()
+        && (cluster.zookeeper_connect.is_none() || cluster.mode == "standalone")
+}
+
+/// Kafka 4.4.0 drops the repeated items of a list, where Kafka 3.2.0 refuses repeated listeners and log directories.
+pub(super) fn without_repeated_items(properties: &Properties) -> Properties {
+    let mut distinct = properties.clone();
+    for key in ["advertised.listeners", "listeners", "log.dir", "log.dirs"] {
+        let Some(text) = properties.get(key) else { continue };
+        let (mut list, mut seen) = (items(text), BTreeSet::new());
+        list.retain(|item| seen.insert(item.clone()));
+        distinct.set(key.to_owned(), list.join(","));
+    }
+    distinct
+}
+
+impl BrokerConfig {
+    /// This configuration for a cluster that is known to be of Kafka 4, or not to be. A KRaft node assumes that it is.
+    #[must_use]
+    pub fn with_kafka4_defaults(&self, has_kafka4_defaults: bool) -> BrokerConfig {
+        let topic_defaults = self.topic_defaults.with_kafka4_defaults(has_kafka4_defaults).into();
+        BrokerConfig { has_kafka4_defaults, topic_defaults, ..self.clone() }
+    }
+
+    /// The row of `name`, if it has another default on this broker than in the tables.
+    pub(crate) fn kafka4_default(&self, name: &str) -> Option<&'static Key> {
+        KAFKA4_DEFAULTS.iter().find(|key| self.has_kafka4_defaults && key.name == name)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{ConfigError, DynamicConfig, resolve};
+
+    const COMBINED: (&str, &str) = ("process.roles", "broker,controller");
+    const ZOOKEEPER: (&str, &str) = ("zookeeper.connect", "zookeeper:2181");
+
+    fn resolved(settings: &[(&str, &str)]) -> Result<BrokerConfig, ConfigError> {
+        resolve(settings.iter().copied().collect(), 1).map(|(config, _)| config)
+    }
+
+    /// ZooKeeper generates ids from 1001, and brokers keep them when they move to KRaft.
+    #[test]
+    fn a_kraft_node_may_have_an_id_above_1000() {
+        for roles in [COMBINED, ("process.roles", "broker")] {
+            for key in ["node.id", "broker.id"] {
+                assert_eq!(resolved(&[roles, (key, "1001")]).unwrap().broker_id, Some(1001));
+            }
+            assert!(resolved(&[roles, ("node.id", "-2")]).is_err());
+        }
+        let id = ("node.id", "1001");
+        assert!(resolved(&[id]).is_err() && resolved(&[id, COMBINED, ZOOKEEPER]).is_err());
+        assert!(resolved(&[id, COMBINED, ZOOKEEPER, ("cluster.mode", "standalone")]).is_ok());
+    }
+
+    #[test]
+    fn a_kraft_node_drops_repeated_listeners_and_log_directories() {
+        let listeners = ("listeners", "PLAINTEXT://127.0.0.1:1, PLAINTEXT://127.0.0.1:1");
+        let config = resolved(&[COMBINED, listeners, ("log.dirs", "/b,/a,/b")]).unwrap();
+        assert_eq!((config.listeners.len(), config.log_dirs), (1, vec!["/b".into(), "/a".into()]));
+        assert!(resolved(&[COMBINED, ("log.dirs", "")]).is_err());
+    }
+
+    /// The limit, and whether the batch header decides.
+    fn ahead_max(config: &BrokerConfig, topic: &[(&str, &str)]) -> (i64, bool) {
+        let append = config.topic_defaults.with_overrides(topic.iter().copied()).unwrap().append;
+        (append.timestamp_after_max_ms, append.trusts_max_timestamp)
+    }
+
+    #[test]
+    fn a_kafka_4_node_limits_timestamps_to_an_hour_ahead_unless_a_setting_says_otherwise() {
+        let (hour, unlimited) = ((3_600_000, true), (i64::MAX, false));
+        let node = resolved(&[COMBINED]).unwrap();
+        assert_eq!(ahead_max(&node, &[("retention.ms", "1")]), hour);
+        assert_eq!(ahead_max(&node, &[("message.timestamp.after.max.ms", "5")]), (5, false));
+        assert_eq!(ahead_max(&node, &[("message.timestamp.difference.max.ms", "5")]), unlimited);
+        assert_eq!(ahead_max(&resolved(&[]).unwrap(), &[]), unlimited);
+        for key in ["log.message.timestamp.after.max.ms", "log.message.timestamp.difference.max.ms"] {
+            let setting = (key, "9223372036854775807");
+            assert_eq!(ahead_max(&resolved(&[COMBINED, setting]).unwrap(), &[]), unlimited);
+            let cluster = [(setting.0.to_owned(), setting.1.to_owned())].into();
+            let set = node.with_dynamic(DynamicConfig { cluster, ..DynamicConfig::default() }).unwrap();
+            assert_eq!(ahead_max(&set, &[]), unlimited);
+            assert_eq!(ahead_max(&set.with_dynamic(DynamicConfig::default()).unwrap(), &[]), hour);
+        }
+        let older = node.with_kafka4_defaults(false);
+        assert_eq!(ahead_max(&older, &[]), unlimited);
+        assert_eq!(ahead_max(&older.with_dynamic(DynamicConfig::default()).unwrap(), &[]), unlimited);
+    }
+
+    #[test]
+    fn the_defaults_of_kafka_4_change_nothing_about_stored_records() {
+        let [old, new] = [&[][..], &[COMBINED]].map(|settings| resolved(settings).unwrap());
+        assert_eq!((&old.topic_defaults.log, &old.groups), (&new.topic_defaults.log, &new.groups));
+    }
+}

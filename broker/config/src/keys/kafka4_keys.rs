@@ -1,0 +1,71 @@
+//! What Apache Kafka 4.4.0 has changed in the keys of `server.properties`, beyond those of groups and security: the keys that have no
+//! effect here, and the defaults of a Kafka 4 node.
+
+use crate::keys::key::{Check, Key, Kind};
+use crate::keys::unsupported_keys::{KRAFT_BROKER, METRICS, QUORUM, THREADS, TIERED};
+
+const MARKERS: &str =
+    "No effect: a new transaction waits for the markers of the previous one, without retries.";
+const STARTUP: &str = "No effect: startup has no time limit, and background tasks have no such delay.";
+const UNSTABLE: &str =
+    "No effect: unstable APIs and features, such as two-phase commit (KIP-939), are not supported.";
+
+/// By name. `doc` is the effect. They are described only where they are set.
+#[rustfmt::skip]
+pub(crate) static UNSUPPORTED_KAFKA4_KEYS: &[Key] = &[
+    Key::new("add.partitions.to.txn.retry.backoff.max.ms", Kind::Int, Some("100"), MARKERS).check(Check::Min(0)),
+    Key::new("add.partitions.to.txn.retry.backoff.ms", Kind::Int, Some("20"), MARKERS).check(Check::Min(1)),
+    Key::new("controller.performance.always.log.threshold.ms", Kind::Long, Some("2000"), QUORUM).check(Check::Min(0)),
+    Key::new("controller.performance.sample.period.ms", Kind::Long, Some("60000"), QUORUM).check(Check::Min(100)),
+    Key::new("controller.quorum.auto.join.enable", Kind::Boolean, Some("false"), QUORUM),
+    Key::new("controller.quorum.bootstrap.servers", Kind::List, Some(""), KRAFT_BROKER),
+    Key::new("controller.quorum.fetch.max.bytes", Kind::Int, Some("1048576"), QUORUM).check(Check::Min(1)),
+    Key::new("controller.quorum.fetch.snapshot.max.bytes", Kind::Int, Some("1048576"), QUORUM).check(Check::Min(1)),
+    Key::new("follower.fetch.last.tiered.offset.enable", Kind::Boolean, Some("false"), TIERED),
+    Key::new("internal.metadata.delete.delay.millis", Kind::Long, Some("60000"), QUORUM),
+    Key::new("internal.metadata.log.segment.bytes", Kind::Int, None, QUORUM),
+    Key::new("internal.metadata.max.batch.size.in.bytes", Kind::Int, Some("8388608"), QUORUM),
+    Key::new("log.dir.failure.timeout.ms", Kind::Long, Some("30000"), KRAFT_BROKER).check(Check::Min(1)),
+    Key::new("log.initial.task.delay.ms", Kind::Long, Some("30000"), STARTUP).check(Check::Min(0)),
+    Key::new("log.local.retention.bytes", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
+    Key::new("log.local.retention.ms", Kind::Long, Some("-2"), TIERED).check(Check::Min(-2)),
+    Key::new("log.remote.copy.lag.bytes", Kind::Long, Some("-1"), TIERED).check(Check::Min(-1)),
+    Key::new("log.remote.copy.lag.ms", Kind::Long, Some("0"), TIERED).check(Check::Min(-1)),
+    Key::new("metadata.log.max.snapshot.interval.ms", Kind::Long, Some("3600000"), QUORUM).check(Check::Min(0)),
+    Key::new("metadata.max.idle.interval.ms", Kind::Int, Some("500"), QUORUM).check(Check::Min(0)),
+    Key::new("remote.fetch.max.wait.ms", Kind::Int, Some("500"), TIERED).check(Check::Min(1)),
+    Key::new("remote.list.offsets.request.timeout.ms", Kind::Long, Some("30000"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.index.file.cache.ttl.ms", Kind::Long, Some("900000"), TIERED).check(Check::Min(-1)),
+    Key::new("remote.log.manager.copier.thread.pool.size", Kind::Int, Some("10"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.manager.copy.max.bytes.per.second", Kind::Long, Some("9223372036854775807"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.manager.copy.quota.window.num", Kind::Int, Some("11"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.manager.copy.quota.window.size.seconds", Kind::Int, Some("1"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.manager.expiration.thread.pool.size", Kind::Int, Some("10"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.manager.fetch.max.bytes.per.second", Kind::Long, Some("9223372036854775807"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.manager.fetch.quota.window.num", Kind::Int, Some("11"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.manager.fetch.quota.window.size.seconds", Kind::Int, Some("1"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.manager.follower.thread.pool.size", Kind::Int, Some("2"), TIERED).check(Check::Min(1)),
+    Key::new("remote.log.metadata.custom.metadata.max.bytes", Kind::Int, Some("128"), TIERED).check(Check::Min(0)),
+    Key::new("server.max.startup.time.ms", Kind::Long, Some("9223372036854775807"), STARTUP).check(Check::Min(0)),
+    Key::new("telemetry.max.bytes", Kind::Int, Some("1048576"), METRICS).check(Check::Min(1)),
+    Key::new("transaction.partition.verification.enable", Kind::Boolean, Some("true"), "No effect: transactional batches are always verified."),
+    Key::new("transaction.two.phase.commit.enable", Kind::Boolean, Some("false"), UNSTABLE),
+    Key::new("unclean.leader.election.interval.ms", Kind::Long, Some("300000"), QUORUM).check(Check::Min(1)),
+    Key::new("unstable.api.versions.enable", Kind::Boolean, Some("false"), UNSTABLE),
+    Key::new("unstable.feature.versions.enable", Kind::Boolean, Some("false"), UNSTABLE),
+];
+
+/// How far ahead a timestamp may be on a Kafka 4 node (KIP-1030).
+pub(crate) const TIMESTAMP_AFTER_MAX_MS: i64 = 3_600_000;
+
+/// The rows that replace those of Kafka 3.2.0 on a Kafka 4 node. No default that decides about deletion differs.
+#[rustfmt::skip]
+pub(crate) static KAFKA4_DEFAULTS: &[Key] = &[
+    Key::new("log.message.timestamp.after.max.ms", Kind::Long, Some("3600000"), "Default of message.timestamp.after.max.ms.").check(Check::Min(0)),
+    Key::new("num.recovery.threads.per.data.dir", Kind::Int, Some("2"), THREADS).check(Check::Min(1)),
+];
+
+/// Whether this is a key of this module, or another that only Kafka 4 describes.
+pub(crate) fn is_later(name: &str) -> bool {
+    name == "max.request.partition.size.limit" || UNSUPPORTED_KAFKA4_KEYS.iter().any(|key| key.name == name)
+}
