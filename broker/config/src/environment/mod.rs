@@ -1,8 +1,9 @@
 //! Settings from environment variables, by the conventions of the `apache/kafka` and Bitnami container images (`--from-env`).
 //!
-//! Invariants: a variable that secures the broker in one of those images takes effect or prevents startup. No message has the value of
-//! a variable that may be a secret.
+//! Invariants: a variable that secures the broker in one of those images, or makes it part of a cluster, takes effect or prevents
+//! startup. No message has the value of a variable that may be a secret.
 
+mod identity;
 mod name;
 mod security;
 #[cfg(test)]
@@ -85,6 +86,7 @@ impl Environment {
         overrides: &Properties,
     ) -> Result<(Properties, Origins), VariableError> {
         security::check_jaas_option(self)?;
+        identity::check_commands(self)?;
         let mut settings = self.settings()?;
         if file.get(LISTENERS).is_none() {
             derive_listeners(&mut settings);
@@ -98,6 +100,7 @@ impl Environment {
         file.overlay(&settings.iter().map(|(key, one)| (key.as_str(), one.value.as_str())).collect());
         file.overlay(overrides);
         security::check_client_auth(&settings, &file)?;
+        identity::check_initial_controllers(self, &file)?;
         settings.retain(|key, _| overrides.get(key).is_none());
         if !settings.contains_key(LOG_DIRS) && overrides.get(LOG_DIRS).is_none() {
             check_log_dir(&settings, &file)?;

@@ -13,8 +13,15 @@ const LISTENER_PREFIX: &str = "listener.name.";
 const ZOOKEEPER_SOCKET: &str = "zookeeper.clientCnxnSocket";
 
 /// Variables of the images' scripts, without [`PREFIX`].
-const OF_SCRIPTS: &[&str] =
-    &["CLIENT_LISTENER_NAME", "DEBUG", "ENABLE_KRAFT", "HOME", "SKIP_KRAFT_STORAGE_INIT", "VERSION"];
+const OF_SCRIPTS: &[&str] = &[
+    "CLIENT_LISTENER_NAME",
+    "DEBUG",
+    "ENABLE_KRAFT",
+    "HOME",
+    "INITIAL_CONTROLLERS",
+    "SKIP_KRAFT_STORAGE_INIT",
+    "VERSION",
+];
 
 /// How the names of variables for the JVM and log4j begin, without [`PREFIX`].
 const OF_JVM: &[&str] = &["JMX_", "LOG4J_", "TOOLS_LOG4J_"];
@@ -32,6 +39,7 @@ pub(super) fn is_for_others(variable: &str, value: &str) -> bool {
     OF_SCRIPTS.contains(&name)
         || OF_JVM.iter().any(|start| name.starts_with(start))
         || variable.ends_with("_OPTS")
+        || super::identity::setting_of_command(variable).is_some()
         || CLUSTER_ID_VARIABLES.contains(&variable)
         || describes_service(variable, value)
 }

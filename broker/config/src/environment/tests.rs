@@ -301,3 +301,39 @@ fn the_hint_is_about_known_keys_that_nothing_reads() {
     let file = [("ssl.key.password", "${env:KAFKA_SSL_KEY_PASSWORD}")].into_iter().collect();
     assert_eq!(variables.unread(&file), ["KAFKA_NODE_ID"]);
 }
+
+/// Each of three pods took these for unknown keys, and became a cluster of its own.
+#[test]
+fn a_command_for_a_setting_is_not_skipped() {
+    for (command, setting) in [
+        ("KAFKA_CONTROLLER_QUORUM_VOTERS_COMMAND", "KAFKA_CONTROLLER_QUORUM_VOTERS"),
+        ("KAFKA_NODE_ID_COMMAND", "KAFKA_NODE_ID"),
+        ("BROKER_ID_COMMAND", "KAFKA_BROKER_ID"),
+        ("KAFKA_CFG_SUPER_USERS_COMMAND", "KAFKA_CFG_SUPER_USERS"),
+    ] {
+        let message = refusal(&[(command, "echo hunter2")]);
+        assert!(message.starts_with(command) && message.contains(&format!("set {setting} to")), "{message}");
+        assert!(!message.contains("hunter2") && applied(&[(command, "")]).is_empty());
+    }
+    assert_eq!(
+        applied(&[("KAFKA_PROBE_COMMAND", "true"), ("PROMPT_COMMAND", "true")]),
+        ["probe.command=true"]
+    );
+}
+
+#[test]
+fn initial_controllers_that_include_other_nodes_stop_a_combined_node() {
+    let with = |voters: &str, more: (&str, &str)| {
+        let variables = [("KAFKA_CFG_NODE_ID", "0"), ("KAFKA_INITIAL_CONTROLLERS", voters), more];
+        environment(&variables)
+            .apply(Properties::default(), &Properties::default())
+            .map(|(all, _)| lines(&all).len())
+    };
+    let combined = ("KAFKA_CFG_PROCESS_ROLES", "controller,broker");
+    for voters in ["0@a:9093:x,1@b:9093:y", "1@b:9093:y", "b:9093"] {
+        assert!(with(voters, combined).unwrap_err().to_string().starts_with("KAFKA_INITIAL_CONTROLLERS: "));
+        assert_eq!(with(voters, ("KAFKA_CFG_PROCESS_ROLES", "broker")), Ok(2));
+        assert_eq!(with(voters, ("KAFKA_CLUSTER_MODE", "standalone")), Ok(2));
+    }
+    assert_eq!([with("0@a:9093:x", combined), with("", combined)], [Ok(2), Ok(2)]);
+}
