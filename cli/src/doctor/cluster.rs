@@ -139,7 +139,9 @@ fn look_at_topic_settings(topics: &[(String, Vec<Entry>)]) -> Vec<Finding> {
             let value = entry.value.as_deref().unwrap_or_default();
             if entry.name == "remote.storage.enable" && value.eq_ignore_ascii_case("true") {
                 tiered.push(topic);
-            } else if topic_key(&entry.name).is_none_or(|key| key.parse(value).is_err()) {
+            } else if topic_key(&entry.name)
+                .is_none_or(|key| key.parse(value).is_err() || key.limit_warning(value).is_some())
+            {
                 ignored.entry(&entry.name).or_default().push(topic);
             }
         }
@@ -215,10 +217,13 @@ mod tests {
             topic("local", "remote.storage.enable", "false", Source::TOPIC),
             topic("plain", "future.key", "1", Source::DEFAULT),
             topic("odd", "future.key", "1", Source::TOPIC),
+            topic("huge", "max.message.bytes", "2000000000", Source::TOPIC),
         ]);
-        let [Finding::Fault(tiered), Finding::Advice(unknown)] = &findings[..] else {
+        let [Finding::Fault(tiered), Finding::Advice(unknown), Finding::Advice(lowered)] = &findings[..]
+        else {
             panic!("{findings:?}")
         };
         assert!(tiered.contains("lacks: cold.") && unknown.ends_with("in: odd"), "{findings:?}");
+        assert!(lowered.ends_with("in: huge"), "{findings:?}");
     }
 }
