@@ -120,3 +120,59 @@ impl Offsets {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use thalweg_engine::log::FileKind;
+    use thalweg_lifecycle::backup::PartitionCut;
+    use thalweg_protocol::batch::{Codec, TimestampType};
+    use thalweg_protocol::message_set::{Message, push_message};
+
+    use super::*;
+
+    fn message(format: i8, offset: i64, codec: Codec, key: Option<&[u8]>, value: Option<&[u8]>) -> Vec<u8> {
+        let (codec, timestamp_type, mut stored) = (Some(codec), TimestampType::CreateTime, Vec::new());
+        push_message(
+            &mut stored,
+            &Message { offset, format, codec, timestamp_type, timestamp: 1, key, value },
+        );
+        stored
+    }
+
+    /// With the value of version 1, as Kafka 0.10 wrote it. None is a tombstone.
+    fn commit(format: i8, offset: i64, partition: i32, committed: Option<i64>) -> Vec<u8> {
+        let mut key = Vec::new();
+        Key::Offset { group: "g", topic: "t", partition }.encode(&mut key);
+        let value = committed.map(|committed| [&[0, 1][..], &committed.to_be_bytes(), &[0; 18]].concat());
+        message(format, offset, Codec::None, Some(&key), value.as_deref())
+    }
+
+    fn read(segment: &[u8]) -> Result<Vec<(i32, Commit)>> {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(FileKind::Log.path(dir.path(), 0), segment).unwrap();
+        let cut =
+            PartitionCut { log_end: 6, segments: vec![(0, segment.len() as u64)], ..Default::default() };
+        let (partition, topics) = (Partition::open(cut, dir.path())?, BTreeSet::from(["t".to_owned()]));
+        let offsets = Offsets::read(std::iter::once(&partition), &topics, &HashSet::new())?;
+        Ok(offsets.committed.into_iter().map(|((_, _, index), commit)| (index, commit)).collect())
+    }
+
+    #[test]
+    fn offsets_in_record_formats_0_and_1_are_read_and_checked() {
+        let inside = [commit(1, 0, 1, Some(21)), commit(1, 1, 2, None)].concat();
+        let compressed = snap::raw::Encoder::new().compress_vec(&inside).unwrap();
+        let mut segment = [
+            commit(0, 0, 0, Some(10)),
+            commit(0, 1, 1, Some(20)),
+            commit(1, 2, 2, Some(30)),
+            message(1, 4, Codec::Snappy, None, Some(&compressed)),
+            commit(1, 5, 3, Some(40)),
+        ]
+        .concat();
+        let expected = [(0, 0, 10), (1, 3, 21), (3, 5, 40)]
+            .map(|(index, at, offset)| (index, (at, Some((offset, -1, String::new())))));
+        assert_eq!(read(&segment).unwrap(), expected);
+        *segment.last_mut().unwrap() ^= 1;
+        assert!(format!("{:?}", read(&segment).unwrap_err()).contains("wrong CRC"));
+    }
+}
