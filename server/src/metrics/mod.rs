@@ -58,6 +58,7 @@ pub(crate) struct ShardMetrics {
     /// Signalled on shard 0 only.
     reassignment_demand: Demand,
     is_serving: AtomicBool,
+    is_stopping: AtomicBool,
     not_ready: Mutex<Option<NotReady>>,
 }
 
@@ -67,8 +68,9 @@ impl ShardMetrics {
         (0..shards).map(|_| Arc::default()).collect()
     }
 
-    /// Sets whether the broker serves clients. Called on shard 0.
+    /// Sets whether the broker serves clients; false begins its shutdown. Called on shard 0.
     pub(crate) fn set_serving(&self, is_serving: bool) {
+        self.is_stopping.store(!is_serving, Ordering::Relaxed);
         self.is_serving.store(is_serving, Ordering::Relaxed);
     }
 
@@ -84,5 +86,9 @@ impl ShardMetrics {
 
     pub(crate) fn is_serving(&self) -> bool {
         self.is_serving.load(Ordering::Relaxed)
+    }
+
+    fn is_stopping(&self) -> bool {
+        self.is_stopping.load(Ordering::Relaxed)
     }
 }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use thalweg_metadata::Metadata;
+
 use super::sample::{TrafficSums, take_sample};
 use super::sample_request::SampleResponse;
 use super::view::View;
-use super::{Sampler, Source, http};
+use super::{Sampler, ShardMetrics, Source, families, http};
 
 /// The body of the response to a GET.
 pub(crate) async fn scrape(sampler: &Sampler, path: &str) -> String {
@@ -31,6 +33,13 @@ pub(crate) struct Scraped(pub String);
 impl Scraped {
     pub(crate) async fn of(sampler: &Sampler) -> Scraped {
         Scraped(scrape(sampler, "/metrics").await)
+    }
+
+    /// Of a broker whose shard does not run yet.
+    pub(crate) fn before_start(metadata: &Arc<Metadata>) -> Scraped {
+        let (metadata, shards) = (Arc::clone(metadata), ShardMetrics::of_shards(1));
+        let source = Source { metadata, shards, started: SystemTime::now(), driver: None };
+        Scraped(families::write(&source.view()))
     }
 
     /// The series under Kafka's names, and their values.

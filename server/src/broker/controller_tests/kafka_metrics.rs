@@ -81,12 +81,24 @@ fn the_page_on_metrics_lists_kafka_names() {
 }
 
 #[test]
-fn kafka_names_are_off_by_default_and_absent_during_a_shutdown() {
+fn kafka_names_are_off_by_default() {
     assert_eq!(Rig::new(Mode::Standalone).scrape(1).series().next(), None);
+}
+
+/// The endpoint responds during a start that hangs, so only an alert on the state can fire.
+#[test]
+fn a_broker_that_starts_or_stops_reports_only_its_state_and_its_process() {
     let rig = Rig::with_kafka_names(Mode::Standalone);
-    assert_eq!(rig.scrape(1).get("activecontrollercount"), Some(1));
+    assert_eq!(rig.scrape(1).all(["brokerstate", "activecontrollercount"]), [3, 1]);
+    let starting = Scraped::before_start(&rig.brokers[0].sampler.metadata);
     rig.brokers[0].metrics.set_serving(false);
-    assert_eq!(rig.scrape(1).series().next(), None);
+    for (scraped, state) in [(starting, 1), (rig.scrape(1), 7)] {
+        assert_eq!(scraped.get("brokerstate"), Some(state));
+        assert!(scraped.series().any(|(series, _)| series == "process_start_time_seconds"));
+        let is_of_process =
+            |series: &str| series.starts_with("process_") || series.starts_with("kafka_server_kafkaserver_");
+        assert_eq!(scraped.series().find(|(series, _)| !is_of_process(series)), None);
+    }
 }
 
 #[test]

@@ -2,7 +2,9 @@
 
 use std::rc::Rc;
 
-use kafka_protocol::error::ResponseError::{KafkaStorageError, NotLeaderOrFollower, OperationNotAttempted};
+use kafka_protocol::error::ResponseError::{
+    KafkaStorageError, NotEnoughReplicas, NotLeaderOrFollower, OperationNotAttempted,
+};
 use thalweg_protocol::control::LeaderAndIsrPartition;
 
 use super::client::{CONSUMER, Fetch};
@@ -158,5 +160,25 @@ fn a_topic_name_stays_a_label_value() {
         broker.tell_metadata(1, &[topic]).await;
         broker.tell_roles(1, topic).await;
         assert_eq!(broker.scrape().await.get(r#"log_size{topic="a\"} 1\nb\\",partition="0"}"#), Some(0));
+    });
+}
+
+#[test]
+fn beyond_the_limit_a_topic_that_refuses_every_write_keeps_its_series() {
+    let setup = Setup {
+        broker: &[KAFKA_NAMES, ("metrics.kafka.partitions.max", "1")],
+        topic: r#""min.insync.replicas":"2""#,
+        ..Setup::default()
+    };
+    run_with(setup, async |broker| {
+        let other = ("other", 6, 3);
+        broker.store(other, "");
+        broker.tell_metadata(1, &[other]).await;
+        broker.tell_roles(1, other).await;
+        broker.assign(leader(5, &[1])).await;
+        let other_log = broker.shard.metadata.image().partition("other", 0).unwrap();
+        broker.shard.storage.log(other_log).unwrap().append(batch(0, -1).into()).await.unwrap();
+        assert_eq!(broker.produce(-1).await, Err(NotEnoughReplicas));
+        assert_eq!(broker.scrape().await.get(r#"failedproducerequests_total{topic="orders"}"#), Some(1));
     });
 }

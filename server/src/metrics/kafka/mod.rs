@@ -16,8 +16,13 @@ pub(super) use sample::{KafkaSample, ReplicaSample};
 use super::exposition::Exposition;
 use super::view::View;
 
-/// A broker that starts or stops reports nothing: it takes no samples, and other brokers may count its partitions by now.
+/// A broker that starts or stops reports only its state and its process: it takes no samples, and other brokers may count its
+/// partitions by now.
 pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
+    if !view.image.config.metrics.has_kafka_names {
+        return;
+    }
+    process::write(out, view);
     if !view.is_serving || samples(view).next().is_none() {
         return;
     }
@@ -25,7 +30,7 @@ pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
     replicas::write(out, view);
     topics::write(out, view);
     requests::write(out, view);
-    process::write(out, view);
+    process::write_shards(out, view);
 }
 
 fn samples<'a>(view: &'a View<'_>) -> impl Iterator<Item = &'a KafkaSample> {

@@ -9,16 +9,28 @@ use crate::metrics::exposition::{Exposition, Kind};
 use crate::metrics::process;
 use crate::metrics::view::View;
 
-/// Kafka's `BrokerState.RUNNING`.
+/// Values of Kafka's `BrokerState`.
+const STARTING: u8 = 1;
 const RUNNING: u8 = 3;
+const SHUTTING_DOWN: u8 = 7;
 
+/// What needs no sample.
 pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
-    out.gauge("kafka_server_kafkaserver_brokerstate", "3 while the broker runs.", RUNNING);
-    idle_time(out, view);
-    connections(out, view);
+    let state = match view.is_serving {
+        true => RUNNING,
+        false if view.source.shards.iter().any(|shard| shard.is_stopping()) => SHUTTING_DOWN,
+        false => STARTING,
+    };
+    let help = "1 while the broker starts, 3 while it runs, 7 while it shuts down.";
+    out.gauge("kafka_server_kafkaserver_brokerstate", help, state);
     kernel(out);
     let started = view.source.started.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     out.gauge("process_start_time_seconds", "Process start time, as Unix time.", started.as_secs_f64());
+}
+
+pub(super) fn write_shards(out: &mut Exposition, view: &View<'_>) {
+    idle_time(out, view);
+    connections(out, view);
 }
 
 fn idle_time(out: &mut Exposition, view: &View<'_>) {

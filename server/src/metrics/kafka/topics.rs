@@ -70,7 +70,7 @@ pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
             by_topic.entry(*id).or_default().requests += *counts;
         }
     }
-    let named = busiest(view, by_topic);
+    let named = named_topics(view, by_topic);
     for (name, help, value) in TOPIC_COUNTERS {
         let mut family = out.family(Kind::Counter, name, help);
         family.sample(&[], value(&all));
@@ -85,14 +85,16 @@ pub(super) fn write(out: &mut Exposition, view: &View<'_>) {
     );
 }
 
-/// The topics that exist, by name. Beyond the limit, those with the least traffic are left out.
-fn busiest<'a>(view: &'a View<'_>, by_topic: HashMap<Uuid, Activity>) -> Vec<(&'a str, Activity)> {
+/// The topics that exist, by name. Beyond the limit, those with failed requests are named first, then the busiest.
+fn named_topics<'a>(view: &'a View<'_>, by_topic: HashMap<Uuid, Activity>) -> Vec<(&'a str, Activity)> {
     let existing = by_topic
         .into_iter()
         .filter_map(|(id, activity)| Some((view.image.topic_by_id(id)?.name.as_str(), activity)));
     let mut topics: Vec<(&str, Activity)> = existing.collect();
     topics.sort_unstable_by_key(|(name, activity)| {
-        (Reverse(activity.logs.appended_bytes + activity.requests.consumer_bytes), *name)
+        let Activity { logs, requests } = activity;
+        let has_failed = requests.failed_produces + requests.failed_fetches + requests.rejected_bytes > 0;
+        (Reverse((has_failed, logs.appended_bytes + requests.consumer_bytes)), *name)
     });
     topics.truncate(view.image.config.metrics.kafka_partitions_max);
     topics.sort_unstable_by_key(|(name, _)| *name);
