@@ -8,7 +8,7 @@ from schema import Decoder
 HEADER = struct.Struct(">qiibIhiqqqhii")
 # The length field counts the bytes after itself.
 LOG_OVERHEAD = 12
-CONTROL = 0x20
+TRANSACTIONAL, CONTROL = 0x10, 0x20
 
 
 @dataclass
@@ -23,6 +23,8 @@ class Record:
 class Batch:
     first: int
     last: int
+    producer_id: int
+    is_transactional: bool
     is_control: bool
     records: list[Record]
 
@@ -42,13 +44,13 @@ def read_batches(data: bytes) -> list[Batch]:
     """The whole batches of `data`. A response may end in a partial one."""
     found, position = [], 0
     while position + HEADER.size <= len(data):
-        first, length, _, _, _, attributes, last_delta, *_, count = HEADER.unpack_from(data, position)
+        first, length, _, _, _, attributes, last_delta, _, _, producer_id, *_, count = HEADER.unpack_from(data, position)
         end = position + LOG_OVERHEAD + length
         if end > len(data):
             break
         decoder = Decoder(data[position + HEADER.size:end])
-        found.append(
-            Batch(first, first + last_delta, bool(attributes & CONTROL), [read_record(decoder, first) for _ in range(count)])
-        )
+        records = [read_record(decoder, first) for _ in range(count)]
+        is_transactional, is_control = bool(attributes & TRANSACTIONAL), bool(attributes & CONTROL)
+        found.append(Batch(first, first + last_delta, producer_id, is_transactional, is_control, records))
         position = end
     return found

@@ -14,6 +14,7 @@ import feature_gate
 import stored_groups
 from agent import LIBRARIES, Agent
 from broker import HarnessError
+from differential import comparison
 from scenarios import SCENARIOS, Stage
 from script import Script
 from single_broker import running
@@ -36,6 +37,7 @@ class Suite:
 
     def checks(self) -> dict[str, Check]:
         checks: dict[str, Check] = {
+            "differential.sample": comparison.check_sample,
             "durability.cluster": partial(durability.failover, rounds=9 if self.is_full else 2),
             "durability.standalone": partial(durability.standalone, kind="thalweg", rounds=30 if self.is_full else 3),
             "features.thalweg_controller": partial(self.replace_kafka, kinds=("thalweg", "thalweg", "kafka")),
@@ -43,6 +45,7 @@ class Suite:
         }
         if self.is_full:
             checks |= {
+                "differential.live": partial(comparison.check_live, count=2000),
                 "features.kafka_controller": partial(self.replace_kafka, kinds=("kafka", "thalweg", "thalweg")),
                 "stored.broker": stored_groups.through_the_broker,
                 # The checks themselves must pass on Kafka.
