@@ -484,6 +484,9 @@ pub const READER_BEHIND_FOR: Duration = Duration::from_secs(10);
 pub const READER_SILENT_AFTER: Duration = Duration::from_millis(100);
 pub const READER_FORGOTTEN_AFTER: Duration = Duration::from_secs(3600);
 
+/// Readers of a log's segments whose position is remembered between their reads. Further ones search the index.
+pub(crate) const READ_ENDS_MAX: usize = 8;
+
 /// Bytes of one cold chunk, the unit of reading and caching segments.
 pub const COLD_CHUNK_BYTES: usize = 256 << 10;
 

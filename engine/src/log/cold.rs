@@ -9,6 +9,8 @@ use std::path::Path;
 use std::rc::Rc;
 use std::time::Duration;
 
+use foldhash::fast::FixedState;
+
 use super::cold_chunk::ColdChunk;
 use super::cold_pace::ColdPace;
 use super::cold_size::ColdSize;
@@ -36,10 +38,10 @@ struct Cached {
 
 #[derive(Default)]
 struct Contents {
-    chunks: HashMap<Key, Cached>,
+    chunks: HashMap<Key, Cached, FixedState>,
     by_use: BTreeMap<u64, Key>,
     bytes: usize,
-    loading: HashMap<Key, Notify>,
+    loading: HashMap<Key, Notify, FixedState>,
 }
 
 impl Contents {

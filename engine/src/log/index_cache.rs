@@ -5,6 +5,8 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
 use std::rc::Rc;
 
+use foldhash::fast::FixedState;
+
 use crate::bounds::{INDEX_BLOCK_BYTES, INDEX_BLOCKS_SHARE, INDEX_ENTRIES_SHARE};
 
 /// The version of an index file (see `IndexFile`), and the number of a block in it.
@@ -20,7 +22,7 @@ pub(crate) struct IndexCache {
 
 #[derive(Default)]
 struct Blocks {
-    by_key: HashMap<Key, (Rc<[u8]>, u64)>,
+    by_key: HashMap<Key, (Rc<[u8]>, u64), FixedState>,
     by_use: BTreeMap<u64, Key>,
     clock: u64,
 }

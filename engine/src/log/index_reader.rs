@@ -41,6 +41,8 @@ struct Reader<'a> {
     index: IndexFile,
     /// With a turn, since a lookup by time over all partitions would open all their indexes at once.
     opened: Option<(File, OwnedPermit)>,
+    /// The last block with its number. Most steps of a bisection stay within one.
+    current: Option<(usize, Rc<[u8]>)>,
 }
 
 impl Log {
@@ -116,7 +118,7 @@ impl Log {
 
 impl<'a> Reader<'a> {
     fn of(log: &'a Log, segment: &ColdSegment, kind: FileKind, index: IndexFile) -> Reader<'a> {
-        Reader { log, base_offset: segment.base_offset, kind, index, opened: None }
+        Reader { log, base_offset: segment.base_offset, kind, index, opened: None, current: None }
     }
 
     fn unsized_of(log: &'a Log, segment: &ColdSegment, kind: FileKind) -> Reader<'a> {
@@ -161,8 +163,15 @@ impl<'a> Reader<'a> {
             return Ok(None);
         }
         let at = number * self.entry_bytes();
-        let (block, within) = (self.block(at / INDEX_BLOCK_BYTES).await?, at % INDEX_BLOCK_BYTES);
-        Ok(block.get(within..within + self.entry_bytes()).and_then(|bytes| decode(self.base_offset, bytes)))
+        let (wanted, within) = (at / INDEX_BLOCK_BYTES, at % INDEX_BLOCK_BYTES);
+        let block = match self.current.take() {
+            Some((current, block)) if current == wanted => block,
+            _ => self.block(wanted).await?,
+        };
+        let entry = block.get(within..within + self.entry_bytes());
+        let entry = entry.and_then(|bytes| decode(self.base_offset, bytes));
+        self.current = Some((wanted, block));
+        Ok(entry)
     }
 
     async fn block(&mut self, number: usize) -> Result<Rc<[u8]>, IoFailure> {

@@ -44,6 +44,7 @@ mod produced;
 pub mod producer;
 mod reach;
 mod read;
+mod read_ends;
 mod rebuild;
 mod record_check;
 mod relocate;
@@ -327,6 +328,7 @@ pub struct Log {
     traffic: Cell<Traffic>,
     pin: cut::SegmentPin,
     readers: caching::Readers,
+    read_ends: read_ends::ReadEnds,
     /// Sockets may hold pages of the batches below this offset.
     sent_from_files: Cell<i64>,
 }
@@ -428,6 +430,7 @@ impl Log {
             traffic: Cell::default(),
             pin: cut::SegmentPin::new(),
             readers: caching::Readers::default(),
+            read_ends: read_ends::ReadEnds::default(),
             sent_from_files: Cell::new(0),
         })
     }

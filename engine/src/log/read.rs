@@ -337,6 +337,12 @@ impl Log {
             slice.next_offset = found.last_offset + 1;
             end = found.end();
         }
+        if end == first.position {
+            return Ok(slice);
+        }
+        if let Some(next) = next.filter(|next| next.base_offset == slice.next_offset) {
+            self.read_ends.advance(segment, request.offset, &next);
+        }
         slice.bytes = stretch.into_slices(first.position..end);
         let chunks = first.position / COLD_CHUNK_BYTES as u64..end / COLD_CHUNK_BYTES as u64;
         if request.once {

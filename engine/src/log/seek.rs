@@ -42,6 +42,14 @@ impl Log {
         segment: &ColdSegment,
         offset: i64,
     ) -> Result<Option<Found>, ReadError> {
+        if let Some(position) = self.read_ends.position(segment, offset) {
+            match self.header_at(segment, position).await {
+                Ok(Some(found)) if found.base_offset == offset => return Ok(Some(found)),
+                // Damage since the previous read: the search finds its extent.
+                Ok(_) | Err(ReadError::Corrupt(_)) => (),
+                Err(error) => return Err(error),
+            }
+        }
         let hint = self.position_hint(segment, offset).await?;
         let search = self.search_from_hint(segment, hint, offset).await?;
         if let Some(skipped) = search.skipped.filter(|_| !search.contains(offset)) {

@@ -13,6 +13,8 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use foldhash::fast::FixedState;
+
 use super::span::{Limit, Span, Spans, runs};
 use crate::bounds::{COLD_CHUNK_BYTES, KERNEL_READAHEAD_BYTES_MAX, SPAN_EXPIRY_INTERVAL, SPAN_LIFETIME};
 use crate::canary::Canary;
@@ -109,7 +111,7 @@ pub(super) struct ReadOrigin {
 
 /// See the module. One per shard.
 pub(super) struct TrustedSpans {
-    segments: RefCell<HashMap<SegmentKey, Segment>>,
+    segments: RefCell<HashMap<SegmentKey, Segment, FixedState>>,
     bytes: Cell<usize>,
     bytes_max: usize,
     next_expiry: Cell<Monotonic>,

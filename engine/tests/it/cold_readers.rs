@@ -229,6 +229,22 @@ fn a_batch_is_validated_again_if_any_part_of_it_is_read_again() {
     assert!(matches!(read(spanning), Err(ReadError::Corrupt(_))));
 }
 
+/// A read has seen the next batch's header. Before its reader continues, that batch's base offset, which no CRC covers, is damaged.
+#[test]
+fn a_reader_that_continues_does_not_trust_the_header_at_its_position() {
+    let (server, id) = with_old_records(None);
+    let read = |offset| {
+        let (log, request) =
+            (server.log(id).unwrap(), ReadRequest { offset, max_bytes: 1, at_least_one: true, once: false });
+        server.run(id, async move { log.read(request).await }).unwrap()
+    };
+    let position = read(0).unwrap().total_bytes as u64;
+    server.runner.world().corrupt("/data/topic1-0/00000000000000000000.log", position + 7, 1).unwrap();
+    server.runner.world().drop_page_cache();
+    server.run(id, read_to_end(&server, id, 100, 1 << 20)).unwrap();
+    assert!(matches!(read(1), Err(ReadError::Corrupt(_))));
+}
+
 /// Readers at different places of the log.
 fn many_readers(server: &Server, id: PartitionId) -> Vec<Task<usize>> {
     (0..BATCHES as i64).step_by(25).map(|offset| read_to_end(server, id, offset, 4 << 20)).collect()
