@@ -129,6 +129,12 @@ impl Cluster {
         self.network.borrow().now()
     }
 
+    /// A reactor with another host's address, in the control plane's process.
+    #[cfg(test)]
+    pub fn reactor_on(&self, host: Host) -> Io {
+        self.control_process.spawn_reactor_on(host)
+    }
+
     pub fn brokers(&self) -> std::ops::RangeInclusive<i32> {
         1..=self.plan.brokers
     }

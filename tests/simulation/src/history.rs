@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use thalweg_engine::id::TopicPartition as Partition;
 
+use crate::deletion::Deletions;
+
 /// The number that a record carries as its value; no two records have the same.
 pub type RecordId = u64;
 
@@ -37,8 +39,7 @@ pub struct Promises {
     pub latest: [BTreeMap<i32, i64>; 2],
     /// Records below this offset may be deleted: a client has asked for it, or retention allows it.
     pub deletable_below: i64,
-    /// DeleteRecords has acknowledged this log start offset.
-    pub deleted_below: i64,
+    pub deletions: Deletions,
 }
 
 /// The last acknowledged value, and values whose requests may still take effect.

@@ -67,6 +67,7 @@ const COMMON_SETTINGS: &[(&str, &str)] = &[
     ("transaction.state.log.num.partitions", "2"),
     ("transaction.state.log.segment.bytes", "8192"),
     ("transaction.abort.timed.out.transaction.cleanup.interval.ms", "1000"),
+    ("group.initial.rebalance.delay.ms", "100"),
     ("group.consumer.session.timeout.ms", "3000"),
     ("group.consumer.min.session.timeout.ms", "3000"),
     ("group.consumer.heartbeat.interval.ms", "500"),

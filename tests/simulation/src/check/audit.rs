@@ -89,7 +89,7 @@ async fn read_replicas(
 ) -> Reply<(i64, [BTreeMap<i64, RecordId>; 2])> {
     let leader = client.leader(partition).await?;
     let start = client.list_offset(leader, partition, -2, Isolation::Uncommitted).await?;
-    let deleted_below = client.cluster.history.borrow_mut().of(partition).deleted_below;
+    let deleted_below = client.cluster.history.borrow_mut().of(partition).deletions.log_start();
     assert!(
         start >= deleted_below,
         "{partition}: records below {deleted_below} were deleted, and it starts at {start}"

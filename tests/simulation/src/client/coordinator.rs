@@ -28,6 +28,10 @@ impl Client {
         self.coordinator(GROUP, group).await
     }
 
+    pub async fn transaction_coordinator(&mut self, transactional_id: &str) -> Reply<i32> {
+        self.coordinator(TRANSACTION, transactional_id).await
+    }
+
     pub async fn init_producer(&mut self, transactional_id: Option<&str>) -> Reply<Producer> {
         let broker = match transactional_id {
             Some(id) => self.coordinator(TRANSACTION, id).await?,

@@ -65,6 +65,20 @@ impl Batch {
         }
         Batch { bytes: builder.build().into(), transactional_id }
     }
+
+    pub fn request(&self, partition: &Partition, acks: Acks) -> ProduceRequest {
+        let data = PartitionProduceData::default()
+            .with_index(partition.partition)
+            .with_records(Some(self.bytes.clone()));
+        let topic = TopicProduceData::default()
+            .with_name(topic_name(&partition.topic))
+            .with_partition_data(vec![data]);
+        ProduceRequest::default()
+            .with_transactional_id(self.transactional_id.as_deref().map(|id| TransactionalId(text(id))))
+            .with_acks(acks as i16)
+            .with_timeout_ms(BROKER_TIMEOUT_MS)
+            .with_topic_data(vec![topic])
+    }
 }
 
 /// What a fetch returned.
@@ -86,18 +100,7 @@ impl Client {
         acks: Acks,
         batch: &Batch,
     ) -> Reply<i64> {
-        let data = PartitionProduceData::default()
-            .with_index(partition.partition)
-            .with_records(Some(batch.bytes.clone()));
-        let topic = TopicProduceData::default()
-            .with_name(topic_name(&partition.topic))
-            .with_partition_data(vec![data]);
-        let request = ProduceRequest::default()
-            .with_transactional_id(batch.transactional_id.as_deref().map(|id| TransactionalId(text(id))))
-            .with_acks(acks as i16)
-            .with_timeout_ms(BROKER_TIMEOUT_MS)
-            .with_topic_data(vec![topic]);
-        let reply = self.call(broker, 9, &request).await.and_then(|response| {
+        let reply = self.call(broker, 9, &batch.request(partition, acks)).await.and_then(|response| {
             let result = &response.responses[0].partition_responses[0];
             check(result.error_code).map(|()| result.base_offset)
         });

@@ -81,6 +81,9 @@ impl Observer {
                     Some((same, state)) if same == revision => state,
                     before => self.follow(cluster, &partition, before.map(|(_, state)| state).as_ref()),
                 };
+            if let Some(promises) = cluster.history.borrow_mut().partitions.get_mut(&partition) {
+                promises.deletions.observe(&state, |id| self.is_live(id));
+            }
             states.insert(partition, (revision, state));
         }
         self.states.replace(states);

@@ -4,6 +4,7 @@ mod broker;
 mod driver;
 mod network;
 mod process;
+mod tap;
 
 pub use broker::{BrokerProcess, Exit};
 pub use network::{Host, Network};

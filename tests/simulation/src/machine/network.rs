@@ -16,6 +16,8 @@ use nix::errno::Errno;
 use thalweg_engine::io::sim::Prng;
 use thalweg_engine::io::{Buffer, Completion, Monotonic, OpId, Outcome, SocketId};
 
+use super::tap::Tap;
+
 /// Requests of brokers that are kept for [`Network::recent_requests`].
 const RECENT_REQUESTS_MAX: usize = 64;
 
@@ -98,6 +100,8 @@ struct Endpoint {
     closed: Option<Result<(), Errno>>,
     receive: Option<(Waiter, BytesMut, usize)>,
     stalled_until: Monotonic,
+    /// At the end that a broker has accepted.
+    tap: Option<Tap>,
 }
 
 #[derive(Default)]
@@ -237,6 +241,7 @@ impl Network {
                 closed: None,
                 receive: None,
                 stalled_until: Monotonic(0),
+                tap: (socket == accepted && host.is_broker()).then(Tap::default),
             };
             self.endpoints.insert(socket, endpoint);
         }
@@ -253,10 +258,11 @@ impl Network {
 
     /// A socket is never full.
     pub fn write(&mut self, socket: i32, data: Bytes) -> Result<usize, Errno> {
-        let endpoint = self.endpoints.get(&socket).ok_or(Errno::EBADF)?;
+        let endpoint = self.endpoints.get_mut(&socket).ok_or(Errno::EBADF)?;
         if let Some(Err(errno)) = endpoint.closed {
             return Err(errno);
         }
+        endpoint.tap.iter_mut().for_each(|tap| tap.response_bytes(&data));
         let (peer, peer_host) = (endpoint.peer, endpoint.peer_host);
         let count = data.len();
         self.fingerprint = (self.fingerprint ^ self.now.0 ^ count as u64).wrapping_mul(0x0100_0000_01B3);
@@ -267,7 +273,8 @@ impl Network {
                 self.recent_requests.push_front((peer_host, data.clone()));
             }
         }
-        if self.endpoints.contains_key(&peer) {
+        if let Some(receiver) = self.endpoints.get_mut(&peer) {
+            receiver.tap.iter_mut().for_each(|tap| tap.request_bytes(&data));
             self.transmit(peer, Segment::Data(data));
         } else if !self.powered_off.contains(&peer_host) {
             self.transmit(socket, Segment::Reset);

@@ -11,7 +11,7 @@ use crate::client::{Acks, Isolation, Route};
 use crate::fault::clear_stale_elr;
 use crate::history::Partition;
 use crate::machine::Host;
-use crate::workload::{create_topic, eventually, producer};
+use crate::workload::{admin, create_topic, eventually, producer};
 
 impl Stage {
     async fn wait_for_isr(&self, partition: &Partition, isr: &[i32]) {
@@ -172,4 +172,32 @@ pub async fn a_removed_replica_in_the_elr_blocks_elections_until_it_crashes(mut 
     assert!(cluster.observer.state(&partition).is_some_and(|state| state.leader == -1 && state.elr == [1]));
     let _operator = cluster.io.spawn("operator", clear_stale_elr(Rc::clone(&cluster)));
     stage.wait_for_leader(&partition, 3).await;
+}
+
+/// Broker 2 has never fetched from the new leader, whose metadata does not show that it has moved from the ISR to the ELR.
+pub async fn a_deletion_waits_for_an_elr_member_that_late_metadata_hides(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[3, 1, 2]).await, Rc::clone(&stage.cluster));
+    stage.block(2, 1);
+    cluster.stop(3).await;
+    stage.wait_for_leader(&partition, 1).await;
+    cluster.sleep_ms(500).await;
+    cluster.quorum().withhold_log(Host::broker(1).address().ip(), true);
+    stage.wait_for_isr(&partition, &[1]).await;
+    cluster.sleep_ms(500).await;
+    let _times_out = admin::delete_below(&mut stage.client, 1, &partition, 10).await;
+    cluster.kill(1);
+    cluster.quorum().withhold_log(Host::broker(1).address().ip(), false);
+    stage.wait_for_leader(&partition, 2).await;
+    stage.unblock(2, 1);
+}
+
+/// As in Kafka, and the deleted records return with it.
+pub async fn a_deletion_does_not_wait_for_a_fenced_elr_member(mut stage: Stage) {
+    let (partition, cluster) = (stage.partition(&[1, 2, 3]).await, Rc::clone(&stage.cluster));
+    cluster.stop(3).await;
+    cluster.stop(2).await;
+    assert_eq!(admin::delete_below(&mut stage.client, 1, &partition, 10).await, Ok(10));
+    cluster.kill(1);
+    cluster.start(2);
+    stage.wait_for_leader(&partition, 2).await;
 }

@@ -8,7 +8,7 @@ use crate::check;
 use crate::client::{Acks, Batch, Isolation, Resource, Route};
 use crate::history::{Fate, Outcome, Partition};
 use crate::machine::Host;
-use crate::workload::{eventually, producer};
+use crate::workload::{admin, eventually, producer};
 
 pub async fn a_former_leader_of_an_idle_partition_follows_again(mut stage: Stage) {
     let partition = stage.partition(&[1, 2, 3]).await;
@@ -123,10 +123,8 @@ pub async fn the_latest_offset_does_not_go_back(mut stage: Stage) {
 }
 
 async fn delete_below(stage: &mut Stage, partition: &Partition, offset: i64) {
-    stage.cluster.history.borrow_mut().of(partition).deletable_below = offset;
     let leader = stage.cluster.observer.state(partition).expect("a state").leader;
-    assert_eq!(stage.client.delete_records(leader, partition, offset).await, Ok(offset));
-    stage.cluster.history.borrow_mut().of(partition).deleted_below = offset;
+    assert_eq!(admin::delete_below(&mut stage.client, leader, partition, offset).await, Ok(offset));
 }
 
 pub async fn deleted_records_stay_deleted_after_a_failover(mut stage: Stage) {

@@ -6,7 +6,8 @@ use thalweg_zookeeper::testing::Op;
 
 use super::{KEPT, Workload, random_replicas};
 use crate::check;
-use crate::client::{Client, Resource};
+use crate::client::{Client, Reply, Resource};
+use crate::history::Partition;
 
 /// Settings that change nothing at the values that they are given here.
 const HARMLESS_KEYS: [&str; 3] = ["delete.retention.ms", "max.message.bytes", "segment.ms"];
@@ -16,28 +17,27 @@ pub async fn delete_records(workload: Rc<Workload>) {
     while workload.goes_on(4_000).await {
         let partition = workload.any_partition();
         let Ok(leader) = client.leader(partition).await else { continue };
-        let before = {
-            let mut history = cluster.history.borrow_mut();
-            let promises = history.of(partition);
-            let before = cluster.random(|prng| prng.between(0, promises.high_watermark as u64)) as i64;
-            promises.deletable_below = promises.deletable_below.max(before);
-            before
-        };
-        if client.delete_records(leader.broker, partition, before).await.is_ok() {
-            tracing::debug!("{partition}: records below {before} are deleted");
-            // As in Kafka, the deletion does not wait for an eligible leader replica that the leader sees as fenced, and is undone if
-            // that one is elected. With late metadata, that election may have happened already.
-            let may_be_undone = cluster.observer.state(partition).is_some_and(|state| {
-                !state.elr.is_empty() || cluster.plan.has_elr() && state.leader != leader.broker
-            });
-            if may_be_undone {
-                continue;
-            }
-            let mut history = cluster.history.borrow_mut();
-            let promises = history.of(partition);
-            promises.deleted_below = promises.deleted_below.max(before);
-        }
+        let high_watermark = cluster.history.borrow_mut().of(partition).high_watermark;
+        let before = cluster.random(|prng| prng.between(0, high_watermark as u64)) as i64;
+        let _unknown = delete_below(&mut client, leader.broker, partition, before).await;
     }
+}
+
+/// Sends one DeleteRecords request, and returns the low watermark.
+pub async fn delete_below(
+    client: &mut Client,
+    broker: i32,
+    partition: &Partition,
+    offset: i64,
+) -> Reply<i64> {
+    let cluster = Rc::clone(&client.cluster);
+    let deletable_below = cluster.history.borrow_mut().of(partition).deletable_below;
+    cluster.history.borrow_mut().of(partition).deletable_below = deletable_below.max(offset);
+    let known_epoch = cluster.log(broker, partition).map_or(-1, |log| log.leader_epoch());
+    let low_watermark = client.delete_records(broker, partition, offset).await?;
+    tracing::debug!("{partition}: records below {offset} are deleted");
+    cluster.history.borrow_mut().of(partition).deletions.acknowledge(offset, broker, known_epoch);
+    Ok(low_watermark)
 }
 
 /// Alters several settings of one topic in a row, each at another broker.

@@ -73,7 +73,7 @@ async fn check_offsets(client: &mut Client, partition: &Partition) -> Reply<()> 
         let listed =
             promises.latest[isolation as usize].range(..=route.epoch).map(|(_, offset)| *offset).max();
         let shown = if isolation == Isolation::Uncommitted { promises.high_watermark } else { 0 };
-        ((listed.unwrap_or(0), shown), promises.deleted_below)
+        ((listed.unwrap_or(0), shown), promises.deletions.log_start())
     };
     let latest = client.list_offset(route, partition, LATEST, isolation).await?;
     let least = if is_current() { seen.0.max(seen.1) } else { seen.0 };

@@ -62,6 +62,8 @@ pub struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
+    pub const ID: &str = GROUP;
+
     pub async fn start(cluster: &Rc<Cluster>, topic: &str) -> ConsumerGroup {
         let topic =
             eventually(&mut Client::new(cluster), "a topic's id", async |client| client.topic(topic).await)

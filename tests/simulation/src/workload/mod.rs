@@ -1,8 +1,9 @@
 //! Model clients that run while faults happen. Each notes in the [`History`](crate::history::History) what it is promised.
 
-mod admin;
+pub mod admin;
 mod consumer;
 mod consumer_group;
+mod probe;
 pub mod producer;
 mod share_group;
 mod transaction;
@@ -47,6 +48,12 @@ impl Workload {
             })
             .await;
         }
+        let replicas = assignments(1);
+        eventually(&mut client, "the creation of a topic", async |client| {
+            client.create_topic(probe::NAME, &replicas, &[]).await
+        })
+        .await;
+        wait_for_metadata(&mut client, probe::NAME).await;
         // These create the internal topics.
         eventually(&mut client, "a first offset fetch", async |client| {
             client.committed_offset("g", &partitions[0]).await
@@ -78,6 +85,9 @@ impl Workload {
             io.spawn("admin", admin::alter_settings(this())),
             io.spawn("admin", admin::create_and_delete_topics(this())),
             io.spawn("admin", admin::move_partitions(this())),
+            io.spawn("probe", probe::transactions(this())),
+            io.spawn("probe", probe::classic_group(this())),
+            io.spawn("probe", probe::descriptions(this())),
         ]
     }
 
@@ -120,17 +130,22 @@ pub async fn create_topic(
         client.create_topic(name, assignments, settings).await
     })
     .await;
-    for broker in cluster.brokers().filter(|id| cluster.is_running(*id)) {
-        let is_known = async |client: &mut Client| {
-            crate::client::check(client.metadata(broker, name).await?.topics[0].error_code)
-        };
-        eventually(&mut client, "the metadata of a new topic", is_known).await;
-    }
+    wait_for_metadata(&mut client, name).await;
     let partitions =
         (0..assignments.len() as i32).map(|partition| Partition { topic: name.to_owned(), partition });
     let mut history = cluster.history.borrow_mut();
     history.partitions.extend(partitions.clone().map(|partition| (partition, Promises::default())));
     partitions.collect()
+}
+
+async fn wait_for_metadata(client: &mut Client, topic: &str) {
+    let cluster = Rc::clone(&client.cluster);
+    for broker in cluster.brokers().filter(|id| cluster.is_running(*id)) {
+        let is_known = async |client: &mut Client| {
+            crate::client::check(client.metadata(broker, topic).await?.topics[0].error_code)
+        };
+        eventually(client, "the metadata of a new topic", is_known).await;
+    }
 }
 
 /// Repeats a request that has to succeed in a cluster without faults.
