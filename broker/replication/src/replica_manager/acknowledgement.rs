@@ -172,6 +172,13 @@ impl ReplicaManager {
                 let image = self.metadata.image();
                 let state =
                     image.topic_by_id(replica.id.topic).and_then(|topic| topic.state(replica.id.index));
+                // An image is published before its roles are applied, and an elected replica has left its ELR.
+                if state.is_some_and(|state| {
+                    state.leader != image.broker.id
+                        && state.leader_epoch > leadership.assignment().leader_epoch
+                }) {
+                    return Some(Err(ResponseError::NotLeaderOrFollower));
+                }
                 let eligible = state.map_or(&[][..], |state| &state.placement.elr);
                 leadership
                     .has_deleted_below(offset, eligible, |id| image.live_broker(id).is_some())

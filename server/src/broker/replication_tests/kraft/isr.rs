@@ -6,6 +6,7 @@ use kafka_protocol::error::ResponseError::{InvalidUpdateVersion, NotEnoughReplic
 use kafka_protocol::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use kafka_protocol::messages::{AlterPartitionRequest, AlterPartitionResponse, ApiKey, BrokerId};
 use thalweg_controller_model::Failover;
+use thalweg_engine::format::metadata_record::{self, MetadataRecord};
 use thalweg_messages::metadata::{BrokerRegistrationChangeRecord, PartitionChangeRecord};
 use thalweg_net::{Endpoint, Peer};
 
@@ -207,6 +208,28 @@ fn a_lagging_follower_is_removed_and_stays_an_eligible_leader() {
 }
 
 /// The deleted records would return if broker 2 were elected.
+/// The image in which broker 2 leads is published, and its roles are not applied yet.
+#[test]
+fn delete_records_fails_when_the_replica_that_it_waits_for_is_elected() {
+    run(async |broker| {
+        broker.write(topic(partition(1, &[1]), &[])).await;
+        broker.append(1).await;
+        let eligible = PartitionChangeRecord { eligible_leader_replicas: Some(vec![2]), ..isr_change(&[1]) };
+        broker.write(vec![setting(MIN_ISR, "2"), eligible.into()]).await;
+        let mut deletion = broker.start_waiting(async |broker| broker.delete_records(1).await).await;
+        deletion.assert_waits().await;
+        let election = metadata_record::PartitionChangeRecord {
+            leader: Some(2),
+            isr: Some(vec![2]),
+            eligible_leader_replicas: Some(Vec::new()),
+            ..metadata_record::PartitionChangeRecord::of(TOPIC_ID, 0)
+        };
+        broker.shard.metadata.apply(&[MetadataRecord::PartitionChange(election)]).unwrap();
+        broker.pause(1).await;
+        assert_eq!(deletion.response().await, Err(NotLeaderOrFollower));
+    });
+}
+
 #[test]
 fn delete_records_waits_for_an_eligible_leader_replica_until_it_is_fenced() {
     run(async |broker| {
