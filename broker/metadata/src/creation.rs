@@ -103,7 +103,7 @@ impl CreationError {
             CreationFault::Name => ResponseError::InvalidTopicException,
             CreationFault::Config => ResponseError::InvalidConfig,
             CreationFault::Policy => ResponseError::PolicyViolation,
-            CreationFault::Storage => ResponseError::KafkaStorageError,
+            CreationFault::Storage => ResponseError::RequestTimedOut,
             CreationFault::Closing => ResponseError::NotController,
             CreationFault::Throttled => ResponseError::ThrottlingQuotaExceeded,
             CreationFault::InProgress => ResponseError::UnknownTopicOrPartition,
@@ -231,7 +231,7 @@ pub fn plan(
             "log.dirs contain directories of a topic '{}' that are not served. The broker's log says why.",
             spec.name
         );
-        return refuse(CreationFault::Storage, why);
+        return refuse(CreationFault::Policy, why);
     }
     let topic = validate(spec, image, names)?;
     Ok(records(&spec.name, id, &topic.config, topic.layout.partitions(), image.broker.id))

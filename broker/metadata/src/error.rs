@@ -23,10 +23,11 @@ pub enum ChangeError {
 }
 
 impl ChangeError {
-    /// Kafka's code.
+    /// Kafka's code. KAFKA_STORAGE_ERROR is only about partitions: a controller that cannot store a change lets it time out.
     pub fn code(&self) -> ResponseError {
         match self {
-            ChangeError::Storage(_) | ChangeError::Contradiction(_) => ResponseError::KafkaStorageError,
+            ChangeError::Storage(_) => ResponseError::RequestTimedOut,
+            ChangeError::Contradiction(_) => ResponseError::UnknownServerError,
             ChangeError::Closing | ChangeError::NotController => ResponseError::NotController,
             ChangeError::Throttled => ResponseError::ThrottlingQuotaExceeded,
         }

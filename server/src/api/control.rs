@@ -1,6 +1,7 @@
 //! Decodes and encodes inter-broker and controller messages, using the codecs in `thalweg-protocol`.
 
 use bytes::{BufMut, BytesMut};
+use kafka_protocol::error::ResponseError;
 use thalweg_protocol::control::Message;
 
 use super::request::{Frame, Reply, Request, RequestError};
@@ -23,6 +24,14 @@ pub(super) fn decode<M: Message>(
     Ok(M::decode_version(body, request.version)?)
 }
 
+/// The code with which a controller's request is refused.
+///
+/// # Errors
+/// [`RequestError::Unavailable`] if the request has to come again.
+pub(super) fn refusal_code(error: ResponseError) -> Result<i16, RequestError> {
+    if error == ResponseError::BrokerNotAvailable { Err(RequestError::Unavailable) } else { Ok(error.code()) }
+}
+
 /// `message` as the response to `request`.
 ///
 /// # Errors
@@ -39,4 +48,15 @@ pub(crate) fn reply<M: Message>(request: &Request, message: &M) -> Result<Reply,
     let length = i32::try_from(frame.len() - 4).map_err(|error| failed(&error))?;
     frame[..4].copy_from_slice(&length.to_be_bytes());
     Ok(Reply::Frame(Frame::from(frame.freeze())))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_request_that_the_controller_has_to_repeat_closes_the_connection() {
+        assert!(matches!(refusal_code(ResponseError::BrokerNotAvailable), Err(RequestError::Unavailable)));
+        assert!(matches!(refusal_code(ResponseError::StaleBrokerEpoch), Ok(77)));
+    }
 }

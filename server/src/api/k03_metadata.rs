@@ -249,12 +249,14 @@ async fn create_missing(
     refusals
 }
 
-/// Under KRaft controllers, Kafka's brokers report a topic that could not be created as unknown, and clients retry.
+/// Under KRaft controllers, Kafka's brokers report a topic that could not be created as unknown, and clients retry. With
+/// ZooKeeper, they report a creation that has not completed as LEADER_NOT_AVAILABLE.
 fn refusal_code(error: &CreationError) -> ResponseError {
     match error.fault {
         CreationFault::Controller(code) if code != ResponseError::TopicAuthorizationFailed => {
             ResponseError::UnknownTopicOrPartition
         }
+        CreationFault::Closing | CreationFault::Storage => ResponseError::LeaderNotAvailable,
         _ => error.code(),
     }
 }
@@ -338,6 +340,14 @@ pub(crate) fn broker_ids(ids: &[i32]) -> Vec<BrokerId> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_automatic_creation_without_a_controller_or_its_storage_is_retriable() {
+        use thalweg_metadata::ChangeError;
+        for error in [ChangeError::NotController, ChangeError::Storage("connection loss".to_owned())] {
+            assert_eq!(refusal_code(&error.into()), ResponseError::LeaderNotAvailable);
+        }
+    }
 
     fn named(name: &'static str) -> MetadataRequestTopic {
         MetadataRequestTopic::default().with_name(Some(TopicName(StrBytes::from_static_str(name))))

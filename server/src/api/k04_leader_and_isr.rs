@@ -22,7 +22,9 @@ async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<R
     let response =
         match services.control_plane.handle_leader_and_isr(control::decode(&services, &request)?).await {
             Ok(topics) => LeaderAndIsrResponse { error_code: errors::NONE, topics },
-            Err(error) => LeaderAndIsrResponse { error_code: error.code(), topics: Vec::new() },
+            Err(error) => {
+                LeaderAndIsrResponse { error_code: control::refusal_code(error)?, topics: Vec::new() }
+            }
         };
     control::reply(&request, &response)
 }

@@ -20,7 +20,9 @@ async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<R
     let response =
         match services.control_plane.handle_stop_replica(control::decode(&services, &request)?).await {
             Ok(partitions) => StopReplicaResponse { error_code: errors::NONE, partitions },
-            Err(error) => StopReplicaResponse { error_code: error.code(), partitions: Vec::new() },
+            Err(error) => {
+                StopReplicaResponse { error_code: control::refusal_code(error)?, partitions: Vec::new() }
+            }
         };
     control::reply(&request, &response)
 }

@@ -20,6 +20,6 @@ pub(crate) const API: Api = Api {
 
 async fn handle(services: Rc<InterBrokerServices>, request: Request) -> Result<Reply, RequestError> {
     let outcome = services.control_plane.handle_update_metadata(control::decode(&services, &request)?).await;
-    let error_code = outcome.err().map_or(errors::NONE, |error| error.code());
+    let error_code = outcome.err().map_or(Ok(errors::NONE), control::refusal_code)?;
     control::reply(&request, &UpdateMetadataResponse { error_code })
 }

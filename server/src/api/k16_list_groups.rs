@@ -2,7 +2,7 @@
 //! type in version 5 (KIP-848).
 //!
 //! Filters ignore case. While some are still being read, those that are known are
-//! listed, with COORDINATOR_LOAD_IN_PROGRESS; with NOT_COORDINATOR if some cannot be.
+//! listed, with COORDINATOR_LOAD_IN_PROGRESS; with COORDINATOR_NOT_AVAILABLE if some cannot be.
 
 use std::rc::Rc;
 

@@ -14,6 +14,7 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
 };
 use thalweg_engine::canary::Canary;
+use thalweg_engine::error::ReadError;
 use thalweg_engine::id::{PartitionId, ShardId};
 use thalweg_engine::volume::Volume;
 use thalweg_metadata::MetadataImage;
@@ -128,7 +129,10 @@ async fn delete_all(services: Rc<DataServices>, queries: Vec<Query>) -> Vec<Dele
         };
         let leader_epoch = log.leader_epoch();
         let response = log.delete_records(before).await;
-        let response = response.map(|start| (start, leader_epoch)).map_err(|error| errors::of_read(&error));
+        let response = response.map(|start| (start, leader_epoch)).map_err(|error| match error {
+            ReadError::Corrupt(_) => ResponseError::KafkaStorageError,
+            error => errors::of_read(&error),
+        });
         // Where a move began to take the log elsewhere since, it took the new start along, durably.
         let volume = log.volume();
         if response.is_ok() && !touched.iter().any(|touched| Rc::ptr_eq(touched, &volume)) {

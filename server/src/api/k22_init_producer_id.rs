@@ -69,11 +69,8 @@ async fn handle(services: Rc<TransactionServices>, request: Request) -> Result<R
             Ok(id) => {
                 InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(0)
             }
-            // As in Kafka. Some clients take NOT_CONTROLLER for a fatal error here.
-            Err(error) if error.code() == ResponseError::NotController => {
-                refused(ResponseError::CoordinatorLoadInProgress)
-            }
-            Err(error) => refused(error.code()),
+            // As in Kafka. Some clients take NOT_CONTROLLER or REQUEST_TIMED_OUT for a fatal error here.
+            Err(_) => refused(ResponseError::CoordinatorLoadInProgress),
         },
     };
     request.reply(&response)

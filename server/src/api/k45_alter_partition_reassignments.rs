@@ -227,7 +227,7 @@ fn reported(refusal: ReassignmentError, ((topic, index), target): &ReassignmentT
                 "Partition {topic}-{index} would have no leader: none of the remaining replicas {:?} is alive and in sync.",
                 target.as_deref().unwrap_or_default()
             );
-            (ResponseError::EligibleLeadersNotAvailable, message)
+            (ResponseError::InvalidReplicaAssignment, message)
         }
         ReassignmentError::NotStored => {
             let message = "Timed out storing the reassignment. Retry the request.".to_owned();
@@ -253,6 +253,12 @@ mod tests {
             stay(image, &wanted).map_err(|refusal| reported(refusal, &wanted))
         });
         validated.err().map(|(_, message)| message).unwrap_or_default()
+    }
+
+    #[test]
+    fn an_assignment_without_a_possible_leader_is_invalid() {
+        let (error, _) = reported(ReassignmentError::NoLeader, &(("t".to_owned(), 0), None));
+        assert_eq!(error, ResponseError::InvalidReplicaAssignment);
     }
 
     #[test]

@@ -72,6 +72,9 @@ pub enum RequestError {
     /// A request that only the controller handles, in a version that it lacks.
     #[error("the active controller does not support version {0} of this request")]
     NotForwardable(i16),
+    /// Kafka's controller repeats its request after a lost connection, but never after an error code.
+    #[error("the broker is shutting down or cannot read ZooKeeper; the controller will repeat its request")]
+    Unavailable,
     /// The response could not be encoded; a defect of the server.
     #[error("cannot encode the response: {0}")]
     Encode(String),

@@ -283,7 +283,7 @@ fn listing_groups_reports_a_partition_that_failed_to_load() {
     rig.commit("g", 1);
     testing::fail_partition(&rig.shard.groups, "g").unwrap();
     let (groups, missing) = rig.run(async |shard| list(&shard.groups).await.unwrap());
-    assert_eq!((groups.len(), missing), (0, Some(GroupError::NotCoordinator)));
+    assert_eq!((groups.len(), missing), (0, Some(GroupError::NotAvailable)));
 }
 
 #[test]

@@ -250,9 +250,8 @@ pub async fn list(groups: &Rc<GroupCoordinator>) -> Result<(Vec<Listed>, Option<
         all.extend(listed);
         states.extend(of_shard);
     }
-    // A client retries while partitions are loading, and learns about failed ones afterwards.
     let loading = states.contains(&LoadState::Loading).then_some(GroupError::Loading);
-    let failed = states.contains(&LoadState::Failed).then_some(GroupError::NotCoordinator);
+    let failed = states.contains(&LoadState::Failed).then_some(GroupError::NotAvailable);
     Ok((all, loading.or(failed)))
 }
 

@@ -136,7 +136,7 @@ impl ReplicaManager {
         let Some(membership) = &self.membership else { return Err(ResponseError::NotController) };
         // The name becomes that of a directory.
         if role.name.topic.contains(['/', '\0']) {
-            return Err(ResponseError::InvalidTopicException);
+            return Err(ResponseError::KafkaStorageError);
         }
         let (leader, leader_epoch) = (role.assignment.leader, role.assignment.leader_epoch);
         let known = self.table.get(role.id);

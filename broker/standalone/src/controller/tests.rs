@@ -269,7 +269,9 @@ fn what_is_not_durable_is_not_shown() {
     controller.source.fails.set(true);
     let results = now(controller.create(vec![spec("a")], false));
     assert_eq!(results[0].as_ref().unwrap_err().fault, CreationFault::Storage);
-    assert!(now(controller.next_producer_ids(1)).is_err());
+    // REQUEST_TIMED_OUT. Kafka has KAFKA_STORAGE_ERROR only for partitions.
+    assert_eq!(results[0].as_ref().unwrap_err().code().code(), 7);
+    assert_eq!(now(controller.next_producer_ids(1)).unwrap_err().code().code(), 7);
     assert!(story.borrow().is_empty());
     assert_eq!((metadata.image().topics().count(), metadata.image().next_producer_id), (0, 0));
 }

@@ -15,7 +15,7 @@ use uuid::Uuid;
 
 use super::member::ClusterMember;
 use crate::cluster::Cluster;
-use crate::controller::{ActiveController, Assignment, Election, ReassignmentError, TopicError};
+use crate::controller::{ActiveController, Assignment, Election, ReassignmentError};
 
 /// Runs `work` on the controller shard. None if the broker is shutting down.
 async fn in_cluster<R, Fut>(
@@ -98,10 +98,8 @@ pub(super) async fn next_producer_ids(
         }
         active.next_producer_ids(id).await.map_err(|error| {
             tracing::warn!("Failed to allocate a block of producer ids for broker {id}: {error}");
-            match error {
-                TopicError::NotController => ResponseError::NotController,
-                _ => ResponseError::CoordinatorLoadInProgress,
-            }
+            // Kafka's brokers repeat the request after this error, and pass any other on to the producer.
+            ResponseError::NotController
         })
     };
     as_controller(member, take).await?

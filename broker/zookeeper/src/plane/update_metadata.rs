@@ -54,7 +54,7 @@ async fn update(member: &Rc<ClusterMember>, mut request: UpdateMetadataRequest) 
                 "Rejecting an inconsistent UpdateMetadata request from controller {}: {error}",
                 request.controller_id
             );
-            ResponseError::InvalidRequest
+            ResponseError::UnknownServerError
         })?;
         let gone = there.ensemble.announced().note(&request);
         if !gone.is_empty() {
@@ -118,7 +118,7 @@ fn check_growth(member: &ClusterMember, request: &UpdateMetadataRequest) -> Resu
          for this broker's memory",
         request.controller_id
     );
-    Err(ResponseError::InvalidRequest)
+    Err(ResponseError::UnknownServerError)
 }
 
 /// A broker is not told of topics that were deleted while it was not registered. `absent` are those that the controller's first
