@@ -6,10 +6,11 @@ use crate::keys::kafka4_keys::KAFKA4_DEFAULTS;
 use crate::keys::value::items;
 use crate::{BrokerConfig, ClusterConfig, Key, Properties};
 
-/// A broker with roles that may still join a ZooKeeper cluster has to follow that cluster's rules.
+/// A combined node that may still join a ZooKeeper cluster has to follow that cluster's rules. One with only the broker role never joins.
 pub(super) fn is_configured(properties: &Properties, cluster: &ClusterConfig) -> bool {
-    !properties.list("process.roles").is_empty()
-        && (cluster.zookeeper_connect.is_none() || cluster.mode == "standalone")
+    let roles = properties.list("process.roles");
+    !roles.is_empty()
+        && (roles == ["broker"] || cluster.zookeeper_connect.is_none() || cluster.mode == "standalone")
 }
 
 /// Kafka 4.4.0 drops the repeated items of a list, where Kafka 3.2.0 refuses repeated listeners and log directories.
@@ -62,6 +63,8 @@ mod tests {
         let id = ("node.id", "1001");
         assert!(resolved(&[id]).is_err() && resolved(&[id, COMBINED, ZOOKEEPER]).is_err());
         assert!(resolved(&[id, COMBINED, ZOOKEEPER, ("cluster.mode", "standalone")]).is_ok());
+        // The control plane then names the forgotten key.
+        assert!(resolved(&[id, ("process.roles", "broker"), ZOOKEEPER]).is_ok());
     }
 
     #[test]
