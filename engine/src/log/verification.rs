@@ -22,10 +22,14 @@ impl Log {
         let mut state = self.state.borrow_mut();
         state.producers.check_epochs(producer_id, epoch, None)?;
         let is_open = state.transactions.of_producer(producer_id).is_some();
-        if is_open && state.producers.epoch(producer_id) == Some(epoch) {
+        let known_epoch = state.producers.epoch(producer_id);
+        if is_open && known_epoch == Some(epoch) {
             return Ok(None);
         }
-        state.producers.note_verification(claim, bumps_epoch, self.io.wall_clock_ms());
+        // A producer that was evicted during its transaction continues at any sequence.
+        if !is_open || known_epoch.is_some() {
+            state.producers.note_verification(claim, bumps_epoch, self.io.wall_clock_ms());
+        }
         let last_marker = (!bumps_epoch).then(|| state.producers.last_marker(producer_id));
         Ok(Some(TransactionPass { last_marker }))
     }

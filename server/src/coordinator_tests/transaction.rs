@@ -261,3 +261,18 @@ fn full_memory_refuses_new_ids_and_partitions_and_stored_ids_are_loaded_beyond_i
         assert!(ids > 10 && initialize(&shard.transactions, id(ids), 1000, None).await.is_err());
     });
 }
+
+/// A partition remembers a limited number of producers. Kafka never forgets one whose transaction is open.
+#[test]
+fn a_producer_that_is_evicted_during_its_transaction_continues() {
+    let rig = Rig::start(&SimWorld::new(SimOptions::new(1)));
+    rig.run(async |shard| {
+        let (producer, log) = (begin(&shard, "disk").await, log(&shard));
+        let others = (1_000_000..).take(thalweg_engine::bounds::PRODUCERS_PER_PARTITION_MAX);
+        let append =
+            |id| log.append(BatchBuilder::new().producer(id, 0, 0).record(1, None, None).build().into());
+        assert!(thalweg_runtime::join_all(others.map(append).collect()).await.iter().all(Result::is_ok));
+        verification_guards(&shard.transactions, ID, producer, &[(log.id(), 1)], true).await[0].unwrap();
+        write(&shard, producer, 1, b"second").await.unwrap();
+    });
+}

@@ -49,8 +49,11 @@ pub(super) async fn add_partitions(
         return local::add_partitions(transactions, id, producer, partitions).await;
     };
     let request = request(id, producer, partitions, false);
-    retry_if_concurrent(&transactions.io, || async { send(transactions, broker, &request).await.map(drop) })
-        .await
+    let add = || async {
+        let missing = send(transactions, broker, &request).await?;
+        if missing.is_empty() { Ok(()) } else { Err(TransactionError::NotInTransaction) }
+    };
+    retry_if_concurrent(&transactions.io, add).await
 }
 
 /// Kafka's coordinator does not wait for the previous transaction's markers, and a client would back off for far longer. Thalweg's
