@@ -12,6 +12,8 @@ use thalweg_runtime::{CONTROLLER_SHARD, detached_call_on};
 use super::fencing;
 use super::late::DELETED;
 use super::member::ClusterMember;
+use crate::client::ZkError;
+use crate::error::ClusterError;
 
 /// Resolves when all replicas of the request are stopped.
 pub(super) async fn handle(
@@ -87,11 +89,30 @@ async fn leader_epoch(
 ) -> Result<Option<i32>, ResponseError> {
     let read = detached_call_on(member, CONTROLLER_SHARD, move |there| async move {
         let epoch = there.cluster.get()?.leader_epoch(&topic, id.topic, id.index).await;
-        epoch
-            .inspect_err(|error| {
-                tracing::warn!("Cannot check a StopReplica request for topic {topic}: {error}")
-            })
-            .ok()
+        Some(epoch.map_err(|error| {
+            tracing::warn!("Cannot check a StopReplica request for topic {topic}: {error}");
+            refusal(&error)
+        }))
     });
-    read.await.ok().flatten().ok_or(ResponseError::BrokerNotAvailable)
+    read.await.ok().flatten().unwrap_or(Err(ResponseError::BrokerNotAvailable))
+}
+
+/// The controller repeats the request after BROKER_NOT_AVAILABLE, and sends nothing else meanwhile.
+fn refusal(error: &ClusterError) -> ResponseError {
+    match error {
+        ClusterError::ZooKeeper(ZkError::Closed) => ResponseError::BrokerNotAvailable,
+        _ => ResponseError::UnknownServerError,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_znode_does_not_make_the_controller_repeat_its_request() {
+        let malformed = ClusterError::Malformed { path: String::new(), what: String::new() };
+        assert_eq!(refusal(&malformed), ResponseError::UnknownServerError);
+        assert_eq!(refusal(&ZkError::Closed.into()), ResponseError::BrokerNotAvailable);
+    }
 }
