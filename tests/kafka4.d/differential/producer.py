@@ -35,18 +35,20 @@ class Partition:
     """What the producers have sent to one partition, by producer id."""
 
     end_offset: int = 0
-    appended: set[int] = field(default_factory=set)
+    # The epoch of the last appended batch, and the sequence after it.
+    appended: dict[int, tuple[int, int]] = field(default_factory=dict)
     # The lowest sequence of the transactional batches that were not appended, since the last one that was.
     lowest_unappended: dict[int, int] = field(default_factory=dict)
 
-    def follows_stray_batch(self, producer_id: int, sequence: int) -> bool:
-        return producer_id in self.appended and self.lowest_unappended.get(producer_id, sequence) < sequence
+    def follows_stray_batch(self, identity: Identity, sequence: int) -> bool:
+        is_next = self.appended.get(identity[0]) == (identity[1], sequence)
+        return is_next and self.lowest_unappended.get(identity[0], sequence) < sequence
 
     def note(self, request: Produce, sequence: int, base_offset: int) -> None:
         producer_id = request.identity[0]
         if base_offset >= self.end_offset:
             self.end_offset = base_offset + len(request.values)
-            self.appended.add(producer_id)
+            self.appended[producer_id] = (request.identity[1], sequence + len(request.values))
             if request.is_transactional:
                 self.lowest_unappended.pop(producer_id, None)
         elif request.is_transactional:
@@ -158,7 +160,7 @@ class Producer:
         situations = [verification(request.version >= 11)] if request.is_transactional else []
         for row in rows:
             index, sequence = row["Index"], request.sequences[row["Index"]]
-            if partitions[index].follows_stray_batch(request.identity[0], sequence):
+            if partitions[index].follows_stray_batch(request.identity, sequence):
                 situations.append(Situation.STRAY_BATCH)
             partitions[index].note(request, sequence, row["BaseOffset"])
             if not row["ErrorCode"] and request.identity == self.identity:
