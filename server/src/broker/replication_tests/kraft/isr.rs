@@ -207,7 +207,6 @@ fn a_lagging_follower_is_removed_and_stays_an_eligible_leader() {
     });
 }
 
-/// The deleted records would return if broker 2 were elected.
 /// The image in which broker 2 leads is published, and its roles are not applied yet.
 #[test]
 fn delete_records_fails_when_the_replica_that_it_waits_for_is_elected() {
@@ -230,6 +229,7 @@ fn delete_records_fails_when_the_replica_that_it_waits_for_is_elected() {
     });
 }
 
+/// The deleted records would return if broker 2 were elected.
 #[test]
 fn delete_records_waits_for_an_eligible_leader_replica_until_it_is_fenced() {
     run(async |broker| {
