@@ -74,7 +74,7 @@ mod tests {
 
     /// Files of the kinds that are parsed, Kafka's and our own.
     fn samples() -> Vec<Vec<u8>> {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap();
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
         let mut found = vec![std::fs::read(root.join("config/server.properties")).unwrap()];
         let mut folders = vec![root.join("engine/tests/fixtures"), root.join("broker/kraft/tests/fixtures")];
         while let Some(folder) = folders.pop() {
